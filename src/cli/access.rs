@@ -14,6 +14,7 @@ use crate::cli::connect::{Identity, Peers};
 use crate::cli::output::{Failure, Output};
 use crate::cli::runtime::block_on;
 use crate::client::Client;
+use crate::node::parse_millis;
 use crate::types::PeerId;
 
 const DEFAULT_TIMEOUT_MS: u64 = 10_000;
@@ -37,7 +38,7 @@ pub(super) struct AccessCommand {
     #[arg(long, value_name = "ACCESS")]
     anonymous: Option<DefaultAccess>,
     /// Timeout in milliseconds.
-    #[arg(long, value_name = "MS", default_value_t = DEFAULT_TIMEOUT_MS)]
+    #[arg(long, value_name = "MS", value_parser = parse_millis::<u64>, default_value_t = DEFAULT_TIMEOUT_MS)]
     timeout_ms: u64,
     #[command(flatten)]
     identity: Identity,

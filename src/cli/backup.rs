@@ -24,7 +24,7 @@ use crate::cli::output::{Failure, Output};
 use crate::cli::runtime::block_on;
 use crate::cli::signals::Signals;
 use crate::client::BackupDownload;
-use crate::node::{RateLimiter, parse_size};
+use crate::node::{RateLimiter, parse_millis, parse_size};
 
 /// The lowest rate limit, in bytes per second. The peer keeps its snapshot until the backup has ended.
 const MIN_RATE: u64 = 1 << 20;
@@ -41,7 +41,7 @@ pub(super) struct Backup {
     #[arg(required = true)]
     file: Option<PathBuf>,
     /// How long to wait for the backup to start, in milliseconds.
-    #[arg(long, value_name = "MS", default_value_t = 10_000)]
+    #[arg(long, value_name = "MS", value_parser = parse_millis::<u64>, default_value_t = 10_000)]
     timeout_ms: u64,
     /// Maximum rate in bytes per second, such as 32MiB, or 0 for no limit. At full speed a backup slows down the
     /// cluster's clients.

@@ -14,6 +14,8 @@ use clap::Args;
 use crate::cli::connect::{Identity, Peers};
 use crate::cli::output::{Failure, Output, complain};
 use crate::load::{self, LoadError, Phase, Plan};
+use crate::node::parse_size;
+use crate::util::units::{self, UnitError};
 
 use cluster::{BenchedCluster, Requests};
 use report::LoadStep;
@@ -42,10 +44,10 @@ pub(super) struct Bench {
     #[arg(long, value_name = "PER_SECOND")]
     rate: Option<f64>,
     /// Length of the measurement in seconds.
-    #[arg(long, value_name = "SECONDS", default_value_t = 10.0)]
+    #[arg(long, value_name = "SECONDS", value_parser = parse_seconds, default_value_t = 10.0)]
     duration: f64,
     /// Length of the warm-up before it in seconds.
-    #[arg(long, value_name = "SECONDS", default_value_t = 2.0)]
+    #[arg(long, value_name = "SECONDS", value_parser = parse_seconds, default_value_t = 2.0)]
     warm_up: f64,
     /// Percentage of requests that are linearizable reads.
     #[arg(long, value_name = "PERCENT", default_value_t = 0)]
@@ -54,7 +56,7 @@ pub(super) struct Bench {
     #[arg(long, value_name = "NUMBER", default_value_t = 10_000)]
     keys: u64,
     /// Length of a value in bytes.
-    #[arg(long, value_name = "BYTES", default_value_t = 128)]
+    #[arg(long, value_name = "BYTES", value_parser = parse_size::<usize>, default_value_t = 128)]
     value_bytes: usize,
     /// Open a session for each client, so that its writes run exactly once.
     #[arg(long)]
@@ -88,6 +90,11 @@ pub(super) struct Bench {
     /// throughput.
     #[arg(long, value_name = "FILE.svg")]
     plot: Option<PathBuf>,
+}
+
+/// Parses a duration. A number without a unit is seconds.
+fn parse_seconds(text: &str) -> Result<f64, UnitError> {
+    text.parse().or_else(|_| units::duration(text).map(|ms| Duration::from_millis(ms).as_secs_f64()))
 }
 
 impl Bench {

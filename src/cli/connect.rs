@@ -10,7 +10,7 @@ use crate::access::{AccessListError, Claims, is_client_name};
 use crate::cli::output::Failure;
 use crate::cli::token::claim;
 use crate::client::{Client, ClusterAdmin, LightSession, SessionOptions};
-use crate::node::path_parser;
+use crate::node::{parse_millis, path_parser};
 use crate::transport::{Credentials, TlsError, TlsFiles};
 use crate::types::{ParseError, PeerId};
 
@@ -97,7 +97,7 @@ pub(super) struct Cluster {
     /// One or more peers of the cluster, separated by commas: name@host:port.
     peers: Peers,
     /// Timeout in milliseconds.
-    #[arg(long, value_name = "MS", default_value_t = 10_000)]
+    #[arg(long, value_name = "MS", value_parser = parse_millis::<u64>, default_value_t = 10_000)]
     timeout_ms: u64,
     #[command(flatten)]
     identity: Identity,

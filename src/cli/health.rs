@@ -9,6 +9,7 @@ use crate::cli::connect::{Identity, Peers};
 use crate::cli::output::{Failure, Output, complain};
 use crate::cli::runtime::block_on;
 use crate::client::Client;
+use crate::node::parse_millis;
 use crate::types::{NodeAddr, ParseError};
 
 /// Fits probes that allow one second.
@@ -37,7 +38,7 @@ pub(super) struct Health {
     #[arg(long, value_name = "NAMES", value_delimiter = ',', requires = "probe", conflicts_with = "serving")]
     exclude: Vec<String>,
     /// Overall timeout in milliseconds. [default: 800, or 10000 with --may-stop]
-    #[arg(long, value_name = "MS")]
+    #[arg(long, value_name = "MS", value_parser = parse_millis::<u64>)]
     timeout_ms: Option<u64>,
     #[command(flatten)]
     identity: Identity,

@@ -9,6 +9,7 @@ use crate::cli::connect::{Identity, Peers};
 use crate::cli::output::{Failure, Output};
 use crate::cli::runtime::block_on;
 use crate::client::{Client, MembershipError};
+use crate::node::parse_millis;
 use crate::protocol::RequestError;
 use crate::types::PeerId;
 
@@ -20,7 +21,7 @@ pub(super) struct Transfer {
     #[arg(long, value_name = "PEER")]
     to: Option<PeerId>,
     /// Timeout in milliseconds.
-    #[arg(long, value_name = "MS", default_value_t = 10_000)]
+    #[arg(long, value_name = "MS", value_parser = parse_millis::<u64>, default_value_t = 10_000)]
     timeout_ms: u64,
     #[command(flatten)]
     identity: Identity,
@@ -49,7 +50,7 @@ pub(super) struct Delete {
     #[arg(long)]
     force: bool,
     /// Timeout in milliseconds.
-    #[arg(long, value_name = "MS", default_value_t = 30_000)]
+    #[arg(long, value_name = "MS", value_parser = parse_millis::<u64>, default_value_t = 30_000)]
     timeout_ms: u64,
     #[command(flatten)]
     identity: Identity,

@@ -11,6 +11,7 @@ use crate::cli::output::{Failure, Output};
 use crate::cli::progress;
 use crate::cli::runtime::block_on;
 use crate::client::Client;
+use crate::node::parse_millis;
 use crate::protocol::{Membership, SnapshotProgress};
 use crate::types::PeerId;
 
@@ -25,7 +26,7 @@ pub(super) struct Members {
     #[arg(long, value_name = "PEERS", requires = "set")]
     from: Option<Peers>,
     /// Timeout in milliseconds. A change that has started continues after the timeout.
-    #[arg(long, value_name = "MS", default_value_t = 60_000)]
+    #[arg(long, value_name = "MS", value_parser = parse_millis::<u64>, default_value_t = 60_000)]
     timeout_ms: u64,
     #[command(flatten)]
     identity: Identity,

@@ -14,6 +14,7 @@ use crate::cli::progress;
 use crate::cli::runtime::block_on;
 use crate::client::survey::Reach;
 use crate::client::{Client, MembershipError};
+use crate::node::parse_millis;
 use crate::protocol::location::{Location, Presence, Survey};
 use crate::protocol::{ChangeRefusal, MAX_REQUEST_TIMEOUT_MS, Membership, NodeReport, PeerStatus, RequestError};
 use crate::types::{ClusterId, Incarnation, NodeAddr, PeerId};
@@ -38,7 +39,7 @@ pub(super) struct Replace {
     #[arg(long, value_name = "NODE")]
     with: Option<NodeAddr>,
     /// Timeout for each cluster, in milliseconds. A change that has started continues after the timeout.
-    #[arg(long, value_name = "MS", default_value_t = 60_000)]
+    #[arg(long, value_name = "MS", value_parser = parse_millis::<u64>, default_value_t = 60_000)]
     timeout_ms: u64,
     #[command(flatten)]
     identity: Identity,

@@ -15,6 +15,7 @@ use crate::cli::kv::{absent, entry_as_json, entry_as_line};
 use crate::cli::output::{Failure, Output, bytes_as_json};
 use crate::cli::runtime::block_on;
 use crate::client::{self, Ending, KvEntry, KvPage, KvSession, Notice, Notices};
+use crate::node::parse_millis;
 use crate::protocol::TriggerId;
 use line::{HELP, Line};
 
@@ -28,7 +29,7 @@ pub(super) struct Session {
     peers: Peers,
     /// Session timeout in milliseconds. The session expires if the cluster does not hear from this client for that
     /// long.
-    #[arg(long, value_name = "MS", default_value_t = 10_000)]
+    #[arg(long, value_name = "MS", value_parser = parse_millis::<u64>, default_value_t = 10_000)]
     timeout_ms: u64,
     /// At the end of input, let the session expire instead of closing it.
     #[arg(long)]

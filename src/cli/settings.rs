@@ -22,7 +22,7 @@ pub(super) struct SettingsCommand {
     /// One or more peers of the cluster, separated by commas: name@host:port.
     peers: Peers,
     /// Timeout in milliseconds.
-    #[arg(long, value_name = "MS", default_value_t = TIMEOUT_MS)]
+    #[arg(long, value_name = "MS", value_parser = parse_millis::<u64>, default_value_t = TIMEOUT_MS)]
     timeout_ms: u64,
     #[command(flatten)]
     identity: Identity,

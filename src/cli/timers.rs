@@ -11,6 +11,7 @@ use crate::cli::printable::in_line;
 use crate::cli::runtime::block_on;
 use crate::cli::units::{size, utc};
 use crate::client::Client;
+use crate::node::parse_millis;
 use crate::protocol::{TimerAction, TimerFailure, TimerInfo, TimerPage};
 
 #[derive(Debug, Args)]
@@ -33,7 +34,7 @@ pub(super) struct Timers {
     #[arg(long, value_name = "NAME", conflicts_with_all = ["failing", "after", "limit"])]
     drop: Option<String>,
     /// Timeout of each request in milliseconds.
-    #[arg(long, value_name = "MS", default_value_t = 10_000)]
+    #[arg(long, value_name = "MS", value_parser = parse_millis::<u64>, default_value_t = 10_000)]
     timeout_ms: u64,
     #[command(flatten)]
     identity: Identity,

@@ -16,7 +16,9 @@ use crate::cli::input::bytes_of;
 use crate::cli::output::{Failure, Output};
 use crate::cli::progress;
 use crate::cli::runtime::block_on;
+use crate::cli::units::exact_time;
 use crate::description::UpgradeArgument;
+use crate::node::parse_millis;
 use crate::protocol::{CanaryEnd, CanaryReport, MAX_CANARY_MS, MAX_MIGRATION_BYTES, UpgradePlan};
 use crate::types::{Digest, PeerId};
 
@@ -47,13 +49,20 @@ pub(super) struct Upgrade {
     commands: u64,
     /// End the canary after this time in milliseconds, at most one hour.
     #[arg(long, value_name = "MS", default_value_t = 60_000, requires = "canary",
-        value_parser = clap::value_parser!(u64).range(1..=MAX_CANARY_MS))]
+        value_parser = parse_canary_time)]
     canary_ms: u64,
     /// Timeout in milliseconds. Compiling the component on all nodes may take minutes.
-    #[arg(long, value_name = "MS", default_value_t = 360_000, conflicts_with = "canary")]
+    #[arg(long, value_name = "MS", value_parser = parse_millis::<u64>, default_value_t = 360_000, conflicts_with = "canary")]
     timeout_ms: u64,
     #[command(flatten)]
     identity: Identity,
+}
+
+fn parse_canary_time(text: &str) -> Result<u64, String> {
+    match parse_millis(text)? {
+        ms @ 1..=MAX_CANARY_MS => Ok(ms),
+        _ => Err(format!("it must be between 1ms and {}", exact_time(MAX_CANARY_MS))),
+    }
 }
 
 impl Upgrade {

@@ -9,3 +9,5 @@ pub(crate) mod log_rate_limit;
 pub(crate) mod permission;
 #[cfg(feature = "client")]
 pub(crate) mod text_file;
+#[cfg(feature = "server")]
+pub(crate) mod units;

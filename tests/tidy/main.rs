@@ -12,13 +12,14 @@ fn root() -> &'static Path {
 }
 
 /// The modules of `src` and `src/util`, and the layer of each. A module depends on lower layers only.
-const MODULES: [(&str, u32); 30] = [
+const MODULES: [(&str, u32); 31] = [
     ("types", 0),
     ("histogram", 0),
     ("log_rate_limit", 0),
     ("feature_level", 0),
     ("fault_injection", 0),
     ("text_file", 0),
+    ("units", 0),
     ("access", 1),
     ("codec", 1),
     ("settings", 1),

@@ -12,6 +12,7 @@ use crate::cli::output::{Failure, Output, complain};
 use crate::cli::progress::Progress;
 use crate::cli::units::{exact_time, utc};
 use crate::client::Client;
+use crate::node::parse_millis;
 use crate::protocol::ArchiveStatus;
 use crate::settings::{ExtendedSettings, Setting, TargetName};
 use crate::types::{Index, PeerId};
@@ -26,7 +27,7 @@ struct Cluster {
     /// One or more peers of the cluster, separated by commas: name@host:port.
     peers: Peers,
     /// Timeout in milliseconds, for each request and for waiting for uploads.
-    #[arg(long, value_name = "MS", default_value_t = 60_000)]
+    #[arg(long, value_name = "MS", value_parser = parse_millis::<u64>, default_value_t = 60_000)]
     timeout_ms: u64,
     #[command(flatten)]
     identity: Identity,

@@ -36,6 +36,7 @@ use crate::cli::input::bytes_of;
 use crate::cli::output::{Failure, Output};
 use crate::description::UpgradeArgument;
 use crate::machine::Genesis;
+use crate::node::parse_size;
 use crate::raft::{Configuration, SnapshotMeta};
 use crate::settings::{Budgets, Settings};
 use crate::types::{ClusterId, Digest, LogPosition};
@@ -90,7 +91,7 @@ pub(in crate::cli) struct Check {
     #[arg(long, value_name = "N", default_value_t = Budgets::default().chunk_fuel)]
     chunk_fuel: u64,
     /// Linear memory of an instance in bytes.
-    #[arg(long, value_name = "N", default_value_t = Budgets::default().memory_bytes)]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size::<u64>, default_value_t = Budgets::default().memory_bytes)]
     memory_bytes: u64,
 }
 

@@ -7,21 +7,13 @@ use chrono::{DateTime, Days, FixedOffset, Local, MappedLocalTime, NaiveDate, Nai
 use crate::cli::output::Failure;
 use crate::history::Point;
 use crate::types::Index;
+use crate::util::units::{self, UnitError};
 
 const FORMS: &str = "write an entry's index (1234), a time (\"2026-03-01 14:30 +01:00\", \"14:30 UTC\", \"yesterday \
                      14:30\", @1772371800), \"10 minutes ago\" or latest";
 
 /// How far a time may be ahead of this computer's clock, which can differ from the cluster's.
 const MAX_AHEAD_MS: i64 = 60_000;
-
-const UNITS: [(&[&str], u64); 6] = [
-    (&["ms", "millisecond", "milliseconds"], 1),
-    (&["s", "sec", "secs", "second", "seconds"], 1_000),
-    (&["m", "min", "mins", "minute", "minutes"], 60_000),
-    (&["h", "hr", "hrs", "hour", "hours"], 3_600_000),
-    (&["d", "day", "days"], 86_400_000),
-    (&["w", "week", "weeks"], 604_800_000),
-];
 
 /// Parses a moment. A time without a zone is local.
 pub(in crate::cli) fn parse_moment(text: &str) -> Result<Point, String> {
@@ -50,7 +42,7 @@ pub(super) fn range_end(from: Option<Point>, to: Option<Point>) -> Result<Point,
 
 /// Parses a duration such as `7d`, `90 minutes`, `1.5h` or `1 day and 2 hours` into milliseconds.
 pub(in crate::cli) fn parse_duration(text: &str) -> Result<u64, String> {
-    duration(&normalized(text)).ok_or_else(|| "write a number with a unit, such as 90min, 12h, 7d or 4w".to_owned())
+    units::duration(text).map_err(|error| error.to_string())
 }
 
 /// Undoes what word processors and chat programs do to spaces and hyphens.
@@ -60,15 +52,21 @@ fn normalized(text: &str) -> String {
 }
 
 fn moment<Z: TimeZone>(text: &str, now: DateTime<Utc>, local: Result<&Z, String>) -> Result<Point, String> {
+    let written = text.trim_end_matches(|c: char| c.is_whitespace() || c == ',');
     let (text, now_ms) = (normalized(text), now.timestamp_millis());
     let time_ms = if matches!(&*text, "latest" | "now") {
         return Ok(Point::Latest);
     } else if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) {
         return text.parse().map(|index| Point::Index(Index(index))).map_err(|_| "no entry has that index".to_owned());
-    } else if let Some(since) = text.strip_suffix(" ago") {
-        now_ms.saturating_sub_unsigned(duration(since).ok_or(FORMS)?)
+    } else if text.ends_with(" ago") {
+        // The case of a unit matters.
+        match units::duration(written.trim_end_matches(char::is_alphabetic)) {
+            Ok(since_ms) => now_ms.saturating_sub_unsigned(since_ms),
+            Err(UnitError::NotDuration) => return Err(FORMS.to_owned()),
+            Err(error) => return Err(error.to_string()),
+        }
     } else if let Some(seconds) = text.strip_prefix('@') {
-        duration(&format!("{seconds}s")).and_then(|ms| ms.try_into().ok()).ok_or(FORMS)?
+        units::duration(&format!("{seconds}s")).ok().and_then(|ms| ms.try_into().ok()).ok_or(FORMS)?
     } else {
         match split_zone(&text)? {
             (rest, Some(zone)) => date_and_time(rest, now, &zone)?,
@@ -80,26 +78,6 @@ fn moment<Z: TimeZone>(text: &str, now: DateTime<Utc>, local: Result<&Z, String>
         return Err(format!("that is {}, which is in the future: {hint}", Point::Time(time_ms.unsigned_abs())));
     }
     Ok(Point::Time(time_ms.max(0).unsigned_abs()))
-}
-
-fn duration(text: &str) -> Option<u64> {
-    // A comma has become a space, and it could have been a decimal one or a separator of thousands.
-    let is_split_number = |three: &[u8]| three[0].is_ascii_digit() && three[1] == b' ' && three[2].is_ascii_digit();
-    if text.as_bytes().windows(3).any(is_split_number) {
-        return None;
-    }
-    let words =
-        text.split(' ').filter(|word| *word != "and").map(|word| if matches!(word, "a" | "an") { "1" } else { word });
-    let (text, mut total_ms) = (words.collect::<String>(), 0.0);
-    let mut rest = Some(text.as_str()).filter(|text| !text.is_empty())?;
-    while !rest.is_empty() {
-        let (number, after) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit() && c != '.')?);
-        let (unit, after) = after.split_at(after.find(|c: char| c.is_ascii_digit()).unwrap_or(after.len()));
-        let (_, unit_ms) = UNITS.iter().find(|(names, _)| names.contains(&unit))?;
-        total_ms += number.parse::<f64>().ok()? * *unit_ms as f64;
-        rest = after;
-    }
-    Some(total_ms.round() as u64)
 }
 
 /// Splits off `Z`, `UTC`, `GMT`, or an offset such as `+01:00`, `-0500` or `UTC+1`.
@@ -200,13 +178,13 @@ mod tests {
             "10 ago",
             "1,5 hours ago",
             "1 30 min ago",
-            "2 months ago",
             "2026-02-30",
             "-5",
             "é+é",
         ] {
             assert!(parsed(text).unwrap_err().starts_with("write an entry's index"), "{text}");
         }
+        assert!(["1M ago", "2 months ago"].iter().all(|text| parsed(text).unwrap_err().contains("number of days")));
         assert!(parsed("2026-03-01 10:00 CST").unwrap_err().contains("set TZ"));
         assert!(["", "UTC", "CET-1CEST,M3.5.0,M10.5.0/3"].into_iter().all(is_known_zone));
         assert!(!["Europe/Berlim", "Berlin", "Etc/GMT+31"].into_iter().any(is_known_zone));

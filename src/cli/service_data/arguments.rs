@@ -11,6 +11,7 @@ use crate::cli::connect::{Identity, Peers};
 use crate::cli::output::Failure;
 use crate::client::{Client, DataDownload};
 use crate::description::{Description, Table};
+use crate::node::parse_millis;
 use crate::protocol::DataRead;
 
 /// The name of standard input and standard output.
@@ -37,7 +38,7 @@ pub(super) struct Source {
     /// One or more peers of the cluster, separated by commas: name@host:port.
     pub(super) peers: Peers,
     /// Timeout of each request in milliseconds.
-    #[arg(long, value_name = "MS", default_value_t = 60_000)]
+    #[arg(long, value_name = "MS", value_parser = parse_millis::<u64>, default_value_t = 60_000)]
     timeout_ms: u64,
     #[command(flatten)]
     pub(super) identity: Identity,

@@ -5,6 +5,7 @@
 mod cli_page;
 mod constants;
 mod limits_page;
+mod units;
 
 use std::path::Path;
 

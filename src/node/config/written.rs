@@ -9,44 +9,31 @@ use clap::builder::{PathBufValueParser, TypedValueParser};
 use serde::{Deserialize, Deserializer};
 
 use crate::node::config::Isolation;
-
-/// Units of time, in milliseconds.
-const TIMES: &[(&str, u64)] = &[("ms", 1), ("s", 1_000), ("m", 60_000), ("min", 60_000), ("h", 3_600_000)];
-
-/// Units of size, in bytes. Single letters are binary units, as in systemd.
-const SIZES: &[(&str, u64)] = &[
-    ("b", 1),
-    ("kib", 1 << 10),
-    ("mib", 1 << 20),
-    ("gib", 1 << 30),
-    ("tib", 1 << 40),
-    ("k", 1 << 10),
-    ("m", 1 << 20),
-    ("g", 1 << 30),
-    ("t", 1 << 40),
-    ("kb", 1_000),
-    ("mb", 1_000_000),
-    ("gb", 1_000_000_000),
-    ("tb", 1_000_000_000_000),
-];
-
-/// An `f64` represents every integer up to this value exactly.
-const MAX_ROUNDED: f64 = (1_u64 << 53) as f64;
+use crate::util::units::{self, UnitError};
 
 /// Parses a duration into milliseconds.
-pub(crate) fn millis<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
-    scaled(text, TIMES)
-        .ok_or_else(|| format!("'{text}' is not a duration: write milliseconds (500) or a unit (\"500ms\")"))
+pub(crate) fn duration<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
+    units::millis(plain(text)).and_then(narrow).map_err(|error| format!("'{text}' is not a duration: {error}"))
+}
+
+/// Parses one of a node's timeouts. None of them lasts months, so `M` means minutes.
+pub(super) fn millis<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
+    duration(text).or_else(|error| duration(&text.replace('M', "m")).map_err(|_| error))
 }
 
 /// Parses a size into bytes.
 pub(crate) fn size<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
-    scaled(text, SIZES).ok_or_else(|| format!("'{text}' is not a size: write bytes (67108864) or a unit (\"64MiB\")"))
+    units::size(plain(text)).and_then(narrow).map_err(|error| format!("'{text}' is not a size: {error}"))
 }
 
 /// Parses a number without a unit.
 pub(super) fn number<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
-    scaled(text, &[]).ok_or_else(|| format!("'{text}' is not a valid number for this setting: write it like 4"))
+    let number = units::integer(plain(text)).and_then(|number| narrow(number).ok());
+    number.ok_or_else(|| format!("'{text}' is not a valid number for this setting: write it like 4"))
+}
+
+fn narrow<T: TryFrom<u64>>(value: u64) -> Result<T, UnitError> {
+    T::try_from(value).map_err(|_| UnitError::TooLarge)
 }
 
 /// Parses a boolean.
@@ -82,30 +69,6 @@ fn plain(text: &str) -> &str {
     let text = text.trim();
     let inside = |(left, right)| text.strip_prefix(left)?.strip_suffix(right);
     QUOTES.into_iter().find_map(inside).unwrap_or(text).trim()
-}
-
-/// Parses an integer, or a number with one of these units.
-fn scaled<T: TryFrom<u64>>(text: &str, units: &[(&str, u64)]) -> Option<T> {
-    let text = plain(text).replace('_', "").to_ascii_lowercase();
-    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
-    let factor = match unit.trim() {
-        "" => 1,
-        unit => units.iter().find(|(name, _)| *name == unit)?.1,
-    };
-    let value = match number.parse::<u64>() {
-        Ok(whole) => whole.checked_mul(factor)?,
-        Err(_) if factor > 1 && number.contains('.') && !may_be_grouped(number) => {
-            let value = number.parse::<f64>().ok()? * factor as f64;
-            (value < MAX_ROUNDED).then_some(value.round() as u64)?
-        }
-        Err(_) => return None,
-    };
-    T::try_from(value).ok()
-}
-
-/// Whether the point could be a thousands separator. 1.500 means different numbers in different locales.
-fn may_be_grouped(number: &str) -> bool {
-    number.split_once('.').is_some_and(|(whole, rest)| !whole.is_empty() && whole != "0" && rest.len() == 3)
 }
 
 /// Interprets a path as a shell would: trims spaces and expands `~` and variables. A file or directory that exists
@@ -219,7 +182,7 @@ mod tests {
 
     #[test]
     fn numbers_have_units_as_people_write_them() {
-        for (text, expected) in [("500", 500), (" 500ms", 500), ("0.5 s", 500), ("10min", 600_000), ("\"2s\"", 2_000)] {
+        for (text, expected) in [("500", 500), (" 500ms", 500), ("0.5 s", 500), ("10M", 600_000), ("\"2s\"", 2_000)] {
             assert_eq!(millis(text), Ok(expected), "{text}");
         }
         for (text, expected) in

@@ -18,7 +18,7 @@ pub use crate::node::config::issuers::Issuers;
 pub use crate::node::config::origins::Origins;
 use crate::node::config::written::{self, in_file};
 pub(crate) use crate::node::config::written::{
-    millis as parse_millis, path_parser, size as parse_size, switch as parse_switch,
+    duration as parse_millis, path_parser, size as parse_size, switch as parse_switch,
 };
 use crate::node::config::{Config, ConfigError, HttpConfig, HttpTls, Isolation, Listen, LogFormat, Tuning};
 use crate::node::offline::inspect::default_snapshot_dir;
