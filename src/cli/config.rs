@@ -45,6 +45,7 @@ impl ConfigCommand {
                 let is_running = Node::check(&config).map_err(|error| Failure::usage(error.to_string()))?;
                 let mut warnings = config.credentials.warnings(SystemTime::now());
                 warnings.extend(options.warning(&config.node).map(str::to_owned));
+                warnings.extend(options.target_warnings());
                 warnings.iter().for_each(|warning| complain(format_args!("warning: {warning}")));
                 let Config { node, http, log_dir, snapshot_dir, tuning, .. } = config;
                 let target = |(name, location)| format!("archive_targets.{name} = \"{location}\"\n");

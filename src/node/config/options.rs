@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::archive::Location;
 use crate::node::config::archive_targets::TargetLocations;
 use crate::types::NodeAddr;
 
@@ -43,6 +44,21 @@ impl NodeOptions {
     #[must_use]
     pub fn ready_grace(self, ready_grace: Duration) -> Self {
         Self { ready_grace, ..self }
+    }
+
+    /// Describes the archive targets that should be directories, and are not. Blocks on the file system.
+    pub(crate) fn target_warnings(&self) -> Vec<String> {
+        let warning = |(name, location): (_, &Location)| {
+            let Location::Directory(path) = location else { return None };
+            let advice = if path.to_string_lossy().contains(':') {
+                "write a bucket as s3://bucket/prefix, and a network file system as its mount point"
+            } else {
+                "create or mount it"
+            };
+            (!path.is_dir())
+                .then(|| format!("the archive target '{name}' is {location}, which is not a directory: {advice}"))
+        };
+        self.archive_targets.iter().filter_map(warning).collect()
     }
 
     /// What is probably a mistake, for the node with this address.

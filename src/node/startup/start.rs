@@ -68,6 +68,7 @@ pub(in crate::node) async fn run(
     let (store, peers) = open_store_with_retry(&config, &events).await?;
     let (node, credentials) = (config.node.clone(), config.credentials.clone());
     let min_free_bytes = config.tuning.min_free_bytes;
+    warn_of_targets(options.clone());
     let discovery = Discovery::new(&node, &options, hints::open(HintFile::in_dir(&config.log_dir), !peers.is_empty()));
     let archiving = Archiving::new(options.archive_targets, store.clone(), min_free_bytes, events.clone());
     let watching_disk = disk_space::watch(store.clone(), min_free_bytes, Arc::clone(&archiving), events.clone());
@@ -342,4 +343,11 @@ mod tests {
             assert_eq!(map_in_parallel(items.clone(), |item| item), items);
         }
     }
+}
+
+/// Looks at the archive targets on a thread of its own, since an unreachable network file system blocks.
+fn warn_of_targets(options: NodeOptions) {
+    let look = move || options.target_warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
+    // Without the thread, archiving reports the problem when it first uses the target.
+    let _ = std::thread::Builder::new().name("archive-targets".to_owned()).spawn(look);
 }

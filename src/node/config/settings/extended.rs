@@ -106,6 +106,31 @@ mod tests {
     }
 
     #[test]
+    fn a_setting_below_a_table_is_an_error() {
+        for (text, expected) in [
+            ("[archive_targets]\nnas = '/'\ncrl = 'crl.pem'", "`crl` is inside the table [archive_targets]"),
+            ("[archive_targets]\nseed_nodes = ['a:1']", "`seed_nodes` is inside"),
+            ("[archive_targets]\nretention = '30d'", "zraft archive on"),
+            ("[archive_targets]\nregion = 'eu'", "region=NAME"),
+            ("[http_issuers.a]\nca = 'ca.pem'\nquiesce = false", "`quiesce` is inside the table [http_issuers.a]"),
+            ("[http_issuers.a.required_claims]\ncrl = 'crl.pem'", "as \"/crl\""),
+        ] {
+            let error = load(text).unwrap_err().to_string();
+            assert!(error.contains(expected), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_target_that_is_no_directory_gets_a_warning() {
+        let warnings = |target| load(&format!("archive_targets.nas = '{target}'")).unwrap().target_warnings().concat();
+        assert_eq!(["/", "s3://bucket"].map(warnings), ["", ""]);
+        assert!(warnings("/dev/null").contains("create or mount it"));
+        assert!(
+            ["s3:/backups/zraft", "s3:backups", "nas01:/export"].map(warnings).iter().all(|it| it.contains("s3://"))
+        );
+    }
+
+    #[test]
     fn added_settings_share_the_file_with_the_others() {
         for seeds in [r#"["a:1", "b:2"]"#, r#""a:1, b:2""#] {
             let options = load(&format!("quiesce = false\nseed_nodes = {seeds}\nready_grace_ms = '2s'")).unwrap();

@@ -4,6 +4,7 @@
 //! New settings go into `extended`, and into `docs/reference/settings.md` and `docs/zraft.toml`; a test checks both.
 
 pub(in crate::node) mod extended;
+mod misplaced;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
@@ -229,6 +230,10 @@ impl Settings {
             let (path, key) = (path.to_owned(), key.clone());
             return Err(ConfigError::UnknownKey { path, suggestion: most_similar(&key, known), key });
         }
+        if let Some(reason) = misplaced::find(&table, &known) {
+            return Err(invalid(reason));
+        }
+
         // Parse the text again instead of converting the table, so that errors have line numbers.
         let wrong_value = |mut error: toml::de::Error| {
             error.set_input(Some(&text));

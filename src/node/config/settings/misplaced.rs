@@ -1,0 +1,52 @@
+//! Finds settings that are in the wrong table of a configuration file.
+//!
+//! In TOML, a line that is appended to a file belongs to the file's last table. Tables whose keys are chosen by the
+//! operator would accept it, and a setting such as `crl` would silently have no effect.
+
+use toml::{Table, Value};
+
+/// Operators expect these beside the targets, but each cluster has its own.
+const ARCHIVE_SETTINGS: [&str; 6] =
+    ["retention", "retention_ms", "archive_retention", "interval", "interval_ms", "archive_interval"];
+
+/// These belong in the URL of a target, or in the environment.
+const STORE_OPTIONS: [&str; 4] = ["endpoint", "region", "access_key_id", "secret_access_key"];
+
+/// Explains the first key that is misplaced. `settings` are the keys of the top level.
+pub(super) fn find(file: &Table, settings: &[String]) -> Option<String> {
+    let not_on_top = |key: &str, table: &str| {
+        format!("the setting `{key}` is inside the table [{table}], where it has no effect: move it above all tables")
+    };
+
+    for (key, _) in entries(file.get("archive_targets")) {
+        if settings.contains(key) {
+            return Some(format!("{}, or rename the target", not_on_top(key, "archive_targets")));
+        }
+        if ARCHIVE_SETTINGS.contains(&key.as_str()) {
+            return Some(format!("`{key}` is not a target: set it for each cluster, with `zraft archive on`"));
+        }
+        if STORE_OPTIONS.contains(&key.as_str()) {
+            return Some(format!(
+                "`{key}` is not a target: write s3://BUCKET?endpoint=URL&region=NAME, and put credentials into the \
+                 environment"
+            ));
+        }
+    }
+
+    for (name, issuer) in entries(file.get("http_issuers")) {
+        let table = format!("http_issuers.{}", name.escape_debug());
+        // An issuer has a `ca` of its own.
+        if let Some((key, _)) = entries(Some(issuer)).find(|(key, _)| settings.contains(key) && *key != "ca") {
+            return Some(not_on_top(key, &table));
+        }
+        if let Some((key, _)) = entries(issuer.get("required_claims")).find(|(key, _)| settings.contains(key)) {
+            let problem = not_on_top(key, &format!("{table}.required_claims"));
+            return Some(format!("{problem}, or write a claim of that name as \"/{key}\""));
+        }
+    }
+    None
+}
+
+fn entries(table: Option<&Value>) -> impl Iterator<Item = (&String, &Value)> {
+    table.and_then(Value::as_table).into_iter().flatten()
+}
