@@ -33,8 +33,8 @@ pub struct Issuers(BTreeMap<String, IssuerSettings>);
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default, expecting = "a table with the settings of an issuer, in [http_issuers.NAME]")]
 struct IssuerSettings {
-    #[serde(deserialize_with = "in_file::parsed")]
-    issuer: Option<String>,
+    #[serde(deserialize_with = "in_file::strings")]
+    issuer: Vec<String>,
     #[serde(deserialize_with = "in_file::path")]
     keys: Option<PathBuf>,
     #[serde(deserialize_with = "in_file::parsed")]
@@ -82,7 +82,7 @@ impl Issuers {
         }
         // A token must belong to exactly one issuer, or its client would have two names.
         let mut names_by_iss: BTreeMap<_, _> =
-            rules.iter().map(|rules| (rules.issuer.clone(), DEFAULT_ISSUER.to_owned())).collect();
+            rules.iter().filter_map(|rules| Some((rules.issuer.clone()?, DEFAULT_ISSUER.to_owned()))).collect();
         let mut issuers = Vec::new();
         for (name, settings) in self.0 {
             let invalid = |reason| invalid(format!("as written for '{}'", name.escape_debug()), reason);
@@ -92,9 +92,10 @@ impl Issuers {
                 ));
             }
             let issuer = settings.into_issuer(&name).map_err(invalid)?;
-            if let Some(other) = names_by_iss.insert(issuer.iss.clone(), name.clone()) {
+            if let Some(other) = issuer.iss.iter().find_map(|iss| names_by_iss.get(iss)) {
                 return Err(invalid(format!("'{other}' has the same `issuer`; join them, and list all `audiences`")));
             }
+            names_by_iss.extend(issuer.iss.iter().map(|iss| (iss.clone(), name.clone())));
             issuers.push(issuer);
         }
         Ok(TokenKeys::of_issuers(rules, issuers))
@@ -106,7 +107,7 @@ impl IssuerSettings {
         if !is_name(name) {
             return Err(format!("a name has 1 to {} letters, digits, '-', '_' or '.'", AccessList::MAX_NAME_LEN));
         }
-        if self.issuer.is_none() && name != DEFAULT_ISSUER {
+        if self.issuer.is_empty() && name != DEFAULT_ISSUER {
             return Err("`issuer` is missing: set it to the claim `iss` of the tokens".to_owned());
         }
         let source = self.key_source()?;
@@ -134,7 +135,7 @@ impl IssuerSettings {
             }
             return Ok(KeySource::File(path.clone()));
         }
-        let (url, discovered_issuer) = match (&self.keys_url, &self.issuer) {
+        let (url, discovered_issuer) = match (&self.keys_url, self.issuer.first()) {
             (Some(url), _) => (url.clone(), None),
             (None, Some(issuer)) => {
                 let advice = |reason| format!("{reason}; fix `issuer`, or set `keys` or `keys_url`");
@@ -182,7 +183,7 @@ mod tests {
     #[test]
     fn an_issuer_is_printed_the_way_it_is_read() {
         let text = r#"{
-            "a.b" = { issuer = "https://a.example/", audiences = ["x", "y"], refresh_ms = "1min", ca = "ca.pem" },
+            "a.b" = { issuer = ["https://a.example/", "a.example"], audiences = ["x", "y"], refresh_ms = "1min", ca = "ca.pem" },
             b = { issuer = "b", keys_url = "http://[::1]:8080/keys?v=1", client_claim = "email" },
             default = { keys = "keys.json", required_claims = { "/a/b" = [1, "two"], verified = true } },
         }"#;
@@ -210,7 +211,7 @@ mod tests {
             (r#"{ a = { issuer = "i", keys = "k", required_claims = { a.b = 1 } } }"#, "nested claim"),
             (r#"{ a = { issuer = "i", keys = "k", required_claims = { a = [] } } }"#, "required claim 'a'"),
             (r#"{ a = { issuer = "i", keys = "k" }, b = { issuer = "i", keys = "l" } }"#, "'a' has the same `issuer`"),
-            (r#"{ a = { issuer = "own", keys = "k" } }"#, "'default' has the same `issuer`"),
+            (r#"{ a = { issuer = ["i", "own"], keys = "k" } }"#, "'default' has the same `issuer`"),
             (r#"{ default = { keys = "k" } }"#, "`http_token_keys` describes"),
         ] {
             let error = issuers(text, Some(rules.clone())).unwrap_err();

@@ -170,6 +170,15 @@ pub(super) mod in_file {
         read(from, super::parsed)
     }
 
+    /// Reads one string, or an array of them.
+    pub(in crate::node) fn strings<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
+        let values = match toml::Value::deserialize(from)? {
+            toml::Value::Array(values) => values,
+            value => vec![value],
+        };
+        values.into_iter().filter_map(|value| parsed(value).map_err(serde::de::Error::custom).transpose()).collect()
+    }
+
     /// Reads the path verbatim. [`path_in`] resolves it.
     pub(in crate::node) fn path<'de, D: Deserializer<'de>>(from: D) -> Result<Option<PathBuf>, D::Error> {
         read(from, |text| Ok(PathBuf::from(text)))

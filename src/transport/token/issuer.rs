@@ -22,8 +22,8 @@ pub(crate) const DEFAULT_CLIENT_CLAIM: &str = "sub";
 pub(crate) struct Issuer {
     /// A plain name, which prefixes the names of the issuer's clients.
     pub(crate) name: String,
-    /// The `iss` claim of its tokens. If `None`, this issuer handles all tokens that match no other issuer.
-    pub(crate) iss: Option<String>,
+    /// The values of `iss` in its tokens. If there are none, this issuer handles all tokens that match no other issuer.
+    pub(crate) iss: Vec<String>,
     pub(crate) source: KeySource,
     /// A token must name one of these audiences. If the list is empty, the token must have no audience.
     pub(crate) audiences: Vec<String>,
@@ -45,7 +45,7 @@ impl Issuer {
     pub(super) fn of_rules(rules: &TokenRules) -> Self {
         Self {
             name: DEFAULT_ISSUER.to_owned(),
-            iss: rules.issuer.clone(),
+            iss: rules.issuer.iter().cloned().collect(),
             source: KeySource::File(rules.keys.clone()),
             audiences: rules.audience.iter().cloned().collect(),
             client_claim: DEFAULT_CLIENT_CLAIM.to_owned(),
@@ -62,7 +62,7 @@ impl Issuer {
 
     /// Whether this value of the claim `iss` names this issuer.
     pub(super) fn is_named_by(&self, iss: &Value) -> bool {
-        self.iss.as_ref().is_some_and(|own| values(iss).iter().any(|value| value == own))
+        self.iss.iter().any(|own| values(iss).iter().any(|value| value == own))
     }
 
     /// The checks that `jsonwebtoken` performs: validity period, issuer and audience.
@@ -71,8 +71,8 @@ impl Issuer {
         validation.leeway = LEEWAY_S;
         validation.validate_nbf = true;
         let mut required = vec!["exp"];
-        if let Some(iss) = &self.iss {
-            validation.set_issuer(&[iss]);
+        if !self.iss.is_empty() {
+            validation.set_issuer(&self.iss);
             required.push("iss");
         }
         if !self.audiences.is_empty() {
@@ -118,7 +118,11 @@ impl fmt::Display for Issuer {
             ("client_claim", json!(client_claim)),
             ("required_claims", json!(required_claims)),
         ]);
-        table.extend(iss.as_ref().map(|iss| ("issuer", json!(iss))));
+        table.extend(match iss.as_slice() {
+            [] => None,
+            [only] => Some(("issuer", json!(only))),
+            several => Some(("issuer", json!(several))),
+        });
         match source {
             KeySource::File(keys) => table.extend([("keys", path(keys))]),
             KeySource::Remote(RemoteKeys { url, discovered_issuer, ca, refresh }) => {

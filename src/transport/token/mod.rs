@@ -264,7 +264,7 @@ impl TokenKeys {
         let claims = jsonwebtoken::dangerous::insecure_decode_claims::<Value>(token);
         let claims = claims.map_err(|_| TokenError::Malformed)?;
         let named = self.issuers().position(|issuer| issuer.is_named_by(&claims["iss"]));
-        let Some(at) = named.or_else(|| self.issuers().position(|issuer| issuer.iss.is_none())) else {
+        let Some(at) = named.or_else(|| self.issuers().position(|issuer| issuer.iss.is_empty())) else {
             return Err(if claims["iss"].is_null() { TokenError::Claim("iss".to_owned()) } else { TokenError::Issuer });
         };
         // The library fails to parse `none` and other algorithms that are not signatures.

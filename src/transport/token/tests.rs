@@ -206,6 +206,16 @@ fn every_subject_of_every_issuer_is_a_client_of_its_own() {
 }
 
 #[test]
+fn all_spellings_of_an_issuer_name_the_same_client() {
+    let key = TestKey::new("key");
+    let spellings = ["https://one.example", "one.example"];
+    let keys = accepting([(Issuer { iss: spellings.map(str::to_owned).into(), ..named("one") }, &key_set(&[&key]))]);
+    for iss in spellings {
+        assert_eq!(client(&keys, &key.sign(json!({ "iss": iss, "sub": "a" }))), Ok("one#a".to_owned()));
+    }
+}
+
+#[test]
 fn a_key_signs_only_for_its_own_issuer() {
     let (own, other) = (TestKey::new("key"), TestKey::new("key"));
     let keys = accepting([(named("one"), &key_set(&[&own])), (named("two"), &key_set(&[&other]))]);

@@ -13,7 +13,8 @@ const KEY_IS_GONE: &str = "the key that signed the token is no longer accepted";
 
 fn tokens(source: KeySource) -> Tokens {
     let (name, client_claim) = ("login".to_owned(), "sub".to_owned());
-    let issuer = Issuer { name, iss: None, source, audiences: Vec::new(), client_claim, required_claims: [].into() };
+    let issuer =
+        Issuer { name, iss: Vec::new(), source, audiences: Vec::new(), client_claim, required_claims: [].into() };
     Tokens::new(TokenKeys::of_issuers(None, vec![issuer]))
 }
 
