@@ -61,6 +61,12 @@ pub(super) enum Refusal {
     NoIssuers,
     #[error(transparent)]
     Invalid(#[from] TokenError),
+    /// Holds the token's `iss` in JSON.
+    #[error(
+        "the token has another issuer than this node accepts: its `iss` is {0:.256}, which must equal \
+         `http_token_issuer` or an `issuer` in `http_issuers`, including any trailing slash"
+    )]
+    UnknownIssuer(String),
     /// The named issuer might have the token's key, but its keys cannot be fetched right now.
     #[error(
         "this node does not know the token's key, and cannot fetch the keys of the issuer '{0}' now; see the node's log"
@@ -74,7 +80,7 @@ impl Tokens {
         Self(keys.map(|initial| {
             let keys = watch::Sender::new(initial.clone());
             let sources = initial.issuers().enumerate().map(|(position, issuer)| {
-                let keys = IssuerKeys { name: issuer.name.clone(), position, all: keys.clone() };
+                let keys = IssuerKeys::new(issuer.name.clone(), position, keys.clone());
                 match &issuer.source {
                     KeySource::File(path) => Source::File(path.clone(), keys),
                     KeySource::Remote(remote) => Source::Remote(Arc::new(Fetcher::new(remote.clone(), keys))),
@@ -89,13 +95,13 @@ impl Tokens {
         let shared = self.0.as_ref().ok_or(Refusal::NoIssuers)?;
         let checked = shared.check(token, now_s());
         let Some(fetcher) = checked.as_ref().err().and_then(|error| shared.fetcher_for(token, error)) else {
-            return Ok(checked?);
+            return checked.map_err(|error| shared.refusal(token, error));
         };
         let has_key = || !shared.check(token, now_s()).is_err_and(|error| shared.fetcher_for(token, &error).is_some());
         if !fetcher.refresh(has_key).await {
             return Err(Refusal::KeysUnavailable(fetcher.issuer().to_owned()));
         }
-        Ok(shared.check(token, now_s())?)
+        shared.check(token, now_s()).map_err(|error| shared.refusal(token, error))
     }
 
     /// Keeps the keys up to date, until the listener stops.
@@ -137,6 +143,16 @@ impl Shared {
         }
         cache.insert(digest, valid.clone());
         Ok(valid)
+    }
+
+    /// A token with a mistaken `iss` is tried with the keys of the default issuer, whose errors would mislead.
+    fn refusal(&self, token: &str, error: TokenError) -> Refusal {
+        if matches!(error, TokenError::Issuer | TokenError::Algorithm(_) | TokenError::Signature)
+            && let Some(iss) = self.keys.borrow().unknown_iss(token)
+        {
+            return Refusal::UnknownIssuer(iss.to_string());
+        }
+        error.into()
     }
 
     /// Returns the fetcher that might find the key of a token that was rejected with this error.

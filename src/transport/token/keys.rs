@@ -18,6 +18,11 @@ pub(super) const MAX_KEY_SET_BYTES: usize = 1 << 20;
 /// Maximum number of keys per issuer.
 const MAX_KEYS: usize = 100;
 
+/// Maximum number of skipped keys that are reported.
+const MAX_SKIPPED: usize = 8;
+
+const UNSUPPORTED_TYPE: &str = "is not an Ed25519, P-256 or RSA key";
+
 const RSA: &str = "1.2.840.113549.1.1.1";
 const ELLIPTIC_CURVE: &str = "1.2.840.10045.2.1";
 const P256: &str = "1.2.840.10045.3.1.7";
@@ -25,7 +30,14 @@ const ED25519: &str = "1.3.101.112";
 
 /// The public keys of one issuer. An empty set accepts nothing.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct KeySet(pub(super) Vec<PublicKey>);
+pub(crate) struct KeySet {
+    pub(super) usable: Vec<PublicKey>,
+    /// Names the other keys, up to [`MAX_SKIPPED`], each with the reason.
+    skipped: Vec<String>,
+}
+
+/// A key, or its name and the reason why it is skipped.
+type ParsedKey = Result<PublicKey, String>;
 
 /// A public key that verifies tokens.
 #[derive(Clone, Debug)]
@@ -50,10 +62,11 @@ impl KeySet {
         }
         let text = text_file::decode(bytes)?;
         let keys = if text.trim_start().starts_with('{') { from_jwks(&text)? } else { from_pem(bytes)? };
-        if !keys.is_empty() && keys.iter().all(Option::is_none) {
-            return Err("it has no Ed25519, P-256 or RSA key for signatures".to_owned());
+        let set = Self::of_usable(keys)?;
+        if set.usable.is_empty() && !set.skipped.is_empty() {
+            return Err(format!("it has no Ed25519, P-256 or RSA key for signatures: {}", set.skipped()));
         }
-        Self::of_usable(keys)
+        Ok(set)
     }
 
     /// Parses the JSON Web Key Set that an issuer publishes. Unsupported keys are skipped, even if none remain.
@@ -61,21 +74,27 @@ impl KeySet {
         Self::of_usable(from_jwks(&text_file::decode(bytes)?)?)
     }
 
-    fn of_usable(keys: Vec<Option<PublicKey>>) -> Result<Self, String> {
-        let keys: Vec<_> = keys.into_iter().flatten().collect();
-        if keys.len() > MAX_KEYS {
+    fn of_usable(keys: Vec<ParsedKey>) -> Result<Self, String> {
+        let skipped = keys.iter().filter_map(|key| key.as_ref().err()).take(MAX_SKIPPED).cloned().collect();
+        let usable: Vec<_> = keys.into_iter().flatten().collect();
+        if usable.len() > MAX_KEYS {
             return Err(format!("it has more than {MAX_KEYS} keys"));
         }
-        Ok(Self(keys))
+        Ok(Self { usable, skipped })
     }
 
     pub(crate) fn count(&self) -> usize {
-        self.0.len()
+        self.usable.len()
+    }
+
+    /// Says which keys were skipped, and why. Empty if none was.
+    pub(crate) fn skipped(&self) -> String {
+        self.skipped.join("; ")
     }
 
     /// The names of the keys' algorithms.
     pub(super) fn algorithms(&self) -> String {
-        let mut names: Vec<_> = self.0.iter().map(|key| format!("{:?}", key.algorithm)).collect();
+        let mut names: Vec<_> = self.usable.iter().map(|key| format!("{:?}", key.algorithm)).collect();
         names.sort_unstable();
         names.dedup();
         names.join(", ")
@@ -99,8 +118,7 @@ impl PartialEq for PublicKey {
     }
 }
 
-/// Returns `None` for each key that cannot be used.
-fn from_jwks(text: &str) -> Result<Vec<Option<PublicKey>>, String> {
+fn from_jwks(text: &str) -> Result<Vec<ParsedKey>, String> {
     let set: Value = serde_json::from_str(text).map_err(|error| format!("it is not JSON: {error}"))?;
     let keys = match &set["keys"] {
         Value::Array(keys) => keys.clone(),
@@ -108,24 +126,32 @@ fn from_jwks(text: &str) -> Result<Vec<Option<PublicKey>>, String> {
         Value::Null if set.get("kty").is_some() => vec![set],
         _ => return Err("it is not a JSON Web Key Set: the member 'keys' is missing".to_owned()),
     };
-    Ok(keys.into_iter().map(|key| from_jwk(&serde_json::from_value(key).ok()?)).collect())
+    let parse = |key: Value| {
+        let name = format!("the key {:.64} (alg {:.16})", key["kid"].to_string(), key["alg"].to_string());
+        from_jwk(key).map_err(|reason| format!("{name} {reason}"))
+    };
+    Ok(keys.into_iter().map(parse).collect())
 }
 
-fn from_jwk(jwk: &Jwk) -> Option<PublicKey> {
+fn from_jwk(key: Value) -> Result<PublicKey, &'static str> {
+    let jwk: Jwk = serde_json::from_value(key).map_err(|_| "is malformed, or of an unknown type")?;
     let algorithm = match &jwk.algorithm {
         AlgorithmParameters::RSA(_) => Algorithm::RS256,
         AlgorithmParameters::EllipticCurve(key) if key.curve == EllipticCurve::P256 => Algorithm::ES256,
         AlgorithmParameters::OctetKeyPair(key) if key.curve == EllipticCurve::Ed25519 => Algorithm::EdDSA,
-        _ => return None,
+        _ => return Err(UNSUPPORTED_TYPE),
     };
-    let is_for_signatures = matches!(jwk.common.public_key_use, None | Some(PublicKeyUse::Signature));
-    let is_for_algorithm = jwk.common.key_algorithm.is_none_or(|meant| meant == KeyAlgorithm::from(algorithm));
-    let key = DecodingKey::from_jwk(jwk).ok()?;
-    (is_for_signatures && is_for_algorithm).then(|| PublicKey::new(jwk.common.key_id.clone(), algorithm, key))
+    if !matches!(jwk.common.public_key_use, None | Some(PublicKeyUse::Signature)) {
+        return Err("is not for signatures");
+    }
+    if jwk.common.key_algorithm.is_some_and(|meant| meant != KeyAlgorithm::from(algorithm)) {
+        return Err("is not for EdDSA, ES256 or RS256");
+    }
+    let key = DecodingKey::from_jwk(&jwk).map_err(|_| "is not encoded in base64url without padding")?;
+    Ok(PublicKey::new(jwk.common.key_id, algorithm, key))
 }
 
-/// Returns `None` for each key that cannot be used.
-fn from_pem(bytes: &[u8]) -> Result<Vec<Option<PublicKey>>, String> {
+fn from_pem(bytes: &[u8]) -> Result<Vec<ParsedKey>, String> {
     let pem = text_file::decode_pem(bytes)?;
     if pem.contains("PRIVATE KEY-----") {
         return Err("it has a private key, which no node may have: give it the public key".to_owned());
@@ -133,7 +159,8 @@ fn from_pem(bytes: &[u8]) -> Result<Vec<Option<PublicKey>>, String> {
     let mut keys = Vec::new();
     for der in SubjectPublicKeyInfoDer::pem_slice_iter(pem.as_bytes()) {
         let der = der.map_err(|_| "it is not complete PEM: copy the file again".to_owned())?;
-        keys.push(from_der(&der).map(|(algorithm, key)| PublicKey::new(None, algorithm, key)));
+        let key = from_der(&der).ok_or_else(|| format!("key number {} {UNSUPPORTED_TYPE}", keys.len() + 1));
+        keys.push(key.map(|(algorithm, key)| PublicKey::new(None, algorithm, key)));
     }
     if keys.is_empty() {
         return Err("it is neither a JSON Web Key Set nor a public key in PEM (BEGIN PUBLIC KEY)".to_owned());

@@ -210,7 +210,7 @@ impl TokenKeys {
 
     /// Whether this key is still trusted.
     pub(crate) fn has(&self, key: KeyRef) -> bool {
-        self.issuers[key.issuer].1.0.iter().any(|known| known.fingerprint == key.fingerprint)
+        self.issuers[key.issuer].1.usable.iter().any(|known| known.fingerprint == key.fingerprint)
     }
 
     /// Verifies a token. This takes on the order of 100 µs, so cache the result.
@@ -226,10 +226,10 @@ impl TokenKeys {
         ring_provider::install();
         let (at, Header { alg, kid, .. }) = self.find_issuer(token)?;
         let (issuer, set) = &self.issuers[at];
-        if set.0.is_empty() {
+        if set.usable.is_empty() {
             return Err(TokenError::NoKeys(issuer.name.clone()));
         }
-        let mut keys = set.0.iter().filter(|key| key.algorithm == alg).peekable();
+        let mut keys = set.usable.iter().filter(|key| key.algorithm == alg).peekable();
         if keys.peek().is_none() {
             return Err(TokenError::Algorithm(set.algorithms()));
         }
@@ -252,8 +252,16 @@ impl TokenKeys {
     /// yet.
     pub(crate) fn issuer_of_unknown_key(&self, token: &str) -> Option<usize> {
         let (at, Header { alg, kid, .. }) = self.find_issuer(token).ok()?;
-        let is_known = kid.is_some() && self.issuers[at].1.0.iter().any(|key| key.id == kid);
+        let is_known = kid.is_some() && self.issuers[at].1.usable.iter().any(|key| key.id == kid);
         (ring_provider::is_supported(alg) && !is_known).then_some(at)
+    }
+
+    /// Returns the token's unverified `iss` if some issuers have one, but none has this.
+    pub(crate) fn unknown_iss(&self, token: &str) -> Option<Value> {
+        let claims = jsonwebtoken::dangerous::insecure_decode_claims::<Value>(token).ok()?;
+        let iss = claims.get("iss")?;
+        let is_checked = self.issuers().any(|issuer| !issuer.iss.is_empty());
+        (is_checked && !self.issuers().any(|issuer| issuer.is_named_by(iss))).then(|| iss.clone())
     }
 
     /// Selects the one issuer whose keys and rules apply to a token, based on its unverified claims.

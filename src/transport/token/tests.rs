@@ -280,3 +280,18 @@ fn the_signing_key_has_the_form_that_openssl_writes() {
     let lines: Vec<_> = private.lines().collect();
     assert!(lines.len() == 3 && lines[1].starts_with("MC4CAQAwBQYDK2VwBCIEI") && lines[1].len() == 64);
 }
+
+#[test]
+fn skipped_keys_are_named_with_the_reason() {
+    let published = json!({ "keys": [
+        { "kid": "a", "alg": "ES384", "kty": "EC", "crv": "P-384", "x": "AA", "y": "AA" },
+        { "kid": "b", "alg": "PS256", "kty": "RSA", "n": "AA", "e": "AQAB" },
+        { "kid": "c", "alg": "RS256", "kty": "RSA", "n": "AA==", "e": "AQAB" },
+    ] });
+    let expected = [
+        r#"the key "a" (alg "ES384") is not an Ed25519, P-256 or RSA key"#,
+        r#"the key "b" (alg "PS256") is not for EdDSA, ES256 or RS256"#,
+        r#"the key "c" (alg "RS256") is not encoded in base64url without padding"#,
+    ];
+    assert_eq!(KeySet::from_published(published.to_string().as_bytes()).unwrap().skipped(), expected.join("; "));
+}

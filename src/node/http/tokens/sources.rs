@@ -6,6 +6,7 @@
 use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use rustix::io::Errno;
@@ -36,23 +37,32 @@ const MAX_WAITING: usize = 256;
 /// A handle to one issuer's entry in the listener's key set.
 #[derive(Clone)]
 pub(super) struct IssuerKeys {
-    pub(super) name: String,
-    pub(super) position: usize,
-    pub(super) all: watch::Sender<TokenKeys>,
+    name: String,
+    position: usize,
+    all: watch::Sender<TokenKeys>,
+    /// The first keys are logged even if they change nothing, such as an empty set.
+    was_logged: Arc<AtomicBool>,
 }
 
 impl IssuerKeys {
+    pub(super) fn new(name: String, position: usize, all: watch::Sender<TokenKeys>) -> Self {
+        Self { name, position, all, was_logged: Arc::default() }
+    }
+
     /// Replaces the issuer's keys. Open streams are only woken if the keys have changed.
     fn replace(&self, keys: KeySet) {
         let count = keys.count();
-        if !self.all.send_if_modified(|all| all.replace_keys(self.position, keys)) {
+        let skipped = Some(keys.skipped()).filter(|skipped| !skipped.is_empty());
+        let has_changed = self.all.send_if_modified(|all| all.replace_keys(self.position, keys));
+        if self.was_logged.swap(true, Ordering::Relaxed) && !has_changed {
             return;
         }
+
         if count == 0 {
-            let reason = "the issuer has no valid Ed25519, P-256 or RSA signing key left, so its tokens are refused";
-            tracing::warn!(issuer = self.name, "{reason}");
-        } else {
-            tracing::info!(issuer = self.name, count, "the keys of tokens were replaced");
+            let reason = "the issuer has no valid Ed25519, P-256 or RSA signing key, so its tokens are refused";
+            tracing::warn!(issuer = self.name, skipped, "{reason}");
+        } else if has_changed || skipped.is_some() {
+            tracing::info!(issuer = self.name, count, skipped, "the keys of tokens were replaced");
         }
     }
 }

@@ -7,7 +7,7 @@ use serde_json::json;
 use super::sources::{KeyFile, MAX_BAD_READS, MIN_FETCH_INTERVAL};
 use super::*;
 use crate::transport::token::tests::provider::{Provider, TestKey, key_set};
-use crate::transport::token::{Issuer, RemoteKeys};
+use crate::transport::token::{Issuer, KeySet, RemoteKeys};
 
 const KEY_IS_GONE: &str = "the key that signed the token is no longer accepted";
 
@@ -138,4 +138,20 @@ async fn published_keys_outlast_an_outage_and_end_when_they_are_withdrawn() {
     assert!(tokens.check(&token(&key)).await.is_ok());
     provider.publish("/", &key_set(&[]));
     assert_eq!(valid.expiry().await, KEY_IS_GONE);
+}
+
+#[tokio::test]
+async fn a_mistaken_issuer_is_named_although_another_takes_all_tokens() {
+    let (tokens, _) = with_file(&[]);
+    let any = (**tokens.0.unwrap().keys.borrow().issuers().next().unwrap()).clone();
+    let named = Issuer { iss: vec!["https://a.example/".to_owned()], ..any.clone() };
+    let mut keys = TokenKeys::of_issuers(None, vec![any, named]).unwrap();
+    let own = TestKey::new("own");
+    keys.replace_keys(0, KeySet::from_file(key_set(&[&own]).as_bytes()).unwrap());
+    let tokens = Tokens::new(Some(keys));
+
+    let claims = json!({ "sub": "ann", "iss": "https://a.example" });
+    assert!(tokens.check(&own.sign(claims.clone())).await.is_ok());
+    let refusal = tokens.check(&TestKey::new("other").sign(claims)).await.unwrap_err().to_string();
+    assert!(refusal.contains(r#"its `iss` is "https://a.example","#), "{refusal}");
 }
