@@ -6,9 +6,9 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::Value;
 
-use crate::access::{AccessListError, Claims, is_client_name};
-use crate::cli::output::Failure;
-use crate::cli::token::claim;
+use crate::access::{AccessListError, is_client_name};
+use crate::cli::claims;
+use crate::cli::output::{Failure, complain};
 use crate::client::{Client, ClusterAdmin, LightSession, SessionOptions};
 use crate::node::{parse_millis, path_parser};
 use crate::transport::{Credentials, TlsError, TlsFiles};
@@ -67,7 +67,7 @@ pub(super) struct ActingAs {
     #[arg(long, value_name = "NAME", value_parser = user)]
     user: Option<String>,
     /// A claim of that user. VALUE is parsed as JSON, or else taken as a string. May be repeated.
-    #[arg(long, value_name = "NAME=VALUE", value_parser = claim, requires = "user")]
+    #[arg(long, value_name = "NAME=VALUE", value_parser = claims::parse, requires = "user")]
     claim: Vec<(String, Value)>,
     /// Act as a caller with neither a token nor a certificate. Needs an admin certificate.
     #[arg(long, conflicts_with_all = ["user", "claim"])]
@@ -77,8 +77,12 @@ pub(super) struct ActingAs {
 impl ActingAs {
     /// Returns the client that acts as that caller.
     pub(super) fn client(&self, client: Client) -> Client {
-        let mut claims = Claims::default();
-        self.claim.iter().for_each(|(name, value)| claims.add(name, value));
+        let (claims, omitted) = claims::of_user(&self.claim);
+        if !omitted.is_empty() {
+            complain(format_args!(
+                "warning: the claims are too large to be sent as {omitted:?} too: name them as the service does"
+            ));
+        }
         match &self.user {
             Some(user) => client.as_user(user, claims),
             None if self.anonymous => client.as_anonymous(),

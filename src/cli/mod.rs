@@ -6,6 +6,7 @@ mod backup;
 mod bench;
 mod call;
 mod cert;
+mod claims;
 mod command_line;
 mod compile;
 mod completions;

@@ -6,6 +6,7 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use crate::cli::cert::{CertDir, TOKEN, read_pem};
+use crate::cli::claims;
 use crate::cli::output::{Failure, Output};
 use crate::node::path_parser;
 use crate::transport::TlsFiles;
@@ -22,7 +23,7 @@ pub(super) struct Token {
     #[arg(long, conflicts_with = "days", value_parser = clap::value_parser!(u32).range(1..=3650 * 24 * 60))]
     minutes: Option<u32>,
     /// An additional claim. VALUE is parsed as JSON, or else taken as a string. May be repeated.
-    #[arg(long, value_name = "NAME=VALUE", value_parser = claim)]
+    #[arg(long, value_name = "NAME=VALUE", value_parser = claims::parse)]
     claim: Vec<(String, Value)>,
     /// The private signing key [default: token-key.pem in the certificate directory].
     #[arg(long, value_name = "FILE", value_parser = path_parser())]
@@ -51,15 +52,9 @@ impl Token {
         if let Some(minutes) = self.minutes {
             claims.expires_s = claims.issued_s + u64::from(minutes) * 60;
         }
-        let token = key.sign_with(&claims, &self.claim).map_err(Failure::usage)?;
+        let further = Vec::from_iter(claims::payload(&self.claim).map_err(Failure::usage)?);
+        let token = key.sign_with(&claims, &further).map_err(Failure::usage)?;
         output.result(&token, &json!({ "token": token, "client": claims.client, "expires_s": claims.expires_s }));
         Ok(())
     }
-}
-
-/// Parses NAME=VALUE.
-pub(super) fn claim(text: &str) -> Result<(String, Value), String> {
-    let parts = text.split_once('=').filter(|(name, _)| !name.is_empty());
-    let (name, value) = parts.ok_or("expected NAME=VALUE, for example role=editor")?;
-    Ok((name.to_owned(), serde_json::from_str(value).unwrap_or_else(|_| json!(value))))
 }
