@@ -55,6 +55,8 @@ impl FeatureLevel {
     pub const DESCRIPTIONS: Self = Self(6);
     /// A cluster can keep an archive, and its timers can be off.
     pub const ARCHIVES: Self = Self(6);
+    /// A rule takes no claim of 0 for a yes, and a node can abridge large claims to the values that rules name.
+    pub const CLAIM_VALUES: Self = Self(7);
     /// Random numbers come from a secret seed.
     pub const SECRET_SEED: Self = Self(7);
     /// A service's migrations can have names, and run before data is dropped. One that makes no progress is stopped.

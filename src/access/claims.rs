@@ -9,6 +9,9 @@ use serde_json::Value;
 /// The claims whose value is a list of words (RFC 8693, section 4.2; `scp` is Microsoft's name for it).
 pub(crate) const SCOPE_CLAIMS: [&str; 2] = ["scope", "scp"];
 
+/// The claim that lists those with missing values. No description can name it.
+const ABRIDGED: &str = "";
+
 /// Claims by name. Each is a list of strings, whatever its form in the token.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Claims(pub BTreeMap<String, Vec<String>>);
@@ -41,6 +44,44 @@ impl Claims {
     #[must_use]
     pub fn values(&self, name: &str) -> &[String] {
         self.0.get(name).map_or(&[], Vec::as_slice)
+    }
+
+    /// Whether a value satisfies a rule that names no values. Issuers say no in many ways, such as 0 from an SQL column.
+    pub(crate) fn is_set(value: &str) -> bool {
+        let is_empty = ["", "{}", "[]", "null"].contains(&value);
+        !(is_empty || value.eq_ignore_ascii_case("false") || value.parse() == Ok(0.0_f64))
+    }
+
+    /// Drops values that no rule depends on, from the largest claims first, until the rest fits into a call. Every rule
+    /// then decides as it would with all values.
+    #[cfg(feature = "server")]
+    pub(crate) fn abridge(&mut self, rules: &super::Rules) {
+        let mut names: Vec<_> = self.0.keys().cloned().collect();
+        names.sort_by_cached_key(|name| self.values(name).iter().map(|value| value.len() + 1).sum::<usize>());
+        while self.size_bytes() > Self::MAX_BYTES
+            && let Some(name) = names.pop()
+        {
+            let accepted = rules.functions.values().filter_map(|rule| match &rule.callers {
+                super::Callers::Claim { name: needed, values } if *needed == name => Some(values),
+                _ => None,
+            });
+            // One value is enough for each rule.
+            let witness = |accepted: &Vec<String>| {
+                let passes = |value: &&String| accepted.contains(value) || accepted.is_empty() && Self::is_set(value);
+                self.values(&name).iter().find(passes).cloned()
+            };
+            let witnesses: std::collections::BTreeSet<_> = accepted.map(witness).collect();
+            // A claim that is in no rule is there to be read.
+            if !witnesses.is_empty() {
+                self.0.insert(name.clone(), witnesses.into_iter().flatten().collect());
+                self.0.entry(ABRIDGED.to_owned()).or_default().push(name);
+            }
+        }
+    }
+
+    /// Whether this claim had more values in the token.
+    pub(crate) fn is_abridged(&self, name: &str) -> bool {
+        self.values(ABRIDGED).iter().any(|abridged| abridged == name)
     }
 
     /// The size of all names and values, with one more byte for each.

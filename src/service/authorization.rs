@@ -1,6 +1,6 @@
 //! Decides who may call a function, and how, by the rules in the service's description.
 
-use crate::access::{Callers, FunctionKind, FunctionRule};
+use crate::access::{Callers, Claims, FunctionKind, FunctionRule};
 use crate::component::{Caller, CallerKind};
 use crate::feature_level::FeatureLevel;
 use crate::interface::Interface;
@@ -8,7 +8,12 @@ use crate::protocol::HostRefusal;
 use crate::service::Transaction;
 
 /// Checks whether a caller may call a function of the interface. Returns the refusal if not.
-pub(super) fn check_caller(interface: &Interface, function: &str, caller: &Caller) -> Result<(), String> {
+pub(super) fn check_caller(
+    interface: &Interface,
+    function: &str,
+    caller: &Caller,
+    level: FeatureLevel,
+) -> Result<(), String> {
     // A service without a description cannot tell an anonymous caller from an administrator.
     let callers = rule(interface, function).map_or(&Callers::Users, |rule| &rule.callers);
     let is_allowed = match (callers, caller.kind()) {
@@ -17,8 +22,13 @@ pub(super) fn check_caller(interface: &Interface, function: &str, caller: &Calle
         (_, CallerKind::Administrator) | (Callers::Users, CallerKind::User) => true,
         (_, CallerKind::Anonymous) => return Err(HostRefusal::Unauthenticated.encode()),
         (Callers::Claim { name, values }, CallerKind::User) => {
-            // A token can say `"verified": false`.
-            let is_set = |value: &str| !["", "false"].contains(&value);
+            let is_set = |value: &str| {
+                if level >= FeatureLevel::CLAIM_VALUES {
+                    Claims::is_set(value)
+                } else {
+                    !["", "false"].contains(&value)
+                }
+            };
             caller.claims.values(name).iter().any(|value| values.contains(value) || values.is_empty() && is_set(value))
         }
         (Callers::Admins, CallerKind::User) => false,
@@ -29,7 +39,7 @@ pub(super) fn check_caller(interface: &Interface, function: &str, caller: &Calle
 /// Checks a call against the rule of its function, and keeps a query that runs as a command from writing.
 pub(super) fn admit(interface: &Interface, function: &str, transaction: &mut Transaction) -> Result<(), String> {
     let context = transaction.context();
-    check_caller(interface, function, &context.caller)?;
+    check_caller(interface, function, &context.caller, context.level)?;
     let Some(rule) = rule(interface, function) else { return Ok(()) };
     check_level(context.level)?;
     match rule.kind {

@@ -192,11 +192,18 @@ impl Transaction {
     /// The values of a claim of the caller.
     ///
     /// # Errors
-    /// [`StoreError`] if the description does not name the claim, which would therefore always be missing.
+    /// [`StoreError`] if the description does not name the claim, which would therefore always be missing, or if
+    /// the call has only some of its values.
     pub fn claim(&mut self, name: &str) -> Result<Vec<String>, StoreError> {
         self.attempt(|call| {
             if !call.description.as_ref().is_some_and(|description| description.names_claim(name)) {
                 return Err(undeclared("claim", name.as_bytes()));
+            }
+            if call.context.level >= FeatureLevel::CLAIM_VALUES && call.caller().claims.is_abridged(name) {
+                return Err(StoreError::Refused(format!(
+                    "the caller's claim {name} is too large to read, and serves only in rules: have the issuer put \
+                     fewer values into it"
+                )));
             }
             Ok(call.caller().claims.values(name).to_vec())
         })

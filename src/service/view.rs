@@ -46,7 +46,7 @@ impl View {
     /// The refusal that the caller's own query would get.
     pub fn check_caller(&self, caller: &Caller, request: &Bytes) -> Result<(), String> {
         let function = Call::decode(request).map(|call| call.function).unwrap_or_default();
-        authorization::check_caller(self.component.functions.interface(), &function, caller)
+        authorization::check_caller(self.component.functions.interface(), &function, caller, self.component.level)
     }
 
     /// The description of the service, if it has one.

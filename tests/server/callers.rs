@@ -125,10 +125,14 @@ fn a_session_has_the_claims_of_its_latest_token(gate: &Gate) {
 }
 
 fn claims_are_bounded_and_cannot_be_forged(gate: &Gate) {
-    let token = gate.nodes.run_ok(&["token", "ann", "--claim", &format!("role={}", "x".repeat(Claims::MAX_BYTES))]);
-    let header = format!("authorization: Bearer {token}\r\n");
-    let large = gate.send(Who::Anonymous, "GET /v1/gate/query/anybody", &header);
-    assert_eq!((large.status, &large.json()["type"]), (403, &json!("urn:zraft:problem:claims-too-large")));
+    let many = format!("role={}", json!(Vec::from_iter((0..200).map(|group| format!("group-{group}")))));
+    let status = |role, function| gate.with_claims(&[&many, role], function).status;
+    assert_eq!(
+        [status("role=clerk", "clerks"), status("role=guest", "clerks"), status("role=guest", "users")],
+        [200, 403, 200]
+    );
+    let read = gate.with_claims(&[&many], "roles");
+    assert!(read.body.contains("too large to read"), "{}", read.body);
 
     gate.runtime.block_on(async {
         let forged = gate.client(Who::Certificate("bob")).as_user("bob", claims(Some("clerk")));
@@ -173,6 +177,11 @@ fn an_upgrade_applies_to_open_streams(gate: &Gate) {
     assert_eq!((clerk.next(), socket.receive()), (None, json!({ "closed": 1012 })));
     assert_eq!(gate.events(CLERK, "users").unwrap().next(), Some(json!(1)));
     assert_eq!(gate.send(CLERK, "POST /v1/gate/call/tenants", "").json(), json!(["acme"]));
+    for no in ["tenant=0", "tenant=0.0", "tenant=False", "tenant={}"] {
+        assert_eq!(gate.with_claims(&[no], "users").status, 403, "{no}");
+    }
+    let large = gate.with_claims(&[&format!("tenant={}", "x".repeat(Claims::MAX_BYTES))], "anybody");
+    assert_eq!((large.status, &large.json()["type"]), (403, &json!("urn:zraft:problem:claims-too-large")));
 }
 
 fn a_restarted_node_refuses_nobody_for_lack_of_its_log(gate: &mut Gate) {
@@ -246,6 +255,13 @@ impl Gate {
         };
         let tokens = [None, Some("guest"), Some("clerk")].map(token).into();
         Self { nodes, runtime: runtime(), tokens }
+    }
+
+    fn with_claims(&self, claims: &[&str], function: &str) -> Answer {
+        let mut arguments = vec!["token", "ann"];
+        arguments.extend(claims.iter().flat_map(|claim| ["--claim", claim]));
+        let header = format!("authorization: Bearer {}\r\n", self.nodes.run_ok(&arguments));
+        self.send(Who::Anonymous, &format!("GET /v1/gate/query/{function}"), &header)
     }
 
     fn token(&self, role: Option<&str>) -> &str {

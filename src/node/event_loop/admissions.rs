@@ -5,18 +5,19 @@ use crate::node::event_loop::state::EventLoop;
 use crate::types::Incarnation;
 
 impl EventLoop {
-    /// Publishes a peer's admission if its component or its access list has changed, or it has replayed its log.
+    /// Publishes a peer's admission if its component, access list or level has changed, or it has replayed its log.
     pub(super) fn publish_admission(&mut self, incarnation: Incarnation) {
         let Some(peer) = self.peers.get(&incarnation) else { return };
         let (name, component, access) = (peer.record.peer.name(), peer.component(), peer.replica.access());
         let is_replaying = peer.is_replaying(self.startup_progress.is_waiting(incarnation));
-        let version = (component, access.set_at, is_replaying);
+        let level = peer.replica.feature_level();
+        let version = (component, access.set_at, level, is_replaying);
         if self.admission_versions.get(&incarnation) != Some(&version) && self.by_name.get(name) == Some(&incarnation) {
             self.admission_versions.insert(incarnation, version);
             let (applied, _) = peer.replica.machine();
             let will_upgrade = is_replaying && peer.replica.raft().upgrades().iter().any(|(index, _)| *index > applied);
             let admits_anonymous = Some(access.list.of(ANONYMOUS).is_some()).filter(|admits| *admits || !is_replaying);
-            self.admissions.publish(name, (!will_upgrade).then_some(component), admits_anonymous);
+            self.admissions.publish(name, (!will_upgrade).then_some(component), admits_anonymous, level);
         }
     }
 

@@ -84,9 +84,9 @@ pub(in crate::node) struct EventLoop {
     /// Index of the peers by name.
     pub(super) by_name: BTreeMap<String, Incarnation>,
     pub(super) admissions: Admissions,
-    /// What each peer's admission was derived from: its component, the entry that set its access list, and whether it
-    /// was replaying its log.
-    pub(super) admission_versions: BTreeMap<Incarnation, (Digest, Index, bool)>,
+    /// What each peer's admission was derived from: its component, the entry that set its access list, its level, and
+    /// whether it was replaying its log.
+    pub(super) admission_versions: BTreeMap<Incarnation, (Digest, Index, FeatureLevel, bool)>,
     /// Names and components of peers that are prepared but not yet started.
     pub(super) reservations: Reservations,
     /// Peers that are being created.

@@ -10,6 +10,8 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use tokio::sync::{OnceCell, watch};
 
+use crate::access::Rules;
+use crate::feature_level::FeatureLevel;
 use crate::types::Digest;
 
 /// One [`Admission`] for each peer of this node, by the peer's name. Cheap to clone.
@@ -27,13 +29,20 @@ pub(in crate::node) struct Admissions {
 pub(in crate::node) struct Admission {
     pub(in crate::node) component: Option<Digest>,
     pub(in crate::node) admits_anonymous: Option<bool>,
-    /// The claims that the component uses. The listener fills this in.
-    pub(in crate::node) claim_names: OnceCell<BTreeSet<String>>,
+    pub(in crate::node) level: FeatureLevel,
+    /// The component's rules, with the claims that it uses. The listener fills this in.
+    pub(in crate::node) rules: OnceCell<Rules>,
 }
 
 impl Admissions {
-    pub(in crate::node) fn publish(&self, peer: &str, component: Option<Digest>, admits_anonymous: Option<bool>) {
-        let admission = Arc::new(Admission { component, admits_anonymous, claim_names: OnceCell::new() });
+    pub(in crate::node) fn publish(
+        &self,
+        peer: &str,
+        component: Option<Digest>,
+        admits_anonymous: Option<bool>,
+        level: FeatureLevel,
+    ) {
+        let admission = Arc::new(Admission { component, admits_anonymous, level, rules: OnceCell::new() });
         let mut by_peer = self.by_peer.write().unwrap_or_else(PoisonError::into_inner);
         let sender =
             by_peer.entry(peer.to_owned()).or_insert_with(|| watch::Sender::new(Arc::clone(&admission))).clone();

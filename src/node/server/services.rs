@@ -1,8 +1,8 @@
 //! Serves the requests for the interface of a service, the signatures of its functions, and the claims that it uses.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::access::Rules;
 use crate::interface::MAX_FUNCTION_NAME_BYTES;
 use crate::node::messages::admissions::Admissions;
 use crate::node::messages::event::Event;
@@ -36,10 +36,10 @@ impl Listener {
         self.ask(|reply| Event::Admissions { reply }).await
     }
 
-    /// The claims that a component uses.
-    pub(in crate::node) async fn claim_names(&self, component: Digest) -> Result<BTreeSet<String>, RequestError> {
+    /// The rules of a component, with the claims that it uses.
+    pub(in crate::node) async fn rules(&self, component: Digest) -> Result<Rules, RequestError> {
         let interface = self.coordinator.interface(component).await.map_err(unreadable)?;
-        Ok(interface.and_then(|interface| Some(interface.rules.as_ref()?.claims.clone())).unwrap_or_default())
+        Ok(interface.and_then(|interface| interface.rules.clone()).unwrap_or_default())
     }
 
     /// The functions of a peer's service.

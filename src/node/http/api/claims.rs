@@ -9,6 +9,7 @@ use axum::http::StatusCode;
 
 use crate::access::{Claims, SharedClaims};
 use crate::client::{CallRefusal, ServiceError};
+use crate::feature_level::FeatureLevel;
 use crate::node::http::api::error::ApiError;
 use crate::node::http::api::gateway::{Gateway, Route};
 use crate::node::http::api::identity::Identity;
@@ -20,13 +21,17 @@ pub(super) async fn kept_claims(gateway: &Gateway, peer: &str, identity: &Identi
     let admission = Arc::clone(&gateway.admission(peer).await?.borrow());
     let listener = &gateway.http().parts()?.listener;
     let component = admission.component.ok_or_else(ApiError::replaying)?;
-    let names = admission.claim_names.get_or_try_init(|| Box::pin(listener.claim_names(component))).await?;
-    let claims = Claims::of_token(payload, names);
+    let rules = admission.rules.get_or_try_init(|| Box::pin(listener.rules(component))).await?;
+
+    let mut claims = Claims::of_token(payload, &rules.claims);
+    if claims.size_bytes() > Claims::MAX_BYTES && admission.level >= FeatureLevel::CLAIM_VALUES {
+        claims.abridge(rules);
+    }
     let size_bytes = claims.size_bytes();
     if size_bytes <= Claims::MAX_BYTES {
         return Ok(claims.into());
     }
-    let names: Vec<_> = claims.0.into_keys().collect();
+    let names: Vec<_> = claims.0.into_keys().filter(|name| rules.claims.contains(name)).collect();
     let detail = format!(
         "the token's claims that this service uses ({}) have {size_bytes} bytes, and at most {} are allowed; have the \
          issuer put fewer values into them",
