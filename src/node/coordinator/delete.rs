@@ -61,7 +61,9 @@ impl Coordinator {
 fn select_peers(own: &Location, findings: &Findings, peers: &mut Vec<(Incarnation, PeerId)>) -> Vec<PeerFailure> {
     // A forced recovery keeps the cluster's ID, but its two sides have no members in common.
     let is_same_side = |view: &&Location| {
-        !Raft::is_recovered_between(own.term, view.term) && !Raft::is_recovered_between(view.term, own.term)
+        !Raft::is_recovered_between(own.term, view.term)
+            && !Raft::is_recovered_between(view.term, own.term)
+            && !own.may_be_other_recovery(view)
     };
     let views = || findings.of(own.cluster).filter(is_same_side);
     let latest = views().max_by_key(|view| (view.is_current(), view.index)).unwrap_or(own);
@@ -130,6 +132,15 @@ mod tests {
             select_peers(&own, &findings([live.clone()], ""), &mut peers);
             assert_eq!(peers.len(), 1);
         }
+    }
+
+    #[test]
+    fn another_recovery_of_the_same_cluster_is_spared() {
+        let recovered = |view| Location { term: Term(1 << 30), ..view };
+        let views = [view('a', 9, "ab"), view('b', 9, "ab"), view('c', 5, "c")].map(recovered);
+        let mut peers = Vec::new();
+        select_peers(&views[0], &findings(views.clone(), ""), &mut peers);
+        assert_eq!(peers.iter().map(|(_, peer)| peer.node().host()).collect::<String>(), "ab");
     }
 
     #[test]

@@ -125,10 +125,13 @@ impl EventLoop {
     fn inform_leaderless_peers(&mut self, findings: &Findings) {
         let mut removed = Vec::new();
         for (incarnation, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.is_long_leaderless()) {
-            let latest = findings.latest(peer.cluster()).filter(|view| peer.shares_history_with(view.term));
+            let own = peer.location();
+            let is_same_side =
+                |view: &&Location| peer.shares_history_with(view.term) && !own.may_be_other_recovery(view);
+            let latest = findings.latest(peer.cluster()).filter(is_same_side);
+            let deletion = findings.deletion(peer.cluster()).filter(is_same_side);
             peer.directory.found_cluster = latest.filter(|view| view.is_current()).cloned().map(Box::new);
-            let deletion = findings.deletion(peer.cluster()).filter(|view| peer.shares_history_with(view.term));
-            peer.directory.found_deletion = deletion.is_some_and(|last| last.is_as_recent_as(&peer.location()));
+            peer.directory.found_deletion = deletion.is_some_and(|last| last.is_as_recent_as(&own));
 
             // No leader is left to tell a peer that was removed before its cluster was deleted.
             if let Some(last) = deletion.filter(|_| peer.directory.found_deletion)
