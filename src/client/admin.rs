@@ -218,7 +218,28 @@ impl ClusterAdmin {
         Err(MembershipError::Failed(RequestError::Invalid { reason }))
     }
 
+    /// Refuses a former member on a node of version 0.2.0 or earlier, which would delete the members that it remembers.
+    async fn check_not_outdated(&self, peer: &PeerId) -> Result<(), MembershipError> {
+        let located = self.client.locate(peer).await.map_err(MembershipError::Call)?;
+        let Some(own) = located.filter(|own| own.incarnations.is_none() && own.incarnation().is_some()) else {
+            return Ok(());
+        };
+        let others = self.client.locate_all(own.members.iter().filter(|it| **it != own.peer).cloned().collect()).await;
+        let continuing = others.iter().find(|(_, view)| {
+            let is_later = view.is_current() || view.index > own.index;
+            view.cluster == own.cluster && view.incarnation().is_some() && is_later && !view.includes(&own)
+        });
+        let Some((member, _)) = continuing else { return Ok(()) };
+
+        let reason = format!(
+            "{peer} has left the cluster of {member}, but its node's version of zraft would delete that cluster too; \
+             upgrade the node, which then deletes the peer"
+        );
+        Err(MembershipError::Failed(RequestError::Invalid { reason }))
+    }
+
     async fn delete_through(&self, peer: &PeerId, timeout: Duration) -> Result<(), MembershipError> {
+        self.check_not_outdated(peer).await?;
         let request = Request::Delete { peer: peer.name().to_owned(), is_forced: true };
         match self.client.call(peer.node(), &request, timeout).await {
             Ok(Reply::Deleted) => Ok(()),

@@ -74,7 +74,6 @@ impl Location {
     }
 
     /// Whether the peer of `other` is a member in this view, and not merely at the address of one.
-    #[cfg(feature = "server")]
     pub(crate) fn includes(&self, other: &Self) -> bool {
         match (&self.incarnations, other.incarnation()) {
             (Some(members), Some(incarnation)) => members.contains(&incarnation),
