@@ -15,7 +15,7 @@ use crate::cli::runtime::block_on;
 use crate::client::survey::Reach;
 use crate::client::{Client, MembershipError};
 use crate::node::parse_millis;
-use crate::protocol::location::{Location, Presence, Survey};
+use crate::protocol::location::{Location, Survey};
 use crate::protocol::{ChangeRefusal, MAX_REQUEST_TIMEOUT_MS, Membership, NodeReport, PeerStatus, RequestError};
 use crate::types::{ClusterId, Incarnation, NodeAddr, PeerId};
 
@@ -140,7 +140,7 @@ async fn find_peers(client: &Client, node: &NodeAddr, via: &[NodeAddr]) -> Resul
 
     let mut lost = Vec::new();
     let latest = findings.clusters.keys().filter_map(|cluster| findings.latest(*cluster));
-    for view in latest.filter(|view| view.presence != Presence::Deleted) {
+    for view in latest.filter(|view| findings.deletion(view.cluster).is_none()) {
         let mut members: Vec<_> = view.members.iter().cloned().collect();
         members.sort_by_key(|member| member.node() == node);
         for peer in members.iter().filter(|member| member.node() == node) {
