@@ -100,6 +100,14 @@ impl Findings {
         self.of(cluster).find(|view| view.presence == Presence::Deleted && view.is_as_recent_as(latest))
     }
 
+    /// Whether most of a cluster's latest members exist.
+    pub(crate) fn has_majority(&self, cluster: ClusterId) -> bool {
+        self.latest(cluster).is_some_and(|latest| {
+            let existing = self.of(cluster).filter(|view| view.incarnation().is_some() && latest.includes(view));
+            existing.count() * 2 > latest.members.len()
+        })
+    }
+
     /// The peers that exist, of all clusters.
     pub(crate) fn peers(&self) -> impl Iterator<Item = &Location> {
         self.clusters.values().flatten().filter(|view| view.incarnation().is_some())

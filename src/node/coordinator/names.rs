@@ -52,7 +52,12 @@ impl Coordinator {
             let Some(claim) = self.locate(peer).await.filter(is_claim) else { continue };
             let findings = self.survey_cluster(claim.cluster, Reach::Members).await;
             let findings = findings.map_err(|error| NodeCallError::Refused(error.to_string()))?;
-            if let Some(owner) = findings.peers().find(|view| view.is_current() && view.peer.name() == peer.name()) {
+            // A cluster that has moved keeps its name during an election. One that has lost this peer might never have
+            // another, and is restored under its name.
+            let has_moved = claim.presence == Presence::Left && findings.has_majority(claim.cluster);
+            if let Some(owner) =
+                findings.peers().find(|view| (has_moved || view.is_current()) && view.peer.name() == peer.name())
+            {
                 let reason = format!(
                     "this node redirects the clients of '{}' to another cluster, that of {}: choose another name, or \
                      delete that cluster",
