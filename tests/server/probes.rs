@@ -131,3 +131,18 @@ fn a_node_that_receives_a_snapshot_is_not_ready_and_no_other_may_stop() {
     (0..3).for_each(|number| until_passes(&nodes, number, READY));
     until_passes(&nodes, 1, MAY_STOP);
 }
+
+#[test]
+fn a_cluster_serves_under_the_name_of_one_that_has_lost_its_majority() {
+    let mut nodes = installation("");
+    nodes.create_kv_on("t", &[0, 2], &[]);
+    wipe(&mut nodes, 2);
+    start(&mut nodes, 2, "");
+    fails_with(&nodes, 2, READY, "there is no leader");
+
+    nodes.create_kv_on("t", &[2], &[]);
+    until_passes(&nodes, 2, SERVING);
+    fails_with(&nodes, 2, READY, "another cluster has taken its name");
+    nodes.run_ok(&["delete", &nodes.list("t", &[0]), "--force", "--yes"]);
+    until_passes(&nodes, 2, READY);
+}

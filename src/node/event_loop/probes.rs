@@ -38,7 +38,10 @@ impl EventLoop {
 
     /// Whether every peer that the node should have exists, votes and has caught up.
     pub(super) fn readiness(&self) -> ProbeResult {
-        let mut result = ProbeResult::of_all(self.probe_clusters(Self::not_ready));
+        let mut clusters = self.probe_peers(Self::not_ready);
+        clusters.extend(self.probe_missing_peers());
+        let mut result = ProbeResult::of_all(clusters);
+
         let discovery = &self.parts.discovery;
         let unnamed = discovery.missing.unnamed().next().map(|(cluster, leader)| {
             format!("the leader of cluster {cluster}, on {leader}, counts on a peer that this node does not have")
@@ -50,8 +53,11 @@ impl EventLoop {
 
     /// Whether the node is of use to a load balancer: one of its clusters serves at least reads, or it awaits its first.
     pub(super) fn serving(&self, readiness: &ProbeResult) -> ProbeResult {
-        let mut result =
-            ProbeResult { failure: readiness.failure.clone(), clusters: self.probe_clusters(Self::not_serving) };
+        // Requests go to the peer that exists, even if a lost one had its name.
+        let mut clusters = self.probe_missing_peers();
+        clusters.extend(self.probe_peers(Self::not_serving));
+
+        let mut result = ProbeResult { failure: readiness.failure.clone(), clusters };
         if result.clusters.values().any(Option::is_none) {
             result.failure = self.stopping();
         } else if self.parts.discovery.departures.moved().next().is_some() {
@@ -70,8 +76,8 @@ impl EventLoop {
         outage.or_else(|| peer.lag(self.parts.snapshot_transfers.received_by(incarnation)))
     }
 
-    /// Returns why each cluster fails a probe. `obstacle` decides that for the peers that exist.
-    fn probe_clusters(
+    /// Returns why the cluster of each peer fails a probe, as `obstacle` decides.
+    fn probe_peers(
         &self,
         obstacle: fn(&Self, Incarnation, &HostedPeer) -> Option<String>,
     ) -> BTreeMap<String, Option<String>> {
@@ -81,14 +87,24 @@ impl EventLoop {
             let peer = self.peers.get(incarnation);
             clusters.insert(name.clone(), peer.map_or_else(being_created, |peer| obstacle(self, *incarnation, peer)));
         }
+        clusters
+    }
+
+    /// Returns why the cluster of each lost peer fails all probes.
+    fn probe_missing_peers(&self) -> BTreeMap<String, Option<String>> {
+        let mut clusters = BTreeMap::new();
         for location in self.missing_locations() {
+            let others = location.members.iter().filter(|member| **member != location.peer);
+            let others: Vec<_> = others.map(ToString::to_string).collect();
             let next = if self.hosted(location.peer.name()).is_some() {
-                "another cluster has taken its name".to_owned()
+                format!(
+                    "another cluster has taken its name; find what is left of the first among {} with `zraft list`, \
+                     and move or delete it",
+                    others.join(", ")
+                )
             } else if location.leader.is_some() {
                 "its leader has not replaced it yet".to_owned()
             } else {
-                let others = location.members.iter().filter(|member| **member != location.peer);
-                let others: Vec<_> = others.map(ToString::to_string).collect();
                 format!("there is no leader among {} to replace it", others.join(", "))
             };
             let reason = format!("the files of its peer here are gone, and {next}");
