@@ -59,6 +59,8 @@ impl FeatureLevel {
     pub const CLAIM_VALUES: Self = Self(7);
     /// Random numbers come from a secret seed.
     pub const SECRET_SEED: Self = Self(7);
+    /// A service can take IDs from a counter.
+    pub const IDS: Self = Self(7);
     /// A service's migrations can have names, and run before data is dropped. One that makes no progress is stopped.
     pub const NAMED_MIGRATIONS: Self = Self(7);
     /// The quota refuses neither an upgrade nor a timer that frees as much as it writes.

@@ -16,6 +16,7 @@
 //! | 8, 2 | the catalog of indexes |
 //! | 8, 3, table | how far that table is prepared for an upgrade |
 //! | 8, 4, ID, key in the index, key of the row | an entry of that index: the length of the first key, in 2 bytes |
+//! | 8, 9 | the last ID (`ids`) |
 //! | 9 | the [`Counters`] |
 //!
 //! Sessions, times and counts are big-endian 64-bit numbers, so their keys sort numerically. An ID has 32 bits.
@@ -45,6 +46,7 @@ const PROGRESS: &[u8] = &[OTHER, 3];
 pub(super) const INDEX_ENTRY: &[u8] = &[OTHER, 4];
 /// The size of what precedes the keys in an entry of an index.
 pub(super) const INDEX_PREFIX_BYTES: usize = INDEX_ENTRY.len() + size_of::<u32>();
+pub(super) const LAST_ID: Key = Key::from_static(&[OTHER, 9]);
 /// The key of the counters, which sorts after all others.
 pub(super) const END: Key = Key::from_static(&[COUNTERS]);
 
@@ -200,7 +202,7 @@ pub(super) fn check(key: &Key, value: &Bytes) -> Result<(), StoreError> {
         Some(&(SESSION_KEY | EXPIRY | TIMER_TIME)) if value.is_empty() => number_and_name(key).map(|_| ()),
         Some(&TIMER) if std::str::from_utf8(&key[1..]).is_ok() => decode_timer(value).map(|_| ()),
         Some(&SESSION) if key.len() == 9 => decode_count(value).map(|_| ()),
-        Some(&OTHER) if *key == LONE_TIMERS || *key == FAILING_TIMERS => decode_count(value).map(|_| ()),
+        Some(&OTHER) if [LONE_TIMERS, FAILING_TIMERS, LAST_ID].contains(key) => decode_count(value).map(|_| ()),
         Some(&OTHER) if key[1] == TIMER_FAILURE[1] && std::str::from_utf8(&key[2..]).is_ok() => {
             decode_failure(value).map(|_| ())
         }

@@ -7,7 +7,7 @@
 //!   in the node's database, a [`Base`], and the rest in layers above it (`layer`, `spill`). `merge` reads them as one,
 //!   and skips their range tombstones (`ranges`). `gaps` spares new keys the search in the lower layers.
 //! - `transaction`: the reads and writes of a call, within `limits`. `overlay` buffers the writes until they are
-//!   committed.
+//!   committed. `ids` issues IDs.
 //! - `functions`: the interface to the runtime that executes the component.
 //! - `factory` starts a service, and `view` answers its queries.
 //! - `instance` applies commands. `events` expires keys and fires timers, `upgrade` takes over the data of an earlier
@@ -32,6 +32,7 @@ mod events;
 mod factory;
 mod functions;
 mod gaps;
+mod ids;
 mod indexes;
 mod instance;
 mod key_range;
@@ -69,6 +70,7 @@ pub use data_reads::DataSink;
 pub use error::StoreError;
 pub use factory::{ServiceFactory, VERSION};
 pub use functions::{Completed, Functions, Invocation, Returned};
+pub use ids::{IDS_PER_MS, MAX_ID, first_id_at};
 pub use instance::{Service, StateUsage};
 pub use key_range::{KeyRange, Order};
 pub use layout::is_of_indexes;

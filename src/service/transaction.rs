@@ -209,6 +209,23 @@ impl Transaction {
         })
     }
 
+    /// Takes a new ID.
+    ///
+    /// # Errors
+    /// [`StoreError`] if the call cannot write, or the cluster is below [`FeatureLevel::IDS`].
+    pub fn next_id(&mut self) -> Result<u64, StoreError> {
+        self.attempt(|call| {
+            let reason = if call.context.level < FeatureLevel::IDS {
+                "IDs need feature level 7: upgrade all nodes of the cluster, and remove their setting feature_level"
+            } else if matches!(call.writing, Some(Writing { puts: Puts::Forbidden, .. })) {
+                "only a command, an event or a migration can take an ID"
+            } else {
+                return call.write(|call| call.overlay.next_id(call.context.at));
+            };
+            Err(StoreError::Refused(reason.to_owned()))
+        })
+    }
+
     /// Sets the fuel that the next operation may use. If it needs more, it fails.
     pub fn limit_fuel(&mut self, fuel: u64) {
         self.fuel_limit = fuel;

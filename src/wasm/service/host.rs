@@ -138,6 +138,10 @@ fn define_context(linker: &mut LinkerInstance<'_, HostState>, function: &str) ->
             charge(&mut context, CONTEXT_CALL_FUEL)?;
             Ok((transaction(&mut context)?.context().at.index,))
         })?,
+        "next-id" => linker.func_wrap(function, |mut context: Context<'_>, (): ()| {
+            charge(&mut context, STORE_CALL_FUEL)?;
+            Ok((operate(&mut context, Transaction::next_id)?,))
+        })?,
         "now-ms" => linker.func_wrap(function, |mut context: Context<'_>, (): ()| {
             charge(&mut context, CONTEXT_CALL_FUEL)?;
             Ok((transaction(&mut context)?.now_ms(),))
