@@ -23,7 +23,7 @@ impl BackendFactory for NativeFactory {
         origin: &Origin,
         chunks: &mut dyn FnMut() -> Result<Option<Bytes>, String>,
     ) -> Result<Box<dyn Backend>, StartError> {
-        let Origin { version, config, migration } = origin.clone();
+        let Origin { version, config, migration, .. } = origin.clone();
         let origin = zraft_backend::Origin { version, config: config.into(), migration: migration.map(Vec::from) };
         let mut writer = Kv::begin(&origin).map_err(StartError::Refused)?;
         while let Some(chunk) = chunks().map_err(StartError::Source)? {

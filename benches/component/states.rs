@@ -54,7 +54,7 @@ fn turn(factory: &dyn BackendFactory, state: &mut dyn Backend) -> Turn {
     state.snapshot(Moment::default(), CHUNK_BYTES, &mut sink).unwrap();
     let snapshot = started.elapsed();
     let megabytes = chunks.iter().map(Bytes::len).sum::<usize>() as f64 / 1e6;
-    let origin = Origin { version: state.version().unwrap(), config: Bytes::new(), migration: None };
+    let origin = Origin { version: state.version().unwrap(), config: Bytes::new(), migration: None, seed: None };
     let mut chunks = chunks.into_iter();
     let started = Instant::now();
     let restored = factory.restore(Moment::default(), &origin, &mut || Ok(chunks.next())).unwrap();

@@ -102,6 +102,7 @@ pub(crate) fn call_of(command: &mut Command) -> Option<&mut Bytes> {
         | Command::ExpireSession { .. }
         | Command::SetAccess { .. }
         | Command::RaiseLevel { .. }
+        | Command::SetSeed { .. }
         | Command::AdvanceTime
         | Command::ChangeSettings { .. }
         | Command::ChangeTimer { .. }

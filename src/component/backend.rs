@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use crate::component::{
-    BackendAnswer, BackendCommand, BackendOutcome, Budget, Fault, Key, Moment, Origin, SnapshotError, StartError,
+    BackendAnswer, BackendCommand, BackendOutcome, Budget, Fault, Key, Moment, Origin, Seed, SnapshotError, StartError,
     StateReader, copy_state,
 };
 use crate::feature_level::FeatureLevel;
@@ -68,19 +68,23 @@ pub trait Backend: Send {
     /// the first level, and receives the actual level before its next entry or query.
     fn set_level(&mut self, _level: FeatureLevel) {}
 
+    /// Sets the seed from which later entries draw random numbers.
+    fn set_seed(&mut self, _seed: Option<Seed>) {}
+
     /// Applies committed commands in order, with one outcome for each.
     ///
     /// # Errors
     /// [`Fault`] when the call did not return, or returned the wrong number of outcomes.
     fn apply(&mut self, commands: &[BackendCommand]) -> Result<Vec<BackendOutcome>, Fault>;
 
-    /// Answers a query. `at` is the last applied entry.
+    /// Answers a query reproducibly: it draws random numbers from [`Seed::FIXED`]. `at` is the last applied entry.
     ///
     /// # Errors
     /// [`Fault`] when the call did not return.
     fn query(&mut self, at: Moment, request: &[u8]) -> Result<BackendAnswer, Fault>;
 
-    /// Like [`query`](Self::query), for the client with this name, or for an administrator.
+    /// Like [`query`](Self::query), for the client with this name, or for an administrator. It draws fresh random
+    /// numbers.
     ///
     /// # Errors
     /// [`Fault`] when the call did not return.

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::access::{ANONYMOUS, Claims};
+use crate::component::Seed;
 use crate::protocol::GuestFault;
 
 /// Identifies a piece of a backend's data for triggers. Only the backend knows its meaning.
@@ -133,6 +134,8 @@ pub struct Origin {
     pub config: Bytes,
     /// Set when a running cluster moves to this backend: the operator's migration argument.
     pub migration: Option<Bytes>,
+    /// The cluster's seed, if it has one. Only the host sees it.
+    pub seed: Option<Seed>,
 }
 
 /// A call into a backend did not return. The instance is dead and must not be used again.

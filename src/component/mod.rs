@@ -6,6 +6,7 @@
 mod backend;
 mod call;
 mod read_set;
+mod seed;
 mod state_reader;
 
 pub use backend::{Backend, BackendFactory, MemoryUse};
@@ -14,5 +15,6 @@ pub use call::{
     Origin, StartError,
 };
 pub use read_set::ReadSet;
+pub use seed::Seed;
 pub(crate) use state_reader::copy_state;
 pub use state_reader::{SnapshotError, StateReader};

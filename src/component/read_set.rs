@@ -16,6 +16,8 @@ pub struct ReadSet {
     pub clock: bool,
     /// Whether the query has looked at its caller. Otherwise every caller gets the same answer.
     pub caller: bool,
+    /// Whether the query has drawn random numbers, so that no other query may get its answer.
+    pub random: bool,
 }
 
 impl ReadSet {

@@ -107,6 +107,7 @@ impl Invocation {
             Command::WriteData { write: DataWrite::Prepare(_), .. }
             | Command::OpenSession(_)
             | Command::RaiseLevel { .. }
+            | Command::SetSeed { .. }
             | Command::WithClaims { .. } => return None,
         };
         let call =

@@ -22,7 +22,7 @@ use crate::machine::session::{Admission, Admitted, SessionCursor};
 use crate::machine::step::{Batch, PerEntry, Step};
 use crate::machine::{
     Applied, BackendCommand, BackendOutcome, Budget, Caller, Command, ComponentSource, Fault, GuestFault, Instance,
-    Key, Kind, Machine, Moment, Outcome, Ruling, Rulings, SessionTerms,
+    Key, Kind, Machine, Moment, Outcome, Ruling, Rulings, Seed, SessionTerms,
 };
 use crate::protocol::{
     BackendFault, CommandError, CommandReply, HostRefusal, SessionEnd, SessionRefusal, UpgradeRefusal,
@@ -77,8 +77,8 @@ impl Machine {
                 budget = Budget::Unlimited;
                 self.instance.set_budget(budget);
             }
-            if matches!(command, Ok(Some(Command::RaiseLevel { .. }))) {
-                // The outcomes of earlier entries depend on the previous level.
+            if matches!(command, Ok(Some(Command::RaiseLevel { .. } | Command::SetSeed { .. }))) {
+                // The outcomes of earlier entries depend on the previous level and seed.
                 self.run(std::mem::take(&mut batch), applied)?;
             }
             let (step, cursor) = self.decide(entry, command?, ruling, &mut batch.commands)?;
@@ -101,6 +101,7 @@ impl Machine {
                 }
                 if is_level {
                     self.instance.set_level(self.level);
+                    self.instance.set_seed(self.seed);
                 }
             }
             if is_kept {
@@ -161,6 +162,7 @@ impl Machine {
                 self.level = self.level.max(level);
                 (Step::Level(self.level), None)
             }
+            Command::SetSeed { by, seed } => (self.decide_seed(by.as_deref(), seed), None),
             Command::WriteOnce { identity, id, data } => {
                 (self.decide_once(at, identity, id, data, skipped(), commands), None)
             }
@@ -280,6 +282,15 @@ impl Machine {
             Some(Err(denied)) => Step::NotAllowed(denied),
             Some(Ok(())) | None => skipped.map_or(step, Step::Skip),
         }
+    }
+
+    fn decide_seed(&mut self, by: Option<&str>, seed: Seed) -> Step {
+        if let Some(Err(denied)) = by.map(|client| self.access.list.check_client(client, Access::Admin)) {
+            return Step::NotAllowed(denied);
+        }
+        self.seed = Some(seed);
+        self.level = self.level.max(FeatureLevel::SECRET_SEED);
+        Step::Level(self.level)
     }
 
     fn decide_open(&mut self, session: SessionId, terms: SessionTerms) -> Step {

@@ -4,8 +4,8 @@ use twox_hash::XxHash3_128;
 
 use crate::codec;
 use crate::machine::session::SessionCursor;
-use crate::machine::{Key, Outcome};
-use crate::raft::Entry;
+use crate::machine::{Command, Key, Outcome};
+use crate::raft::{Entry, Payload};
 use crate::types::HashChain;
 
 impl HashChain {
@@ -16,7 +16,16 @@ impl HashChain {
     /// attacker cannot make two of them apply different entries with the same hash. A fast, non-cryptographic hash
     /// therefore suffices.
     pub(super) fn extend(&mut self, entry: &Entry, outcome: &Outcome, changed: &[Key], cursor: Option<SessionCursor>) {
-        let link = (*self, entry, outcome, changed, cursor);
+        let redacted = redact_seed(entry, outcome);
+        let link = (*self, redacted.as_ref().unwrap_or(entry), outcome, changed, cursor);
         codec::with_encoded(&link, |bytes| self.0 = XxHash3_128::oneshot(bytes));
     }
+}
+
+/// If an entry has set the seed, returns it with a digest in the seed's place. Clients see the chain, and might invert it.
+fn redact_seed(entry: &Entry, outcome: &Outcome) -> Option<Entry> {
+    let (Outcome::Level(_), Payload::Data(data)) = (outcome, &entry.payload) else { return None };
+    let Ok(Command::SetSeed { by, seed }) = Command::decode(data) else { return None };
+    let redacted = Command::SetSeed { by, seed: seed.derive(b"hash chain") };
+    Some(Entry { payload: Payload::Data(redacted.encode()), ..*entry })
 }

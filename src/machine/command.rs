@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::access::{AccessList, Claims, SharedClaims};
 use crate::codec::{self, DecodeError};
-use crate::component::Fault;
+use crate::component::{Fault, Seed};
 use crate::feature_level::FeatureLevel;
 use crate::machine::SessionTerms;
 use crate::protocol::{DataWrite, TimerAction};
@@ -117,6 +117,14 @@ pub enum Command {
         /// A `WriteBy`, `WriteOnce` or `SessionWrite`.
         #[serde(deserialize_with = "write_of_client")]
         write: Box<Command>,
+    },
+    /// Replaces the seed of the component's random numbers. The first one also raises the feature level to
+    /// [`FeatureLevel::SECRET_SEED`], so that no entry of that level runs without a seed.
+    SetSeed {
+        /// The requesting client; `None` for nodes and administrators.
+        by: Option<String>,
+        /// The new seed, from the operating system of the leader.
+        seed: Seed,
     },
 }
 

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::component::{
-    Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, Budget, Fault, Key, Moment, Origin,
-    SnapshotError, StartError, StateReader,
+    Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, Budget, Caller, Fault, Key, Moment, Origin,
+    Seed, SnapshotError, StartError, StateReader,
 };
 use crate::feature_level::FeatureLevel;
 use crate::protocol::{DataWrite, DataWritten};
-use crate::service::{self, Service, ServiceFactory, State};
+use crate::service::{self, Service, ServiceFactory, State, ViewAnswer};
 use crate::settings::Budgets;
 use crate::types::Digest;
 
@@ -147,15 +147,31 @@ impl Instance {
         either!(self, it => it.set_level(level));
     }
 
+    pub(super) fn set_seed(&mut self, seed: Option<Seed>) {
+        either!(self, it => it.set_seed(seed));
+    }
+
     pub(super) fn apply(&mut self, commands: &[BackendCommand]) -> Result<Vec<BackendOutcome>, Fault> {
         either!(self, it => it.apply(commands))
     }
 
-    pub(super) fn query(&mut self, at: Moment, client: Option<&str>, request: &[u8]) -> Result<BackendAnswer, Fault> {
+    pub(super) fn query(&mut self, at: Moment, request: &[u8]) -> Result<BackendAnswer, Fault> {
+        either!(self, it => it.query(at, request))
+    }
+
+    pub(super) fn query_as(
+        &mut self,
+        at: Moment,
+        client: Option<&str>,
+        request: &[u8],
+    ) -> Result<BackendAnswer, Fault> {
         match self {
             Self::Backend(backend) => backend.query_as(at, client, request),
             // The queries of clients run on views.
-            Self::Service(service) => service.query(at, request),
+            Self::Service(service) => service
+                .view()
+                .query(at, &Caller::default(), &Bytes::copy_from_slice(request))
+                .map(ViewAnswer::into_answer),
         }
     }
 

@@ -47,7 +47,7 @@ use bytes::Bytes;
 
 pub use crate::component::{
     Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, BackendReply, Budget, Caller, CallerKind,
-    Fault, Key, MemoryUse, Moment, Origin, ReadSet, SnapshotError, StartError, StateReader,
+    Fault, Key, MemoryUse, Moment, Origin, ReadSet, Seed, SnapshotError, StartError, StateReader,
 };
 pub use crate::service::{StateUsage, ViewAnswer};
 pub use command::Command;
@@ -105,6 +105,8 @@ pub struct Machine {
     /// Shared with views.
     signatures: Arc<FormerSignatures>,
     level: FeatureLevel,
+    /// `None` below [`FeatureLevel::SECRET_SEED`].
+    seed: Option<Seed>,
     backend_version: String,
     instance: Instance,
     postponed: Postponed,
@@ -132,17 +134,20 @@ impl Machine {
             access: Arc::default(),
             signatures: Arc::default(),
             level: FeatureLevel::FIRST,
+            seed: None,
             backend_version,
             instance,
             postponed: Postponed::default(),
         })
     }
 
-    /// Raises the feature level without an entry, for a machine that has no replicas.
+    /// Raises the feature level without an entry, for a machine that has no replicas. Its seed is [`Seed::FIXED`].
     #[must_use]
     pub fn with_level(mut self, level: FeatureLevel) -> Self {
         self.level = level;
+        self.seed = (level >= FeatureLevel::SECRET_SEED).then_some(Seed::FIXED);
         self.instance.set_level(level);
+        self.instance.set_seed(self.seed);
         self
     }
 
@@ -197,6 +202,7 @@ impl Machine {
         let mut instance = restore(at, &head.origin())?;
         let backend_version = instance.version()?;
         instance.set_level(level);
+        instance.set_seed(head.host.seed);
         Ok(Self {
             genesis: head.genesis(),
             extended: head.host.extended,
@@ -208,6 +214,7 @@ impl Machine {
             access: Arc::new(access),
             signatures: Arc::new(head.host.signatures),
             level,
+            seed: head.host.seed,
             backend_version,
             instance,
             postponed: Postponed::default(),
@@ -220,21 +227,24 @@ impl Machine {
         self.time_ms
     }
 
-    /// Runs a query on the current state.
+    /// Runs a query on the current state, for a check or a comparison: it always draws the same random numbers.
     ///
     /// # Errors
     /// [`Fault`]: the machine is dead and must be restored.
     pub fn query(&mut self, request: &[u8]) -> Result<BackendAnswer, Fault> {
-        self.query_as(None, request)
+        let mut answer = self.instance.query(self.moment(), request)?;
+        self.escape_refusal(&mut answer.reply);
+        Ok(answer)
     }
 
-    /// Like [`query`](Self::query), for a backend's client with this name, or for an administrator.
+    /// Like [`query`](Self::query), for a backend's client with this name, or for an administrator. It draws fresh
+    /// random numbers.
     ///
     /// # Errors
     /// [`Fault`]: the machine is dead and must be restored.
     pub fn query_as(&mut self, client: Option<&str>, request: &[u8]) -> Result<BackendAnswer, Fault> {
         let at = self.moment();
-        let mut answer = self.instance.query(at, client, request)?;
+        let mut answer = self.instance.query_as(at, client, request)?;
         self.escape_refusal(&mut answer.reply);
         Ok(answer)
     }
@@ -247,8 +257,18 @@ impl Machine {
         let sessions = if lacks_sessions { Sessions::default() } else { self.sessions.clone() };
         let (backend_version, access, level) = (self.backend_version.clone(), (*self.access).clone(), self.level);
         let (request_ids, extended, signatures) = (self.request_ids.clone(), self.extended, (*self.signatures).clone());
-        let host =
-            HostPart { config, settings, backend_version, sessions, access, level, request_ids, extended, signatures };
+        let host = HostPart {
+            config,
+            settings,
+            backend_version,
+            sessions,
+            access,
+            level,
+            request_ids,
+            extended,
+            signatures,
+            seed: self.seed,
+        };
         SnapshotHead { meta, cluster, backend: component, chain: self.chain, host }
     }
 
@@ -276,7 +296,7 @@ impl Machine {
             access: &self.access,
             level: self.level,
         };
-        part.encode(request_ids, self.extended, &self.signatures)
+        part.encode(request_ids, self.extended, &self.signatures, self.seed)
     }
 
     /// Writes the component's part of a snapshot of the current state.

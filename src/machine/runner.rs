@@ -359,8 +359,20 @@ impl Runner {
         request: &[u8],
         source: &mut P,
     ) -> Result<Option<Result<BackendAnswer, BackendFault>>, RunError<P::Error>> {
+        self.query_by(|machine| machine.query_as(client, request), source)
+    }
+
+    /// Like [`query`](Self::query), but `ask` calls the machine.
+    ///
+    /// # Errors
+    /// See [`query`](Self::query).
+    pub fn query_by<P: Rebuild>(
+        &mut self,
+        ask: impl FnOnce(&mut Machine) -> Result<BackendAnswer, Fault>,
+        source: &mut P,
+    ) -> Result<Option<Result<BackendAnswer, BackendFault>>, RunError<P::Error>> {
         let Some(machine) = self.machine.as_mut() else { return Ok(None) };
-        let answer = machine.query_as(client, request);
+        let answer = ask(machine);
         if answer.is_err() {
             self.rebuild(source)?;
         }

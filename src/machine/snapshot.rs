@@ -9,7 +9,7 @@ use crate::feature_level::FeatureLevel;
 use crate::machine::request_ids::{RequestIdChanges, RequestIds};
 use crate::machine::session::Sessions;
 use crate::machine::signatures::FormerSignatures;
-use crate::machine::{Genesis, Key, Kind, Origin};
+use crate::machine::{Genesis, Key, Kind, Origin, Seed};
 use crate::raft::SnapshotMeta;
 use crate::service;
 use crate::settings::{ClusterSettings, ExtendedSettings, Setting, Settings};
@@ -57,7 +57,12 @@ impl SnapshotHead {
 
     /// The origin of the state, for the backend that restores it.
     pub(super) fn origin(&self) -> Origin {
-        Origin { version: self.host.backend_version.clone(), config: self.host.config.clone(), migration: None }
+        Origin {
+            version: self.host.backend_version.clone(),
+            config: self.host.config.clone(),
+            migration: None,
+            seed: self.host.seed,
+        }
     }
 }
 
@@ -84,9 +89,12 @@ pub struct HostPart {
     /// request IDs. An empty list is omitted, for older versions.
     #[serde(skip)]
     pub(super) extended: ExtendedSettings,
-    /// Encoded last, and omitted if empty.
+    /// Encoded after the settings, and omitted if empty.
     #[serde(skip)]
     pub(super) signatures: FormerSignatures,
+    /// Encoded last, if there is one.
+    #[serde(skip)]
+    pub(super) seed: Option<Seed>,
 }
 
 /// A borrowed [`HostPart`] for encoding. It avoids copying the sessions, which can be many, while commands are blocked.
@@ -110,14 +118,14 @@ impl HostPart {
     /// Encodes the host part for the snapshot's header.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        with_optional_parts(codec::encode(self), &self.request_ids, self.extended, &self.signatures)
+        with_optional_parts(codec::encode(self), &self.request_ids, self.extended, &self.signatures, self.seed)
     }
 
     /// Encodes it for a new database, as [`Machine::split_host_part`](super::Machine::split_host_part) does.
     #[must_use]
     pub fn split(&self) -> (Bytes, RequestIdChanges) {
         let encode = |request_ids: &RequestIds| {
-            with_optional_parts(codec::encode(self), request_ids, self.extended, &self.signatures)
+            with_optional_parts(codec::encode(self), request_ids, self.extended, &self.signatures, self.seed)
         };
         split(self.level, &self.request_ids, Index::ZERO, encode)
     }
@@ -143,10 +151,19 @@ impl HostPart {
         let (changes, used): (Vec<Setting>, _) =
             if rest.is_empty() { Default::default() } else { codec::decode_prefix(rest)? };
         let rest = &rest[used..];
-        let signatures = if rest.is_empty() { FormerSignatures::default() } else { codec::decode(rest)? };
+        let (signatures, used) = if rest.is_empty() { Default::default() } else { codec::decode_prefix(rest)? };
+        let rest = &rest[used..];
+        let seed = if rest.is_empty() { None } else { Some(codec::decode(rest)?) };
         let mut settings = ClusterSettings::default();
         changes.into_iter().for_each(|setting| settings.set(setting));
-        Ok(Self { sessions: part.sessions.with_counts(), request_ids, extended: settings.extended, signatures, ..part })
+        Ok(Self {
+            sessions: part.sessions.with_counts(),
+            request_ids,
+            extended: settings.extended,
+            signatures,
+            seed,
+            ..part
+        })
     }
 }
 
@@ -157,8 +174,9 @@ impl HostPartRef<'_> {
         request_ids: &RequestIds,
         extended: ExtendedSettings,
         signatures: &FormerSignatures,
+        seed: Option<Seed>,
     ) -> Bytes {
-        with_optional_parts(codec::encode(self), request_ids, extended, signatures)
+        with_optional_parts(codec::encode(self), request_ids, extended, signatures, seed)
     }
 }
 
@@ -182,17 +200,22 @@ fn with_optional_parts(
     request_ids: &RequestIds,
     extended: ExtendedSettings,
     signatures: &FormerSignatures,
+    seed: Option<Seed>,
 ) -> Bytes {
     let changes = extended.changes();
-    let has_changes = !changes.is_empty() || !signatures.is_empty();
+    let has_signatures = !signatures.is_empty() || seed.is_some();
+    let has_changes = !changes.is_empty() || has_signatures;
     if !request_ids.is_empty() || has_changes {
         codec::encode_into(request_ids, &mut part);
     }
     if has_changes {
         codec::encode_into(&changes, &mut part);
     }
-    if !signatures.is_empty() {
+    if has_signatures {
         codec::encode_into(signatures, &mut part);
+    }
+    if let Some(seed) = seed {
+        codec::encode_into(&seed, &mut part);
     }
     part.into()
 }

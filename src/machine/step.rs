@@ -71,7 +71,7 @@ pub(super) enum Step {
     NotAllowed(AccessDenied),
     /// Report whether the access list was set.
     Access(Result<AccessControl, AccessRefusal>),
-    /// Report the feature level, and pass it to the component. Always the last step of its batch.
+    /// Report the feature level, and pass it and the seed to the component. Always the last step of its batch.
     Level(FeatureLevel),
     /// End the session, and let the component remove its ephemeral data. Always the last step of its batch.
     End { session: SessionId, end: SessionEnd },

@@ -97,7 +97,12 @@ impl Machine {
         if let (Instance::Service(previous), Factory::Service(factory)) = (&self.instance, factory) {
             return refusal_as_value(factory.take_over(at, previous, migration.as_ref()).map(Instance::from));
         }
-        let origin = Origin { version: self.backend_version.clone(), config: self.genesis.config.clone(), migration };
+        let origin = Origin {
+            version: self.backend_version.clone(),
+            config: self.genesis.config.clone(),
+            migration,
+            seed: self.seed,
+        };
         let mut reader = self.instance.read_state(at, budget)?;
         let mut died = None;
         let mut chunks = || -> Result<Option<Bytes>, String> {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crate::access::AccessControl;
 use crate::interface::Interface;
 use crate::machine::signatures::FormerSignatures;
-use crate::machine::{Caller, Fault, Machine, Moment, ViewAnswer};
+use crate::machine::{Caller, Fault, Machine, Moment, Seed, ViewAnswer};
 use crate::protocol::Signature;
 use crate::service::View;
 use crate::types::LogPosition;
@@ -60,8 +60,19 @@ impl MachineView {
     /// # Errors
     /// [`Fault`] when the call did not return. The view can be used again.
     pub fn query(&self, caller: &Caller, request: &Bytes) -> Result<ViewAnswer, Fault> {
-        let at = Moment { index: self.applied.index.0, time_ms: self.time_ms };
-        self.state.query(at, caller, request)
+        self.state.query(self.moment(), caller, request)
+    }
+
+    /// Like [`query`](Self::query), but the random numbers depend only on `nonce`.
+    ///
+    /// # Errors
+    /// [`Fault`] when the call did not return. The view can be used again.
+    pub fn query_with_nonce(&self, caller: &Caller, request: &Bytes, nonce: Seed) -> Result<ViewAnswer, Fault> {
+        self.state.query_with_nonce(self.moment(), caller, request, nonce)
+    }
+
+    fn moment(&self) -> Moment {
+        Moment { index: self.applied.index.0, time_ms: self.time_ms }
     }
 }
 

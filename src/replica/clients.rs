@@ -207,9 +207,10 @@ impl Replica {
                         Outcome::Written(Err(CommandError::Denied(denied))) | Outcome::Denied(denied) => {
                             Err(RequestError::AccessDenied(denied))
                         }
-                        Outcome::AccessSet(_) | Outcome::SettingsChanged(_) | Outcome::TimerChanged => {
-                            Ok((index, Ok(Bytes::new())))
-                        }
+                        Outcome::AccessSet(_)
+                        | Outcome::SettingsChanged(_)
+                        | Outcome::TimerChanged
+                        | Outcome::Level(_) => Ok((index, Ok(Bytes::new()))),
                         Outcome::NoSuchTimer => Ok((index, Err("there is no such timer".to_owned()))),
                         Outcome::SettingsNotChanged(reason) => Ok((index, Err(reason))),
                         Outcome::AccessNotSet(refusal) => Err(RequestError::AccessNotSet(refusal)),

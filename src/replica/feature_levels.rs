@@ -4,9 +4,11 @@
 //! higher level than the cluster has, the leader raises the cluster's level by an entry. New kinds of entries, commands
 //! or decisions of the machine, which older versions cannot apply, need a new level, and may be proposed only if
 //! [`Replica::check_level`] allows it.
+//!
+//! The entry that reaches [`FeatureLevel::SECRET_SEED`] carries the cluster's first seed.
 
 use crate::feature_level::FeatureLevel;
-use crate::machine::Command;
+use crate::machine::{Command, Seed};
 use crate::protocol::UpgradeRefusal;
 use crate::replica::{Now, Replica};
 use crate::types::Incarnation;
@@ -17,6 +19,35 @@ impl Replica {
     pub fn with_feature_level(mut self, level: FeatureLevel) -> Self {
         self.levels.own = level;
         self
+    }
+
+    /// Sets the seed that this replica proposes if the cluster has none. Only tests may omit this.
+    #[must_use]
+    pub fn with_seed(mut self, seed: Seed) -> Self {
+        self.levels.seed = seed;
+        self
+    }
+
+    /// Makes the writes of a new cluster wait for its seed, for up to `ticks` of this replica's leadership. The limit
+    /// keeps the cluster available if a member fails before it has reported its level.
+    pub fn wait_for_seed(&mut self, ticks: u32) {
+        self.levels.seed_wait_ticks = ticks;
+    }
+
+    /// Whether writes must wait, because they would precede the seed.
+    pub(super) fn awaits_seed(&self) -> bool {
+        let needs = FeatureLevel::SECRET_SEED;
+        self.levels.seed_wait_ticks > 0
+            && self.levels.cluster < needs
+            && (self.levels.term != self.raft.term() || self.levels.proposed < Some(needs))
+            && !self.is_held_back_from(needs)
+    }
+
+    pub(super) fn tick_levels(&mut self, now: Now) {
+        if self.raft.is_leader() {
+            self.levels.seed_wait_ticks = self.levels.seed_wait_ticks.saturating_sub(1);
+        }
+        self.raise_level(now);
     }
 
     /// The cluster's feature level, as of the last entry applied.
@@ -91,7 +122,7 @@ impl Replica {
     }
 
     /// Raises the cluster's level, if this leader knows the current one and all members support more.
-    pub(super) fn raise_level(&mut self, now: Now) {
+    fn raise_level(&mut self, now: Now) {
         let is_current = self.raft.is_leader() && self.apply_queue.reported().term == self.raft.term();
         if !is_current {
             return;
@@ -99,9 +130,13 @@ impl Replica {
         self.levels.enter(self.raft.term());
         let current = self.levels.proposed.unwrap_or(self.levels.cluster);
         if let Some(level) = self.common_level().filter(|level| *level > current) {
-            let data = Command::RaiseLevel { level }.encode();
+            let (level, command) = if current < FeatureLevel::SECRET_SEED && level >= FeatureLevel::SECRET_SEED {
+                (FeatureLevel::SECRET_SEED, Command::SetSeed { by: None, seed: self.levels.seed })
+            } else {
+                (level, Command::RaiseLevel { level })
+            };
             // If the log has no room for the entry, the next tick tries again.
-            if self.raft.propose(vec![data], now.wall_ms).is_ok() {
+            if self.raft.propose(vec![command.encode()], now.wall_ms).is_ok() {
                 self.levels.proposed = Some(level);
             }
         }

@@ -199,7 +199,7 @@ impl Replica {
             }
         }
         self.tick_sessions(stalled_ms);
-        self.raise_level(now);
+        self.tick_levels(now);
         self.follow_clock(now);
         self.advance_time_if_due(now);
         self.snapshots.tick(now.monotonic_ms);
@@ -439,7 +439,9 @@ impl Replica {
     pub fn effects(&mut self, now: Now) -> Effects {
         self.clock.now_ms = now.monotonic_ms;
         let mut settled = Vec::new();
-        self.writes.propose(&mut self.raft, now.wall_ms, &mut settled);
+        if !self.awaits_seed() {
+            self.writes.propose(&mut self.raft, now.wall_ms, &mut settled);
+        }
         self.serve_present_time(now);
         self.advance_time_if_due(now);
         let read_request = self.reads.ask(&mut self.raft);

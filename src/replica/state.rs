@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::feature_level::FeatureLevel;
+use crate::machine::Seed;
 use crate::protocol::UpgradeStatus;
 use crate::raft::{Envelope, Message, ReadId};
 use crate::replica::Piggyback;
@@ -66,6 +67,10 @@ pub(super) struct FeatureLevels {
     pub(super) reported: BTreeMap<Incarnation, FeatureLevel>,
     /// The level that this leader has proposed.
     pub(super) proposed: Option<FeatureLevel>,
+    /// The seed that this replica proposes if the cluster has none.
+    pub(super) seed: Seed,
+    /// For how many more ticks the leader of a new cluster holds back writes until it can propose the seed.
+    pub(super) seed_wait_ticks: u32,
 }
 
 impl FeatureLevels {
@@ -76,6 +81,8 @@ impl FeatureLevels {
             term: Term::ZERO,
             reported: BTreeMap::new(),
             proposed: None,
+            seed: Seed::FIXED,
+            seed_wait_ticks: 0,
         }
     }
 

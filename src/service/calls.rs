@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::component::{BackendAnswer, BackendReply, Budget, Caller, Fault, Moment, ReadSet};
+use crate::component::{BackendAnswer, BackendReply, Budget, Caller, Fault, Moment, ReadSet, Seed};
 use crate::description::Description;
 use crate::feature_level::FeatureLevel;
 use crate::interface::{Call, Function, Interface, MAX_FUNCTION_NAME_BYTES, Value};
@@ -22,6 +22,7 @@ pub(super) struct Component {
     pub(super) config: Bytes,
     pub(super) max_state_bytes: u64,
     pub(super) level: FeatureLevel,
+    pub(super) seed: Option<Seed>,
 }
 
 /// The result of a command.
@@ -52,7 +53,7 @@ impl ViewAnswer {
 impl Component {
     /// Begins the transaction of a command. For an ephemeral command, `owner` is the session that owns what it writes.
     pub(super) fn command(&self, state: &State, at: Moment, caller: Caller, owner: Option<u64>) -> Transaction {
-        Transaction::command(state.clone(), self.context(at, caller), owner, self.max_state_bytes)
+        Transaction::command(state.clone(), self.context(at, caller, self.seed), owner, self.max_state_bytes)
             .described(self.description.clone())
     }
 
@@ -78,9 +79,10 @@ impl Component {
         at: Moment,
         caller: Caller,
         request: &Bytes,
+        nonce: Option<Seed>,
     ) -> Result<ViewAnswer, Fault> {
         let mut transaction =
-            Transaction::query(state.clone(), self.context(at, caller)).described(self.description.clone());
+            Transaction::query(state.clone(), self.context(at, caller, nonce)).described(self.description.clone());
         let (function, arguments) = match decode(self.functions.interface(), request, &mut transaction) {
             Ok(call) => call,
             Err(reason) => {
@@ -96,8 +98,8 @@ impl Component {
         Ok(ViewAnswer { reply: failure.map_or(reply, Err), reads })
     }
 
-    fn context(&self, at: Moment, caller: Caller) -> CallContext {
-        CallContext { at, caller, config: self.config.clone(), level: self.level }
+    fn context(&self, at: Moment, caller: Caller, seed: Option<Seed>) -> CallContext {
+        CallContext { at, caller, config: self.config.clone(), level: self.level, seed }
     }
 }
 

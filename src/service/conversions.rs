@@ -19,11 +19,12 @@ impl Component {
             return Ok(Ok(Vec::new()));
         }
         let values: Vec<_> = rows.iter().map(|(_, value)| &value[..]).collect();
-        let converted = match self.ask(state, at, Invocation::Convert { table: &table.name, rows: &values })? {
-            Ok(Returned::Rows(converted)) if converted.len() == rows.len() => Ok(converted),
-            Ok(_) => Err("it returned another number of rows".to_owned()),
-            Err(reason) => Err(reason),
-        };
+        let converted =
+            match self.ask(state, at, &rows[0].0, Invocation::Convert { table: &table.name, rows: &values })? {
+                Ok(Returned::Rows(converted)) if converted.len() == rows.len() => Ok(converted),
+                Ok(_) => Err("it returned another number of rows".to_owned()),
+                Err(reason) => Err(reason),
+            };
         Ok(converted.map_err(|reason| format!("the rows of the table {} cannot be converted: {reason}", table.name)))
     }
 
@@ -47,7 +48,7 @@ impl Component {
             };
             keys.into_iter().map(entry).collect()
         };
-        let entries = match self.ask(state, at, Invocation::IndexKeys { index, rows: &rows })? {
+        let entries = match self.ask(state, at, index.as_bytes(), Invocation::IndexKeys { index, rows: &rows })? {
             Ok(Returned::Keys(keys)) if keys.len() == rows.len() => keys.into_iter().zip(&rows).map(entries).collect(),
             Ok(_) => Err("it returned the keys of another number of rows".to_owned()),
             Err(reason) => Err(reason),
@@ -55,8 +56,14 @@ impl Component {
         Ok(entries.map_err(|reason: String| format!("the index {index} cannot be computed: {reason}")))
     }
 
-    fn ask(&self, state: &State, at: Moment, invocation: Invocation<'_>) -> Result<Result<Returned, String>, Fault> {
-        let mut transaction = self.command(state, at, Caller::host(), None);
+    fn ask(
+        &self,
+        state: &State,
+        at: Moment,
+        salt: &[u8],
+        invocation: Invocation<'_>,
+    ) -> Result<Result<Returned, String>, Fault> {
+        let mut transaction = self.command(state, at, Caller::host(), None).salted(salt);
         transaction.forbid_writes();
         let Completed { transaction, result, .. } = self.functions.run(invocation, transaction, Budget::Configured)?;
         Ok(written(transaction)?.and(result))

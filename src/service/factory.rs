@@ -33,7 +33,10 @@ impl ServiceFactory {
     pub fn start(&self, config: Bytes, state: State) -> Service {
         let Self { functions, max_state_bytes } = self.clone();
         let description = functions.description().cloned();
-        Service::new(Component { functions, description, config, max_state_bytes, level: FeatureLevel::FIRST }, state)
+        Service::new(
+            Component { functions, description, config, max_state_bytes, level: FeatureLevel::FIRST, seed: None },
+            state,
+        )
     }
 
     /// Starts a service from the chunks of a snapshot. `chunks` returns `None` after the last one.
@@ -54,7 +57,9 @@ impl ServiceFactory {
                 origin.version
             )));
         }
-        migrate(self.start(origin.config.clone(), snapshot::restore(chunks)?), None, at, origin.migration.as_ref())
+        let mut service = self.start(origin.config.clone(), snapshot::restore(chunks)?);
+        service.set_seed(origin.seed);
+        migrate(service, None, at, origin.migration.as_ref())
     }
 
     /// Starts a service on a copy-on-write clone of another one's state, and migrates it with `argument`, if there is
@@ -80,6 +85,7 @@ impl ServiceFactory {
     fn succeed(&self, previous: &Service) -> Service {
         let mut service = self.start(previous.component.config.clone(), previous.state.clone());
         service.set_level(previous.component.level);
+        service.set_seed(previous.component.seed);
         if let Some(budgets) = previous.budgets {
             service.set_budgets(budgets);
         }

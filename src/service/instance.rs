@@ -5,8 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::component::{
-    BackendAnswer, BackendCommand, BackendOutcome, Budget, Caller, Fault, Key, Moment, SnapshotError, StateReader,
-    copy_state,
+    BackendAnswer, BackendCommand, BackendOutcome, Budget, Caller, Fault, Key, Moment, Seed, SnapshotError,
+    StateReader, copy_state,
 };
 use crate::feature_level::FeatureLevel;
 use crate::interface::Interface;
@@ -109,6 +109,11 @@ impl Service {
         self.component.level = level;
     }
 
+    /// Sets the seed from which later entries draw random numbers.
+    pub fn set_seed(&mut self, seed: Option<Seed>) {
+        self.component.seed = seed;
+    }
+
     /// Begins to record the writes.
     pub fn begin_trace(&mut self) {
         self.trace = Some(Trace::default());
@@ -127,12 +132,13 @@ impl Service {
         commands.iter().map(|command| self.run(command)).collect()
     }
 
-    /// Answers a query as an administrator. `at` is the last applied entry.
+    /// Answers a query as an administrator, with a fixed nonce. `at` is the last applied entry.
     ///
     /// # Errors
     /// [`Fault`] if the call did not return.
     pub fn query(&self, at: Moment, request: &[u8]) -> Result<BackendAnswer, Fault> {
-        self.view().query(at, &Caller::default(), &Bytes::copy_from_slice(request)).map(ViewAnswer::into_answer)
+        let request = Bytes::copy_from_slice(request);
+        self.view().query_with_nonce(at, &Caller::default(), &request, Seed::FIXED).map(ViewAnswer::into_answer)
     }
 
     /// Registers a session, so that keys can end with it.

@@ -89,7 +89,7 @@ fn upgrade(old: &Service, at: Moment, argument: &'static str) -> Result<Service,
 
 fn origin(migration: Option<&'static str>) -> Origin {
     let migration = migration.map(|argument| Bytes::from_static(argument.as_bytes()));
-    Origin { version: VERSION.to_owned(), config: Bytes::from_static(b"config"), migration }
+    Origin { version: VERSION.to_owned(), config: Bytes::from_static(b"config"), migration, seed: None }
 }
 
 fn command(at: Moment, function: &str, arguments: &[Value]) -> BackendCommand {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::component::{Caller, Key, Moment, ReadSet};
+use crate::component::{Caller, Key, Moment, ReadSet, Seed};
 use crate::description::{Description, prefix_of, split_name};
 use crate::feature_level::FeatureLevel;
 use crate::protocol::HostRefusal;
@@ -30,6 +30,8 @@ pub struct CallContext {
     pub config: Bytes,
     /// The cluster's feature level, which lets older entries replay as they ran.
     pub level: FeatureLevel,
+    /// The cluster's seed, or the nonce of a query. A query without one draws fresh random numbers.
+    pub seed: Option<Seed>,
 }
 
 /// One page of a scan.
@@ -118,6 +120,12 @@ impl Transaction {
         self
     }
 
+    /// Gives the call other random numbers than calls of the same entry with the same arguments.
+    pub(super) fn salted(mut self, salt: &[u8]) -> Self {
+        self.context.seed = self.context.seed.map(|seed| seed.derive(salt));
+        self
+    }
+
     /// Refuses all writes of a command.
     pub(super) fn forbid_writes(&mut self) {
         if let Some(writing) = &mut self.writing {
@@ -187,6 +195,12 @@ impl Transaction {
     pub fn caller(&mut self) -> &Caller {
         self.reads.caller |= self.is_read_only();
         &self.context.caller
+    }
+
+    /// The source of the call's random numbers. Reading it makes a query's answer its own.
+    pub fn seed(&mut self) -> Option<Seed> {
+        self.reads.random |= self.is_read_only();
+        self.context.seed
     }
 
     /// The values of a claim of the caller.

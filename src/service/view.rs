@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::component::{Caller, Fault, Moment};
+use crate::component::{Caller, Fault, Moment, Seed};
 use crate::description::Description;
 use crate::interface::Call;
 use crate::protocol::{DataItem, DataRead, TimerInfo};
@@ -31,12 +31,26 @@ impl View {
         trace.0.into_iter().try_for_each(|writes| writes.apply(&mut self.state, drop))
     }
 
-    /// Answers a query. `at` is the last entry that the view reflects.
+    /// Answers a query, which draws fresh random numbers. `at` is the last entry that the view reflects.
     ///
     /// # Errors
     /// [`Fault`] if the call did not return. The view remains usable.
     pub fn query(&self, at: Moment, caller: &Caller, request: &Bytes) -> Result<ViewAnswer, Fault> {
-        self.component.query(&self.state, at, caller.clone(), request)
+        self.component.query(&self.state, at, caller.clone(), request, None)
+    }
+
+    /// Like [`query`](Self::query), but the random numbers depend only on `nonce`.
+    ///
+    /// # Errors
+    /// [`Fault`] if the call did not return. The view remains usable.
+    pub fn query_with_nonce(
+        &self,
+        at: Moment,
+        caller: &Caller,
+        request: &Bytes,
+        nonce: Seed,
+    ) -> Result<ViewAnswer, Fault> {
+        self.component.query(&self.state, at, caller.clone(), request, Some(nonce))
     }
 
     /// Checks whether a caller may call the function of a query, so that it may get an answer that another caller's run

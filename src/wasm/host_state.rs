@@ -2,20 +2,22 @@
 
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use rand_chacha::ChaCha12Rng;
-use rand_chacha::rand_core::{RngCore, SeedableRng};
+use rand_chacha::rand_core::RngCore;
 
 use super::limits::InstanceLimits;
 use super::meter::Meter;
 use super::output::panic::{GO_MESSAGES, Panic};
 use super::output::{CallOutput, InstanceId, LogLevel, Source};
+use super::random;
 use super::watchdog::WatchedInstance;
 use crate::feature_level::FeatureLevel;
-use crate::machine::{Caller, GuestFault, Moment};
+use crate::machine::{Caller, GuestFault, Moment, Seed};
 use crate::protocol::LogScope;
 use crate::service::Transaction;
-use crate::types::{ClusterId, Digest};
+use crate::types::ClusterId;
 
 /// Maximum length of a line of guest output, in bytes. Longer lines are truncated.
 const MAX_LINE_BYTES: usize = 1024;
@@ -64,6 +66,10 @@ pub(super) struct HostState {
     /// Whether the instance has received a resource handle. Even after that is dropped, it affects the numbers of later
     /// handles.
     pub(super) has_handles: bool,
+    /// The seed of a backend's cluster. That of a service is in its transaction.
+    pub(super) seed: Option<Seed>,
+    /// The nonce of a backend's query, if it is fixed.
+    pub(super) nonce: Option<Seed>,
     /// Gives calls at the same entry different random numbers.
     random_salt: Vec<u8>,
     cluster: ClusterId,
@@ -92,6 +98,8 @@ struct Call {
     started_ns: u64,
     monotonic_ns: u64,
     random: Option<ChaCha12Rng>,
+    /// Whether the call has drawn random numbers without a secret.
+    is_predictable: bool,
     fuel: u64,
     /// Counts blank and dropped lines too.
     logged_lines: usize,
@@ -111,6 +119,7 @@ impl Call {
             started_ns,
             monotonic_ns: started_ns,
             random: None,
+            is_predictable: false,
             fuel: 0,
             logged_lines: 0,
             lines: Vec::new(),
@@ -155,6 +164,8 @@ impl HostState {
             charges_for_wasi: false,
             has_called_host: false,
             has_handles: false,
+            seed: None,
+            nonce: None,
             random_salt: Vec::new(),
             cluster,
             watched,
@@ -392,20 +403,33 @@ impl HostState {
 
     /// The seed of a guest's hash tables, which never changes for a cluster.
     pub(super) fn hash_seed(&self) -> (u64, u64) {
-        let mut rng = ChaCha12Rng::from_seed(self.seed(b"zraft hash seed", 0, &[]));
+        let mut rng = random::predictable(b"zraft hash seed", self.cluster, 0, &[]);
         (rng.next_u64(), rng.next_u64())
+    }
+
+    /// Adds a warning to the call's output if it has drawn predictable numbers, unless `has_warned` is set already.
+    pub(super) fn warn_if_predictable(&mut self, has_warned: &AtomicBool) {
+        if self.call.is_predictable && !has_warned.swap(true, Ordering::Relaxed) {
+            self.call.lines.push((Source::Log(LogLevel::Warn), random::PREDICTABLE_WARNING.to_owned()));
+        }
     }
 
     fn random(&mut self) -> &mut ChaCha12Rng {
         // The seed is hashed at most once per call.
-        let random = self.call.random.take().unwrap_or_else(|| {
-            ChaCha12Rng::from_seed(self.seed(b"zraft random", self.call.at.index, &self.random_salt))
-        });
+        let random = self.call.random.take().unwrap_or_else(|| self.new_generator());
         self.call.random.insert(random)
     }
 
-    fn seed(&self, purpose: &[u8], index: u64, salt: &[u8]) -> [u8; 32] {
-        Digest::of(&[purpose, &self.cluster.0.to_le_bytes(), &index.to_le_bytes(), salt].concat()).0
+    fn new_generator(&mut self) -> ChaCha12Rng {
+        let Call { name, at, .. } = self.call;
+        if name == "query" {
+            return random::for_query(self.transaction.as_mut().map_or(self.nonce, Transaction::seed));
+        }
+        if let Some(seed) = self.transaction.as_mut().map_or(self.seed, Transaction::seed) {
+            return random::for_entry(seed, name, at, &self.random_salt);
+        }
+        self.call.is_predictable = true;
+        random::predictable(b"zraft random", self.cluster, at.index, &self.random_salt)
     }
 }
 

@@ -1,6 +1,7 @@
 //! A running instance of a backend, and the factory that creates it.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use wasmtime::Store;
@@ -17,7 +18,7 @@ use super::watchdog::Watchdog;
 use crate::feature_level::FeatureLevel;
 use crate::machine::{
     Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, Budget, Caller, Fault, Key, MemoryUse,
-    Moment, Origin, StartError, StateReader,
+    Moment, Origin, Seed, StartError, StateReader,
 };
 use crate::settings::Budgets;
 use crate::types::ClusterId;
@@ -122,6 +123,7 @@ impl WasmFactory {
                     fuel_given: self.budgets.chunk_fuel,
                     meter: self.meter.clone(),
                     is_dead: false,
+                    has_warned: AtomicBool::new(false),
                     timers,
                     deadline_ms: None,
                 })
@@ -161,6 +163,7 @@ impl BackendFactory for WasmFactory {
     ) -> Result<Box<dyn Backend>, StartError> {
         // Another replica held this state, possibly under the relaxed budget.
         let mut instance = self.start(at, Budget::Relaxed)?;
+        instance.set_seed(origin.seed);
         let fuel = fuel(self.budgets.chunk_fuel, Budget::Relaxed);
         let writer = instance.begin_restore(at, origin)?.map_err(StartError::Refused)?;
         let mut total_bytes = 0u64;
@@ -199,6 +202,8 @@ pub(super) struct Instance {
     fuel_given: u64,
     meter: Option<Arc<Meter>>,
     is_dead: bool,
+    /// Whether it has warned of predictable random numbers.
+    has_warned: AtomicBool,
     /// `None` if the component has no timers.
     timers: Option<Timers>,
     /// The component's next deadline, as of the last call that could have changed it.
@@ -261,6 +266,7 @@ impl Instance {
         }
         match result {
             Ok(value) => {
+                self.store.data_mut().warn_if_predictable(&self.has_warned);
                 self.store.data_mut().end();
                 Ok(value)
             }
@@ -291,7 +297,7 @@ impl Instance {
     }
 
     fn begin_restore(&mut self, at: Moment, origin: &Origin) -> Result<Result<ResourceAny, String>, Fault> {
-        let Origin { version, config, migration } = origin;
+        let Origin { version, config, migration, seed: _ } = origin;
         let origin = machine::Origin { version, config, migration: migration.as_deref() };
         self.call("restore", at, self.budgets.chunk_fuel, 1, |machine, store| machine.call_restore(store, origin))
     }
@@ -342,6 +348,10 @@ impl Backend for Instance {
         self.store.data_mut().set_level(level, memory_budget_bytes);
     }
 
+    fn set_seed(&mut self, seed: Option<Seed>) {
+        self.store.data_mut().seed = seed;
+    }
+
     fn apply(&mut self, commands: &[BackendCommand]) -> Result<Vec<BackendOutcome>, Fault> {
         let mut outcomes = Vec::with_capacity(commands.len());
         let mut rest = commands;
@@ -361,7 +371,10 @@ impl Backend for Instance {
     }
 
     fn query(&mut self, at: Moment, request: &[u8]) -> Result<BackendAnswer, Fault> {
-        self.query_as(at, None, request)
+        self.store.data_mut().nonce = Some(Seed::FIXED);
+        let answer = self.query_as(at, None, request);
+        self.store.data_mut().nonce = None;
+        answer
     }
 
     fn query_as(&mut self, at: Moment, client: Option<&str>, request: &[u8]) -> Result<BackendAnswer, Fault> {

@@ -34,6 +34,7 @@ mod limits;
 mod meter;
 mod output;
 mod preflight;
+mod random;
 mod service;
 mod timers;
 mod wasi;
@@ -57,6 +58,7 @@ pub use kind::Kind;
 pub use limits::{CALL_MEMORY_BYTES, MAX_COMPONENT_BYTES, MAX_MEMORIES, MAX_TABLES};
 pub use meter::{CallUse, Meter, Usage};
 pub(crate) use output::{InstanceId, OutputLine, observe_output};
+pub(crate) use random::generate_seed;
 pub use service::{WasmService, interface_of, with_docs, with_script};
 pub use world::{MACHINE, is_description, is_machine};
 

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use crate::cli::output::{Failure, Output, bytes_as_json};
 use crate::cli::store::selection::keep_peer;
 use crate::cli::units::utc;
+use crate::feature_level::FeatureLevel;
 use crate::machine::{Command, Ruling};
 use crate::node::{NodeLog, PeerRecord};
 use crate::protocol::DataWrite;
@@ -107,6 +108,9 @@ fn command_as_text(command: &Command) -> String {
             format!("access list by {by}, replacing that of entry {expected}: default {default} {}", named.join(" "))
         }
         Command::RaiseLevel { level } => format!("feature level {level}"),
+        Command::SetSeed { by, .. } => {
+            format!("feature level {}, new seed by {}", FeatureLevel::SECRET_SEED, by.as_deref().unwrap_or("an admin"))
+        }
         Command::AdvanceTime => "advance time".to_owned(),
         Command::ChangeTimer { by, name, action } => {
             format!("{action} timer '{}' by {}", name.escape_debug(), by.as_deref().unwrap_or("an admin"))
@@ -154,6 +158,11 @@ fn command_as_json(command: &Command, json: &mut Value) {
         Command::RaiseLevel { level } => {
             json["level"] = json!(level.0);
             ("raise_level", None)
+        }
+        Command::SetSeed { by, .. } => {
+            json["client"] = json!(by);
+            json["level"] = json!(FeatureLevel::SECRET_SEED.0);
+            ("set_seed", None)
         }
         Command::AdvanceTime => ("advance_time", None),
         Command::WriteData { by, write } => {

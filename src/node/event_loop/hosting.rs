@@ -18,7 +18,7 @@ use crate::node::peer::live_clients::LiveClients;
 use crate::node::peer::log_holds::LogHolds;
 use crate::node::peer::membership_change::MembershipChangeState;
 use crate::node::peer::usage::PeerUsage;
-use crate::node::timing::to_ms;
+use crate::node::timing::{ELECTION_TICKS, to_ms};
 use crate::node::workers::host::MachineHost;
 use crate::node::workers::job::MachineJob;
 use crate::protocol::PeerFailure;
@@ -26,6 +26,10 @@ use crate::protocol::location::{Location, Presence};
 use crate::raft::{PersistentState, WriteToken};
 use crate::replica::Replica;
 use crate::types::{Digest, Incarnation};
+use crate::wasm::generate_seed;
+
+/// How long the first writes of a cluster wait for its seed.
+const SEED_WAIT_TICKS: u32 = 5 * ELECTION_TICKS;
 
 impl EventLoop {
     /// Hosts a peer whose files exist. `base_component` is the component that wrote its snapshot, or that its cluster
@@ -43,7 +47,8 @@ impl EventLoop {
         let settings = record.genesis.settings;
         let tick_ms = to_ms(self.parts.tick);
         let mut replica = Replica::new(incarnation, self.parts.raft.clone(), settings, restored, tick_ms, seed)
-            .with_feature_level(self.parts.feature_level);
+            .with_feature_level(self.parts.feature_level)
+            .with_seed(generate_seed());
         if self.parts.store_histories.is_outdated(incarnation) {
             replica.mark_rolled_back();
         }
@@ -150,15 +155,19 @@ impl EventLoop {
     pub(super) fn peer_created(&mut self, incarnation: Incarnation) {
         // None if the peer was discarded meanwhile.
         let mut starting = self.starting.iter_mut();
-        let Some((record, bootstrap)) = starting
-            .find_map(|starting| Some((starting.missing.remove(&incarnation)?, starting.spec.bootstrap(incarnation))))
+        let Some((record, spec)) =
+            starting.find_map(|starting| Some((starting.missing.remove(&incarnation)?, &starting.spec)))
         else {
             return;
         };
+        let is_new_cluster = spec.is_new_cluster();
         let mut restored = PersistentState::default();
-        restored.replay(&bootstrap).expect("an empty log takes a first entry");
+        restored.replay(&spec.bootstrap(incarnation)).expect("an empty log takes a first entry");
         let base_component = record.genesis.component;
         self.host_peer(incarnation, record, restored, base_component);
+        if is_new_cluster && let Some(peer) = self.peers.get_mut(&incarnation) {
+            peer.replica.wait_for_seed(SEED_WAIT_TICKS);
+        }
         for done in self.starting.extract_if(.., |starting| starting.missing.is_empty()) {
             let _ = done.reply.send(Ok(()));
         }

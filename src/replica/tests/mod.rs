@@ -358,6 +358,7 @@ fn outcome(entry: &Entry) -> (Outcome, Vec<Key>) {
         Ok(Command::SetAccess { list, .. }) => {
             (Outcome::AccessSet(AccessControl { list, set_at: entry.index }), vec![])
         }
+        Ok(Command::SetSeed { .. }) => (Outcome::Level(FeatureLevel::SECRET_SEED), vec![]),
         Ok(Command::RaiseLevel { level }) => (Outcome::Level(level), vec![]),
         Ok(Command::ChangeSettings { changes, .. }) => (Outcome::SettingsChanged(changes), vec![]),
         Ok(Command::ChangeTimer { .. }) => (Outcome::NoSuchTimer, vec![]),

@@ -23,9 +23,10 @@ impl Workspace<'_> {
             return Err(StartError::Refused(reason.to_owned()));
         }
         let mut progress = None;
-        for _ in 0..MAX_MIGRATION_PIECES {
+        for number in 0..MAX_MIGRATION_PIECES {
             let piece = Invocation::Migrate { argument, progress: progress.as_ref() };
             let transaction = component.command(&self.state, self.at, Caller::host(), None).for_migration();
+            let transaction = transaction.salted(&(number as u64).to_le_bytes());
             let Completed { transaction, result, .. } =
                 component.functions.run(piece, transaction, Budget::Configured)?;
             let writes = written(transaction)?;

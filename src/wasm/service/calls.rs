@@ -3,6 +3,7 @@
 mod recording;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use twox_hash::XxHash3_128;
@@ -41,11 +42,13 @@ pub(super) struct ServiceFunctions {
     meter: Arc<Meter>,
     /// Tells these calls from the replays of a rebuilt machine, which has its own functions.
     runner: InstanceId,
+    /// Whether a call has warned of predictable random numbers.
+    has_warned: AtomicBool,
 }
 
 impl ServiceFunctions {
     pub(super) fn new(service: WasmService, cluster: ClusterId, budgets: Budgets, meter: Arc<Meter>) -> Self {
-        Self { service, cluster, budgets, meter, runner: InstanceId::unique() }
+        Self { service, cluster, budgets, meter, runner: InstanceId::unique(), has_warned: AtomicBool::new(false) }
     }
 
     fn exports(&self) -> &Exports {
@@ -130,6 +133,7 @@ impl ServiceFunctions {
         self.meter.record(Usage::of(name, fuel.saturating_sub(left), store.data().limits.memory_bytes()));
         let (result, kept) = match called {
             Ok((returned, kept)) => {
+                store.data_mut().warn_if_predictable(&self.has_warned);
                 store.data_mut().end();
                 (Ok(returned), kept)
             }

@@ -262,7 +262,7 @@ fn each_kind_of_failed_snapshot_is_reported() {
     empty.apply(&commands()).unwrap();
     assert_eq!(snapshot(&mut *empty, 100), Vec::<Bytes>::new());
     let refused = |config: &'static str, chunks: Vec<Bytes>| {
-        let origin = Origin { version: "broken 1".to_owned(), config: config.into(), migration: None };
+        let origin = Origin { version: "broken 1".to_owned(), config: config.into(), migration: None, seed: None };
         let mut chunks = chunks.into_iter();
         let restored = BROKEN_BACKEND.factory(CLUSTER, SMALL).restore(at(0), &origin, &mut || Ok(chunks.next()));
         assert!(matches!(restored, Err(StartError::Refused(_))), "{config}");

@@ -109,7 +109,7 @@ fn a_bad_config_and_bad_snapshots_are_refused() {
 
 #[test]
 fn a_failed_source_or_sink_is_reported_and_leaves_the_instance_alive() {
-    let origin = Origin { version: "kv 1".to_owned(), config: Bytes::new(), migration: None };
+    let origin = Origin { version: "kv 1".to_owned(), config: Bytes::new(), migration: None, seed: None };
     let mut source = || Err("the disk".to_owned());
     let failed = KV_BACKEND.factory(CLUSTER, SMALL).restore(at(0), &origin, &mut source);
     assert_eq!(failed.err(), Some(StartError::Source("the disk".to_owned())));

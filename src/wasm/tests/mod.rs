@@ -67,7 +67,7 @@ fn snapshot(backend: &mut dyn Backend, max_chunk_bytes: u32) -> Vec<Bytes> {
 }
 
 fn restore(backend: &WasmBackend, version: &str, chunks: Vec<Bytes>) -> Result<Box<dyn Backend>, StartError> {
-    let origin = Origin { version: version.to_owned(), config: Bytes::new(), migration: None };
+    let origin = Origin { version: version.to_owned(), config: Bytes::new(), migration: None, seed: None };
     let mut chunks = chunks.into_iter();
     backend.factory(CLUSTER, SMALL).restore(at(0), &origin, &mut || Ok(chunks.next()))
 }

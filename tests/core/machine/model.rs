@@ -141,6 +141,7 @@ impl Model {
             Command::SetAccess { by, expected, list } => {
                 (self.set_access(index, by.as_deref(), expected, list), vec![])
             }
+            Command::SetSeed { .. } => unreachable!("the unit tests of the machine have this command"),
             Command::ChangeSettings { .. } | Command::ChangeTimer { .. } | Command::WriteData { .. } => {
                 unreachable!("the stories in tests/machine have this command")
             }

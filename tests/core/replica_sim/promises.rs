@@ -108,6 +108,10 @@ impl SessionPromises {
             Command::ChangeSettings { .. } | Command::ChangeTimer { .. } | Command::WriteData { .. } => {
                 unreachable!("no simulated client sends this command")
             }
+            Command::SetSeed { .. } => {
+                self.level = self.level.max(FeatureLevel::SECRET_SEED);
+                assert_eq!(*outcome, Outcome::Level(self.level), "at {index}");
+            }
             Command::RaiseLevel { level } => {
                 self.level = self.level.max(*level);
                 assert_eq!(*outcome, Outcome::Level(self.level), "at {index}");

@@ -115,7 +115,7 @@ impl CheckContext<'_> {
         runner: &mut Runner,
         request: &[u8],
     ) -> Result<Result<BackendAnswer, BackendFault>, CheckAbort> {
-        let answer = runner.query(None, request, &mut Replay(self)).map_err(abort_of)?;
+        let answer = runner.query_by(|machine| machine.query(request), &mut Replay(self)).map_err(abort_of)?;
         answer.ok_or_else(|| CheckAbort::Host("no machine is ready to answer a query".to_owned()))
     }
 

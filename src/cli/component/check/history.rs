@@ -87,6 +87,7 @@ impl History {
                 Command::OpenSession(_)
                 | Command::SetAccess { .. }
                 | Command::RaiseLevel { .. }
+                | Command::SetSeed { .. }
                 | Command::ChangeSettings { .. }
                 | Command::ChangeTimer { .. }
                 | Command::WriteData { .. }

@@ -73,7 +73,7 @@ fn user(name: &str) -> Caller {
 /// Runs a command at an entry, or else a query.
 fn run(functions: &dyn Functions, function: &str, entry: Option<u64>, caller: Caller) -> Result<Completed, Fault> {
     let at = Moment { index: entry.unwrap_or(1), time_ms: 1_000 };
-    let context = CallContext { at, caller, config: Bytes::new(), level: FeatureLevel::NEWEST };
+    let context = CallContext { at, caller, config: Bytes::new(), level: FeatureLevel::NEWEST, seed: None };
     let transaction = match entry {
         Some(_) => Transaction::command(State::default(), context, None, u64::MAX),
         None => Transaction::query(State::default(), context),

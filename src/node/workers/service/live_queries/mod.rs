@@ -9,6 +9,9 @@
 //! list and the function's rule are checked for each client when it joins, and all join again when either can have
 //! changed.
 //!
+//! A query that draws random numbers is not even shared with the same caller. Each keeps its nonce, so its answer changes
+//! only with the data.
+//!
 //! Queries that read the clock run again about once a second, all at the same entry. The replica advances the time for
 //! them (`replica::present`).
 //!
@@ -28,7 +31,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::access::Access;
-use crate::machine::{Applied, Caller, Key, MachineView, Outcome, ReadSet, ViewAnswer};
+use crate::machine::{Applied, Caller, Key, MachineView, Outcome, ReadSet, Seed, ViewAnswer};
+use crate::wasm::generate_seed;
 use read_set_index::ReadSetIndex;
 use recent_changes::RecentChanges;
 use run::Evaluated;
@@ -75,10 +79,33 @@ pub(in crate::node::workers) struct LiveQueries {
     reported_due_ms: Option<u64>,
     /// The timestamp of the last applied entry.
     time_ms: u64,
+    /// The secret from which the nonces of the queries derive.
+    nonces: Option<Seed>,
 }
 
-/// The request, and the caller unless all callers share the subscription.
-type SubscriptionKey = (Bytes, Option<Caller>);
+/// The request, and who shares its answers.
+type SubscriptionKey = (Bytes, Audience);
+
+/// The live queries that may get the same answer.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Audience {
+    All,
+    Caller(Caller),
+    Query(LiveQueryId),
+}
+
+impl Audience {
+    /// The audience of an answer with this read set.
+    fn of(reads: &ReadSet, id: LiveQueryId, caller: &Caller) -> Self {
+        if reads.random {
+            Self::Query(id)
+        } else if reads.caller {
+            Self::Caller(caller.clone())
+        } else {
+            Self::All
+        }
+    }
+}
 
 /// A query that one or more clients follow.
 struct Subscription {
@@ -176,13 +203,14 @@ impl LiveQueries {
             let may_call = view.state().check_caller(&query.caller, &query.request).is_ok();
             // Any other client retries, and then gets its own refusal.
             if may_call && query.caller.client.as_ref().is_none_or(may_read) {
-                let is_shared = self.is_shared(&query.request);
-                self.subscribe(query, is_shared);
+                let audience =
+                    if self.is_shared(&query.request) { Audience::All } else { Audience::Caller(query.caller.clone()) };
+                self.subscribe(query, audience);
             }
         }
         let run = |number: u64| {
             let subscription = self.subscriptions.get_mut(&number)?;
-            let LiveQuery { caller, request, .. } = subscription.clients.values().next()?;
+            let LiveQuery { id, caller, request, .. } = subscription.clients.values().next()?;
             subscription.is_running = true;
             self.recent.begin_run(view.applied().index);
             let is_owner = |client: &&String| {
@@ -190,6 +218,8 @@ impl LiveQueries {
             };
             Some(LiveRun {
                 subscription: number,
+                id: *id,
+                nonce: self.nonces.get_or_insert_with(generate_seed).derive(&id.0.to_le_bytes()),
                 caller: caller.clone(),
                 request: request.clone(),
                 view: view.clone(),
@@ -202,12 +232,12 @@ impl LiveQueries {
 
     /// Whether a new client of this request should share its subscription: unless only separate ones exist.
     fn is_shared(&self, request: &Bytes) -> bool {
-        let first = self.by_request.range((request.clone(), None)..).next();
-        first.is_none_or(|((other, caller), _)| other != request || caller.is_none())
+        let first = self.by_request.range((request.clone(), Audience::All)..).next();
+        first.is_none_or(|((other, audience), _)| other != request || *audience == Audience::All)
     }
 
-    fn subscribe(&mut self, query: LiveQuery, is_shared: bool) {
-        let key = (query.request.clone(), (!is_shared).then(|| query.caller.clone()));
+    fn subscribe(&mut self, query: LiveQuery, audience: Audience) {
+        let key = (query.request.clone(), audience);
         let number = *self.by_request.entry(key.clone()).or_insert_with(|| {
             self.last_subscription += 1;
             self.last_subscription
@@ -258,22 +288,22 @@ impl LiveQueries {
         subscription.clients
     }
 
-    fn evaluated(&mut self, Evaluated { subscription: number, caller, index, time_ms, answer }: Evaluated) {
+    fn evaluated(&mut self, Evaluated { subscription: number, id, caller, index, time_ms, answer }: Evaluated) {
         let Some(subscription) = self.subscriptions.get_mut(&number) else { return };
         subscription.is_running = false;
         let Some(ViewAnswer { reply, reads }) = answer else { return drop(self.remove(number)) };
-        let (answer, was_shared) = (LiveUpdate::new(index, reply), subscription.key.1.is_none());
-        let is_shared = !reads.caller;
-        if is_shared == was_shared {
+        let answer = LiveUpdate::new(index, reply);
+        if subscription.key.1 == Audience::of(&reads, id, &caller) {
             self.follow_clock(number, reads.clock.then_some(time_ms));
             return self.answered(number, answer, reads);
         }
         for query in self.remove(number).into_values() {
             // Without this, a query that changes sides with each run would never be answered.
-            if query.caller == caller {
+            if query.id == id || query.caller == caller && !reads.random {
                 query.send(&answer);
             }
-            self.subscribe(query, is_shared);
+            let audience = Audience::of(&reads, query.id, &query.caller);
+            self.subscribe(query, audience);
         }
     }
 

@@ -4,13 +4,17 @@ use std::sync::Weak;
 
 use bytes::Bytes;
 
-use crate::machine::{Caller, Fault, Key, MachineView, ReadSet, ViewAnswer};
+use super::client::LiveQueryId;
+use crate::machine::{Caller, Fault, Key, MachineView, ReadSet, Seed, ViewAnswer};
 use crate::protocol::BackendFault;
 use crate::types::Index;
 
 /// A query with the view that it runs on.
 pub(in crate::node::workers) struct LiveRun {
     pub(super) subscription: u64,
+    /// The live query whose nonce and caller the run has.
+    pub(super) id: LiveQueryId,
+    pub(super) nonce: Seed,
     pub(super) caller: Caller,
     pub(super) request: Bytes,
     pub(super) view: MachineView,
@@ -23,6 +27,7 @@ pub(in crate::node::workers) struct LiveRun {
 /// The result of a [`LiveRun`].
 pub(in crate::node) struct Evaluated {
     pub(super) subscription: u64,
+    pub(super) id: LiveQueryId,
     pub(super) caller: Caller,
     pub(super) index: Index,
     pub(super) time_ms: u64,
@@ -33,8 +38,8 @@ pub(in crate::node) struct Evaluated {
 impl LiveRun {
     /// Runs the query on the calling thread.
     pub(in crate::node::workers) fn run(self) -> Evaluated {
-        let Self { subscription, caller, request, view, is_wanted, .. } = self;
-        let answer = match is_wanted.upgrade().map(|_| view.query(&caller, &request)).transpose() {
+        let Self { subscription, id, nonce, caller, request, view, is_wanted, .. } = self;
+        let answer = match is_wanted.upgrade().map(|_| view.query_with_nonce(&caller, &request, nonce)).transpose() {
             Ok(answer) => answer,
             Err(Fault::Guest { kind, message }) => {
                 // The read set is unknown, so the fault might depend on any key, and on the caller.
@@ -46,6 +51,6 @@ impl LiveRun {
                 None
             }
         };
-        Evaluated { subscription, caller, index: view.applied().index, time_ms: view.time_ms(), answer }
+        Evaluated { subscription, id, caller, index: view.applied().index, time_ms: view.time_ms(), answer }
     }
 }
