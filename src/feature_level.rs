@@ -61,6 +61,8 @@ impl FeatureLevel {
     pub const SECRET_SEED: Self = Self(7);
     /// A service can take IDs from a counter.
     pub const IDS: Self = Self(7);
+    /// A service's expired keys and unneeded indexes are deleted even while its timers are off.
+    pub const HOUSEKEEPING: Self = Self(7);
     /// A service's migrations can have names, and run before data is dropped. One that makes no progress is stopped.
     pub const NAMED_MIGRATIONS: Self = Self(7);
     /// The quota refuses neither an upgrade nor a timer that frees as much as it writes.

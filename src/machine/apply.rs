@@ -166,8 +166,7 @@ impl Machine {
             Command::WriteOnce { identity, id, data } => {
                 (self.decide_once(at, identity, id, data, skipped(), commands), None)
             }
-            // Queries also have time advanced.
-            Command::AdvanceTime if !self.extended.timers => (Step::Pass, None),
+            Command::AdvanceTime if !self.extended.timers => (Step::AdvanceTime, None),
             Command::AdvanceTime => match skipped() {
                 Some(fault) => (Step::SkipDue(fault), None),
                 None => (Step::AdvanceTime, None),

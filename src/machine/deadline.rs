@@ -33,15 +33,21 @@ impl Postponed {
 
 impl Machine {
     /// When the leader should advance time, in milliseconds since the Unix epoch. Only entries change it. `None` if
-    /// nothing depends on time, or the cluster's timers are off.
+    /// nothing depends on time.
     #[must_use]
     pub fn next_deadline_ms(&self) -> Option<u64> {
-        let deadline_ms = self.instance.next_deadline_ms().filter(|_| self.extended.timers)?;
+        if !self.extended.timers {
+            return self.service()?.housekeeping_deadline_ms(self.time_ms);
+        }
+        let deadline_ms = self.instance.next_deadline_ms()?;
         Some(deadline_ms.max(self.postponed.until_ms))
     }
 
     /// Runs the component's due work, and returns the changed keys.
     pub(super) fn advance_time(&mut self, at: Moment) -> Result<Vec<Key>, Fault> {
+        if !self.extended.timers {
+            return self.service_mut().map_or(Ok(Vec::new()), |service| service.run_housekeeping(at));
+        }
         let before_ms = self.instance.next_deadline_ms();
         let changed = self.instance.advance_time(at)?;
         self.postpone_if_undone(at, before_ms, &changed);

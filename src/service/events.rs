@@ -34,11 +34,7 @@ impl Service {
     /// Deletes expired keys and unneeded indexes, and calls the component for each due timer, ordered by time and then
     /// by name.
     pub(super) fn run_timers(&mut self, at: Moment) -> Result<Vec<Key>, Fault> {
-        let mut changed = Changed::default();
-        self.delete_expired(at, &mut changed)?;
-        if self.catalog_deadline_ms().is_some_and(|deadline_ms| deadline_ms <= at.time_ms) {
-            self.change(&mut changed, |overlay| overlay.collect_garbage(at.time_ms))?;
-        }
+        let mut changed = self.clean_up(at)?;
         let limit = match Overlay::new(self.state.clone()).lone_timers()? {
             // A timer must not see a key that expires before it is due.
             _ if !self.hides_expired_keys() && self.has_expired_keys(at) => 0,

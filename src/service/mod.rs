@@ -32,6 +32,7 @@ mod events;
 mod factory;
 mod functions;
 mod gaps;
+mod housekeeping;
 mod ids;
 mod indexes;
 mod instance;
