@@ -36,6 +36,7 @@ mod output;
 mod printable;
 mod progress;
 mod replace;
+mod rotate_seed;
 mod runtime;
 mod serve;
 mod service_data;
@@ -117,6 +118,8 @@ enum Command {
     Access(access::AccessCommand),
     /// Show or change the settings of a cluster: quota, fuel, snapshots, sessions, request IDs, timers.
     Settings(settings::SettingsCommand),
+    /// Replace the secret seed of a cluster's random numbers.
+    RotateSeed(rotate_seed::RotateSeed),
     /// Show, export or import the rows and timers of a service.
     #[command(subcommand)]
     Data(service_data::Data),
@@ -191,6 +194,7 @@ pub fn run(arguments: Arguments) -> ExitCode {
         Command::Members(members) => members.run(output),
         Command::Access(access) => access.run(output),
         Command::Settings(settings) => settings.run(output),
+        Command::RotateSeed(rotate) => rotate.run(output),
         Command::Data(data) => data.run(output),
         Command::Timers(timers) => timers.run(output),
         Command::List(list) => list.run(output),

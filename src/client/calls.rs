@@ -16,6 +16,7 @@ use crate::client::drain::silence_timeout;
 use crate::client::multiplexed::{OnSilence, ReplyError, ReplyFuture};
 use crate::client::node_connection::{NodeConnection, StreamHandle};
 use crate::codec::{self, DecodeError};
+use crate::protocol::extension::{Wire, WireRequest};
 use crate::protocol::{MAX_FRAME_BYTES, Reply, Request, RequestError};
 use crate::transport::{ConnectError, Connection, FrameError, FrameReader, FrameWriter};
 use crate::types::NodeAddr;
@@ -170,6 +171,41 @@ impl Client {
         body: &Bytes,
         timeout: Duration,
     ) -> Result<Reply, CallError> {
+        self.call_encoded(node, &self.encode(request), body, timeout).await
+    }
+
+    /// Like [`call_with_body`](Self::call_with_body), for any request that is answered with a [`Reply`].
+    pub(super) async fn call_wire(
+        &self,
+        node: &NodeAddr,
+        request: &WireRequest,
+        body: &Bytes,
+        timeout: Duration,
+    ) -> Result<Reply, CallError> {
+        match self.encode_wire(request) {
+            Ok(request) => self.call_encoded(node, &request, body, timeout).await,
+            Err(error) => Ok(Reply::Failed(error)),
+        }
+    }
+
+    pub(super) fn encode_wire(&self, request: &WireRequest) -> Result<Vec<u8>, RequestError> {
+        match request {
+            Wire::Public(request) => Ok(self.encode(request)),
+            // It would run with the rights of this client's own certificate.
+            Wire::Extension(_) if self.on_behalf_of.is_some() => Err(RequestError::Invalid {
+                reason: "this request cannot be made on behalf of another client".to_owned(),
+            }),
+            Wire::Extension(_) => Ok(request.encode()),
+        }
+    }
+
+    async fn call_encoded(
+        &self,
+        node: &NodeAddr,
+        request: &[u8],
+        body: &Bytes,
+        timeout: Duration,
+    ) -> Result<Reply, CallError> {
         let node_connection = self.node_connection(node, timeout).await?;
         let deadline = Instant::now() + timeout;
         let mut exchange = Box::pin(self.exchange(&node_connection.connection, request, body));
@@ -185,11 +221,11 @@ impl Client {
         exchanged.unwrap_or(Err(ReplyError::Timeout)).map_err(|error| error.into_call_error(node, timeout))
     }
 
-    async fn exchange(&self, connection: &Connection, request: &Request, body: &Bytes) -> Result<Reply, ReplyError> {
+    async fn exchange(&self, connection: &Connection, request: &[u8], body: &Bytes) -> Result<Reply, ReplyError> {
         let (send, recv) = connection.open_bi().await.map_err(FrameError::from)?;
         let (mut writer, mut reader) =
             (FrameWriter::new(send, MAX_FRAME_BYTES), FrameReader::new(recv, MAX_FRAME_BYTES));
-        writer.write(&self.encode(request)).await?;
+        writer.write(request).await?;
         for chunk in body.chunks(BODY_CHUNK_BYTES) {
             match writer.write(chunk).await {
                 Ok(()) => self.note_upload(chunk.len()),

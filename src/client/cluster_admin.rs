@@ -14,6 +14,7 @@ use crate::client::light_session::node_timeout_ms;
 use crate::client::members::Members;
 use crate::client::peers::PeerSelector;
 use crate::client::{CallError, Client, SessionError, SessionOptions};
+use crate::protocol::extension::{Wire, WireRequest};
 use crate::protocol::location::{Location, Presence};
 use crate::protocol::{ChangeRefusal, MAX_PEERS, Reply, Request, RequestError};
 use crate::types::PeerId;
@@ -135,9 +136,9 @@ impl ClusterAdmin {
     }
 
     /// Sends a request to one peer after another, until a leader answers or the time is up.
-    pub(super) async fn ask_leader(
+    pub(super) async fn ask_leader<R: Into<WireRequest>>(
         &self,
-        request: impl Fn(&PeerId, u64) -> Request,
+        request: impl Fn(&PeerId, u64) -> R,
         timeout: Duration,
         is_change: bool,
     ) -> Result<(PeerId, Reply), MembershipError> {
@@ -146,9 +147,9 @@ impl ClusterAdmin {
     }
 
     /// Like [`ask_leader`](Self::ask_leader), with a body after the request.
-    pub(super) async fn ask_leader_with(
+    pub(super) async fn ask_leader_with<R: Into<WireRequest>>(
         &self,
-        request: impl Fn(&PeerId, u64) -> Request,
+        request: impl Fn(&PeerId, u64) -> R,
         body: &Bytes,
         timeout: Duration,
         kind: Kind,
@@ -171,7 +172,9 @@ impl ClusterAdmin {
         }
 
         loop {
-            if let Some((leader, reply)) = call.attempt(&request, body, kind).await? {
+            if let Some((leader, reply)) =
+                call.attempt(|peer, timeout_ms| request(peer, timeout_ms).into(), body, kind).await?
+            {
                 *self.leader.lock().unwrap_or_else(PoisonError::into_inner) = Some(leader.clone());
                 return Ok((leader, reply));
             }
@@ -219,7 +222,7 @@ impl LeaderCall<'_> {
     /// Returns the leader and its reply, a final error, or `None` if another attempt might succeed.
     async fn attempt(
         &mut self,
-        request: impl Fn(&PeerId, u64) -> Request,
+        request: impl Fn(&PeerId, u64) -> WireRequest,
         body: &Bytes,
         kind: Kind,
     ) -> Result<Option<(PeerId, Reply)>, MembershipError> {
@@ -230,19 +233,16 @@ impl LeaderCall<'_> {
         // A change that gets no answer cannot be retried, so it goes only to a node that has just answered.
         let harmless = |peer: &PeerId, timeout_ms| match kind {
             Kind::Read => request(peer, timeout_ms),
-            Kind::Change | Kind::Deletion => Request::Members { peer: peer.name().to_owned() },
+            Kind::Change | Kind::Deletion => Request::Members { peer: peer.name().to_owned() }.into(),
         };
         let mut answer = self.read(&mut peer, harmless).await;
         if matches!((kind, &answer), (Kind::Change, Ok(Reply::Members(_))) | (Kind::Deletion, Ok(_))) {
             let limit = self.time_left();
-            answer = match self
-                .client
-                .call_with_body(peer.node(), &request(&peer, node_timeout_ms(limit)), body, limit)
-                .await
-            {
-                Err(error) if error.may_have_arrived() => return Err(MembershipError::Unknown(error)),
-                answer => answer,
-            };
+            answer =
+                match self.client.call_wire(peer.node(), &request(&peer, node_timeout_ms(limit)), body, limit).await {
+                    Err(error) if error.may_have_arrived() => return Err(MembershipError::Unknown(error)),
+                    answer => answer,
+                };
         }
 
         self.failed.retain(|(failed, _)| *failed != peer);
@@ -255,7 +255,11 @@ impl LeaderCall<'_> {
     }
 
     /// Sends a request that can be retried. A peer that is slow to connect is replaced.
-    async fn read(&mut self, peer: &mut PeerId, request: impl Fn(&PeerId, u64) -> Request) -> Result<Reply, CallError> {
+    async fn read(
+        &mut self,
+        peer: &mut PeerId,
+        request: impl Fn(&PeerId, u64) -> WireRequest,
+    ) -> Result<Reply, CallError> {
         let limit = self.time_left().min(SessionOptions::default().attempt_timeout);
         if let Some(other) = self.client.connect_or_detour(peer, self.peers.alternatives(peer), limit).await? {
             self.reasons.note_detour(&std::mem::replace(peer, other));
@@ -264,7 +268,13 @@ impl LeaderCall<'_> {
         self.reached.insert(peer.clone());
 
         let request = request(peer, node_timeout_ms(limit));
-        connection.while_available(MIN_SILENCE_TIMEOUT, self.client.call(peer.node(), &request, limit)).await
+        let call = async {
+            match &request {
+                Wire::Public(request) => self.client.call(peer.node(), request, limit).await,
+                Wire::Extension(_) => self.client.call_wire(peer.node(), &request, &Bytes::new(), limit).await,
+            }
+        };
+        connection.while_available(MIN_SILENCE_TIMEOUT, call).await
     }
 
     /// Fails if other attempts would be refused too.

@@ -34,7 +34,7 @@ pub struct Client {
     /// `None` for a client that follows no clusters.
     pub(super) directory: Option<Arc<Directory>>,
     /// The client on whose behalf this one sends requests.
-    on_behalf_of: Option<Arc<Principal>>,
+    pub(super) on_behalf_of: Option<Arc<Principal>>,
     /// The node in this process, which serves that client without a connection.
     local: Option<Arc<dyn LocalNode>>,
 }

@@ -159,6 +159,7 @@ mod polled_status;
 mod pool;
 mod principal;
 mod refusal;
+mod seed;
 mod service;
 pub mod session;
 mod settings;

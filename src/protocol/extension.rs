@@ -24,7 +24,8 @@ pub(crate) enum Wire<P, E> {
 pub(crate) type WireRequest = Wire<Request, ExtensionRequest>;
 pub(crate) type WireReply = Wire<Reply, ExtensionReply>;
 
-/// Each of these has a stream of its own. Like [`Request::Status`], they are open to all clients, and wake no cluster.
+/// Each of these has a stream of its own. Like [`Request::Status`], the first two are open to all clients, and wake no
+/// cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ExtensionRequest {
     /// Asks where the cluster of the peer with this name is.
@@ -36,6 +37,8 @@ pub(crate) enum ExtensionRequest {
     },
     /// Asks what the node knows about some clusters, and which other nodes it knows.
     Survey(Survey),
+    /// Replaces the seed of a cluster's random numbers. Needs admin access. The answer is [`Reply::Written`].
+    RotateSeed { peer: String, timeout_ms: u64 },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,6 +46,18 @@ pub(crate) enum ExtensionReply {
     /// `None` if the node knows nothing of that name.
     Location(Option<Location>),
     Survey(SurveyAnswer),
+}
+
+impl From<Request> for WireRequest {
+    fn from(request: Request) -> Self {
+        Self::Public(request)
+    }
+}
+
+impl From<ExtensionRequest> for WireRequest {
+    fn from(request: ExtensionRequest) -> Self {
+        Self::Extension(request)
+    }
 }
 
 impl<P: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> Wire<P, E> {

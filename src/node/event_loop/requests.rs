@@ -179,9 +179,9 @@ impl EventLoop {
         let access_list = || self.peers.get(&client.peer).map(|peer| peer.replica.access().clone());
         let settings = || self.peers.get(&client.peer).map(|peer| *peer.replica.settings());
         let reply = result.map_or_else(Reply::Failed, |(index, reply)| match client.request {
-            RequestKind::Write | RequestKind::WriteOnce | RequestKind::AdminWrite(AdminChange::Data) => {
-                Reply::Written { index, reply }
-            }
+            RequestKind::Write
+            | RequestKind::WriteOnce
+            | RequestKind::AdminWrite(AdminChange::Data | AdminChange::Seed) => Reply::Written { index, reply },
             RequestKind::Timers => {
                 let timers = reply.ok().and_then(|encoded| codec::decode(&encoded).ok());
                 Reply::Timers(timers.expect("this node has encoded the timers"))

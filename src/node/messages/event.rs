@@ -277,6 +277,7 @@ pub(in crate::node) enum AdminChange {
     Settings,
     Timer,
     Data,
+    Seed,
 }
 
 impl AdminChange {
@@ -285,6 +286,7 @@ impl AdminChange {
         match self {
             Self::Settings => FeatureLevel::SETTINGS,
             Self::Timer => FeatureLevel::TIMER_RETRIES,
+            Self::Seed => FeatureLevel::SECRET_SEED,
             Self::Data => FeatureLevel::DESCRIPTIONS,
         }
     }

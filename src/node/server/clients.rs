@@ -75,7 +75,7 @@ impl Listener {
             Ok(Wire::Public(request)) => request,
             Ok(Wire::Extension(request)) => {
                 drop(frame);
-                return Box::pin(self.serve_extension(quota, request, writer)).await;
+                return Box::pin(self.serve_extension((identity, quota), request, (reader, writer))).await;
             }
             Err(error) => return refuse(writer, invalid(error.to_string())).await,
         };

@@ -9,28 +9,31 @@ use crate::node::server::quota::Quota;
 use crate::protocol::extension::{ExtensionReply, ExtensionRequest, WireReply};
 use crate::protocol::location::Location;
 use crate::protocol::{MAX_REQUEST_TIMEOUT_MS, Reply, RequestError};
-use crate::transport::{FrameError, FrameWriter};
+use crate::transport::{FrameError, FrameReader, FrameWriter, Role};
 
 /// What a request that waits for a new location is charged, in bytes.
 const WAITING_BYTES: usize = 2 << 10;
 
 impl Listener {
-    /// A shutdown does not wait for these requests: they change nothing, and their clients ask another node.
     pub(super) async fn serve_extension(
         &self,
-        quota: &Arc<Quota>,
+        (identity, quota): (&Role, &Arc<Quota>),
         request: ExtensionRequest,
-        mut writer: FrameWriter,
+        (mut reader, mut writer): (FrameReader, FrameWriter),
     ) -> Result<(), FrameError> {
+        // A shutdown does not wait for lookups: they change nothing, and their clients ask another node.
+        let is_lookup = matches!(request, ExtensionRequest::Locate { .. } | ExtensionRequest::Survey(_));
+        let _drain_guard = (!is_lookup).then(|| self.drain.request());
         let answer = tokio::select! {
-            answer = self.answer_extension(quota, request) => answer,
-            () = writer.abandoned() => return Ok(()),
+            answer = self.answer_extension((identity, quota), request, &mut reader) => answer,
+            () = writer.abandoned(), if is_lookup => return Ok(()),
         };
 
         let refusal = |error| WireReply::Public(Reply::Failed(error));
-        let mut reply = answer.map_or_else(refusal, WireReply::Extension).encode();
+        let mut reply = answer.unwrap_or_else(refusal).encode();
         let mut charge = quota.bytes().charge();
-        if !charge.add(reply.len()) {
+        // The reply to a change must not become an error that says that nothing has changed.
+        if !charge.add(reply.len()) && is_lookup {
             reply = refusal(RequestError::Overloaded).encode();
         }
         writer.write(&reply).await?;
@@ -40,9 +43,11 @@ impl Listener {
 
     async fn answer_extension(
         &self,
-        quota: &Arc<Quota>,
+        (identity, quota): (&Role, &Arc<Quota>),
         request: ExtensionRequest,
-    ) -> Result<ExtensionReply, RequestError> {
+        reader: &mut FrameReader,
+    ) -> Result<WireReply, RequestError> {
+        let denied = || Err(RequestError::PermissionDenied { identity: identity.to_string() });
         match request {
             ExtensionRequest::Locate { peer, known, wait_ms } => {
                 // Every client of an identity has one of these waiting, so they must not use up its requests.
@@ -51,11 +56,19 @@ impl Listener {
                     return Err(RequestError::Overloaded);
                 }
                 let wait = Duration::from_millis(wait_ms.min(MAX_REQUEST_TIMEOUT_MS));
-                self.locate(&peer, known, wait).await.map(ExtensionReply::Location)
+                self.locate(&peer, known, wait).await.map(ExtensionReply::Location).map(WireReply::Extension)
             }
             ExtensionRequest::Survey(survey) => {
                 let _permit = quota.permit().ok_or(RequestError::Overloaded)?;
-                self.ask(|reply| Event::Survey { survey: Box::new(survey), reply }).await.map(ExtensionReply::Survey)
+                self.ask(|reply| Event::Survey { survey: Box::new(survey), reply })
+                    .await
+                    .map(ExtensionReply::Survey)
+                    .map(WireReply::Extension)
+            }
+            ExtensionRequest::RotateSeed { .. } if identity.is_node() => denied(),
+            ExtensionRequest::RotateSeed { peer, timeout_ms } => {
+                let _permit = quota.permit().ok_or(RequestError::Overloaded)?;
+                self.rotate_seed(peer, identity.client(), timeout_ms).await.map(WireReply::Public)
             }
         }
     }

@@ -18,6 +18,7 @@ use crate::node::timing::to_ms;
 use crate::protocol::{MAX_REQUEST_TIMEOUT_MS, Reply, RequestError, TimerAction, TimerPage, UpgradeRefusal};
 use crate::service::limits::MAX_TIMER_NAME_BYTES;
 use crate::settings::{ClusterSettings, Setting};
+use crate::wasm::generate_seed;
 pub(super) use service_data::MAX_DATA_READS;
 
 /// The interval between retries of a command while the cluster lacks the feature level for it.
@@ -72,6 +73,18 @@ impl Listener {
         let command = Command::ChangeTimer { by: client.clone(), name, action };
         let write = AdminWrite { peer, client, command, kind: AdminChange::Timer, timeout_ms };
         self.write_as_admin(write).await?.map_err(|reason| invalid(format!("the timer was not changed: {reason}")))
+    }
+
+    /// Replaces the seed of a cluster.
+    pub(super) async fn rotate_seed(
+        &self,
+        peer: String,
+        client: Option<String>,
+        timeout_ms: u64,
+    ) -> Result<Reply, RequestError> {
+        let command = Command::SetSeed { by: client.clone(), seed: generate_seed() };
+        let write = AdminWrite { peer, client, command, kind: AdminChange::Seed, timeout_ms };
+        self.write_as_admin(write).await?.map_err(|reason| invalid(format!("the seed was not changed: {reason}")))
     }
 
     /// Proposes a command, and returns its reply or the reason why it changed nothing.
