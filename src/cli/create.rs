@@ -41,8 +41,7 @@ pub(super) struct Create {
     #[arg(long, value_name = "SOURCE", conflicts_with_all = ["config", "grant", "default_access", "anonymous"])]
     from: Option<PathBuf>,
     /// Restore the state as of this moment: an entry's index, a time such as "2026-03-01 14:30 +01:00" or "10 minutes
-    /// ago", or `latest`. The new cluster's indexes continue above the original's, and its timers and its archive are
-    /// off. [default for an archive: latest]
+    /// ago", or `latest`. The new cluster's timers and its archive are off. [default for an archive: latest]
     #[arg(long, value_name = "MOMENT", requires = "from", conflicts_with = "backend", value_parser = parse_moment)]
     at: Option<Point>,
     #[command(flatten)]
@@ -188,7 +187,7 @@ fn report(outcome: &Outcome, peer_count: usize, moment: Option<&Restored>, outpu
     let mut text = format!("created cluster {cluster} with {peer_count} peers, {led_by}");
     let mut json = json!({ "cluster": cluster.to_string(), "leader": leader, "created": true });
     if let Some(Restored { moment, continues_after }) = moment {
-        text.push_str(&format!("\nits state is that at {moment}\nits own entries follow index {continues_after}"));
+        text.push_str(&format!("\nits state is that at {moment}\nits own entries are above index {continues_after}"));
         json["restored"] = moment.to_json();
         json["continues_after"] = json!(continues_after.0);
     }

@@ -8,7 +8,9 @@ use bytes::Bytes;
 use crate::client::calls::{BODY_CHUNK_BYTES, explained};
 use crate::client::exchange::Exchange;
 use crate::client::{CallError, Client, ClusterAdmin, CreateError, SessionError};
+use crate::protocol::extension::{ExtensionRequest, WireRequest};
 use crate::protocol::{Reply, Request};
+use crate::settings::Setting;
 use crate::transport::FrameError;
 use crate::types::{ClusterId, PeerId};
 
@@ -24,6 +26,8 @@ pub struct BackupUpload {
     /// This type was released as unwind-safe. Only `finish` uses the client, and it consumes the upload.
     client: AssertUnwindSafe<Client>,
     peers: Vec<PeerId>,
+    /// What a node lacks if it does not know the request.
+    lack: &'static str,
 }
 
 impl ClusterAdmin {
@@ -57,12 +61,44 @@ impl Client {
     /// # Errors
     /// [`CreateError`].
     pub async fn restore(&self, peers: Vec<PeerId>) -> Result<BackupUpload, CreateError> {
+        self.restore_with_settings(peers, &[]).await
+    }
+
+    /// Like [`restore`](Self::restore), but `changes` override the backup's settings from the cluster's first entry on.
+    /// Nodes before version 0.3.0 refuse any changes.
+    ///
+    /// # Errors
+    /// [`CreateError`].
+    pub async fn restore_with_settings(
+        &self,
+        peers: Vec<PeerId>,
+        changes: &[Setting],
+    ) -> Result<BackupUpload, CreateError> {
         let node = peers.first().ok_or(CreateError::NoPeers)?.node().clone();
-        let request = Request::Restore { peers: peers.clone() };
-        let begun = Exchange::begin(self, &node, &request, Self::SILENCE_TIMEOUT).await;
+        let (request, lack): (WireRequest, _) = if changes.is_empty() {
+            (Request::Restore { peers: peers.clone() }.into(), NO_BACKUPS)
+        } else {
+            (
+                ExtensionRequest::Restore { peers: peers.clone(), changes: changes.to_vec() }.into(),
+                "cannot restore with other settings",
+            )
+        };
+        let request = self.encode_wire(&request).map_err(CreateError::Refused)?;
+        let begun =
+            async { Exchange::on(self.node_connection(&node, Self::SILENCE_TIMEOUT).await?, &request).await }.await;
         // Without a backup the node creates nothing.
         let exchange = begun.map_err(CreateError::Unreachable)?;
-        Ok(BackupUpload { exchange, client: AssertUnwindSafe(self.clone()), peers })
+        Ok(BackupUpload { exchange, client: AssertUnwindSafe(self.clone()), peers, lack })
+    }
+
+    /// Whether a node is too old for [`restore_with_settings`](Self::restore_with_settings). Asking first spares a backup
+    /// that can be read only once.
+    #[cfg(feature = "server")]
+    pub(crate) async fn lacks_restore_with_settings(&self, first: &PeerId) -> bool {
+        // Any other node refuses this for its lack of peers.
+        let probe = ExtensionRequest::Restore { peers: Vec::new(), changes: Vec::new() }.into();
+        let reply = self.call_wire(first.node(), &probe, &Bytes::new(), Self::SILENCE_TIMEOUT).await;
+        matches!(reply, Ok(Reply::Failed(error)) if super::calls::is_unknown_request(&error))
     }
 }
 
@@ -111,10 +147,10 @@ impl BackupUpload {
     /// # Errors
     /// [`CreateError`]. Only after [`CreateError::Unknown`] may the cluster exist.
     pub async fn finish(self) -> Result<ClusterId, CreateError> {
-        let Self { mut exchange, client, peers } = self;
+        let Self { mut exchange, client, peers, lack } = self;
         exchange.writer.finish();
         let reply = exchange.reply().await.map(|reply| match reply {
-            Reply::Failed(error) => Reply::Failed(explained(error, &exchange.node, NO_BACKUPS)),
+            Reply::Failed(error) => Reply::Failed(explained(error, &exchange.node, lack)),
             reply => reply,
         });
         CreateError::or_created(&exchange.node, reply).inspect(|_| client.forget_lists_with(&peers))

@@ -272,10 +272,13 @@ impl ReplyError {
 /// Replaces an older node's refusal with an actionable message. Such a node reports a request that it does not know as
 /// malformed. `lack` completes "a version of zraft that …".
 pub(super) fn explained(error: RequestError, node: impl fmt::Display, lack: &str) -> RequestError {
-    match error {
-        RequestError::Invalid { reason } if reason.starts_with("malformed ") => RequestError::Invalid {
-            reason: format!("{node} runs a version of zraft that {lack}: upgrade the node first"),
-        },
-        error => error,
+    if !is_unknown_request(&error) {
+        return error;
     }
+    RequestError::Invalid { reason: format!("{node} runs a version of zraft that {lack}: upgrade the node first") }
+}
+
+/// Whether a node has refused a request because its version lacks it.
+pub(super) fn is_unknown_request(error: &RequestError) -> bool {
+    matches!(error, RequestError::Invalid { reason } if reason.starts_with("malformed "))
 }

@@ -25,7 +25,7 @@ pub(crate) use bisect::{Bisection, bisect};
 pub(crate) use candidate::{Candidate, Difference, FunctionSummary};
 pub(crate) use engine::Engine;
 pub(crate) use error::HistoryError;
-pub(crate) use point::{Point, first_unused_index};
+pub(crate) use point::Point;
 pub(crate) use replay::Replay;
 pub(crate) use source::{Source, Span};
 pub(crate) use step::{Change, Effect, Invocation, ItemId, Step};

@@ -14,6 +14,7 @@
 //! - `signatures`: how such a write can be retried after an upgrade.
 //! - `upgrade`: switching to another component.
 //! - `fork`: machines that leave their cluster's history.
+//! - `timeline`: why indexes and IDs rise across restores.
 //! - `settings`: changes of the cluster's settings.
 //! - `deadline`: how a component runs work at a given time.
 //! - `transactional`: why a service survives a fault, and where its batches end.
@@ -37,6 +38,7 @@ mod settings;
 mod signatures;
 mod snapshot;
 mod step;
+mod timeline;
 mod transactional;
 mod upgrade;
 mod view;
@@ -59,6 +61,7 @@ pub use ruling::{Ruling, Rulings};
 pub use runner::{ApplyFailure, Attempt, Rebuild, ReplayTarget, Run, RunError, RunOutcome, Runner};
 pub use session::SessionTerms;
 pub use snapshot::{HostPart, SnapshotHead};
+pub use timeline::issued_at_most;
 pub use view::MachineView;
 
 pub use crate::protocol::GuestFault;

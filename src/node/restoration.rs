@@ -1,9 +1,9 @@
 //! Builds the first snapshot of a cluster that is created from a backup.
 //!
 //! A machine is restored from the backup's snapshot and replays the log that follows it. It does so under the old
-//! cluster's ID, because the ID determines the random numbers that the component gets. The result must match the
-//! backup's hash chain. The state is then written as a snapshot of the new cluster, at the same entry and with the same
-//! hash chain, and the new cluster's log starts after it.
+//! cluster's ID, seed and settings, which determine what the component sees. The result must match the backup's hash
+//! chain. The state then [begins a timeline](Machine::begin_timeline), and is written as a snapshot of the new cluster,
+//! whose log starts after it. A forced recovery does the same with the files of its peer.
 
 pub(super) mod machine;
 #[cfg(test)]
@@ -13,7 +13,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tokio::sync::mpsc;
 
 use crate::machine::{Budget, ComponentSource, Factory, Fault, Genesis, Kind, Machine, Rulings, StartError};
 use crate::node::components::{ComponentRegistry, RegistryError};
@@ -22,9 +21,10 @@ use crate::node::workers::backend::snapshot::{SnapshotFailure, write_machine};
 use crate::node::workers::rebuild::snapshot_header;
 use crate::protocol::{MAX_COMPONENT_BYTES, MAX_CONFIG_BYTES};
 use crate::raft::{Configuration, Entry, SnapshotMeta};
-use crate::settings::Budgets;
+use crate::settings::{Budgets, Setting};
 use crate::store::{BackupError, BackupHeader, BackupPart, BackupReader, SnapshotHeader, Snapshots, StoreError};
 use crate::types::{ClusterId, Digest, Incarnation, Index};
+use crate::wasm::generate_seed;
 
 /// Maximum total size of a backup's components, in bytes. They stay in memory until the state is restored. Each has at
 /// most 64 MiB, and most backups have only one; others come from upgrades since the last snapshot.
@@ -40,6 +40,11 @@ pub(super) struct Restoration {
     /// The peer that gets the snapshot.
     pub(super) first: Incarnation,
     pub(super) configuration: Configuration,
+    /// The settings that override those of the backup.
+    pub(super) changes: Vec<Setting>,
+    pub(super) now_ms: u64,
+    /// The budget for replaying the log.
+    pub(super) budget: Budget,
 }
 
 /// The initial state of the new cluster. Its snapshot is durable.
@@ -67,6 +72,8 @@ pub(super) enum RestorationError {
     Apply { from: Index, to: Index, fault: Fault },
     #[error("the restored state differs from that of the old cluster: its hash chain at entry {0} does not match")]
     Diverged(Index),
+    #[error("the settings cannot be changed: {0}")]
+    Settings(String),
     #[error("there is no room for the state on this node's disk")]
     NoRoom,
     #[error("the restored state cannot be written: {0}")]
@@ -78,8 +85,8 @@ pub(super) enum RestorationError {
 impl Restoration {
     /// Restores the state from a backup as it is uploaded, and writes it to disk. This runs components, so the calling
     /// thread needs a stack that is large enough for guests.
-    pub(super) fn run(&self, mut upload: mpsc::Receiver<Bytes>) -> Result<RestoredCluster, RestorationError> {
-        let mut backup = BackupReader::new(|| Ok(upload.blocking_recv()));
+    pub(super) fn run(&self, mut upload: impl FnMut() -> Option<Bytes>) -> Result<RestoredCluster, RestorationError> {
+        let mut backup = BackupReader::new(|| Ok(upload()));
         let header = backup.header()?;
         self.check(&header)?;
         let mut components =
@@ -87,7 +94,7 @@ impl Restoration {
         let storage = Storage { snapshots: self.snapshots.clone(), peer: self.first };
         let add = |component, budgets| components.add(component, budgets);
         let (mut restored, mut next) = RestoredMachine::open(&mut backup, &header.genesis, storage, add)?;
-        let rulings = Rulings { budget: Budget::Unlimited, rulings: header.rulings.clone() };
+        let rulings = Rulings { budget: self.budget, rulings: header.rulings.clone() };
         while let Some(part) = next {
             match part {
                 BackupPart::Component(component) => {
@@ -106,10 +113,13 @@ impl Restoration {
             }
             next = backup.next()?;
         }
-        let machine = &restored.machine;
+        let machine = &mut restored.machine;
         if header.chain.is_some_and(|chain| chain != machine.chain()) {
             return Err(RestorationError::Diverged(header.position.index));
         }
+
+        machine.override_settings(self.changes.clone(), &mut components).map_err(RestorationError::Settings)?;
+        machine.begin_timeline(header.made_ms, self.now_ms, generate_seed()).map_err(StartError::from)?;
         let (component, settings) = (machine.component(), machine.settings().base);
         let genesis = Genesis { cluster: self.cluster, component, settings, config: header.genesis.config.clone() };
         let component = components.bytes(genesis.component)?;

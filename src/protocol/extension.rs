@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 use crate::codec::{self, DecodeError};
 use crate::protocol::location::{Location, Survey, SurveyAnswer};
 use crate::protocol::{Reply, Request};
+use crate::settings::Setting;
+use crate::types::PeerId;
 
 /// Above all tags of the public enums, and small enough to be encoded as one byte.
 const TAG: u8 = 128;
@@ -39,6 +41,8 @@ pub(crate) enum ExtensionRequest {
     Survey(Survey),
     /// Replaces the seed of a cluster's random numbers. Needs admin access. The answer is [`Reply::Written`].
     RotateSeed { peer: String, timeout_ms: u64 },
+    /// Like [`Request::Restore`], with settings that hold from the new cluster's first entry.
+    Restore { peers: Vec<PeerId>, changes: Vec<Setting> },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,9 +3,10 @@
 //! Staying above the index lets a service switch from indexes to IDs. Following the time bounds the IDs that a cluster
 //! has issued, even if its last entries are lost. It also realigns two builds that take different numbers of IDs.
 
-use crate::component::Moment;
+use crate::component::{Fault, Moment};
+use crate::service::changes::Changed;
 use crate::service::overlay::Overlay;
-use crate::service::{StoreError, layout};
+use crate::service::{Service, StoreError, layout};
 
 /// The largest ID, which is the largest safe integer of JavaScript.
 pub const MAX_ID: u64 = (1 << 53) - 1;
@@ -20,6 +21,16 @@ const EPOCH_MS: u64 = 1_767_225_600_000;
 #[must_use]
 pub fn first_id_at(time_ms: u64) -> u64 {
     time_ms.saturating_sub(EPOCH_MS).saturating_mul(IDS_PER_MS)
+}
+
+impl Service {
+    /// Sets the counter without an entry, for a state that has left its cluster.
+    ///
+    /// # Errors
+    /// [`Fault::Host`] if this node cannot read the state, or `id` exceeds [`MAX_ID`].
+    pub fn set_last_id(&mut self, id: u64) -> Result<(), Fault> {
+        self.change(&mut Changed::default(), |overlay| overlay.set_last_id(id))
+    }
 }
 
 impl Overlay {

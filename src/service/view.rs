@@ -78,12 +78,12 @@ impl View {
         DataReader::new(&self.state, self.description(), now_ms).read(read, sink)
     }
 
-    /// The highest number that the service can have taken as an ID or seen as an index. `index` is the view's entry.
+    /// The highest ID that was issued or imported, or zero.
     ///
     /// # Errors
     /// [`StoreError`] if this node cannot read the state.
-    pub fn id_mark(&self, index: u64) -> Result<u64, StoreError> {
-        Ok(Overlay::new(self.state.clone()).last_id()?.max(index))
+    pub fn last_id(&self) -> Result<u64, StoreError> {
+        Overlay::new(self.state.clone()).last_id()
     }
 
     /// Reads one timer with its data.

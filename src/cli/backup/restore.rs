@@ -13,7 +13,7 @@ use crate::cli::component_file::read_component;
 use crate::cli::connect::Identity;
 use crate::cli::members;
 use crate::cli::namesakes::warn_of_namesakes;
-use crate::cli::output::Failure;
+use crate::cli::output::{Failure, complain};
 use crate::cli::progress::{self, Progress, amount};
 use crate::cli::runtime::block_on;
 use crate::cli::settings::change_after_creation;
@@ -39,11 +39,21 @@ impl Restore {
         block_on(async {
             let client = self.identity.client()?;
             let first = self.peers[0].clone();
-            let cluster = upload(&client, self.peers.clone(), saved).await?;
+            let mut changes = self.changes.clone();
+            let mut late_changes = Vec::new();
+            if client.lacks_restore_with_settings(&first).await {
+                complain(format_args!(
+                    "warning: {} runs an older version of zraft: unless you give --at, the new cluster repeats indexes, \
+                     and runs overdue timers before any flag takes effect",
+                    first.node()
+                ));
+                late_changes = std::mem::take(&mut changes);
+            }
+
+            let cluster = upload(&client, self.peers.clone(), &changes, saved).await?;
             let waiting = async || members::state_transfers(&client, &first, "the cluster elects a leader").await;
             let leader = progress::during(serving_leader(&client, &first), waiting).await;
-            // The backup's log must be replayed under its original settings, so the overrides are applied afterwards.
-            change_after_creation(&client, &first, &self.changes).await?;
+            change_after_creation(&client, &first, &late_changes).await?;
             warn_of_namesakes(&client, &self.peers).await;
             Ok(Created { cluster, leader })
         })
@@ -110,8 +120,8 @@ impl Saved {
     }
 }
 
-async fn upload(client: &Client, peers: Vec<PeerId>, saved: Saved) -> Result<ClusterId, Failure> {
-    let mut upload = client.restore(peers).await?;
+async fn upload(client: &Client, peers: Vec<PeerId>, changes: &[Setting], saved: Saved) -> Result<ClusterId, Failure> {
+    let mut upload = client.restore_with_settings(peers, changes).await?;
     let (sender, mut chunks) = mpsc::channel(CHUNKS_AHEAD);
     let reading = tokio::task::spawn_blocking(move || saved.read(&sender));
     let mut is_wanted = true;

@@ -8,13 +8,14 @@ use super::moment::{Moment, state_at_end};
 use super::source::{ReadingFlags, SourceArguments};
 use super::workspace;
 use crate::cli::output::{Failure, complain};
-use crate::history::{Point, first_unused_index};
+use crate::history::Point;
+use crate::machine::issued_at_most;
 use crate::types::Index;
 
 /// The state of a new cluster.
 pub(in crate::cli) struct Restored {
     pub(in crate::cli) moment: Moment,
-    /// The index that its own entries follow.
+    /// Its own entries are above this index.
     pub(in crate::cli) continues_after: Index,
 }
 
@@ -32,7 +33,7 @@ pub(in crate::cli) fn with_moment<T: Send + 'static>(
         let (moment, now_ms) = (Moment::of(&replay), Utc::now().timestamp_millis().unsigned_abs());
         complain(format_args!("restoring {moment}"));
         let known = source.known_entries()?.into_iter();
-        let unused = known.map(|(index, time_ms)| first_unused_index(index, time_ms, now_ms));
+        let unused = known.map(|(index, time_ms)| Index(issued_at_most(index.0, time_ms, now_ms)));
         let continues_after = unused.fold(moment.index, Index::max);
         replay.machine_mut().detach(continues_after);
         let file = workspace.directory.join("moment.backup");

@@ -10,25 +10,32 @@ use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::access::AccessList;
+use crate::feature_level::FeatureLevel;
+use crate::machine::Budget;
 use crate::node::coordinator::{Coordinator, assign_incarnations, random_cluster};
 use crate::node::messages::event::Event;
 use crate::node::messages::wire::{BulkRequest, ClusterSpec, Introduction};
 use crate::node::restoration::{Restoration, RestoredCluster};
-use crate::node::timing::wall_clock_ms;
 use crate::protocol::{PeerFailure, RequestError};
 use crate::raft::Configuration;
-use crate::settings::Settings;
+use crate::settings::{Setting, Settings};
 use crate::types::{ClusterId, Digest, PeerId};
 use crate::wasm;
 
 impl Coordinator {
     /// Creates a cluster with these peers from a backup that is being uploaded. The first peer is on this node.
+    /// `changes` override the backup's settings.
     pub(in crate::node) async fn restore(
         &self,
         peers: Vec<PeerId>,
+        changes: Vec<Setting>,
         upload: mpsc::Receiver<Bytes>,
     ) -> Result<ClusterId, RequestError> {
         self.check_new_peers(&peers)?;
+        if !changes.is_empty() && self.feature_level < FeatureLevel::SETTINGS {
+            let reason = "other settings need feature level 6: raise or remove this node's setting feature_level";
+            return Err(RequestError::Invalid { reason: reason.to_owned() });
+        }
         let _slot = self.restore_slots.acquire().await.expect("the semaphore is never closed");
         // The fields that come from the backup are filled in later.
         let spec = ClusterSpec {
@@ -38,7 +45,7 @@ impl Coordinator {
             config: Bytes::new(),
             settings: Settings::default(),
             access: AccessList::default(),
-            time_ms: wall_clock_ms(),
+            time_ms: self.ask(|reply| Event::Time { reply }).await.map_err(|_| RequestError::Stopping)?,
             introduction: None,
             base: None,
         };
@@ -47,14 +54,19 @@ impl Coordinator {
         if !failures.is_empty() {
             return Err(RequestError::NotCreated { failures });
         }
-        let created = self.create_from(&spec, upload).await;
+        let created = self.create_from(&spec, changes, upload).await;
         // Deletes the components that only the backup's log needed.
         let _ = self.ask(|reply| Event::DiscardPeers { peers: Vec::new(), reply }).await;
         created.map(|()| spec.cluster)
     }
 
-    async fn create_from(&self, spec: &ClusterSpec, upload: mpsc::Receiver<Bytes>) -> Result<(), RequestError> {
-        let restored = match self.restore_state(spec, upload).await {
+    async fn create_from(
+        &self,
+        spec: &ClusterSpec,
+        changes: Vec<Setting>,
+        upload: mpsc::Receiver<Bytes>,
+    ) -> Result<(), RequestError> {
+        let restored = match self.restore_state(spec, changes, upload).await {
             Ok(restored) => restored,
             Err(reason) => {
                 self.remove_snapshot(spec).await;
@@ -93,7 +105,8 @@ impl Coordinator {
     async fn restore_state(
         &self,
         spec: &ClusterSpec,
-        upload: mpsc::Receiver<Bytes>,
+        changes: Vec<Setting>,
+        mut upload: mpsc::Receiver<Bytes>,
     ) -> Result<RestoredCluster, String> {
         let restoration = Restoration {
             registry: Arc::clone(&self.registry),
@@ -102,9 +115,12 @@ impl Coordinator {
             cluster: spec.cluster,
             first: spec.id().ok_or("a cluster needs at least one peer")?,
             configuration: Configuration::of(spec.peers.iter().cloned().collect()),
+            changes,
+            now_ms: spec.time_ms,
+            budget: Budget::Unlimited,
         };
         let (done, result) = oneshot::channel();
-        let restore = move || drop(done.send(restoration.run(upload)));
+        let restore = move || drop(done.send(restoration.run(|| upload.blocking_recv())));
         let thread = std::thread::Builder::new().name("zraft-restore".to_owned());
         let spawned = thread.stack_size(wasm::GUEST_THREAD_STACK_BYTES).spawn(restore);
         spawned.map_err(|error| format!("this node cannot start a thread to restore the state: {error}"))?;

@@ -2,7 +2,7 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::machine::{Command, NoOtherBackends, SessionTerms};
-use crate::machine::{HostPart, SnapshotHead};
+use crate::machine::{HostPart, SnapshotHead, issued_at_most};
 use crate::raft::{LogRead, Payload};
 use crate::settings::Settings;
 use crate::store::{BackupLog, BackupSource, Completion, DurableSink, Store, StoreOptions};
@@ -108,6 +108,9 @@ impl Fixture {
             cluster: ClusterId(2),
             first: NEW_PEER,
             configuration: Configuration::of([(NEW_PEER, "kv@h:1".parse().unwrap())].into()),
+            changes: Vec::new(),
+            now_ms: 2_000,
+            budget: Budget::Unlimited,
         };
         Self { store, registry, genesis, old, restoration, _dir: dir }
     }
@@ -140,11 +143,14 @@ impl Fixture {
     }
 
     fn restore(&self, backup: &[u8]) -> Result<RestoredCluster, RestorationError> {
-        let (sender, upload) = mpsc::channel(1);
-        sender.try_send(Bytes::copy_from_slice(backup)).unwrap();
-        drop(sender);
-        self.restoration.run(upload)
+        let mut upload = Some(Bytes::copy_from_slice(backup));
+        self.restoration.run(|| upload.take())
     }
+}
+
+/// The position of the new cluster's snapshot.
+fn first_position() -> LogPosition {
+    LogPosition::new(Term(4), Index(issued_at_most(6, 0, 2_000)))
 }
 
 fn apply_to(machine: &mut Machine, entries: &[Entry]) {
@@ -157,7 +163,7 @@ fn a_new_cluster_continues_with_the_state_and_the_hash_chain_of_the_old_one() {
     let mut fixture = Fixture::new();
     for with_snapshot in [true, false] {
         let restored = fixture.restore(&fixture.backup(fixture.old.chain(), with_snapshot)).unwrap();
-        assert_eq!((restored.meta.position, restored.genesis.cluster), (fixture.old.applied(), ClusterId(2)));
+        assert_eq!((restored.meta.position, restored.genesis.cluster), (first_position(), ClusterId(2)));
         let mut snapshot = fixture.store.snapshots().open(NEW_PEER, restored.meta.position).unwrap();
         let SnapshotHeader { cluster, meta, backend, chain, host } = snapshot.header().clone();
         assert_eq!((cluster, &meta, chain), (ClusterId(2), &restored.meta, fixture.old.chain()));
@@ -182,5 +188,5 @@ fn a_diverged_state_or_a_truncated_backup_leaves_no_snapshot() {
     }
     let altered = [&backup[..backup.len() - 5], b"12345"].concat();
     assert!(matches!(fixture.restore(&altered), Err(RestorationError::Backup(BackupError::Damaged(_)))));
-    assert!(fixture.store.snapshots().open(NEW_PEER, fixture.old.applied()).is_err());
+    assert!(fixture.store.snapshots().open(NEW_PEER, first_position()).is_err());
 }

@@ -18,6 +18,7 @@ use crate::node::server::limits::invalid;
 use crate::node::server::{Listener, MAX_BACKUPS};
 use crate::node::workers::backup::BackupState;
 use crate::protocol::{MAX_REQUEST_TIMEOUT_MS, Reply, RequestError};
+use crate::settings::Setting;
 use crate::transport::{FrameError, FrameReader, FrameWriter, Role};
 use crate::types::PeerId;
 
@@ -112,12 +113,13 @@ impl Listener {
     pub(super) async fn restore(
         &self,
         peers: Vec<PeerId>,
+        changes: Vec<Setting>,
         reader: &mut FrameReader,
     ) -> Result<Result<Reply, RequestError>, FrameError> {
         let (sender, upload) = mpsc::channel(CHUNKS_AHEAD);
         let coordinator = self.coordinator.clone();
         // A completely restored cluster is kept even if the client disconnects.
-        let restoring = tokio::spawn(async move { coordinator.restore(peers, upload).await });
+        let restoring = tokio::spawn(async move { coordinator.restore(peers, changes, upload).await });
         loop {
             let Ok(next) = timeout(UPLOAD_PAUSE, reader.next()).await else {
                 return Ok(Err(invalid(format!("no more of the backup came for {} s", UPLOAD_PAUSE.as_secs()))));

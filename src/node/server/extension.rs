@@ -65,6 +65,11 @@ impl Listener {
                     .map(ExtensionReply::Survey)
                     .map(WireReply::Extension)
             }
+            ExtensionRequest::Restore { .. } if !identity.is_admin() => denied(),
+            ExtensionRequest::Restore { peers, changes } => {
+                let _permit = quota.permit().ok_or(RequestError::Overloaded)?;
+                self.restore(peers, changes, reader).await.unwrap_or(Err(RequestError::Unknown)).map(WireReply::Public)
+            }
             ExtensionRequest::RotateSeed { .. } if identity.is_node() => denied(),
             ExtensionRequest::RotateSeed { peer, timeout_ms } => {
                 let _permit = quota.permit().ok_or(RequestError::Overloaded)?;

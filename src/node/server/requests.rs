@@ -42,7 +42,7 @@ impl Listener {
                 Err(error)
             }
             Request::Create(create) => self.create(create, reader).await?,
-            Request::Restore { peers } => self.restore(peers, reader).await?,
+            Request::Restore { peers } => self.restore(peers, Vec::new(), reader).await?,
             Request::Upgrade { peer, upgrade, timeout_ms } => {
                 let timeout_ms = timeout_ms.min(MAX_REQUEST_TIMEOUT_MS);
                 self.upgrade(peer, upgrade, timeout_ms, reader).await?
