@@ -99,8 +99,9 @@ pub use config::{Config, ConfigError, HttpConfig, HttpTls, Isolation, Listen, Lo
 pub use error::NodeError;
 pub(crate) use http::possible_connections;
 pub use messages::wire::{Introduction, PeerRecord};
+pub(crate) use offline::backup::backup_header;
 pub use offline::inspect::{NodeCheck, NodeLog, default_snapshot_dir};
-pub use offline::{LostPeers, Readdressed, Recovery, StoppedNode, WrongAddresses};
+pub use offline::{LostPeers, Readdressed, Recovery, RecoveryError, StoppedNode, WrongAddresses};
 pub(crate) use restoration::machine::{RestoredMachine, Storage};
 pub(crate) use snapshot_transfer::rate_limit::RateLimiter;
 

@@ -200,7 +200,7 @@ fn objects_expire_and_a_forced_recovery_begins_a_timeline() {
     nodes.start_node_with(0, &target_setting(&target));
     let after = caught_up(&nodes, &peers[0]);
     let [[1, _, old_end], [2, new_start, _]] = windows(&nodes, &target)[..] else { panic!("{before} {after}") };
-    assert!(new_start < old_end, "the timelines share indexes");
+    assert!(new_start > old_end, "the new timeline repeats no index");
     let has_lost = |options: &[&str]| nodes.run_ok(&[&["replay", &target], options].concat()).contains("lost");
     assert_eq!([has_lost(&[]), has_lost(&["--timeline", "1"])], [false, true]);
     nodes.run_ok(&["archive", "verify", &target, "--seal", before["seal"].as_str().unwrap()]);

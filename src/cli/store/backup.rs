@@ -1,7 +1,6 @@
 //! `zraft store backup`: creates a backup from the files of a stopped node.
 
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::Args;
 use tokio::sync::mpsc;
@@ -11,8 +10,7 @@ use crate::cli::backup::files::{CHUNKS_AHEAD, Target};
 use crate::cli::backup::report;
 use crate::cli::output::{Failure, Output, complain};
 use crate::cli::store::selection::keep_peer;
-use crate::machine::Ruling;
-use crate::node::{NodeLog, PeerRecord, default_snapshot_dir};
+use crate::node::{NodeLog, PeerRecord, backup_header, default_snapshot_dir};
 use crate::raft::PersistentState;
 use crate::store::{BackupHeader, BackupSource, BackupWriteError, SnapshotReader};
 use crate::types::{Index, LogPosition};
@@ -110,29 +108,7 @@ fn header(
             }
         });
     };
-    let upgrade = state.upgrades.iter().rev().find(|(at, _)| (first.next()..=end).contains(at));
-    let created_with = record.genesis.component;
-    let mut rulings = Vec::new();
-    for (_, verdict) in state.verdicts.iter().filter(|(_, verdict)| (first..=end).contains(&verdict.on)) {
-        let ruling = Ruling::decode(&verdict.ruling);
-        let unreadable =
-            |error| Failure::failed(format!("the verdict on entry {} cannot be read: {error}", verdict.on));
-        rulings.push((verdict.on, ruling.map_err(unreadable)?));
-    }
-    let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let configuration = state.configuration_at(end);
-    Ok(BackupHeader {
-        peer: Some(record.peer.clone()),
-        made_ms: since_1970.as_millis().try_into().unwrap_or(u64::MAX),
-        members: configuration.map_or_else(Vec::new, |found| found.voters.values().cloned().collect()),
-        genesis: record.genesis.clone(),
-        component: upgrade.map_or(snapshot.map_or(created_with, |snapshot| snapshot.backend), |(_, to)| *to),
-        position: LogPosition::new(term, end),
-        chain: snapshot.filter(|snapshot| snapshot.meta.position.index == end).map(|snapshot| snapshot.chain),
-        sessions: None,
-        rulings,
-        size_hint_bytes: 0,
-    })
+    backup_header(record, state, snapshot, LogPosition::new(term, end)).map_err(Failure::failed)
 }
 
 /// Warns about the guarantees that an offline backup lacks.

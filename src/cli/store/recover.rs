@@ -3,11 +3,12 @@
 use clap::Args;
 use serde_json::{Value, json};
 
+use crate::cli::compile::compiler;
 use crate::cli::members::names;
 use crate::cli::output::{Failure, Output};
 use crate::cli::store::selection::NodeDirs;
 use crate::cli::units::utc;
-use crate::node::{LostPeers, Recovery};
+use crate::node::{LostPeers, Recovery, RecoveryError};
 use crate::types::NodeAddr;
 
 #[derive(Debug, Args)]
@@ -21,6 +22,10 @@ pub(in crate::cli) struct Recover {
     /// Recover only the cluster of the peer with this name. May be repeated.
     #[arg(long, value_name = "NAME")]
     peer: Vec<String>,
+    /// Continue at the last index of the log. This runs no component and copies no state, but the cluster repeats the
+    /// indexes and fencing tokens of the lost entries.
+    #[arg(long)]
+    keep_indexes: bool,
     /// Confirm the recovery. Without it, the command only shows what would happen.
     #[arg(long)]
     yes: bool,
@@ -38,8 +43,10 @@ impl Recover {
             )));
         }
         let is_confirmed = self.yes;
-        if is_confirmed {
+        if is_confirmed && self.keep_indexes {
             node.recover(&recoveries)?;
+        } else if is_confirmed {
+            node.recover_with_new_indexes(&recoveries, compiler()?).map_err(not_recovered)?;
         }
         let clusters: Vec<_> = recoveries.iter().map(as_json).collect();
         let text: Vec<_> = recoveries.iter().map(as_text).collect();
@@ -53,6 +60,17 @@ impl Recover {
         }
         output.say("start the node, and add peers with `zraft members --set`");
         Ok(())
+    }
+}
+
+fn not_recovered(error: RecoveryError) -> Failure {
+    match error {
+        RecoveryError::Node(error) => error.into(),
+        RecoveryError::State { ref peer, .. } => Failure::failed(format!(
+            "nothing is changed: {error}; `--peer {} --keep-indexes` recovers it without that step, but it then repeats \
+             the indexes of the lost entries",
+            peer.name()
+        )),
     }
 }
 

@@ -1,14 +1,17 @@
 //! Repairs the files of a stopped node after a disaster, for `zraft store`. It extends [`OfflineStore`] with the peers'
 //! records, which only the node can decode.
 
+pub(super) mod backup;
 pub(super) mod inspect;
 mod readdress;
 mod recover;
+mod timeline;
 
 use std::path::Path;
 
 pub use readdress::{Readdressed, WrongAddresses};
 pub use recover::{LostPeers, Recovery};
+pub use timeline::RecoveryError;
 
 use crate::node::messages::wire::PeerRecord;
 use crate::node::offline::inspect::read_record;

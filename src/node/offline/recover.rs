@@ -67,11 +67,18 @@ impl StoppedNode {
         found.into_values().map(|(stored, record)| describe(stored, record)).collect()
     }
 
-    /// Makes these peers the only members of their clusters.
+    /// Makes these peers the only members of their clusters. They continue at their last index, so they repeat the
+    /// indexes of lost entries: prefer [`recover_with_new_indexes`](Self::recover_with_new_indexes).
     ///
     /// # Errors
     /// [`NodeError`]. All peers are then unchanged.
     pub fn recover(self, recoveries: &[Recovery]) -> Result<(), NodeError> {
+        let recovered = self.new_peers(recoveries)?;
+        Ok(self.store.recover(&recovered)?)
+    }
+
+    /// Describes the peers that replace the recovered ones.
+    pub(super) fn new_peers(&self, recoveries: &[Recovery]) -> Result<Vec<PeerRecovery>, NodeError> {
         let chosen = |(stored, _): &&(StoredPeer, PeerRecord)| {
             recoveries.iter().any(|recovery| recovery.incarnation == stored.incarnation)
         };
@@ -85,7 +92,7 @@ impl StoppedNode {
             let record = PeerRecord { introduction, ..record.clone() }.encode();
             recovered.push(PeerRecovery { former: stored.incarnation, new, cluster, peer, record });
         }
-        Ok(self.store.recover(&recovered)?)
+        Ok(recovered)
     }
 }
 

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use redb::{Database, Table};
 
 use super::copied_log::CopiedLog;
-use crate::raft::{LogOutline, Write};
+use crate::raft::{Entry, LogOutline, LogRead, PersistentState, SnapshotMeta, Write};
 use crate::store::disk::file_system::{Disk, SystemDisk};
 use crate::store::disk::files;
 use crate::store::disk::lock::DirLocks;
@@ -21,8 +21,10 @@ use crate::store::log::offline_changes::{META_OFFLINE_CHANGES, OfflineChanges, R
 use crate::store::log::recovery::{self, Recovered, stored_peers};
 use crate::store::log::view::View;
 use crate::store::snapshot_dir::owner::{self, OWNER_FILE_NAME};
-use crate::store::{Snapshots, StoreError, StoredPeer, rollback_detection, startup};
-use crate::types::{ClusterId, Incarnation, NodeAddr, PeerId};
+use crate::store::{
+    BackupLog, Components, SnapshotReader, Snapshots, StoreError, StoredPeer, rollback_detection, startup,
+};
+use crate::types::{ClusterId, Digest, Incarnation, NodeAddr, PeerId};
 
 /// Memory for the page cache of the database, in bytes.
 const CACHE_BYTES: usize = 64 << 20;
@@ -113,6 +115,29 @@ impl OfflineStore {
         &self.peers
     }
 
+    /// The directory of the log.
+    #[must_use]
+    pub fn log_dir(&self) -> &Path {
+        &self.log_dir
+    }
+
+    /// Opens the node's components.
+    ///
+    /// # Errors
+    /// [`StoreError::Io`].
+    pub fn components(&self) -> Result<Components, StoreError> {
+        Components::open(Arc::new(SystemDisk), &self.log_dir)
+    }
+
+    /// Opens a peer's snapshot, if it has one.
+    ///
+    /// # Errors
+    /// [`StoreError`] if it is missing or damaged.
+    pub fn snapshot_of(&self, peer: &StoredPeer) -> Result<Option<SnapshotReader>, StoreError> {
+        let open = |meta: &SnapshotMeta| SnapshotReader::open_in(&self.snapshot_dir, peer.incarnation, meta.position);
+        peer.restored.snapshot.as_ref().map(open).transpose()
+    }
+
     /// Changes the addresses of this node and of the members of its clusters. `addresses` maps old addresses to new
     /// ones, and `members` gives the new address of each peer on those nodes.
     ///
@@ -143,28 +168,39 @@ impl OfflineStore {
     ///
     /// # Errors
     /// After a [`StoreError`], all peers are unchanged.
-    pub fn recover(mut self, recoveries: &[PeerRecovery]) -> Result<(), StoreError> {
+    pub fn recover(self, recoveries: &[PeerRecovery]) -> Result<(), StoreError> {
+        self.recover_with(recoveries, |_, _, _| Ok(None))
+    }
+
+    /// Like [`recover`](Self::recover), but `rebuild` can write a snapshot for the new peer, which replaces the log.
+    ///
+    /// # Errors
+    /// After an error, all peers are unchanged.
+    pub fn recover_with<E: From<StoreError>>(
+        mut self,
+        recoveries: &[PeerRecovery],
+        mut rebuild: impl FnMut(&Self, &Snapshots, &PeerRecovery) -> Result<Option<SnapshotMeta>, E>,
+    ) -> Result<(), E> {
         let snapshot_of = |peer: &StoredPeer| peer.restored.snapshot.as_ref().map(|meta| meta.position);
         let referring: Vec<_> = self.peers.iter().map(|peer| (peer.incarnation, snapshot_of(peer))).collect();
         let snapshots = Snapshots::open_dir(Arc::new(SystemDisk), &self.snapshot_dir, &referring, 0)?;
         let mut copies = Vec::new();
-        for PeerRecovery { former, new, cluster, peer, record } in recoveries {
+        for recovery @ PeerRecovery { former, new, cluster, peer, record } in recoveries {
             let stored = self.peers.iter().find(|stored| stored.incarnation == *former);
             let restored = &stored.ok_or(StoreError::UnknownPeer(*former))?.restored;
-            if let Some(meta) = &restored.snapshot {
+            let mut kept = restored.clone();
+            if let Some(meta) = rebuild(&self, &snapshots, recovery)? {
+                kept = PersistentState::default();
+                kept.replay(&Write::from_snapshot(meta)).expect("an empty log takes a snapshot");
+                kept.hard_state.term = kept.hard_state.term.max(restored.hard_state.term);
+            } else if let Some(meta) = &restored.snapshot {
                 snapshots.link(*former, *new, meta.position)?;
             }
-            let last = Write::recovery(restored, *new, peer.clone());
+            let last = Write::recovery(&kept, *new, peer.clone());
             let term = last.hard_state.map(|hard_state| hard_state.term).unwrap_or_default();
             let recovered = RecoveredPeer { cluster: *cluster, term, log: LogOutline::of(restored) };
             self.changes.recovered.insert(*former, recovered);
-            copies.push(CopiedLog {
-                former: *former,
-                new: *new,
-                record: record.clone(),
-                restored: restored.clone(),
-                last,
-            });
+            copies.push(CopiedLog { former: *former, new: *new, record: record.clone(), restored: kept, last });
         }
         catch_panics(&self.path, || {
             self.change(|_, batches| {
@@ -175,8 +211,9 @@ impl OfflineStore {
                     })
                 })
             })
-        })
+        })?;
         // The next start removes the snapshots of the former peers.
+        Ok(())
     }
 
     /// Changes the `meta` and `rounds` tables atomically.
@@ -196,5 +233,15 @@ impl OfflineStore {
             meta.insert(META_OFFLINE_CHANGES, changes.as_slice()).map_err(StoreError::database(&self.path))?;
         }
         transaction.commit().map_err(StoreError::database(&self.path))
+    }
+}
+
+impl BackupLog for OfflineStore {
+    fn entries(&self, peer: Incarnation, read: &LogRead) -> Result<Vec<Entry>, StoreError> {
+        self.view.read(peer, read)
+    }
+
+    fn component(&self, digest: Digest) -> Result<Bytes, StoreError> {
+        Components::get_in(&self.log_dir, digest)
     }
 }
