@@ -3,15 +3,20 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::task::JoinSet;
 
-use crate::access::{AccessControl, AccessList};
+use crate::access::{ANONYMOUS, AccessControl, AccessList};
 use crate::client::cluster_admin::{Kind, no_such_peer};
+use crate::client::light_session::node_timeout_ms;
 use crate::client::{CallError, Client, ClusterAdmin, MembershipError, SessionError};
 use crate::protocol::location::Location;
 use crate::protocol::{
     CanaryReport, NodeReport, NodeStatus, PeerFailure, Reply, Request, RequestError, RunCanary, UpgradeCluster,
 };
 use crate::types::{Index, NodeAddr, PeerId};
+
+/// How long a change of the access list waits for the followers.
+const FOLLOWERS_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl ClusterAdmin {
     /// Checks that the cluster is available, and returns its leader: a majority still follows it, and its component is
@@ -92,9 +97,28 @@ impl ClusterAdmin {
             timeout_ms,
         };
         match self.ask_leader(request, timeout, true).await? {
-            (_, Reply::AccessSet { set_at }) => Ok(set_at),
+            (_, Reply::AccessSet { set_at }) => {
+                if list.of(ANONYMOUS).is_some() {
+                    // The list is set, even if some peer does not answer.
+                    let _ = tokio::time::timeout(FOLLOWERS_TIMEOUT.min(timeout), self.read_access_at_all_peers()).await;
+                }
+                Ok(set_at)
+            }
             (leader, _) => Err(MembershipError::Unknown(CallError::Mismatched { node: leader.node().clone() })),
         }
+    }
+
+    /// Waits until the peers have applied the access list. Each node refuses anonymous callers by its own copy.
+    async fn read_access_at_all_peers(&self) {
+        let Ok(membership) = self.get_conf(FOLLOWERS_TIMEOUT).await else { return };
+        let mut reads = JoinSet::new();
+        for peer in membership.peers {
+            let client = self.client.clone();
+            let request =
+                Request::Access { peer: peer.name().to_owned(), timeout_ms: node_timeout_ms(FOLLOWERS_TIMEOUT) };
+            reads.spawn(async move { drop(client.call(peer.node(), &request, FOLLOWERS_TIMEOUT).await) });
+        }
+        reads.join_all().await;
     }
 
     /// Upgrades the running cluster to another backend. The leader sends the component to the nodes of all reachable

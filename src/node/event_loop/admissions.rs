@@ -2,19 +2,21 @@
 
 use crate::access::ANONYMOUS;
 use crate::node::event_loop::state::EventLoop;
-use crate::types::Incarnation;
+use crate::types::{Incarnation, Index};
 
 impl EventLoop {
     /// Publishes a peer's admission if its component, access list or level has changed, or it has replayed its log.
     pub(super) fn publish_admission(&mut self, incarnation: Incarnation) {
         let Some(peer) = self.peers.get(&incarnation) else { return };
         let (name, component, access) = (peer.record.peer.name(), peer.component(), peer.replica.access());
-        let is_replaying = peer.is_replaying(self.startup_progress.is_waiting(incarnation));
+        let (applied, _) = peer.replica.machine();
+        // A peer that joins, or belongs to a restored cluster, begins without the access list.
+        let is_empty = applied == Index::ZERO && peer.applies_entries();
+        let is_replaying = is_empty || peer.is_replaying(self.startup_progress.is_waiting(incarnation));
         let level = peer.replica.feature_level();
         let version = (component, access.set_at, level, is_replaying);
         if self.admission_versions.get(&incarnation) != Some(&version) && self.by_name.get(name) == Some(&incarnation) {
             self.admission_versions.insert(incarnation, version);
-            let (applied, _) = peer.replica.machine();
             let will_upgrade = is_replaying && peer.replica.raft().upgrades().iter().any(|(index, _)| *index > applied);
             let admits_anonymous = Some(access.list.of(ANONYMOUS).is_some()).filter(|admits| *admits || !is_replaying);
             self.admissions.publish(name, (!will_upgrade).then_some(component), admits_anonymous, level);

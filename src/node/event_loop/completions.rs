@@ -71,11 +71,16 @@ impl EventLoop {
             MachineEvent::Declined(queries) => peer.replica.declined(queries),
             MachineEvent::Applied(applied) => {
                 applied.iter().for_each(|applied| record_outcome(peer, applied, &self.parts.recent));
+                let changes_admission =
+                    applied.iter().any(|it| matches!(it.outcome, Outcome::AccessSet(_) | Outcome::Upgraded { .. }));
                 peer.replica.applied(applied);
                 peer.live_clients.make_visible(peer.replica.machine().0);
                 match peer.replica.only_answers() {
                     Some(answers) => answers.into_iter().for_each(|answer| self.answer_client(answer)),
                     None => drop(self.touched.insert(incarnation)),
+                }
+                if changes_admission {
+                    self.publish_admission(incarnation);
                 }
             }
             MachineEvent::Outdated(query) => peer.replica.outdated(query),
