@@ -29,3 +29,26 @@ fn redact_seed(entry: &Entry, outcome: &Outcome) -> Option<Entry> {
     let redacted = Command::SetSeed { by, seed: seed.derive(b"hash chain") };
     Some(Entry { payload: Payload::Data(redacted.encode()), ..*entry })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::feature_level::FeatureLevel;
+    use crate::machine::Seed;
+    use crate::types::{Index, Term};
+
+    #[test]
+    fn neither_the_chain_nor_debug_output_has_the_seed() {
+        let command = |seed| Command::SetSeed { by: None, seed };
+        let entry =
+            |seed| Entry { term: Term(1), index: Index(1), time_ms: 0, payload: Payload::Data(command(seed).encode()) };
+        let seed = Seed::new([1; 32]);
+        let outcome = Outcome::Level(FeatureLevel::SECRET_SEED);
+        let mut chain = HashChain::default();
+        chain.extend(&entry(seed), &outcome, &[], None);
+
+        let link = (HashChain::default(), entry(seed.derive(b"hash chain")), outcome, Vec::<Key>::new(), None::<()>);
+        assert_eq!(chain.0, XxHash3_128::oneshot(&codec::encode(&link)));
+        assert_eq!(format!("{:?}", command(seed)), format!("{:?}", command(Seed::FIXED)));
+    }
+}

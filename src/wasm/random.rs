@@ -38,3 +38,17 @@ pub(super) fn for_query(nonce: Option<Seed>) -> ChaCha12Rng {
 pub(super) fn predictable(purpose: &[u8], cluster: ClusterId, index: u64, salt: &[u8]) -> ChaCha12Rng {
     ChaCha12Rng::from_seed(Digest::of(&[purpose, &cluster.0.to_le_bytes(), &index.to_le_bytes(), salt].concat()).0)
 }
+
+#[cfg(test)]
+mod tests {
+    use rand_chacha::rand_core::RngCore as _;
+
+    use super::*;
+
+    #[test]
+    fn entries_draw_the_same_numbers_in_every_version() {
+        let seeded = for_entry(Seed::new([1; 32]), "apply", Moment { index: 2, time_ms: 3 }, b"salt").next_u64();
+        let unseeded = predictable(b"zraft random", ClusterId(1), 2, b"salt").next_u64();
+        assert_eq!([seeded, unseeded], [0x16b3_d1d5_89ff_b8df, 0x5d44_ec31_2253_8f52]);
+    }
+}

@@ -84,6 +84,10 @@ fn a_backup_under_load_becomes_a_cluster_elsewhere_and_the_old_one_goes_on() {
     assert_eq!((&made["peer"], &made["sessions"]), (&Value::from(old_peers[follower].as_str()), &Value::from(2)));
     assert!(made["snapshot"].as_u64().unwrap() > 0, "the log begins behind a snapshot: {made}");
 
+    old.run_err(1, &["rotate-seed", "--as", "alice", &old_peers[0]]);
+    let later = json(&old.run_ok(&["rotate-seed", "--json", &old_peers[follower]]));
+    assert!(later["index"].as_u64() > made["index"].as_u64());
+
     new.provide_compiled(KV);
     let created = restore(&new, "again", &file, &[]);
     assert!(created["leader"].is_string() && created["cluster"] != made["cluster"], "{created}");
@@ -103,8 +107,9 @@ fn a_backup_under_load_becomes_a_cluster_elsewhere_and_the_old_one_goes_on() {
         assert!(new.terminate(number));
         let checked = json(&new.run_ok(&["store", "check", "--json", new.data(number).to_str().unwrap()]));
         let snapshot = &checked["snapshots"][0];
-        assert_eq!((&snapshot["index"], &snapshot["chain"]), (&made["index"], &made["chain"]), "{checked}");
-        assert_eq!(checked["peers"][0]["first"].as_u64(), made["index"].as_u64().map(|index| index + 1));
+        assert_eq!(snapshot["chain"], made["chain"], "{checked}");
+        assert!(snapshot["index"].as_u64() > later["index"].as_u64(), "fencing tokens rise: {checked}");
+        assert_eq!(checked["peers"][0]["first"].as_u64(), snapshot["index"].as_u64().map(|index| index + 1));
     }
     assert_eq!(path.metadata().unwrap().len(), made["size_bytes"].as_u64().unwrap());
 }
@@ -210,4 +215,24 @@ fn a_backup_is_no_faster_than_its_rate_limit() {
     // There is no delay after the last chunk.
     assert!(begun.elapsed() >= Duration::from_millis(1750), "{:?}", begun.elapsed());
     nodes.run_ok(&["backup", "check", &file]);
+}
+
+#[test]
+fn a_restore_with_timers_off_runs_no_overdue_timer() {
+    let mut nodes = Nodes::start(1);
+    nodes.create("seats", "seats", &[]);
+    let peer = nodes.peers("seats")[0].to_string();
+    let held = json(&nodes.run_ok(&["call", "--json", &peer, "hold", "gig", "1"]));
+    let timer = json(&nodes.run_ok(&["timers", "--json", &peer]));
+    nodes.run_ok(&["timers", &peer, "--run", timer["name"].as_str().unwrap()]);
+    assert!(nodes.terminate(0));
+
+    // The backup ends at the entry that has made the timer due.
+    let end = (held["index"].as_u64().unwrap() + 1).to_string();
+    let (_, file) = backup_file(&nodes, "backup");
+    let saved = nodes.zraft(&["store", "backup", nodes.data(0).to_str().unwrap(), "seats", &file, "--to", &end]);
+    assert!(saved.status.success(), "{saved:?}");
+    nodes.start_node_with(0, "");
+    restore(&nodes, "copy", &file, &["--timers", "off"]);
+    assert_eq!(nodes.run_ok(&["query", &nodes.peers("copy")[0].to_string(), "free", "gig"]), "99");
 }

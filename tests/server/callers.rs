@@ -83,7 +83,7 @@ fn anonymous_callers_need_their_own_entry(gate: &Gate) {
     assert!(closed.head.contains("www-authenticate: bearer"), "{}", closed.head);
 
     assert!(gate.run(&["access", "--anonymous", "read"]).contains("anonymous callers read"));
-    until("they may read", || anonymous("GET /v1/gate/query/anybody").status == 200);
+    assert_eq!(anonymous("GET /v1/gate/query/anybody").status, 200, "as soon as the command has returned");
     assert_eq!(anonymous("POST /v1/gate/call/anybody").status, 401);
     assert_eq!(anonymous("POST /v1/gate/query/anybody?access_token=x").status, 401);
     assert_eq!(anonymous("GET /v1/gate/query/anybody?access_token=x").status, 401);

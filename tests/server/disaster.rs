@@ -51,7 +51,15 @@ fn a_cluster_that_has_lost_two_of_three_nodes_goes_on_alone_and_grows_again() {
     assert!(asked.contains("nothing is changed yet") && asked.contains("--yes"), "{asked}");
     let left = nodes.run_err(5, &["store", "recover", &data(&nodes, 0), "--lost", nodes.address(1).as_str()]);
     assert!(left.contains("no such peer"), "two of three are a majority: {left}");
-    let told = nodes.run_ok(&["store", "recover", &data(&nodes, 0), "--yes"]);
+
+    // Only new indexes need the component.
+    let components = nodes.data(0).join("components");
+    let hidden = nodes.folder().join("components");
+    fs::rename(&components, &hidden).unwrap();
+    let refused = nodes.run_err(1, &["store", "recover", &data(&nodes, 0), "--yes"]);
+    assert!(refused.contains("--peer kv --keep-indexes"), "{refused}");
+    let told = nodes.run_ok(&["store", "recover", &data(&nodes, 0), "--yes", "--keep-indexes"]);
+    fs::rename(&hidden, &components).unwrap();
     assert!(told.contains(&format!("without {} {}", peers[1], peers[2])) && told.contains("MISSING"), "{told}");
     nodes.run_err(5, &["store", "recover", &data(&nodes, 0), "--yes"]);
     nodes.run_ok(&["store", "check", &data(&nodes, 0)]);
@@ -78,13 +86,15 @@ fn lost_nodes_that_come_back_serve_nobody_and_keep_what_only_they_have() {
     nodes.run_ok(&["kv", "put", &listed(&peers), "a", "1"]);
     nodes.until_equal("kv");
     nodes.kill(0);
-    nodes.run_ok(&["kv", "put", &listed(&peers[1..]), "late", "yes"]);
+    let index = |reply: String| serde_json::from_str::<serde_json::Value>(&reply).unwrap()["index"].as_u64().unwrap();
+    let put_late = || index(nodes.run_ok(&["kv", "put", "--json", &listed(&peers[1..]), "late", "yes"]));
+    let lost = [(); 4].map(|()| put_late());
     nodes.kill(1);
     nodes.kill(2);
     nodes.run_ok(&["store", "recover", &data(&nodes, 0), "--yes"]);
     nodes.start_node_with(0, SETTINGS);
     nodes.run_err(5, &["kv", "get", &first, "late"]);
-    nodes.run_ok(&["kv", "put", &first, "a", "2"]);
+    assert!(index(nodes.run_ok(&["kv", "put", "--json", &first, "a", "2"])) > lost[3], "fencing tokens rise");
 
     (1..3).for_each(|number| nodes.start_node_with(number, SETTINGS));
     for peer in &peers[1..] {

@@ -252,6 +252,22 @@ fn host_part() -> Bytes {
     machine.encode_host_part()
 }
 
+#[test]
+fn the_formats_of_seeds_and_restores_are_stable() {
+    let command = Command::SetSeed { by: None, seed: crate::machine::Seed::new([0x5e; 32]) };
+    let entry = Entry { term: Term(1), index: Index(1), time_ms: 1_000, payload: Payload::Data(command.encode()) };
+    let mut machine = Machine::start(genesis(), &Nothing).unwrap();
+    machine.apply(&[entry], &Rulings::default(), &mut NoOtherBackends).unwrap();
+
+    let mut golden = Golden::default();
+    golden.add("Command", &command);
+    golden.add_bytes("HostPart", &machine.encode_host_part());
+    golden.add("HashChain", &machine.chain());
+    golden.add("RotateSeed", &ExtensionRequest::RotateSeed { peer: name("kv"), timeout_ms: 300 });
+    golden.add("Restore", &ExtensionRequest::Restore { peers: vec![peer()], changes: vec![Setting::Timers(false)] });
+    golden.check(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/node/tests/seeds.golden"));
+}
+
 /// The host part of a snapshot with settings that only a change can give, and the hash chain after that change.
 fn host_part_with_extended_settings() -> (Bytes, HashChain) {
     let changes = vec![Setting::RequestIdTtlMs(3_600_000), Setting::EphemeralCalls(false)];

@@ -105,3 +105,25 @@ fn an_upgrade_needs_the_feature_level() {
     assert_eq!(harness.answer(1), Some(&Err(refused)));
     assert!(harness.replica.raft().upgrades().is_empty());
 }
+
+#[test]
+fn the_first_writes_wait_for_the_seed_unless_a_member_is_old_or_silent() {
+    for third in [Some(FeatureLevel::SECRET_SEED), Some(FeatureLevel::FIRST), None] {
+        let mut harness = leader();
+        harness.replica.levels.own = FeatureLevel::SECRET_SEED;
+        harness.replica.wait_for_seed(2);
+        let before = harness.last();
+        harness.write(1, "draw");
+        harness.receive_level(TWO, FeatureLevel::SECRET_SEED);
+        assert_eq!(harness.last(), before);
+
+        match third {
+            Some(level) => harness.receive_level(THREE, level),
+            None => harness.tick(),
+        }
+        let is_seeded = harness.tick_and_apply() == FeatureLevel::SECRET_SEED;
+        assert_eq!(is_seeded, third == Some(FeatureLevel::SECRET_SEED));
+        let Some(Ok((index, _))) = harness.answer(1) else { panic!("{third:?}") };
+        assert_eq!(index.0, before.0 + 1 + u64::from(is_seeded));
+    }
+}

@@ -45,11 +45,16 @@ const WAT: &str = r#"(module
   (func (export "M#[static]snapshot-writer.finish") (param i32) (result i32) unreachable))"#;
 
 fn doorman() -> WasmBackend {
+    compile_backend(WIT, WAT)
+}
+
+/// In `code`, `M#` stands for the exported interface.
+pub(super) fn compile_backend(wit: &str, code: &str) -> WasmBackend {
     let mut resolve = Resolve::new();
     resolve.push_source("zraft.wit", include_str!("../../../wit/zraft.wit")).unwrap();
-    let package = resolve.push_source("doorman.wit", WIT).unwrap();
+    let package = resolve.push_source("test.wit", wit).unwrap();
     let world = resolve.select_world(&[package], None).unwrap();
-    let mut module = wat::parse_str(WAT.replace("M#", "zraft:backend/machine@0.1.0#")).unwrap();
+    let mut module = wat::parse_str(code.replace("M#", "zraft:backend/machine@0.1.0#")).unwrap();
     embed_component_metadata(&mut module, &resolve, world, StringEncoding::UTF8).unwrap();
     WASM.1.compile(&ComponentEncoder::default().module(&module).unwrap().encode().unwrap()).unwrap()
 }

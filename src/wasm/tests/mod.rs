@@ -8,6 +8,7 @@ mod engine;
 mod faults;
 mod hostile;
 mod kv;
+mod random;
 mod surroundings;
 mod timers;
 mod with_wasi;

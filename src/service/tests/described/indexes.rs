@@ -243,6 +243,20 @@ fn a_duplicate_that_is_resolved_before_the_next_piece_does_not_end_a_preparation
 }
 
 #[test]
+fn an_abandoned_preparation_is_deleted_while_timers_are_off() {
+    let mut replica = with_rows(12);
+    let before = entry_count(&replica);
+    replica.prepare(&build(1), &[]).unwrap();
+    assert!(entry_count(&replica) > before);
+    while let Some(deadline_ms) = replica.service.housekeeping_deadline_ms(replica.at.time_ms) {
+        replica.at.time_ms = replica.at.time_ms.max(deadline_ms);
+        let at = replica.next();
+        replica.service.run_housekeeping(at).unwrap();
+    }
+    assert_eq!(entry_count(&replica), before);
+}
+
+#[test]
 fn a_preparation_costs_calls_nothing_and_is_not_displaced_while_it_runs() {
     let fuel = |replica: &mut Replica| {
         let DataItem::Key { key, value, .. } = item(0, (Some(99), 0), None) else { panic!() };

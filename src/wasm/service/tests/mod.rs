@@ -1,6 +1,7 @@
 //! Runs a small service, `service.wit` and `service.wat`, as replicas do.
 
 mod calls;
+mod dice;
 mod interface;
 mod limits;
 mod recording;

@@ -247,3 +247,21 @@ fn a_backend_has_no_live_queries() {
     let (index, reason) = latest(&mut answers).unwrap();
     assert!(index == 0 && reason.contains("need a service") && answers.has_changed().is_err(), "{reason}");
 }
+
+#[test]
+fn a_query_that_draws_random_numbers_is_not_shared_and_keeps_its_nonce() {
+    let (peer, _) = TestPeer::with_notes(&["a=1", "b=2"]);
+    let mut host = peer.host(Isolation::Separate);
+    let mut queries = [1, 2].map(|id| watch_as(&mut host, (id, None), "draw"));
+    let shared = host.take_read_tasks().remove(0);
+    finish(&mut host, shared);
+    assert_eq!(latest(&mut queries[1]), None, "that run had the other query's nonce");
+    run_queries(&mut host);
+    let first = queries.each_mut().map(|answers| latest(answers).unwrap().1);
+    assert_ne!(first[0], first[1]);
+
+    host.run(apply(vec![note(4, "a=2")]));
+    assert_eq!(run_queries(&mut host), 2);
+    let second = queries.each_mut().map(|answers| latest(answers).unwrap().1);
+    assert_eq!(second, first.map(|answer| answer.replacen('1', "2", 1)));
+}

@@ -101,6 +101,7 @@ fn run(store: &mut Transaction, word: &str) -> Result<String, service::StoreErro
     match (word.strip_prefix("->"), word.split_once('=')) {
         (Some(name), _) => return read(name).and_then(|next: String| read(&next)),
         (_, None) if word == "now" => return Ok(store.now_ms().to_string()),
+        (_, None) if word == "draw" => return Ok(format!("{} {:?}", read("a")?, store.seed().unwrap().expose())),
         (_, None) => return read(word),
         (_, Some(("due", "never"))) => store.cancel_timer("due")?,
         (_, Some(("due", at_ms))) => store.set_timer("due", at_ms.parse().unwrap(), Bytes::new())?,
