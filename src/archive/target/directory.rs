@@ -1,10 +1,10 @@
 //! A target in the file system. object_store has one too, but its listings walk whole trees and it would create a
 //! missing root, which hides a file system that is not mounted.
 
-use std::fs::{self, File};
+use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::ops::Range;
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -25,8 +25,11 @@ const CHUNK_BYTES: u64 = 256 << 10;
 /// One sync of a whole base could stall the log on the same disk for longer than an election timeout.
 const MAX_UNSYNCED_BYTES: usize = 8 << 20;
 
-/// Like those of the log, the files have all of a cluster's data. The group can read them, so that operators can.
-const MODE: u32 = 0o640;
+/// The permissions that new files and directories take from the root, whatever the umask is. So nodes with different
+/// user IDs can share a target through its group. Files have all of a cluster's data, and others can never read them.
+const INHERITED_BY_FILES: u32 = 0o040;
+const INHERITED_BY_DIRECTORIES: u32 = SET_GROUP_ID | 0o075;
+const SET_GROUP_ID: u32 = 0o2000;
 
 pub(super) struct Directory {
     root: PathBuf,
@@ -52,25 +55,33 @@ impl Directory {
     }
 
     /// Creates the directories between the root and a file.
-    fn create_parents(&self, key: &str) -> io::Result<()> {
+    fn create_parents(&self, key: &str, root: &Metadata) -> io::Result<()> {
+        let mode = 0o700 | (root.mode() & INHERITED_BY_DIRECTORIES);
         let mut parent = self.root.clone();
         for name in Path::new(key).parent().into_iter().flatten() {
-            match fs::create_dir(parent.join(name)) {
+            let path = parent.join(name);
+            match fs::DirBuilder::new().mode(mode & !SET_GROUP_ID).create(&path) {
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
-                created => created.and_then(|()| sync(&parent))?,
+                Err(error) => return Err(error),
+                Ok(()) => {
+                    share(&File::open(&path)?, root, mode);
+                    sync(&parent)?;
+                }
             }
-            parent.push(name);
+            parent = path;
         }
         Ok(())
     }
 
     fn create(&self, key: &str) -> io::Result<FileWriter> {
-        self.create_parents(key)?;
+        let root = fs::metadata(&self.root)?;
+        self.create_parents(key, &root)?;
+
         let path = self.root.join(key);
         // Unfinished files are at the top of their archive, where it is cheap to look for abandoned ones.
         let top = self.root.join(key.split_once('/').map_or("", |(top, _)| top));
-        let mut builder = tempfile::Builder::new();
-        let file = builder.prefix(UNFINISHED).permissions(fs::Permissions::from_mode(MODE)).tempfile_in(top)?;
+        let file = tempfile::Builder::new().prefix(UNFINISHED).tempfile_in(top)?;
+        share(file.as_file(), &root, 0o600 | (root.mode() & INHERITED_BY_FILES));
         Ok(FileWriter { file, path, unsynced_bytes: 0 })
     }
 
@@ -164,6 +175,20 @@ impl ObjectWriter for FileWriter {
         self.sync()?;
         self.file.persist(&self.path).map_err(|error| other(error.error))?;
         self.path.parent().map_or(Ok(()), sync).map_err(other)
+    }
+}
+
+/// Sets the mode and the group of a new file or directory. Errors are ignored, because some file systems have fixed ones.
+/// `zraft archive on` finds out whether all nodes have access.
+fn share(file: &File, root: &Metadata, mode: u32) {
+    let Ok(found) = file.metadata() else { return };
+    if found.mode() & 0o7777 != mode {
+        let set_mode = |mode| file.set_permissions(fs::Permissions::from_mode(mode));
+        // Under systemd's RestrictSUIDSGID a directory loses that bit, so its files do not get the group by themselves.
+        let _ = set_mode(mode).or_else(|_| set_mode(mode & !SET_GROUP_ID));
+    }
+    if root.mode() & SET_GROUP_ID != 0 && found.gid() != root.gid() {
+        let _ = fchown(file, None, Some(root.gid()));
     }
 }
 
