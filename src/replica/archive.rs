@@ -10,6 +10,9 @@ use crate::replica::Replica;
 use crate::settings::TargetName;
 use crate::types::{HashChain, Index, LogPosition};
 
+/// Entries that only advance the clock are uploaded once there are this many, so that the log can be compacted.
+const MAX_CLOCK_ONLY_ENTRIES: u64 = 50_000;
+
 /// The entries that a replica has applied. They are committed and durable here, and so are the verdicts on them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SettledLog {
@@ -49,6 +52,26 @@ impl Replica {
     #[must_use]
     pub fn archived(&self) -> Index {
         self.archived
+    }
+
+    /// The last applied entry that is worth an upload. Those after it only advance the clock, and wait for the next write.
+    #[must_use]
+    pub fn archive_needs(&self) -> Index {
+        let waiting = self.applied.0.saturating_sub(self.archived.0);
+        match self.deadlines.proposed {
+            Some((term, last))
+                if term == self.raft.term() && last >= self.applied && waiting < MAX_CLOCK_ONLY_ENTRIES =>
+            {
+                self.applied.min(Index(last.0 - self.deadlines.clock_only_count))
+            }
+            _ => self.applied,
+        }
+    }
+
+    /// The time of the last entry applied.
+    #[must_use]
+    pub fn applied_time_ms(&self) -> u64 {
+        self.apply_queue.reported_time_ms()
     }
 
     /// Describes the entries that can be archived.

@@ -46,7 +46,14 @@ impl Replica {
         }
         // If the log has no room for the entry, the next tick tries again.
         if let Ok(indexes) = self.raft.propose(vec![Command::AdvanceTime.encode()], now.wall_ms) {
-            self.deadlines.proposed = Some((self.raft.term(), *indexes.start()));
+            let term = self.raft.term();
+            let index = *indexes.start();
+            let previous = self.deadlines.proposed.replace((term, index));
+
+            // An entry that is not applied yet could still set an earlier deadline.
+            let is_clock_only = self.applied == index.prev() && !self.deadlines.is_due(self.raft.log_time_ms());
+            let earlier = if previous == Some((term, index.prev())) { self.deadlines.clock_only_count } else { 0 };
+            self.deadlines.clock_only_count = if is_clock_only { earlier + 1 } else { 0 };
         }
     }
 

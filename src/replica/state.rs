@@ -16,6 +16,8 @@ pub(super) struct Deadlines {
     pub(super) next_ms: Option<u64>,
     /// The latest [`AdvanceTime`](crate::machine::Command::AdvanceTime) that this replica has proposed.
     pub(super) proposed: Option<(Term, Index)>,
+    /// How many consecutive entries, up to that one, had no work due. They only gave queries the current time.
+    pub(super) clock_only_count: u64,
 }
 
 impl Deadlines {

@@ -118,3 +118,17 @@ fn a_cluster_sleeps_until_its_deadline_is_near() {
     let advances = harness.advances();
     assert!((deadline_ms..deadline_ms + TICK_MS).contains(&advances[0]), "{advances:?} for {deadline_ms}");
 }
+
+#[test]
+fn the_archive_needs_an_advance_only_if_work_was_due() {
+    let mut harness = Harness::alone(settings());
+    raise_level(&mut harness);
+    let mut unneeded_after_advance = |deadline_ms| {
+        harness.replica.deadline_changed(Some(deadline_ms));
+        harness.replica.present.own_ms = Some(harness.now_ms + 1);
+        harness.tick();
+        harness.run_jobs();
+        harness.last().0 - harness.replica.archive_needs().0
+    };
+    assert_eq!([u64::MAX, u64::MAX, 0, u64::MAX].map(&mut unneeded_after_advance), [1, 2, 0, 1]);
+}
