@@ -67,6 +67,8 @@ impl FeatureLevel {
     pub const NAMED_MIGRATIONS: Self = Self(7);
     /// The quota refuses neither an upgrade nor a timer that frees as much as it writes.
     pub const NET_GROWTH: Self = Self(7);
+    /// The interval between the uploads to an archive is a setting.
+    pub const ARCHIVE_INTERVAL: Self = Self(7);
     /// The newest level that this version supports.
     pub const NEWEST: Self = Self(7);
 

@@ -8,6 +8,8 @@
 //!
 //! The two sides negotiate the protocol's version by ALPN when they connect.
 
+#[cfg(feature = "client")]
+pub(crate) mod archive;
 mod canary;
 mod data;
 mod error;

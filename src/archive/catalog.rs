@@ -79,7 +79,9 @@ impl Catalog {
     pub fn seal_of(&self, archive: &Archive, base: &BaseName) -> Result<Option<Digest>, ArchiveError> {
         const MAX_TRIED_SEGMENTS: usize = 16;
         let later = &self.segments[self.segments.partition_point(|(name, _)| name.last < base.place)..];
-        for (name, _) in later.iter().filter(|(name, _)| name.after == name.last.index).take(MAX_TRIED_SEGMENTS) {
+        // Operators can ask an idle cluster for any number of bases, whose seals are all at the same place.
+        let max_tried = MAX_TRIED_SEGMENTS + self.bases.iter().filter(|(other, _)| other.place == base.place).count();
+        for (name, _) in later.iter().filter(|(name, _)| name.after == name.last.index).take(max_tried) {
             let sealed = unless_lost(archive.segment(name))?.and_then(|segment| segment.header.base);
             if let Some(sealed) = sealed.filter(|sealed| sealed.name == *base) {
                 return Ok(Some(sealed.digest));

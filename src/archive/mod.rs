@@ -4,7 +4,7 @@
 //! TARGET/CLUSTER/bases/…        backups, each as of one entry
 //! TARGET/CLUSTER/segments/…     the committed log, in compressed pieces
 //! TARGET/CLUSTER/components/…   the components of the upgrades in that log
-//! TARGET/CLUSTER/head           the name of the latest segment
+//! TARGET/CLUSTER/head           the name of the latest segment, or of a recent one
 //! ```
 //!
 //! Any moment is a base and the entries after it. Names say which entries an object has (`names`), so a listing is
@@ -20,12 +20,14 @@
 //! - [`Location`] says where a [`Target`] is, which stores objects.
 //! - [`Archive`] reads and lists the objects of one cluster, and [`Catalog`] says which moments they cover.
 //! - [`Writer`] appends to an archive, and `retention` deletes from it.
-//! - [`verify()`] reads all of it.
+//! - [`verify()`] reads all of it, and `checks` just enough for a node to vouch for it.
 //!
 //! Everything here blocks.
 
 mod catalog;
+mod checks;
 mod error;
+mod head;
 mod location;
 mod names;
 mod objects;
@@ -41,7 +43,7 @@ pub use catalog::{Catalog, Window};
 pub use error::ArchiveError;
 pub use location::Location;
 pub use names::{BaseName, ComponentName, Place, SegmentName, parse_digest};
-pub use objects::Archive;
+pub use objects::{Archive, FailedBase};
 pub use segment::{SealedBase, Segment, SegmentHeader};
 pub use target::{Download, Target};
 pub use verify::{Verification, verify};

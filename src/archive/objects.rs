@@ -4,8 +4,9 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
+use super::error::unless_lost;
 use super::names::{BaseName, ComponentName, Name, Place, SegmentName};
-use super::segment::{Invalid, MAX_SEGMENT_BYTES, SealedBase, Segment, Sha256};
+use super::segment::{Invalid, MAX_SEGMENT_BYTES, SealedBase, Segment, SegmentHeader, Sha256};
 use super::target::{Download, Target};
 use super::{ArchiveError, Location};
 use crate::protocol::MAX_COMPONENT_BYTES;
@@ -27,6 +28,21 @@ const MAX_FETCHED_BYTES: u64 = 32 << 20;
 #[derive(Clone)]
 pub struct Archive {
     pub(super) target: Target,
+}
+
+/// The failure of a base's upload.
+#[derive(Debug)]
+pub struct FailedBase {
+    /// What went wrong.
+    pub reason: String,
+    /// The base, if only the last step has failed. The target might have it after all, now or later.
+    pub unconfirmed: Option<SealedBase>,
+}
+
+impl From<String> for FailedBase {
+    fn from(reason: String) -> Self {
+        Self { reason, unconfirmed: None }
+    }
 }
 
 impl Archive {
@@ -72,6 +88,22 @@ impl Archive {
         let bytes = self.target.get(HEAD, MAX_HEAD_BYTES)?;
         let name = str::from_utf8(&bytes).ok().and_then(|text| SegmentName::parse(text.strip_suffix('\n')?));
         name.ok_or_else(|| self.damaged(HEAD, "it does not name a segment"))
+    }
+
+    /// Finds the latest segment, without listing those before the `head`. If the head's segment is lost, it is still
+    /// the result, so that the loss stays visible.
+    pub(super) fn latest_from(&self, head: Option<SegmentName>) -> Result<Option<SegmentName>, ArchiveError> {
+        let from = head.map_or(EVERYWHERE.start, |head| head.last);
+        Ok(self.list::<SegmentName>(from..EVERYWHERE.end)?.pop().map(|(name, _)| name).or(head))
+    }
+
+    /// Reads the header of the latest segment. `None` if there is none, or it is lost.
+    ///
+    /// # Errors
+    /// [`ArchiveError`] if the target fails.
+    pub fn latest_header(&self) -> Result<Option<SegmentHeader>, ArchiveError> {
+        let Some(name) = self.latest_from(unless_lost(self.head())?)? else { return Ok(None) };
+        Ok(unless_lost(self.segment(&name))?.map(|segment| segment.header))
     }
 
     pub(super) fn put_head(&self, latest: &SegmentName) -> Result<(), ArchiveError> {
@@ -164,14 +196,14 @@ impl Archive {
     /// if all of it was written.
     ///
     /// # Errors
-    /// [`ArchiveError::Target`], also with an error of `write`.
+    /// [`FailedBase`], also with an error of `write`.
     pub fn put_base(
         &self,
         name: BaseName,
         size_hint_bytes: u64,
         write: impl FnOnce(&mut dyn FnMut(Bytes) -> Result<(), String>) -> Result<(), String>,
-    ) -> Result<SealedBase, ArchiveError> {
-        let mut upload = self.target.upload(&name.path(), size_hint_bytes)?;
+    ) -> Result<SealedBase, FailedBase> {
+        let mut upload = self.target.upload(&name.path(), size_hint_bytes).map_err(|error| error.to_string())?;
         let (mut hash, mut size_bytes, mut failure) = (Sha256::new(), 0, None);
         let written = write(&mut |chunk| {
             hash.update(&chunk);
@@ -179,9 +211,11 @@ impl Archive {
             upload.write(chunk).map_err(|error| failure.insert(error).to_string())
         });
         let failed = |reason| ArchiveError::Target { action: "write", object: self.target.url(&name.path()), reason };
-        written.map_err(|reason| failure.unwrap_or_else(|| failed(reason)))?;
-        upload.finish()?;
-        Ok(SealedBase { name, digest: hash.finish(), size_bytes })
+        written.map_err(|reason| failure.unwrap_or_else(|| failed(reason)).to_string())?;
+
+        let base = SealedBase { name, digest: hash.finish(), size_bytes };
+        upload.finish().map_err(|error| FailedBase { reason: error.to_string(), unconfirmed: Some(base) })?;
+        Ok(base)
     }
 
     pub(super) fn damaged(&self, path: &str, reason: &str) -> ArchiveError {

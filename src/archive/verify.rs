@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::error::unless_lost;
 use super::names::{BaseName, ComponentName, Name as _, Place, SegmentName};
 use super::objects::{EVERYWHERE, HEAD};
 use super::segment::{SealedBase, Segment};
@@ -49,7 +50,7 @@ pub fn verify(
         findings: Vec::new(),
         needed: Needed::default(),
         links: BTreeMap::new(),
-        cluster: catalog.head.and_then(|head| archive.segment(&head).ok()).map(|latest| latest.header.cluster),
+        cluster: archive.latest_header()?.map(|latest| latest.cluster),
         objects: 1,
     };
     if let Some(head) = verifier.note(EVERYWHERE.end, head)? {
@@ -63,8 +64,8 @@ pub fn verify(
         verifier.note(name.place, archive.component(&name))?;
     }
     // Objects can have expired since the listing.
-    let latest = archive.head().and_then(|head| archive.segment(&head));
-    let expired_before = verifier.needed.from.max(latest.map(|it| it.header.expired_before).unwrap_or_default());
+    let expired_before =
+        verifier.needed.from.max(archive.latest_header()?.map(|it| it.expired_before).unwrap_or_default());
     let is_needed =
         |(place, error): &(Place, _)| *place >= expired_before || !matches!(error, ArchiveError::Missing(_));
     let sealed = catalog.segments.iter().map(|(name, _)| *name).find(|name| Some(name.seal) == seal);
@@ -122,7 +123,7 @@ impl Verifier<'_> {
                 self.archive.check_cluster(&name, &segment, cluster).map(|()| segment)
             });
             let Some(segment) = self.note(name.last, segment)? else { continue };
-            self.compare_with_earlier(&name, &segment, &names[..position]);
+            self.compare_with_earlier(&name, &segment, &names[..position])?;
             self.links.insert(name, (segment.header.previous, segment.header.base.map(|base| base.name)));
             let needed = &mut self.needed;
             needed.segments.extend(segment.header.previous.filter(|it| !is_listed(it)).map(|it| (it, name.path())));
@@ -136,17 +137,25 @@ impl Verifier<'_> {
                 ArchiveError::Missing(object) => ArchiveError::Missing(format!("{object}, which {by} names,")),
                 error => error,
             });
-            self.note(if by == HEAD { EVERYWHERE.end } else { name.last }, found)?;
+            // A head that trails the segments can name one that has expired. It is then older than all that are left.
+            let mut retained = names.iter().filter(|(listed, _)| listed.last >= self.needed.from);
+            let must_exist = by == HEAD && retained.next().is_none_or(|(first, _)| first.sequence <= name.sequence);
+            self.note(if must_exist { EVERYWHERE.end } else { name.last }, found)?;
         }
         Ok(())
     }
 
     /// Checks that a segment agrees with those that it overlaps. A reader can use any of them, whichever is sealed.
-    fn compare_with_earlier(&mut self, name: &SegmentName, segment: &Segment, earlier: &[(SegmentName, u64)]) {
+    fn compare_with_earlier(
+        &mut self,
+        name: &SegmentName,
+        segment: &Segment,
+        earlier: &[(SegmentName, u64)],
+    ) -> Result<(), ArchiveError> {
         let start = Place { index: name.after, ..name.last };
         for (other, _) in earlier.iter().rev().take_while(|(other, _)| other.last > start) {
-            // One that cannot be read was reported in its turn.
-            let Ok(theirs) = self.archive.segment(other) else { continue };
+            // One that is lost was reported in its turn.
+            let Some(theirs) = unless_lost(self.archive.segment(other))? else { continue };
             let shared = name.after.max(other.after).next()..=other.last.index;
             let is_skip = |(on, ruling): &&(_, _)| shared.contains(on) && matches!(ruling, Ruling::Skip(_));
             let [our_skips, their_skips] = [segment, &theirs].map(|it| it.header.rulings.iter().filter(is_skip));
@@ -156,6 +165,7 @@ impl Verifier<'_> {
                 self.findings.push((name.last, self.archive.damaged(&name.path(), &reason)));
             }
         }
+        Ok(())
     }
 
     /// Returns the intact bases that are not sealed.

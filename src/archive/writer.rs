@@ -1,10 +1,14 @@
 //! Appends to an archive.
 
+use std::time::Instant;
+
 use bytes::Bytes;
 
 use super::error::unless_lost;
+use super::head::Head;
 use super::names::{BaseName, ComponentName, Name as _, SegmentName};
 use super::objects::EVERYWHERE;
+use super::retention::oldest_retained_ms;
 use super::segment::{SealedBase, Segment, SegmentHeader};
 use super::{Archive, ArchiveError};
 use crate::machine::Ruling;
@@ -38,8 +42,9 @@ pub struct Writer {
     latest: Option<SegmentName>,
     /// Its header, with the changes that the next one will record. `None` if there is no segment, or it is damaged.
     header: Option<SegmentHeader>,
-    /// Whether there are such changes, or the head is out of date.
+    /// Whether there are such changes.
     has_news: bool,
+    head: Head,
 }
 
 impl Writer {
@@ -49,15 +54,10 @@ impl Writer {
     /// [`ArchiveError`] if the target fails, or a later release has written the archive.
     pub fn open(archive: Archive, cluster: ClusterId, peer: String) -> Result<Self, ArchiveError> {
         let head = unless_lost(archive.head())?;
-        let last_from = |from| Ok(archive.list::<SegmentName>(from..EVERYWHERE.end)?.pop().map(|(name, _)| name));
-        let latest = match last_from(head.map_or(EVERYWHERE.start, |head| head.last))? {
-            Some(latest) => Some(latest),
-            // The segment of the head is lost. Naming it keeps that visible.
-            None => head,
-        };
+        let latest = archive.latest_from(head)?;
         let segment = latest.map(|name| unless_lost(archive.segment(&name))).transpose()?.flatten();
         let header = segment.map(|segment| segment.header);
-        Ok(Self { archive, cluster, peer, latest, header, has_news: latest != head })
+        Ok(Self { head: Head::found(&archive, head), archive, cluster, peer, latest, header, has_news: false })
     }
 
     /// The latest segment.
@@ -77,10 +77,26 @@ impl Writer {
     /// # Errors
     /// [`ArchiveError`] if the target fails.
     pub fn has_latest(&self) -> Result<bool, ArchiveError> {
-        let head = unless_lost(self.archive.head())?;
-        // Another writer moves the head too: a deposed leader, or the former members of a cluster that was recovered.
-        let Some(latest) = self.latest.filter(|latest| Some(*latest) != head) else { return Ok(true) };
-        Ok(unless_lost(self.archive.segment(&latest))?.is_some())
+        self.latest.map_or(Ok(true), |latest| self.archive.target.has(&latest.path()))
+    }
+
+    /// When to call [`write_head`](Self::write_head), unless the head is up to date. It is urgent if a client waits.
+    #[must_use]
+    pub fn head_due(&self, is_urgent: bool) -> Option<Instant> {
+        (self.head.name != self.latest).then(|| self.head.next_write(is_urgent))
+    }
+
+    /// Makes the head name the latest segment. The archive continues even if that [fails](Self::head_failure).
+    pub fn write_head(&mut self) {
+        if let Some(latest) = self.latest {
+            self.head.write(&self.archive, latest);
+        }
+    }
+
+    /// Why the last write of the head has failed, if it has.
+    #[must_use]
+    pub fn head_failure(&self) -> Option<&ArchiveError> {
+        self.head.failure.as_ref()
     }
 
     /// Continues at an entry that does not follow the archived ones. It takes a base to restore the entries from there.
@@ -146,14 +162,20 @@ impl Writer {
         let header = SegmentHeader { peer, previous, last, time_ms, chain, rulings, log_bytes, ..before };
         let (segment, target) = (Segment { header, entries }, &self.archive.target);
         for (place, digest) in segment.upgrades() {
-            let path = ComponentName { place, digest }.path();
+            let name = ComponentName { place, digest };
+            let path = name.path();
             let unreadable = |reason| ArchiveError::Target { action: "write", object: target.url(&path), reason };
-            target.put(&path, component(digest).map_err(unreadable)?)?;
+            if let Err(error) = target.put(&path, component(digest).map_err(unreadable)?) {
+                // A locked bucket refuses to overwrite what an earlier attempt has uploaded.
+                self.archive.component(&name).map_err(|_| error)?;
+            }
         }
         let (name, bytes) = segment.encode();
         target.put(&name.path(), bytes)?;
-        self.archive.put_head(&name)?;
         (self.latest, self.header, self.has_news) = (Some(name), Some(segment.header), false);
+        if self.head.next_write(false) <= Instant::now() {
+            self.write_head();
+        }
         Ok(())
     }
 
@@ -185,14 +207,16 @@ impl Writer {
         }
     }
 
-    /// Prepares to record which objects no moment from `oldest_ms` on needs, given the archive's `bases`.
+    /// Prepares to record which objects have expired at `now_ms`, given the archive's `bases`.
     ///
     /// # Errors
     /// [`ArchiveError`] if the target cannot be listed.
-    pub fn expire(&mut self, bases: &[BaseName], oldest_ms: u64) -> Result<(), ArchiveError> {
+    pub fn expire(&mut self, bases: &[BaseName], now_ms: u64, retention_ms: u64) -> Result<(), ArchiveError> {
         let Some(header) = &mut self.header else { return Ok(()) };
         let Some(sealed) = header.base else { return Ok(()) };
         let bases = &bases[..bases.partition_point(|base| *base <= sealed.name)];
+        let archived_ms = bases.iter().map(|base| base.time_ms).chain([header.time_ms]);
+        let oldest_ms = oldest_retained_ms(archived_ms, now_ms, retention_ms);
         let boundary = self.archive.expiry(bases, oldest_ms, header.expired_before)?;
         self.has_news |= std::mem::replace(&mut header.expired_before, boundary) != boundary;
         Ok(())

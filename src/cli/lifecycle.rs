@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::json;
 
+use crate::cli::archive::flush_before_deletion;
 use crate::cli::connect::{Identity, Peers};
 use crate::cli::output::{Failure, Output};
 use crate::cli::runtime::block_on;
@@ -69,6 +70,7 @@ impl Delete {
         block_on(async {
             let client = self.identity.client()?;
             let admin = self.peers.admin(&client);
+            flush_before_deletion(&admin, timeout).await;
             let deleted = if self.force { admin.delete_by_force(timeout).await } else { admin.delete(timeout).await };
 
             let peers = &self.peers;

@@ -141,6 +141,7 @@ fn as_text(setting: Setting) -> String {
         }
         Setting::ArchiveTarget(name) => ("archive-target".to_owned(), name.map_or("none".to_owned(), String::from)),
         Setting::ArchiveRetentionMs(ms) => ("archive-retention".to_owned(), units::exact_time(ms)),
+        Setting::ArchiveIntervalMs(ms) => ("archive-interval".to_owned(), units::exact_time(ms)),
         _ => (setting.name().replace('_', "-"), setting.value()),
     };
     format!("{flag:<27}{value}")

@@ -90,7 +90,7 @@ impl Client {
     }
 
     /// Returns `None` if the node's version lacks the request.
-    async fn call_extension(
+    pub(super) async fn call_extension(
         &self,
         node: &NodeAddr,
         request: ExtensionRequest,

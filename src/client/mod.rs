@@ -132,6 +132,7 @@
 //! Feature `client` alone builds this module, without the WebAssembly engine and the database.
 
 mod admin;
+mod archive;
 mod attempts;
 mod backup;
 mod calls;
@@ -169,6 +170,7 @@ pub(crate) mod survey;
 mod timers;
 mod typed;
 
+pub use archive::ArchiveRequestError;
 pub use backup::{BackupDownload, BackupUpload};
 pub use calls::CallError;
 pub use cluster_admin::{ClusterAdmin, MembershipError};

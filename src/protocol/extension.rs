@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::codec::{self, DecodeError};
+use crate::protocol::archive::{ArchiveAnswer, ArchiveRequest};
 use crate::protocol::location::{Location, Survey, SurveyAnswer};
 use crate::protocol::{Reply, Request};
 use crate::settings::Setting;
@@ -43,6 +44,8 @@ pub(crate) enum ExtensionRequest {
     RotateSeed { peer: String, timeout_ms: u64 },
     /// Like [`Request::Restore`], with settings that hold from the new cluster's first entry.
     Restore { peers: Vec<PeerId>, changes: Vec<Setting> },
+    /// Needs admin access. The node works on it until the client abandons the stream.
+    Archive { peer: String, request: ArchiveRequest },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,6 +53,7 @@ pub(crate) enum ExtensionReply {
     /// `None` if the node knows nothing of that name.
     Location(Option<Location>),
     Survey(SurveyAnswer),
+    Archive(ArchiveAnswer),
 }
 
 impl From<Request> for WireRequest {

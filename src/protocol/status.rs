@@ -165,6 +165,8 @@ pub struct ArchiveStatus {
     pub lag_ms: u64,
     /// Why the latest upload has failed, if it has.
     pub error: Option<String>,
+    /// What an operator should know although the archive works, such as the moments that a new retention will delete.
+    pub warnings: Vec<String>,
 }
 
 /// The size of a service's state, as of the last entry that a peer has applied.

@@ -6,6 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::{Settings, SettingsError, TargetName};
+use crate::feature_level::FeatureLevel;
 
 /// All settings of a cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,6 +36,9 @@ pub struct ExtendedSettings {
     pub archive_target: Option<TargetName>,
     /// How far back the archive must reach, in milliseconds of log time.
     pub archive_retention_ms: u64,
+    /// How long new entries wait for their upload to the archive, in milliseconds. A longer interval costs fewer
+    /// requests, and loses more writes in a disaster. Changing it needs feature level 7.
+    pub archive_interval_ms: u64,
 }
 
 impl ExtendedSettings {
@@ -50,6 +54,12 @@ impl ExtendedSettings {
     pub const MIN_ARCHIVE_RETENTION_MS: u64 = 10_000;
     /// The maximum retention of an archive: about a century.
     pub const MAX_ARCHIVE_RETENTION_MS: u64 = 36_500 * 86_400_000;
+    /// The default of [`archive_interval_ms`](Self::archive_interval_ms): two seconds.
+    pub const DEFAULT_ARCHIVE_INTERVAL_MS: u64 = 2_000;
+    /// The minimum interval of an archive: a second.
+    pub const MIN_ARCHIVE_INTERVAL_MS: u64 = 1_000;
+    /// The maximum interval of an archive: five minutes.
+    pub const MAX_ARCHIVE_INTERVAL_MS: u64 = 300_000;
 
     /// The settings that differ from their defaults.
     pub(crate) fn changes(self) -> Vec<Setting> {
@@ -57,13 +67,14 @@ impl ExtendedSettings {
         pairs.filter(|(own, default)| own != default).map(|(own, _)| own).collect()
     }
 
-    fn list(self) -> [Setting; 5] {
+    fn list(self) -> [Setting; 6] {
         [
             Setting::RequestIdTtlMs(self.request_id_ttl_ms),
             Setting::EphemeralCalls(self.ephemeral_calls),
             Setting::Timers(self.timers),
             Setting::ArchiveTarget(self.archive_target),
             Setting::ArchiveRetentionMs(self.archive_retention_ms),
+            Setting::ArchiveIntervalMs(self.archive_interval_ms),
         ]
     }
 }
@@ -76,6 +87,7 @@ impl Default for ExtendedSettings {
             timers: true,
             archive_target: None,
             archive_retention_ms: Self::DEFAULT_ARCHIVE_RETENTION_MS,
+            archive_interval_ms: Self::DEFAULT_ARCHIVE_INTERVAL_MS,
         }
     }
 }
@@ -114,6 +126,8 @@ pub enum Setting {
     ArchiveTarget(Option<TargetName>),
     /// [`ExtendedSettings::archive_retention_ms`].
     ArchiveRetentionMs(u64),
+    /// [`ExtendedSettings::archive_interval_ms`].
+    ArchiveIntervalMs(u64),
 }
 
 impl Setting {
@@ -136,6 +150,16 @@ impl Setting {
             Self::Timers(_) => "timers",
             Self::ArchiveTarget(_) => "archive_target",
             Self::ArchiveRetentionMs(_) => "archive_retention_ms",
+            Self::ArchiveIntervalMs(_) => "archive_interval_ms",
+        }
+    }
+
+    /// The feature level from which a running cluster can change the setting.
+    #[must_use]
+    pub fn level(self) -> FeatureLevel {
+        match self {
+            Self::ArchiveIntervalMs(_) => FeatureLevel::ARCHIVE_INTERVAL,
+            _ => FeatureLevel::SETTINGS,
         }
     }
 
@@ -153,7 +177,8 @@ impl Setting {
             | Self::MaxSessionsPerIdentity(number)
             | Self::MaxUnacknowledged(number)
             | Self::RequestIdTtlMs(number)
-            | Self::ArchiveRetentionMs(number) => number.to_string(),
+            | Self::ArchiveRetentionMs(number)
+            | Self::ArchiveIntervalMs(number) => number.to_string(),
             Self::EphemeralCalls(is_on) | Self::Timers(is_on) => is_on.to_string(),
             Self::ArchiveTarget(name) => name.map_or("null".to_owned(), |name| format!("\"{name}\"")),
         }
@@ -233,6 +258,7 @@ impl ClusterSettings {
             Setting::Timers(is_on) => extended.timers = is_on,
             Setting::ArchiveTarget(name) => extended.archive_target = name,
             Setting::ArchiveRetentionMs(ms) => extended.archive_retention_ms = ms,
+            Setting::ArchiveIntervalMs(ms) => extended.archive_interval_ms = ms,
         }
     }
 
@@ -240,7 +266,7 @@ impl ClusterSettings {
     pub(crate) fn check(&self) -> Result<(), SettingsError> {
         use ExtendedSettings as Extended;
         self.base.check()?;
-        let Extended { request_id_ttl_ms, archive_retention_ms, .. } = self.extended;
+        let Extended { request_id_ttl_ms, archive_retention_ms, archive_interval_ms, .. } = self.extended;
         for (setting, ms, least, most) in [
             ("request_id_ttl_ms", request_id_ttl_ms, Extended::MIN_REQUEST_ID_TTL_MS, Extended::MAX_REQUEST_ID_TTL_MS),
             (
@@ -248,6 +274,12 @@ impl ClusterSettings {
                 archive_retention_ms,
                 Extended::MIN_ARCHIVE_RETENTION_MS,
                 Extended::MAX_ARCHIVE_RETENTION_MS,
+            ),
+            (
+                "archive_interval_ms",
+                archive_interval_ms,
+                Extended::MIN_ARCHIVE_INTERVAL_MS,
+                Extended::MAX_ARCHIVE_INTERVAL_MS,
             ),
         ] {
             if !(least..=most).contains(&ms) {
@@ -287,6 +319,7 @@ mod tests {
             Setting::Timers(false),
             Setting::ArchiveTarget(Some("vault".parse().unwrap())),
             Setting::ArchiveRetentionMs(200_011),
+            Setting::ArchiveIntervalMs(200_012),
         ];
         let default = ClusterSettings::default();
         assert_eq!(default.with(&changes).unwrap().list(), changes);

@@ -56,7 +56,7 @@ fn caught_up(nodes: &Nodes, peer: &str) -> Value {
     })
 }
 
-fn objects(archive: &str) -> Vec<PathBuf> {
+pub fn objects(archive: &str) -> Vec<PathBuf> {
     let inside = |kind| fs::read_dir(Path::new(archive).join(kind)).unwrap().map(|entry| entry.unwrap().path());
     let mut found: Vec<_> = inside("bases").chain(inside("segments")).collect();
     found.sort();

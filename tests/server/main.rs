@@ -4,6 +4,7 @@
 mod access;
 mod api;
 mod archive;
+mod archive_requests;
 mod backend;
 mod backend_check;
 mod backup;
@@ -44,6 +45,7 @@ mod load;
 mod logs;
 mod membership;
 mod memory_budget;
+mod mock_store;
 mod moves;
 mod names;
 mod object_store;

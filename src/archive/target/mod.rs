@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::error::unless_lost;
 use super::{ArchiveError, Location};
 use store::{Failure, ObjectWriter, Store};
 
@@ -33,15 +34,23 @@ pub(super) struct Upload {
 }
 
 impl Target {
-    /// Opens a target without contacting it.
+    /// Opens a target without contacting it. Requests to an object store are retried through a brief outage.
     ///
     /// # Errors
     /// [`ArchiveError::Target`] if the settings for an object store are invalid.
     pub fn open(location: &Location) -> Result<Self, ArchiveError> {
+        Self::with_max_retries(location, usize::MAX)
+    }
+
+    /// Like [`open`](Self::open), for a caller that wants to learn of failures early, and retries by itself.
+    ///
+    /// # Errors
+    /// As for [`open`](Self::open).
+    pub fn with_max_retries(location: &Location, max_retries: usize) -> Result<Self, ArchiveError> {
         let store: Arc<dyn Store> = match location {
             Location::Directory(path) => Arc::new(directory::Directory::new(path.clone())),
             Location::S3 { bucket, prefix, endpoint, region } => {
-                let opened = s3::S3::open(bucket, prefix, endpoint.as_deref(), region.as_deref());
+                let opened = s3::S3::open(bucket, prefix, endpoint.as_deref(), region.as_deref(), max_retries);
                 Arc::new(opened.map_err(|reason| Failure::Other(reason).of("use", location.to_string()))?)
             }
         };
@@ -94,6 +103,11 @@ impl Target {
         let object = self.url(path);
         let chunks = self.store.download(&self.key(path)).map_err(|failure| failure.of("read", object.clone()))?;
         Ok(Box::new(chunks.map(move |chunk| chunk.map_err(|failure| failure.of("read", object.clone())))))
+    }
+
+    /// Whether an object exists and may be read. None of its bytes are transferred.
+    pub(super) fn has(&self, path: &str) -> Result<bool, ArchiveError> {
+        Ok(unless_lost(self.download(path))?.is_some())
     }
 
     /// Calls `found` with the name and the size of each object in a directory whose name lies between two others.

@@ -18,12 +18,10 @@ use tokio::runtime::Runtime;
 use super::store::{Chunks, Failure, ObjectWriter, Store};
 use super::{credentials, http};
 
-/// A request is retried only briefly. A node then reports the failure, and keeps trying at its own pace.
-const RETRY: RetryConfig = RetryConfig {
-    backoff: BackoffConfig { init_backoff: Duration::from_millis(100), max_backoff: Duration::from_secs(2), base: 3.0 },
-    max_retries: 3,
-    retry_timeout: Duration::from_secs(30),
-};
+/// How long a request is retried while the store is unreachable, overloaded or failing.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+const BACKOFF: BackoffConfig =
+    BackoffConfig { init_backoff: Duration::from_millis(100), max_backoff: Duration::from_secs(2), base: 3.0 };
 
 /// The size of a part of a large object, in bytes, for uploads and downloads.
 const PART_BYTES: u64 = 8 << 20;
@@ -56,13 +54,14 @@ impl S3 {
         prefix: &str,
         endpoint: Option<&str>,
         region: Option<&str>,
+        max_retries: usize,
     ) -> Result<Self, String> {
         let builder = credentials::configure(endpoint, region, &|name| std::env::var(name).ok())?;
         let is_plain =
             builder.get_config_value(&AmazonS3ConfigKey::Endpoint).is_some_and(|url| url.starts_with("http:"));
         let client = builder
             .with_bucket_name(bucket)
-            .with_retry(RETRY)
+            .with_retry(RetryConfig { backoff: BACKOFF, max_retries, retry_timeout: RETRY_TIMEOUT })
             // Not every store can delete several objects in one request.
             .with_config(AmazonS3ConfigKey::DisableBulkDelete, "true")
             .with_http_connector(http::Connector::new(!is_plain)?)
@@ -226,7 +225,9 @@ fn of_object(error: object_store::Error) -> Failure {
 fn failure(error: object_store::Error) -> Failure {
     let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source());
     let cause = causes.last().map(ToString::to_string).unwrap_or_default();
-    Failure::Other(
-        cause.trim_start_matches("Server returned non-2xx status code: ").trim_end_matches([':', ' ']).to_owned(),
-    )
+    let cause = cause.trim_start_matches("Server returned non-2xx status code: ").trim_end_matches([':', ' ']);
+    if cause.to_ascii_lowercase().contains("content-md5") {
+        return Failure::Other(format!("{cause} (a locked bucket needs AWS_CHECKSUM_ALGORITHM=sha256)"));
+    }
+    Failure::Other(cause.to_owned())
 }

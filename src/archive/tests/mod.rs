@@ -1,5 +1,7 @@
 //! Archives in a directory, written as leaders would write them.
 
+mod stores;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
@@ -64,8 +66,8 @@ impl Fixture {
     }
 
     fn expire(&self, writer: &mut Writer, retention_ms: u64) {
-        let oldest_ms = writer.header().unwrap().time_ms.saturating_sub(retention_ms);
-        writer.expire(&self.archive.bases().unwrap(), oldest_ms).and_then(|()| writer.record()).unwrap();
+        let now_ms = writer.header().unwrap().time_ms;
+        writer.expire(&self.archive.bases().unwrap(), now_ms, retention_ms).and_then(|()| writer.record()).unwrap();
         self.archive.delete_before(writer.header().unwrap().expired_before).unwrap();
     }
 
@@ -299,7 +301,7 @@ fn a_missing_directory_is_not_created_and_a_failed_base_leaves_nothing() {
     let (writer, files) = (fixture.begun(1, false), fixture.files());
     let name = BaseName { made_ms: 9, ..writer.header().unwrap().base.unwrap().name };
     let failed = fixture.archive.put_base(name, 0, |sink| sink("a part".into()).and(Err("no more".to_owned())));
-    assert!(failed.unwrap_err().to_string().ends_with("no more") && fixture.files() == files);
+    assert!(failed.unwrap_err().reason.ends_with("no more") && fixture.files() == files);
     fs::remove_dir_all(fixture.dir.path()).unwrap();
     let error = Writer::open(fixture.archive.clone(), CLUSTER, String::new()).err().unwrap();
     assert!(error.to_string().contains("there is no directory") && !fixture.dir.path().exists(), "{error}");

@@ -6,12 +6,13 @@ use clap::Args;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
+use super::retention::{confirm, warn_of_expiry};
 use crate::cli::connect::{Identity, Peers};
 use crate::cli::history::parse_duration;
 use crate::cli::output::{Failure, Output, complain};
 use crate::cli::progress::Progress;
 use crate::cli::units::{exact_time, utc};
-use crate::client::Client;
+use crate::client::{ArchiveRequestError, Client, ClusterAdmin};
 use crate::node::parse_millis;
 use crate::protocol::ArchiveStatus;
 use crate::settings::{ExtendedSettings, Setting, TargetName};
@@ -19,7 +20,10 @@ use crate::types::{Index, PeerId};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How long an upload must keep failing before a command stops waiting for it.
+/// How long `zraft delete` looks for a leader with an archive. The deletion reports a missing leader by itself.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long the uploads of a leader of version 0.2.0 must keep failing before a command stops waiting for them.
 const FAILURE_GRACE: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Args)]
@@ -42,7 +46,27 @@ pub(in crate::cli) struct On {
     target: Option<TargetName>,
     /// How far back the archive must reach, such as 36h or 30d. [initially: 7d]
     #[arg(long, value_name = "TIME", value_parser = parse_retention)]
-    retention: Option<u64>,
+    retention: Option<Retention>,
+    /// How long writes wait for their upload, from 1s to 5min. A longer interval costs fewer requests, and loses more in
+    /// a disaster. [initially: 2s]
+    #[arg(long, value_name = "TIME", value_parser = parse_interval)]
+    interval: Option<u64>,
+    /// Do not ask at a terminal if the retention will delete archived moments.
+    #[arg(long)]
+    yes: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Retention {
+    ms: u64,
+    /// Whether its only unit is `m`, which might be meant as months.
+    has_bare_m: bool,
+}
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Base {
+    #[command(flatten)]
+    cluster: Cluster,
 }
 
 #[derive(Debug, Args)]
@@ -55,13 +79,23 @@ pub(in crate::cli) struct Off {
 pub(in crate::cli) struct Status {
     #[command(flatten)]
     cluster: Cluster,
-    /// First wait until every write that was acknowledged before can be restored. Exits 3 if uploads fail.
+    /// First wait until every write that was acknowledged before can be restored. If the target has lost objects,
+    /// the leader takes a new base. Exits 3 if uploads keep failing.
     #[arg(long)]
     wait: bool,
 }
 
-fn parse_retention(text: &str) -> Result<u64, String> {
-    let (least, most) = (ExtendedSettings::MIN_ARCHIVE_RETENTION_MS, ExtendedSettings::MAX_ARCHIVE_RETENTION_MS);
+fn parse_retention(text: &str) -> Result<Retention, String> {
+    let ms =
+        parse_between(text, ExtendedSettings::MIN_ARCHIVE_RETENTION_MS, ExtendedSettings::MAX_ARCHIVE_RETENTION_MS)?;
+    Ok(Retention { ms, has_bare_m: text.chars().filter(char::is_ascii_alphabetic).eq(['m']) })
+}
+
+fn parse_interval(text: &str) -> Result<u64, String> {
+    parse_between(text, ExtendedSettings::MIN_ARCHIVE_INTERVAL_MS, ExtendedSettings::MAX_ARCHIVE_INTERVAL_MS)
+}
+
+fn parse_between(text: &str, least: u64, most: u64) -> Result<u64, String> {
     let outside = || format!("it must be between {} and {}", exact_time(least), exact_time(most));
     Some(parse_duration(text)?).filter(|ms| (least..=most).contains(ms)).ok_or_else(outside)
 }
@@ -69,19 +103,81 @@ fn parse_retention(text: &str) -> Result<u64, String> {
 impl On {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
         let (cluster, client) = (&self.cluster, self.cluster.identity.client()?);
-        let current = cluster.change(&client, &[]).await?.archive_target;
-        let target = cluster.choose_target(&client, self.target.or(current)).await?;
-        let retention = self.retention.map(Setting::ArchiveRetentionMs);
-        let changes: Vec<_> = retention.into_iter().chain([Setting::ArchiveTarget(Some(target))]).collect();
-        let settings = cluster.change(&client, &changes).await?;
+        let current = cluster.change(&client, &[]).await?;
+        let (target, members) = cluster.choose_target(&client, self.target.or(current.archive_target)).await?;
+        self.check_retention(&client, &current, target).await?;
+
+        let changes = [
+            self.retention.map(|it| Setting::ArchiveRetentionMs(it.ms)),
+            self.interval.map(Setting::ArchiveIntervalMs),
+            Some(Setting::ArchiveTarget(Some(target))),
+        ];
+        let settings = cluster.change(&client, &changes.into_iter().flatten().collect::<Vec<_>>()).await?;
         let status = cluster.caught_up(&client, target).await.map_err(|reason| {
             let peer = &cluster.peers;
             Failure::unfinished(format!(
                 "the archive is on, but {reason}; `zraft archive status {peer}` shows its progress"
             ))
         })?;
+        cluster.probe(&client, &members, status.base.unwrap_or_default()).await?;
         show(&status, &settings, output);
         Ok(())
+    }
+
+    async fn check_retention(
+        &self,
+        client: &Client,
+        current: &ExtendedSettings,
+        target: TargetName,
+    ) -> Result<(), Failure> {
+        let ms = self.retention.map_or(current.archive_retention_ms, |retention| retention.ms);
+        if self.retention.is_some_and(|retention| retention.has_bare_m) {
+            complain(format_args!(
+                "warning: the retention is {}, since `m` means minutes; for months, write days, such as 180d",
+                exact_time(ms)
+            ));
+        }
+
+        // Nothing has expired from an archive while it was off, so the same retention can delete much too.
+        let is_shorter = ms < current.archive_retention_ms;
+        if !is_shorter && current.archive_target == Some(target) {
+            return Ok(());
+        }
+        let admin = self.cluster.peers.admin(client);
+        if warn_of_expiry(&admin, target, ms, is_shorter, self.cluster.timeout()).await && !self.yes {
+            confirm().await?;
+        }
+        Ok(())
+    }
+}
+
+impl Base {
+    pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
+        let cluster = &self.cluster;
+        let client = cluster.identity.client()?;
+        let admin = cluster.peers.admin(&client);
+        let status = with_progress("the base is being uploaded", admin.take_archive_base(cluster.timeout())).await;
+        let status = status.map_err(|error| match error {
+            ArchiveRequestError::Off => cluster.no_archive(),
+            ArchiveRequestError::Cluster(error) => error.into(),
+            ArchiveRequestError::Unsupported(_) => Failure::failed(error.to_string()),
+            ArchiveRequestError::Target(_) | ArchiveRequestError::Timeout => Failure::unfinished(format!(
+                "the leader is still working on the base: {error}; `zraft archive status {}` shows the last one",
+                cluster.peers
+            )),
+        })?;
+        show(&status, &cluster.change(&client, &[]).await?, output);
+        Ok(())
+    }
+}
+
+/// Warns if the archive of a cluster that is about to be deleted does not get its last writes.
+pub(in crate::cli) async fn flush_before_deletion(admin: &ClusterAdmin, timeout: Duration) {
+    let settings = admin.settings(timeout.min(LOOKUP_TIMEOUT)).await;
+    if settings.is_ok_and(|settings| settings.extended.archive_target.is_some())
+        && let Err(error) = admin.flush_archive(timeout).await
+    {
+        complain(format_args!("warning: the archive might lack the last writes: {error}"));
     }
 }
 
@@ -107,12 +203,7 @@ impl Status {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
         let (cluster, client) = (&self.cluster, self.cluster.identity.client()?);
         let settings = cluster.change(&client, &[]).await?;
-        let Some(target) = settings.archive_target else {
-            return Err(Failure::absent(format!(
-                "the cluster has no archive: `zraft archive on {}` begins one",
-                cluster.peers
-            )));
-        };
+        let target = settings.archive_target.ok_or_else(|| cluster.no_archive())?;
         let status = match self.wait {
             true => cluster
                 .caught_up(&client, target)
@@ -130,15 +221,25 @@ impl Cluster {
         Duration::from_millis(self.timeout_ms)
     }
 
+    fn no_archive(&self) -> Failure {
+        Failure::absent(format!("the cluster has no archive: `zraft archive on {}` begins one", self.peers))
+    }
+
     async fn change(&self, client: &Client, changes: &[Setting]) -> Result<ExtendedSettings, Failure> {
         Ok(self.peers.admin(client).change_settings(changes, self.timeout()).await?.extended)
     }
 
-    /// Any member can become the leader, so the nodes of all must have the target.
-    async fn choose_target(&self, client: &Client, mut wanted: Option<TargetName>) -> Result<TargetName, Failure> {
+    /// Any member can become the leader, so the nodes of all must have the target. Also returns those that answer.
+    async fn choose_target(
+        &self,
+        client: &Client,
+        mut wanted: Option<TargetName>,
+    ) -> Result<(TargetName, Vec<PeerId>), Failure> {
         let membership = self.peers.admin(client).get_conf(self.timeout()).await?;
         let mut first_location = None;
-        for node in membership.peers.iter().chain(&membership.joining).map(PeerId::node) {
+        let mut members = Vec::new();
+        for peer in membership.peers.iter().chain(&membership.joining) {
+            let node = peer.node();
             let targets = match client.report(node).await {
                 Ok(report) => report.archive_targets,
                 Err(error) => {
@@ -146,6 +247,8 @@ impl Cluster {
                     continue;
                 }
             };
+            members.push(peer.clone());
+
             let names = targets.keys().cloned().collect::<Vec<_>>().join(", ");
             let only = || names.parse().map_err(|_| Failure::usage(format!("choose a target with --target: {names}")));
             let found = match wanted {
@@ -170,7 +273,26 @@ impl Cluster {
                 ));
             }
         }
-        wanted.ok_or_else(|| Failure::unreachable("no node of the cluster reports its archive targets"))
+        let target =
+            wanted.ok_or_else(|| Failure::unreachable("no node of the cluster reports its archive targets"))?;
+        Ok((target, members))
+    }
+
+    /// Tries the target from the nodes of these members.
+    async fn probe(&self, client: &Client, members: &[PeerId], base: Index) -> Result<(), Failure> {
+        let admin = self.peers.admin(client);
+        for peer in members {
+            match admin.probe_archive(peer, base, self.timeout()).await {
+                Ok(()) => {}
+                Err(ArchiveRequestError::Target(reason)) => {
+                    return Err(Failure::unfinished(format!(
+                        "the archive is on, but will fail when {peer} leads: {reason}"
+                    )));
+                }
+                Err(error) => complain(format_args!("warning: cannot try the target from {peer}: {error}")),
+            }
+        }
+        Ok(())
     }
 
     /// Asks the leader. A new one takes a moment to start its archiver.
@@ -189,6 +311,23 @@ impl Cluster {
 
     /// Waits until the entries that the leader has applied can be restored. The error completes a sentence.
     async fn caught_up(&self, client: &Client, target: TargetName) -> Result<ArchiveStatus, String> {
+        let admin = self.peers.admin(client);
+        match with_progress("the archive is being updated and checked", admin.sync_archive(self.timeout())).await {
+            Ok(status) => Ok(status),
+            Err(ArchiveRequestError::Target(error)) => Err(format!("its uploads fail: {error}")),
+            Err(ArchiveRequestError::Timeout) => {
+                Err(delay(&self.status(client, target).await.map_err(|failure| failure.to_string())?))
+            }
+            Err(ArchiveRequestError::Unsupported(node)) => {
+                complain(format_args!("warning: {node} is too old to check the target for lost objects"));
+                self.poll(client, target).await
+            }
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
+    /// Like [`caught_up`](Self::caught_up), going by what a leader of version 0.2.0 remembers.
+    async fn poll(&self, client: &Client, target: TargetName) -> Result<ArchiveStatus, String> {
         let needed = self.applied(client).await.map_err(|failure| failure.to_string())?;
         let (began, mut failing_since, mut progress) = (Instant::now(), None, Progress::begin());
         loop {
@@ -197,15 +336,10 @@ impl Cluster {
                 return Ok(status);
             }
             failing_since = status.error.as_ref().and(failing_since.or(Some(Instant::now())));
-            let work = if status.base.is_some() {
-                "the last entries are being uploaded"
-            } else {
-                "its base is being uploaded"
-            };
             if began.elapsed() > self.timeout() || failing_since.is_some_and(|since| since.elapsed() > FAILURE_GRACE) {
-                return Err(status.error.map_or(work.to_owned(), |error| format!("its uploads fail: {error}")));
+                return Err(delay(&status));
             }
-            progress.show(|| work.to_owned());
+            progress.show(|| delay(&status));
             sleep(POLL_INTERVAL).await;
         }
     }
@@ -218,13 +352,34 @@ impl Cluster {
     }
 }
 
+/// Why an archive has not caught up.
+fn delay(status: &ArchiveStatus) -> String {
+    match (&status.error, status.base) {
+        (Some(error), _) => format!("its uploads fail: {error}"),
+        (None, Some(_)) => "the last entries are being uploaded".to_owned(),
+        (None, None) => "its base is being uploaded".to_owned(),
+    }
+}
+
+async fn with_progress<T>(text: &str, work: impl Future<Output = T>) -> T {
+    let mut progress = Progress::begin();
+    let mut work = std::pin::pin!(work);
+    loop {
+        match tokio::time::timeout(POLL_INTERVAL, &mut work).await {
+            Ok(output) => return output,
+            Err(_) => progress.show(|| text.to_owned()),
+        }
+    }
+}
+
 fn show(status: &ArchiveStatus, settings: &ExtendedSettings, output: Output) {
-    let ArchiveStatus { target, location, index, time_ms, seal, base, lag_ms, error, .. } = status;
+    let ArchiveStatus { target, location, index, time_ms, seal, base, lag_ms, error, warnings, .. } = status;
     let retention_ms = settings.archive_retention_ms;
     let mut lines = vec![
         format!("archive    {}", location.as_deref().unwrap_or("unknown")),
         format!("target     {target}"),
         format!("retention  {}", exact_time(retention_ms)),
+        format!("interval   {}", exact_time(settings.archive_interval_ms)),
     ];
     if let Some(seal) = seal {
         lines.push(format!("ends at    entry {index} of {}", utc(*time_ms)));
@@ -233,7 +388,9 @@ fn show(status: &ArchiveStatus, settings: &ExtendedSettings, output: Output) {
     }
     lines.push(format!("lag        {:.1} s", *lag_ms as f64 / 1000.0));
     lines.extend(error.iter().map(|error| format!("ERROR      {error}")));
+    lines.extend(warnings.iter().map(|warning| format!("WARNING    {warning}")));
     let mut json = json!(status);
     json["retention_ms"] = json!(retention_ms);
+    json["interval_ms"] = json!(settings.archive_interval_ms);
     output.result(lines.join("\n"), &json);
 }

@@ -82,7 +82,8 @@ impl Verify {
             (0, true) => Err(Failure::failed(
                 "no segment has that seal: the archive was replaced or cut short, or the segment has expired",
             )),
-            (count, _) => Err(Failure::failed(format!("objects with errors: {count}"))),
+            (count, _) => Err(Failure::failed(format!("objects with errors: {count}"))
+                .with_advice("if the cluster still runs, `zraft archive base` makes its present state restorable")),
         }
     }
 }

@@ -7,32 +7,24 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::archive::{Archive, Batch, SegmentHeader, Writer};
-use crate::machine::Ruling;
+use crate::archive::{Archive, BaseName, SegmentHeader, Writer};
 use crate::node::archiving::context::{Context, blocking};
 use crate::node::archiving::jobs::Jobs;
 use crate::node::archiving::resumption::{ArchiveEnd, Resumption, resumption};
+use crate::node::archiving::retention::Retention;
+use crate::node::archiving::segments::{append, read};
+use crate::node::archiving::waiters::Waiters;
 use crate::node::messages::event::Event;
 use crate::node::messages::plan::{ArchivePlan, ArchiveProgress};
 use crate::protocol::Reply;
-use crate::raft::{Entry, LogRead, LogReadPurpose, Payload};
-use crate::replica::SettledLog;
-use crate::store::StoreError;
 use crate::types::Index;
 
-/// The pause between two segments of a busy cluster. A destroyed cluster loses the writes of this time, and of one
-/// upload. Each segment costs three requests to an object store.
-const SEGMENT_INTERVAL: Duration = Duration::from_secs(2);
+/// How often the new entries are measured during a long interval, so that a burst of writes does not wait for its end.
+const BACKLOG_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A cluster that writes more than this per interval uploads sooner, while its entries are still in the store's cache.
 const ROUND_BYTES: u64 = 3 << 20;
 const MIN_SEGMENT_INTERVAL: Duration = Duration::from_millis(100);
-
-/// A segment ends once its entries have this many bytes.
-const SEGMENT_BYTES: usize = 4 << 20;
-
-/// The log is read in steps of this many entries, because the store first locates all that it is asked for.
-const READ_ENTRIES: u64 = 2_048;
 
 /// The pause after a failure. It doubles up to the maximum while failures continue.
 const FIRST_RETRY: Duration = Duration::from_millis(250);
@@ -45,22 +37,35 @@ const INSPECTION_INTERVAL: Duration = Duration::from_secs(60);
 const BARRIER_TIMEOUT_MS: u64 = 10_000;
 
 /// Runs until it is aborted.
-pub(super) async fn run(context: Context, wakeup: Arc<Notify>) {
-    let mut health = Health { context: context.clone(), is_failing: false, pause: FIRST_RETRY };
-    let mut jobs = Jobs::default();
+pub(super) async fn run(context: Context, wakeup: Arc<Notify>, waiters: Waiters) {
+    let health = Health { context: context.clone(), is_failing: false, warning_count: 0, pause: FIRST_RETRY };
+    let mut state = State { health, jobs: Jobs::default(), waiters, retention: Retention::default() };
     loop {
-        let Err(error) =
-            async { Archiver::open(context.clone(), &mut jobs).await?.run(&wakeup, &mut health).await }.await;
-        health.report(Err(error)).await;
-        sleep(health.pause).await;
-        health.pause = MAX_RETRY.min(2 * health.pause);
+        let Err(error) = async { Archiver::open(context.clone(), &mut state).await?.run(&wakeup).await }.await;
+        state.health.report(Err(error.clone())).await;
+        state.waiters.fail(&error);
+
+        tokio::select! {
+            () = sleep(state.health.pause) => {}
+            waiter = state.waiters.arrival() => state.waiters.admit(waiter, &mut state.jobs),
+        }
+        state.health.pause = MAX_RETRY.min(2 * state.health.pause);
     }
+}
+
+/// What outlasts a failure.
+struct State {
+    health: Health,
+    jobs: Jobs,
+    waiters: Waiters,
+    retention: Retention,
 }
 
 /// Passes reports on, and logs when failures begin and end.
 struct Health {
     context: Context,
     is_failing: bool,
+    warning_count: usize,
     pause: Duration,
 }
 
@@ -71,6 +76,11 @@ impl Health {
             (Some(error), false) => tracing::warn!(%peer, error, "archiving has failed, and is retried"),
             (None, true) => tracing::info!(%peer, "archiving has resumed"),
             _ => {}
+        }
+        if let Ok(ArchiveProgress { warnings, .. }) = &progress
+            && std::mem::replace(&mut self.warning_count, warnings.len()) < warnings.len()
+        {
+            warnings.iter().for_each(|warning| tracing::warn!(%peer, warning, "the archive needs attention"));
         }
         self.context.report(progress).await;
     }
@@ -84,12 +94,14 @@ struct Archiver<'a> {
     writer: Option<Writer>,
     /// The last entry that an earlier archiver has uploaded.
     inherited: Index,
-    jobs: &'a mut Jobs,
+    state: &'a mut State,
     next_inspection: Instant,
+    /// As of the last inspection.
+    retention_warning: Option<String>,
 }
 
 impl<'a> Archiver<'a> {
-    async fn open(context: Context, jobs: &'a mut Jobs) -> Result<Self, String> {
+    async fn open(context: Context, state: &'a mut State) -> Result<Self, String> {
         let opener = context.clone();
         let open = move || {
             let archive = opener.archive()?;
@@ -102,38 +114,111 @@ impl<'a> Archiver<'a> {
             archive,
             inherited: writer.latest().map_or(Index::ZERO, |latest| latest.last.index),
             writer: Some(writer),
-            jobs,
+            state,
             next_inspection: Instant::now(),
+            retention_warning: None,
         })
     }
 
-    async fn run(mut self, wakeup: &Notify, health: &mut Health) -> Result<Infallible, String> {
+    async fn run(mut self, wakeup: &Notify) -> Result<Infallible, String> {
         // Expired objects must go even if no segment fits on the target.
-        self.inspect(&self.context.plan().await?).await?;
+        let plan = self.plan().await?;
+        self.inspect(&plan).await?;
         self.resume().await?;
+
         let mut last_round = Instant::now();
         loop {
-            let (round, bytes_before) = (Instant::now(), self.header().log_bytes);
-            let plan = self.context.plan().await?;
-            // Segments after lost ones would be useless. Starting over uploads those again, or takes a base.
-            if !self.with_writer(|_, writer| writer.has_latest().map_err(|error| error.to_string())).await? {
-                return Err("the archive no longer has the segment that was uploaded last".to_owned());
-            }
-            self.upload(&plan, health).await?;
-            health.pause = FIRST_RETRY;
-            let (header, needs_base) = (self.header().clone(), self.writer().needs_base(plan.retention_ms));
-            self.jobs.start(&self.context, &self.archive, &header, needs_base)?;
+            let round = Instant::now();
+            let bytes_before = self.header().log_bytes;
+            let plan = self.plan().await?;
+            self.round(&plan).await?;
+
             let since = round - std::mem::replace(&mut last_round, round);
-            let next_round = round + interval(since, header.log_bytes.saturating_sub(bytes_before));
+            let size_bytes = self.header().log_bytes.saturating_sub(bytes_before);
+            self.pause(&plan, round + interval(since, size_bytes, plan.interval_ms), wakeup).await?;
+        }
+    }
+
+    /// Asks for a plan, and follows its retention.
+    async fn plan(&mut self) -> Result<ArchivePlan, String> {
+        let plan = self.context.plan().await?;
+        if self.state.retention.update(plan.retention_ms, Instant::now()) {
+            self.next_inspection = Instant::now();
+        }
+        Ok(plan)
+    }
+
+    /// Uploads what is due, answers those who wait for it, and starts the next job.
+    async fn round(&mut self, plan: &ArchivePlan) -> Result<(), String> {
+        // Segments after lost ones would be useless. Starting over uploads those again, or takes a base.
+        if !self.with_writer(|_, writer| writer.has_latest().map_err(|error| error.to_string())).await? {
+            return Err("the archive no longer has the segment that was uploaded last".to_owned());
+        }
+        if self.header().base.is_some_and(|base| self.state.waiters.rejects(base)) {
+            tracing::warn!(peer = %self.context.peer, "the archive has lost objects that a restore needs: taking a base");
+            self.writer.as_mut().expect("no thread has the writer").forget_base();
+        }
+        if self.state.jobs.has_unconfirmed() {
+            let bases = self.bases().await?;
+            self.state.jobs.confirm(&bases);
+        }
+        self.upload(plan).await?;
+        self.state.health.pause = FIRST_RETRY;
+
+        // These might be the cluster's last entries, and only the head can reveal the loss of the last segment.
+        let header = self.header().clone();
+        if self.state.waiters.any_done(&header, &self.state.jobs)
+            && let Some(due) = self.writer().head_due(true)
+        {
+            sleep_until(due.into()).await;
+            self.write_head().await?;
+        }
+        self.state.waiters.complete(&header, &self.state.jobs);
+
+        let needs_base = self.writer().needs_base(plan.retention_ms);
+        self.state.jobs.start(&self.context, &self.archive, &header, needs_base)
+    }
+
+    /// Returns when there is work for another round. New entries wait until `next_round`.
+    async fn pause(&mut self, plan: &ArchivePlan, next_round: Instant, wakeup: &Notify) -> Result<(), String> {
+        let mut measured = self.header().last.index;
+        let mut backlog_bytes = 0;
+        while backlog_bytes < ROUND_BYTES {
             let entries = async {
                 sleep_until(next_round).await;
                 wakeup.notified().await;
             };
+            let head_due = self.writer().head_due(false).map(Instant::from);
+            let measurement = Some(Instant::now() + BACKLOG_INTERVAL).filter(|at| *at < next_round);
             tokio::select! {
-                () = self.jobs.changed() => {}
-                () = entries => {}
+                () = entries => break,
+                () = self.state.jobs.changed() => break,
+                () = until(self.state.retention.shortens_at) => break,
+                waiter = self.state.waiters.arrival() => {
+                    self.state.waiters.admit(waiter, &mut self.state.jobs);
+                    break;
+                }
+                () = until(head_due) => self.write_head().await?,
+                () = until(measurement) => {
+                    let now = self.context.plan().await?;
+                    if (now.interval_ms, now.retention_ms) != (plan.interval_ms, plan.retention_ms) {
+                        break;
+                    }
+                    backlog_bytes += self.log_bytes(measured.next(), now.needed).await?;
+                    measured = measured.max(now.needed);
+                }
             }
         }
+        Ok(())
+    }
+
+    /// The size of some entries of the log, up to that of a segment.
+    async fn log_bytes(&mut self, from: Index, to: Index) -> Result<u64, String> {
+        if from > to {
+            return Ok(0);
+        }
+        self.with_writer(move |context, _| Ok(read(context, from, to)?.iter().map(|it| it.size_bytes() as u64).sum()))
+            .await
     }
 
     /// Makes the archive end at an entry that the log continues.
@@ -173,24 +258,27 @@ impl<'a> Archiver<'a> {
         };
         if self.with_writer(resume).await? != Resumption::Continue {
             // A base from before is of no use for the entries from here on.
-            *self.jobs = Jobs::default();
+            self.state.jobs = Jobs::default();
         }
         Ok(())
     }
 
     /// Uploads the planned entries, with the news about bases and retention.
-    async fn upload(&mut self, plan: &ArchivePlan, health: &mut Health) -> Result<(), String> {
+    async fn upload(&mut self, plan: &ArchivePlan) -> Result<(), String> {
+        let needs_all = !self.state.waiters.is_empty() || self.state.jobs.unsealed.is_some();
+        let needed = if needs_all { plan.log.last.index } else { plan.needed.min(plan.log.last.index) };
         let mut has_appended = false;
         loop {
             let writer = self.writer.as_mut().expect("no thread has the writer");
-            if self.jobs.unsealed.take_if(|base| writer.seal(*base)).is_some() || self.next_inspection <= Instant::now()
+            if self.state.jobs.unsealed.take_if(|base| writer.seal(*base)).is_some()
+                || self.next_inspection <= Instant::now()
             {
                 self.inspect(plan).await?;
             }
-            let is_complete = self.header().last.index >= plan.log.last.index;
+            let is_complete = self.header().last.index >= needed;
             // Only an upload shows that an earlier failure is over.
             if is_complete || has_appended {
-                health.report(Ok(self.progress(is_complete.then_some(plan.made_ms)))).await;
+                self.report(is_complete.then_some(plan.made_ms)).await;
             }
             if is_complete {
                 return Ok(());
@@ -201,29 +289,55 @@ impl<'a> Archiver<'a> {
         }
     }
 
-    /// Checks that the latest base is still there, and records what is sealed and what has expired. The retention counts
-    /// back from the time of the log, so a node's wrong clock deletes nothing.
+    /// Checks that the latest base is still there, and records what is sealed and what has expired.
     async fn inspect(&mut self, plan: &ArchivePlan) -> Result<(), String> {
         self.next_inspection = Instant::now() + INSPECTION_INTERVAL;
-        let (archive, oldest_ms) = (self.archive.clone(), plan.log.time_ms.saturating_sub(plan.retention_ms));
+        let bases = self.bases().await?;
+        self.retention_warning = self.state.retention.warning(&bases, plan.wall_ms);
+
+        // Either can be far ahead: a wrong clock, or the log after the clock was corrected.
+        let now_ms = plan.log.time_ms.min(plan.wall_ms);
+        let retention_ms = self.state.retention.effective_ms;
         let inspect = move |context: &Context, writer: &mut Writer| {
-            let bases = archive.bases().map_err(|error| error.to_string())?;
             if let Some(base) = writer.header().and_then(|it| it.base).filter(|base| !bases.contains(&base.name)) {
                 tracing::warn!(peer = %context.peer, base = %base.name, "the archive has lost its base: taking another");
                 writer.forget_base();
             }
-            writer.expire(&bases, oldest_ms).and_then(|()| writer.record()).map_err(|error| error.to_string())
+            writer
+                .expire(&bases, now_ms, retention_ms)
+                .and_then(|()| writer.record())
+                .map_err(|error| error.to_string())
         };
         self.with_writer(inspect).await
     }
 
-    fn progress(&self, complete_ms: Option<u64>) -> ArchiveProgress {
-        ArchiveProgress {
+    async fn bases(&mut self) -> Result<Vec<BaseName>, String> {
+        let archive = self.archive.clone();
+        self.with_writer(move |_, _| archive.bases().map_err(|error| error.to_string())).await
+    }
+
+    async fn write_head(&mut self) -> Result<(), String> {
+        let write = |_: &Context, writer: &mut Writer| {
+            writer.write_head();
+            Ok(())
+        };
+        self.with_writer(write).await?;
+        self.report(None).await;
+        Ok(())
+    }
+
+    async fn report(&mut self, complete_ms: Option<u64>) {
+        let head_warning = self.writer().head_failure().map(|error| {
+            format!("{error}; entries are still archived, but a loss of the newest segments would go unnoticed")
+        });
+        let progress = ArchiveProgress {
             latest: self.writer().latest().expect("the archive has begun"),
             base: self.header().base.map(|base| base.name.place.index),
             complete_ms,
-            failure: self.jobs.failure(),
-        }
+            failure: self.state.jobs.failure(),
+            warnings: head_warning.into_iter().chain(self.retention_warning.clone()).collect(),
+        };
+        self.state.health.report(Ok(progress)).await;
     }
 
     fn writer(&self) -> &Writer {
@@ -248,48 +362,15 @@ impl<'a> Archiver<'a> {
 }
 
 /// The time until the next round, if this one had the `size_bytes` that were written during `since`.
-fn interval(since: Duration, size_bytes: u64) -> Duration {
+fn interval(since: Duration, size_bytes: u64, setting_ms: u64) -> Duration {
     let filling_ms = (since.as_millis() as u64).saturating_mul(ROUND_BYTES).checked_div(size_bytes).unwrap_or(u64::MAX);
-    Duration::from_millis(filling_ms).clamp(MIN_SEGMENT_INTERVAL, SEGMENT_INTERVAL)
+    Duration::from_millis(filling_ms.min(setting_ms)).max(MIN_SEGMENT_INTERVAL)
 }
 
-/// Uploads the next segment of the settled log.
-fn append(context: &Context, writer: &mut Writer, log: &SettledLog, inherited: Index) -> Result<(), String> {
-    let after = writer.header().map_or(Index::ZERO, |header| header.last.index);
-    let entries = read(context, after.next(), log.last.index)?;
-    let last = entries.last().map_or(after, |entry| entry.index);
-    if last == after {
-        return Err(format!("the log no longer has entry {}", after.next()));
+/// Sleeps until a time, if there is one.
+async fn until(time: Option<Instant>) {
+    match time {
+        Some(time) => sleep_until(time).await,
+        None => std::future::pending().await,
     }
-    let rulings = log.rulings.iter().filter(|(on, _)| (after.next()..=last).contains(on)).cloned().collect();
-    if entries.iter().any(|entry| skips_archived(entry, inherited)) {
-        writer.forget_base();
-    }
-    let batch = Batch { entries, rulings, chain: (last == log.last.index).then_some(log.chain) };
-    let component = |digest| context.node.store.components().get(digest).map_err(|error| error.to_string());
-    writer.append(batch, &component).map_err(|error| error.to_string())
-}
-
-/// Whether this is a verdict to skip an entry that an earlier leader has applied and archived. That is the outcome if a
-/// majority crashes on it later, and the entries from here on then need a new base.
-fn skips_archived(entry: &Entry, inherited: Index) -> bool {
-    let Payload::Verdict(verdict) = &entry.payload else { return false };
-    verdict.on <= inherited && matches!(Ruling::decode(&verdict.ruling), Ok(Ruling::Skip(_)))
-}
-
-/// Reads a segment's worth of entries. There are none if the log lacks the first.
-fn read(context: &Context, mut from: Index, to: Index) -> Result<Vec<Entry>, String> {
-    let (mut entries, mut size_bytes) = (Vec::new(), 0);
-    while from <= to && size_bytes < SEGMENT_BYTES {
-        let to = to.min(Index(from.0 + READ_ENTRIES - 1));
-        let read = LogRead { purpose: LogReadPurpose::Apply, from, to, max_bytes: SEGMENT_BYTES - size_bytes };
-        let mut more = match context.node.store.read(context.incarnation, &read) {
-            Err(StoreError::NotInLog { .. }) => break,
-            more => more.map_err(|error| format!("the log cannot be read: {error}"))?,
-        };
-        size_bytes += more.iter().map(Entry::size_bytes).sum::<usize>();
-        from = Index(from.0 + more.len() as u64);
-        entries.append(&mut more);
-    }
-    Ok(entries)
 }

@@ -2,20 +2,21 @@
 
 use std::sync::Arc;
 
-use crate::archive::{Archive, BaseName, Place, SealedBase};
+use crate::archive::{BaseName, FailedBase, Place, SealedBase};
 use crate::node::archiving::context::{Context, in_background};
 use crate::node::backup::PeerBackup;
 use crate::node::messages::event::{BackupEvent, Event};
 
 /// Uploads a backup of the peer's current state. Dropping the future ends the upload at its next chunk.
-pub(super) async fn upload(context: Context, archive: Archive, timeline: u64) -> Result<SealedBase, String> {
+pub(super) async fn upload(context: Context, timeline: u64) -> Result<SealedBase, FailedBase> {
     // The backup pins the log, so it begins only when it can run.
     let slots = Arc::clone(&context.shared()?.background_slots);
     let slot = slots.acquire_owned().await.expect("the semaphore is never closed");
     let peer = context.peer.name().to_owned();
     let plan = context.ask(|reply| Event::Backup(BackupEvent::Begin { peer, reply })).await;
     let mut plan = plan.map_err(|error| format!("no base can be taken: {error}"))?;
-    let state = (&mut plan.state).await.map_err(|_| "no base can be taken while the machine is being restored")?;
+    let state =
+        (&mut plan.state).await.map_err(|_| "no base can be taken while the machine is being restored".to_owned())?;
     let state = state.map_err(|error| format!("no base can be taken, since the snapshot cannot be read: {error}"))?;
     let (place, time_ms) = (Place { timeline, index: state.position.index }, state.time_ms);
     let backup = PeerBackup::new(plan, state);
@@ -24,15 +25,14 @@ pub(super) async fn upload(context: Context, archive: Archive, timeline: u64) ->
     let waiter = Arc::new(());
     let is_wanted = Arc::downgrade(&waiter);
     let uploading = in_background(slot, move || {
-        let uploaded = archive.put_base(name, backup.header.size_hint_bytes, |sink| {
+        Ok(context.retrying_archive()?.put_base(name, backup.header.size_hint_bytes, |sink| {
             let mut sink =
                 |chunk| if is_wanted.strong_count() > 0 { sink(chunk) } else { Err("it was cancelled".to_owned()) };
             backup.write(&mut sink).map_err(|error| error.to_string())
-        });
-        uploaded.map_err(|error| error.to_string())
+        }))
     });
     tokio::select! {
-        uploaded = uploading => uploaded,
-        _ = lack_of_space => Err("the node's disk filled up while a base was uploaded: make room there".to_owned()),
+        uploaded = uploading => uploaded?,
+        _ = lack_of_space => Err("the node's disk filled up while a base was uploaded: make room there".to_owned().into()),
     }
 }

@@ -16,13 +16,17 @@ use crate::settings::TargetName;
 use crate::store::Store;
 use crate::types::{ClusterId, Incarnation, PeerId, Term};
 
-/// How many threads work with one target at a time, for segments and for all else. Each can hold a segment or a part of
-/// a base in memory. A target that hangs blocks no more than these, and delays no other target.
+/// How many threads work with one target at a time, for segments, for jobs and for requests. Each can hold segments or
+/// a part of a base in memory. A target that hangs blocks no more than these, and delays no other target.
 const MAX_SEGMENT_THREADS: usize = 16;
 const MAX_BACKGROUND_THREADS: usize = 2;
+const MAX_REQUEST_THREADS: usize = 2;
 
 /// An archiver that starts, or starts over after a failure, reads the credentials again if they are older than this.
 const REOPEN_AFTER: Duration = Duration::from_secs(10);
+
+/// A request for a segment is retried only briefly. The archiver then reports the failure, and starts over.
+const MAX_SEGMENT_RETRIES: usize = 3;
 
 /// The archive targets of a node.
 pub(in crate::node) struct Archiving {
@@ -40,11 +44,12 @@ pub(super) struct SharedTarget {
     opened: Mutex<Option<(Target, Instant)>>,
     pub(super) segment_slots: Arc<Semaphore>,
     pub(super) background_slots: Arc<Semaphore>,
+    pub(super) request_slots: Arc<Semaphore>,
 }
 
-/// What one archiver works for.
+/// What one archiver or request works for.
 #[derive(Clone)]
-pub(super) struct Context {
+pub(in crate::node) struct Context {
     pub(super) node: Arc<Archiving>,
     pub(super) incarnation: Incarnation,
     pub(super) peer: PeerId,
@@ -65,6 +70,7 @@ impl Archiving {
             opened: Mutex::default(),
             segment_slots: Arc::new(Semaphore::new(MAX_SEGMENT_THREADS)),
             background_slots: Arc::new(Semaphore::new(MAX_BACKGROUND_THREADS)),
+            request_slots: Arc::new(Semaphore::new(MAX_REQUEST_THREADS)),
         };
         let targets = targets.into_iter().map(|(name, location)| (name, shared(location))).collect();
         Arc::new(Self { targets, store, min_free_bytes, disk_room_bytes: u64::MAX.into(), events })
@@ -96,15 +102,24 @@ impl Context {
         self.node.targets.get(&target).ok_or_else(missing)
     }
 
-    /// The cluster's archive. Blocks on the file system.
+    /// The cluster's archive, for segments. Blocks on the file system.
     pub(super) fn archive(&self) -> Result<Archive, String> {
         let SharedTarget { location, opened, .. } = self.shared()?;
         let mut opened = opened.lock().unwrap_or_else(PoisonError::into_inner);
         let recent = match opened.take().filter(|(_, at)| at.elapsed() < REOPEN_AFTER) {
             Some(recent) => recent,
-            None => (Target::open(location).map_err(|error| error.to_string())?, Instant::now()),
+            None => (
+                Target::with_max_retries(location, MAX_SEGMENT_RETRIES).map_err(|error| error.to_string())?,
+                Instant::now(),
+            ),
         };
         Ok(Archive::of(&opened.insert(recent).0, self.cluster))
+    }
+
+    /// Like [`archive`](Self::archive), for work that should survive a brief outage.
+    pub(super) fn retrying_archive(&self) -> Result<Archive, String> {
+        let target = Target::open(&self.shared()?.location).map_err(|error| error.to_string())?;
+        Ok(Archive::of(&target, self.cluster))
     }
 
     /// Sends the event loop a request, and waits for the reply. If there is none, this archiver is about to be stopped.

@@ -7,16 +7,22 @@
 //! Any peer can be asked for a forced deletion, so its list of members might be outdated. Its node first asks the others.
 //! If the peer turns out to be a former member, only that one is deleted.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 
 use crate::client::survey::{Findings, Reach};
 use crate::node::coordinator::Coordinator;
-use crate::node::messages::event::Event;
+use crate::node::messages::event::{ArchiveEvent, Event};
 use crate::node::messages::wire::BulkRequest;
+use crate::protocol::archive::{ArchiveAnswer, ArchiveRequest};
 use crate::protocol::location::{Location, Presence};
 use crate::protocol::{PeerFailure, RequestError};
 use crate::raft::Raft;
 use crate::types::{Incarnation, PeerId};
+
+/// How long a deletion waits for the last upload to the archive.
+const LAST_UPLOAD_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Coordinator {
     /// Deletes the cluster of a peer on this node.
@@ -38,6 +44,8 @@ impl Coordinator {
             }
         }
 
+        self.flush_archive(&own.peer).await;
+
         // The request names all members, from which a node sees that the whole cluster ends. But it only goes to the nodes
         // that have answered: any other might know that the cluster has continued without this peer.
         let request = BulkRequest::Discard(spec.incarnations());
@@ -53,6 +61,17 @@ impl Coordinator {
             Ok(())
         } else {
             Err(RequestError::PartlyDeleted { failures })
+        }
+    }
+
+    /// Uploads the last entries, if the peer writes an archive. A broken target must not make a cluster undeletable.
+    async fn flush_archive(&self, peer: &PeerId) {
+        let event =
+            |reply| ArchiveEvent::Request { peer: peer.name().to_owned(), request: ArchiveRequest::Flush, reply };
+        let flushing = self.ask_loop(|reply| Event::Archive(Box::new(event(reply))));
+        let answer = tokio::time::timeout(LAST_UPLOAD_TIMEOUT, flushing).await;
+        if !matches!(answer, Ok(Ok(Ok(ArchiveAnswer::Done | ArchiveAnswer::Off)))) {
+            tracing::warn!(%peer, "the peer is deleted, although its archive might lack the last entries");
         }
     }
 }

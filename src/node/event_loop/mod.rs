@@ -136,6 +136,7 @@ impl EventLoop {
                 busy_poll.wait(requests, || !events.is_empty()).await;
             }
         };
+        self.warn_of_unarchived_writes();
         // From here on, senders of events must not block.
         events.close();
         self.close().await;
@@ -237,6 +238,7 @@ impl EventLoop {
                 self.watch_live(&peer, caller, client, request, known, updates);
             }
             Event::Access { peer, client, timeout_ms, reply } => {
+                self.access_was_read(&peer);
                 self.read_from_leader(&peer, client, RequestKind::Access, Wanted::Access, timeout_ms, reply);
             }
             Event::Settings { peer, client, timeout_ms, reply } => {
@@ -271,7 +273,10 @@ impl EventLoop {
             Event::EndSessionStream { stream, error } => self.end_session_stream(stream, error),
             Event::DetachSession { stream } => self.detach_session(stream),
             Event::Admissions { reply } => drop(reply.send(self.admissions.clone())),
-            Event::Status { reply } => drop(reply.send(self.status())),
+            Event::Status { reply } => {
+                self.status_was_read();
+                drop(reply.send(self.status()));
+            }
             Event::Report { reply } => drop(reply.send(self.report())),
             Event::Metrics { reply } => drop(reply.send(self.metrics())),
             Event::Locate { peer, reply } => drop(reply.send(self.locate(&peer))),

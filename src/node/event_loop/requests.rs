@@ -187,11 +187,11 @@ impl EventLoop {
                 Reply::Timers(timers.expect("this node has encoded the timers"))
             }
             RequestKind::AdminWrite(AdminChange::Timer) => Reply::TimerChanged { existed: reply.is_ok() },
-            RequestKind::AdminWrite(AdminChange::Settings) if reply.is_err() => Reply::Written { index, reply },
+            RequestKind::AdminWrite(AdminChange::Settings(_)) if reply.is_err() => Reply::Written { index, reply },
             RequestKind::Query => Reply::Answered { reply },
             RequestKind::Live => Reply::Live { index, reply },
             RequestKind::Access => Reply::Access(access_list().unwrap_or_default()),
-            RequestKind::Settings | RequestKind::AdminWrite(AdminChange::Settings) => {
+            RequestKind::Settings | RequestKind::AdminWrite(AdminChange::Settings(_)) => {
                 Reply::Settings(serde_json::json!(settings().unwrap_or_default()).to_string())
             }
             RequestKind::SetAccess(_) => Reply::AccessSet { set_at: index },

@@ -2,7 +2,7 @@
 //!
 //! The node first transfers all its leaderships to other nodes. It then drains its connections (`messages::drain`): it
 //! tells clients to use other nodes, and completes their open requests. It stops once no request has been open for a
-//! moment, or after a timeout.
+//! moment and its archives have the last writes, or after a timeout.
 
 use std::collections::BTreeMap;
 
@@ -18,6 +18,9 @@ const SHUTDOWN_TIMEOUT_MS: u64 = 5_000;
 /// they learned of the shutdown, and for the last replies to be delivered.
 const IDLE_MS: u64 = 100;
 
+/// How long a transfer waits for the leader's upload to its archive, in milliseconds. The successor might be stopping too.
+const UPLOAD_BEFORE_TRANSFER_MS: u64 = 1_000;
+
 impl EventLoop {
     /// Begins a graceful shutdown. Returns true if one is already in progress, in which case the node stops
     /// immediately.
@@ -28,18 +31,36 @@ impl EventLoop {
         tracing::info!(node = %self.parts.node,
             "the node is stopping: it transfers leadership and answers open requests");
         let deadline_ms = self.now().monotonic_ms + SHUTDOWN_TIMEOUT_MS;
-        self.shutdown = Some(Shutdown { deadline_ms, tried: BTreeMap::new(), idle_since_ms: None });
+        self.shutdown = Some(Shutdown { deadline_ms, tried: BTreeMap::new(), idle_since_ms: None, is_drained: false });
+        self.flush_archives();
         false
     }
 
     /// Continues a graceful shutdown, if there is one. Returns whether the node may stop now.
     pub(super) fn advance_shutdown(&mut self) -> bool {
+        let Some(Shutdown { deadline_ms, is_drained, .. }) = self.shutdown else { return false };
         let now_ms = self.now().monotonic_ms;
-        let Some(shutdown) = &mut self.shutdown else { return false };
-        if now_ms >= shutdown.deadline_ms {
-            tracing::warn!("the node is stopping with open requests: their clients might not learn the results");
+        if now_ms >= deadline_ms {
+            if !is_drained {
+                tracing::warn!("the node is stopping with open requests: their clients might not learn the results");
+            }
             return true;
         }
+
+        if !is_drained {
+            if !self.transfer_and_drain(now_ms) {
+                return false;
+            }
+            self.shutdown.iter_mut().for_each(|shutdown| shutdown.is_drained = true);
+            self.flush_archives();
+        }
+        !self.peers.values_mut().any(|peer| peer.is_archive_flushing())
+    }
+
+    /// Returns whether no leadership is left to transfer, and no request to answer.
+    fn transfer_and_drain(&mut self, now_ms: u64) -> bool {
+        let Some(shutdown) = &mut self.shutdown else { return false };
+        let may_upload = now_ms < shutdown.deadline_ms - SHUTDOWN_TIMEOUT_MS + UPLOAD_BEFORE_TRANSFER_MS;
         let mut has_leaders = false;
         for (incarnation, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.stopped.is_none()) {
             let raft = peer.replica.raft();
@@ -48,6 +69,7 @@ impl EventLoop {
             }
             has_leaders = true;
             if raft.transferring_to().is_none()
+                && !(may_upload && peer.is_archive_flushing())
                 && let Some(to) = shutdown.next_candidate(
                     *incarnation,
                     transfer_candidates(&peer.replica, &self.parts.node, &self.parts.network),

@@ -205,6 +205,8 @@ pub(super) struct Shutdown {
     pub(super) tried: BTreeMap<Incarnation, BTreeSet<Incarnation>>,
     /// The time since which no request has been open.
     pub(super) idle_since_ms: Option<u64>,
+    /// Whether only the last uploads to archives remain.
+    pub(super) is_drained: bool,
 }
 
 impl EventLoop {

@@ -47,6 +47,7 @@ impl EventLoop {
             self.replacement_warnings(),
             self.survey_warnings(),
             self.peers.values().flat_map(|peer| peer.warnings(now_ms)).collect(),
+            named().flat_map(|peer| peer.archive_warnings(peer.now(self.round_times))).collect(),
             named().filter_map(failure_warning).collect(),
             credentials.warnings(SystemTime::now()),
             self.certificate_warning.iter().cloned().collect(),

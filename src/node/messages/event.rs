@@ -23,6 +23,7 @@ use crate::node::telemetry::refusals::Refusal;
 use crate::node::telemetry::request_trace::RequestTrace;
 use crate::node::workers::canary::CanaryOrder;
 use crate::node::workers::job::MachineEvent;
+use crate::protocol::archive::{ArchiveAnswer, ArchiveRequest};
 use crate::protocol::location::{Location, Survey, SurveyAnswer};
 use crate::protocol::{
     ChangeMembers, MAX_REQUEST_TIMEOUT_MS, Membership, NodeReport, NodeStatus, PeerFailure, RequestError,
@@ -274,7 +275,7 @@ pub(in crate::node) struct Surveyed {
 /// What an administrator's command changes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::node) enum AdminChange {
-    Settings,
+    Settings(FeatureLevel),
     Timer,
     Data,
     Seed,
@@ -284,7 +285,7 @@ impl AdminChange {
     /// The feature level that its command needs.
     pub(in crate::node) fn level(self) -> FeatureLevel {
         match self {
-            Self::Settings => FeatureLevel::SETTINGS,
+            Self::Settings(level) => level,
             Self::Timer => FeatureLevel::TIMER_RETRIES,
             Self::Seed => FeatureLevel::SECRET_SEED,
             Self::Data => FeatureLevel::DESCRIPTIONS,
@@ -333,6 +334,8 @@ pub(in crate::node) enum ArchiveEvent {
     Progress { peer: Incarnation, term: Term, progress: Result<ArchiveProgress, String> },
     /// The leader on another node has archived the entries up to `index`.
     Archived { from: NodeAddr, to: Incarnation, index: Index },
+    /// An authorized request. The work for it ends when the receiver of the reply is dropped.
+    Request { peer: String, request: ArchiveRequest, reply: oneshot::Sender<Result<ArchiveAnswer, RequestError>> },
 }
 
 /// An event about a backup.

@@ -97,7 +97,12 @@ pub(in crate::node) struct BackupPlan {
 /// What a leader's archiver can upload.
 pub(in crate::node) struct ArchivePlan {
     pub(in crate::node) log: SettledLog,
+    /// The last entry that is worth an upload of its own.
+    pub(in crate::node) needed: Index,
     pub(in crate::node) retention_ms: u64,
+    pub(in crate::node) interval_ms: u64,
+    /// The node's time, in milliseconds since the Unix epoch.
+    pub(in crate::node) wall_ms: u64,
     /// The last entry that any leader is known to have archived.
     pub(in crate::node) archived: Index,
     /// When the plan was made, by the event loop's monotonic clock.
@@ -113,6 +118,8 @@ pub(in crate::node) struct ArchiveProgress {
     pub(in crate::node) complete_ms: Option<u64>,
     /// Why the latest base or deletion has failed, if it has.
     pub(in crate::node) failure: Option<String>,
+    /// What an operator should know, although the archive works.
+    pub(in crate::node) warnings: Vec<String>,
 }
 
 /// What the coordinator of a canary needs to know.

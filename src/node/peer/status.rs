@@ -125,7 +125,7 @@ impl HostedPeer {
             format!("the timers of {peer} are off, and its expired rows stay: `zraft settings {peer} --timers on`")
         });
         let deletion = self.missed_deletion().map(|advice| format!("{peer}: {advice}"));
-        let of_peer = [snapshot, stalled, quarantine, level, timers, deletion, self.archive_warning(now_ms)];
+        let of_peer = [snapshot, stalled, quarantine, level, timers, deletion];
         of_peer.into_iter().flatten().chain(of_service).collect()
     }
 

@@ -21,19 +21,22 @@ impl Listener {
         request: ExtensionRequest,
         (mut reader, mut writer): (FrameReader, FrameWriter),
     ) -> Result<(), FrameError> {
-        // A shutdown does not wait for lookups: they change nothing, and their clients ask another node.
-        let is_lookup = matches!(request, ExtensionRequest::Locate { .. } | ExtensionRequest::Survey(_));
-        let _drain_guard = (!is_lookup).then(|| self.drain.request());
+        // A shutdown does not wait for what can be retried: those clients ask another node.
+        let is_retryable = matches!(
+            request,
+            ExtensionRequest::Locate { .. } | ExtensionRequest::Survey(_) | ExtensionRequest::Archive { .. }
+        );
+        let _drain_guard = (!is_retryable).then(|| self.drain.request());
         let answer = tokio::select! {
             answer = self.answer_extension((identity, quota), request, &mut reader) => answer,
-            () = writer.abandoned(), if is_lookup => return Ok(()),
+            () = writer.abandoned(), if is_retryable => return Ok(()),
         };
 
         let refusal = |error| WireReply::Public(Reply::Failed(error));
         let mut reply = answer.unwrap_or_else(refusal).encode();
         let mut charge = quota.bytes().charge();
         // The reply to a change must not become an error that says that nothing has changed.
-        if !charge.add(reply.len()) && is_lookup {
+        if !charge.add(reply.len()) && is_retryable {
             reply = refusal(RequestError::Overloaded).encode();
         }
         writer.write(&reply).await?;
@@ -74,6 +77,10 @@ impl Listener {
             ExtensionRequest::RotateSeed { peer, timeout_ms } => {
                 let _permit = quota.permit().ok_or(RequestError::Overloaded)?;
                 self.rotate_seed(peer, identity.client(), timeout_ms).await.map(WireReply::Public)
+            }
+            ExtensionRequest::Archive { peer, request } => {
+                let _permit = quota.permit().ok_or(RequestError::Overloaded)?;
+                self.archive(identity, peer, request).await.map(ExtensionReply::Archive).map(WireReply::Extension)
             }
         }
     }

@@ -30,6 +30,7 @@ use crate::node::messages::wire::{
     BulkReply, BulkRequest, ClusterSpec, Introduction, NodeFrame, PeerFrame, PeerRecord, RemovalCheck,
     RemovalCheckFrame, SnapshotOffer,
 };
+use crate::protocol::archive::{ArchiveAnswer, ArchiveRequest};
 use crate::protocol::extension::{ExtensionReply, ExtensionRequest, WireReply, WireRequest};
 use crate::protocol::location::{Presence, Survey, testing};
 use crate::protocol::{
@@ -170,7 +171,7 @@ fn changes() -> Vec<Setting> {
     let extended = [Setting::RequestIdTtlMs(21), Setting::EphemeralCalls(false)];
     let mut all = ClusterSettings::from(settings());
     extended.into_iter().for_each(|setting| all.set(setting));
-    all.list()
+    all.list().into_iter().filter(|setting| setting.level() == FeatureLevel::SETTINGS).collect()
 }
 
 fn genesis() -> Genesis {
@@ -678,6 +679,28 @@ fn formats_between_clients_and_nodes_have_not_changed() {
     golden.add_each("MultiplexedRequest", multiplexed_requests());
     golden.add_each("SessionEvent", session_events());
     golden.check(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/node/tests/clients.golden"));
+}
+
+#[test]
+fn archives() {
+    let mut golden = Golden::default();
+    golden.add("interval", &Setting::ArchiveIntervalMs(5));
+    let expiring = ArchiveRequest::Expiring { target: "t".parse().unwrap(), retention_ms: 2 };
+    for request in [
+        ArchiveRequest::Flush,
+        ArchiveRequest::Sync,
+        ArchiveRequest::Base,
+        ArchiveRequest::Probe { base: Index(1) },
+        expiring,
+    ] {
+        golden.add("request", &ExtensionRequest::Archive { peer: name("p"), request });
+    }
+    for answer in
+        [ArchiveAnswer::Done, ArchiveAnswer::Off, ArchiveAnswer::Failed(name("e")), ArchiveAnswer::Expiring(Some(1..2))]
+    {
+        golden.add("reply", &ExtensionReply::Archive(answer));
+    }
+    golden.check(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/node/tests/archives.golden"));
 }
 
 #[test]

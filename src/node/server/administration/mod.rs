@@ -1,6 +1,7 @@
 //! Serves administrators' requests for the settings of a cluster and the timers of a service, for its rows
 //! ([`service_data`]), and for what a component has logged ([`logs`]).
 
+mod archive;
 mod logs;
 mod service_data;
 
@@ -40,8 +41,9 @@ impl Listener {
         let not_changed = |reason: String| invalid(format!("the settings were not changed: {reason}"));
         // The machine would refuse the change too, but only after it was appended to the log.
         ClusterSettings::default().with(&changes).map_err(|error| not_changed(error.to_string()))?;
+        let level = changes.iter().map(|setting| setting.level()).max().unwrap_or_default();
         let command = Command::ChangeSettings { by: client.clone(), changes };
-        let write = AdminWrite { peer, client, command, kind: AdminChange::Settings, timeout_ms };
+        let write = AdminWrite { peer, client, command, kind: AdminChange::Settings(level), timeout_ms };
         self.write_as_admin(write).await?.map_err(not_changed)
     }
 
