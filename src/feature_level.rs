@@ -57,6 +57,8 @@ impl FeatureLevel {
     pub const ARCHIVES: Self = Self(6);
     /// A rule takes no claim of 0 for a yes, and a node can abridge large claims to the values that rules name.
     pub const CLAIM_VALUES: Self = Self(7);
+    /// The service reads and converts imported rows, which can have conditions and exchange unique keys.
+    pub const CHECKED_IMPORTS: Self = Self(7);
     /// Random numbers come from a secret seed.
     pub const SECRET_SEED: Self = Self(7);
     /// A service can take IDs from a counter.

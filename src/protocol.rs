@@ -17,6 +17,7 @@ mod error;
 pub(crate) mod extension;
 mod fault;
 mod functions;
+mod import;
 #[cfg(feature = "client")]
 pub(crate) mod location;
 mod logs;
@@ -40,6 +41,9 @@ pub use data::{DataItem, DataPart, DataRead, DataWrite, DataWritten, Lifetime, T
 pub use error::RequestError;
 pub use fault::{BackendFault, CommandError, CommandReply, GuestFault};
 pub use functions::FunctionUsage;
+pub use import::{Condition, ImportItem, Imported, MAX_IMPORT_BYTES, MAX_LISTED_SKIPS, SkipCause, Skipped};
+#[doc(hidden)]
+pub use import::{ImportBatch, ImportPart};
 pub use logs::{LogCaller, LogCursor, LogLevel, LogPage, LogRecord, LogScope};
 pub use membership::{ChangeMembers, ChangeRefusal, Membership};
 pub use multiplexed::{MAX_MULTIPLEXED_REQUESTS, MAX_MULTIPLEXED_STREAMS, MultiplexedRequest};

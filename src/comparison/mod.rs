@@ -106,6 +106,7 @@ pub(crate) fn call_of(command: &mut Command) -> Option<&mut Bytes> {
         | Command::AdvanceTime
         | Command::ChangeSettings { .. }
         | Command::ChangeTimer { .. }
+        | Command::Import { .. }
         | Command::WriteData { .. } => None,
     }
 }

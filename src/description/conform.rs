@@ -31,6 +31,16 @@ impl Table {
             None => Err(ValueError::new("it is empty")),
         }
     }
+
+    /// Checks as much of an imported row as the description can. The component reads it afterwards.
+    pub(crate) fn check_imported(&self, key: &[u8], row: &[u8]) -> Result<(), ValueError> {
+        let is_opaque = row.split_first().is_some_and(|(version, value)| {
+            // A value of type `any` can be nested deeper than the host reads.
+            let is_deep = *version == self.version && self.row.has_any() && Datum::decode(value).is_err();
+            is_deep || (1..self.version).contains(version)
+        });
+        if is_opaque { key::to_json(key, &self.key).map(drop) } else { self.check_row(key, row, &[]) }
+    }
 }
 
 impl TimerKind {
@@ -45,7 +55,7 @@ impl TimerKind {
     }
 }
 
-fn check_encoded(bytes: &[u8], ty: &DataType, name: &str, dropped: &[String]) -> Result<(), ValueError> {
+pub(super) fn check_encoded(bytes: &[u8], ty: &DataType, name: &str, dropped: &[String]) -> Result<(), ValueError> {
     check(&Datum::decode(bytes)?, ty, &Place { name, parent: None, dropped, default_bytes: None })
 }
 

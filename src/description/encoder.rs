@@ -7,6 +7,8 @@ use super::datum::{Datum, tag};
 #[derive(Default)]
 pub(super) struct Encoder {
     pub(super) bytes: Vec<u8>,
+    /// The size at which a conversion from JSON gives up.
+    pub(super) max_bytes: Option<usize>,
     /// The names written so far, with their numbers.
     names: BTreeMap<String, usize>,
 }

@@ -4,9 +4,9 @@ use data_encoding::BASE64;
 use serde_json::{Map, Value as Json, json};
 
 use super::json::{self, base64};
-use super::{DataType, Description, Table, key, prefix_of, split_name};
+use super::{DataType, Description, LineReader, Marks, Table, key, prefix_of, split_name};
 use crate::interface::{ValueError, listed, quoted, summary};
-use crate::protocol::{DataItem, Lifetime};
+use crate::protocol::{Condition, DataItem, Lifetime};
 
 impl Table {
     /// The key of the store for a row whose key is given in JSON.
@@ -55,14 +55,30 @@ impl Description {
         }
     }
 
-    /// The inverse of [`item_to_json`](Self::item_to_json).
+    /// The inverse of [`item_to_json`](Self::item_to_json). It also reads a line of an export.
     ///
     /// # Errors
     /// [`ValueError`] if the JSON is not an item of this service.
     pub fn item_from_json(&self, json: &Json) -> Result<DataItem, ValueError> {
+        if Marks::NAMES.iter().all(|name| json.get(name).is_none()) {
+            return self.item_from_json_with(json, json::encode);
+        }
+        let read = LineReader::new(self, &[]).read(json.clone())?.expect("nothing is dropped");
+        if read.condition != Condition::Always {
+            return Err(ValueError::new("it must not replace a newer write: use `zraft data import`"));
+        }
+        Ok(read.item)
+    }
+
+    /// Like [`item_from_json`](Self::item_from_json), with another encoder for the row or the timer's data.
+    pub(super) fn item_from_json_with(
+        &self,
+        json: &Json,
+        encode: impl Fn(&Json, &DataType, Vec<u8>) -> Result<Vec<u8>, ValueError>,
+    ) -> Result<DataItem, ValueError> {
         let item = Item(json.as_object().ok_or_else(|| ValueError::expected("an object", summary(json)))?);
         if item.0.contains_key("timer") {
-            return self.timer_from_json(&item);
+            return self.timer_from_json(&item, encode);
         }
         let (key, value) = if item.0.contains_key("raw_key") {
             item.has_only(&["raw_key", "raw_value", "expires_ms", "session"])?;
@@ -70,7 +86,7 @@ impl Description {
         } else {
             item.has_only(&["table", "key", "row", "expires_ms", "session"])?;
             let table = item.read("table", |name| self.known_table(text(name)?))?;
-            let row = |row| json::encode(row, &table.row, vec![table.version]);
+            let row = |row| encode(row, &table.row, vec![table.version]);
             (item.read("key", |key| table.store_key(key))?, item.read("row", row)?)
         };
         let optional =
@@ -90,7 +106,11 @@ impl Description {
         })
     }
 
-    fn timer_from_json(&self, item: &Item<'_>) -> Result<DataItem, ValueError> {
+    fn timer_from_json(
+        &self,
+        item: &Item<'_>,
+        encode: impl Fn(&Json, &DataType, Vec<u8>) -> Result<Vec<u8>, ValueError>,
+    ) -> Result<DataItem, ValueError> {
         let name = item.read("timer", text)?;
         let data = if item.0.contains_key("raw_data") {
             item.has_only(&["timer", "at_ms", "raw_data"])?;
@@ -99,7 +119,7 @@ impl Description {
             item.has_only(&["timer", "at_ms", "data"])?;
             let unknown = || ValueError::new(format!("the service has no kind of timer for {}", quoted(name)));
             let kind = self.timer_kind(name).ok_or_else(unknown)?;
-            item.read("data", |data| json::encode(data, &kind.data, Vec::new()))?
+            item.read("data", |data| encode(data, &kind.data, Vec::new()))?
         };
         Ok(DataItem::Timer { name: name.to_owned(), at_ms: item.read("at_ms", number)?, data: data.into() })
     }

@@ -106,7 +106,19 @@ pub(super) fn encode(json: &Json, ty: &DataType, start: Vec<u8>) -> Result<Vec<u
     write(json, ty, &mut encoder).map(|()| encoder.bytes)
 }
 
+/// Like [`encode`], for JSON from a file. Defaults can make a value any number of times larger than its text.
+pub(super) fn encode_bounded(json: &Json, ty: &DataType, start: Vec<u8>) -> Result<Vec<u8>, ValueError> {
+    let mut encoder = Encoder::default();
+    encoder.bytes = start;
+    // A list of bytes takes up to twice its size until it is packed.
+    encoder.max_bytes = Some(2 * crate::protocol::MAX_DATA_BYTES);
+    write(json, ty, &mut encoder).map(|()| encoder.bytes)
+}
+
 fn write(json: &Json, ty: &DataType, out: &mut Encoder) -> Result<(), ValueError> {
+    if out.max_bytes.is_some_and(|max_bytes| out.bytes.len() > max_bytes) {
+        return Err(ValueError::new("the value is larger than a row may be"));
+    }
     let mismatch = || ValueError::expected(ty, summary(json));
     match (ty, json) {
         (DataType::Any, _) => write_untyped(json, out)?,

@@ -5,7 +5,7 @@
 //! - `types` are the types of keys and rows, and `compare` says whether one can read the data of another.
 //! - `datum` decodes rows, `conform` checks them against their type, and `encoder` writes them. `key` encodes keys.
 //! - `index` finds the key that a row has in an index.
-//! - `json` and `items` convert stored data to JSON and back.
+//! - `json` and `items` convert stored data to JSON and back, and `lines` adds what an import must know about it.
 //! - [`UpgradeArgument`] carries an operator's consent to lose data.
 
 mod argument;
@@ -18,6 +18,7 @@ mod index;
 mod items;
 mod json;
 mod key;
+mod lines;
 #[cfg(test)]
 mod tests;
 mod types;
@@ -28,5 +29,7 @@ pub use declarations::{ComputedIndex, Description, FunctionDeclaration, HostInde
 pub(crate) use declarations::{prefix_of, split_name};
 pub(crate) use index::{IndexLayout, StoredRow};
 pub use items::guess_json;
+#[doc(hidden)]
+pub use lines::{LineReader, LineWriter, MAX_LINE_BYTES, Marks, check_complexity, table_name};
 pub use types::{Case, DataType, Encoded, Field};
 pub use validate::{DescriptionError, MAX_DESCRIPTION_BYTES};

@@ -122,7 +122,7 @@ fn check_key_type(ty: &DataType) -> Result<(), String> {
     if is_key_type(ty) { Ok(()) } else { Err(format!("a key cannot be {ty}")) }
 }
 
-fn check_type(ty: &DataType, depth: usize) -> Result<(), String> {
+pub(super) fn check_type(ty: &DataType, depth: usize) -> Result<(), String> {
     if depth >= MAX_DEPTH {
         return Err(format!("a type is nested deeper than {MAX_DEPTH}"));
     }

@@ -103,7 +103,7 @@ impl Invocation {
             Command::SetAccess { by, .. } => ("access", by),
             Command::ChangeSettings { by, .. } => ("settings", by),
             Command::ChangeTimer { by, .. } => ("change-timer", by),
-            Command::WriteData { by, write: DataWrite::Import(_) } => ("import", by),
+            Command::WriteData { by, write: DataWrite::Import(_) } | Command::Import { by, .. } => ("import", by),
             Command::WriteData { write: DataWrite::Prepare(_), .. }
             | Command::OpenSession(_)
             | Command::RaiseLevel { .. }

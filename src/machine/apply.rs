@@ -177,6 +177,9 @@ impl Machine {
             Command::ChangeTimer { by, name, action } => {
                 (self.decide_as_admin(by.as_deref(), Step::ChangeTimer { name, action }, skipped()), None)
             }
+            Command::Import { by, batch } => {
+                (self.decide_as_admin(by.as_deref(), Step::Import(batch), skipped()), None)
+            }
             Command::WriteData { by, write } => {
                 (self.decide_as_admin(by.as_deref(), Step::WriteData(write), skipped()), None)
             }
@@ -396,6 +399,10 @@ impl Machine {
                 Some(changed) => return Ok((Outcome::TimerChanged, changed)),
                 None => Outcome::NoSuchTimer,
             },
+            Step::Import(batch) => {
+                let (imported, changed) = self.instance.import(at, batch)?;
+                return Ok((Outcome::Written(Ok(codec::encode(&imported).into())), changed));
+            }
             Step::WriteData(write) => {
                 let (written, changed) = self.instance.write_data(at, &write)?;
                 return Ok((Outcome::Written(Ok(codec::encode(&written).into())), changed));

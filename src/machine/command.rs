@@ -11,7 +11,7 @@ use crate::codec::{self, DecodeError};
 use crate::component::{Fault, Seed};
 use crate::feature_level::FeatureLevel;
 use crate::machine::SessionTerms;
-use crate::protocol::{DataWrite, TimerAction};
+use crate::protocol::{DataWrite, ImportBatch, TimerAction};
 use crate::settings::Setting;
 use crate::types::{Index, SessionId};
 
@@ -125,6 +125,13 @@ pub enum Command {
         by: Option<String>,
         /// The new seed, from the operating system of the leader.
         seed: Seed,
+    },
+    /// Imports data into a service. The reply is an encoded [`Imported`](crate::protocol::Imported).
+    Import {
+        /// The requesting client; `None` for administrators.
+        by: Option<String>,
+        /// The items.
+        batch: ImportBatch,
     },
 }
 

@@ -9,7 +9,7 @@ use crate::component::{
     Seed, SnapshotError, StartError, StateReader,
 };
 use crate::feature_level::FeatureLevel;
-use crate::protocol::{DataWrite, DataWritten};
+use crate::protocol::{DataWrite, DataWritten, ImportBatch, Imported};
 use crate::service::{self, Service, ServiceFactory, State, ViewAnswer};
 use crate::settings::Budgets;
 use crate::types::Digest;
@@ -202,6 +202,16 @@ impl Instance {
                 Ok((DataWritten::Refused { item: None, reason }, Vec::new()))
             }
             Self::Service(service) => service.write_data(at, write),
+        }
+    }
+
+    pub(super) fn import(&mut self, at: Moment, batch: ImportBatch) -> Result<(Imported, Vec<Key>), Fault> {
+        match self {
+            Self::Backend(_) => {
+                let reason = "the cluster runs a backend, which keeps its own data".to_owned();
+                Ok((Imported::Refused { item: None, reason }, Vec::new()))
+            }
+            Self::Service(service) => service.import(at, batch),
         }
     }
 

@@ -8,7 +8,8 @@ use crate::feature_level::FeatureLevel;
 use crate::machine::session::SessionCursor;
 use crate::machine::{BackendCommand, Kind, SessionTerms};
 use crate::protocol::{
-    BackendFault, CommandReply, DataWrite, HostRefusal, SessionEnd, SessionRefusal, TimerAction, UpgradeRefusal,
+    BackendFault, CommandReply, DataWrite, HostRefusal, ImportBatch, SessionEnd, SessionRefusal, TimerAction,
+    UpgradeRefusal,
 };
 use crate::raft::{Entry, Upgrade};
 use crate::settings::Setting;
@@ -87,6 +88,8 @@ pub(super) enum Step {
     ChangeTimer { name: String, action: TimerAction },
     /// Change the data of a service. Always the last step of its batch.
     WriteData(DataWrite),
+    /// Import into a service. Always the last step of its batch.
+    Import(ImportBatch),
 }
 
 impl Step {
@@ -95,7 +98,7 @@ impl Step {
         match self {
             Self::End { .. } | Self::Orphan { .. } | Self::RunOnce { .. } => true,
             Self::AdvanceTime | Self::SkipDue(_) | Self::Level(_) | Self::ChangeTimer { .. } => true,
-            Self::WriteData(_) => true,
+            Self::WriteData(_) | Self::Import(_) => true,
             Self::Open(_) => kind == Kind::Service,
             _ => false,
         }

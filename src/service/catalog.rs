@@ -21,6 +21,9 @@ pub(super) struct Catalog {
     pub(super) pending: BTreeMap<String, Pending>,
     /// When the preparation is abandoned, unless it continues.
     pub(super) pending_until_ms: u64,
+    /// When the parts of unfinished imports are deleted, if there are any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) staged_until_ms: Option<u64>,
     /// The indexes whose entries have yet to be deleted.
     pub(super) garbage: Vec<u32>,
 }
@@ -102,7 +105,8 @@ impl Catalog {
 
     /// When there is something to delete, in milliseconds since the Unix epoch.
     pub(super) fn deadline_ms(&self) -> Option<u64> {
-        if self.garbage.is_empty() { (!self.pending.is_empty()).then_some(self.pending_until_ms) } else { Some(0) }
+        let pending_ms = (!self.pending.is_empty()).then_some(self.pending_until_ms);
+        if self.garbage.is_empty() { pending_ms.into_iter().chain(self.staged_until_ms).min() } else { Some(0) }
     }
 
     /// JSON, whose parser limits the nesting of types.

@@ -10,7 +10,7 @@ use crate::service::limits::MAX_KEY_BYTES;
 use crate::service::{Completed, Invocation, Returned, State};
 
 /// A result for each row, or why the component has failed.
-type PerRow<T> = Result<Result<Vec<T>, String>, Fault>;
+pub(super) type PerRow<T> = Result<Result<Vec<T>, String>, Fault>;
 
 impl Component {
     /// Converts rows, which are given with their keys in the store.

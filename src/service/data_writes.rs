@@ -6,23 +6,21 @@ use bytes::Bytes;
 
 use crate::component::{Caller, Fault, Key, Moment};
 use crate::description::Description;
-use crate::protocol::{DataItem, DataWrite, DataWritten, HostRefusal, UpgradeTarget};
+use crate::feature_level::FeatureLevel;
+use crate::protocol::{
+    Condition, DataItem, DataWrite, DataWritten, HostRefusal, ImportBatch, ImportItem, Imported, UpgradeTarget,
+};
 use crate::service::catalog::Progress;
 use crate::service::changes::Changed;
+use crate::service::import::{Failure, refused};
 use crate::service::layout::{self, DATA};
 use crate::service::limits::{MAX_PIECE_BYTES, PREPARATION_TTL_MS};
 use crate::service::overlay::Overlay;
 use crate::service::upgrade::{Plan, Target};
 use crate::service::{Lifetime, Service, StoreError, Transaction};
 
-/// Why a write has ended.
-enum Failure {
-    Refused { item: Option<usize>, reason: String },
-    Fault(Fault),
-}
-
 /// The imported rows of one table by their keys in the store, each with its position.
-type Imported = BTreeMap<Key, usize>;
+type Positions = BTreeMap<Key, usize>;
 
 impl Service {
     /// Applies a write, and returns its result with the changed keys.
@@ -32,7 +30,10 @@ impl Service {
     pub fn write_data(&mut self, at: Moment, write: &DataWrite) -> Result<(DataWritten, Vec<Key>), Fault> {
         let mut changed = Changed::default();
         let written = match write {
-            DataWrite::Import(items) => self.import(at, items, &mut changed).map(|()| DataWritten::Done),
+            DataWrite::Import(items) if self.component.level >= FeatureLevel::CHECKED_IMPORTS => {
+                return self.import_all(at, items);
+            }
+            DataWrite::Import(items) => self.import_unchecked(at, items, &mut changed).map(|()| DataWritten::Done),
             DataWrite::Prepare(target) => self.prepare(at, target, &mut changed),
         };
         let written = match written {
@@ -43,11 +44,27 @@ impl Service {
         Ok((written, changed.into_keys()))
     }
 
-    fn import(&mut self, at: Moment, items: &[DataItem], changed: &mut Changed) -> Result<(), Failure> {
+    /// Imports items without conditions, and answers in the terms of [`DataWritten`].
+    fn import_all(&mut self, at: Moment, items: &[DataItem]) -> Result<(DataWritten, Vec<Key>), Fault> {
+        let items = items.iter().map(|item| ImportItem::new(item.clone(), Condition::Always)).collect();
+        let (imported, changed) = self.import(at, ImportBatch { items, ..ImportBatch::default() })?;
+        let written = match imported {
+            Imported::Done { .. } | Imported::Staged => DataWritten::Done,
+            Imported::Refused { item, reason } => DataWritten::Refused { item, reason },
+            Imported::Conflicts(conflicts) => {
+                let description = self.component.description.as_ref().expect("only a description declares indexes");
+                DataWritten::Refused { item: Some(conflicts[0].item), reason: description.explain(&conflicts[0].cause) }
+            }
+        };
+        Ok((written, changed))
+    }
+
+    /// An import below [`FeatureLevel::CHECKED_IMPORTS`].
+    fn import_unchecked(&mut self, at: Moment, items: &[DataItem], changed: &mut Changed) -> Result<(), Failure> {
         let no_description = "only a service with a description takes imports: the host does not know its indexes";
         let description = self.component.description.clone().ok_or_else(|| refused(no_description))?;
         let mut transaction = self.component.command(&self.state, at, Caller::host(), None);
-        let mut tables = BTreeMap::<&str, Imported>::new();
+        let mut tables = BTreeMap::<&str, Positions>::new();
         for (position, item) in items.iter().enumerate() {
             if let DataItem::Key { key, .. } = item
                 && let Some((table, _)) = description.table_of(key).filter(|(it, _)| !it.computed_indexes.is_empty())
@@ -68,7 +85,7 @@ impl Service {
         &self,
         at: Moment,
         index: &str,
-        rows: &Imported,
+        rows: &Positions,
         store: &mut Transaction,
     ) -> Result<(), Failure> {
         let entries = |rows: &[(Key, Bytes)]| self.component.computed_entries(&self.state, at, index, rows);
@@ -176,33 +193,5 @@ fn put_key(key: Key, value: Bytes, lifetime: Option<Lifetime>, store: &mut Trans
     match lifetime {
         Some(lifetime) => store.put_for(key, value, lifetime).map(drop),
         None => store.put(key, value),
-    }
-}
-
-fn refused(reason: impl ToString) -> Failure {
-    Failure::Refused { item: None, reason: reason.to_string() }
-}
-
-impl Failure {
-    fn at(self, position: usize) -> Self {
-        match self {
-            Self::Refused { reason, .. } => Self::Refused { item: Some(position), reason },
-            fault @ Self::Fault(_) => fault,
-        }
-    }
-}
-
-impl From<StoreError> for Failure {
-    fn from(error: StoreError) -> Self {
-        match error {
-            StoreError::Refused(reason) => refused(reason),
-            error @ StoreError::Host(_) => Self::Fault(error.into()),
-        }
-    }
-}
-
-impl From<Fault> for Failure {
-    fn from(fault: Fault) -> Self {
-        Self::Fault(fault)
     }
 }

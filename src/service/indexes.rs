@@ -30,7 +30,7 @@ enum Conflict {
 }
 
 impl RowRef<'_> {
-    fn store_key(self) -> Vec<u8> {
+    pub(super) fn store_key(self) -> Vec<u8> {
         [&prefix_of(self.table), self.key].concat()
     }
 }
@@ -188,7 +188,7 @@ impl Overlay {
     }
 
     /// Finds another row with this key in the index.
-    fn other_row(
+    pub(super) fn other_row(
         &mut self,
         index: &Index,
         index_key: &[u8],

@@ -16,6 +16,7 @@
 //! | 8, 2 | the catalog of indexes |
 //! | 8, 3, table | how far that table is prepared for an upgrade |
 //! | 8, 4, ID, key in the index, key of the row | an entry of that index: the length of the first key, in 2 bytes |
+//! | 8, 5, import, part | the size of an unfinished import up to that part; with a further number, a chunk of its items |
 //! | 8, 9 | the last ID (`ids`) |
 //! | 9 | the [`Counters`] |
 //!
@@ -42,6 +43,7 @@ pub(super) const LONE_TIMERS: Key = Key::from_static(&[OTHER]);
 pub(super) const TIMER_FAILURE: Key = Key::from_static(&[OTHER, 0]);
 pub(super) const FAILING_TIMERS: Key = Key::from_static(&[OTHER, 1]);
 pub(super) const CATALOG: Key = Key::from_static(&[OTHER, 2]);
+pub(super) const STAGED: Key = Key::from_static(&[OTHER, 5]);
 const PROGRESS: &[u8] = &[OTHER, 3];
 pub(super) const INDEX_ENTRY: &[u8] = &[OTHER, 4];
 /// The size of what precedes the keys in an entry of an index.
@@ -206,7 +208,7 @@ pub(super) fn check(key: &Key, value: &Bytes) -> Result<(), StoreError> {
         Some(&OTHER) if key[1] == TIMER_FAILURE[1] && std::str::from_utf8(&key[2..]).is_ok() => {
             decode_failure(value).map(|_| ())
         }
-        Some(&OTHER) if *key == CATALOG || key.starts_with(PROGRESS) => Ok(()),
+        Some(&OTHER) if *key == CATALOG || key.starts_with(PROGRESS) || key.starts_with(&STAGED) => Ok(()),
         Some(&OTHER) if key.starts_with(INDEX_ENTRY) => indexed_row(key, value).map(|_| ()),
         Some(&COUNTERS) if key.len() == 1 => Counters::decode(value).map(|_| ()),
         _ => Err(damaged("an entry")),

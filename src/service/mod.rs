@@ -13,8 +13,8 @@
 //! - `instance` applies commands. `events` expires keys and fires timers, `upgrade` takes over the data of an earlier
 //!   version, and `snapshot` serializes the state.
 //! - For a service with a description: `authorization` decides who may call. `catalog` lists the indexes that the host
-//!   keeps, `indexes` maintains them, and `preparation` builds new ones. `data_reads` and `data_writes` serve
-//!   administrators, and `conversions` asks the component for what the description cannot say.
+//!   keeps, `indexes` maintains them, and `preparation` builds new ones. `data_reads`, `data_writes` and `import`
+//!   serve administrators, and `conversions` asks the component for what the description cannot say.
 //!
 //! Everything here must be deterministic. No result may depend on which layer holds a key, on how commands are batched,
 //! or on anything outside the log.
@@ -34,6 +34,7 @@ mod functions;
 mod gaps;
 mod housekeeping;
 mod ids;
+mod import;
 mod indexes;
 mod instance;
 mod key_range;

@@ -179,6 +179,7 @@ impl Overlay {
         if catalog.pending_until_ms <= now_ms {
             self.set_pending(&mut catalog, &[])?;
         }
+        self.expire_staged(&mut catalog, now_ms)?;
         // An entry that changes no key and keeps its deadline would be postponed, so empty indexes do not end it.
         let mut left = MAX_PIECE_ENTRIES;
         while let Some(&id) = catalog.garbage.last().filter(|_| left > 0) {

@@ -115,6 +115,9 @@ fn command_as_text(command: &Command) -> String {
         Command::ChangeTimer { by, name, action } => {
             format!("{action} timer '{}' by {}", name.escape_debug(), by.as_deref().unwrap_or("an admin"))
         }
+        Command::Import { by, batch } => {
+            format!("import of {} items by {}", batch.items.len(), by.as_deref().unwrap_or("an admin"))
+        }
         Command::WriteData { by, write } => {
             let what = match write {
                 DataWrite::Import(items) => format!("import of {} items", items.len()),
@@ -165,6 +168,10 @@ fn command_as_json(command: &Command, json: &mut Value) {
             ("set_seed", None)
         }
         Command::AdvanceTime => ("advance_time", None),
+        Command::Import { by, .. } => {
+            json["client"] = json!(by);
+            ("import", None)
+        }
         Command::WriteData { by, write } => {
             json["client"] = json!(by);
             (if matches!(write, DataWrite::Import(_)) { "import" } else { "prepare_upgrade" }, None)

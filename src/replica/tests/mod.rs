@@ -368,6 +368,7 @@ fn outcome(entry: &Entry) -> (Outcome, Vec<Key>) {
             | Command::WriteBy { .. }
             | Command::WriteOnce { .. }
             | Command::WithClaims { .. }
+            | Command::Import { .. }
             | Command::WriteData { .. },
         )
         | Err(_) => (Outcome::Written(Ok(data.clone())), vec![data.clone()]),

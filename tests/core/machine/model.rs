@@ -142,7 +142,10 @@ impl Model {
                 (self.set_access(index, by.as_deref(), expected, list), vec![])
             }
             Command::SetSeed { .. } => unreachable!("the unit tests of the machine have this command"),
-            Command::ChangeSettings { .. } | Command::ChangeTimer { .. } | Command::WriteData { .. } => {
+            Command::ChangeSettings { .. }
+            | Command::ChangeTimer { .. }
+            | Command::Import { .. }
+            | Command::WriteData { .. } => {
                 unreachable!("the stories in tests/machine have this command")
             }
             Command::RaiseLevel { level } => {

@@ -105,7 +105,10 @@ impl SessionPromises {
             Command::AdvanceTime => {
                 assert!(self.level >= FeatureLevel::SERVICES, "entry {index} is one that not all peers know")
             }
-            Command::ChangeSettings { .. } | Command::ChangeTimer { .. } | Command::WriteData { .. } => {
+            Command::ChangeSettings { .. }
+            | Command::ChangeTimer { .. }
+            | Command::Import { .. }
+            | Command::WriteData { .. } => {
                 unreachable!("no simulated client sends this command")
             }
             Command::SetSeed { .. } => {

@@ -90,6 +90,7 @@ impl History {
                 | Command::SetSeed { .. }
                 | Command::ChangeSettings { .. }
                 | Command::ChangeTimer { .. }
+                | Command::Import { .. }
                 | Command::WriteData { .. }
                 | Command::WithClaims { .. },
             )
