@@ -1,18 +1,21 @@
 //! Reads and imports the data of a service, and plans and prepares its upgrades. All of it needs an admin certificate, or
 //! admin access to the cluster.
 
+use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
+use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-use crate::client::calls::explained;
+use crate::client::calls::{explained, is_unknown_request};
 use crate::client::exchange::Exchange;
 use crate::client::{CallError, ClusterAdmin, MembershipError, SessionError, SessionOptions};
 use crate::codec;
 use crate::description::{Description, guess_json};
+use crate::protocol::extension::{ExtensionRequest, WireRequest};
 use crate::protocol::{
-    DataItem, DataPart, DataRead, DataWrite, DataWritten, Reply, Request, RequestError, TableSize, UpgradePlan,
-    UpgradeTarget,
+    DataItem, DataPart, DataRead, DataWrite, DataWritten, ImportBatch, ImportItem, ImportPart, Imported,
+    MAX_DATA_BYTES, Reply, Request, RequestError, Skipped, TableSize, UpgradePlan, UpgradeTarget,
 };
 use crate::types::{Index, PeerId};
 
@@ -89,6 +92,22 @@ impl ClusterAdmin {
         let mut download = self.read_data(DataRead::Plan(target), timeout).await?;
         let DataPart::Plan(plan) = download.part().await? else { return Err(download.mismatched()) };
         Ok(plan)
+    }
+
+    /// Returns the highest ID that the service has issued or imported, or zero. Ask for it once a
+    /// [read](Self::read_data) has started, and pass it to the [import](DataWriter::import) of that data.
+    ///
+    /// # Errors
+    /// [`MembershipError`]
+    pub async fn last_id(&self, timeout: Duration) -> Result<u64, MembershipError> {
+        let request = |peer: &PeerId, timeout_ms| ExtensionRequest::LastId { peer: peer.name().to_owned(), timeout_ms };
+        match self.ask_leader(request, timeout, false).await {
+            Ok((_, Reply::Answered { reply: Ok(id) })) if let Ok(id) = codec::decode(&id) => Ok(id),
+            Ok((peer, _)) => Err(MembershipError::Call(CallError::Mismatched { node: peer.node().clone() })),
+            // A cluster with such a node has not reached the feature level of IDs.
+            Err(MembershipError::Failed(error)) if is_unknown_request(&error) => Ok(0),
+            Err(error) => Err(error),
+        }
     }
 
     /// Returns a writer for the cluster.
@@ -172,12 +191,66 @@ impl DataWriter {
             write: write.clone(),
             timeout_ms,
         };
+        self.send(request, NO_DATA, timeout).await
+    }
+
+    /// Writes up to [`MAX_IMPORT_BYTES`](crate::protocol::MAX_IMPORT_BYTES) of items atomically, while other calls wait.
+    /// The service reads each row first, and converts those of older versions. Unique indexes must hold only at the end.
+    /// The service's later IDs are above `last_id`. Needs feature level 7.
+    ///
+    /// `timeout` applies to each megabyte that is sent, and to the writing.
+    ///
+    /// # Errors
+    /// See [`write`](Self::write).
+    pub async fn import(
+        &mut self,
+        items: &[ImportItem],
+        last_id: u64,
+        timeout: Duration,
+    ) -> Result<Imported, MembershipError> {
+        let id = RandomState::new().hash_one(());
+        let mut rest = items;
+        let mut number = 0;
+        loop {
+            let next;
+            (next, rest) = rest.split_at(count_for_entry(rest));
+            let is_last = rest.is_empty();
+            let is_commit = is_last && number > 0;
+            let part = (is_commit || !is_last).then_some(ImportPart { id, number, is_last });
+            let request = |peer: &PeerId, timeout_ms| ExtensionRequest::Import {
+                peer: peer.name().to_owned(),
+                batch: ImportBatch { items: next.to_vec(), last_id, part },
+                timeout_ms,
+            };
+
+            let imported = if is_commit {
+                // It uses up the parts, so a retry would be refused even if it has succeeded.
+                let (leader, reply) = self.admin.ask_leader(request, timeout, true).await?;
+                self.answered(leader, reply)?
+            } else {
+                self.send(request, "does not check imports", timeout).await?
+            };
+            match imported {
+                Imported::Staged if !is_last => number += 1,
+                imported if is_result_for(&imported, items.len()) => return Ok(imported),
+                _ => return Err(MembershipError::Unknown(CallError::Mismatched { node: self.leader.node().clone() })),
+            }
+        }
+    }
+
+    /// Sends a change until its outcome is known. `lack` explains the refusal of a node that predates the request.
+    async fn send<R: Into<WireRequest>, T: DeserializeOwned>(
+        &mut self,
+        request: impl Fn(&PeerId, u64) -> R + Copy,
+        lack: &str,
+        timeout: Duration,
+    ) -> Result<T, MembershipError> {
         let (deadline, mut unknown) = (Instant::now() + timeout, None);
         loop {
             let limit = deadline.saturating_duration_since(Instant::now()).min(Self::ATTEMPT_TIMEOUT);
             let error = match self.admin.ask_leader(request, limit, true).await {
                 Ok((leader, reply)) => return self.answered(leader, reply),
-                Err(error) => error.explained(NO_DATA),
+                Err(error) => error.explained(lack),
             };
             let error = match error {
                 MembershipError::Unknown(_) | MembershipError::Failed(RequestError::Unknown) => {
@@ -194,13 +267,34 @@ impl DataWriter {
         }
     }
 
-    fn answered(&mut self, leader: PeerId, reply: Reply) -> Result<DataWritten, MembershipError> {
+    fn answered<T: DeserializeOwned>(&mut self, leader: PeerId, reply: Reply) -> Result<T, MembershipError> {
         let mismatched = MembershipError::Unknown(CallError::Mismatched { node: leader.node().clone() });
         self.leader = leader;
         match reply {
             Reply::Written { reply: Ok(written), .. } => codec::decode(&written).map_err(|_| mismatched),
             _ => Err(mismatched),
         }
+    }
+}
+
+/// How many of the first items go into one log entry.
+fn count_for_entry(items: &[ImportItem]) -> usize {
+    let mut bytes = 0;
+    let too_many = items.iter().position(|item| {
+        bytes += item.size_bytes();
+        bytes > MAX_DATA_BYTES
+    });
+    too_many.map_or(items.len(), |count| count.max(1))
+}
+
+/// Whether a result is final, and its positions are those of an import of this many items.
+fn is_result_for(imported: &Imported, count: usize) -> bool {
+    let fits = |skipped: &[Skipped]| skipped.len() <= count && skipped.iter().all(|it| it.item < count as u64);
+    match imported {
+        Imported::Done { skipped, .. } => fits(skipped),
+        Imported::Conflicts(conflicts) => !conflicts.is_empty() && fits(conflicts),
+        Imported::Refused { item, .. } => item.is_none_or(|item| item < count as u64),
+        Imported::Staged => false,
     }
 }
 

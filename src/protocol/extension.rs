@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::codec::{self, DecodeError};
 use crate::protocol::archive::{ArchiveAnswer, ArchiveRequest};
 use crate::protocol::location::{Location, Survey, SurveyAnswer};
-use crate::protocol::{Reply, Request};
+use crate::protocol::{ImportBatch, Reply, Request};
 use crate::settings::Setting;
 use crate::types::PeerId;
 
@@ -46,6 +46,10 @@ pub(crate) enum ExtensionRequest {
     Restore { peers: Vec<PeerId>, changes: Vec<Setting> },
     /// Needs admin access. The node works on it until the client abandons the stream.
     Archive { peer: String, request: ArchiveRequest },
+    /// Imports into a service. Needs admin access. The answer is [`Reply::Written`], with an [`Imported`](super::Imported).
+    Import { peer: String, batch: ImportBatch, timeout_ms: u64 },
+    /// Asks for the last ID of a service. Needs admin access. The answer is [`Reply::Answered`], with a `u64`.
+    LastId { peer: String, timeout_ms: u64 },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -181,7 +181,9 @@ impl EventLoop {
         let reply = result.map_or_else(Reply::Failed, |(index, reply)| match client.request {
             RequestKind::Write
             | RequestKind::WriteOnce
-            | RequestKind::AdminWrite(AdminChange::Data | AdminChange::Seed) => Reply::Written { index, reply },
+            | RequestKind::AdminWrite(AdminChange::Data | AdminChange::Import | AdminChange::Seed) => {
+                Reply::Written { index, reply }
+            }
             RequestKind::Timers => {
                 let timers = reply.ok().and_then(|encoded| codec::decode(&encoded).ok());
                 Reply::Timers(timers.expect("this node has encoded the timers"))

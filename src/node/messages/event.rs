@@ -279,6 +279,7 @@ pub(in crate::node) enum AdminChange {
     Timer,
     Data,
     Seed,
+    Import,
 }
 
 impl AdminChange {
@@ -288,6 +289,7 @@ impl AdminChange {
             Self::Settings(level) => level,
             Self::Timer => FeatureLevel::TIMER_RETRIES,
             Self::Seed => FeatureLevel::SECRET_SEED,
+            Self::Import => FeatureLevel::CHECKED_IMPORTS,
             Self::Data => FeatureLevel::DESCRIPTIONS,
         }
     }

@@ -68,6 +68,15 @@ impl Listener {
                     .map(ExtensionReply::Survey)
                     .map(WireReply::Extension)
             }
+            ExtensionRequest::Import { .. } if identity.is_node() => denied(),
+            ExtensionRequest::Import { peer, batch, timeout_ms } => {
+                let _permit = quota.permit().ok_or(RequestError::Overloaded)?;
+                self.import(peer, identity.client(), batch, timeout_ms).await.map(WireReply::Public)
+            }
+            ExtensionRequest::LastId { peer, timeout_ms } => {
+                let _permit = quota.permit().ok_or(RequestError::Overloaded)?;
+                self.last_id(identity, peer, timeout_ms).await.map(WireReply::Public)
+            }
             ExtensionRequest::Restore { .. } if !identity.is_admin() => denied(),
             ExtensionRequest::Restore { peers, changes } => {
                 let _permit = quota.permit().ok_or(RequestError::Overloaded)?;

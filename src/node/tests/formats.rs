@@ -222,6 +222,31 @@ fn commands() -> [Command; 16] {
     ]
 }
 
+#[test]
+fn imports() {
+    use crate::protocol::{Condition, ImportBatch, ImportItem, ImportPart, Imported, SkipCause, Skipped};
+
+    let conditions = [Condition::Always, Condition::Absent, Condition::of(data_items().first())];
+    let items = data_items().into_iter().zip(conditions).map(|(item, it)| ImportItem::new(item, it)).collect();
+    let batch = ImportBatch { items, last_id: 5, part: Some(ImportPart { id: 6, number: 7, is_last: true }) };
+    let causes = [
+        SkipCause::Changed,
+        SkipCause::Duplicate { index: name("i"), other: text("k") },
+        SkipCause::Taken { index: name("i"), other: text("k") },
+    ];
+    let skipped = causes.map(|cause| Skipped { item: 1, cause }).to_vec();
+
+    let mut golden = Golden::default();
+    golden.add("command", &Command::Import { by: Some(name("c")), batch: batch.clone() });
+    golden.add("request", &ExtensionRequest::Import { peer: name("kv"), batch, timeout_ms: 1_000 });
+    golden.add("request", &ExtensionRequest::LastId { peer: name("kv"), timeout_ms: 1_000 });
+    golden.add("result", &Imported::Done { skipped_count: 3, skipped: skipped.clone(), made_permanent: 4 });
+    golden.add("result", &Imported::Conflicts(skipped));
+    golden.add("result", &Imported::Refused { item: Some(1), reason: name("r") });
+    golden.add("result", &Imported::Staged);
+    golden.check(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/node/tests/imports.golden"));
+}
+
 fn data_items() -> Vec<DataItem> {
     let key = |lifetime| DataItem::Key { key: text("k"), value: text("v"), lifetime: Some(lifetime) };
     let timer = DataItem::Timer { name: name("t"), at_ms: 1_000, data: text("d") };

@@ -15,7 +15,7 @@ use crate::node::server::Listener;
 use crate::node::server::administration::AdminWrite;
 use crate::node::server::limits::invalid;
 use crate::protocol::{
-    DataPart, DataRead, DataWrite, MAX_DATA_WRITE_BYTES, MAX_REQUEST_TIMEOUT_MS, Reply, RequestError,
+    DataPart, DataRead, DataWrite, ImportBatch, MAX_DATA_WRITE_BYTES, MAX_REQUEST_TIMEOUT_MS, Reply, RequestError,
 };
 use crate::service::StoreError;
 use crate::transport::{FrameError, FrameWriter, Role};
@@ -37,7 +37,7 @@ impl Listener {
         (peer, read, timeout_ms): (String, DataRead, u64),
         writer: &mut FrameWriter,
     ) -> Result<(), FrameError> {
-        let last = match self.view(identity, peer, timeout_ms).await {
+        let last = match self.view(identity, peer, timeout_ms).await.and_then(|view| Ok((self.data_slot()?, view))) {
             Ok((slot, view)) => send_parts(slot, view, read, writer).await?,
             Err(error) => Some(Reply::Failed(error)),
         };
@@ -56,23 +56,49 @@ impl Listener {
         write: DataWrite,
         timeout_ms: u64,
     ) -> Result<Reply, RequestError> {
-        let size_bytes = codec::encode(&write).len();
-        if size_bytes > MAX_DATA_WRITE_BYTES {
-            return Err(invalid(format!("{size_bytes} bytes are more than the {MAX_DATA_WRITE_BYTES} of one write")));
-        }
+        check_size(&write)?;
         let command = Command::WriteData { by: client.clone(), write };
         self.write_as_admin(AdminWrite { peer, client, command, kind: AdminChange::Data, timeout_ms })
             .await?
             .map_err(invalid)
     }
 
-    /// Returns a view that has all acknowledged writes, if the client may administer the cluster.
-    async fn view(
+    /// Proposes a batch of an import. `client` is `None` for administrators.
+    pub(in crate::node::server) async fn import(
+        &self,
+        peer: String,
+        client: Option<String>,
+        batch: ImportBatch,
+        timeout_ms: u64,
+    ) -> Result<Reply, RequestError> {
+        check_size(&batch)?;
+        let command = Command::Import { by: client.clone(), batch };
+        let write = AdminWrite { peer, client, command, kind: AdminChange::Import, timeout_ms };
+        self.write_as_admin(write).await?.map_err(invalid)
+    }
+
+    /// Answers with the last ID of a service.
+    pub(in crate::node::server) async fn last_id(
         &self,
         identity: &Role,
         peer: String,
         timeout_ms: u64,
-    ) -> Result<(OwnedSemaphorePermit, MachineView), RequestError> {
+    ) -> Result<Reply, RequestError> {
+        let view = self.view(identity, peer, timeout_ms).await?;
+        let id =
+            tokio::task::spawn_blocking(move || view.state().last_id()).await.map_err(|_| RequestError::Stopping)?;
+        let id = id.map_err(|error| invalid(error.to_string()))?;
+        Ok(Reply::Answered { reply: Ok(codec::encode(&id).into()) })
+    }
+
+    fn data_slot(&self) -> Result<OwnedSemaphorePermit, RequestError> {
+        Arc::clone(&self.data_slots).try_acquire_owned().map_err(|_| {
+            invalid(format!("this node serves {MAX_DATA_READS} reads of data already: ask another one, or try again"))
+        })
+    }
+
+    /// Returns a view that has all acknowledged writes, if the client may administer the cluster.
+    async fn view(&self, identity: &Role, peer: String, timeout_ms: u64) -> Result<MachineView, RequestError> {
         if identity.is_node() {
             return Err(RequestError::PermissionDenied { identity: identity.to_string() });
         }
@@ -82,14 +108,19 @@ impl Listener {
         if let Reply::Failed(error) = authorized.await? {
             return Err(error);
         }
-        let slot = Arc::clone(&self.data_slots).try_acquire_owned().map_err(|_| {
-            invalid(format!("this node serves {MAX_DATA_READS} reads of data already: ask another one, or try again"))
-        })?;
         // The sender is dropped if the machine has stopped since, or was replaced.
         let view = self.ask(|reply| Event::View { peer, reply }).await.map_err(|_| RequestError::Overloaded)?;
         let backend = "the cluster runs a backend, which keeps its own data: only a service has tables";
-        Ok((slot, view.ok_or_else(|| invalid(backend.to_owned()))?))
+        view.ok_or_else(|| invalid(backend.to_owned()))
     }
+}
+
+fn check_size(write: &impl serde::Serialize) -> Result<(), RequestError> {
+    let size_bytes = codec::encode(write).len();
+    if size_bytes > MAX_DATA_WRITE_BYTES {
+        return Err(invalid(format!("{size_bytes} bytes are more than the {MAX_DATA_WRITE_BYTES} of one write")));
+    }
+    Ok(())
 }
 
 /// Sends all but the last frame of an answer. Returns that, or `None` if the client has stopped reading.
