@@ -2,6 +2,7 @@
 
 mod changes;
 mod data;
+mod import;
 mod indexes;
 
 use std::sync::Arc;
