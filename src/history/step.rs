@@ -38,6 +38,8 @@ pub(crate) struct Effect {
     pub(crate) views: Option<(View, View)>,
     /// The timers that the entry has written.
     timers: BTreeSet<String>,
+    /// Those that it has run.
+    pub(crate) fired: Vec<String>,
     /// The calls that have crashed, with the causes that only operators may see. Timers make several calls in one entry.
     pub(crate) crashes: Vec<LogRecord>,
     pub(super) at: Moment,
@@ -121,10 +123,6 @@ impl Invocation {
         self.data.is_some() || self.caller.is_host
     }
 
-    pub(crate) fn runs_timers(&self) -> bool {
-        self.caller.is_host && self.function == "(timers)"
-    }
-
     /// The call with its arguments, if it fits the service.
     pub(crate) fn call(&self) -> Option<JsonCall<'_>> {
         JsonCall::decode(self.interface.as_ref()?, self.data.as_ref()?)
@@ -143,7 +141,10 @@ impl Effect {
         let interface = machine.service().map(|service| Arc::clone(service.interface()));
         let crashes = meter.log(LogScope::Replicated).failures_of(applied.position.index);
         let timers = trace.timers().collect();
-        (Self { applied, views: None, timers, crashes, at: machine.moment(), interface }, trace)
+        (
+            Self { applied, views: None, timers, fired: trace.fired.clone(), crashes, at: machine.moment(), interface },
+            trace,
+        )
     }
 
     /// Whether the entry is only the retry of a call, which got the first one's reply.

@@ -48,6 +48,7 @@ impl Service {
                 break;
             }
             let Some(timer) = self.change(&mut changed, |overlay| overlay.take_due_timer(at.time_ms))? else { break };
+            self.trace_fired(&timer.name);
             let event = Invocation::Timer { name: &timer.name, data: &timer.data };
             let (used_fuel, failure) = self.notify(at, event, &mut changed)?;
             fuel += TIMER_FUEL + used_fuel;

@@ -210,12 +210,18 @@ impl Service {
     /// Applies writes to the state.
     pub(super) fn commit(&mut self, writes: Writes, changed: &mut Changed) -> Result<(), Fault> {
         let before_bytes = self.state.written_bytes();
-        if let Some(Trace(traced)) = &mut self.trace {
-            traced.push(writes.clone());
+        if let Some(trace) = &mut self.trace {
+            trace.writes.push(writes.clone());
         }
         changed.apply(writes, &mut self.state)?;
         self.work += self.state.written_bytes() - before_bytes;
         Ok(())
+    }
+
+    pub(super) fn trace_fired(&mut self, timer: &str) {
+        if let Some(trace) = &mut self.trace {
+            trace.fired.push(timer.to_owned());
+        }
     }
 
     pub(super) fn count_fuel(&mut self, fuel: u64) {
@@ -236,10 +242,10 @@ impl Service {
 
     /// Runs an entry that commits more than once, and rolls all of it back if it fails.
     fn atomically<T>(&mut self, run: impl FnOnce(&mut Self) -> Result<T, Fault>) -> Result<T, Fault> {
-        let (before, traced) = (self.state.clone(), self.trace.as_ref().map_or(0, |trace| trace.0.len()));
+        let (before, traced) = (self.state.clone(), self.trace.as_ref().map_or(0, |trace| trace.writes.len()));
         run(self).inspect_err(|_| {
             self.state = before;
-            self.trace.iter_mut().for_each(|trace| trace.0.truncate(traced));
+            self.trace.iter_mut().for_each(|trace| trace.writes.truncate(traced));
         })
     }
 

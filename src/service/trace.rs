@@ -7,11 +7,15 @@ use crate::service::overlay::Writes;
 
 /// What an entry has committed, in order.
 #[derive(Debug, Default)]
-pub struct Trace(pub(super) Vec<Writes>);
+pub struct Trace {
+    pub(super) writes: Vec<Writes>,
+    /// The names of the timers that were run, as opposed to cancelled.
+    pub fired: Vec<String>,
+}
 
 impl Trace {
     /// The names of the timers that were set or removed. The changed keys of an entry do not name them.
     pub fn timers(&self) -> impl Iterator<Item = String> {
-        self.0.iter().flat_map(Writes::timers)
+        self.writes.iter().flat_map(Writes::timers)
     }
 }

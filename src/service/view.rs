@@ -28,7 +28,7 @@ impl View {
     /// # Errors
     /// [`StoreError`] if this node cannot read the state. The view must then be dropped.
     pub fn advance(&mut self, trace: Trace) -> Result<(), StoreError> {
-        trace.0.into_iter().try_for_each(|writes| writes.apply(&mut self.state, drop))
+        trace.writes.into_iter().try_for_each(|writes| writes.apply(&mut self.state, drop))
     }
 
     /// Answers a query, which draws fresh random numbers. `at` is the last entry that the view reflects.

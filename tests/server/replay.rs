@@ -243,7 +243,7 @@ fn gaps_and_damaged_bases_are_worked_around_and_never_hidden() {
 }
 
 /// Saves a build of `seats` in JavaScript with these replacements, and returns its path.
-fn edited_seats(nodes: &Nodes, name: &str, edits: &[(&str, &str)]) -> String {
+pub(crate) fn edited_seats(nodes: &Nodes, name: &str, edits: &[(&str, &str)]) -> String {
     let edited = edits.iter().fold(fs::read_to_string("tests/components/seats.js").unwrap(), |script, (old, new)| {
         assert!(script.contains(old), "{old}");
         script.replace(old, new)

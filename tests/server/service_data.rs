@@ -2,7 +2,9 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::{MAX_WORK, Nodes, runtime};
+use crate::archive::{json, start_with_target};
+use crate::harness::{MAX_WORK, Nodes, runtime, until};
+use crate::replay::edited_seats;
 
 const ROWS: usize = 5_000;
 
@@ -82,4 +84,72 @@ fn data_survives_an_upgrade_an_export_and_an_import() {
     let says_why = |name| nodes.run_ok(&["status", peer, "--as", name]).contains("from version 2 to 1");
     assert_eq!(["admin", "ann"].map(says_why), [true, false]);
     assert!(nodes.run_err(1, &["data", "scan", &copy, "items", "--as", "ann"]).contains("admin access"));
+}
+
+#[test]
+fn old_exports_and_undos_are_converted_and_keep_newer_writes() {
+    let (mut nodes, target) = start_with_target(1);
+    nodes.create("shop", &component("catalog"), &[]);
+    let peer = nodes.peers("shop")[0].to_string();
+    let file = |name: &str| nodes.folder().join(name).to_str().unwrap().to_owned();
+    let [lines, cells, undo] = ["all.jsonl", "deposits.tsv", "undo.jsonl"].map(file);
+    let call = |words: &[&str]| nodes.run_ok(&[&["call", &peer], words].concat());
+    let deposits = || ["1", "2"].map(|id| nodes.run_ok(&["query", &peer, "deposit", id]));
+    nodes.run_ok(&["archive", "on", &peer]);
+    call(&["fill", "1", "2"]);
+    call(&["set-deposit", "1", "3"]);
+    call(&["set-deposit", "2", "4"]);
+    nodes.run_ok(&["data", "export", &peer, &lines]);
+    nodes.run_ok(&["data", "export", &peer, &cells, "--table", "deposits"]);
+    assert!(std::fs::read_to_string(&cells).unwrap().contains("1\t3\t"));
+
+    for id in ["1", "2"] {
+        call(&["remove", "--as", "alice", id]);
+        call(&["set-deposit", "--as", "alice", id, "0"]);
+    }
+    nodes.run_ok(&["upgrade", &peer, "--service", &component("catalog-2")]);
+    nodes.run_ok(&["archive", "status", "--wait", &peer]);
+    let save = ["replay", &target, "--caller", "alice", "--deleted", &undo];
+    let notes = String::from_utf8(nodes.zraft(&save).stderr).unwrap();
+    assert!(notes.contains("also changed 2 rows of deposits"), "{notes}");
+    nodes.run_ok(&[&save[..], &["--changed"]].concat());
+
+    call(&["put", "2", r#"{"name":"newer","group":1,"price":1}"#]);
+    call(&["set-deposit", "2", "9"]);
+    let [_, newer] = deposits();
+    let report = nodes.run_ok(&["data", "import", &peer, &undo]);
+    assert_eq!(report, "imported 2 items, and left out 2 in favor of newer writes");
+    assert_eq!(deposits(), ["300", &newer]);
+
+    nodes.run_ok(&["data", "import", &peer, &lines, "--table", "deposits"]);
+    assert_eq!(deposits(), ["300", "400"]);
+    assert!(nodes.run_ok(&["query", &peer, "get", "2"]).contains("newer"));
+
+    call(&["set-deposit", "2", "9"]);
+    let import = ["data", "import", &peer, &cells, "--table", "deposits"];
+    assert!(nodes.run_err(1, &import).contains("--row-version 1"));
+    nodes.run_ok(&[&import[..], &["--row-version", "1"]].concat());
+    assert_eq!(deposits(), ["300", "400"]);
+}
+
+#[test]
+fn an_undo_has_the_timers_that_a_timer_cancelled_and_no_dropped_field() {
+    let (nodes, target) = start_with_target(1);
+    let peer = nodes.peers("seats")[0].to_string();
+    let cancelling = [
+        ("HOLD_MS=3e4", "HOLD_MS=1"),
+        ("set(id,untilMs,id)", "set(id,untilMs,id);holdEnds.set('due',untilMs,0);holdEnds.set('later',untilMs+1e8,0)"),
+        ("holds.take(id);if(ended)", "holds.take(id);holdEnds.cancel('due');holdEnds.cancel('later');if(ended)"),
+    ];
+    nodes.create("seats", &edited_seats(&nodes, "old.wasm", &cancelling), &[]);
+    nodes.run_ok(&["archive", "on", &peer]);
+    nodes.run_ok(&["call", &peer, "hold", "gig", "7"]);
+    until("the timer has run", || nodes.run_ok(&["data", "timers", &peer]).is_empty());
+    let trimmed = edited_seats(&nodes, "new.wasm", &[("u32,untilMs:t_exports.uint", "u32")]);
+    nodes.run_ok(&["upgrade", &peer, "--service", &trimmed]);
+    nodes.run_ok(&["archive", "status", "--wait", &peer]);
+
+    let saved: Vec<_> = nodes.run_ok(&["replay", &target, "--deleted", "-"]).lines().map(json).collect();
+    assert_eq!(saved[0]["row"], json!({ "event": "gig", "seats": 7 }));
+    assert_eq!(saved[1..].iter().map(|it| &it["timer"]).collect::<Vec<_>>(), ["hold/due", "hold/later"]);
 }

@@ -1,50 +1,79 @@
-//! `zraft replay --deleted`: the rows and timers that calls have deleted, for an import. Those that were written again are
-//! left out, since the import would replace them.
+//! `zraft replay --deleted`: the rows and timers that calls have deleted or changed, for an import that undoes that.
+//!
+//! Those that were written again are left out. The others get a condition, because the archive lags behind the cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
 use super::calls::explain_absence;
-use super::filter::Filter;
+use super::filter::{Filter, Keys};
 use super::moment::progress;
 use crate::cli::output::{Failure, Output, complain};
+use crate::cli::printable::in_line;
 use crate::cli::service_data::export::Exporter;
-use crate::description::Description;
-use crate::history::{Change, Invocation, ItemId, Point, Replay, Span};
-use crate::protocol::DataItem;
+use crate::description::{Description, split_name};
+use crate::history::{Change, Effect, ItemId, Point, Replay, Span};
+use crate::protocol::{Condition, DataItem};
 use crate::service::View;
 
-/// Maximum size of the deleted items, which are kept in memory, in bytes.
+/// Maximum size of the collected items, which are kept in memory, in bytes.
 const MAX_DELETED_BYTES: usize = 2 << 30;
+
+/// Maximum number of items that are remembered only to count them.
+const MAX_UNSAVED_ITEMS: usize = 1_000_000;
 
 #[derive(Default)]
 pub(super) struct DeletedItems {
-    /// Each with the description that the service had then.
-    items: BTreeMap<ItemId, (DataItem, Option<Arc<Description>>)>,
+    /// Whether changed items are saved too.
+    has_changed: bool,
+    items: BTreeMap<ItemId, Saved>,
     size_bytes: usize,
     written_again: usize,
+    /// The other writes of the selected calls.
+    unsaved: BTreeMap<ItemId, Unsaved>,
+}
+
+struct Saved {
+    before: DataItem,
+    /// What the selected calls have left in its place.
+    after: Option<DataItem>,
+    /// The description that the service had when it stored `before`.
+    description: Arc<Description>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Unsaved {
+    Changed,
+    Created,
+    Filtered,
 }
 
 impl DeletedItems {
     /// Collects what the selected calls up to `to` have deleted, and follows those items to the end of the span.
-    pub(super) fn collect(replay: &mut Replay, (span, to): (&Span, Point), filter: &Filter) -> Result<Self, Failure> {
-        let describe = |replay: &Replay| view(replay).map(|view| view.description().cloned().map(Arc::new));
-        let (mut deleted, mut description) = (Self::default(), describe(replay)?);
-        let (first, mut keys, mut progress) = (replay.index().next(), filter.keys(replay.machine()), progress(span));
+    pub(super) fn collect(
+        replay: &mut Replay,
+        (span, to): (&Span, Point),
+        filter: &Filter,
+        has_changed: bool,
+    ) -> Result<Self, Failure> {
+        let describe = |replay: &Replay| view(replay).map(|it| Arc::new(it.description().cloned().unwrap_or_default()));
+        let mut deleted = Self { has_changed, ..Self::default() };
+        let mut description = describe(replay)?;
+        let first = replay.index().next();
+        let mut keys = filter.keys(replay.machine());
+        let mut progress = progress(span);
+
         while let Some(invocation) = replay.upcoming()? {
             let is_selected =
                 invocation.as_ref().is_some_and(|it| to.covers(it.index, it.time_ms) && filter.selects(it));
-            // A timer that has run must not run again.
-            let runs_timers = invocation.as_ref().is_some_and(Invocation::runs_timers);
             let component = replay.machine().component();
-            let step = replay.step(invocation.filter(|_| is_selected || !deleted.items.is_empty()))?;
-            let is_wanted = |id: &ItemId| {
-                let has_run = runs_timers && matches!(id, ItemId::Timer(_));
-                is_selected && !has_run && keys.contains(id) || deleted.items.contains_key(id)
-            };
-            let changes = step.map_or(Ok(Vec::new()), |step| step.effect.changes(&is_wanted))?;
-            changes.into_iter().try_for_each(|change| deleted.add(change, description.clone()))?;
+            match replay.step(invocation.filter(|_| is_selected || !deleted.items.is_empty()))? {
+                Some(step) if is_selected => deleted.add_call(&step.effect, &keys, &description)?,
+                // Even a write of the same value is a newer decision.
+                Some(step) => step.effect.written().for_each(|id| deleted.supersede(&id)),
+                None => {}
+            }
             if component != replay.machine().component() {
                 description = describe(replay)?;
                 filter.refresh(&mut keys, replay.machine());
@@ -52,6 +81,8 @@ impl DeletedItems {
             progress(replay.index());
         }
         drop(progress);
+
+        deleted.report_unsaved();
         if deleted.items.is_empty() && deleted.written_again == 0 {
             let reason = explain_absence(replay, first, filter, keys)?;
             return Err(Failure::absent(format!("no deleted row was found; {reason}")));
@@ -59,14 +90,24 @@ impl DeletedItems {
         Ok(deleted)
     }
 
-    fn add(&mut self, change: Change, description: Option<Arc<Description>>) -> Result<(), Failure> {
-        if let Some((item, _)) = self.items.remove(&change.id) {
-            self.size_bytes -= item.size_bytes();
-            self.written_again += 1;
-        } else if let (Some(item), None) = (change.before, change.after) {
-            self.size_bytes += item.size_bytes();
-            self.items.insert(change.id, (item, description));
+    fn add_call(&mut self, effect: &Effect, keys: &Keys, description: &Arc<Description>) -> Result<(), Failure> {
+        if !effect.written().any(|id| keys.contains(&id)) {
+            return Ok(());
         }
+        // A timer that has run must not run again.
+        let fired: BTreeSet<_> = effect.fired.iter().cloned().map(ItemId::Timer).collect();
+        for id in &fired {
+            self.supersede(id);
+            self.unsaved.remove(id);
+        }
+        for change in effect.changes(&|id| !fired.contains(id))? {
+            if keys.contains(&change.id) {
+                self.add(change, description);
+            } else {
+                self.note(change.id, Unsaved::Filtered);
+            }
+        }
+
         if self.size_bytes <= MAX_DELETED_BYTES {
             return Ok(());
         }
@@ -76,7 +117,66 @@ impl DeletedItems {
         )))
     }
 
-    /// Exports the items that the `latest` state lacks, converted to its versions of the tables.
+    fn add(&mut self, Change { id, before, after }: Change, description: &Arc<Description>) {
+        let saved = match (self.remove(&id), before) {
+            (Some(earlier), _) if self.has_changed => Saved { after, ..earlier },
+            (Some(_), _) => {
+                self.written_again += 1;
+                return;
+            }
+            (None, None) => return self.note(id, Unsaved::Created),
+            // The calls have created it, so it has no earlier value.
+            (None, Some(_)) if after.is_some() && self.unsaved.contains_key(&id) => return,
+            (None, Some(_)) if after.is_some() && !self.has_changed => return self.note(id, Unsaved::Changed),
+            (None, Some(before)) => Saved { before, after, description: Arc::clone(description) },
+        };
+        if self.unsaved.get(&id) == Some(&Unsaved::Created) {
+            self.unsaved.remove(&id);
+        }
+        self.size_bytes += saved.size_bytes();
+        self.items.insert(id, saved);
+    }
+
+    fn remove(&mut self, id: &ItemId) -> Option<Saved> {
+        self.items.remove(id).inspect(|saved| self.size_bytes -= saved.size_bytes())
+    }
+
+    fn supersede(&mut self, id: &ItemId) {
+        self.written_again += usize::from(self.remove(id).is_some());
+    }
+
+    fn note(&mut self, id: ItemId, write: Unsaved) {
+        if self.unsaved.len() < MAX_UNSAVED_ITEMS {
+            self.unsaved.entry(id).or_insert(write);
+        }
+    }
+
+    fn report_unsaved(&self) {
+        let mut counts = BTreeMap::<_, u64>::new();
+        for (id, write) in &self.unsaved {
+            let group = match id {
+                ItemId::Key(key) => split_name(key).map_or(("key", None), |(table, _)| ("row", Some(table))),
+                ItemId::Timer(_) => ("timer", None),
+            };
+            *counts.entry((*write, group)).or_default() += 1;
+        }
+
+        let at_least = if self.unsaved.len() < MAX_UNSAVED_ITEMS { "" } else { "at least " };
+        for ((write, (noun, table)), count) in counts {
+            let (verb, consequence) = match write {
+                Unsaved::Changed => ("changed", "add --changed to save the earlier values too"),
+                Unsaved::Created => ("created", "an import does not undo that"),
+                Unsaved::Filtered => ("wrote", "--table or --key leaves that out"),
+            };
+            let plural = if count == 1 { "" } else { "s" };
+            let table = table.map(|table| format!(" of {}", in_line(table))).unwrap_or_default();
+            complain(format_args!(
+                "note: these calls also {verb} {at_least}{count} {noun}{plural}{table}: {consequence}"
+            ));
+        }
+    }
+
+    /// Exports the items that are in the `latest` state as the calls have left them, converted to its tables.
     pub(super) fn export(
         mut self,
         latest: &Replay,
@@ -84,22 +184,42 @@ impl DeletedItems {
         output: Output,
     ) -> Result<(), Failure> {
         let view = view(latest)?;
-        let mut exporter = Exporter::by_name(file, view.description(), table)?;
-        for (id, (item, description)) in &self.items {
-            if id.read(&view)?.is_some() {
+        let mut exporter = Exporter::of_view(file, &view, table, true)?;
+        let mut current = view.description().cloned().unwrap_or_default();
+        let convert = |item: &DataItem| {
+            let converted = view.convert(latest.machine().moment(), item).map_err(Failure::failed)?;
+            Ok::<_, Failure>(converted.unwrap_or_else(|| item.clone()))
+        };
+
+        for (id, Saved { before, after, description }) in &self.items {
+            // An upgrade can have changed the bytes of a row, and a migration or a call in a gap its value.
+            let stored = id.read(&view)?;
+            let after = after.as_ref().map(convert).transpose()?;
+            if stored.as_ref().map(|it| current.item_to_json(it)) != after.map(|it| current.item_to_json(&it)) {
                 self.written_again += 1;
                 continue;
             }
-            match view.convert(latest.machine().moment(), item).map_err(Failure::failed)? {
-                Some(converted) => exporter.write(view.description(), &converted)?,
-                None => exporter.write(description.as_deref().or(view.description()), item)?,
-            }
+
+            // Later migrations have not seen the item.
+            current.migrations.clone_from(&description.migrations);
+            let converted = convert(before)?;
+            let json = current.item_to_json(&converted);
+            let is_declared = json.get("row").or(json.get("data")).is_some();
+            let (description, item) = if is_declared { (&current, &converted) } else { (&**description, before) };
+            exporter.write_if(description, item, Condition::of(stored.as_ref()))?;
         }
         if self.written_again > 0 {
             let count = self.written_again;
-            complain(format_args!("note: {count} of the deleted items were written again, and are left out"));
+            let verb = if self.has_changed { "deleted or changed" } else { "deleted" };
+            complain(format_args!("note: {count} of the {verb} items were written again, and are left out"));
         }
         exporter.finish(latest.index(), output)
+    }
+}
+
+impl Saved {
+    fn size_bytes(&self) -> usize {
+        self.before.size_bytes() + self.after.as_ref().map_or(0, DataItem::size_bytes)
     }
 }
 

@@ -38,6 +38,9 @@ pub(in crate::cli) struct ReplayCommand {
     /// `zraft data import`; `-` is standard output. Exits 5 if they deleted nothing.
     #[arg(long, value_name = "FILE")]
     deleted: Option<PathBuf>,
+    /// With `--deleted`, also save the earlier values of the rows and timers that the calls changed.
+    #[arg(long, requires = "deleted")]
+    changed: bool,
 
     /// Use the state as of this moment. Alone, it prints which entry that is. [default: latest]
     #[arg(long, value_name = "MOMENT", value_parser = parse_moment, conflicts_with_all = ["from", "to", "with", "deleted"],
@@ -129,7 +132,7 @@ impl ReplayCommand {
         if let Some(file) = &self.deleted {
             span.to = Point::Latest;
             let mut replay = state_at_start(workspace, &span, before)?;
-            let deleted = DeletedItems::collect(&mut replay, (&span, to), &self.filter)?;
+            let deleted = DeletedItems::collect(&mut replay, (&span, to), &self.filter, self.changed)?;
             if span.cut_off().is_some() {
                 complain("note: a gap or a recovery follows, after which only the latest state can be checked");
                 // Two states might not fit in memory.

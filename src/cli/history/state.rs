@@ -45,7 +45,7 @@ pub(super) fn export(replay: &Replay, filter: &Filter, file: &Path, output: Outp
             DataRead::Keys { end: Some([&start[..], &[0]].concat().into()), start, is_reversed: false, limit: 1 }
         }
     };
-    let mut exporter = Exporter::by_name(file, view.description(), filter.table.as_deref())?;
+    let mut exporter = Exporter::of_view(file, &view, filter.table.as_deref(), false)?;
     let (mut progress, mut failure) = (Progress::begin(), None);
     let mut sink = |part| {
         let DataPart::Items(items) = part else { return Ok(()) };

@@ -49,10 +49,6 @@ impl Source {
         Duration::from_millis(self.timeout_ms)
     }
 
-    pub(super) async fn description(&self, client: &Client) -> Result<Option<Description>, Failure> {
-        Ok(self.peers.admin(client).tables(0, self.timeout()).await?.description)
-    }
-
     pub(super) async fn read(&self, client: &Client, read: DataRead) -> Result<DataDownload, Failure> {
         Ok(self.peers.admin(client).read_data(read, self.timeout()).await?)
     }

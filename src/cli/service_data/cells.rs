@@ -3,13 +3,17 @@
 //! A spreadsheet runs a cell that begins with `=`, and turns `007` into 7 and `1-2` into a date. Such text gets an
 //! apostrophe in front, which an import removes again.
 
+use data_encoding::{BASE64, HEXLOWER_PERMISSIVE};
 use serde_json::{Value, json};
 
-use crate::description::{DataType, Table};
-use crate::interface::{listed, quoted};
+use super::csv::Cell;
+use crate::description::{DataType, Table, check_complexity};
+use crate::interface::{MAX_EXACT_INTEGER, listed, quoted};
 
 /// A spreadsheet keeps this many digits of a number.
 const MAX_DIGITS: usize = 15;
+
+const EXPIRES: &str = "$expires_ms";
 
 const MONTHS: [&str; 12] = ["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"];
 
@@ -18,8 +22,20 @@ const MONTHS: [&str; 12] = ["jan", "feb", "mar", "apr", "may", "jun", "jul", "au
 pub(super) struct Columns {
     /// What every item has before its cells are added.
     empty: Value,
-    /// `None` for a column without a name, which must stay empty.
+    /// `None` for a column of the file that is not imported.
     columns: Vec<Option<Column>>,
+    /// The header of a file that is read.
+    names: Vec<String>,
+    dialect: Dialect,
+}
+
+/// How the program that has written a file means its cells.
+#[derive(Clone, Copy, Default)]
+struct Dialect {
+    /// Whether it neither guards nor rounds text, and quotes the empty string.
+    is_verbatim: bool,
+    /// Whether the file began as an export, so that its apostrophes are guards.
+    is_export: bool,
     /// Whether the file comes from a country where a comma marks decimals.
     has_decimal_comma: bool,
 }
@@ -62,8 +78,8 @@ impl Columns {
             DataType::Unit => empty["row"] = Value::Null,
             ty => columns.push(column("$row".to_owned(), ("row", None), ty, true)),
         }
-        columns.push(column("$expires_ms".to_owned(), ("expires_ms", None), &DataType::U64, false));
-        Self { empty, columns, has_decimal_comma: false }
+        columns.push(column(EXPIRES.to_owned(), ("expires_ms", None), &DataType::U64, false));
+        Self { empty, columns, names: Vec::new(), dialect: Dialect::default() }
     }
 
     pub(super) fn of_timers() -> Self {
@@ -73,7 +89,23 @@ impl Columns {
         let data = [column("data", DataType::Any), column("raw_data", DataType::Bytes)];
         let columns =
             [column("timer", DataType::String), column("at_ms", DataType::U64)].into_iter().chain(data).collect();
-        Self { empty: json!({}), columns, has_decimal_comma: false }
+        Self { empty: json!({}), columns, names: Vec::new(), dialect: Dialect::default() }
+    }
+
+    /// Adds the column for the condition of each row.
+    pub(super) fn with_condition(mut self) -> Self {
+        let ty = DataType::Option(Box::new(DataType::String));
+        self.columns.push(Some(Column { name: "$if".to_owned(), place: ("if", None), ty, is_required: false }));
+        self
+    }
+
+    pub(super) fn verbatim(mut self, is_verbatim: bool) -> Self {
+        self.dialect.is_verbatim = is_verbatim;
+        self
+    }
+
+    pub(super) fn table(&self) -> Option<&str> {
+        self.empty["table"].as_str()
     }
 
     pub(super) fn header(&self) -> Vec<String> {
@@ -82,7 +114,7 @@ impl Columns {
 
     pub(super) fn cells(&self, item: &Value) -> Result<Vec<String>, String> {
         if item.get("raw_key").is_some() {
-            return Err("a row does not have the type of its table: use JSON lines, which show its bytes".to_owned());
+            return Err("a row is too large for CSV, or does not have the type of its table: use JSON lines".to_owned());
         }
         let value = |Column { place: (key, part), .. }: &Column| match (item.get(key)?, part) {
             (Value::Array(parts), Some(part)) => parts.get(part.parse::<usize>().ok()?),
@@ -98,37 +130,90 @@ impl Columns {
     }
 
     /// The columns that a header names, in its order.
-    pub(super) fn named(&self, header: &[String], separator: char) -> Result<Self, String> {
+    pub(super) fn named(
+        &self,
+        header: &[Cell],
+        separator: char,
+        is_dropped: impl Fn(&str) -> bool,
+        doubts: &mut Vec<String>,
+    ) -> Result<Self, String> {
         let all: Vec<_> = self.columns.iter().flatten().collect();
-        let names: Vec<_> = header.iter().map(|name| unguarded(name.trim())).collect();
-        let find = |(at, name): (usize, &&str)| match all.iter().find(|column| column.name == *name) {
-            _ if name.is_empty() => Ok(None),
-            _ if names[..at].contains(name) => Err(format!("there are two columns {}", quoted(name))),
-            Some(column) => Ok(Some((*column).clone())),
-            None => {
-                let known = listed(all.iter().map(|column| &column.name));
-                Err(format!("the table has no column {}; the header must name some of: {known}", quoted(name)))
+        let names: Vec<_> = header.iter().map(|cell| name_in(cell).to_owned()).collect();
+        let mut columns = Vec::<Option<Column>>::new();
+        let mut missing = all.clone();
+        let mut unknown = Vec::new();
+        for name in &names {
+            let column = find_spelled(&all, |column| &column.name, name).copied();
+            match column {
+                Some(column) => {
+                    let position = missing.iter().position(|it| it.name == column.name);
+                    missing.remove(position.ok_or_else(|| format!("there are two columns {}", quoted(&column.name)))?);
+                }
+                None if name.is_empty() || is_dropped(name) => {}
+                None => unknown.push(name),
             }
-        };
-        let columns = names.iter().enumerate().map(find).collect::<Result<_, _>>()?;
-        match all.iter().find(|column| column.is_required && !names.contains(&&*column.name)) {
-            Some(missing) => Err(format!("the header lacks the column {}", missing.name)),
-            None => Ok(Self { empty: self.empty.clone(), columns, has_decimal_comma: separator == ';' }),
+            columns.push(column.cloned());
         }
+
+        // An unknown name might be a misspelling of a missing one.
+        missing.retain(|column| matches!(column.place.0, "key" | "row"));
+        let is_suspect = |name: &str| !missing.is_empty() || name.starts_with('$') || folded(name) == "expiresms";
+        if let Some(name) = unknown.iter().find(|name| is_suspect(name)) {
+            return Err(format!(
+                "the table has no column {}: leave it out with --drop TABLE.COLUMN, or name one of: {}",
+                quoted(name),
+                listed(all.iter().map(|column| &column.name))
+            ));
+        }
+        if let Some(column) = missing.iter().find(|column| column.is_required) {
+            return Err(format!("the header lacks the column {}", column.name));
+        }
+        if !unknown.is_empty() {
+            let unknown = listed(unknown.iter().map(|name| quoted(name)));
+            doubts.push(format!("the table lacks these columns, which are left out: {unknown}"));
+        }
+        if !missing.is_empty() {
+            let missing = listed(missing.iter().map(|column| &column.name));
+            doubts.push(format!("the file lacks these fields, which are reset in each imported row: {missing}"));
+        }
+
+        let is_export = names.iter().any(|name| name == EXPIRES);
+        let dialect = Dialect { is_export, has_decimal_comma: separator == ';', ..self.dialect };
+        Ok(Self { empty: self.empty.clone(), columns, names, dialect })
     }
 
-    /// The item of a record, for [`Description::item_from_json`](crate::description::Description::item_from_json).
-    pub(super) fn item(&self, cells: &[String]) -> Result<Value, String> {
-        let named = self.columns.iter().rposition(Option::is_some).map_or(0, |last| last + 1);
-        let is_stray =
-            |(at, cell): (usize, &String)| !cell.is_empty() && !matches!(self.columns.get(at), Some(Some(_)));
-        if cells.len() < named || cells.iter().enumerate().any(is_stray) {
-            return Err(format!("it has {} cells, but the header names {named} columns", cells.len()));
+    fn check_shape(&self, cells: &[Cell], doubts: &mut Vec<String>) -> Result<(), String> {
+        let named = self.names.iter().rposition(|name| !name.is_empty()).map_or(0, |last| last + 1);
+        if !(named..=self.names.len()).contains(&cells.len()) {
+            let advice =
+                if cells.len() < named { "" } else { ": put quotes around a cell that contains the separator" };
+            return Err(format!("it has {} cells, but the header has {}{advice}", cells.len(), self.names.len()));
         }
+        if cells.iter().zip(&self.names).all(|(cell, name)| name_in(cell) == name) {
+            return Err("it repeats the header: remove it, or import each file by itself".to_owned());
+        }
+
+        for (at, Cell { text, .. }) in cells.iter().enumerate().filter(|(at, _)| self.names[*at].is_empty()) {
+            if at == 0 && text.parse::<u64>().is_ok() {
+                doubts.push("the first column has no name, so it is taken for row numbers and left out".to_owned());
+            } else if !text.is_empty() {
+                return Err(format!("column {} has a value, but no name in the header", at + 1));
+            }
+        }
+
+        let is_json = |column: &Option<Column>| column.as_ref().is_some_and(|column| !column.is_text());
+        let json = self.columns.iter().zip(cells).filter(|(column, _)| is_json(column)).map(|(_, cell)| &*cell.text);
+        check_complexity(json).map_err(|error| error.to_string())
+    }
+
+    /// The item of a record, as a line of JSON has it.
+    pub(super) fn item(&self, cells: &[Cell], doubts: &mut Vec<String>) -> Result<Value, String> {
+        self.check_shape(cells, doubts)?;
         let mut item = self.empty.clone();
         for (column, cell) in self.columns.iter().zip(cells).filter_map(|(column, cell)| Some((column.as_ref()?, cell)))
         {
-            let value = column.value(cell, self.has_decimal_comma);
+            doubts.extend(column.doubt(cell, self.dialect).map(|doubt| format!("column {}: {doubt}", column.name)));
+            let value = column.value(cell, self.dialect);
             let Some(value) = value.map_err(|reason| format!("column {}: {reason}", column.name))? else { continue };
             match (&mut item[column.place.0], &column.place.1) {
                 (Value::Array(parts), Some(part)) => parts[part.parse::<usize>().expect("it is a position")] = value,
@@ -164,36 +249,109 @@ impl Column {
         }
     }
 
-    /// Returns `None` if the column's default applies.
-    fn value(&self, cell: &str, has_decimal_comma: bool) -> Result<Option<Value>, String> {
-        let (ty, is_optional) = self.plain_type();
-        let is_text = matches!(ty, DataType::String | DataType::Char) || ty.is_bytes();
-        let text = if is_text { unguarded(cell) } else { unguarded(cell.trim()) };
-        Ok(Some(match ty {
-            _ if is_optional && (cell.is_empty() || !is_text && text.is_empty()) => Value::Null,
-            DataType::String if is_rounded(cell) => {
-                return Err(format!(
-                    "{cell} looks like a number that a spreadsheet has rounded: if it is text, write '{cell}"
-                ));
+    fn is_text(&self) -> bool {
+        let (ty, _) = self.plain_type();
+        matches!(ty, DataType::String | DataType::Char) || ty.is_bytes()
+    }
+
+    /// How the author of a cell might have meant it otherwise than it is read.
+    fn doubt(&self, Cell { text, is_quoted }: &Cell, dialect: Dialect) -> Option<&'static str> {
+        let (_, is_optional) = self.plain_type();
+        Some(match &**text {
+            _ if !self.is_text() => return None,
+            "\\N" | "NULL" if is_optional && !is_quoted => {
+                "\\N and NULL are read as text: for none, leave the cell empty"
             }
-            _ if is_text => json!(text),
-            _ if text.is_empty() && self.is_required => return Err(format!("it is empty; expected {ty}")),
-            _ if text.is_empty() => return Ok(None),
-            DataType::Bool if text.eq_ignore_ascii_case("true") || text == "1" => json!(true),
-            DataType::Bool if text.eq_ignore_ascii_case("false") || text == "0" => json!(false),
+            _ if dialect.is_verbatim => return None,
+            "" if *is_quoted && is_optional => "\"\" is read as none: if it is the empty string, pass --verbatim",
+            _ if !is_quoted && text.starts_with(' ') => {
+                "a space after the separator is kept, and so are quotes after it"
+            }
+            _ if !dialect.is_export && unguarded(text) != text => {
+                "a leading apostrophe is removed: if it is part of the text, pass --verbatim"
+            }
+            _ => return None,
+        })
+    }
+
+    /// Returns `None` if the column's default applies.
+    fn value(&self, cell: &Cell, dialect: Dialect) -> Result<Option<Value>, String> {
+        if self.is_text() {
+            return self.text(cell, dialect).map(Some);
+        }
+        let (ty, is_optional) = self.plain_type();
+        let text = unguarded(cell.text.trim());
+        let is_any_of = |words: [&str; 3]| words.iter().any(|word| text.eq_ignore_ascii_case(word));
+        Ok(Some(match ty {
+            _ if text.is_empty() && is_optional => Value::Null,
+            _ if text.is_empty() && !self.is_required => return Ok(None),
+            DataType::List(_) | DataType::Map(..) if text.is_empty() => json!([]),
+            _ if text.is_empty() => return Err(format!("it is empty; expected {ty}")),
+            DataType::Bool if is_any_of(["true", "t", "1"]) => json!(true),
+            DataType::Bool if is_any_of(["false", "f", "0"]) => json!(false),
             DataType::Bool => return Err(format!("expected true or false, but got {}", quoted(text))),
-            DataType::F32 | DataType::F64 => float(text, has_decimal_comma)?,
-            DataType::Variant(_) if !text.starts_with('{') => json!(text),
+            DataType::F32 | DataType::F64 => float(text, dialect.has_decimal_comma)?,
+            DataType::Variant(cases) if !text.starts_with('{') => {
+                json!(find_spelled(cases, |case| &case.name, text).map_or(text, |case| &case.name))
+            }
             _ if ty.is_integer() => integer(text)?,
-            _ => serde_json::from_str(text).map_err(|error| format!("expected {ty} in JSON: {error}"))?,
+            _ => serde_json::from_str(text).map_err(|error| {
+                format!("expected {ty} in JSON, as from to_json in PostgreSQL or json.dumps in Python: {error}")
+            })?,
         }))
     }
+
+    fn text(&self, Cell { text, is_quoted }: &Cell, dialect: Dialect) -> Result<Value, String> {
+        let (ty, is_optional) = self.plain_type();
+        let is_missing = text.is_empty() && !(*is_quoted && dialect.is_verbatim);
+        // PostgreSQL's form of bytes.
+        let hex = text.strip_prefix("\\x").filter(|_| ty.is_bytes());
+        match hex.and_then(|hex| HEXLOWER_PERMISSIVE.decode(hex.as_bytes()).ok()) {
+            Some(bytes) => Ok(json!(BASE64.encode(&bytes))),
+            None if is_missing && is_optional => Ok(Value::Null),
+            None if is_missing && self.place.0 == "key" => {
+                Err("it is empty: if the key is the empty string, write ', or \"\" with --verbatim".to_owned())
+            }
+            None if dialect.is_verbatim => Ok(json!(text)),
+            None if *ty == DataType::String && is_rounded(text) => {
+                Err(format!("{text} looks like a number that a spreadsheet has rounded: if it is text, write '{text}"))
+            }
+            None => Ok(json!(unguarded(text))),
+        }
+    }
+}
+
+/// The name in a cell of a header. That of a file which was appended to another still has its byte order mark.
+fn name_in(cell: &Cell) -> &str {
+    unguarded(cell.text.trim_start_matches('\u{feff}').trim())
+}
+
+/// Finds the candidate with this name, or else the only one that is spelled alike, as `is_paid` is for `isPaid`.
+fn find_spelled<'a, T>(candidates: &'a [T], name_of: impl Fn(&T) -> &str, name: &str) -> Option<&'a T> {
+    candidates.iter().find(|it| name_of(it) == name).or_else(|| {
+        let name = folded(name);
+        let mut alike = candidates.iter().filter(|it| !name.is_empty() && folded(name_of(it)) == name);
+        alike.next().filter(|_| alike.next().is_none())
+    })
+}
+
+fn folded(name: &str) -> String {
+    name.to_lowercase().replace(['-', '_', ' '], "")
 }
 
 fn integer(text: &str) -> Result<Value, String> {
     let digits = text.strip_prefix(['-', '+']).unwrap_or(text);
     if digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return Ok(text.parse::<u64>().map_or_else(|_| json!(text), |number| json!(number)));
+    }
+    // pandas turns a column with a missing value into floats. Three zeros could be thousands.
+    if let Some((whole, "0" | "00")) = text.split_once(['.', ','])
+        && let Ok(number) = whole.parse::<i64>()
+    {
+        if number.unsigned_abs() > MAX_EXACT_INTEGER {
+            return Err(format!("{text} was saved as a float, which may have rounded it: save the column as integers"));
+        }
+        return Ok(json!(number));
     }
     let cause = match text.contains(['e', 'E']) && text.replace(',', ".").parse::<f64>().is_ok() {
         true => "a spreadsheet has rounded it: format the column as text, and enter the number again",
@@ -211,12 +369,18 @@ fn is_rounded(text: &str) -> bool {
 }
 
 fn float(text: &str, has_decimal_comma: bool) -> Result<Value, String> {
-    let is_ambiguous = has_decimal_comma && text.rsplit_once('.').is_some_and(|(_, decimals)| decimals.len() == 3);
+    let is_grouped =
+        |(whole, rest): (&str, &str)| (1..=3).contains(&whole.len()) && !whole.starts_with('0') && rest.len() == 3;
+    let is_ambiguous = has_decimal_comma && text.trim_start_matches(['-', '+']).split_once('.').is_some_and(is_grouped);
     let plain = if has_decimal_comma { text.replace(',', ".") } else { text.to_owned() };
     match plain.parse::<f64>() {
         Ok(_) if is_ambiguous => Err(format!("the dot in {text} might separate thousands: mark decimals with a comma")),
         Ok(number) if number.is_finite() => Ok(json!(number)),
-        _ if ["NaN", "Infinity", "-Infinity"].contains(&text) => Ok(json!(text)),
+        Ok(number) if number.is_nan() => Ok(json!("NaN")),
+        // With digits, it has overflowed.
+        Ok(number) if !text.contains(|it: char| it.is_ascii_digit()) => {
+            Ok(json!(if number > 0.0 { "Infinity" } else { "-Infinity" }))
+        }
         _ => {
             let mark = if has_decimal_comma { "comma" } else { "dot" };
             Err(format!(

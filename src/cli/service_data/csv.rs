@@ -5,14 +5,24 @@
 
 use std::io::Read;
 
-use super::lines::{Lines, MAX_LINE_BYTES};
+use super::lines::Lines;
+use crate::description::MAX_LINE_BYTES;
 
 const SEPARATORS: [char; 3] = [',', ';', '\t'];
 
+/// Maximum number of cells in a record, which is that of Excel.
+const MAX_CELLS: usize = 16_384;
+
+#[derive(Default)]
+pub(super) struct Cell {
+    pub(super) text: String,
+    pub(super) is_quoted: bool,
+}
+
 /// Appends a record. It also quotes what a spreadsheet with another separator would split.
-pub(super) fn write_record(cells: &[String], out: &mut String) {
+pub(super) fn write_record(cells: &[String], separator: char, out: &mut String) {
     for (at, cell) in cells.iter().enumerate() {
-        out.extend((at > 0).then_some(','));
+        out.extend((at > 0).then_some(separator));
         match cell.contains(SEPARATORS) || cell.contains(['"', '\r', '\n']) || cell.trim() != cell {
             true => out.extend(["\"", &cell.replace('"', "\"\""), "\""]),
             false => out.push_str(cell),
@@ -22,7 +32,7 @@ pub(super) fn write_record(cells: &[String], out: &mut String) {
 }
 
 /// Reads the header, and returns it with the separator that it uses.
-pub(super) fn read_header(lines: &mut Lines<impl Read>) -> Result<(Vec<String>, char), String> {
+pub(super) fn read_header(lines: &mut Lines<impl Read>) -> Result<(Vec<Cell>, char), String> {
     let mut stated = None;
     loop {
         let line = lines.next()?.ok_or("the file is empty: it needs a header with the names of the columns")?;
@@ -37,7 +47,11 @@ pub(super) fn read_header(lines: &mut Lines<impl Read>) -> Result<(Vec<String>, 
 }
 
 /// Parses the record that begins with `line`, and continues in `lines` while a quote is open.
-pub(super) fn read_record(line: String, separator: char, lines: &mut Lines<impl Read>) -> Result<Vec<String>, String> {
+pub(super) fn read_record(
+    mut line: String,
+    separator: char,
+    lines: &mut Lines<impl Read>,
+) -> Result<Vec<Cell>, String> {
     #[derive(Clone, Copy, PartialEq)]
     enum State {
         Start,
@@ -45,17 +59,24 @@ pub(super) fn read_record(line: String, separator: char, lines: &mut Lines<impl 
         Quoted,
         AfterQuote,
     }
-    let (mut cells, mut cell, mut state, mut line, mut bytes) = (Vec::new(), String::new(), State::Start, line, 0);
+    let mut cells = Vec::new();
+    let mut cell = Cell::default();
+    let mut state = State::Start;
+    let mut bytes = 0;
     loop {
         for char in line.chars() {
             state = match (state, char) {
-                (State::Start, '"') => State::Quoted,
+                (State::Start, '"') => {
+                    cell.is_quoted = true;
+                    State::Quoted
+                }
                 (State::Quoted, '"') => State::AfterQuote,
                 (State::Quoted, _) | (State::AfterQuote, '"') => {
-                    cell.push(char);
+                    cell.text.push(char);
                     State::Quoted
                 }
                 (_, '\r' | '\n') => break,
+                _ if cells.len() >= MAX_CELLS => return Err(format!("it has more than {MAX_CELLS} cells")),
                 _ if char == separator => {
                     cells.push(std::mem::take(&mut cell));
                     State::Start
@@ -65,7 +86,7 @@ pub(super) fn read_record(line: String, separator: char, lines: &mut Lines<impl 
                     return Err(format!("text follows the closing quote in column {column}: double a quote in a cell"));
                 }
                 _ => {
-                    cell.push(char);
+                    cell.text.push(char);
                     State::Plain
                 }
             };

@@ -3,8 +3,7 @@
 
 use std::io::{self, BufRead as _, BufReader, Chain, Cursor, Read};
 
-/// Maximum size of a line or a record, in bytes. The largest row fits, even if JSON escapes all of it.
-pub(super) const MAX_LINE_BYTES: usize = 16 << 20;
+use crate::description::MAX_LINE_BYTES;
 
 pub(super) struct Lines<R> {
     reader: BufReader<Chain<Cursor<Vec<u8>>, R>>,

@@ -1,11 +1,14 @@
 //! `zraft data`: shows, exports and imports the rows and timers of a service.
 
 pub(super) mod arguments;
+mod batches;
 mod cells;
 mod csv;
 pub(super) mod export;
 mod import;
+mod items;
 mod lines;
+mod metadata;
 mod read;
 #[cfg(test)]
 mod tests;

@@ -188,7 +188,9 @@ impl Export {
             (None, Format::Jsonl) => (None, self.source.read(&client, DataRead::All).await?),
             (None, Format::Csv) => return Err(Failure::usage(CSV_NEEDS_TABLE)),
         };
-        let mut exporter = Exporter::new(&self.file, columns)?;
+        // It is read after the state, so it covers all IDs in that.
+        let last_id = self.source.peers.admin(&client).last_id(self.source.timeout()).await?;
+        let mut exporter = Exporter::new(&self.file, columns, last_id)?;
         let (index, mut progress) = (download.index(), Progress::begin());
         // Returning removes the unfinished file. Standard output can block, so signals must stay able to end that.
         let mut signals = exporter.writer.is_file().then(Signals::listen_with_hangup).transpose()?;

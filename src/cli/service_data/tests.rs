@@ -1,13 +1,17 @@
 //! Files as exports write them, and as spreadsheets save them.
 
+mod batches;
+
+use futures_util::FutureExt as _;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use super::arguments::Format;
 use super::cells::Columns;
 use super::csv;
-use super::import::{Items, Mistake};
-use crate::description::Description;
+use super::import::check;
+use super::items::{Items, Layout, Mistake, Options};
+use crate::description::{Description, Marks};
 
 fn description() -> Description {
     let fields = json!([
@@ -22,15 +26,27 @@ fn description() -> Description {
 }
 
 fn read(file: &[u8], format: Format) -> Result<Vec<Value>, Mistake> {
+    read_with(file, format, &Options::default()).map(|(items, _)| items)
+}
+
+/// Returns the items and the warnings.
+fn read_with(file: &[u8], format: Format, options: &Options) -> Result<(Vec<Value>, Vec<String>), Mistake> {
     let description = description();
-    let mut items = Items::new(file, format, &description, description.table("t"))?;
-    std::iter::from_fn(|| items.next().transpose()).map(|item| Ok(description.item_to_json(&item?.1))).collect()
+    let layout = match format {
+        Format::Csv => Layout::Csv(&description.tables[0], Marks::default()),
+        Format::Jsonl => Layout::of_lines(file, &description.tables[0]).now_or_never().unwrap().unwrap(),
+    };
+    let open = || Items::new(file, layout.clone(), &description, options);
+    let checked = check(open()?, format == Format::Csv, file.len() as u64, 10).now_or_never().unwrap()?;
+    let mut items = open()?;
+    let items = std::iter::from_fn(|| items.next().unwrap()).map(|(_, it)| description.item_to_json(&it.item));
+    Ok((items.collect(), checked.warnings))
 }
 
 fn write(items: &[Value]) -> String {
     let (columns, mut file) = (Columns::of_table(&description().tables[0]), String::new());
-    csv::write_record(&columns.header(), &mut file);
-    items.iter().for_each(|item| csv::write_record(&columns.cells(item).unwrap(), &mut file));
+    csv::write_record(&columns.header(), ',', &mut file);
+    items.iter().for_each(|item| csv::write_record(&columns.cells(item).unwrap(), ',', &mut file));
     file
 }
 
@@ -74,7 +90,15 @@ fn csv_is_read_as_spreadsheets_save_it() {
 fn a_file_that_cannot_be_read_right_is_refused_with_its_line_and_cause() {
     let header = "$key.0,$key.1,name,price\n";
     let with_header = |rest: &[u8]| [header.as_bytes(), rest].concat();
-    let cases: [(Vec<u8>, u64, &str); 15] = [
+    let cases: [(Vec<u8>, u64, &str); 23] = [
+        (with_header(b"a,1,x,1,\n"), 2, "it has 5 cells"),
+        (with_header(b",1,x,1\n"), 2, "$key.0: it is empty"),
+        (with_header(format!("a,1,x,1\n\u{feff}{header}").as_bytes()), 3, "repeats the header"),
+        (with_header(b"a,9007199254740992.0,x,1\n"), 2, "may have rounded it"),
+        (with_header(b"a,12.000,x,1\n"), 2, "without separators"),
+        (b"$key.0,$key.1,name,\na,1,x,y\n".to_vec(), 2, "column 4 has a value, but no name"),
+        (b"$key.0,$key.1,name,prize\n".to_vec(), 1, "no column \"prize\""),
+        (vec![b','; 20_000], 1, "more than 16384 cells"),
         (Vec::new(), 1, "is empty"),
         (b"PK\x03\x04".to_vec(), 1, "workbook"),
         (b"a,1,x\n".to_vec(), 1, "no column \"a\""),
@@ -116,6 +140,80 @@ fn exported_text_stays_text_in_a_spreadsheet() {
     assert!(
         write(&[item(("k", 1 << 52), "plain", None, -1.0)]).ends_with("k,'4503599627370496,plain,,-1.0,false,[],\n")
     );
+}
+
+const HEADER: &str = "$key.0,$key.1,name,note,price,sold,tags";
+
+#[test]
+fn doubtful_cells_cause_a_warning() {
+    let read = |row: &str, verbatim| {
+        read_with(format!("{HEADER}\n{row}").as_bytes(), Format::Csv, &Options { verbatim, ..Options::default() })
+            .unwrap()
+    };
+    let cases = [
+        ("a,1, \"x\",,,,", "line 2: column name: a space"),
+        ("a,1,x,\"\",,,", "is read as none"),
+        ("a,1,x,\\N,,,", "are read as text"),
+        ("a,1,'90s,,,,", "apostrophe is removed"),
+        ("a,11,x,,,,", "keys up to 11, and the cluster is at index 10"),
+        ("a,9007199254740992,x,,,,", "beyond 2^53"),
+    ];
+    for (row, doubt) in cases {
+        let (_, warnings) = read(row, false);
+        assert!(matches!(&warnings[..], [warning] if warning.contains(doubt)), "{row}: {warnings:?}");
+    }
+    assert_eq!(read("a,1,'90s,\"\",,,", true), (vec![item(("a", 1), "'90s", Some(""), 0.0)], Vec::new()));
+
+    let exported = write(&[item(("", 1), " 007", Some(""), 0.0)]);
+    assert!(read_with(exported.as_bytes(), Format::Csv, &Options::default()).unwrap().1.is_empty());
+}
+
+#[test]
+fn csv_is_read_as_pandas_and_postgresql_write_it() {
+    let files = [
+        format!(",{HEADER}\n0,a,2.0,x,,0.125,False,[]"),
+        format!("{},created_at\na,2,x,,0.125,f,,2026-01-01", HEADER.to_uppercase()),
+        format!("{HEADER}\na,2,x,,0.125,0,").replace(',', ";"),
+    ];
+    for file in files {
+        assert_eq!(read(file.as_bytes(), Format::Csv).unwrap(), [item(("a", 2), "x", None, 0.125)], "{file}");
+    }
+}
+
+#[test]
+fn names_can_be_spelled_as_in_the_code() {
+    let fields = json!([
+        { "name": "is_paid", "type": "bool" },
+        { "name": "state", "type": { "variant": [{ "name": "InStock" }] } },
+        { "name": "tags", "type": { "list": "string" } },
+        { "name": "hash", "type": "bytes" },
+    ]);
+    let tables = json!({ "tables": [{ "name": "t", "key": "u8", "row": { "record": fields } }] });
+    let description = Description::parse(&tables.to_string()).unwrap();
+    let file = b"$key,isPaid,state,tags,hash\n1,t,in-stock,,\\x0102";
+    let layout = Layout::Csv(&description.tables[0], Marks::default());
+    let (_, read) = Items::new(&file[..], layout, &description, &Options::default()).unwrap().next().unwrap().unwrap();
+    let expected = json!({ "is_paid": true, "state": "InStock", "tags": [], "hash": "AQI=" });
+    assert_eq!(description.item_to_json(&read.item)["row"], expected);
+}
+
+#[test]
+fn a_table_is_selected_among_several_and_renamed_if_alone() {
+    let own = item(("a", 1), "own", None, 0.0);
+    let renamed = item(("a", 1), "other", None, 0.0);
+    let other = renamed.to_string().replace("\"t\"", "\"other\"");
+    assert_eq!(read(format!("{other}\n{own}\n{other}").as_bytes(), Format::Jsonl).unwrap(), [own]);
+
+    let (items, warnings) =
+        read_with(format!("{other}\n{other}").as_bytes(), Format::Jsonl, &Options::default()).unwrap();
+    assert_eq!(items, [renamed.clone(), renamed]);
+    assert!(warnings[0].contains("same key as line 1") && warnings[1].contains("go into the table t"), "{warnings:?}");
+}
+
+#[test]
+fn a_line_of_too_many_values_is_refused_before_it_is_parsed() {
+    let line = format!("[{}0]", r#"{"":0},"#.repeat(400_000));
+    assert!(read(line.as_bytes(), Format::Jsonl).unwrap_err().reason.contains("more values"));
 }
 
 proptest! {

@@ -18,6 +18,7 @@ pub(super) struct Writer {
     target: Target,
     /// `None` for JSON lines.
     columns: Option<Columns>,
+    separator: char,
     buffer: String,
 }
 
@@ -31,10 +32,11 @@ enum Target {
 
 impl Writer {
     pub(super) fn to_standard_output(columns: Option<Columns>) -> Self {
-        Self::new(Target::StandardOutput, columns, "")
+        Self::new(Target::StandardOutput, columns, ',', "")
     }
 
     pub(super) fn to_file(path: &Path, columns: Option<Columns>) -> Result<Self, Failure> {
+        let separator = if path.extension().is_some_and(|it| it.eq_ignore_ascii_case("tsv")) { '\t' } else { ',' };
         // Keep a symbolic link, and replace the file that it points to.
         let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
         if path.exists() && !path.is_file() {
@@ -42,15 +44,15 @@ impl Writer {
         }
         // Without a byte order mark, Excel does not read CSV as UTF-8.
         let start = if columns.is_some() { "\u{feff}" } else { "" };
-        Ok(Self::new(Target::File(Box::new(BackupFile::create(&path)?)), columns, start))
+        Ok(Self::new(Target::File(Box::new(BackupFile::create(&path)?)), columns, separator, start))
     }
 
-    fn new(target: Target, columns: Option<Columns>, start: &str) -> Self {
+    fn new(target: Target, columns: Option<Columns>, separator: char, start: &str) -> Self {
         let mut buffer = start.to_owned();
         if let Some(columns) = &columns {
-            csv::write_record(&columns.header(), &mut buffer);
+            csv::write_record(&columns.header(), separator, &mut buffer);
         }
-        Self { target, columns, buffer }
+        Self { target, columns, separator, buffer }
     }
 
     pub(super) fn is_open(&self) -> bool {
@@ -67,7 +69,9 @@ impl Writer {
 
     pub(super) fn write(&mut self, item: &Value) -> Result<(), Failure> {
         match &self.columns {
-            Some(columns) => csv::write_record(&columns.cells(item).map_err(Failure::failed)?, &mut self.buffer),
+            Some(columns) => {
+                csv::write_record(&columns.cells(item).map_err(Failure::failed)?, self.separator, &mut self.buffer)
+            }
             None => self.buffer.extend([&item.to_string(), "\n"]),
         }
         if self.buffer.len() >= BUFFER_BYTES { self.flush() } else { Ok(()) }
