@@ -51,6 +51,10 @@ impl Machine {
         }
         self.level = self.level.max(FeatureLevel::SETTINGS);
         self.instance.set_level(self.level);
+        if let Some(setting) = changes.iter().find(|setting| setting.level() > self.level) {
+            let name = setting.name();
+            return Err(format!("{name} needs a higher feature level than the backup has: set it after the restore"));
+        }
         match self.change_settings(self.moment(), changes, Budget::Configured, components) {
             Ok(Outcome::SettingsNotChanged(reason)) => Err(reason),
             Ok(_) => Ok(()),
