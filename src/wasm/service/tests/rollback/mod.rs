@@ -14,7 +14,7 @@ use rand_chacha::ChaCha12Rng;
 use super::*;
 use crate::feature_level::FeatureLevel;
 use crate::interface::Value;
-use crate::machine::{Budget, Moment};
+use crate::machine::{Budget, Moment, Seed};
 use crate::service::{CallContext, Invocation, KeyRange, Order, Page, Returned, State, Transaction};
 use crate::settings::Budgets;
 use crate::types::{ClusterId, Digest};
@@ -105,7 +105,7 @@ fn observe(
     let budgets = Budgets { apply_fuel: fuel, query_fuel: fuel, chunk_fuel: fuel, ..Budgets::default() };
     let functions = service.functions(ClusterId((index % 3).into()), budgets, Arc::clone(meter));
     let (at, config) = (Moment { index, time_ms: index }, Bytes::from(format!("the config at {index}")));
-    let context = CallContext { at, config, level, ..CallContext::default() };
+    let context = CallContext { at, config, level, seed: Some(Seed::FIXED), ..CallContext::default() };
     let transaction = match is_query {
         true => Transaction::query(State::default(), context.clone()),
         false => Transaction::command(State::default(), context.clone(), None, u64::MAX),
