@@ -1,10 +1,11 @@
 //! Decides when a service's changes are committed to its database, and switches to the new checkpoint afterwards.
 //!
 //! The replica asks for a snapshot when the log has grown. A short log can change a lot, so the host also asks for one
-//! when many changes have accumulated. If changes arrive faster than they are committed, or commits fail, the replica
-//! holds further entries back.
+//! when many changes have accumulated, or a restart would take long to replay the entries. If changes arrive faster than
+//! they are committed, or commits fail, the replica holds further entries back.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::machine::Machine;
 use crate::node::service_state::{checkpoint_header, drop_elsewhere};
@@ -18,6 +19,10 @@ use crate::service::Base;
 /// A checkpoint is due after this many bytes of changes, however short the log is.
 pub(in crate::node) const MAX_CHANGES_BYTES: u64 = 64 << 20;
 
+/// A checkpoint is due once entries have taken this much CPU time, even if they have changed nothing. Unit tests must
+/// not depend on their speed.
+const MAX_REPLAY_TIME: Duration = if cfg!(test) { Duration::MAX } else { Duration::from_secs(1) };
+
 /// Entries wait for a commit once the changes, including those being committed, take this much memory. This also bounds
 /// the size of a commit, and therefore the wait.
 const MAX_MEMORY_BYTES: u64 = 144 << 20;
@@ -29,6 +34,10 @@ pub(in crate::node::workers) struct Checkpoints {
     has_asked: bool,
     /// Whether the replica was told to hold entries back.
     is_full: bool,
+    /// The CPU time of the entries since the last commit began.
+    pub(super) replay_time: Duration,
+    /// [`MAX_REPLAY_TIME`], except in tests.
+    pub(in crate::node::workers) due_time: Duration,
     /// [`MAX_CHANGES_BYTES`], except in tests.
     pub(in crate::node::workers) due_bytes: u64,
     /// [`MAX_MEMORY_BYTES`], except in tests.
@@ -41,6 +50,8 @@ impl Default for Checkpoints {
             is_committing: false,
             has_asked: false,
             is_full: false,
+            replay_time: Duration::ZERO,
+            due_time: MAX_REPLAY_TIME,
             due_bytes: MAX_CHANGES_BYTES,
             max_bytes: MAX_MEMORY_BYTES,
         }
@@ -53,6 +64,7 @@ impl Checkpoints {
         let Some(task) = freeze(common, meta) else { return common.events.push(MachineEvent::SnapshotDeclined) };
         self.is_committing = true;
         self.has_asked = false;
+        self.replay_time = Duration::ZERO;
         common.tasks.snapshot = Some(SnapshotTask::Commit(Box::new(task)));
     }
 
@@ -67,11 +79,12 @@ impl Checkpoints {
         }
     }
 
-    /// Asks the replica for a snapshot, or to hold entries back, as the size of the changes requires.
+    /// Asks the replica for a snapshot, or to hold entries back, as the changes and their cost require.
     pub(super) fn report(&mut self, common: &Common, events: &mut Vec<MachineEvent>) {
         let state = common.machine().and_then(Machine::service).map(|service| service.state());
         let (written_bytes, memory_bytes) = state.map_or((0, 0), |state| (state.written_bytes(), state.memory_bytes()));
-        if !self.has_asked && !self.is_committing && written_bytes.max(memory_bytes) > self.due_bytes {
+        let is_due = written_bytes.max(memory_bytes) > self.due_bytes || self.replay_time > self.due_time;
+        if is_due && !self.has_asked && !self.is_committing {
             self.has_asked = true;
             events.push(MachineEvent::SnapshotWanted);
         }

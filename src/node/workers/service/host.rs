@@ -2,6 +2,7 @@
 
 use crate::machine::{Machine, Run};
 use crate::node::workers::common::Common;
+use crate::node::workers::cpu_time::cpu_time;
 use crate::node::workers::job::MachineEvent;
 use crate::node::workers::rebuild::HostError;
 use crate::node::workers::service::checkpoints::Checkpoints;
@@ -22,7 +23,10 @@ pub(in crate::node::workers) struct ServiceHost {
 impl ServiceHost {
     pub(in crate::node::workers) fn apply(&mut self, common: &mut Common, run: &Run) -> Result<(), HostError> {
         let Some(runner) = &mut common.runner else { return Ok(()) };
+        let before = cpu_time();
         let outcome = runner.apply(run, &mut common.source)?;
+        self.checkpoints.replay_time += cpu_time().saturating_sub(before);
+
         self.live_queries.applied(&outcome.applied);
         if let Some(last) = run.entries[..outcome.applied.len()].last() {
             self.live_queries.time_has_reached(last.time_ms);

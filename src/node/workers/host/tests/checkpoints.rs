@@ -284,6 +284,19 @@ fn many_changes_make_a_snapshot_due_and_then_wait_for_it() {
 }
 
 #[test]
+fn expensive_entries_make_a_snapshot_due_although_they_change_nothing() {
+    let peer = TestPeer::with_seats();
+    let mut host = peer.seats_host();
+    service(&mut host).checkpoints.due_time = std::time::Duration::ZERO;
+    let events = peer.call(&mut host, &[call(2, "fail", &[text("trap")])]);
+    assert!(matches!(events[..], [MachineEvent::SnapshotWanted, MachineEvent::Applied(_)]), "{events:?}");
+
+    let task = begin(&mut host, 2);
+    let events = host.run(task.run());
+    assert!(matches!(events[..], [MachineEvent::SnapshotTaken(..)]), "it counts from zero again: {events:?}");
+}
+
+#[test]
 fn a_batch_ends_by_what_it_has_changed() {
     let peer = TestPeer::with_seats();
     let mut host = peer.seats_host();
