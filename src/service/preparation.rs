@@ -90,8 +90,10 @@ impl Overlay {
 
     /// Whether all rows of a table have been prepared.
     pub(super) fn is_prepared(&self, table: &str) -> Result<bool, StoreError> {
-        let Some(pending) = self.catalog().pending.remove(table) else { return Ok(false) };
-        Ok(self.progress(table)? == Progress::Done && self.suspects(&pending).next().is_none())
+        let Some(pending) = self.state().catalog().and_then(|catalog| catalog.pending.get(table)) else {
+            return Ok(false);
+        };
+        Ok(self.progress(table)? == Progress::Done && self.suspects(pending).next().is_none())
     }
 
     /// Whether the preparation of other tables or indexes is under way, and was continued a moment ago.

@@ -122,7 +122,10 @@ impl Workspace<'_> {
             overlay.set_pending(&mut catalog, needs)?;
             overlay.set_catalog(&catalog)
         })?;
-        let (mut failure, now_ms) = (None, self.at.time_ms);
+
+        let now_ms = self.at.time_ms;
+        let mut failure = None;
+        let mut done = Vec::new();
         for (name, pending) in self.read().catalog().pending {
             let reason = loop {
                 match self.change(|overlay| overlay.prepare_piece(&pending, now_ms))? {
@@ -133,14 +136,18 @@ impl Workspace<'_> {
                 }
             };
             if reason.is_none() {
-                needs.retain(|needs| needs.table.name != name);
-                self.change(|overlay| {
-                    let mut catalog = overlay.catalog();
-                    overlay.promote(&mut catalog, &name).and_then(|()| overlay.set_catalog(&catalog))
-                })?;
+                done.push(name);
             }
             failure = failure.or(reason);
         }
+
+        // The catalog is one value, so it is written once for all tables.
+        needs.retain(|needs| !done.contains(&needs.table.name));
+        self.change(|overlay| {
+            let mut catalog = overlay.catalog();
+            done.iter().try_for_each(|name| overlay.promote(&mut catalog, name))?;
+            overlay.set_catalog(&catalog)
+        })?;
         Ok(failure)
     }
 
