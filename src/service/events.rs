@@ -10,7 +10,7 @@ use crate::service::changes::Changed;
 use crate::service::limits::{MAX_TIMER_ENTRY_FUEL, MAX_TIMERS_PER_ENTRY, MAX_WRITTEN_BYTES, TIMER_FUEL};
 use crate::service::overlay::Overlay;
 use crate::service::timers::Timer;
-use crate::service::{Invocation, Service};
+use crate::service::{Invocation, Service, layout};
 
 impl Service {
     /// Deletes the next batch of expired keys.
@@ -50,7 +50,7 @@ impl Service {
             let Some(timer) = self.change(&mut changed, |overlay| overlay.take_due_timer(at.time_ms))? else { break };
             self.trace_fired(&timer.name);
             let event = Invocation::Timer { name: &timer.name, data: &timer.data };
-            let (used_fuel, failure) = self.notify(at, event, &mut changed)?;
+            let (used_fuel, failure) = self.notify(at, event, timer.size_bytes(), &mut changed)?;
             fuel += TIMER_FUEL + used_fuel;
             if let Some(reason) = failure {
                 self.timer_failed(at, timer, &reason, &mut changed)?;
@@ -87,10 +87,12 @@ impl Service {
         if !self.hides_expired_keys() {
             self.delete_expired(at, &mut changed)?;
         }
+        let before_bytes = self.state.size_bytes();
         let deleted = self.change(&mut changed, |overlay| overlay.end_session(session))?;
         if self.component.functions.has_events() {
+            let freed_bytes = before_bytes.saturating_sub(self.state.size_bytes() + layout::SESSION_BYTES);
             let end = Invocation::SessionEnded { session, deleted: &deleted };
-            if let (_, Some(reason)) = self.notify(at, end, &mut changed)? {
+            if let (_, Some(reason)) = self.notify(at, end, freed_bytes, &mut changed)? {
                 tracing::warn!(index = at.index, session, reason, "the service has failed at the end of a session");
             }
         }
@@ -121,18 +123,20 @@ impl Service {
     }
 
     /// Calls an event handler of the component. Returns the fuel used and, if the call failed and was rolled back, the
-    /// reason.
+    /// reason. Even in a full state, the handler can write as much as the event has freed.
     fn notify(
         &mut self,
         at: Moment,
         event: Invocation<'_>,
+        freed_bytes: u64,
         changed: &mut Changed,
     ) -> Result<(u64, Option<String>), Fault> {
         let component = &self.component;
         if !component.functions.has_events() {
             return Ok((0, Some("the component does not export zraft:service/events".to_owned())));
         }
-        let transaction = component.command(&self.state, at, Caller::host(), None);
+        let mut transaction = component.command(&self.state, at, Caller::host(), None);
+        transaction.allow_size(self.state.size_bytes() + freed_bytes);
         let completed = component.functions.run(event, transaction, self.budget)?;
         self.count_fuel(completed.fuel);
         let failure = match (written(completed.transaction)?, completed.result) {

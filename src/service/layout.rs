@@ -49,6 +49,10 @@ pub(super) const INDEX_ENTRY: &[u8] = &[OTHER, 4];
 /// The size of what precedes the keys in an entry of an index.
 pub(super) const INDEX_PREFIX_BYTES: usize = INDEX_ENTRY.len() + size_of::<u32>();
 pub(super) const LAST_ID: Key = Key::from_static(&[OTHER, 9]);
+/// The size of a kind and a number.
+pub(super) const NUMBERED_BYTES: usize = 1 + size_of::<u64>();
+/// The size of the entry of an open session.
+pub(super) const SESSION_BYTES: u64 = (NUMBERED_BYTES + size_of::<u64>()) as u64;
 /// The key of the counters, which sorts after all others.
 pub(super) const END: Key = Key::from_static(&[COUNTERS]);
 

@@ -18,6 +18,14 @@ pub(super) struct Timer {
     failure: Option<TimerFailure>,
 }
 
+impl Timer {
+    /// What it has taken of the quota. The record of its failure is left out: no quota has admitted that, so a timer
+    /// that could spend it would grow the state without bound.
+    pub(super) fn size_bytes(&self) -> u64 {
+        (2 * (layout::NUMBERED_BYTES + self.name.len()) + self.data.len()) as u64
+    }
+}
+
 impl Overlay {
     /// Sets a timer, replacing any timer of the same name.
     pub(super) fn set_timer(&mut self, name: &str, at_ms: u64, data: &[u8]) -> Result<(), StoreError> {

@@ -66,6 +66,8 @@ pub struct Transaction {
 struct Writing {
     puts: Puts,
     max_state_bytes: u64,
+    /// The state may grow to this size, even if that exceeds the quota.
+    allowed_bytes: u64,
     written_bytes: usize,
 }
 
@@ -104,7 +106,10 @@ impl Transaction {
     #[must_use]
     pub fn command(state: State, context: CallContext, owner: Option<u64>, max_state_bytes: u64) -> Self {
         let puts = owner.map_or(Puts::Permanent, Puts::Ephemeral);
-        Self { writing: Some(Writing { puts, max_state_bytes, written_bytes: 0 }), ..Self::query(state, context) }
+        Self {
+            writing: Some(Writing { puts, max_state_bytes, allowed_bytes: 0, written_bytes: 0 }),
+            ..Self::query(state, context)
+        }
     }
 
     /// Holds the call to what the service has declared.
@@ -124,6 +129,13 @@ impl Transaction {
     pub(super) fn salted(mut self, salt: &[u8]) -> Self {
         self.context.seed = self.context.seed.map(|seed| seed.derive(salt));
         self
+    }
+
+    /// Lets the state grow to this size, even beyond its quota.
+    pub(super) fn allow_size(&mut self, bytes: u64) {
+        if let Some(writing) = self.writing.as_mut().filter(|_| self.context.level >= FeatureLevel::NET_GROWTH) {
+            writing.allowed_bytes = bytes;
+        }
     }
 
     /// Refuses all writes of a command.
@@ -621,8 +633,8 @@ impl Transaction {
     /// Checks the quota. A change that does not grow the state beyond `before_bytes` passes even if the state is full.
     fn check_quota(&self, before_bytes: u64, refusal: fn(u64) -> HostRefusal<'static>) -> Result<(), StoreError> {
         match self.writing {
-            Some(Writing { max_state_bytes, .. })
-                if self.overlay.counters.bytes > max_state_bytes.max(before_bytes) =>
+            Some(Writing { max_state_bytes, allowed_bytes, .. })
+                if self.overlay.counters.bytes > max_state_bytes.max(before_bytes).max(allowed_bytes) =>
             {
                 Err(StoreError::Refused(refusal(max_state_bytes).encode()))
             }

@@ -47,6 +47,7 @@ fn a_timer_that_fails_is_retried_with_growing_pauses() {
 #[test]
 fn a_timer_that_finds_the_state_full_runs_once_there_is_room() {
     let mut service = with_timers(["not at all"]);
+    service.set_level(FeatureLevel::TIMER_RETRIES);
     service.set_budgets(Budgets { memory_bytes: 1, ..Budgets::default() });
     service.advance_time(at(2, 10)).unwrap();
     assert!(failing(&service)[0].failure.as_ref().unwrap().reason.contains("the state is full"));
@@ -54,6 +55,14 @@ fn a_timer_that_finds_the_state_full_runs_once_there_is_room() {
     service.advance_time(at(3, 1_010)).unwrap();
     assert!(has_written(&service) && failing(&service).is_empty());
     assert_eq!(service.next_deadline_ms(), None);
+}
+
+#[test]
+fn a_timer_that_frees_more_than_it_writes_runs_in_a_full_state() {
+    let mut service = with_timers(["not at all"]);
+    service.set_budgets(Budgets { memory_bytes: 1, ..Budgets::default() });
+    service.advance_time(at(2, 10)).unwrap();
+    assert!(has_written(&service) && failing(&service).is_empty());
 }
 
 #[test]
