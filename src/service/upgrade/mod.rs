@@ -4,11 +4,12 @@
 //! - `leftovers` finds data that the new description does not cover.
 //! - `switch` does all that the plan needs, atomically, at the entry of the upgrade. It takes over what a
 //!   [preparation](super::preparation) has done in earlier entries, but does not depend on it.
-//! - `migration` runs the author's own conversion.
+//! - `rows` has the steps that pass over a table, and `migration` runs the author's own steps.
 
 mod leftovers;
 mod migration;
 mod plan;
+mod rows;
 mod switch;
 mod workspace;
 
