@@ -1,9 +1,9 @@
-//! The catalog: the indexes that the host keeps, and those that it prepares for an upgrade.
+//! The catalog: the indexes that the host keeps, those that it prepares for an upgrade, and the migrations that have run.
 //!
 //! It is part of the state, so that every write maintains them, whichever component makes it. Until the first upgrade
 //! it follows from the description, and is not stored.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -26,6 +26,9 @@ pub(super) struct Catalog {
     pub(super) staged_until_ms: Option<u64>,
     /// The indexes whose entries have yet to be deleted.
     pub(super) garbage: Vec<u32>,
+    /// The named migrations that must not run again, besides those that the current component lists.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) migrations: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,9 +1,10 @@
-//! Reads the data of a service for an administrator, without calling its component.
+//! Reads the data of a service for an administrator.
 
 use bytes::Bytes;
 
 use crate::description::{Description, prefix_of};
 use crate::protocol::{DataItem, DataPart, DataRead, TableSize, UpgradePlan, UpgradeTarget};
+use crate::service::calls::Component;
 use crate::service::layout::{self, DATA};
 use crate::service::limits::{MAX_PAGE_BYTES, MAX_PIECE_ENTRIES};
 use crate::service::overlay::Overlay;
@@ -19,13 +20,14 @@ pub type DataSink<'a> = &'a mut dyn FnMut(DataPart) -> Result<(), StoreError>;
 /// A state as of a time, which decides the keys that have expired.
 pub(super) struct DataReader<'a> {
     overlay: Overlay,
+    component: &'a Component,
     description: Option<&'a Description>,
     now_ms: u64,
 }
 
 impl<'a> DataReader<'a> {
-    pub(super) fn new(state: &State, description: Option<&'a Description>, now_ms: u64) -> Self {
-        Self { overlay: Overlay::new(state.clone()), description, now_ms }
+    pub(super) fn new(state: &State, component: &'a Component, now_ms: u64) -> Self {
+        Self { overlay: Overlay::new(state.clone()), component, description: component.description.as_deref(), now_ms }
     }
 
     pub(super) fn read(&self, read: &DataRead, sink: DataSink<'_>) -> Result<(), StoreError> {
@@ -104,7 +106,7 @@ impl<'a> DataReader<'a> {
         let new = description.as_deref().map(Description::parse).transpose();
         let new = new.map_err(|error| StoreError::Refused(error.to_string()))?;
         let target = Target { description: new.as_ref(), has_migration: *has_migration, drop };
-        Ok(Plan::new(self.overlay.state(), self.description, target)?.into_report(self.overlay.state()))
+        Plan::new(self.overlay.state(), self.description, target)?.into_report(self.component, self.overlay.state())
     }
 
     /// The keys of the component in a range, except those that have expired and the entries of computed indexes.

@@ -143,7 +143,7 @@ impl Service {
             let (rows, failure) = match overlay.prepare_piece(pending, at.time_ms)? {
                 Progress::At { rows, .. } => (rows, None),
                 // A migration might still mend the rows.
-                Progress::Failed(reason) if !target.has_migration => (0, Some(reason)),
+                Progress::Failed(reason) if !plan.migrates() => (0, Some(reason)),
                 _ if was_running => (0, None),
                 _ => continue,
             };

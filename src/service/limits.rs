@@ -79,6 +79,9 @@ pub const MAX_TIMER_REASON_BYTES: usize = 512;
 /// completes would stop the cluster.
 pub const MAX_MIGRATION_PIECES: usize = 10_000;
 
+/// A migration is stopped once this many steps in a row have repeated the previous one.
+pub const MAX_REPEATED_PIECES: usize = 10;
+
 /// Fuel for each byte of a row that the host decodes for its indexes.
 pub const INDEXED_BYTE_FUEL: u64 = 10;
 

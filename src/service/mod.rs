@@ -30,6 +30,7 @@ mod data_writes;
 mod error;
 mod events;
 mod factory;
+mod footprint;
 mod functions;
 mod gaps;
 mod housekeeping;

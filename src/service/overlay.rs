@@ -107,10 +107,20 @@ impl Overlay {
 
     /// Deletes an entry whose current value has this size.
     pub(super) fn delete_existing(&mut self, key: Key, value_bytes: usize) -> Result<(), StoreError> {
+        self.replace_existing(key, value_bytes, None)
+    }
+
+    /// Sets or deletes an entry whose current value has this size, without looking it up.
+    pub(super) fn replace_existing(
+        &mut self,
+        key: Key,
+        value_bytes: usize,
+        value: Option<Bytes>,
+    ) -> Result<(), StoreError> {
         if !self.values.contains_key(&key) {
             self.last_read = Some((key.clone(), Stored { value_bytes: Some(value_bytes), path: Path::default() }));
         }
-        self.set(key, None)
+        self.set(key, value)
     }
 
     /// Sets or deletes an entry. Creating a key and deleting it again leaves no trace.
@@ -254,6 +264,11 @@ impl Writes {
             put(value.as_deref().unwrap_or_default());
         }
         (!bytes.is_empty()).then(|| XxHash3_128::oneshot(&bytes).to_be_bytes())
+    }
+
+    /// The keys that are set or deleted, in order.
+    pub(super) fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.entries.iter().map(|(key, _)| key)
     }
 
     /// The names of the timers that are set or removed.

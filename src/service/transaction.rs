@@ -11,6 +11,7 @@ use crate::component::{Caller, Key, Moment, ReadSet, Seed};
 use crate::description::{Description, prefix_of, split_name};
 use crate::feature_level::FeatureLevel;
 use crate::protocol::HostRefusal;
+use crate::service::footprint::Footprint;
 use crate::service::layout::{self, DATA};
 use crate::service::limits::{
     EXTRA_ENTRY_FUEL, MAX_KEY_BYTES, MAX_PAGE_BYTES, MAX_PAGE_ENTRIES, MAX_PASSED_KEYS, MAX_TIMER_DATA_BYTES,
@@ -53,6 +54,8 @@ pub struct Transaction {
     writing: Option<Writing>,
     /// The read set of a query. Commands do not track one.
     reads: ReadSet,
+    /// What a piece of a migration has read.
+    pub(super) footprint: Option<Footprint>,
     /// How many of its own deleted keys the call's scans have stepped over, below [`FeatureLevel::STORE_FUEL`].
     passed: usize,
     /// The fuel that operations have used since it was last [taken](Self::take_fuel).
@@ -94,6 +97,7 @@ impl Transaction {
             overlay,
             writing: None,
             reads,
+            footprint: None,
             passed: 0,
             fuel: 0,
             fuel_limit: u64::MAX,
@@ -122,6 +126,7 @@ impl Transaction {
         if let Some(writing) = self.writing.as_mut().filter(|_| self.context.level >= FeatureLevel::KEPT_LIFETIMES) {
             writing.puts = Puts::Unchanged;
         }
+        self.footprint = (self.context.level >= FeatureLevel::NAMED_MIGRATIONS).then(Footprint::default);
         self
     }
 
@@ -276,7 +281,12 @@ impl Transaction {
             if call.is_expired(key)? {
                 return Ok(None);
             }
-            if call.is_read_only() { call.overlay.get(&place) } else { call.overlay.get_for_update(place) }
+            let value =
+                if call.is_read_only() { call.overlay.get(&place) } else { call.overlay.get_for_update(place) }?;
+            if let Some(footprint) = &mut call.footprint {
+                footprint.add_read(key, value.as_ref());
+            }
+            Ok(value)
         })
     }
 
@@ -408,6 +418,9 @@ impl Transaction {
             })?;
             call.use_fuel(SCAN_FUEL)?;
             call.pass(&read)?;
+            if let Some(footprint) = &mut call.footprint {
+                footprint.add_scan(range, &page.entries);
+            }
             if call.is_read_only() {
                 let read = layout::inside(DATA, &read);
                 reads::add_range(&mut call.reads, (read.start, read.end));
@@ -459,6 +472,9 @@ impl Transaction {
                 page.entries.push((key, row));
             }
             call.use_fuel(fuel)?;
+            if let Some(footprint) = &mut call.footprint {
+                footprint.add_scan(range, &page.entries);
+            }
             if call.is_read_only() {
                 reads::add_range(&mut call.reads, (read.start, read.end));
             }
@@ -583,6 +599,10 @@ impl Transaction {
     fn no_index(&self, name: &str) -> StoreError {
         let mut indexes = self.description.iter().flat_map(|it| &it.tables).flat_map(|table| &table.indexes);
         match indexes.any(|index| index.name == name) {
+            true if self.context.level >= FeatureLevel::NAMED_MIGRATIONS => StoreError::Refused(format!(
+                "the index {name} is built only after the migration, because its table has rows that must first be \
+                 converted or fixed: read the table instead"
+            )),
             true => StoreError::Refused(format!(
                 "the index {name} cannot be built until the migration has mended its table"
             )),

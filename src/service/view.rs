@@ -70,12 +70,12 @@ impl View {
     }
 
     /// Reads data for an administrator, and passes it to `sink` in parts of bounded size. Keys that have expired by
-    /// `now_ms` are left out.
+    /// `now_ms` are left out. The plan of an upgrade calls the component.
     ///
     /// # Errors
     /// [`StoreError`] if the request is invalid, this node cannot read the state, or the sink fails.
     pub fn read_data(&self, now_ms: u64, read: &DataRead, sink: DataSink<'_>) -> Result<(), StoreError> {
-        DataReader::new(&self.state, self.description(), now_ms).read(read, sink)
+        DataReader::new(&self.state, &self.component, now_ms).read(read, sink)
     }
 
     /// The highest ID that was issued or imported, or zero.

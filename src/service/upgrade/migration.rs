@@ -5,53 +5,81 @@ use bytes::Bytes;
 use super::workspace::Workspace;
 use crate::component::{Budget, Caller, Fault, StartError};
 use crate::service::calls::written;
-use crate::service::limits::MAX_MIGRATION_PIECES;
+use crate::service::footprint::Footprint;
+use crate::service::layout::{DATA, TIMER};
+use crate::service::limits::{MAX_MIGRATION_PIECES, MAX_REPEATED_PIECES};
 use crate::service::{Completed, Invocation, Returned};
 
-/// How many failing timers are rescheduled at a time. Each can have 64 KiB of data.
-const TIMERS_AT_A_TIME: usize = 256;
+/// Begins the argument of a named migration. Its name, a zero byte and the operator's argument follow.
+const NAME_MARK: &[u8] = b"\0zraft:migration\0";
 
 impl Workspace<'_> {
-    /// Runs the component's migration, step by step.
+    pub(super) fn migrate_named(&mut self, name: &str, argument: &Bytes) -> Result<(), StartError> {
+        let argument = [NAME_MARK, name.as_bytes(), &[0], argument].concat().into();
+        self.migrate(&argument).map_err(|error| match error {
+            StartError::Refused(reason) => StartError::Refused(format!("in the migration {name}: {reason}")),
+            error => error,
+        })
+    }
+
+    /// Runs the component's migration, piece by piece.
     pub(super) fn migrate(&mut self, argument: &Bytes) -> Result<(), StartError> {
-        let component = self.component;
-        if !component.functions.has_migration() {
+        if !self.component.functions.has_migration() {
             if argument.is_empty() {
                 return Ok(());
             }
             let reason = "the component does not export zraft:service/migration, so it takes no argument for one";
             return Err(StartError::Refused(reason.to_owned()));
         }
+
         let mut progress = None;
-        for number in 0..MAX_MIGRATION_PIECES {
-            let piece = Invocation::Migrate { argument, progress: progress.as_ref() };
-            let transaction = component.command(&self.state, self.at, Caller::host(), None).for_migration();
-            let transaction = transaction.salted(&(number as u64).to_le_bytes());
-            let Completed { transaction, result, .. } =
-                component.functions.run(piece, transaction, Budget::Configured)?;
-            let writes = written(transaction)?;
-            let returned = result.map_err(StartError::Refused)?;
-            self.apply(writes.map_err(StartError::Refused)?)?;
-            progress = match returned {
-                Returned::Progress(Some(progress)) => Some(progress),
-                Returned::Progress(None) => return Ok(()),
-                _ => return Err(Fault::Host("a migration has returned a function's result".to_owned()).into()),
-            };
+        let mut previous = None;
+        let mut repeats = 0;
+        for _ in 0..MAX_MIGRATION_PIECES {
+            let (next, footprint) = self.run_piece(argument, progress.as_ref())?;
+            if next.is_none() {
+                return Ok(());
+            }
+
+            let is_same = footprint.zip(previous).is_some_and(|(footprint, previous)| footprint.repeats(previous));
+            repeats = if is_same && next == progress { repeats + 1 } else { 0 };
+            if repeats == MAX_REPEATED_PIECES {
+                return Err(StartError::Refused(format!(
+                    "the migration makes no progress: {MAX_REPEATED_PIECES} pieces in a row have read the same rows and \
+                     returned the same value; delete the rows that it has moved, or return where to continue"
+                )));
+            }
+            progress = next;
+            previous = footprint;
         }
         let reason = format!("the migration is not complete after {MAX_MIGRATION_PIECES} pieces: do more in each");
         Err(StartError::Refused(reason))
     }
 
-    /// Makes failing timers due immediately, since the upgrade might have fixed them.
-    pub(super) fn retry_timers(&mut self) -> Result<(), StartError> {
-        let (mut after, now_ms) = (None, self.at.time_ms);
-        loop {
-            let mut timers = self.read().timers(after.as_deref(), true, TIMERS_AT_A_TIME)?;
-            let Some(last) = timers.last().map(|timer| timer.name.clone()) else { return Ok(()) };
-            self.change(|overlay| {
-                timers.drain(..).try_for_each(|it| overlay.reschedule_timer(&it.name, now_ms).map(drop))
-            })?;
-            after = Some(last);
+    /// Returns the progress for the next piece, and what this one has touched, if the feature level tracks that.
+    fn run_piece(
+        &mut self,
+        argument: &Bytes,
+        progress: Option<&Bytes>,
+    ) -> Result<(Option<Bytes>, Option<Footprint>), StartError> {
+        let piece = Invocation::Migrate { argument, progress };
+        let transaction = self.component.command(&self.state, self.at, Caller::host(), None).for_migration();
+        let mut transaction = transaction.salted(&self.pieces.to_le_bytes());
+        self.pieces += 1;
+        transaction.allow_size(self.max_interim_bytes);
+        let Completed { transaction, result, .. } =
+            self.component.functions.run(piece, transaction, Budget::Configured)?;
+
+        let mut footprint = transaction.footprint;
+        let writes = written(transaction)?;
+        let Returned::Progress(progress) = result.map_err(StartError::Refused)? else {
+            return Err(Fault::Host("a migration has returned a function's result".to_owned()).into());
+        };
+        let writes = writes.map_err(StartError::Refused)?;
+        if let Some(footprint) = &mut footprint {
+            writes.keys().filter(|key| matches!(key[0], DATA | TIMER)).for_each(|key| footprint.add_key(key));
         }
+        self.apply(writes)?;
+        Ok((progress, footprint))
     }
 }

@@ -1,14 +1,17 @@
 //! Upgrades between services: the new component takes over the state only if it will read all of it right.
 //!
 //! - `plan` compares the descriptions, and decides what to do and what to refuse.
+//! - `report` presents it to the operator, with an `estimate` of how long calls will wait.
 //! - `leftovers` finds data that the new description does not cover.
 //! - `switch` does all that the plan needs, atomically, at the entry of the upgrade. It takes over what a
 //!   [preparation](super::preparation) has done in earlier entries, but does not depend on it.
 //! - `rows` has the steps that pass over a table, and `migration` runs the author's own steps.
 
+mod estimate;
 mod leftovers;
 mod migration;
 mod plan;
+mod report;
 mod rows;
 mod switch;
 mod workspace;

@@ -5,11 +5,11 @@
 use super::leftovers::{self, Group};
 use crate::description::compare::{Change, compare_rows, keeps_keys, show_key_type};
 use crate::description::{ComputedIndex, Description, FunctionDeclaration, Table, TimerKind};
-use crate::protocol::UpgradePlan;
+use crate::feature_level::FeatureLevel;
 use crate::service::catalog::layouts;
 use crate::service::layout::{DATA, TIMER};
 use crate::service::preparation::Needs;
-use crate::service::{KeyRange, State, StoreError};
+use crate::service::{KeyRange, State, StoreError, authorization};
 
 /// The argument of `--drop` that allows a component without a description.
 const DESCRIPTION: &str = "description";
@@ -26,9 +26,9 @@ pub(in crate::service) struct Target<'a> {
 }
 
 pub(in crate::service) struct Plan<'a> {
-    old: Option<&'a Description>,
-    target: Target<'a>,
-    changes: Vec<String>,
+    pub(super) old: Option<&'a Description>,
+    pub(super) target: Target<'a>,
+    pub(super) changes: Vec<String>,
     pub(in crate::service) refusals: Vec<String>,
     pub(super) tables: Vec<TablePlan<'a>>,
     /// The keys and the timers that are deleted before the migration.
@@ -36,6 +36,17 @@ pub(in crate::service) struct Plan<'a> {
     pub(super) cleared_timers: Vec<KeyRange>,
     /// The kinds of timer whose data is checked, and loses dropped fields, after the migration.
     pub(super) checked_timers: Vec<&'a TimerKind>,
+    pub(super) migrations: Migrations<'a>,
+}
+
+/// The migrations that an upgrade runs.
+#[derive(PartialEq, Eq)]
+pub(super) enum Migrations<'a> {
+    None,
+    /// The component lists no names, so its migration runs in every upgrade, after the conversions.
+    Unnamed,
+    /// These have not run yet. They run before the conversions.
+    Named(Vec<&'a str>),
 }
 
 pub(super) struct TablePlan<'a> {
@@ -62,6 +73,12 @@ pub(super) enum Rows {
     Cleared,
 }
 
+impl TablePlan<'_> {
+    pub(super) fn loses_fields(&self) -> bool {
+        self.rows == Rows::Trimmed || self.rows == Rows::Checked && !self.dropped.is_empty()
+    }
+}
+
 impl<'a> Plan<'a> {
     pub(in crate::service) fn new(
         state: &State,
@@ -69,7 +86,10 @@ impl<'a> Plan<'a> {
         target: Target<'a>,
     ) -> Result<Self, StoreError> {
         let (changes, refusals, tables, cleared_keys, cleared_timers, checked_timers) = Default::default();
-        let mut plan = Self { old, target, changes, refusals, tables, cleared_keys, cleared_timers, checked_timers };
+        let migrations = Migrations::None;
+        let mut plan =
+            Self { old, target, changes, refusals, tables, cleared_keys, cleared_timers, checked_timers, migrations };
+        plan.migrations = plan.compare_migrations(state);
         match (old, target.description) {
             (_, Some(new)) => plan.compare(state, new)?,
             (Some(_), None) => plan.lose(
@@ -98,12 +118,29 @@ impl<'a> Plan<'a> {
         all.filter(|needs| needs.check.is_some() || !needs.indexes.is_empty()).collect()
     }
 
-    pub(in crate::service) fn into_report(mut self, state: &State) -> UpgradePlan {
-        let needs = self.needs(state, true);
-        let is_displacing = state.catalog().is_some_and(|catalog| catalog.has_other_pending(&needs));
-        self.changes.extend(is_displacing.then(|| "what was prepared for another upgrade is deleted".to_owned()));
-        let needs_preparation = is_displacing || !needs.is_empty();
-        UpgradePlan { changes: self.changes, refusals: self.refusals, needs_preparation }
+    /// Whether any migration runs.
+    pub(in crate::service) fn migrates(&self) -> bool {
+        self.migrations != Migrations::None
+    }
+
+    /// The named migrations of both components.
+    pub(super) fn listed_migrations(&self) -> impl Iterator<Item = &'a String> {
+        self.old.into_iter().chain(self.target.description).flat_map(|description| &description.migrations)
+    }
+
+    /// Whether a cluster at this level can follow the plan. Returns the refusal if not.
+    pub(super) fn check_level(&self, level: FeatureLevel) -> Result<(), String> {
+        if self.target.description.is_some() {
+            authorization::check_level(level)?;
+        }
+        let needs = FeatureLevel::NAMED_MIGRATIONS;
+        if level >= needs || self.listed_migrations().next().is_none() {
+            return Ok(());
+        }
+        Err(format!(
+            "named migrations need feature level {needs}, and the cluster has {level}: upgrade zraft on all its nodes, \
+             and remove the setting feature_level"
+        ))
     }
 
     /// The keys and the timers that the new description does not cover.
@@ -146,15 +183,55 @@ impl<'a> Plan<'a> {
             match self.check_leftover(kind, &group) {
                 Ok(()) if self.target.drop.contains(&group.name) => self.changes.push(format!("{name} is deleted")),
                 Ok(()) => {}
-                Err(_) if self.target.has_migration => self.changes.push(format!("the migration must empty {name}")),
+                Err(_) if self.migrates() => self.changes.push(format!("the migration must empty {name}")),
                 Err(refusal) => self.refusals.push(refusal),
             }
         }
         self.compare_functions(new);
-        if self.target.has_migration {
-            self.changes.push("the migration runs, while calls wait".to_owned());
-        }
         Ok(())
+    }
+
+    fn compare_migrations(&mut self, state: &State) -> Migrations<'a> {
+        let old = self.old.map_or(&[][..], |old| &old.migrations);
+        let new = self.target.description.map_or(&[][..], |new| &new.migrations);
+        for name in old.iter().filter(|name| !new.contains(name)) {
+            let what = format!("the migration {name} has run, and the new component does not list it");
+            let way_out =
+                "keep its name, because it would run again under another, and an older build may misread its result";
+            self.lose(&format!("migration/{name}"), &what, way_out);
+        }
+        if new.is_empty() {
+            return if self.target.has_migration { Migrations::Unnamed } else { Migrations::None };
+        }
+        if !self.target.has_migration {
+            self.refusals
+                .push("the component lists migrations, but does not export zraft:service/migration".to_owned());
+        }
+
+        let has_run =
+            |name: &&String| old.contains(name) || state.catalog().is_some_and(|it| it.migrations.contains(*name));
+        let returning = new.iter().filter(has_run).filter(|name| !old.contains(name));
+        self.changes
+            .extend(returning.map(|name| format!("the migration {name} has run before, and does not run again")));
+
+        let due: Vec<_> = new.iter().filter(|name| !has_run(name)).map(String::as_str).collect();
+        let Some(first) = due.first() else { return Migrations::None };
+        if let Some(later) = new.iter().skip_while(has_run).find(has_run) {
+            self.refusals.push(format!(
+                "the migration {first} is listed before {later}, which has already run: move it to the end of the list"
+            ));
+        }
+        Migrations::Named(due)
+    }
+
+    /// Notes that the rows of a table make way for others under its name, before any migration.
+    fn clear_early(&mut self, name: &str) {
+        let what = format!("the rows of the table {name} are deleted before the migration, which cannot read them");
+        match self.migrations {
+            Migrations::None => {}
+            Migrations::Unnamed => self.changes.push(what),
+            Migrations::Named(_) => self.refusals.push(format!("{what}: give what replaces the table another name")),
+        }
     }
 
     fn compare_table(&mut self, state: &State, table: &'a Table) -> Result<(), StoreError> {
@@ -232,6 +309,7 @@ impl<'a> Plan<'a> {
             Some(group) if self.target.drop.contains(name) => {
                 self.changes.push(format!("all rows of the table {name} are deleted"));
                 self.cleared_keys.push(group.range);
+                self.clear_early(name);
             }
             Some(_) => self.refusals.extend(problems.into_iter().map(|(what, way_out)| format!("{what}: {way_out}"))),
         }
@@ -250,7 +328,8 @@ impl<'a> Plan<'a> {
         for layout in layouts(new).filter(|layout| !old_layouts.contains(layout)) {
             let verb = if old_layouts.iter().any(|old| old.name == layout.name) { "rebuilt" } else { "built" };
             let unique = if layout.is_unique { ", unless two rows have the same key in it" } else { "" };
-            self.changes.push(format!("the index {} is {verb}{unique}", layout.name));
+            let wait = if rows == Rows::Converted { ", while calls wait" } else { "" };
+            self.changes.push(format!("the index {} is {verb}{wait}{unique}", layout.name));
         }
         let names = |table: &Table| -> Vec<String> {
             let computed = table.computed_indexes.iter().map(|index| index.name.clone());
@@ -265,6 +344,7 @@ impl<'a> Plan<'a> {
             self.changes.push(format!("the computed index {name} is built, while calls wait"));
             if leftovers::group(state, DATA, name)?.is_some_and(|group| !group.has_empty_values) {
                 self.lose(name, &format!("the index {name} has the name of a table with rows"), "rename it");
+                self.clear_early(name);
             }
         }
         Ok(rebuilt)

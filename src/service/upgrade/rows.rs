@@ -14,25 +14,42 @@ use crate::service::limits::{MAX_CONVERTED_ROWS, MAX_PIECE_ENTRIES, MAX_VALUE_BY
 const SAMPLE_ROWS: usize = 200;
 
 impl Workspace<'_> {
-    /// Has the new component rewrite the rows that have an older version or a dropped field.
-    pub(super) fn convert(&mut self, TablePlan { table, rows, dropped, .. }: &TablePlan<'_>) -> Result<(), StartError> {
-        let is_needed = match rows {
-            Rows::Kept if table.row.has_any() => return self.read_sample(table),
-            Rows::Kept | Rows::Cleared => false,
-            Rows::Converted | Rows::Trimmed => true,
-            Rows::Checked => !dropped.is_empty() || !self.read().is_prepared(&table.name)?,
-        };
-        let is_due = |(store_key, value): &(Bytes, Bytes)| {
-            let check = |dropped| table.check_row(&store_key[table.name.len() + 1..], value, dropped).is_ok();
-            let is_older = value.first().is_some_and(|version| (1..table.version).contains(version));
-            // A row with a field that nobody has agreed to drop is left for the check to report.
-            is_older || *rows == Rows::Trimmed || !dropped.is_empty() && !check(&[]) && check(dropped)
-        };
-        let (mut rest, now_ms) = (is_needed.then(|| rows_of(table)), self.at.time_ms);
+    /// Has the new component rewrite the rows that have an older version.
+    pub(super) fn convert(&mut self, TablePlan { table, rows, .. }: &TablePlan<'_>) -> Result<(), StartError> {
+        match rows {
+            Rows::Kept if table.row.has_any() => self.read_sample(table),
+            Rows::Kept | Rows::Trimmed => Ok(()),
+            Rows::Checked if self.read().is_prepared(&table.name)? => Ok(()),
+            _ if table.version == 1 => Ok(()),
+            // A migration from an earlier build can have filled a table that was empty.
+            Rows::Checked | Rows::Converted | Rows::Cleared => self.rewrite(table, |_, row| is_older(table, row)),
+        }
+    }
+
+    /// Has the new component rewrite the rows without their dropped fields.
+    pub(super) fn trim(&mut self, plan: &TablePlan<'_>) -> Result<(), StartError> {
+        if !plan.loses_fields() {
+            return Ok(());
+        }
+        self.rewrite(plan.table, |key, row| needs_trimming(plan, key, row))
+    }
+
+    /// Does both in one pass, as upgrades did below feature level 7.
+    pub(super) fn convert_and_trim(&mut self, plan: &TablePlan<'_>) -> Result<(), StartError> {
+        if !plan.loses_fields() && plan.rows != Rows::Converted {
+            return self.convert(plan);
+        }
+        self.rewrite(plan.table, |key, row| is_older(plan.table, row) || needs_trimming(plan, key, row))
+    }
+
+    /// Passes rows through the new component. `is_due` selects them by their key in the table and their value.
+    fn rewrite(&mut self, table: &Table, is_due: impl Fn(&[u8], &[u8]) -> bool) -> Result<(), StartError> {
+        let now_ms = self.at.time_ms;
+        let mut rest = Some(rows_of(table));
         while let Some(range) = rest {
             let mut piece;
             (piece, rest) = self.read().piece(&range, MAX_CONVERTED_ROWS)?;
-            piece.retain(is_due);
+            piece.retain(|(store_key, row)| is_due(&store_key[table.name.len() + 1..], row));
             let converted =
                 self.component.convert(&self.state, self.at, table, &piece)?.map_err(StartError::Refused)?;
             if converted.iter().any(|row| row.len() > MAX_VALUE_BYTES) {
@@ -42,11 +59,15 @@ impl Workspace<'_> {
                 )));
             }
             self.change(|overlay| {
-                let mut rows = piece.iter().zip(converted);
-                rows.try_for_each(|((key, _), row)| match overlay.has_expired(key, now_ms)? {
-                    true => overlay.delete_data(key),
-                    false => overlay.put_data(key, row, overlay.lifetime(key)?, now_ms),
-                })
+                for ((key, old), row) in piece.iter().zip(converted) {
+                    if overlay.has_expired(key, now_ms)? {
+                        overlay.delete_data(key)?;
+                    } else {
+                        overlay.update_indexes(key, Some((&row, now_ms)))?;
+                        overlay.replace_existing(layout::named(DATA, key), old.len(), Some(row))?;
+                    }
+                }
+                Ok(())
             })?;
         }
         Ok(())
@@ -130,4 +151,14 @@ impl Workspace<'_> {
 
 fn rows_of(table: &Table) -> KeyRange {
     layout::all(prefix_of(&table.name).into())
+}
+
+fn is_older(table: &Table, row: &[u8]) -> bool {
+    row.first().is_some_and(|version| (1..table.version).contains(version))
+}
+
+fn needs_trimming(TablePlan { table, rows, dropped, .. }: &TablePlan<'_>, key: &[u8], row: &[u8]) -> bool {
+    let fits = |dropped| table.check_row(key, row, dropped).is_ok();
+    // A row with a field that nobody has agreed to drop is left for the check to report.
+    *rows == Rows::Trimmed || !dropped.is_empty() && !fits(&[]) && fits(dropped)
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::plan::{Plan, Target};
+use super::plan::{Migrations, Plan, Rows, Target};
 use super::workspace::Workspace;
 use crate::component::{Moment, StartError};
 use crate::description::{Description, TimerKind, UpgradeArgument};
@@ -12,8 +12,12 @@ use crate::service::calls::Component;
 use crate::service::catalog::{Progress, layouts};
 use crate::service::layout::{self, DATA};
 use crate::service::limits::MAX_PIECE_ENTRIES;
+use crate::service::overlay::Overlay;
 use crate::service::preparation::Needs;
-use crate::service::{KeyRange, State, authorization};
+use crate::service::{KeyRange, State, StoreError};
+
+/// How many failing timers are rescheduled at a time. Each can have 64 KiB of data.
+const TIMERS_AT_A_TIME: usize = 256;
 
 /// What becomes of the timers that wait for a retry.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -38,60 +42,153 @@ pub(in crate::service) fn switch(
         false => UpgradeArgument { drop: Vec::new(), migration: Some(argument.clone()) },
     };
     let migration = migration.unwrap_or_default();
+
+    // The records of failures can be what has filled the state, and would then keep the fixed timers from running.
+    if timers == FailingTimers::RetryNow && component.level >= FeatureLevel::NET_GROWTH && work.is_full() {
+        work.change_failing_timers(|overlay, name| {
+            overlay.remove_timer(name)?.map_or(Ok(()), |timer| overlay.set_timer(name, at.time_ms, &timer.data))
+        })?;
+    }
+
+    let before_bytes = work.counted_bytes()?;
     if old.is_none() && new.is_none() {
         work.migrate(&migration)?;
     } else {
         let target = Target { description: new, has_migration: component.functions.has_migration(), drop: &drop };
-        work.follow(&Plan::new(&work.state, old, target)?, old.is_some(), target, &migration)?;
+        work.follow(&Plan::new(&work.state, old, target)?, &migration)?;
     }
+    work.check_quota(before_bytes)?;
+
+    // The upgrade might have fixed them.
     if timers == FailingTimers::RetryNow {
-        work.retry_timers()?;
+        work.change_failing_timers(|overlay, name| overlay.reschedule_timer(name, at.time_ms).map(|_| ()))?;
     }
     Ok(work.state)
 }
 
 impl Workspace<'_> {
-    fn follow(
-        &mut self,
-        plan: &Plan<'_>,
-        has_old: bool,
-        target: Target<'_>,
-        migration: &Bytes,
-    ) -> Result<(), StartError> {
-        if target.description.is_some() {
-            authorization::check_level(self.component.level).map_err(StartError::Refused)?;
-        }
+    fn follow(&mut self, plan: &Plan<'_>, argument: &Bytes) -> Result<(), StartError> {
+        plan.check_level(self.component.level).map_err(StartError::Refused)?;
         if !plan.refusals.is_empty() {
             return Err(StartError::Refused(plan.refusals.join("; ")));
         }
-        let before_bytes = self.state.size_bytes();
-        let mut needs = plan.needs(&self.state, false);
-        self.replace_indexes(plan, has_old, &needs)?;
-        plan.cleared_keys.iter().try_for_each(|range| self.clear_keys(range))?;
-        plan.cleared_timers.iter().try_for_each(|range| self.clear_timers(range))?;
-        plan.tables.iter().try_for_each(|table| self.convert(table))?;
-        // The migration can read the tables that are complete by now, and mend the others.
-        if let Some(reason) = self.complete(&mut needs)?.filter(|_| !target.has_migration) {
-            return Err(StartError::Refused(reason));
+
+        if self.component.level >= FeatureLevel::NAMED_MIGRATIONS {
+            self.change_tables(plan, argument)?;
+        } else {
+            self.change_tables_at_level_6(plan, argument)?;
         }
-        plan.tables.iter().try_for_each(|table| self.rebuild_computed(table))?;
-        self.migrate(migration)?;
+        self.delete_leftovers(plan)?;
+        plan.checked_timers.iter().try_for_each(|kind| self.check_timers(kind, plan.target.drop))
+    }
+
+    fn change_tables(&mut self, plan: &Plan<'_>, argument: &Bytes) -> Result<(), StartError> {
+        if plan.migrations == Migrations::None && !argument.is_empty() {
+            let reason = "the component has no migration to run, so it takes no argument for one";
+            return Err(StartError::Refused(reason.to_owned()));
+        }
+
+        // A table becomes pending only after its conversion, or each row would be checked and indexed twice.
+        let is_converted = |needs: &Needs<'_>| {
+            plan.tables.iter().any(|it| it.rows == Rows::Converted && it.table.name == needs.table.name)
+        };
+        let (converted, mut needs): (Vec<_>, _) = plan.needs(&self.state, false).into_iter().partition(is_converted);
+        self.begin(plan, &needs)?;
+
+        if let Migrations::Named(names) = &plan.migrations {
+            self.index_for_migration(plan, &mut needs)?;
+            names.iter().try_for_each(|name| self.migrate_named(name, argument))?;
+        }
+        plan.tables.iter().try_for_each(|table| self.convert(table))?;
+        needs.extend(converted);
+        if plan.migrations == Migrations::Unnamed {
+            self.index_for_migration(plan, &mut needs)?;
+            self.migrate(argument)?;
+        }
+        plan.tables.iter().try_for_each(|table| self.trim(table))?;
+
         if let Some(reason) = self.complete(&mut needs)? {
             return Err(StartError::Refused(reason));
         }
-        self.delete_leftovers(plan)?;
-        plan.checked_timers.iter().try_for_each(|kind| self.check_timers(kind, target.drop))?;
+        // What a migration writes through the former declaration of a table bypasses its computed indexes.
+        let mut stale =
+            plan.tables.iter().filter(|table| plan.migrations != Migrations::Unnamed || table.loses_fields());
+        stale.try_for_each(|table| self.rebuild_computed(table))
+    }
+
+    /// Drops fields before the migration. Entries of that level must replay as they ran.
+    fn change_tables_at_level_6(&mut self, plan: &Plan<'_>, argument: &Bytes) -> Result<(), StartError> {
+        let mut needs = plan.needs(&self.state, false);
+        self.begin(plan, &needs)?;
+        plan.tables.iter().try_for_each(|table| self.convert_and_trim(table))?;
+        self.index_for_migration(plan, &mut needs)?;
+        self.migrate(argument)?;
+        self.complete(&mut needs)?.map_or(Ok(()), |reason| Err(StartError::Refused(reason)))
+    }
+
+    /// Makes way for the new description.
+    fn begin(&mut self, plan: &Plan<'_>, needs: &[Needs<'_>]) -> Result<(), StartError> {
+        self.replace_catalog(plan, needs)?;
+        plan.cleared_keys.iter().try_for_each(|range| self.clear_keys(range))?;
+        plan.cleared_timers.iter().try_for_each(|range| self.clear_timers(range))
+    }
+
+    /// Builds the indexes that a migration can read. It can still fix the tables for which that fails.
+    fn index_for_migration(&mut self, plan: &Plan<'_>, needs: &mut Vec<Needs<'_>>) -> Result<(), StartError> {
+        if let Some(reason) = self.complete(needs)?.filter(|_| !plan.migrates()) {
+            return Err(StartError::Refused(reason));
+        }
+        plan.tables.iter().try_for_each(|table| self.rebuild_computed(table))
+    }
+
+    /// Refuses an upgrade that has grown the state beyond its quota.
+    fn check_quota(&mut self, before_bytes: u64) -> Result<(), StartError> {
+        // Later entries usually delete the retired indexes, so that no call waits for it.
+        let now_ms = self.at.time_ms;
+        while self.component.level >= FeatureLevel::NET_GROWTH
+            && self.is_full()
+            && self.state.catalog().is_some_and(|catalog| !catalog.garbage.is_empty())
+        {
+            self.change(|overlay| overlay.collect_garbage(now_ms))?;
+        }
+
         let quota_bytes = self.component.max_state_bytes;
-        if self.state.size_bytes() > quota_bytes.max(before_bytes) {
+        if self.counted_bytes()? > quota_bytes.max(before_bytes) {
             return Err(StartError::Refused(HostRefusal::state_full(quota_bytes).encode()));
         }
         Ok(())
     }
 
-    /// Retires the indexes that the new description lacks, and begins or continues the new ones.
-    fn replace_indexes(&mut self, plan: &Plan<'_>, has_old: bool, needs: &[Needs<'_>]) -> Result<(), StartError> {
+    fn is_full(&self) -> bool {
+        self.state.size_bytes() > self.component.max_state_bytes
+    }
+
+    /// The size of the state without the catalog, which even an upgrade that changes no table has to store.
+    fn counted_bytes(&self) -> Result<u64, StoreError> {
+        let catalog = self.state.get(&layout::CATALOG)?.filter(|_| self.component.level >= FeatureLevel::NET_GROWTH);
+        let catalog_bytes = catalog.map_or(0, |value| layout::CATALOG.len() + value.len());
+        Ok(self.state.size_bytes().saturating_sub(catalog_bytes as u64))
+    }
+
+    fn change_failing_timers(
+        &mut self,
+        change: impl Fn(&mut Overlay, &str) -> Result<(), StoreError>,
+    ) -> Result<(), StartError> {
+        let mut after = None;
+        loop {
+            let timers = self.read().timers(after.as_deref(), true, TIMERS_AT_A_TIME)?;
+            let Some(last) = timers.last() else { return Ok(()) };
+            self.change(|overlay| timers.iter().try_for_each(|timer| change(overlay, &timer.name)))?;
+            after = Some(last.name.clone());
+        }
+    }
+
+    /// Retires the indexes that the new description lacks, begins or continues the new ones, and records the migrations.
+    fn replace_catalog(&mut self, plan: &Plan<'_>, needs: &[Needs<'_>]) -> Result<(), StartError> {
+        let has_old = plan.old.is_some();
         self.change(|overlay| {
             let mut catalog = overlay.catalog();
+            catalog.migrations.extend(plan.listed_migrations().cloned());
             for (name, indexes) in std::mem::take(&mut catalog.ready) {
                 let table = plan.tables.iter().map(|plan| plan.table).find(|table| has_old && table.name == name);
                 let wanted: Vec<_> = table.into_iter().flat_map(layouts).collect();

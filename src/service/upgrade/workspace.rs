@@ -13,12 +13,17 @@ pub(super) struct Workspace<'a> {
     pub(super) component: &'a Component,
     pub(super) at: Moment,
     pub(super) state: State,
+    /// How far a migration can grow the state, which still has all that the upgrade deletes afterwards.
+    pub(super) max_interim_bytes: u64,
+    /// How many pieces of migrations have run. Each draws other random numbers.
+    pub(super) pieces: u64,
     scratch: Option<Box<dyn Scratch>>,
 }
 
 impl<'a> Workspace<'a> {
     pub(super) fn new(component: &'a Component, at: Moment, state: State) -> Self {
-        Self { component, at, state, scratch: None }
+        let max_interim_bytes = component.max_state_bytes.max(state.size_bytes()).saturating_mul(2);
+        Self { component, at, state, max_interim_bytes, pieces: 0, scratch: None }
     }
 
     pub(super) fn read(&self) -> Overlay {

@@ -19,6 +19,7 @@ use crate::protocol::{
 };
 use crate::service::StoreError;
 use crate::transport::{FrameError, FrameWriter, Role};
+use crate::wasm::GUEST_THREAD_STACK_BYTES;
 
 /// Maximum number of reads that a node serves at a time. Each takes a thread, and keeps an old state on disk.
 pub(in crate::node::server) const MAX_DATA_READS: usize = 16;
@@ -137,7 +138,17 @@ async fn send_parts(
         let _slot = slot;
         let gone = |_| StoreError::Refused("the client has stopped reading".to_owned());
         let mut send = |part| sender.blocking_send(codec::encode(&Reply::Data(part))).map_err(gone);
-        view.state().read_data(view.time_ms(), &read, &mut send)
+        let mut run = || view.state().read_data(view.time_ms(), &read, &mut send);
+        if !matches!(read, DataRead::Plan(_)) {
+            return run();
+        }
+
+        // A plan calls the component, which needs a larger stack than this thread has.
+        std::thread::scope(|scope| {
+            let thread = std::thread::Builder::new().stack_size(GUEST_THREAD_STACK_BYTES).spawn_scoped(scope, run);
+            let thread = thread.map_err(|error| StoreError::Refused(format!("cannot start a thread: {error}")))?;
+            thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        })
     });
     while let Some(frame) = frames.recv().await {
         let Ok(written) = tokio::time::timeout(MAX_PAUSE, writer.write(&frame)).await else { return Ok(None) };

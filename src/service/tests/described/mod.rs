@@ -4,6 +4,8 @@ mod changes;
 mod data;
 mod import;
 mod indexes;
+mod migrations;
+mod switch_costs;
 
 use std::sync::Arc;
 
@@ -23,6 +25,8 @@ use crate::service::{
 };
 
 type Migration = fn(&mut Transaction) -> Result<(), StoreError>;
+/// A piece of a migration, or the handler of an event. Returns the progress of the former.
+type Handler = fn(Invocation<'_>, &mut Transaction) -> Result<Option<Bytes>, StoreError>;
 
 /// A component with a description and no functions: tests use its store directly.
 #[derive(Clone)]
@@ -34,8 +38,13 @@ struct Build {
     /// The key of a row in any computed index. With an empty one, the row has no entry.
     index_key: fn(&Json) -> String,
     migration: Option<Migration>,
+    /// Replaces `migration`.
+    pieces: Option<Handler>,
+    events: Option<Handler>,
     /// If not, it panics on every row.
     reads_rows: bool,
+    /// What each call uses.
+    fuel: u64,
 }
 
 /// One replica, with the index and the time of its last entry.
@@ -50,7 +59,17 @@ impl Build {
         let description =
             (!description.is_null()).then(|| Arc::new(Description::parse(&description.to_string()).unwrap()));
         let index_key = |row: &Json| row["name"].as_str().unwrap().to_owned();
-        Self { interface: Arc::default(), description, convert: |_| {}, index_key, migration: None, reads_rows: true }
+        Self {
+            interface: Arc::default(),
+            description,
+            convert: |_| {},
+            index_key,
+            migration: None,
+            pieces: None,
+            events: None,
+            reads_rows: true,
+            fuel: 0,
+        }
     }
 
     fn factory(&self) -> ServiceFactory {
@@ -99,11 +118,11 @@ impl Functions for Build {
     }
 
     fn has_events(&self) -> bool {
-        false
+        self.events.is_some()
     }
 
     fn has_migration(&self) -> bool {
-        self.migration.is_some()
+        self.migration.is_some() || self.pieces.is_some()
     }
 
     fn run(&self, invocation: Invocation<'_>, mut transaction: Transaction, _: Budget) -> Result<Completed, Fault> {
@@ -119,11 +138,19 @@ impl Functions for Build {
                 });
                 keys.collect::<Option<_>>().map(Returned::Keys).ok_or_else(|| "trap".to_owned())
             }
+            Invocation::Migrate { .. } if let Some(piece) = self.pieces => {
+                piece(invocation, &mut transaction).map(Returned::Progress).map_err(|it| it.to_string())
+            }
+            Invocation::Timer { .. } | Invocation::SessionEnded { .. } => {
+                self.events.unwrap()(invocation, &mut transaction)
+                    .map(|_| Returned::Value(None))
+                    .map_err(|it| it.to_string())
+            }
             _ => self.migration.unwrap()(&mut transaction)
                 .map(|()| Returned::Progress(None))
                 .map_err(|it| it.to_string()),
         };
-        Ok(Completed { transaction, result, fuel: 0 })
+        Ok(Completed { transaction, result, fuel: self.fuel })
     }
 }
 
