@@ -558,7 +558,7 @@ fn written(reply: Reply) -> Result<Written, SessionError> {
     }
 }
 
-fn read_interface(answer: Result<Reply, SessionError>) -> Result<Interface, SessionError> {
+pub(super) fn read_interface(answer: Result<Reply, SessionError>) -> Result<Interface, SessionError> {
     match answer {
         Ok(Reply::Interface(json)) => serde_json::from_str(&json)
             .map_err(|error| invalid(format!("the interface of the service cannot be read: {error}"))),

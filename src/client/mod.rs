@@ -156,6 +156,7 @@ mod membership;
 mod multiplexed;
 mod node_connection;
 mod peers;
+mod planned_upgrade;
 mod polled_status;
 mod pool;
 mod principal;

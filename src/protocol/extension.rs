@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 use crate::codec::{self, DecodeError};
 use crate::protocol::archive::{ArchiveAnswer, ArchiveRequest};
 use crate::protocol::location::{Location, Survey, SurveyAnswer};
-use crate::protocol::{ImportBatch, Reply, Request};
+use crate::protocol::{ImportBatch, Reply, Request, UpgradeCluster};
 use crate::settings::Setting;
-use crate::types::PeerId;
+use crate::types::{Digest, PeerId};
 
 /// Above all tags of the public enums, and small enough to be encoded as one byte.
 const TAG: u8 = 128;
@@ -50,6 +50,8 @@ pub(crate) enum ExtensionRequest {
     Import { peer: String, batch: ImportBatch, timeout_ms: u64 },
     /// Asks for the last ID of a service. Needs admin access. The answer is [`Reply::Answered`], with a `u64`.
     LastId { peer: String, timeout_ms: u64 },
+    /// Like [`Request::Upgrade`], but only if the cluster still runs the component `from`.
+    UpgradeFrom { peer: String, from: Digest, upgrade: UpgradeCluster, timeout_ms: u64 },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -28,6 +28,16 @@ impl UpgradeCluster {
     pub fn to(component: &[u8], migration: Option<Bytes>) -> Self {
         Self { component: Digest::of(component), component_size_bytes: component.len() as u64, migration }
     }
+
+    /// Refuses an upgrade that was planned for another component than the cluster runs `now`, unless it has already
+    /// taken effect.
+    #[cfg(feature = "client")]
+    pub(crate) fn check_from(&self, from: Digest, now: Digest) -> Result<(), super::RequestError> {
+        if now == from || now == self.component {
+            return Ok(());
+        }
+        Err(super::RequestError::NotUpgraded(UpgradeRefusal::Changed { now }))
+    }
 }
 
 /// The result of an upgrade.

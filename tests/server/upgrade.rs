@@ -229,6 +229,23 @@ fn an_impossible_upgrade_changes_nothing() {
     assert_eq!(status["upgrade"], serde_json::Value::Null);
 }
 
+#[test]
+fn an_upgrade_holds_only_for_the_component_that_it_was_planned_for() {
+    let nodes = Nodes::start(1);
+    let build = |note| [wat::parse_str(MINIMAL).unwrap(), vec![0, 3, 1, b'n', note]].concat();
+    nodes.create("app", &write_component(&nodes, "1.wasm", &build(1)), &[]);
+    runtime().block_on(async {
+        let admin = nodes.client().admin(nodes.peers("app"));
+        let upgrade = |note| admin.upgrade_from(Digest::of(&build(1)), build(note).into(), None, MAX_WORK);
+        assert!(upgrade(2).await.unwrap().is_some());
+
+        let late = upgrade(3).await;
+        let Err(MembershipError::Failed(RequestError::NotUpgraded(refusal))) = late else { panic!("{late:?}") };
+        assert_eq!(refusal, UpgradeRefusal::Changed { now: Digest::of(&build(2)) });
+        assert_eq!(upgrade(2).await.unwrap(), None, "a retry succeeds");
+    });
+}
+
 /// Simulates a rolling upgrade of zraft itself, in which one node is temporarily downgraded again.
 #[test]
 fn a_feature_of_a_newer_zraft_waits_until_the_last_node_runs_it() {

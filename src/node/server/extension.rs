@@ -82,6 +82,12 @@ impl Listener {
                 let _permit = quota.permit().ok_or(RequestError::Overloaded)?;
                 self.restore(peers, changes, reader).await.unwrap_or(Err(RequestError::Unknown)).map(WireReply::Public)
             }
+            ExtensionRequest::UpgradeFrom { .. } if !identity.is_admin() => denied(),
+            ExtensionRequest::UpgradeFrom { peer, from, upgrade, timeout_ms } => {
+                let _permit = quota.permit().ok_or(RequestError::Overloaded)?;
+                let upgrading = self.upgrade(peer, Some(from), upgrade, timeout_ms.min(MAX_REQUEST_TIMEOUT_MS), reader);
+                Box::pin(upgrading).await.unwrap_or(Err(RequestError::Unknown)).map(WireReply::Public)
+            }
             ExtensionRequest::RotateSeed { .. } if identity.is_node() => denied(),
             ExtensionRequest::RotateSeed { peer, timeout_ms } => {
                 let _permit = quota.permit().ok_or(RequestError::Overloaded)?;

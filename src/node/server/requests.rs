@@ -17,6 +17,7 @@ use crate::protocol::{
     RunCanary, UpgradeCluster, UpgradeStatus,
 };
 use crate::transport::{FrameError, FrameReader, Role};
+use crate::types::Digest;
 
 /// How long a client may take to upload a component.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(60);
@@ -45,7 +46,7 @@ impl Listener {
             Request::Restore { peers } => self.restore(peers, Vec::new(), reader).await?,
             Request::Upgrade { peer, upgrade, timeout_ms } => {
                 let timeout_ms = timeout_ms.min(MAX_REQUEST_TIMEOUT_MS);
-                self.upgrade(peer, upgrade, timeout_ms, reader).await?
+                self.upgrade(peer, None, upgrade, timeout_ms, reader).await?
             }
             Request::Canary { peer, canary } => self.canary(peer, canary, reader).await?,
             request => self.answer_without_upload(identity, request).await,
@@ -208,10 +209,12 @@ impl Listener {
         Ok(created.map(|cluster| Reply::Created { cluster }))
     }
 
-    /// Upgrades a cluster. If the peer is not the leader, the client learns that before it uploads the component.
-    async fn upgrade(
+    /// Upgrades a cluster, which must run the component `from` if that is set. If the peer is not the leader, the client
+    /// learns that before it uploads the component.
+    pub(super) async fn upgrade(
         &self,
         peer: String,
+        from: Option<Digest>,
         upgrade: UpgradeCluster,
         timeout_ms: u64,
         reader: &mut FrameReader,
@@ -223,6 +226,10 @@ impl Listener {
             Ok(plan) => plan,
             Err(error) => return Ok(Err(error)),
         };
+        // The entry names the component of the plan, so replicas refuse it after any later upgrade.
+        if let Some(Err(error)) = from.map(|from| upgrade.check_from(from, plan.genesis.component)) {
+            return Ok(Err(error));
+        }
         let (_slot, component) = match self.upload(upgrade.component_size_bytes, reader).await? {
             Ok(uploaded) => uploaded,
             Err(error) => return Ok(Err(error)),

@@ -729,6 +729,13 @@ fn archives() {
 }
 
 #[test]
+fn the_format_of_a_planned_upgrade_is_stable() {
+    let upgrade = UpgradeCluster { component: Digest([2; 32]), component_size_bytes: 3, migration: None };
+    let request = ExtensionRequest::UpgradeFrom { peer: name("kv"), from: Digest([1; 32]), upgrade, timeout_ms: 4 };
+    assert_eq!(codec::encode(&request), [&b"\x07\x02kv"[..], &[1; 32], &[2; 32], &[3, 0, 4]].concat());
+}
+
+#[test]
 fn extensions_and_hints() {
     let location = |presence| testing::location(1, 'a', presence, "bc");
     let presences = [testing::CURRENT, testing::UNCONFIRMED, Presence::Missing, Presence::Left, Presence::Deleted];
