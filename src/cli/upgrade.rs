@@ -1,5 +1,6 @@
 //! `zraft upgrade`: upgrades a cluster to another component, or tests the upgrade with a canary.
 
+mod breaking;
 pub(super) mod plan;
 
 use std::ffi::OsString;
@@ -17,9 +18,12 @@ use crate::cli::output::{Failure, Output};
 use crate::cli::progress;
 use crate::cli::runtime::block_on;
 use crate::cli::units::exact_time;
+use crate::client::MembershipError;
 use crate::description::UpgradeArgument;
 use crate::node::parse_millis;
-use crate::protocol::{CanaryEnd, CanaryReport, MAX_CANARY_MS, MAX_MIGRATION_BYTES, UpgradePlan};
+use crate::protocol::{
+    CanaryEnd, CanaryReport, MAX_CANARY_MS, MAX_MIGRATION_BYTES, RequestError, UpgradePlan, UpgradeRefusal,
+};
 use crate::types::{Digest, PeerId};
 
 #[derive(Debug, Args)]
@@ -34,12 +38,15 @@ pub(super) struct Upgrade {
     #[arg(long, value_name = "DATA", allow_hyphen_values = true)]
     migrate: Option<OsString>,
     /// Allow the loss of this data: a table, a kind of timer, or a field as `table.field`. `description` allows a
-    /// service without one. Can be repeated.
+    /// service without one, and `migration/NAME` one that lacks a migration which has run. Can be repeated.
     #[arg(long, value_name = "NAME")]
     drop: Vec<String>,
     /// Only print what the upgrade of a service would change. Exits 1 if it would be refused.
     #[arg(long, conflicts_with = "canary")]
     dry_run: bool,
+    /// Refuse the upgrade of a service, and exit 1, if it would break clients of the current one.
+    #[arg(long, conflicts_with = "canary")]
+    deny_breaking: bool,
     /// Test the upgrade without performing it: run the new component next to the current one, on a copy of its state
     /// and with the same commands, and print each result that differs. Exits 1 if there are any.
     #[arg(long)]
@@ -87,37 +94,67 @@ impl Upgrade {
             return show(&report, &peer, output);
         }
         // Without a new description there is nothing to prepare, and the upgrade itself refuses what it must.
-        let has_plan = self.dry_run || !self.drop.is_empty() || is_described(&component);
+        let has_plan = self.dry_run || self.deny_breaking || !self.drop.is_empty() || is_described(&component);
         let target = has_plan.then(|| plan::target(&component, self.drop)).transpose()?;
         block_on(async {
             let client = self.identity.client()?;
             let admin = peers.admin(&client);
-            let plan = match &target {
-                Some(target) => admin.plan_upgrade(target.clone(), timeout).await?,
-                None => UpgradePlan::default(),
+            let (from, plan, breaking) = match &target {
+                Some((target, interface)) => {
+                    // This comes first, so that any upgrade that outdates the plan also changes it.
+                    let (from, current) = admin.current_service(timeout).await?;
+                    (
+                        Some(from),
+                        admin.plan_upgrade(target.clone(), timeout).await?,
+                        breaking::changes(&current, interface),
+                    )
+                }
+                None => (None, UpgradePlan::default(), Vec::new()),
             };
             plan::show(&plan, output)?;
+            plan::show_breaking(&breaking, self.deny_breaking, output)?;
             if self.dry_run {
                 let text = match plan.needs_preparation {
                     true => "dry run: the descriptions allow this upgrade, which will also check the rows",
                     false => "dry run: the descriptions allow this upgrade",
                 };
-                output.result(text, &json!({ "backend": digest.to_string(), "changes": plan.changes }));
+                output.result(
+                    text,
+                    &json!({ "backend": digest.to_string(), "changes": plan.changes, "breaking": breaking }),
+                );
                 return Ok(());
             }
-            if let Some(target) = target.filter(|_| plan.needs_preparation) {
+
+            if let Some((target, _)) = target.filter(|_| plan.needs_preparation) {
                 plan::prepare(&admin, target, timeout).await?;
             }
-            let upgrading = admin.upgrade(component, migration, timeout);
-            let index =
-                progress::during(upgrading, async || component_progress(&client, size_bytes, COMPILING)).await?;
+            let upgrading = async {
+                match from {
+                    Some(from) => admin.upgrade_from(from, component, migration, timeout).await,
+                    None => admin.upgrade(component, migration, timeout).await,
+                }
+            };
+            let upgraded =
+                progress::during(upgrading, async || component_progress(&client, size_bytes, COMPILING)).await;
+            if plan.needs_preparation
+                && let Err(MembershipError::Failed(RequestError::NotUpgraded(UpgradeRefusal::Changed { .. }))) =
+                    upgraded
+            {
+                // If this fails, the preparation expires by itself.
+                let _ = plan::abandon(&admin, timeout).await;
+            }
+
+            let index = upgraded?;
             let text = match index {
                 Some(index) => format!("the cluster of {peers} runs {digest} from entry {index} on"),
                 None => format!("the cluster of {peers} already runs {digest}"),
             };
             output.result(
                 text,
-                &json!({ "backend": digest.to_string(), "index": index.map(|index| index.0), "changes": plan.changes }),
+                &json!({
+                    "backend": digest.to_string(), "index": index.map(|index| index.0), "changes": plan.changes,
+                    "breaking": breaking,
+                }),
             );
             Ok(())
         })

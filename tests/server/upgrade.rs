@@ -246,6 +246,18 @@ fn an_upgrade_holds_only_for_the_component_that_it_was_planned_for() {
     });
 }
 
+#[test]
+fn the_plan_names_what_breaks_clients_and_a_flag_refuses_it() {
+    let nodes = Nodes::start(1);
+    nodes.create("app", "seats", &[]);
+    let peer = nodes.peers("app")[0].to_string();
+    let upgrade = ["upgrade", &peer, "--service", "tests/components/catalog-2.wasm"];
+    let refusal = nodes.run_err(1, &[&upgrade[..], &["--deny-breaking"]].concat());
+    assert!(refusal.contains("hold: the function is removed"), "{refusal}");
+    let plan = nodes.run_ok(&[&upgrade[..], &["--dry-run"]].concat());
+    assert!(plan.contains("breaks clients of hold: the function is removed"), "{plan}");
+}
+
 /// Simulates a rolling upgrade of zraft itself, in which one node is temporarily downgraded again.
 #[test]
 fn a_feature_of_a_newer_zraft_waits_until_the_last_node_runs_it() {

@@ -6,7 +6,7 @@ mod declarations;
 mod inspect;
 mod language;
 mod new;
-mod signatures;
+pub(super) mod signatures;
 mod template;
 
 use clap::Subcommand;

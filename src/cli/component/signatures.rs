@@ -62,7 +62,7 @@ fn define(ty: &Type, definitions: &mut Vec<String>) {
 }
 
 /// Formats a reference to a type.
-fn text(ty: &Type) -> String {
+pub(in crate::cli) fn text(ty: &Type) -> String {
     let simple = match ty {
         Type::Bool => "bool",
         Type::S8 => "s8",

@@ -2,37 +2,39 @@
 
 mod cache;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cli::output::{Failure, Output};
 use crate::cli::printable::in_line;
 use crate::cli::progress::Progress;
-use crate::cli::upgrade::plan::cache::TargetCache;
+use crate::cli::upgrade::plan::cache::{Described, TargetCache};
 use crate::client::ClusterAdmin;
 use crate::protocol::{DataWrite, DataWritten, UpgradePlan, UpgradeTarget};
 use crate::settings::Budgets;
 use crate::types::Digest;
 use crate::wasm::Inspection;
 
-/// Returns the description of a service, from the user's cache if possible.
-pub(super) fn target(component: &[u8], drop: Vec<String>) -> Result<UpgradeTarget, Failure> {
-    let target = match TargetCache::of_user() {
+/// Returns the description and the interface of a service, from the user's cache if possible.
+pub(super) fn target(component: &[u8], drop: Vec<String>) -> Result<Described, Failure> {
+    let (target, interface) = match TargetCache::of_user() {
         Some(cache) => cache.get_or_insert(Digest::of(component), || describe(component))?,
         None => describe(component)?,
     };
-    Ok(UpgradeTarget { drop, ..target })
+    Ok((UpgradeTarget { drop, ..target }, interface))
 }
 
 /// Compiles a service here, because its description is the result of a call.
-fn describe(component: &[u8]) -> Result<UpgradeTarget, Failure> {
+fn describe(component: &[u8]) -> Result<Described, Failure> {
     let inspection = Inspection::of(component, &[], Budgets::default());
     match inspection.map_err(|error| Failure::failed(error.to_string()))? {
         Inspection { refusal: Some(reason), .. } => Err(Failure::failed(format!("nodes would refuse it: {reason}"))),
         Inspection { interface: None, .. } => {
             Err(Failure::usage("only the upgrade of a service has a plan; --canary tests that of a backend"))
         }
-        Inspection { description, has_migration, .. } => {
-            Ok(UpgradeTarget { description: description.map(|it| it.to_json()), has_migration, drop: Vec::new() })
+        Inspection { description, has_migration, interface: Some(interface), .. } => {
+            let description = description.map(|it| it.to_json());
+            Ok((UpgradeTarget { description, has_migration, drop: Vec::new() }, Arc::unwrap_or_clone(interface)))
         }
     }
 }
@@ -45,6 +47,19 @@ pub(in crate::cli) fn show(plan: &UpgradePlan, output: Output) -> Result<(), Fai
     }
     let refusals: String = plan.refusals.iter().map(|refusal| format!("\n- {}", in_line(refusal.as_bytes()))).collect();
     Err(Failure::failed(format!("the upgrade would lose or misread data, so nothing was changed:{refusals}")))
+}
+
+/// Prints the changes that break deployed clients, or fails with them if they are denied.
+pub(super) fn show_breaking(changes: &[String], is_denied: bool, output: Output) -> Result<(), Failure> {
+    let lines = changes.iter().map(|change| in_line(change.as_bytes()));
+    if is_denied && !changes.is_empty() {
+        let list: String = lines.map(|line| format!("\n- {line}")).collect();
+        return Err(Failure::failed(format!(
+            "the upgrade would break deployed clients, so nothing was changed:{list}"
+        )));
+    }
+    lines.for_each(|line| output.say(format_args!("- breaks clients of {line}")));
+    Ok(())
 }
 
 /// Fills new indexes and checks rows, one piece per entry. `timeout` applies to each piece.
@@ -61,4 +76,11 @@ pub(super) async fn prepare(admin: &ClusterAdmin, target: UpgradeTarget, timeout
             }
         }
     }
+}
+
+/// Deletes what was prepared, by preparing for the component that runs.
+pub(super) async fn abandon(admin: &ClusterAdmin, timeout: Duration) -> Result<(), Failure> {
+    let description = admin.tables(0, timeout).await?.description.map(|it| it.to_json());
+    // A description that lists migrations is valid only with the export.
+    prepare(admin, UpgradeTarget { description, has_migration: true, drop: Vec::new() }, timeout).await
 }

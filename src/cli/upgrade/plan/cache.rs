@@ -10,8 +10,12 @@ use std::path::{Path, PathBuf};
 use tempfile::NamedTempFile;
 
 use crate::cli::output::Failure;
+use crate::interface::Interface;
 use crate::protocol::UpgradeTarget;
 use crate::types::Digest;
+
+/// What a plan needs to know about a service.
+pub(super) type Described = (UpgradeTarget, Interface);
 
 pub(super) struct TargetCache {
     dir: PathBuf,
@@ -33,13 +37,13 @@ impl TargetCache {
     pub(super) fn get_or_insert(
         &self,
         component: Digest,
-        describe: impl FnOnce() -> Result<UpgradeTarget, Failure>,
-    ) -> Result<UpgradeTarget, Failure> {
+        describe: impl FnOnce() -> Result<Described, Failure>,
+    ) -> Result<Described, Failure> {
         let path = self.dir.join(format!("{:02x}.json", component.0[0]));
         // Another version of zraft may read the same description differently.
         let key = format!("{} {component}", env!("CARGO_PKG_VERSION"));
         if let Ok(bytes) = fs::read(&path)
-            && let Ok((found, target)) = serde_json::from_slice::<(String, UpgradeTarget)>(&bytes)
+            && let Ok((found, target)) = serde_json::from_slice::<(String, Described)>(&bytes)
             && found == key
         {
             return Ok(target);
@@ -51,7 +55,7 @@ impl TargetCache {
         Ok(target)
     }
 
-    fn write(&self, path: &Path, key: &str, target: &UpgradeTarget) -> std::io::Result<()> {
+    fn write(&self, path: &Path, key: &str, target: &Described) -> std::io::Result<()> {
         let file = NamedTempFile::new_in(&self.dir)?;
         fs::write(&file, serde_json::to_vec(&(key, target))?)?;
         file.persist(path)?;
@@ -69,7 +73,7 @@ mod tests {
         let cache = TargetCache { dir: dir.path().to_owned() };
         let get = |digest, fresh: &str| {
             let target = UpgradeTarget { description: Some(fresh.to_owned()), has_migration: true, drop: Vec::new() };
-            cache.get_or_insert(digest, || Ok(target)).unwrap().description.unwrap()
+            cache.get_or_insert(digest, || Ok((target, Interface::default()))).unwrap().0.description.unwrap()
         };
         let mut digest = Digest([0; 32]);
         assert_eq!(get(digest, "first"), "first");
