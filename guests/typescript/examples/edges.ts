@@ -87,7 +87,7 @@ const trials: (() => unknown)[] = [
     [2 ** 60, 2n ** 60n, -0],
   ),
   ...stored("odd-json", t.json(), JSON.parse('{"__proto__": {"a": 1}}'), new Map([[[1], new Uint8Array(1)]])),
-  ...stored("no-json", t.json(), new Date(0), { call: show }, cycle, 5n, new Map([["a", 1]])),
+  ...stored("no-json", t.json(), new Date(0), { call: show }, cycle, 5n, new Map([["a", 1]]), new Set()),
   ...stored("pairs", t.map(t.tuple(t.s8), t.u8), pairs(2, -1, 1), pairs(1, 1)),
   () => {
     files.put(1, { size: 255, ref: { id: Uint8Array.of(0, 200), part: 1 } });

@@ -20,6 +20,11 @@ pub(super) fn expected(what: &str, value: &Value) -> Error {
         Type::Symbol => "a symbol".to_owned(),
         Type::Array => "an array".to_owned(),
         Type::Function | Type::Constructor => "a function".to_owned(),
+        _ if is_instance(value, "Date").unwrap_or(false) => {
+            "a Date: convert it with getTime() or toISOString()".to_owned()
+        }
+        _ if is_instance(value, "Set").unwrap_or(false) => "a Set: convert it with Array.from()".to_owned(),
+        _ if is_map(value).unwrap_or(false) => "a Map: convert it with Object.fromEntries() or Array.from()".to_owned(),
         _ => "an object".to_owned(),
     };
     Error::new(format!("expected {what}, found {found}"))
@@ -97,7 +102,11 @@ pub(super) fn each_field<'a>(
 }
 
 pub(super) fn is_map(value: &Value) -> Result<bool> {
-    let class: Value = context().globals().get("Map")?;
+    is_instance(value, "Map")
+}
+
+fn is_instance(value: &Value, class: &str) -> Result<bool> {
+    let class: Value = context().globals().get(class)?;
     Ok(value.as_object().is_some_and(|object| object.is_instance_of(&class)))
 }
 

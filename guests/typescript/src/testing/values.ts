@@ -16,8 +16,16 @@ export function malformed(): Mismatch {
 }
 
 export function expected(what: string, value: unknown): Mismatch {
-  const kind = Array.isArray(value) ? "an array" : typeof value === "object" ? "an object" : `a ${typeof value}`;
-  return new Mismatch(`expected ${what}, found ${isNone(value) || typeof value === "number" ? value : kind}`);
+  return new Mismatch(`expected ${what}, found ${found(value)}`);
+}
+
+function found(value: unknown): string {
+  if (isNone(value) || typeof value === "number") return String(value);
+  if (typeof value !== "object") return `a ${typeof value}`;
+  if (value instanceof Date) return "a Date: convert it with getTime() or toISOString()";
+  if (value instanceof Set) return "a Set: convert it with Array.from()";
+  if (value instanceof Map) return "a Map: convert it with Object.fromEntries() or Array.from()";
+  return Array.isArray(value) ? "an array" : "an object";
 }
 
 /** Adds a step to the path of a mismatch: a field's name, or an item's position. */
