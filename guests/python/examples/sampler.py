@@ -12,6 +12,7 @@ from zraft_service import (
     ANYBODY,
     S32,
     U32,
+    U64,
     USERS,
     ComputedIndex,
     Error,
@@ -296,6 +297,21 @@ def write_then(outcome: str) -> None:
 @service.query(USERS)
 def write_in_query() -> None:
     record("query")
+
+
+@service.command(USERS)
+def insert_event(number: U32, text: str) -> None:
+    EVENTS.insert(number, text)
+
+
+@service.command(USERS)
+def ids_rise() -> bool:
+    return context.index() < context.next_id() < context.next_id() < 2**53
+
+
+@service.query(USERS)
+def id_in_query() -> U64:
+    return context.next_id()
 
 
 @service.query(ANYBODY)

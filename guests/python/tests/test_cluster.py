@@ -1,6 +1,7 @@
 """What the test cluster does beyond the sampler's vectors."""
 
 import random
+import secrets
 import time
 import uuid
 from contextlib import suppress
@@ -21,6 +22,7 @@ from zraft_service import (
     Error,
     Index,
     InvalidValue,
+    KeyExists,
     Service,
     Table,
     Until,
@@ -72,6 +74,40 @@ def test_clocks_and_random_numbers_follow_the_cluster() -> None:
     assert time.time() > 1e9
     assert vars(unruly)["datetime"] is datetime
     assert uuid.uuid4() != uuid.uuid4()
+
+
+def test_a_query_does_not_draw_the_numbers_of_another_call() -> None:
+    service = Service()
+
+    @service.command(USERS)
+    def invite() -> str:
+        return secrets.token_hex(16)
+
+    @service.query(USERS)
+    def draft() -> str:
+        return secrets.token_hex(16)
+
+    ann = Cluster(service).user("ann")
+    assert len({ann.call(function) for function in (invite, draft, draft, invite)}) == 4
+
+
+def test_timers_that_are_due_together_share_only_their_index() -> None:
+    service = Service()
+    messages = Table[int, tuple[int, float]](service, "messages")
+
+    @service.timer("remind")
+    def remind(_id: str, _data: None) -> None:
+        messages.insert(context.next_id(), (context.index(), random.random()))
+
+    cluster = Cluster(service)
+    with cluster.transaction():
+        for _ in range(20):
+            remind.set(context.next_id(), cluster.now_ms + 5, None)
+    cluster.wait_ms(5)
+    with cluster.transaction():
+        assert [len(set(column)) for column in zip(*messages.values(), strict=True)] == [1, 20]
+        with pytest.raises(KeyExists, match="'messages' already has"):
+            messages.insert(min(messages.keys()), (0, 0.0))
 
 
 def test_a_variable_does_not_survive_a_call() -> None:

@@ -33,6 +33,7 @@ fn define_store(engine: &Object<'static>) -> Result<()> {
 
 fn define_context(engine: &Object<'static>) -> Result<()> {
     native::define(engine, "index", || in_call(context::index))?;
+    native::define(engine, "nextId", || in_call(context::next_id))?;
     native::define(engine, "now", || in_call(context::now_ms))?;
     native::define(engine, "session", || in_call(context::session))?;
     native::define(engine, "user", || in_call(context::user))?;

@@ -60,6 +60,9 @@ zraft_service::describe! {
     query recorded: users;
     command write_then: users;
     query write_in_query: users;
+    command insert_event: users;
+    command ids_rise: users;
+    query id_in_query: users;
     query identify: anybody;
     command for_users: users;
     command for_staff: claim("role", "clerk", "owner");
@@ -252,6 +255,18 @@ impl Guest for Sampler {
 
     fn write_in_query() {
         record("query");
+    }
+
+    fn insert_event(number: u32, text: String) {
+        EVENTS.insert(number, &text);
+    }
+
+    fn ids_rise() -> bool {
+        [context::index(), context::next_id(), context::next_id(), 1 << 53].is_sorted_by(|a, b| a < b)
+    }
+
+    fn id_in_query() -> u64 {
+        context::next_id()
     }
 
     fn identify() -> Vec<String> {

@@ -121,7 +121,7 @@ fn bind(function: &str, args: &[Value]) -> Box<dyn FnOnce() -> Result<Value, Str
         page_orders(a, b, c, d, e) => |page| json!({ "items": page.items, "next-cursor": page.next_cursor });
         expire_order(a, b, c); tie_order(a, b); order_lifetime(a, b);
         remind(a, b, c, d); cancel_reminder(a); await_order(a, b, c); recorded();
-        write_then(a) => Value::from; write_in_query();
+        write_then(a) => Value::from; write_in_query(); insert_event(a, b); ids_rise(); id_in_query();
         identify(); for_users(); for_staff(); for_tenants(); for_admins();
         place(a, b); audit() => Value::from;
     }

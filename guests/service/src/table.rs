@@ -174,6 +174,34 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
         store::lifetime_of(&self.possible_key(&key)?)
     }
 
+    /// Writes a new row, like [`put`](Self::put), but never replaces one.
+    ///
+    /// ```
+    /// # use zraft_service::{Table, context};
+    /// const NOTES: Table<u64, String> = Table::new("notes");
+    ///
+    /// fn add(text: String) -> u64 {
+    ///     let id = context::next_id();
+    ///     NOTES.insert(id, &text);
+    ///     id
+    /// }
+    /// # let mut cluster = zraft_service::testing::Cluster::new();
+    /// # assert!(cluster.run(|| add("tea".to_owned()) < add("cake".to_owned())));
+    /// ```
+    ///
+    /// # Panics
+    /// Panics if the key exists. If callers choose the key, check [`contains`](Self::contains) and return an error.
+    #[track_caller]
+    pub fn insert(&self, key: impl ToKey<K>, row: &V) {
+        let is_new = store::get(&self.store_key(&key)).is_none();
+        assert!(
+            is_new,
+            "the table '{}' already has a row with this key: use a new key, or `put` to replace it",
+            self.name
+        );
+        self.put(key, row);
+    }
+
     /// Inserts or replaces a row, and makes it permanent. Use [`update`](Self::update) to keep a row's lifetime.
     ///
     /// There are two exceptions. In an ephemeral call, a new row belongs to the caller's session, and a row that

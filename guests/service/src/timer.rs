@@ -26,23 +26,24 @@ use crate::{context, described};
 /// }
 ///
 /// fn remind(text: String, at_ms: u64) -> u64 {
-///     REMINDERS.set(context::index(), at_ms, &text);
-///     context::index()
+///     let id = context::next_id();
+///     REMINDERS.set(id, at_ms, &text);
+///     id
 /// }
 ///
 /// // In a service, this is a function of the trait `exports::zraft::service::events::Guest`.
 /// fn timer(name: String, data: Vec<u8>) {
 ///     if let Some(text) = REMINDERS.due(&name, &data) {
-///         MESSAGES.put(context::index(), &text);
+///         MESSAGES.insert(context::next_id(), &text);
 ///     }
 /// }
 /// # let mut cluster = zraft_service::testing::Cluster::of(DESCRIPTION).on_timer(timer);
 /// # let at_ms = cluster.now_ms() + 50;
-/// # cluster.run(|| remind("tea".to_owned(), at_ms));
+/// # cluster.run(|| ["tea", "cake"].map(|text| remind(text.to_owned(), at_ms)));
 /// # cluster.wait_ms(49);
 /// # assert_eq!(cluster.query(|| MESSAGES.first()), None);
 /// # cluster.wait_ms(1);
-/// # assert_eq!(cluster.query(|| MESSAGES.first().unwrap().1), "tea");
+/// # assert_eq!(cluster.query(|| MESSAGES.iter().map(|(_, text)| text).collect::<Vec<_>>()), ["tea", "cake"]);
 /// ```
 ///
 /// If `timer` panics or exceeds a limit, its writes are rolled back. The cluster retries it after 1 s, 2 s, 4 s and so

@@ -3,7 +3,12 @@ import type { CallerKind } from "./engine.js";
 
 /** The current call. Its values are the same on every replica. */
 export const context = {
-  /** The log index of the command, or in a query of the last one. It is a good ID for whatever a command creates. */
+  /** Returns a new ID, which is greater than all earlier ones and fits `t.uint`. A query cannot take one. */
+  nextId: (): number => engine.nextId(),
+  /**
+   * The log index of the command, or in a query of the last one. Do not use it as an ID: timers that are due together
+   * share an index, and imported rows can have any. Use `nextId`.
+   */
   index: (): number => engine.index(),
   /** The time in milliseconds since the Unix epoch, as `Date.now()` returns it. It never goes backwards. */
   now: (): number => engine.now(),

@@ -64,6 +64,7 @@ export interface Engine {
     limit: number,
   ): [entries: RawEntry[], rest: KeyRange | undefined];
 
+  nextId(): number;
   index(): number;
   now(): number;
   session(): number | undefined;

@@ -87,6 +87,16 @@ export class Table<K, V> {
     return this.#storage.read(this.#keys.encode(key)) !== undefined;
   }
 
+  /** Writes a new row, like `put`, but throws if the key exists. If callers choose the key, check `has` first. */
+  insert(key: Readonly<K>, row: V): void {
+    const { access, name } = this.#storage;
+    // The engine's own `get` finds a missing row with less fuel than `has`.
+    if (access.get(key) !== undefined) {
+      throw new Error(`the table "${name}" already has a row with this key: use a new key, or \`put\` to replace it`);
+    }
+    access.put(key, row);
+  }
+
   /**
    * Inserts or replaces a row, and makes it permanent. In an ephemeral call, a new row belongs to the caller's session,
    * and a row of a session stays with it. In a migration, the row keeps its lifetime.

@@ -19,7 +19,7 @@
 from . import context, store
 from .annotations import F32, S8, S16, S32, S64, S128, U8, U16, U32, U64, U128, Char, stored_as
 from .callers import ADMINS, ANYBODY, HOST, USERS, Callers, claim
-from .errors import DeclarationError, Error, Failure, InvalidCursor, InvalidValue
+from .errors import DeclarationError, Error, Failure, InvalidCursor, InvalidValue, KeyExists
 from .index import ComputedIndex, Index
 from .lifetime import Lifetime, Session, Until
 from .rows import IndexRows, Page, Rows, Scan
@@ -30,6 +30,6 @@ from .timer import Timer
 __all__ = [
     "ADMINS", "ANYBODY", "F32", "HOST", "S8", "S16", "S32", "S64", "S128", "U8", "U16", "U32", "U64", "U128", "USERS",
     "Callers", "Char", "ComputedIndex", "DeclarationError", "Error", "Failure", "Index", "IndexRows", "InvalidCursor",
-    "InvalidValue", "Lifetime", "OldRow", "Page", "Rows", "Scan", "Service", "Session", "Table", "Timer", "Until",
-    "claim", "context", "store", "stored_as",
+    "InvalidValue", "KeyExists", "Lifetime", "OldRow", "Page", "Rows", "Scan", "Service", "Session", "Table", "Timer",
+    "Until", "claim", "context", "store", "stored_as",
 ]  # fmt: skip

@@ -3,13 +3,20 @@
 from . import _host
 from ._host import CallerKind, LogLevel
 
-__all__ = ["CallerKind", "LogLevel", "caller", "claim", "config", "index", "log", "now_ms", "session", "user"]
+__all__ = [
+    "CallerKind", "LogLevel", "caller", "claim", "config", "index", "log", "next_id", "now_ms", "session", "user",
+]  # fmt: skip
+
+
+def next_id() -> int:
+    """Returns a new ID, which is greater than all earlier ones and below 2**53. A query cannot take one."""
+    return _host.current.next_id()
 
 
 def index() -> int:
     """Returns the log index of the command, or in a query that of the last applied command.
 
-    It grows with every command, so it is a good ID for whatever the command creates.
+    Do not use it as an ID: timers that are due together share an index, and imported rows can have any. Use `next_id`.
     """
     return _host.current.index()
 

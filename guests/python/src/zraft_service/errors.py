@@ -28,5 +28,9 @@ class InvalidValue(ValueError):
     """A key, a row, an argument or a result does not have its declared type, or is too large."""
 
 
+class KeyExists(Exception):
+    """`Table.insert` has found a row with its key, and has written nothing."""
+
+
 class DeclarationError(Exception):
     """A table, an index, a timer or a function is declared in a way that cannot work."""

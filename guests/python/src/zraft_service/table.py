@@ -13,7 +13,7 @@ from ._schema import TableSchema, check_version, key_too_long
 from ._source import Source, prefix_end, prefix_of
 from ._types.generic import Reified
 from ._types.resolve import declaring, resolve
-from .errors import DeclarationError
+from .errors import DeclarationError, KeyExists
 from .lifetime import Lifetime
 from .rows import Rows, Scan
 from .service import Service
@@ -92,6 +92,13 @@ class Table(Reified, Generic[K, V]):
         """Returns the lifetime of a row, or None if the row is permanent or missing."""
         store_key = self._schema.keys.encode(key)
         return _host.current.lifetime_of(store_key) if len(store_key) <= MAX_KEY_BYTES else None
+
+    def insert(self, key: K, row: V) -> None:
+        """Writes a new row, like `put`, but raises `KeyExists` if the key exists."""
+        if self._existing(key) is not None:
+            advice = "use a new key, or `put` to replace it"
+            raise KeyExists(f"the table '{self._schema.name}' already has a row with this key: {advice}")
+        self.put(key, row)
 
     def put(self, key: K, row: V) -> None:
         """Inserts or replaces a row, and makes it permanent.

@@ -17,6 +17,10 @@ const MAX_PAGE_ENTRIES: u32 = 10_000;
 const MAX_TIMER_NAME_BYTES: usize = 256;
 const MAX_TIMER_DATA_BYTES: usize = 64 << 10;
 
+/// As on a node, IDs never fall behind a clock that starts in 2026 and runs at this rate.
+const ID_EPOCH_MS: u64 = 1_767_225_600_000;
+const IDS_PER_MS: u64 = 4_000;
+
 /// A value with the lifetime of its key.
 type Stored = (Vec<u8>, Option<Lifetime>);
 
@@ -26,6 +30,7 @@ pub(super) struct State {
     pub(super) keys: BTreeMap<Vec<u8>, Stored>,
     pub(super) timers: BTreeMap<String, PendingTimer>,
     pub(super) sessions: BTreeSet<u64>,
+    pub(super) last_id: u64,
     /// Present if the service has a description.
     pub(super) tables: Option<Tables>,
 }
@@ -266,7 +271,19 @@ fn page<'a>(
     Page { entries, rest: None }
 }
 
+/// Returns a new ID, which is greater than all earlier ones and below 2^53. A query cannot take one.
+#[must_use]
+pub fn next_id() -> u64 {
+    write(|call| {
+        let of_clock = call.now_ms.saturating_sub(ID_EPOCH_MS) * IDS_PER_MS;
+        call.state.last_id = of_clock.max(call.state.last_id.max(call.index) + 1);
+        call.state.last_id
+    })
+}
+
 /// Returns the log index of the command. In a query, returns the index of the last applied command.
+///
+/// Do not use it as an ID: timers that are due together share an index, and imported rows can have any. Use [`next_id`].
 #[must_use]
 pub fn index() -> u64 {
     with(|call| call.index)

@@ -173,6 +173,16 @@ export const writeThen = command({ callers, args: { outcome: t.string }, errors:
 });
 export const writeInQuery = query({ callers }, () => record("query"));
 
+export const insertEvent = command({ callers, args: { number: t.u32, text: t.string } }, ({ number, text }) =>
+  events.insert(number, text),
+);
+export const idsRise = command({ callers, returns: t.bool }, () => {
+  const first = context.nextId();
+  const second = context.nextId();
+  return context.index() < first && first < second && Number.isSafeInteger(second);
+});
+export const idInQuery = query({ callers, returns: t.uint }, () => context.nextId());
+
 export const identify = query({ callers: "anybody", returns: lines }, () => [
   `caller=${context.caller()}`,
   `user=${context.user() ?? ""}`,

@@ -16,6 +16,10 @@ const MAX_PAGE_BYTES = 1 << 20;
 const MAX_TIMER_NAME_BYTES = 256;
 const MAX_TIMER_DATA_BYTES = 64 << 10;
 
+/** As on a node, IDs never fall behind a clock that starts in 2026 and runs at this rate. */
+const ID_EPOCH_MS = 1_767_225_600_000;
+const IDS_PER_MS = 4000;
+
 export interface CallContext {
   /** A fixture may write tables that the service no longer has. */
   kind: "query" | "command" | "ephemeral" | "migration" | "fixture";
@@ -47,6 +51,11 @@ export class Call implements Host {
   caller = () => this.#context.caller;
   claim = (name: string) => [...(this.#context.claims?.get(name) ?? [])];
   config = () => this.#context.config.slice();
+
+  nextId(): number {
+    this.#countWrite(0);
+    return this.#state.takeId(Math.max(this.index() + 1, (this.now() - ID_EPOCH_MS) * IDS_PER_MS));
+  }
 
   get(key: Key): Uint8Array | undefined {
     checkSize("a key", key.length, MAX_KEY_BYTES);

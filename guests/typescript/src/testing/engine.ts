@@ -58,6 +58,7 @@ export const engine: Engine = {
   setLifetime: forward("setLifetime"),
   deleteRange: forward("deleteRange"),
   scan: forward("scan"),
+  nextId: forward("nextId"),
   index: forward("index"),
   now: forward("now"),
   session: forward("session"),

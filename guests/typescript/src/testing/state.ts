@@ -77,6 +77,7 @@ export class State {
   /** Maps the entries of all indexes on fields, each with its name, to the keys of their rows. */
   readonly entries = new SortedMap<Key>(this.#undo);
   readonly sessions = new Set<number>();
+  #lastId = 0;
 
   /** Keeps the changes of `change`, unless it throws. */
   transaction<T>(change: () => T): T {
@@ -88,6 +89,18 @@ export class State {
     } finally {
       this.#undo.length = 0;
     }
+  }
+
+  /** Returns a new ID that is not below `least`. */
+  takeId(least: number): number {
+    const before = this.#lastId;
+    const id = Math.max(before + 1, least);
+    if (!Number.isSafeInteger(id)) throw new Refusal("limit", "no IDs are left at this time: set an earlier `now`");
+    this.#undo.push(() => {
+      this.#lastId = before;
+    });
+    this.#lastId = id;
+    return id;
   }
 
   /** Writes or deletes a key, and updates the indexes. */

@@ -45,7 +45,7 @@ def warm_up(node: Node) -> None:
     values: dict[bytes, bytes] = {}
 
     def call_import(_number: int, arguments: list[bytes]) -> object:
-        """There is no node yet. `index`, `get` and `put` differ in their numbers of arguments."""
+        """There is no node yet. `next_id`, `get` and `put` differ in their numbers of arguments."""
         if len(arguments) == 2:
             values[arguments[0]] = arguments[1]
         return values.get(arguments[0]) if arguments else len(values)
@@ -56,8 +56,8 @@ def warm_up(node: Node) -> None:
     with _host.using(node):
         for number in range(_WARM_UP_ROUNDS):
             numbers.put("key", numbers.get("key", 0) + number**2)
-            key = context.index()
-            rows.put(key, _Row("text", number))
+            key = context.next_id()
+            rows.insert(key, _Row("text", number))
             rows.get(key)
             random.seed()
     runtime["call_import"] = real

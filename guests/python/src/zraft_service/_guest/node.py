@@ -19,6 +19,7 @@ class Node:
         self._levels = {level: context.LogLevel[level.upper()] for level in get_args(LogLevel)}
         self.get, self.put, self.delete = store.get, store.put, store.delete
         self.index, self.now_ms, self.config = context.index, context.now_ms, context.config
+        self.next_id = context.next_id
         self.session, self.user, self.claim = context.session, context.user, context.claim
         self.set_timer, self.cancel_timer = context.set_timer, context.cancel_timer
 

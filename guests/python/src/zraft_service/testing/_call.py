@@ -13,7 +13,11 @@ from ..lifetime import Lifetime, Session
 from ._state import PendingTimer, State, Stored
 from .errors import Aborted, ReadOnly
 
-Kind = Literal["query", "command", "ephemeral", "migration"]
+Kind = Literal["query", "command", "ephemeral", "event", "migration"]
+
+# As on a node, IDs never fall behind a clock that starts in 2026 and runs at this rate.
+_ID_EPOCH_MS = 1_767_225_600_000
+_IDS_PER_MS = 4_000
 
 
 @dataclass(frozen=True)
@@ -104,6 +108,12 @@ class Call:
                 return entries, (keys[0], entries[-1][0]) if reverse else (key, keys[1])
             entries.append((key, value))
         return entries, None
+
+    def next_id(self) -> int:
+        self._check_writable()
+        of_clock = (self.time_ms - _ID_EPOCH_MS) * _IDS_PER_MS
+        self.state.last_id = max(self.state.last_id + 1, self.log_index + 1, of_clock)
+        return self.state.last_id
 
     def index(self) -> int:
         return self.log_index

@@ -1,8 +1,9 @@
 """The single replica of a test's cluster, which runs each call as a transaction."""
 
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from .. import _host
 from ._ambient import ambient
@@ -19,6 +20,8 @@ class Replica:
     config: bytes
     now_ms: int
     index: int = 0
+    calls: Counter[Kind] = field(default_factory=Counter)
+    """Gives each call its own random numbers. It counts by kind, so that a query changes those of no command."""
 
     @contextmanager
     def transaction(self, kind: Kind, caller: Caller) -> Iterator[None]:
@@ -40,9 +43,10 @@ class Replica:
     @contextmanager
     def call(self, kind: Kind, caller: Caller, *raises: type[Exception]) -> Iterator[None]:
         """Runs code of the service. Any exception other than `raises` leaves the block as `Aborted`."""
+        self.calls[kind] += 1
         with self.transaction(kind, caller):
             try:
-                with ambient(self.state.schema, self.now_ms, seed=f"{self.index} {self.now_ms}"):
+                with ambient(self.state.schema, self.now_ms, seed=f"{kind} {self.calls[kind]} {self.now_ms}"):
                     yield
             except raises:
                 raise

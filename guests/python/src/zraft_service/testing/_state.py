@@ -68,6 +68,7 @@ class State:
         self.keys = SortedMap[Stored](self._journal)
         self.timers = SortedMap[PendingTimer](self._journal)
         self.sessions: set[int] = set()
+        self.last_id = 0
         self.indexes = {
             it.name: SortedMap[bytes](self._journal) for table in schema.tables for it in table.field_indexes
         }
@@ -78,9 +79,11 @@ class State:
     def transaction(self) -> Iterator[None]:
         """Rolls back the changes if an exception leaves the block."""
         self._journal.clear()
+        last_id = self.last_id
         try:
             yield
         except BaseException:
+            self.last_id = last_id
             while self._journal:
                 self._journal.pop()()
             raise

@@ -15,6 +15,7 @@ def upgraded(replica: Replica, schema: Schema, argument: bytes) -> State:
     """Returns the state for the new service. The replica keeps its own."""
     old, new = replica.state, State(schema)
     new.sessions = old.sessions
+    new.last_id = old.last_id
     # A migration may remove the duplicates that a new unique index finds.
     new.checks_duplicates = False
     for name, timer in old.timers.items():

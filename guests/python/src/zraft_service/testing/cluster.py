@@ -64,6 +64,8 @@ class Cluster:
         end_ms = self.now_ms + ms
         while (deadline_ms := self._next_deadline_ms()) is not None and deadline_ms <= end_ms:
             self._replica.now_ms = max(self.now_ms, deadline_ms)
+            # As on a node, timers that are due together share an entry.
+            self._replica.index += 1
             self._delete(lambda lifetime: isinstance(lifetime, Until) and lifetime.time_ms <= self.now_ms)
             timers = self._replica.state.timers.items()
             for _, name in sorted((timer.at_ms, name) for name, timer in timers if timer.at_ms <= self.now_ms):
@@ -84,9 +86,10 @@ class Cluster:
     def end_session(self, session: int) -> None:
         """Ends a session and deletes its rows, as if its client had closed it or it had expired."""
         self._replica.state.sessions.remove(session)
+        self._replica.index += 1
         deleted = self._delete(lambda lifetime: lifetime == Session(session))
         if handler := self._replica.state.schema.on_session_ended:
-            with suppress(*self._tolerated), self._replica.call("command", HOST):
+            with suppress(*self._tolerated), self._replica.call("event", HOST):
                 handler(session, deleted)
 
     def upgrade(self, service: Service, argument: bytes = b"") -> None:
@@ -118,7 +121,7 @@ class Cluster:
         if timer is None or timer.at_ms > self.now_ms:
             return
         try:
-            with self._replica.call("command", HOST):
+            with self._replica.call("event", HOST):
                 state.timers.set(name, None)
                 state.schema.run_timer(name.decode(), timer.data)
         except Aborted:
