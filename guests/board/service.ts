@@ -21,7 +21,7 @@ type Note = Infer<typeof Note>;
 const Change = t.record({ id: t.uint, before: t.option(Note), after: t.option(Note) });
 
 const board = table("notes", { key: t.uint, row: Note });
-/** The changes of each user, by their index in the log. */
+/** The changes of each user, oldest first. */
 const changes = table("changes", { key: t.tuple(t.string, t.uint), row: Change });
 /** The name of the user of each session. */
 const present = table("present", { key: t.uint, row: t.string });
@@ -37,7 +37,7 @@ export const add = command(
   ({ text, color, x, y }) => {
     checkText(text);
     checkRoom();
-    const id = context.index();
+    const id = context.nextId();
     change(id, null, { id, text, color, ...onBoard(x, y), author: user() });
     return id;
   },
@@ -77,7 +77,7 @@ export const undo = command({ callers: "users", errors: t.string }, () => {
     // Undoing it would discard somebody else's change.
     if (!isSame(board.get(id) ?? null, after)) continue;
     if (after === null) checkRoom();
-    return set(id, before);
+    return set(id, after, before);
   }
   return fail("there is nothing to undo");
 });
@@ -102,16 +102,17 @@ function user(): string {
 /** Changes a note so that the caller can undo it. */
 function change(id: number, before: Note | null, after: Note | null): void {
   if (isSame(before, after)) return;
-  set(id, after);
+  set(id, before, after);
   const own = changes.prefix([user()]);
   const oldest = own.count() >= MAX_CHANGES ? own.first() : undefined;
   if (oldest) changes.delete(oldest.key);
-  changes.putFor([user(), context.index()], { id, before, after }, { until: context.now() + CHANGE_LIFETIME_MS });
+  changes.putFor([user(), context.nextId()], { id, before, after }, { until: context.now() + CHANGE_LIFETIME_MS });
 }
 
-function set(id: number, note: Note | null): void {
-  if (note) board.put(id, note);
-  else board.delete(id);
+function set(id: number, from: Note | null, to: Note | null): void {
+  if (to === null) board.delete(id);
+  else if (from === null) board.insert(id, to);
+  else board.put(id, to);
 }
 
 /** Compares two states of one note. Its other fields never change. */

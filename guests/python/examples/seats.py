@@ -62,8 +62,8 @@ def hold(event: str, seats: U32) -> Ticket:
         raise Error(f"{counts.free} seats are free")
     counts.held += seats
     EVENTS.put(event, counts)
-    ticket = Ticket(context.index(), context.now_ms() + HOLD_MS)
-    HOLDS.put(ticket.id, Hold(event, seats, ticket.until_ms))
+    ticket = Ticket(context.next_id(), context.now_ms() + HOLD_MS)
+    HOLDS.insert(ticket.id, Hold(event, seats, ticket.until_ms))
     end_hold.set(ticket.id, ticket.until_ms, ticket.id)
     return ticket
 

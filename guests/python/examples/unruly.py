@@ -36,7 +36,7 @@ def draw_indirectly() -> list[str]:
 
 def stored(values: list[object]) -> list[str]:
     row = [str(value) for value in values]
-    DRAWS.put(context.index(), row)
+    DRAWS.insert(context.next_id(), row)
     return row
 
 

@@ -81,8 +81,9 @@ impl Guest for Seats {
         }
         event.held += seats;
         EVENTS.put(&name, &event);
-        let (id, until_ms) = (context::index(), context::now_ms() + HOLD_MS);
-        HOLDS.put(id, &Hold { event: name, seats, until_ms });
+        let id = context::next_id();
+        let until_ms = context::now_ms() + HOLD_MS;
+        HOLDS.insert(id, &Hold { event: name, seats, until_ms });
         HOLD_ENDS.set(id, until_ms, &id);
         Ok(Ticket { id, until_ms })
     }

@@ -94,9 +94,10 @@ impl Guest for Shop {
         product.stock = product.stock.checked_sub(quantity).ok_or(ShopError::OutOfStock(product.stock))?;
         PRODUCTS.put(&key, &product);
 
-        let (id, until_ms) = (context::index(), context::now_ms() + RESERVATION_MS);
+        let id = context::next_id();
+        let until_ms = context::now_ms() + RESERVATION_MS;
         let order = Order { id, customer, product: key.1, quantity, cents, status: Status::Reserved, until_ms };
-        ORDERS.put((&tenant, id), &order);
+        ORDERS.insert((&tenant, id), &order);
         RESERVATIONS.set(id, until_ms, &(tenant, id));
         Ok(order)
     }
@@ -107,8 +108,8 @@ impl Guest for Shop {
     }
 
     fn add_product(product: Product) -> Result<u64, ShopError> {
-        let id = context::index();
-        PRODUCTS.put((tenant()?, id), &product);
+        let id = context::next_id();
+        PRODUCTS.insert((tenant()?, id), &product);
         Ok(id)
     }
 

@@ -32,8 +32,9 @@ export const hold = command(
     const left = free({ event });
     if (seats === 0 || seats > left) return fail(`${left} seats are free`);
     move(event, seats, 0);
-    const [id, untilMs] = [context.index(), Date.now() + HOLD_MS];
-    holds.put(id, { event, seats, untilMs });
+    const id = context.nextId();
+    const untilMs = Date.now() + HOLD_MS;
+    holds.insert(id, { event, seats, untilMs });
     holdEnds.set(id, untilMs, id);
     return { id, untilMs };
   },

@@ -10,7 +10,7 @@ let calls = 0;
 export const draw = command({ callers, returns: t.list(t.string) }, () => {
   const random = [Math.random(), crypto.randomUUID(), crypto.getRandomValues(new Uint32Array(2))];
   const drawn = [...random, Date.now(), new Date().toISOString()].map(String);
-  draws.put(context.index(), drawn);
+  draws.insert(context.nextId(), drawn);
   return drawn;
 });
 
