@@ -47,7 +47,7 @@
 /// | `anybody` | also anonymous clients, if the cluster admits them |
 /// | `users` | clients with a certificate or a token |
 /// | `claim("role", "clerk", "owner")` | users whose token has the claim `role` with one of these values |
-/// | `claim("tenant")` | users whose token has the claim `tenant` |
+/// | `claim("tenant")` | users whose token has the claim `tenant`, unless it is empty, zero, `false`, `null`, `{}` or `[]` |
 /// | `admins` | administrators, who may also call all of the above |
 /// | `host` | no client: only the service's own timers, events and migration use it |
 ///

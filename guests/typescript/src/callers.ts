@@ -10,7 +10,10 @@ export interface ClaimRule {
   readonly allowed: readonly string[];
 }
 
-/** A claim in the tokens of users. As `callers`, it admits those who have it, unless it is `false` or empty. */
+/**
+ * A claim in the tokens of users. As `callers`, it admits those who have it, unless it is empty, zero, `false`, `null`,
+ * `{}` or `[]`.
+ */
 export interface Claim extends ClaimRule {
   /** As `callers`, admits the users who have one of these values. */
   is(...allowed: [string, ...string[]]): ClaimRule;

@@ -29,6 +29,9 @@ HOST = Callers("host")
 
 
 def claim(name: str, *values: str) -> Callers:
-    """Users whose token has this claim with one of the values. Without values, all count but `false` and `""`."""
+    """Users whose token has this claim with one of the values.
+
+    Without values, the claim counts unless it is empty, zero, `false`, `null`, `{}` or `[]`.
+    """
     check_name("claim", name)
     return Callers("claim", name, values)

@@ -26,10 +26,15 @@ impl Caller {
             (Callers::Anybody, _) | (_, CallerKind::Administrator) | (Callers::Users, CallerKind::User) => true,
             (Callers::Claim(name, values), CallerKind::User) => {
                 let counts =
-                    |value: &str| values.contains(&value) || values.is_empty() && !["", "false"].contains(&value);
+                    |value: &str| values.contains(&value) || values.is_empty() && is_set(value);
                 self.claim(name).iter().any(|value| counts(value))
             }
             _ => false,
         }
     }
+}
+
+/// Whether a value satisfies a rule without values. Tokens have many ways to say no.
+fn is_set(value: &str) -> bool {
+    !(["", "{}", "[]", "null"].contains(&value) || value.eq_ignore_ascii_case("false") || value.parse() == Ok(0.0))
 }

@@ -229,8 +229,13 @@ function admits(callers: Callers, caller: string, claims: Map<string, string[]>)
   if (callers === "anybody" || caller === "administrator") return true;
   if (typeof callers === "string") return callers === "users" && caller === "user";
   const { name, allowed } = callers;
-  const counts = (value: string) => (allowed.length > 0 ? allowed.includes(value) : value !== "" && value !== "false");
+  const counts = (value: string) => (allowed.length > 0 ? allowed.includes(value) : isSet(value));
   return claims.get(name)?.some(counts) ?? false;
+}
+
+/** Whether a value satisfies a rule without values. Tokens have many ways to say no. */
+function isSet(value: string): boolean {
+  return !["", "{}", "[]", "null"].includes(value) && !/^(false|[+-]?(0+\.?0*|\.0+)(e[+-]?\d+)?)$/i.test(value);
 }
 
 /** Checks a value against its type, and returns it as it would arrive over the network. */

@@ -1,5 +1,6 @@
 """The host of one call in a test: what the service may do, and what it sees."""
 
+import re
 import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -19,6 +20,9 @@ Kind = Literal["query", "command", "ephemeral", "event", "migration"]
 _ID_EPOCH_MS = 1_767_225_600_000
 _IDS_PER_MS = 4_000
 
+_UNSET = re.compile(r"|\{}|\[]|null|(?i:false|[+-]?(0+\.?0*|\.0+)(e[+-]?\d+)?)", re.ASCII)
+"""The values of a claim that do not satisfy a rule without values."""
+
 
 @dataclass(frozen=True)
 class Caller:
@@ -33,8 +37,8 @@ class Caller:
         if callers.kind == "anybody" or self.kind == "administrator":
             return True
         if callers.kind == "claim":
-            values = set(self.claims.get(callers.claim, ()))
-            return bool(values.intersection(callers.values) if callers.values else values - {"", "false"})
+            values = self.claims.get(callers.claim, ())
+            return any(it in callers.values if callers.values else not _UNSET.fullmatch(it) for it in values)
         return callers.kind == "users" and self.kind == "user"
 
 
