@@ -89,6 +89,19 @@ fn run_stories(services: &[WasmService]) {
     }
 }
 
+/// Upgrades to the sampler from a service without migrations.
+fn run_migrations(sampler: &WasmService) {
+    let mut replica = Replica::new(&compile(&Language::TypeScript.component("ledger")).unwrap());
+    let refusal = replica.upgrade(sampler, "fail").unwrap_err();
+    assert!(refusal.contains("as requested"), "{refusal}");
+
+    for argument in ["a\0b", ""] {
+        replica.upgrade(sampler, argument).unwrap();
+        let recorded = replica.query_as(&Caller::default(), "recorded", &json!([]));
+        assert_eq!(recorded, Ok(Ok(json!(["host: twice a\0b", "host: twice a\0b", "host: start"]))));
+    }
+}
+
 fn check(language: Language) {
     on_guest_thread(move || {
         let [rust, service] = [Language::Rust, language].map(|it| compile(&it.component("sampler")).unwrap());
@@ -96,6 +109,7 @@ fn check(language: Language) {
         assert_eq!(sorted(Description::clone(service.description().unwrap())), sorted(expected));
         assert_eq!(signatures(&service), signatures(&rust));
         run_stories(std::slice::from_ref(&service));
+        run_migrations(&service);
         if language != Language::Rust {
             run_stories(&[rust, service]);
         }

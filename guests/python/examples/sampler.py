@@ -375,6 +375,19 @@ def audit() -> list[str]:
     return [f"orders={len(orders)}", f"settled={len(marks)}"]
 
 
+@service.migration("start-twice")
+def start_twice(argument: bytes, progress: bytes | None) -> bytes | None:
+    record(f"twice {argument.decode()}")
+    return b"" if progress is None else None
+
+
+@service.migration("start")
+def start(argument: bytes, _progress: bytes | None) -> None:
+    record("start")
+    if argument == b"fail":
+        raise Error("as requested")
+
+
 def record(event: str) -> None:
     last = EVENTS.keys().last()
     EVENTS.put(0 if last is None else last + 1, f"{context.caller()}: {event}")

@@ -71,6 +71,7 @@ zraft_service::describe! {
     command place: users;
     query audit: users;
     claims "team";
+    migrations "start-twice" => start_twice, "start" => start;
 }
 
 #[derive(Serialize, Deserialize)]
@@ -322,6 +323,17 @@ impl events::Guest for Sampler {
         keys.sort();
         record(&format!("session ended [{}]", keys.join(",")));
     }
+}
+
+/// Takes two pieces.
+fn start_twice(argument: Vec<u8>, progress: Option<Vec<u8>>) -> Result<Option<Vec<u8>>, String> {
+    record(&format!("twice {}", String::from_utf8_lossy(&argument)));
+    Ok(progress.is_none().then(Vec::new))
+}
+
+fn start(argument: Vec<u8>, _progress: Option<Vec<u8>>) -> Result<Option<Vec<u8>>, String> {
+    record("start");
+    if argument == b"fail" { Err("as requested".to_owned()) } else { Ok(None) }
 }
 
 fn record(event: &str) {

@@ -38,6 +38,7 @@
 /// | `command NAME: CALLERS;` | a function that writes |
 /// | `ephemeral command NAME: CALLERS;` | a command that takes ephemeral calls |
 /// | `claims "NAME", "NAME";` | claims that [`context::claim`](crate::context::claim) reads, besides those in `CALLERS` |
+/// | `migrations "NAME" => FUNCTION, "NAME" => FUNCTION;` | all [migrations](#migrations), oldest first |
 /// | `raw;` | that the service writes keys outside its tables, or sets timers of other kinds |
 ///
 /// List every function of the interface, by its Rust name. A statement can have doc comments and `#[cfg]`.
@@ -63,6 +64,52 @@
 ///     const PRICES: Table<String, u32> = Table::new("stock");
 /// }
 /// ```
+///
+/// # Migrations
+///
+/// An upgrade runs those migrations that the cluster has not run yet, in order, before it converts rows or drops
+/// anything. It calls each function until that returns `None`, with the data of `zraft upgrade --migrate` and the
+/// previous result. An error cancels the upgrade. This one moves a field to a table of its own:
+///
+/// ```
+/// # use zraft_service::{Page, Table};
+/// #[derive(serde::Serialize, serde::Deserialize)]
+/// struct OldBooking {
+///     note: String,
+///     charge: String,
+/// }
+///
+/// #[derive(serde::Serialize, serde::Deserialize)]
+/// struct Booking {
+///     note: String,
+/// }
+///
+/// const OLD_BOOKINGS: Table<u64, OldBooking> = Table::new("bookings");
+///
+/// zraft_service::describe! {
+///     const BOOKINGS: Table<u64, Booking> = Table::new("bookings").version(2, |old| old.read());
+///     const PAYMENTS: Table<u64, String> = Table::new("payments");
+///
+///     migrations "split-payments" => split_payments;
+/// }
+///
+/// fn split_payments(_argument: Vec<u8>, progress: Option<Vec<u8>>) -> Result<Option<Vec<u8>>, String> {
+///     let cursor = progress.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+///     let Page { items, next } = OLD_BOOKINGS.iter().page(cursor, 1000)?;
+///     for (id, booking) in items {
+///         PAYMENTS.insert(id, &booking.charge);
+///     }
+///     Ok(next.map(String::into_bytes))
+/// }
+///
+/// let mut cluster = zraft_service::testing::Cluster::new();
+/// cluster.run(|| OLD_BOOKINGS.put(7, &OldBooking { note: "window".into(), charge: "ch_1".into() }));
+/// cluster.upgrade_to(DESCRIPTION, b"").unwrap();
+/// assert_eq!(cluster.query(|| PAYMENTS.get(7)), Some("ch_1".into()));
+/// ```
+///
+/// The statement exports `zraft:service/migration`. If the crate's WIT file exports that too, for a migration without a
+/// name, the build fails because the symbol is already defined.
 // One repetition matches all kinds of statement, because a macro that recursed would limit their number.
 #[macro_export]
 macro_rules! describe {
@@ -73,6 +120,7 @@ macro_rules! describe {
         $(ephemeral command $ephemeral:ident: $ephemeral_callers:ident $(($($ephemeral_claim:expr),+))?)?
         $(include $($($included:ident)::+),+)?
         $(claims $($claim:literal),+)?
+        $(migrations $($migration:literal => $($migrate:ident)::+),+)?
         $(raw $(@$raw:tt)?)?
         $($(pub $(($($scope:tt)+))?)? const $name:ident: $type:ty = $value:expr)?
         ;
@@ -81,6 +129,8 @@ macro_rules! describe {
             [$(#[$($attribute)*])*]
             $($(pub $(($($scope)+))?)? const $name: $type = $value;)?
         })*
+
+        $($crate::__export_migrations! { [$(#[$($attribute)*])*] $($($migration)+)? })*
 
         /// The description of this service.
         #[allow(dead_code, unused_doc_comments)]
@@ -105,6 +155,7 @@ macro_rules! describe {
                     ),)?
                     $($($($included)::+.declaration(),)+)?
                     $($($crate::__private::Declaration::Claim($claim),)+)?
+                    $($($crate::__private::Declaration::Migration($migration, $($migrate)::+),)+)?
                     // `$raw` never matches. A repetition needs a variable to expand.
                     $($crate::__private::Declaration::Raw $($raw)?,)?
                     $($name.declaration(),)?
@@ -135,6 +186,31 @@ macro_rules! describe {
             }
 
             export::export_description!(Described with_types_in export);
+        };
+    };
+}
+
+/// Exports `zraft:service/migration`, if a statement lists migrations.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __export_migrations {
+    ([$($attribute:tt)*]) => {};
+    ([$($attribute:tt)*] $($name:literal)+) => {
+        $($attribute)*
+        #[cfg(target_arch = "wasm32")]
+        const _: () = {
+            use ::std::{option::Option, result::Result, string::String, vec::Vec};
+            use $crate::__private::migration_export;
+
+            struct Migrations;
+
+            impl migration_export::exports::zraft::service::migration::Guest for Migrations {
+                fn migrate(argument: Vec<u8>, progress: Option<Vec<u8>>) -> Result<Option<Vec<u8>>, String> {
+                    DESCRIPTION.migrate(&argument, progress)
+                }
+            }
+
+            migration_export::export_migration!(Migrations with_types_in migration_export);
         };
     };
 }

@@ -9,6 +9,12 @@ use std::fmt;
 use crate::types::Type;
 use schema::{FunctionSchema, Schema, TableSchema};
 
+/// Begins the argument of a named migration. The name, a zero and the operator's data follow.
+const MIGRATION_PREFIX: &[u8] = b"\0zraft:migration\0";
+
+/// Runs one piece of a migration, like `migrate` of `zraft:service/migration`.
+pub(crate) type Migrate = fn(Vec<u8>, Option<Vec<u8>>) -> Result<Option<Vec<u8>>, String>;
+
 /// The description of a service: its tables, indexes, timers and functions. [`describe!`](crate::describe!) defines it
 /// as the constant `DESCRIPTION`, which tests pass to `testing::Cluster::of`.
 #[derive(Clone, Copy)]
@@ -32,6 +38,8 @@ pub enum Declaration {
     Claim(&'static str),
     /// The service writes keys outside its tables.
     Raw,
+    /// A migration and its name.
+    Migration(&'static str, Migrate),
 }
 
 /// How a function can be called.
@@ -113,6 +121,18 @@ impl Description {
         keys.unwrap_or_else(|| panic!("the description has no computed index '{index}'"))
     }
 
+    /// Implements `migrate` of `zraft:service/migration`.
+    #[doc(hidden)]
+    pub fn migrate(&self, argument: &[u8], progress: Option<Vec<u8>>) -> Result<Option<Vec<u8>>, String> {
+        let found = self.declarations().find_map(|declaration| {
+            let Declaration::Migration(name, migrate) = declaration else { return None };
+            let data = argument.strip_prefix(MIGRATION_PREFIX)?.strip_prefix(name.as_bytes())?.strip_prefix(b"\0")?;
+            Some((migrate, data))
+        });
+        let (migrate, data) = found.ok_or("the node has asked for a migration that the service does not have")?;
+        migrate(data.to_vec(), progress)
+    }
+
     pub(crate) fn schema(&self) -> Schema {
         let (mut schema, mut indexes) = (Schema::default(), Vec::new());
         for declaration in self.declarations() {
@@ -125,6 +145,7 @@ impl Description {
                 }
                 Declaration::Claim(name) => schema.claims.push(name),
                 Declaration::Raw => schema.is_raw = true,
+                Declaration::Migration(name, migrate) => schema.migrations.push((name, migrate)),
             }
         }
         schema.check(&indexes);

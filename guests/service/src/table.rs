@@ -262,18 +262,20 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     ///
     /// zraft_service::describe! {
     ///     const BALANCES: Table<u64, i64> = Table::new("balances-2");
+    ///
+    ///     migrations "widen-accounts" => widen_accounts;
     /// }
     ///
-    /// fn migrate(_argument: Vec<u8>, _progress: Option<Vec<u8>>) -> Result<Option<Vec<u8>>, String> {
+    /// fn widen_accounts(_argument: Vec<u8>, _progress: Option<Vec<u8>>) -> Result<Option<Vec<u8>>, String> {
     ///     for (account, balance) in OLD_BALANCES.iter().take(1000) {
-    ///         BALANCES.put(u64::from(account), &balance);
+    ///         BALANCES.insert(u64::from(account), &balance);
     ///         OLD_BALANCES.remove(account);
     ///     }
     ///     Ok(OLD_BALANCES.first().map(|_| Vec::new()))
     /// }
     /// # let mut cluster = zraft_service::testing::Cluster::new();
     /// # cluster.run(|| (0..1500).for_each(|account| OLD_BALANCES.put(account, &7)));
-    /// # assert_eq!(cluster.migrate(b"", migrate), Ok(2));
+    /// # assert_eq!(cluster.upgrade_to(DESCRIPTION, b""), Ok(()));
     /// # assert_eq!(cluster.query(|| (OLD_BALANCES.first(), BALANCES.last())), (None, Some((1499, 7))));
     /// ```
     pub fn remove(&self, key: impl ToKey<K>) {

@@ -33,14 +33,16 @@
 mod caller;
 mod fields;
 pub(crate) mod host;
+mod runaway;
 mod tables;
+mod upgrade;
 
 use std::panic::{self, AssertUnwindSafe};
 
 use crate::Description;
 use crate::context::CallerKind;
-use crate::description::FunctionKind;
 use crate::description::schema::wit_name;
+use crate::description::{FunctionKind, Migrate};
 use crate::store::Lifetime;
 use caller::Caller;
 use host::{Call, CallKind, State};
@@ -59,9 +61,6 @@ type OnTimer = fn(String, Vec<u8>);
 /// The `session_ended` function of `zraft:service/events`.
 type OnSessionEnded = fn(u64, Vec<Vec<u8>>);
 
-/// The `migrate` function of `zraft:service/migration`, which runs one step of a migration.
-type Migrate = fn(Vec<u8>, Option<Vec<u8>>) -> Result<Option<Vec<u8>>, String>;
-
 /// A cluster with one replica. If a function panics, its writes are rolled back, as on a node, and the panic propagates
 /// to the test.
 #[derive(Clone, Debug)]
@@ -72,6 +71,7 @@ pub struct Cluster {
     now_ms: u64,
     timer: Option<OnTimer>,
     session_ended: Option<OnSessionEnded>,
+    migration: Option<Migrate>,
     allows_failing_timers: bool,
 }
 
@@ -104,6 +104,7 @@ impl Cluster {
             now_ms: START_MS,
             timer: None,
             session_ended: None,
+            migration: None,
             allows_failing_timers: false,
         }
     }
@@ -125,6 +126,13 @@ impl Cluster {
     #[must_use]
     pub fn on_session_ended(self, session_ended: OnSessionEnded) -> Self {
         Self { session_ended: Some(session_ended), ..self }
+    }
+
+    /// Sets the migration without a name, which [`upgrade_to`](Self::upgrade_to) runs: `migrate` of the
+    /// `migration::Guest` trait.
+    #[must_use]
+    pub fn on_migration(self, migrate: Migrate) -> Self {
+        Self { migration: Some(migrate), ..self }
     }
 
     /// Stops panics in timers from failing the test, so that it can observe the retries.
@@ -212,37 +220,6 @@ impl Cluster {
     #[must_use]
     pub fn failing_timers(&self) -> Vec<String> {
         self.state.timers.iter().filter(|(_, timer)| timer.failures > 0).map(|(name, _)| name.clone()).collect()
-    }
-
-    /// Simulates an upgrade without a migration. Failed timers become due immediately: the next
-    /// [`wait_ms`](Self::wait_ms) runs them with the function most recently passed to [`on_timer`](Self::on_timer).
-    pub fn upgrade(&mut self) {
-        self.index += 1;
-        for timer in self.state.timers.values_mut().filter(|timer| timer.failures > 0) {
-            timer.at_ms = self.now_ms;
-        }
-    }
-
-    /// [Upgrades](Self::upgrade) the service and migrates its data by calling `migrate` until it returns `None`.
-    /// Returns the number of steps.
-    ///
-    /// # Errors
-    /// Returns the error from `migrate`. The cluster is then unchanged.
-    pub fn migrate(&mut self, argument: &[u8], migrate: Migrate) -> Result<usize, String> {
-        let mut migrated = self.clone();
-        migrated.upgrade();
-        let (mut progress, mut pieces) = (None, 0);
-        loop {
-            pieces += 1;
-            let call = migrated.host().as_call(CallKind::Migration);
-            let (result, state) = host::run(call, || migrate(argument.to_vec(), progress));
-            progress = result?;
-            migrated.state = state;
-            if progress.is_none() {
-                *self = migrated;
-                return Ok(pieces);
-            }
-        }
     }
 
     /// Returns the time of the next expiry or timer.

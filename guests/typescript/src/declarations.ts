@@ -9,18 +9,32 @@ import type { Failure } from "./failure.js";
 import type { TableStorage } from "./storage.js";
 import type { TimerKind } from "./timer.js";
 
+// biome-ignore lint/suspicious/noConfusingVoidType: a migration of one step needs no `return`.
+type StepResult = string | null | undefined | void | Failure<string>;
+
+export type MigrationStep = (progress: string | undefined, argument: Uint8Array) => StepResult;
+
 interface Declarations {
   tables: TableStorage[];
   timers: TimerKind[];
   claims: Set<string>;
   isRaw: boolean;
   sessionEnded?: (session: number, deleted: Key[]) => void;
-  migrate?: (progress: string | undefined, argument: Uint8Array) => string | null | undefined | Failure<string>;
+  /** The named migrations, in the order in which they run. */
+  migrations: Map<string, MigrationStep>;
+  unnamedMigration?: MigrationStep;
   /** Set during calls. The cluster would never learn of what they declare. */
   isClosed: boolean;
 }
 
-export const declarations: Declarations = { tables: [], timers: [], claims: new Set(), isRaw: false, isClosed: false };
+export const declarations: Declarations = {
+  tables: [],
+  timers: [],
+  claims: new Set(),
+  migrations: new Map(),
+  isRaw: false,
+  isClosed: false,
+};
 
 /** Returns the declarations, for adding one. */
 export function declare(what: string): Declarations {

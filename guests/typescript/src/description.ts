@@ -22,6 +22,8 @@ export function describe(functions: ExportedFunction[]): object {
     }),
     claims: [...declarations.claims].filter((name) => !inRules.includes(name)),
     raw: declarations.isRaw,
+    // Older nodes refuse this key.
+    migrations: declarations.migrations.size > 0 ? [...declarations.migrations.keys()] : undefined,
   };
 }
 

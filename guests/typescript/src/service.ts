@@ -4,7 +4,7 @@
  * @module
  */
 
-import { declarations } from "./declarations.js";
+import { declarations, type MigrationStep } from "./declarations.js";
 import { Failure } from "./failure.js";
 import { type FunctionDeclaration, functionDeclarations } from "./functions.js";
 import { checkDistinct, kebabCase } from "./names.js";
@@ -68,10 +68,14 @@ export function runSessionEnded(session: number, deleted: string[]): void {
   finished(declarations.sessionEnded?.(session, deleted), "onSessionEnded");
 }
 
-/** Runs one step of the migration. */
-export function runMigration(progress: string | undefined, argument: Uint8Array): string | undefined | Failure {
+/** Runs one step of a migration. */
+export function runMigration(
+  step: MigrationStep,
+  progress: string | undefined,
+  argument: Uint8Array,
+): string | undefined | Failure {
   try {
-    const next = finished(declarations.migrate?.(progress, argument), "the migration") ?? undefined;
+    const next = finished(step(progress, argument), "the migration") ?? undefined;
     if (next === undefined || typeof next === "string") return next;
     throw new TypeError("a step of a migration returns a string to continue, or nothing at the end");
   } catch (thrown) {

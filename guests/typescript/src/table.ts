@@ -35,7 +35,10 @@ export interface TableOptions<K, V> {
   version?: number;
   /** Turns a row of an older version into the current type. The upgrade passes all rows through it. */
   convert?: NoInfer<(old: OldRow) => V>;
-  /** Marks a table of an earlier build. It is no part of the service, and only a migration or a test may use it. */
+  /**
+   * Marks a table of an earlier build. It is no part of the service, and only a migration or a test may use it. If it
+   * has the name of a current table, it reads the same rows by their old type.
+   */
   former?: boolean;
 }
 

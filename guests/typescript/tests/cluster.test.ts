@@ -12,6 +12,8 @@ const gone = table("gone", { key: t.u8, row: t.u8, former: true });
 const alarm = timer("alarm", t.unit, () => {
   throw new Error("it rings");
 });
+const messages = table("messages", { key: t.uint, row: t.unit });
+const reminders = timer("remind", t.unit, () => messages.insert(context.nextId(), null));
 
 /** Returns a cluster with one function, and a call of it. */
 function only<Result>(called: (args: object) => Result) {
@@ -54,6 +56,14 @@ test("a failing timer fails the test, and stays set", () => {
   cluster.run(() => alarm.set(7, 1500, null));
   assert.throws(() => cluster.wait(1000), /it rings/);
   assert.deepEqual([cluster.now, cluster.failingTimers], [1500, ["alarm/7"]]);
+});
+
+test("timers that are due together get different IDs", () => {
+  const { cluster, call } = only(query({ callers, returns: t.u32 }, () => messages.all().count()));
+  cluster.run(() => Array.from({ length: 20 }, () => reminders.set(context.nextId(), 1500, null)));
+  cluster.wait(500);
+  assert.equal(call(), 20);
+  assert.throws(() => cluster.run(() => [1, 1].map((id) => messages.insert(id, null))), /"messages" already has/);
 });
 
 test("old rows are converted, and only fixtures write former tables", () => {

@@ -19,6 +19,9 @@ def describe(schema: Schema) -> str:
         "claims": schema.claims,
         "raw": schema.is_raw,
     }
+    # Older nodes refuse this key.
+    if schema.migrations:
+        description["migrations"] = list(schema.migrations)
     return json.dumps(description, separators=(",", ":"))
 
 

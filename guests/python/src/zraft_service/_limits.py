@@ -14,6 +14,9 @@ MAX_TIMER_NAME_BYTES = 256
 MAX_TIMER_DATA_BYTES = 64 << 10
 MAX_MIGRATION_PIECES = 10_000
 
+MAX_MIGRATION_REPEATS = 10
+"""A migration is stopped once this many pieces in a row have repeated their predecessor."""
+
 MAX_NAME_BYTES = 100
 MAX_VERSION = 255
 MAX_KEY_CASES = 256

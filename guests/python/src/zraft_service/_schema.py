@@ -14,6 +14,8 @@ from ._types.names import check_distinct, check_name
 from .callers import Callers
 from .errors import DeclarationError, InvalidValue
 
+Migrate = Callable[[bytes, bytes | None], bytes | None]
+
 
 @dataclass(eq=False)
 class TableSchema:
@@ -105,7 +107,9 @@ class Schema:
     functions: list[FunctionSchema] = field(default_factory=list)
     on_raw_timer: Callable[[str, bytes], None] | None = None
     on_session_ended: Callable[[int, list[bytes]], None] | None = None
-    migrate: Callable[[bytes, bytes | None], bytes | None] | None = None
+    migrations: dict[str, Migrate] = field(default_factory=dict)
+    """The named migrations, in the order in which they run."""
+    unnamed_migration: Migrate | None = None
     _names: list[str] = field(default_factory=list)
 
     def reserve(self, kind: str, name: str) -> None:
@@ -117,6 +121,10 @@ class Schema:
     @property
     def has_events(self) -> bool:
         return bool(self.timers or self.on_raw_timer or self.on_session_ended)
+
+    @property
+    def has_migration(self) -> bool:
+        return bool(self.migrations or self.unnamed_migration)
 
     def run_timer(self, name: str, data: bytes) -> None:
         """Calls the handler of a timer that is due."""

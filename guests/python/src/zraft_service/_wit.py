@@ -38,7 +38,7 @@ class Wit:
                 self._items.append(self._function(function))
             except DeclarationError as error:
                 raise MistakeIn(function, error) from None
-        exports = ["description", *["events"] * schema.has_events, *["migration"] * (schema.migrate is not None)]
+        exports = ["description", *["events"] * schema.has_events, *["migration"] * schema.has_migration]
         lines = [
             f"package %{schema.package.replace(':', ':%')};",
             "interface api {",

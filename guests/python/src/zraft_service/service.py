@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Callable, Iterable
-from typing import Any, TypeVar
+from typing import Any, TypeVar, overload
 
 from ._codecs import ValueCodec
 from ._schema import FunctionSchema, Schema, TimerSchema
@@ -81,14 +81,35 @@ class Service:
         self._schema.on_session_ended = handler
         return handler
 
-    def migration(self, migrate: Migration) -> Migration:
-        """Declares the function that every upgrade to this build calls, piece by piece, until it returns None.
+    @overload
+    def migration(self, migrate: Migration) -> Migration: ...
+    @overload
+    def migration(self, migrate: str) -> Callable[[Migration], Migration]: ...
+    def migration(self, migrate: Migration | str) -> Migration | Callable[[Migration], Migration]:
+        """Declares a migration that each cluster runs once: `@service.migration("NAME")`.
 
-        It gets the data of `zraft upgrade --migrate`, and what the previous piece has returned. An `Error` cancels the
-        upgrade.
+        Migrations run in the order of their declarations, before rows are converted or anything is dropped. The cluster
+        calls the function, piece by piece, until it returns None. It gets the data of `zraft upgrade --migrate`, and
+        what the previous piece has returned. An `Error` cancels the upgrade.
+
+        Without a name, the function runs in every upgrade to this build, after rows are converted.
         """
-        _check_only("migration", self._schema.migrate, migrate, "argument: bytes", "progress: bytes | None")
-        self._schema.migrate = migrate
+        if isinstance(migrate, str):
+            check_name("migration", migrate)
+            return lambda function: self._migration(migrate, function)
+        return self._migration(None, migrate)
+
+    def _migration(self, name: str | None, migrate: Migration) -> Migration:
+        schema = self._schema
+        with declaring(f"the function '{migrate.__name__}'"):
+            if schema.unnamed_migration or (name is None and schema.migrations):
+                raise DeclarationError('each of several migrations needs a name: write `@service.migration("NAME")`')
+            check_handler(migrate, "argument: bytes", "progress: bytes | None")
+        if name is None:
+            schema.unnamed_migration = migrate
+        else:
+            check_distinct("migrations", [*schema.migrations, name])
+            schema.migrations[name] = migrate
         return migrate
 
     def _function(

@@ -12,6 +12,7 @@ from ._limits import MAX_KEY_BYTES, MAX_VALUE_BYTES, MAX_WRITTEN_BYTES, WRITE_CO
 from ._schema import TableSchema, check_version, key_too_long
 from ._source import Source, prefix_end, prefix_of
 from ._types.generic import Reified
+from ._types.names import check_name
 from ._types.resolve import declaring, resolve
 from .errors import DeclarationError, KeyExists
 from .lifetime import Lifetime
@@ -41,7 +42,8 @@ class Table(Reified, Generic[K, V]):
     """Maps keys of type `K` to rows of type `V`, in the order of the keys: `Table[str, int](service, "sums")`.
 
     The name is part of every stored key, so it must never change. To change the type of the rows, raise `version`, and
-    pass a function that converts older rows. Only the migration uses a `former` table, and must leave it empty.
+    pass a function that converts older rows. Only migrations use a `former` table. They must leave it empty, unless a
+    current table has its name: then it reads the same rows by their old type.
 
     A row that you read is a copy: changes to it are stored only by `put` or `update`. Methods raise `InvalidValue` for
     a key or a row that does not have its type, or is too large.
@@ -57,7 +59,10 @@ class Table(Reified, Generic[K, V]):
         former: bool = False,
     ) -> None:
         key, row = self._type_arguments("Key", "Row")
-        service._schema.reserve("table", name)
+        if former:
+            check_name("table", name)
+        else:
+            service._schema.reserve("table", name)
         with declaring(f"the table '{name}'"):
             check_version(version)
             if (version > 1) != (convert is not None) and not former:

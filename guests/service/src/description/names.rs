@@ -2,7 +2,7 @@
 
 use super::Declaration;
 
-/// Panics if two tables or indexes, or two timers, have the same name.
+/// Panics if two tables or indexes, two timers or two migrations have the same name.
 pub(super) const fn check(statements: &'static [&'static [Declaration]]) {
     let mut all = Names { statement: &[], later: statements };
     while let Some((kind, name)) = all.advance() {
@@ -36,6 +36,7 @@ impl Names {
                             return Some(("tables or indexes", name));
                         }
                         Declaration::Timer(name, _) => return Some(("timers", name)),
+                        Declaration::Migration(name, _) => return Some(("migrations", name)),
                         _ => {}
                     }
                 }

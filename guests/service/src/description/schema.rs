@@ -1,6 +1,6 @@
 //! A description with its types resolved.
 
-use super::{Callers, FunctionKind};
+use super::{Callers, FunctionKind, Migrate};
 use crate::types::Type;
 
 #[derive(Debug, Default)]
@@ -11,6 +11,8 @@ pub(crate) struct Schema {
     pub(crate) functions: Vec<FunctionSchema>,
     pub(crate) claims: Vec<&'static str>,
     pub(crate) is_raw: bool,
+    /// In the order in which they run.
+    pub(crate) migrations: Vec<(&'static str, Migrate)>,
 }
 
 /// The description of a table.
@@ -56,6 +58,9 @@ impl Schema {
                 indexes().any(|attached| attached == *name),
                 "the index '{name}' belongs to no table of the description: attach it with `Table::indexed`"
             );
+        }
+        for (name, _) in &self.migrations {
+            crate::table::check_name(name);
         }
         for (name, _) in &self.timers {
             assert!(!name.contains('/'), "the timer '{name}' has a '/' in its name: rename it");

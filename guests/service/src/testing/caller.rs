@@ -25,8 +25,7 @@ impl Caller {
             (Callers::Host, kind) => kind == CallerKind::Host,
             (Callers::Anybody, _) | (_, CallerKind::Administrator) | (Callers::Users, CallerKind::User) => true,
             (Callers::Claim(name, values), CallerKind::User) => {
-                let counts =
-                    |value: &str| values.contains(&value) || values.is_empty() && is_set(value);
+                let counts = |value: &str| values.contains(&value) || values.is_empty() && is_set(value);
                 self.claim(name).iter().any(|value| counts(value))
             }
             _ => false,

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, btree_map};
 use std::ops::Bound;
 
 use super::caller::Caller;
+use super::runaway::Footprint;
 use super::tables::Tables;
 use crate::context::{CallerKind, LogLevel};
 use crate::description::Callers;
@@ -22,7 +23,7 @@ const ID_EPOCH_MS: u64 = 1_767_225_600_000;
 const IDS_PER_MS: u64 = 4_000;
 
 /// A value with the lifetime of its key.
-type Stored = (Vec<u8>, Option<Lifetime>);
+pub(super) type Stored = (Vec<u8>, Option<Lifetime>);
 
 /// The state of a cluster. Keys are deleted as soon as they expire, so reads do not have to filter them.
 #[derive(Clone, Debug, Default)]
@@ -33,19 +34,25 @@ pub(super) struct State {
     pub(super) last_id: u64,
     /// Present if the service has a description.
     pub(super) tables: Option<Tables>,
+    /// Present during a piece of a migration.
+    pub(super) footprint: Option<Footprint>,
 }
 
 impl State {
-    fn insert(&mut self, key: &[u8], value: &[u8], lifetime: Option<Lifetime>) {
+    pub(super) fn insert(&mut self, key: &[u8], value: &[u8], lifetime: Option<Lifetime>) {
         self.remove(key);
         if let Some(tables) = &mut self.tables {
             tables.check_write(key, value);
-            tables.add(key, value);
+            tables.add(key, value).unwrap_or_else(|duplicate| panic!("{duplicate}"));
         }
         self.keys.insert(key.to_vec(), (value.to_vec(), lifetime));
     }
 
     pub(super) fn remove(&mut self, key: &[u8]) {
+        // Every write comes through here.
+        if let Some(footprint) = &mut self.footprint {
+            footprint.written.push(key.to_vec());
+        }
         if let (Some((value, _)), Some(tables)) = (self.keys.remove(key), &mut self.tables) {
             tables.remove(key, &value);
         }
@@ -163,6 +170,20 @@ fn write<R>(use_call: impl FnOnce(&mut Call) -> R) -> R {
     })
 }
 
+fn read_page(read: impl FnOnce(&mut Call) -> Page) -> Page {
+    let page = with(read);
+    note_found(page.entries.iter().cloned());
+    page
+}
+
+fn note_found(entries: impl Iterator<Item = (Vec<u8>, Vec<u8>)>) {
+    with(|call| {
+        if let Some(footprint) = &mut call.state.footprint {
+            footprint.found.extend(entries);
+        }
+    });
+}
+
 fn check_size(what: &str, bytes: usize, max_bytes: usize) {
     assert!(bytes <= max_bytes, "{what} has {bytes} bytes; the limit is {max_bytes}");
 }
@@ -171,7 +192,9 @@ fn check_size(what: &str, bytes: usize, max_bytes: usize) {
 #[must_use]
 pub fn get(key: &[u8]) -> Option<Vec<u8>> {
     check_size("a key", key.len(), MAX_KEY_BYTES);
-    with(|call| call.state.keys.get(key).map(|(value, _)| value.clone()))
+    let value = with(|call| call.state.keys.get(key).map(|(value, _)| value.clone()));
+    note_found(value.iter().map(|value| (key.to_vec(), value.clone())));
+    value
 }
 
 /// Sets the value of a key and makes the key permanent, with two exceptions:
@@ -232,12 +255,14 @@ pub fn delete_range(range: &Range) {
 /// Reads up to `limit` keys of a range.
 #[must_use]
 pub fn scan(range: &Range, order: Order, limit: u32) -> Page {
-    with(|call| page(entries_in(&call.state.keys, range).map(|(key, (value, _))| (key, value)), range, order, limit))
+    read_page(|call| {
+        page(entries_in(&call.state.keys, range).map(|(key, (value, _))| (key, value)), range, order, limit)
+    })
 }
 
 /// Reads up to `limit` entries of an index on fields, with their rows.
 pub(crate) fn scan_index(name: &str, range: &Range, order: Order, limit: u32) -> Page {
-    with(|call| {
+    read_page(|call| {
         let index = call.state.tables.as_ref().and_then(|tables| tables.index(name)).unwrap_or_else(|| {
             panic!(
                 "the cluster has no index '{name}': put its table in `describe!`, and use `Cluster::of(DESCRIPTION)`"

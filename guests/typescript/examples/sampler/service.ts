@@ -6,6 +6,7 @@ import {
   context,
   Failure,
   fail,
+  migration,
   onSessionEnded,
   query,
   type Rows,
@@ -193,3 +194,12 @@ export const forUsers = command({ callers }, () => {});
 export const forStaff = command({ callers: role.is("clerk", "owner") }, () => {});
 export const forTenants = query({ callers: tenant }, () => {});
 export const forAdmins = command({ callers: "admins" }, () => {});
+
+migration("start-twice", (progress, argument) => {
+  record(`twice ${new TextDecoder().decode(argument)}`);
+  return progress === undefined ? "" : undefined;
+});
+migration("start", (_, argument) => {
+  record("start");
+  if (new TextDecoder().decode(argument) === "fail") return fail("as requested");
+});

@@ -4,7 +4,7 @@
  * @module
  */
 
-import { declarations } from "../declarations.js";
+import { declarations, type MigrationStep } from "../declarations.js";
 import { describe } from "../description.js";
 import { Failure } from "../failure.js";
 import { interfaceOf } from "../interface.js";
@@ -20,6 +20,9 @@ import {
 import { inspect } from "./inspect.js";
 import { engine, type Handlers } from "./native.js";
 
+/** Begins the argument of a named migration. The name, a zero and the operator's data follow. */
+const MIGRATION_PREFIX = "\0zraft:migration\0";
+
 export function serve(module: object): void {
   const functions = functionsOf(module);
   functions.forEach(offer);
@@ -34,7 +37,7 @@ export function serve(module: object): void {
     handlers.timer = runTimer;
     handlers.sessionEnded = runSessionEnded;
   }
-  if (declarations.migrate) handlers.migrate = migrate;
+  if (declarations.unnamedMigration || declarations.migrations.size > 0) handlers.migrate = migrate;
   Object.assign(engine.handlers, handlers);
   declarations.isClosed = true;
 }
@@ -70,9 +73,19 @@ function indexKeys(name: string, key: string, row: Uint8Array): string[] {
 }
 
 function migrate(argument: Uint8Array, progress: Uint8Array | undefined) {
-  const next = runMigration(progress && engine.decodeText(progress, false), argument);
+  const [step, data] = requestedMigration(argument);
+  const next = runMigration(step, progress && engine.decodeText(progress, false), data);
   if (next instanceof Failure) return { error: inspect(next.error) };
   return next === undefined ? {} : { progress: engine.encodeText(next) };
+}
+
+function requestedMigration(argument: Uint8Array): [step: MigrationStep, data: Uint8Array] {
+  if (declarations.unnamedMigration) return [declarations.unnamedMigration, argument];
+  for (const [name, step] of declarations.migrations) {
+    const head = engine.encodeText(`${MIGRATION_PREFIX}${name}\0`);
+    if (head.every((byte, at) => argument[at] === byte)) return [step, argument.slice(head.length)];
+  }
+  throw new Error("the node has asked for a migration that the service does not have");
 }
 
 function found<T>(item: T | undefined, what: string, name: string): T {

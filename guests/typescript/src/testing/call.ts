@@ -20,6 +20,14 @@ const MAX_TIMER_DATA_BYTES = 64 << 10;
 const ID_EPOCH_MS = 1_767_225_600_000;
 const IDS_PER_MS = 4000;
 
+/** One piece of a migration. The call records what it finds and writes. */
+export interface Piece {
+  /** The indexes of tables that await their conversion. */
+  unreadableIndexes: string[];
+  found: RawEntry[];
+  written: Key[];
+}
+
 export interface CallContext {
   /** A fixture may write tables that the service no longer has. */
   kind: "query" | "command" | "ephemeral" | "migration" | "fixture";
@@ -30,6 +38,7 @@ export interface CallContext {
   claims?: Map<string, string[]> | undefined;
   session?: number | undefined;
   config: Uint8Array;
+  piece?: Piece | undefined;
 }
 
 export class Call implements Host {
@@ -59,7 +68,9 @@ export class Call implements Host {
 
   get(key: Key): Uint8Array | undefined {
     checkSize("a key", key.length, MAX_KEY_BYTES);
-    return this.#state.rows.get(key)?.value.slice();
+    const value = this.#state.rows.get(key)?.value;
+    if (value) this.#context.piece?.found.push([key, value]);
+    return value?.slice();
   }
 
   lifetimeOf(key: Key): Lifetime | undefined {
@@ -95,6 +106,9 @@ export class Call implements Host {
   }
 
   scan(index: string | undefined, start: Key, end: Key | undefined, isReversed: boolean, limit: number) {
+    if (index !== undefined && this.#context.piece?.unreadableIndexes.includes(index)) {
+      throw new Refusal("undeclared", `the index "${index}" cannot be read before its table is converted`);
+    }
     const { rows, entries } = this.#state;
     const name = index === undefined ? "" : prefixOf(index);
     const range = [name + start, end === undefined ? afterPrefix(name) : name + end] as const;
@@ -114,6 +128,7 @@ export class Call implements Host {
       }
       page.push([key, value]);
     }
+    this.#context.piece?.found.push(...page);
     return [page, rest] as [RawEntry[], KeyRange | undefined];
   }
 
@@ -147,6 +162,7 @@ export class Call implements Host {
       throw new Refusal("undeclared", `the key ${JSON.stringify(key)} is in no table of the service`);
     }
     if (!this.#before.has(key)) this.#before.set(key, this.#state.rows.get(key));
+    this.#context.piece?.written.push(key);
     this.#state.write(key, stored && { ...stored, value: Uint8Array.from(stored.value) });
   }
 

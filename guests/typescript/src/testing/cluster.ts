@@ -9,17 +9,17 @@ import {
   type Outcome,
   outcomeShape,
   runFunction,
-  runMigration,
   runSessionEnded,
   runTimer,
 } from "../service.js";
 import type { Shape } from "../shape.js";
-import { Call, type CallContext, isDeclared } from "./call.js";
+import { Call, type CallContext } from "./call.js";
 import { atTime } from "./clock.js";
 import { codecs } from "./codecs.js";
 import { withHost } from "./engine.js";
 import { Refusal } from "./refusal.js";
 import { State } from "./state.js";
+import { upgrade } from "./upgrade.js";
 
 /** A day in 2026. */
 const START_MS = 1_780_000_000_000;
@@ -28,8 +28,6 @@ const START_MS = 1_780_000_000_000;
 const FIRST_RETRY_MS = 1000;
 const LONGEST_RETRY_MS = 300_000;
 
-const MAX_MIGRATION_STEPS = 10_000;
-
 export interface ClusterOptions {
   /** The time at the start, in milliseconds since the Unix epoch. */
   now?: number;
@@ -37,6 +35,8 @@ export interface ClusterOptions {
   config?: Uint8Array;
   /** Keeps an exception in a timer from failing the test, so that the test can observe the retries. */
   allowFailingTimers?: boolean;
+  /** The names of the migrations that the cluster has already run, which `migrate` skips. */
+  appliedMigrations?: readonly string[];
 }
 
 /** A client. With neither `user` nor `admin`, it is anonymous. */
@@ -72,6 +72,7 @@ export class Cluster implements Client {
   readonly #state = new State();
   #index = 0;
   #nowMs: number;
+  #appliedMigrations: readonly string[];
   /** The description, as nodes receive it. */
   readonly description: object;
 
@@ -84,6 +85,7 @@ export class Cluster implements Client {
     this.#functions = new Map(functions.map((it) => [Reflect.get(service, it.exported), it]));
     this.#options = options;
     this.#nowMs = options.now ?? START_MS;
+    this.#appliedMigrations = options.appliedMigrations ?? [];
   }
 
   /** The time in milliseconds since the Unix epoch. Only `wait` changes it. */
@@ -134,29 +136,24 @@ export class Cluster implements Client {
     if (!this.#state.sessions.delete(session)) throw new RangeError(`there is no session ${session}`);
     this.#index++;
     const deleted = this.#state.expire((lifetime) => "session" in lifetime && lifetime.session === session);
-    this.#state.transaction(() => this.#asHost("command", () => runSessionEnded(session, deleted)));
+    this.#state.transaction(() => this.#asHost(() => runSessionEnded(session, deleted)));
   }
 
   /**
-   * Runs the migration as an upgrade does, and returns the number of its steps.
+   * Treats the rows as an upgrade does: runs the named migrations that have not run, converts rows of older versions,
+   * and then runs the migration without a name. Returns the number of steps.
    *
-   * @throws if it fails or leaves rows in a `former` table; the cluster is then unchanged
+   * @throws if a migration fails or leaves rows in a `former` table; the cluster is then unchanged
    */
   migrate(argument: Uint8Array = new Uint8Array()): number {
     this.#index++;
-    return this.#state.transaction(() => {
-      let progress: string | undefined;
-      let steps = 0;
-      do {
-        if (++steps > MAX_MIGRATION_STEPS) throw new Refusal("limit", `it takes over ${MAX_MIGRATION_STEPS} steps`);
-        const next = this.#asHost("migration", () => runMigration(progress, argument));
-        if (next instanceof Failure) throw next;
-        progress = next;
-      } while (progress !== undefined);
-      const [left] = this.#state.rows.entries().find(([key]) => !declarations.isRaw && !isDeclared(key)) ?? [];
-      if (left) throw new Refusal("undeclared", `the migration has left rows in the table "${left.split("\0")[0]}"`);
-      return steps;
-    });
+    const steps = this.#state.transaction(() =>
+      upgrade(this.#state, this.#appliedMigrations, argument, (code, piece) =>
+        this.#enter({ kind: "migration", caller: "host", piece }, code),
+      ),
+    );
+    this.#appliedMigrations = [...declarations.migrations.keys()];
+    return steps;
   }
 
   #call(called: unknown, args: unknown, identity: Identity): unknown {
@@ -196,8 +193,8 @@ export class Cluster implements Client {
     }
   }
 
-  #asHost<T>(kind: "command" | "migration", code: () => T): T {
-    return this.#enter({ kind, caller: "host" }, code);
+  #asHost<T>(code: () => T): T {
+    return this.#enter({ kind: "command", caller: "host" }, code);
   }
 
   #nextDeadline(): number {
@@ -215,7 +212,7 @@ export class Cluster implements Client {
     try {
       state.transaction(() => {
         state.timers.set(name, undefined);
-        this.#asHost("command", () => runTimer(name, timer.data));
+        this.#asHost(() => runTimer(name, timer.data));
       });
     } catch (error) {
       const atMs = this.#nowMs + Math.min(FIRST_RETRY_MS * 2 ** timer.failures, LONGEST_RETRY_MS);

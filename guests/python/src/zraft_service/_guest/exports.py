@@ -11,7 +11,7 @@ from typing import Any, NoReturn
 from .. import _description
 from .._codecs.check import Mismatch
 from .._project import explain
-from .._schema import FunctionSchema, Schema, place_of
+from .._schema import FunctionSchema, Migrate, Schema, place_of
 from .._types.model import Option, Scalar
 from .._types.names import wit_name
 from .._wit import Wit
@@ -20,6 +20,9 @@ from . import output
 from .wire import Convert, Wire, unchanged
 
 _STDERR = 2
+
+_MIGRATION_PREFIX = b"\0zraft:migration\0"
+"""Begins the argument of a named migration. The name, a zero and the operator's data follow."""
 
 Export = Callable[..., object]
 
@@ -48,11 +51,9 @@ class Exports:
                 "session_ended": self._guarded(schema.on_session_ended or (lambda _session, _deleted: None)),
             },
         }
-        if schema.migrate:
-            lower, lower_error = self._wire.lowerer(Option(Scalar.BYTES)), self._wire.lowerer(Scalar.STRING)
-            name = schema.migrate.__name__
-            migrate = self._guarded(schema.migrate, lower, Error, lower_error, place_of(schema.migrate), name)
-            interfaces["Migration"] = {"migrate": migrate}
+        if schema.has_migration:
+            unnamed = schema.unnamed_migration
+            interfaces["Migration"] = {"migrate": self._migration(unnamed) if unnamed else self._named_migrations()}
         return {name: partial(unchanged, SimpleNamespace(**functions)) for name, functions in interfaces.items()}
 
     def _function(self, function: FunctionSchema) -> Export:
@@ -70,6 +71,21 @@ class Exports:
             function.place,
             signature.name,
         )
+
+    def _migration(self, migrate: Migrate) -> Export:
+        lower, lower_error = self._wire.lowerer(Option(Scalar.BYTES)), self._wire.lowerer(Scalar.STRING)
+        return self._guarded(migrate, lower, Error, lower_error, place_of(migrate), migrate.__name__)
+
+    def _named_migrations(self) -> Export:
+        migrations = {name.encode(): self._migration(it) for name, it in self._schema.migrations.items()}
+
+        def dispatch(argument: bytes, progress: bytes | None) -> object:
+            name, _, data = argument.removeprefix(_MIGRATION_PREFIX).partition(b"\0")
+            if not argument.startswith(_MIGRATION_PREFIX) or name not in migrations:
+                raise self._err("the node has asked for a migration that the service does not have")
+            return migrations[name](data, progress)
+
+        return dispatch
 
     def _guarded(
         self,

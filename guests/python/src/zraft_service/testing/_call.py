@@ -63,6 +63,8 @@ class Call:
 
     def get(self, key: bytes) -> bytes | None:
         stored = self._stored(key)
+        if stored and self.state.footprint:
+            self.state.footprint.found.append((key, stored.value))
         return stored.value if stored else None
 
     def put(self, key: bytes, value: bytes) -> None:
@@ -98,6 +100,8 @@ class Call:
             self.delete(key)
 
     def scan(self, index: str | None, keys: Range, reverse: bool, limit: int) -> tuple[list[Entry], Range | None]:
+        if index in self.state.unreadable_indexes:
+            self._abort(Aborted(f"the index '{index}' cannot be read before its table is converted"))
         if index is None:
             found = [(key, key) for key, _ in self.state.keys.items(keys)]
         else:

@@ -3,10 +3,10 @@
 from bisect import bisect_left, insort
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Generic, NamedTuple, TypeVar
 
-from .._host import Range
+from .._host import Entry, Range
 from .._limits import MAX_KEY_BYTES
 from .._schema import FieldIndexSchema, Schema, TableSchema, key_too_long
 from .._source import prefix_end
@@ -26,6 +26,18 @@ class PendingTimer:
     at_ms: int
     data: bytes
     failures: int = 0
+
+
+@dataclass
+class Footprint:
+    """What one piece of a migration has found and written."""
+
+    found: list[Entry] = field(default_factory=list)
+    written: list[bytes] = field(default_factory=list)
+
+    def repeats(self, other: "Footprint") -> bool:
+        has_same_keys = [key for key, _ in self.found] == [key for key, _ in other.found]
+        return self.found == other.found or (has_same_keys and self.written == other.written)
 
 
 class SortedMap(Generic[V]):
@@ -74,6 +86,10 @@ class State:
         }
         """Each maps the key in the index, followed by the key of the row, to the store key of the row."""
         self.checks_duplicates = True
+        self.unreadable_indexes: set[str] = set()
+        """During an upgrade, the indexes of tables that await their conversion."""
+        self.footprint: Footprint | None = None
+        """Present during a piece of a migration."""
 
     @contextmanager
     def transaction(self) -> Iterator[None]:
@@ -109,6 +125,9 @@ class State:
         self.keys.set(key, stored)
 
     def remove(self, key: bytes) -> None:
+        # Every write comes through here.
+        if self.footprint:
+            self.footprint.written.append(key)
         if stored := self.keys.get(key):
             for index, _, entry, _ in self._entries(key, stored.value):
                 self.indexes[index.name].set(entry, None)

@@ -1,13 +1,13 @@
-"""Hands the state of a test's cluster to another service."""
+"""Hands the state of a test's cluster to another service, with the steps of a node in their order."""
 
 from collections.abc import Iterable
 from dataclasses import replace
 
-from .._limits import MAX_KEY_BYTES, MAX_MIGRATION_PIECES
-from .._schema import Schema, key_too_long
+from .._limits import MAX_KEY_BYTES, MAX_MIGRATION_PIECES, MAX_MIGRATION_REPEATS
+from .._schema import Migrate, Schema, key_too_long
 from ..errors import Error
 from ._replica import HOST, Replica
-from ._state import State, Stored
+from ._state import Footprint, State, Stored
 from .errors import UpgradeRefused
 
 
@@ -21,43 +21,77 @@ def upgraded(replica: Replica, schema: Schema, argument: bytes) -> State:
     for name, timer in old.timers.items():
         new.timers.set(name, replace(timer, at_ms=replica.now_ms) if timer.failures else timer)
     old_entries = tuple(index.keys.prefix for table in old.schema.tables for index in table.computed_indexes)
+    due = _due_migrations(old.schema, schema)
+    upgrading = replace(replica, state=new)
     try:
-        _convert(((key, stored) for key, stored in old.keys.items() if not key.startswith(old_entries)), new)
-        _migrate(replace(replica, state=new), argument)
+        with upgrading.call("query", HOST):
+            _copy(((key, stored) for key, stored in old.keys.items() if not key.startswith(old_entries)), new)
+        for migrate in due:
+            _migrate(upgrading, migrate, argument)
+        with upgrading.call("query", HOST):
+            _convert(new)
+        if schema.unnamed_migration:
+            _migrate(upgrading, schema.unnamed_migration, argument)
         _check(new)
     except Exception as error:
         raise UpgradeRefused(str(error)) from error
     return new
 
 
-def _convert(items: Iterable[tuple[bytes, Stored]], state: State) -> None:
-    """Stores the rows in the current versions of their tables, with their entries in all indexes."""
+def _due_migrations(old: Schema, new: Schema) -> list[Migrate]:
+    """Returns the named migrations that have not run. Those of the running service count as done."""
+    listed = list(new.migrations)[: len(old.migrations)]
+    for name in old.migrations:
+        if name not in listed:
+            raise UpgradeRefused(f"the migration '{name}' has run: keep it, and add new ones after it")
+    return [migrate for name, migrate in new.migrations.items() if name not in listed]
+
+
+def _copy(items: Iterable[tuple[bytes, Stored]], state: State) -> None:
+    """Stores the rows as they are, with their entries in all indexes."""
     for store_key, stored in items:
+        state.put(store_key, stored)
         if (table := state.table_of(store_key)) is None:
-            state.put(store_key, stored)
             continue
-        key, row = table.key_at(store_key), table.decode(stored.value)
-        is_current = stored.value[0] == table.version
-        state.put(store_key, stored if is_current else Stored(table.encode(row), stored.lifetime))
+        if stored.value[0] != table.version:
+            state.unreadable_indexes.update(index.name for index in table.field_indexes)
         for index in table.computed_indexes:
-            for index_key in index.keys_of(key, row):
+            for index_key in index.keys_of(table.key_at(store_key), table.decode(stored.value)):
                 entry = index_key + store_key.removeprefix(table.keys.prefix)
                 if len(entry) > MAX_KEY_BYTES:
                     raise key_too_long(index.keys, entry)
                 state.put(entry, Stored(b"", stored.lifetime))
 
 
-def _migrate(replica: Replica, argument: bytes) -> None:
-    if (migrate := replica.state.schema.migrate) is None:
-        return
+def _convert(state: State) -> None:
+    """Reads all rows, and rewrites those of older versions. The others keep the fields that their table has lost."""
+    for store_key, stored in state.keys.items():
+        if table := state.table_of(store_key):
+            table.key_at(store_key)
+            row = table.decode(stored.value)
+            if stored.value[0] != table.version:
+                state.put(store_key, Stored(table.encode(row), stored.lifetime))
+    state.unreadable_indexes.clear()
+
+
+def _migrate(replica: Replica, migrate: Migrate, argument: bytes) -> None:
     progress = None
+    previous = Footprint()
+    repeats = 0
     for _ in range(MAX_MIGRATION_PIECES):
+        footprint = replica.state.footprint = Footprint()
         with replica.call("migration", HOST, Error):
-            progress = migrate(argument, progress)
-            if progress is None:
-                return
-            if not isinstance(progress, bytes):
-                raise TypeError(f"a migration returns bytes or None, not {progress!r}")
+            result = migrate(argument, progress)
+            if not isinstance(result, bytes | None):
+                raise TypeError(f"a migration returns bytes or None, not {result!r}")
+        replica.state.footprint = None
+        if result is None:
+            return
+
+        repeats = repeats + 1 if result == progress and footprint.repeats(previous) else 0
+        if repeats == MAX_MIGRATION_REPEATS:
+            raise UpgradeRefused("the migration makes no progress: delete the rows that are done, or return a cursor")
+        progress, previous = result, footprint
     raise UpgradeRefused(f"the migration has not finished in {MAX_MIGRATION_PIECES} pieces")
 
 

@@ -95,8 +95,9 @@ class Cluster:
     def upgrade(self, service: Service, argument: bytes = b"") -> None:
         """Switches to another service, or raises `UpgradeRefused`.
 
-        It converts rows of older versions, rebuilds the indexes, runs the migration with `argument`, and checks that
-        the service can read all data. Unlike a node, it does not compare the two descriptions.
+        Like a node, it runs the named migrations that the previous service lacks, converts rows of older versions, and
+        then runs the migration without a name. Migrations get `argument`. It also rebuilds the indexes, and checks that
+        the service can read all data. Unlike a node, it does not compare the types of the two descriptions.
         """
         _check_buildable(service)
         self._replica.index += 1
