@@ -239,9 +239,10 @@ pub enum Answer {
     },
     /// Keys, each with the log index of its last change.
     Indexes(Vec<(u32, u64)>),
-    /// The seats are held until log time `until_ms`. The ID is the log index of the call.
+    /// The seats are held from the log entry `index` until log time `until_ms`.
     Ticket {
         id: u64,
+        index: u64,
         until_ms: u64,
     },
     /// Fewer seats are free than were requested.

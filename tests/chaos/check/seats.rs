@@ -84,6 +84,8 @@ struct Event {
 
 struct Ticket {
     id: u64,
+    /// The entry that issued it.
+    index: u64,
     seats: u64,
     /// The last entry at which the ticket had definitely not expired.
     in_time_to: u64,
@@ -105,8 +107,7 @@ enum Sale {
 /// Returns the log index of a successful call.
 fn index(call: &Operation) -> Option<u64> {
     match call.outcome {
-        Ended::Ok(Answer::Ticket { id, .. }) => Some(id),
-        Ended::Ok(Answer::Index(index)) => Some(index),
+        Ended::Ok(Answer::Ticket { index, .. } | Answer::Index(index)) => Some(index),
         _ => None,
     }
 }
@@ -114,7 +115,7 @@ fn index(call: &Operation) -> Option<u64> {
 /// Returns the log index and log time of each ticket, in log order.
 fn times<'a>(operations: impl Iterator<Item = &'a Operation>) -> Vec<(u64, u64)> {
     let time = |operation: &Operation| match operation.outcome {
-        Ended::Ok(Answer::Ticket { id, until_ms }) => Some((id, until_ms.saturating_sub(HOLD_MS))),
+        Ended::Ok(Answer::Ticket { index, until_ms, .. }) => Some((index, until_ms.saturating_sub(HOLD_MS))),
         _ => None,
     };
     let mut times: Vec<_> = operations.filter_map(time).collect();
@@ -167,9 +168,11 @@ impl Sales {
             let Call::Hold { event: number, seats, .. } = call.call else { continue };
             let event = events.entry(number).or_default();
             match call.outcome {
-                Ended::Ok(Answer::Ticket { id, until_ms }) => {
-                    places.insert(id, (number, event.tickets.len()));
-                    event.tickets.push(Ticket::new(id, seats.into(), until_ms, &times));
+                Ended::Ok(Answer::Ticket { id, index, until_ms }) => {
+                    if places.insert(id, (number, event.tickets.len())).is_some() {
+                        return Err(format!("an ID was issued twice: {}", describe(call)));
+                    }
+                    event.tickets.push(Ticket::new(id, index, seats.into(), until_ms, &times));
                 }
                 Ended::Unknown(_) => event.open.push((call.called_ns, seats.into())),
                 _ => {}
@@ -223,7 +226,7 @@ impl Sales {
         let event = self.events.get(&event).unwrap_or(&none);
         let (first, last) = indexes.into_inner();
         let change = |ticket: &Ticket| match (seats, ticket.sale) {
-            (Seats::Free, _) => Some(ticket.id),
+            (Seats::Free, _) => Some(ticket.index),
             (Seats::Sold, Some(Sale::At(index))) => Some(index),
             (Seats::Sold, _) => None,
         };
@@ -239,8 +242,8 @@ impl Sales {
     fn check_call(&self, call: &Operation) -> Result<(), String> {
         let wrong = |why: &str| Err(format!("{why}: {}", describe(call)));
         match (call.call, &call.outcome) {
-            (Call::Hold { event, .. }, Ended::Ok(Answer::Ticket { id, .. })) => {
-                let taken = self.events[&event].surely_taken(&(*id..=*id));
+            (Call::Hold { event, .. }, Ended::Ok(Answer::Ticket { index, .. })) => {
+                let taken = self.events[&event].surely_taken(&(*index..=*index));
                 if taken > CAPACITY {
                     return wrong(&format!("{taken} of {CAPACITY} seats were held or sold"));
                 }
@@ -259,7 +262,9 @@ impl Sales {
                     return wrong("nobody has this ticket");
                 };
                 match answer {
-                    Answer::Index(index) if *index <= id => return wrong("the seats were sold before they were held"),
+                    Answer::Index(index) if *index <= ticket.index => {
+                        return wrong("the seats were sold before they were held");
+                    }
                     Answer::Index(index) if *index > ticket.late_from => {
                         return wrong("the seats were sold after their time");
                     }
@@ -323,7 +328,7 @@ impl Event {
     fn surely_taken(&self, indexes: &RangeInclusive<u64>) -> u64 {
         let is_taken = |ticket: &&Ticket| {
             let is_sold = matches!(ticket.sale, Some(Sale::At(_)));
-            ticket.id <= *indexes.start() && (is_sold || *indexes.end() <= ticket.in_time_to)
+            ticket.index <= *indexes.start() && (is_sold || *indexes.end() <= ticket.in_time_to)
         };
         self.tickets.iter().filter(is_taken).map(|ticket| ticket.seats).sum()
     }
@@ -344,7 +349,7 @@ impl Event {
             }
             Seats::Free => {
                 let may_be_taken =
-                    |ticket: &Ticket| ticket.id <= first && (ticket.sale.is_some() || first < ticket.gone_from);
+                    |ticket: &Ticket| ticket.index <= first && (ticket.sale.is_some() || first < ticket.gone_from);
                 let open = self.open.iter().filter(|(called_ns, _)| *called_ns <= by_ns).map(|(_, seats)| seats);
                 let most = sum(&may_be_taken) + open.sum::<u64>();
                 CAPACITY.saturating_sub(most)..=CAPACITY.saturating_sub(self.surely_taken(&indexes))
@@ -355,13 +360,21 @@ impl Event {
 
 impl Ticket {
     /// `times` holds the known pairs of log index and log time.
-    fn new(id: u64, seats: u64, until_ms: u64, times: &[(u64, u64)]) -> Self {
+    fn new(id: u64, index: u64, seats: u64, until_ms: u64, times: &[(u64, u64)]) -> Self {
         let late = times.partition_point(|(_, time_ms)| *time_ms < until_ms);
         let late_from = times.get(late).map_or(u64::MAX, |(index, _)| *index);
         let is_gone = |(_, time_ms): &&(u64, u64)| *time_ms >= times[late].1 + LATE_MS;
         let gone = times.iter().skip(late + LATE_TICKETS).find(is_gone);
         let in_time_to = late.checked_sub(1).map_or(0, |last| times[last].0);
-        Self { id, seats, in_time_to, late_from, gone_from: gone.map_or(u64::MAX, |(index, _)| *index), sale: None }
+        Self {
+            id,
+            index,
+            seats,
+            in_time_to,
+            late_from,
+            gone_from: gone.map_or(u64::MAX, |(index, _)| *index),
+            sale: None,
+        }
     }
 
     /// Returns whether the ticket's seats were definitely held, and not sold, up to and including index `to`.

@@ -13,6 +13,8 @@ use crate::history::{Answer, Call, History, Notice, Operation, Outcome as Ended,
 const MS: u64 = 1_000_000;
 const CALLS: u32 = 250;
 const EVENT: u32 = 0;
+/// IDs are far above all log indexes.
+const FIRST_ID: u64 = 1 << 48;
 
 /// A bug in the simulated service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -176,9 +178,10 @@ impl Simulation {
                 () if this.has(Bug::EndsEarly, 5) => until_ms - 15_000,
                 () => until_ms + lag_ms,
             };
-            this.held.insert(this.index + 1, Held { seats, until_ms, ends_ms });
+            let id = FIRST_ID + this.index;
+            this.held.insert(id, Held { seats, until_ms, ends_ms });
             this.changed();
-            Answer::Ticket { id: this.index, until_ms }
+            Answer::Ticket { id, index: this.index, until_ms }
         };
         let answer = run(self);
         if let Answer::Ticket { id, .. } = answer {

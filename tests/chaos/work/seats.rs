@@ -140,7 +140,7 @@ async fn run(service: &Service, call: Call) -> Result<Answer, ServiceError> {
         (Ok(called), Call::Hold { .. }) => {
             let ticket = (called.result["id"].as_u64(), called.result["until-ms"].as_u64());
             Ok(match ticket {
-                (Some(id), Some(until_ms)) if id == called.index.0 => Answer::Ticket { id, until_ms },
+                (Some(id), Some(until_ms)) => Answer::Ticket { id, index: called.index.0, until_ms },
                 _ => Answer::Broken(format!("entry {} has made the ticket {}", called.index, called.result)),
             })
         }
