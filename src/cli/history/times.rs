@@ -13,21 +13,37 @@ const FORMS: &str = "write an entry's index (1234), a time (\"2026-03-01 14:30 +
                      14:30\", @1772371800), \"10 minutes ago\" or latest";
 
 /// How far a time may be ahead of this computer's clock, which can differ from the cluster's.
-const MAX_AHEAD_MS: i64 = 60_000;
+pub(super) const MAX_AHEAD_MS: i64 = 60_000;
 
 /// Parses a moment. A time without a zone is local.
 pub(in crate::cli) fn parse_moment(text: &str) -> Result<Point, String> {
     let unknown = std::env::var("TZ").ok().filter(|zone| !is_known_zone(zone));
-    let local = unknown.map_or(Ok(&Local), |zone| Err(format!("TZ names an unknown zone, {zone:?}: give an offset")));
+    let local = unknown.map_or(Ok(&Local), |zone| {
+        Err(format!(
+            "TZ names an unknown zone, {zone:?}: set it to a name such as Europe/Berlin, or add an offset to the time"
+        ))
+    });
     moment(text, Utc::now(), local)
 }
 
 /// Whether this is a zone of the system's database, or a POSIX rule. For any other, chrono silently uses the system's.
 fn is_known_zone(zone: &str) -> bool {
     const DATABASES: [&str; 4] = ["/usr/share/zoneinfo", "/share/zoneinfo", "/etc/zoneinfo", "/usr/share/lib/zoneinfo"];
-    let name = zone.trim_start_matches(':').split(',').next().unwrap_or_default();
-    let is_rule = name.contains(|c: char| c.is_ascii_digit()) && !name.contains('/');
-    is_rule || ["", "UTC"].contains(&name) || DATABASES.iter().any(|root| Path::new(root).join(name).is_file())
+    let name = zone.trim_start_matches(':');
+    is_posix_rule(zone) || ["", "UTC"].contains(&name) || DATABASES.iter().any(|it| Path::new(it).join(name).is_file())
+}
+
+/// A rule is a name and an offset. If the name of a summer time follows, so must the two dates on which it changes.
+fn is_posix_rule(zone: &str) -> bool {
+    let quoted = zone.strip_prefix('<').and_then(|rest| rest.split_once('>'));
+    let plain = zone.find(|c: char| !c.is_ascii_alphabetic()).map(|end| zone.split_at(end));
+    let Some((name, offset)) = quoted.or(plain) else { return false };
+    let offset = offset.strip_prefix(['+', '-']).unwrap_or(offset);
+    let hours = offset.split(|c: char| !c.is_ascii_digit()).next().and_then(|hours| hours.parse::<u8>().ok());
+    let summer = offset.trim_start_matches(|c: char| c.is_ascii_digit() || c == ':');
+    (3..=7).contains(&name.len())
+        && hours.is_some_and(|hours| hours < 24)
+        && (summer.is_empty() || summer.matches(',').count() == 2)
 }
 
 /// Returns where a range ends, unless that is before its start.
@@ -96,11 +112,18 @@ fn split_zone(text: &str) -> Result<(&str, Option<FixedOffset>), String> {
     else {
         return Ok((text, None));
     };
+    if !text[..sign].contains([':', ' ']) && sign > 0 && text[sign + 1..].starts_with(|c: char| c.is_ascii_digit()) {
+        return Err(
+            "in a URL, this + stands for a space: write a space instead, or a time before the offset".to_owned()
+        );
+    }
     let (rest, digits) = (text[..sign].trim_end(), text[sign + 1..].replace(':', ""));
     let number: u16 = digits.parse().map_err(|_| FORMS)?;
     let (hours, minutes) = if digits.len() <= 2 { (number, 0) } else { (number / 100, number % 100) };
     let seconds = (i32::from(hours) * 60 + i32::from(minutes)) * if text[sign..].starts_with('-') { -60 } else { 60 };
-    let zone = FixedOffset::east_opt(seconds).filter(|_| minutes < 60).ok_or("there is no such offset")?;
+    let exists = (-12 * 3_600..=14 * 3_600).contains(&seconds) && [0, 30, 45].contains(&minutes);
+    let unknown = || format!("no time zone has the offset {}; a range takes --from and --to", &text[sign..]);
+    let zone = FixedOffset::east_opt(seconds).filter(|_| exists).ok_or_else(unknown)?;
     Ok((without_utc(rest).unwrap_or(rest), Some(zone)))
 }
 
@@ -166,6 +189,19 @@ mod tests {
         assert_eq!(parsed("an hour ago").unwrap(), "2026-03-01T21:30:00.000Z");
         assert_eq!(parsed("2026-03-01").unwrap(), "2026-02-28T22:00:00.000Z");
         assert_eq!([parsed("1234").unwrap(), parsed("Latest").unwrap()], ["entry 1234", "the latest entry"]);
+    }
+
+    #[test]
+    fn what_only_looks_like_a_zone_is_refused() {
+        for text in ["2026-02-01+14:30", "2026-02-01+10:30"] {
+            assert!(parsed(text).unwrap_err().contains("URL"), "{text}");
+        }
+        for text in ["2026-02-01 14:30-15:00", "2026-02-01 9:00-9:10", "2026-02-01 10:00 +14:30"] {
+            assert!(parsed(text).unwrap_err().starts_with("no time zone"), "{text}");
+        }
+        assert_eq!(parsed("2026-02-01 +05:45").unwrap(), "2026-01-31T18:15:00.000Z");
+        assert!(["<+02>-2", "IST-5:30"].into_iter().all(is_known_zone));
+        assert!(!["+02:00", "2", "GMT+0200", "CET-1CEST"].into_iter().any(is_known_zone));
     }
 
     #[test]
