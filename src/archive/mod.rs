@@ -36,6 +36,7 @@ mod segment;
 mod target;
 #[cfg(test)]
 mod tests;
+mod upgrades;
 mod verify;
 mod writer;
 

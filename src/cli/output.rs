@@ -316,7 +316,7 @@ impl From<HistoryError> for Failure {
                 Self::failed(error.to_string()).with_advice("an earlier moment for --to or --at avoids that")
             }
             error @ HistoryError::Refused { .. } => Self::failed(error.to_string()).with_advice(
-                "pass --migrate or --drop as for an upgrade, or begin after an earlier upgrade with --from",
+                "pass --migrate or --drop as for an upgrade, or leave out earlier builds with --from last-upgrade",
             ),
             error => Self::failed(error.to_string()),
         }

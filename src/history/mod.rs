@@ -19,6 +19,7 @@ mod point;
 mod replay;
 mod source;
 mod step;
+mod upgrades;
 mod writes;
 
 pub(crate) use bisect::{Bisection, bisect};
@@ -29,3 +30,4 @@ pub(crate) use point::Point;
 pub(crate) use replay::Replay;
 pub(crate) use source::{Source, Span};
 pub(crate) use step::{Change, Effect, Invocation, ItemId, Step};
+pub(crate) use upgrades::last_upgrade;

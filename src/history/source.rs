@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::{HistoryError, Point};
 use crate::archive::{Archive, BaseName, Catalog, ComponentName, Place, Segment, Window};
 use crate::machine::{Budget, Rulings};
-use crate::raft::Entry;
+use crate::raft::{Entry, Payload};
 use crate::store::{BackupError, BackupHeader, BackupPart, BackupReader};
 use crate::types::{ClusterId, HashChain, Index};
 
@@ -70,7 +70,19 @@ impl Source {
         if matches!(to, Point::Index(index) if index > last) {
             return Err(HistoryError::NotCovered(format!("there is no {to}: the source ends at entry {last}")));
         }
-        Ok(Span { source: self.clone(), window, last, to, checks_chain: true, warn })
+        let span = Span { source: self.clone(), window, last, to, checks_chain: true, warn };
+        if let Some(window) = &span.window
+            && to.is_after(last, window.last_time_ms)
+            && span.cut_off().is_some()
+        {
+            let timeline = window.first().place.timeline;
+            warn(&format!(
+                "timeline {timeline} ends before {to}, with entry {last} of {}; a forced recovery followed, so its last \
+                 writes may not have been archived",
+                Point::Time(window.last_time_ms)
+            ));
+        }
+        Ok(span)
     }
 
     /// Entries of the cluster with their times, or with earlier times. The highest of each timeline is among them.
@@ -94,10 +106,17 @@ fn window_of(catalog: &Catalog, to: Point, timeline: Option<u64>) -> Result<Wind
     let windows = catalog.windows();
     let has = |window: &&Window| {
         let first = window.first();
-        // Nothing has happened between the last entry and a later time, unless the archive continues after a gap.
+        // Nothing has happened between the last entry and a later time, unless the timeline continues after a gap, or
+        // another has begun by then.
         let end = Place { index: window.last, ..first.place };
-        let continues = catalog.end().is_some_and(|last| last > end);
-        let is_past_end = to.is_after(window.last, window.last_time_ms) && (continues || matches!(to, Point::Index(_)));
+        let continues = |(place, time_ms): (Place, u64)| {
+            place > end && (place.timeline == end.timeline || timeline.is_none() && to.covers(place.index, time_ms))
+        };
+        let segments = catalog.segments.iter().map(|(name, _)| name).chain(&catalog.head);
+        let bases = catalog.bases.iter().map(|(name, _)| (name.place, name.time_ms));
+        let mut known = segments.map(|name| (name.last, name.time_ms)).chain(bases);
+        let is_past_end =
+            to.is_after(window.last, window.last_time_ms) && (matches!(to, Point::Index(_)) || known.any(continues));
         to.covers(first.place.index, first.time_ms) && !is_past_end
     };
     let is_selected = |window: &&Window| timeline.is_none_or(|timeline| window.first().place.timeline == timeline);
@@ -170,6 +189,22 @@ impl Span {
         Box::new(self.bases(point).iter().enumerate().rev().filter_map(move |base| open(base).transpose()))
     }
 
+    /// The entries that propose an upgrade, oldest first. Some can be later than [`to`](Self::to).
+    pub(super) fn upgrades(&self) -> Result<Vec<Index>, HistoryError> {
+        if let (Source::Archive(archive, _), Some(window)) = (&self.source, &self.window) {
+            let first = window.first().place;
+            let is_inside = |place: &Place| first < *place && *place <= Place { index: self.last, ..first };
+            return Ok(archive.upgrades()?.into_iter().filter(is_inside).map(|place| place.index).collect());
+        }
+        let backup = self.backups(Point::Latest).next().transpose()?;
+        let mut found = Vec::new();
+        for piece in backup.into_iter().flat_map(|backup| backup.into_pieces(None)) {
+            let upgrades = piece?.entries.into_iter().filter(|entry| matches!(entry.payload, Payload::Upgrade(_)));
+            found.extend(upgrades.map(|entry| entry.index));
+        }
+        Ok(found)
+    }
+
     /// Whether the entries in a base come before the span. Those of a backup are the span.
     pub(super) fn begins_at_base(&self) -> bool {
         self.window.is_some()
@@ -240,5 +275,29 @@ impl OpenBackup {
         Box::new(std::iter::from_fn(move || {
             next_piece().map_err(|it| HistoryError::from(it).in_backup(&name)).transpose()
         }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::archive::SegmentName;
+    use crate::types::Digest;
+
+    #[test]
+    fn a_time_after_a_timeline_is_its_last_entry_but_a_time_in_a_gap_is_none() {
+        let place = |timeline, index| Place { timeline, index: Index(index) };
+        let base = |place, time_ms| (BaseName { place, time_ms, made_ms: time_ms }, 0);
+        let segment = |after, last, time_ms| {
+            (SegmentName { last, sequence: 0, after: Index(after), time_ms, seal: Digest::of(b"") }, 0)
+        };
+        let catalog = Catalog {
+            bases: vec![base(place(1, 1), 10), base(place(1, 8), 30), base(place(2, 12), 60)],
+            segments: vec![segment(1, place(1, 5), 20), segment(8, place(1, 9), 40), segment(9, place(2, 11), 50)],
+            head: None,
+        };
+        let last = |time_ms, timeline| window_of(&catalog, Point::Time(time_ms), timeline).ok().map(|it| it.last.0);
+        assert_eq!([25, 45, 55, 65].map(|time_ms| last(time_ms, Some(1))), [None, Some(9), Some(9), Some(9)]);
+        assert_eq!([25, 45, 55, 65].map(|time_ms| last(time_ms, None)), [None, Some(9), None, Some(12)]);
     }
 }

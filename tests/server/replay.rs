@@ -65,6 +65,7 @@ fn the_past_of_a_service_is_listed_queried_undone_searched_and_compared() {
     assert_eq!(count(&["--from", &removed[1], "--to", &removed[2]]), 2);
     assert!(nodes.run_err(5, &["replay", &target, "--function", "delete"]).contains("remove"));
     assert!(nodes.run_err(5, &["replay", &target, "--table", "item"]).contains("items"));
+    assert!(nodes.run_err(5, &["replay", &target, "--at", "1782909000250"]).contains("@1782909000.250"));
 
     assert_eq!(json(&replay(&["--at", &filled, "--query", "get", "3"])), row);
     assert_eq!(replay(&["--at", record["time"].as_str().unwrap(), "--query", "get", "3"]), "null");
@@ -106,13 +107,19 @@ fn the_past_of_a_service_is_listed_queried_undone_searched_and_compared() {
     // The same past, through an upgrade, from all three kinds of source.
     nodes.run_ok(&["upgrade", &peer, "--service", "tests/components/catalog-2.wasm"]);
     nodes.run_ok(&["call", &peer, "set-deposit", "7", "4"]);
+    nodes.run_err(1, &["upgrade", &peer, "--backend", "counter"]);
     nodes.run_ok(&["archive", "status", "--wait", &peer]);
     let backup = file("shop.backup");
     nodes.run_ok(&["backup", &peer, &backup]);
     nodes.kill(0);
     let past = [target.as_str(), &backup, nodes.data(0).to_str().unwrap()]
         .map(|source| nodes.run_ok(&["replay", source, "--from", &filled]));
-    let last = lines(&past[0]).pop().unwrap();
+    let [.., last, refused] = &lines(&past[0])[..] else { panic!("{past:#?}") };
+    assert!(refused["outcome"]["refused"].is_string(), "{refused}");
+    for source in [&target, &backup] {
+        let since = lines(&nodes.run_ok(&["replay", source, "--from", "last-upgrade"]));
+        assert_eq!(Vec::from_iter(since.iter().map(|it| &it["function"])), ["(upgrade)", "set-deposit", "(upgrade)"]);
+    }
     assert_eq!(
         last["changes"],
         json!([{ "table": "deposits", "key": 7, "before": { "cents": 300 }, "after": { "cents": 400 } }])

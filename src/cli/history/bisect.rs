@@ -5,7 +5,7 @@ use std::sync::Arc;
 use clap::{ArgGroup, Args};
 use serde_json::{Value, json};
 
-use super::moment::{Moment, progress, state_at_start};
+use super::moment::{Moment, Start, progress, state_at_start};
 use super::script::Script;
 use super::source::SourceArguments;
 use super::text::{call_as_text, effect_as_text, shown};
@@ -22,9 +22,10 @@ use crate::history::{Bisection, Point, Replay, bisect};
 pub(in crate::cli) struct Bisect {
     #[command(flatten)]
     source: SourceArguments,
-    /// A moment at which all was well: an entry's index, or a time such as "2 hours ago". [default: the earliest]
-    #[arg(long, value_name = "MOMENT", value_parser = parse_moment)]
-    from: Option<Point>,
+    /// A moment at which all was well: an entry's index, a time such as "2 hours ago", or `last-upgrade`. [default: the
+    /// earliest]
+    #[arg(long, value_name = "MOMENT", value_parser = Start::parse)]
+    from: Option<Start>,
     /// A moment at which it no longer was. [default: latest]
     #[arg(long, value_name = "MOMENT", value_parser = parse_moment)]
     to: Option<Point>,
@@ -49,14 +50,15 @@ impl Bisect {
     }
 
     fn search(&self, workspace: &Workspace, script: Option<&Script>, output: Output) -> Result<(), Failure> {
-        let (_, span) = self.source.open(workspace, range_end(self.from, self.to)?)?;
+        let (_, span) = self.source.open(workspace, range_end(self.from.and_then(Start::point), self.to)?)?;
         let mut first_answer = None;
         let mut is_good = |replay: &mut Replay| {
             let answer = self.ask(replay)?;
             let is_as_at_first = *first_answer.get_or_insert_with(|| answer.clone()) == answer;
             script.map_or(Ok(is_as_at_first), |script| script.passes(workspace, replay, answer))
         };
-        let from = state_at_start(workspace, &span, self.from)?;
+        let from = self.from.map_or(Ok(None), |from| from.resolve(workspace, &span))?;
+        let from = state_at_start(workspace, &span, from)?;
         let found = bisect(&workspace.engine, &span, from, &mut is_good, &mut progress(&span))?;
         let mut replay = match (found, first_answer.flatten()) {
             (Bisection::Found(replay), _) => replay,

@@ -4,11 +4,12 @@ use std::fmt;
 
 use serde_json::{Value, json};
 
+use super::times::parse_moment;
 use super::workspace::Workspace;
 use crate::cli::output::{Failure, complain};
 use crate::cli::progress::Progress;
 use crate::cli::units::utc;
-use crate::history::{Point, Replay, Span};
+use crate::history::{Point, Replay, Span, last_upgrade};
 use crate::types::{HashChain, Index};
 
 /// The last entry that a state has.
@@ -35,6 +36,53 @@ impl fmt::Display for Moment {
     }
 }
 
+/// Where a range begins.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Start {
+    At(Point),
+    LastUpgrade,
+}
+
+impl Start {
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
+        if text.eq_ignore_ascii_case("last-upgrade") { Ok(Self::LastUpgrade) } else { parse_moment(text).map(Self::At) }
+    }
+
+    /// The moment, if it does not depend on the source.
+    pub(super) fn point(self) -> Option<Point> {
+        match self {
+            Self::At(point) => Some(point),
+            Self::LastUpgrade => None,
+        }
+    }
+
+    /// Finds the moment in a span. `None` is the earliest.
+    pub(super) fn resolve(self, workspace: &Workspace, span: &Span) -> Result<Option<Point>, Failure> {
+        if let Self::At(point) = self {
+            note_unix_time(point, Some(span));
+            return Ok(Some(point));
+        }
+        let found = last_upgrade(&workspace.engine, span, &mut progress(span))?;
+        match found {
+            Some(index) => complain(format_args!("note: the last upgrade was entry {index}")),
+            None => complain("note: the range has no upgrade, so it begins at the earliest entry"),
+        }
+        Ok(found.map(Point::Index))
+    }
+}
+
+/// Says how to write a Unix time, if an index looks like one, and is far from those of the span.
+pub(super) fn note_unix_time(point: Point, span: Option<&Span>) {
+    let Point::Index(Index(number)) = point else { return };
+    let seconds = match number.checked_ilog10() {
+        digits if span.is_some_and(|span| span.last.0.checked_ilog10() == digits) => return,
+        Some(9) => number.to_string(),
+        Some(12) => format!("{}.{:03}", number / 1_000, number % 1_000),
+        _ => return,
+    };
+    complain(format_args!("note: {number} is taken as an entry's index; write a Unix time as @{seconds}"));
+}
+
 /// Returns a function that shows how far a replay has come.
 pub(super) fn progress(span: &Span) -> impl FnMut(Index) + use<> {
     let (mut progress, last) = (Progress::begin(), span.last);
@@ -50,7 +98,11 @@ pub(super) fn state_at_end(workspace: &Workspace, span: &Span) -> Result<Replay,
             if index == Index::ZERO { "a later one".to_owned() } else { format!("entry {index} of {}", utc(time_ms)) };
         return Err(Failure::absent(format!("the source does not have {}: it begins with {first}", span.to)));
     }
-    if index == span.last && matches!(span.to, Point::Time(_)) && span.to.is_after(index, time_ms) {
+    if index == span.last
+        && span.cut_off().is_none()
+        && matches!(span.to, Point::Time(_))
+        && span.to.is_after(index, time_ms)
+    {
         complain(format_args!("note: the source ends before {}, so this is its last entry", span.to));
     }
     Ok(replay)

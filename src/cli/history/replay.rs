@@ -9,7 +9,7 @@ use wasmparser::Parser;
 
 use super::deleted::DeletedItems;
 use super::filter::Filter;
-use super::moment::{Moment, state_at_end, state_at_start};
+use super::moment::{Moment, Start, state_at_end, state_at_start};
 use super::source::{SourceArguments, latest_span};
 use super::times::{parse_moment, range_end};
 use super::workspace::{self, Workspace};
@@ -28,9 +28,9 @@ use crate::history::{Candidate, HistoryError, Point};
 pub(in crate::cli) struct ReplayCommand {
     #[command(flatten)]
     source: SourceArguments,
-    /// Begin with the calls at this moment. [default: the earliest]
-    #[arg(long, value_name = "MOMENT", value_parser = parse_moment)]
-    from: Option<Point>,
+    /// Begin with the calls at this moment, or at `last-upgrade`. [default: the earliest]
+    #[arg(long, value_name = "MOMENT", value_parser = Start::parse)]
+    from: Option<Start>,
     /// End with the calls at this moment. [default: latest]
     #[arg(long, value_name = "MOMENT", value_parser = parse_moment)]
     to: Option<Point>,
@@ -127,8 +127,9 @@ impl ReplayCommand {
         if component.as_ref().is_some_and(|bytes| !Parser::is_component(bytes)) {
             return Err(Failure::usage("--with needs a WebAssembly component, such as `zraft component build` writes"));
         }
-        let to = range_end(self.from, self.to)?;
-        let ((source, mut span), before) = (self.source.open(workspace, to)?, self.from.map(Point::before));
+        let to = range_end(self.from.and_then(Start::point), self.to)?;
+        let (source, mut span) = self.source.open(workspace, to)?;
+        let before = self.from.map_or(Ok(None), |from| from.resolve(workspace, &span))?.map(Point::before);
         if let Some(file) = &self.deleted {
             span.to = Point::Latest;
             let mut replay = state_at_start(workspace, &span, before)?;

@@ -4,8 +4,11 @@ use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
+use chrono::Utc;
 use clap::Args;
 
+use super::moment::note_unix_time;
+use super::times::MAX_AHEAD_MS;
 use super::workspace::Workspace;
 use crate::archive::{Archive, Catalog, Location, Place};
 use crate::cli::output::{Failure, complain};
@@ -77,9 +80,25 @@ pub(in crate::cli) fn find_archives(source: &Path) -> Result<Vec<Archive>, Failu
 pub(in crate::cli) fn summarize(archive: &Archive) -> Result<(Catalog, Option<String>), Failure> {
     const MAX_TRIED_SEGMENTS: usize = 8;
     let catalog = Catalog::read(archive)?;
+    if let Some(problem) = time_in_future(&catalog, Utc::now().timestamp_millis()) {
+        warn(&format!("{} {problem}", archive.location()));
+    }
     let mut last = catalog.segments.iter().rev().take(MAX_TRIED_SEGMENTS);
     let name = last.find_map(|(name, _)| archive.segment(name).ok()).map(|it| in_line(it.header.peer.as_bytes()));
     Ok((catalog, name))
+}
+
+/// Time in a log never goes backwards. After a clock was ahead, all later entries have times that are yet to come.
+fn time_in_future(catalog: &Catalog, now_ms: i64) -> Option<String> {
+    let segments = catalog.segments.iter().map(|(name, _)| name.time_ms);
+    let end_ms = segments.chain(catalog.bases.iter().map(|(name, _)| name.time_ms)).max()?;
+    (end_ms > (now_ms + MAX_AHEAD_MS).unsigned_abs()).then(|| {
+        format!(
+            "ends in the future, at {}: a node's clock was ahead, or this computer's is behind. A time can therefore \
+             select a state without the writes that were made by then; use an index or `latest`",
+            Point::Time(end_ms)
+        )
+    })
 }
 
 impl SourceArguments {
@@ -89,10 +108,12 @@ impl SourceArguments {
         if self.reading.timeline.is_some() && matches!(source, Source::Backup(_)) {
             return Err(Failure::usage("only an archive has timelines"));
         }
-        let mut span = match (to, self.reading.timeline) {
-            (Point::Latest, None) => latest_span(&source)?,
-            (to, timeline) => source.span(to, timeline, warn)?,
+        let span = match (to, self.reading.timeline) {
+            (Point::Latest, None) => latest_span(&source),
+            (to, timeline) => source.span(to, timeline, warn).map_err(Failure::from),
         };
+        note_unix_time(to, span.as_ref().ok());
+        let mut span = span?;
         span.checks_chain = !self.reading.ignore_chain;
         Ok((source, span))
     }
@@ -168,5 +189,19 @@ fn warn_of_uncommitted(state: &PersistentState, end: Index) {
             "note: when the node stopped, it had not recorded that entries {} to {end} were committed",
             committed.next()
         ));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::archive::BaseName;
+
+    #[test]
+    fn an_archive_that_ends_in_the_future_is_noticed() {
+        let base = |time_ms| (BaseName { place: Place::default(), time_ms, made_ms: 0 }, 0);
+        let catalog = Catalog { bases: vec![base(0), base(86_400_000)], ..Catalog::default() };
+        assert!(time_in_future(&catalog, 1_000).unwrap().contains("in the future, at 1970-01-02"));
+        assert_eq!(time_in_future(&catalog, 86_399_000), None, "clocks differ a little");
     }
 }
