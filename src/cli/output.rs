@@ -12,6 +12,7 @@ use crate::client::{CallError, CreateError, KvError, MembershipError, ServiceErr
 use crate::history::HistoryError;
 use crate::node::{ConfigError, NodeError};
 use crate::protocol::RequestError;
+use crate::service;
 use crate::transport::{TlsError, TransportError};
 
 /// Prints results as text for people, or as one line of JSON for programs.
@@ -320,6 +321,12 @@ impl From<HistoryError> for Failure {
             ),
             error => Self::failed(error.to_string()),
         }
+    }
+}
+
+impl From<service::StoreError> for Failure {
+    fn from(error: service::StoreError) -> Self {
+        HistoryError::State(error).into()
     }
 }
 

@@ -32,9 +32,14 @@ impl<'a> JsonCall<'a> {
         Ok(Call { digest: function.digest(), arguments, ..self.call.clone() }.encode())
     }
 
+    /// Decodes the reply of a version of the service, whose interface can be another than the call's.
+    pub(super) fn answer_of(&self, service: &Interface, reply: &CommandReply) -> JsonAnswer {
+        self.fit(service).map_or_else(JsonAnswer::NotCalled, |(function, _)| JsonAnswer::of(function, reply))
+    }
+
     /// Returns the function in another version of the service, and the arguments in its types. They are matched by
     /// name, or by position if parameters were only renamed.
-    pub(crate) fn fit<'b>(&self, other: &'b Interface) -> Result<(&'b Function, Vec<Value>), String> {
+    fn fit<'b>(&self, other: &'b Interface) -> Result<(&'b Function, Vec<Value>), String> {
         let function = other.find(&self.call.function).ok_or("there is no such function")?;
         let (old, new) = (&self.function.params, &function.params);
         let is_moved = |name: &String| old.iter().any(|(known, _)| known == name);
@@ -49,6 +54,12 @@ impl<'a> JsonCall<'a> {
         let values = function.arguments_from_json(&arguments);
         Ok((function, values.map_err(|error| format!("the arguments do not fit: {error}"))?))
     }
+}
+
+/// Converts a call of the old version for the new one. A call that does not fit stays as it is, so the new version
+/// refuses it.
+pub(crate) fn translate(data: &Bytes, old: &Interface, new: &Interface) -> Bytes {
+    JsonCall::decode(old, data).and_then(|call| call.encode_for(new).ok()).unwrap_or_else(|| data.clone())
 }
 
 /// The answer to a call.

@@ -1,18 +1,24 @@
-//! Formats calls and answers for reports. They contain users' text, so they are cut and escaped.
+//! Formats calls, answers and writes for reports. They contain users' text, so they are cut and escaped.
 
 use std::fmt::{self, Write as _};
 
 use serde_json::Value as Json;
 
 use super::{JsonAnswer, JsonCall};
+use crate::component::Key;
+use crate::description::{Description, guess_json};
 use crate::interface::is_misleading;
-use crate::protocol::BackendFault;
+use crate::protocol::{BackendFault, CommandError, CommandReply, DataItem};
 
 /// Maximum size of the arguments of a call, of a value, or of a refusal, in bytes.
 const MAX_VALUE_BYTES: usize = 400;
 
 /// Maximum size of the cause of a failure, in bytes. Its end is often the part that matters.
 const MAX_CAUSE_BYTES: usize = 4096;
+
+/// Maximum number of bytes of a backend's reply or key, and number of its keys.
+const MAX_SHOWN_BYTES: usize = 200;
+const MAX_SHOWN_KEYS: usize = 5;
 
 impl fmt::Display for JsonCall<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -30,6 +36,41 @@ impl fmt::Display for JsonAnswer {
             Self::NotCalled(reason) => write!(f, "not called: {}", shown(reason)),
         }
     }
+}
+
+/// Describes a reply whose type is unknown.
+pub(super) fn describe_reply(reply: &CommandReply) -> String {
+    match reply {
+        Ok(reply) => quote(reply),
+        Err(CommandError::Refused(reason)) => format!("refused: {}", shown(reason)),
+        Err(CommandError::Fault(fault)) => printable_fault(fault).to_string(),
+        Err(CommandError::Denied(denied)) => shown(denied),
+    }
+}
+
+/// Continues an answer with the keys that a backend has changed.
+pub(super) fn describe_keys(changed: &[Key]) -> String {
+    if changed.is_empty() {
+        return String::new();
+    }
+    let keys: Vec<_> = changed.iter().take(MAX_SHOWN_KEYS).map(|key| quote(key)).collect();
+    let more = if changed.len() > MAX_SHOWN_KEYS { ", …" } else { "" };
+    format!(", changed {}{more}", keys.join(", "))
+}
+
+/// Continues an answer with a row or a timer as the call has left it.
+pub(super) fn describe_item(item: Option<&DataItem>, description: Option<&Description>) -> String {
+    let Some(item) = item else { return ", left no such item".to_owned() };
+    let json = description.map_or_else(|| guess_json(item), |description| description.item_to_json(item));
+    // The parts are cut one by one, so that a long row does not hide the name of its table.
+    let parts = json.as_object().into_iter().flatten().map(|(name, value)| format!("\"{name}\":{}", shown(value)));
+    format!(", left {{{}}}", parts.collect::<Vec<_>>().join(","))
+}
+
+fn quote(bytes: &[u8]) -> String {
+    let shown = &bytes[..bytes.len().min(MAX_SHOWN_BYTES)];
+    let more = if shown.len() < bytes.len() { "…" } else { "" };
+    format!("\"{}{more}\"", shown.escape_ascii())
 }
 
 pub(super) fn printable_fault(BackendFault { kind, message }: &BackendFault) -> BackendFault {
@@ -71,7 +112,7 @@ fn differing_part<'a>(old: &'a Json, new: &'a Json) -> Option<(String, Parts<'a>
     }
 }
 
-fn shown(value: &impl fmt::Display) -> String {
+pub(super) fn shown(value: &impl fmt::Display) -> String {
     printable(&value.to_string(), MAX_VALUE_BYTES)
 }
 

@@ -4,10 +4,13 @@
 //! - [`Description`] lists the tables, indexes, timers and functions. `validate` checks it.
 //! - `types` are the types of keys and rows, and `compare` says whether one can read the data of another.
 //! - `datum` decodes rows, `conform` checks them against their type, and `encoder` writes them. `key` encodes keys.
+//! - `agreement` compares the values that two builds have stored.
 //! - `index` finds the key that a row has in an index.
 //! - `json` and `items` convert stored data to JSON and back, and `lines` adds what an import must know about it.
 //! - [`UpgradeArgument`] carries an operator's consent to lose data.
 
+#[cfg(feature = "server")]
+mod agreement;
 mod argument;
 pub(crate) mod compare;
 mod conform;
@@ -24,6 +27,8 @@ mod tests;
 mod types;
 mod validate;
 
+#[cfg(feature = "server")]
+pub(crate) use agreement::Agreement;
 pub use argument::UpgradeArgument;
 pub use declarations::{ComputedIndex, Description, FunctionDeclaration, HostIndex, Table, TimerKind};
 pub(crate) use declarations::{prefix_of, split_name};

@@ -8,7 +8,9 @@ use bytes::Bytes;
 use tempfile::TempDir;
 
 use super::HistoryError;
+use crate::comparison::Effect;
 use crate::machine::{ComponentSource, Factory, Fault};
+use crate::protocol::LogScope;
 use crate::settings::Budgets;
 use crate::types::{ClusterId, Digest};
 use crate::wasm::{CompileLimits, Compiler, Meter, Wasm, WasmComponent};
@@ -84,6 +86,12 @@ impl Components {
 
     pub(super) fn keep_only(&mut self, component: Digest) {
         self.known.retain(|digest, _| *digest == component);
+    }
+
+    /// Adds what the meter has logged about the crashes of the entry that was just applied.
+    pub(super) fn with_crashes(&self, mut effect: Effect) -> Effect {
+        effect.crashes = self.meter.log(LogScope::Replicated).failures_of(effect.applied.position.index);
+        effect
     }
 
     pub(super) fn load(&self, component: Digest, budgets: Budgets) -> Result<Factory, String> {

@@ -29,7 +29,7 @@ pub(crate) enum HistoryError {
     #[error("the new build cannot take over the state at entry {at}: {reason}")]
     Refused { at: Index, reason: String },
     #[error("the state cannot be read: {0}")]
-    State(service::StoreError),
+    State(#[from] service::StoreError),
     #[error("the state cannot be kept in the temporary directory, which TMPDIR selects: {0}")]
     Store(#[from] StoreError),
 }

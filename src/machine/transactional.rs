@@ -13,7 +13,7 @@ impl Machine {
     pub const MAX_BATCH_WORK: u64 = 8 << 20;
 
     /// Applies the next entry. After a [`Fault::Guest`] the machine is alive, and that entry is still the next.
-    pub(super) fn apply_transaction(
+    pub(crate) fn apply_transaction(
         &mut self,
         entry: &Entry,
         rulings: &Rulings,

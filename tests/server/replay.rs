@@ -86,6 +86,15 @@ fn the_past_of_a_service_is_listed_queried_undone_searched_and_compared() {
     let [difference] = &found[..] else { panic!("{found:?}") };
     let names = ["old", "new"].map(|build| difference[build]["changes"][3]["after"]["name"].as_str().unwrap());
     assert_eq!((&difference["index"], names), (&json(&filled), ["Item 3", "Thing3"]));
+    let build = patched(&nodes, CATALOG, b"Item ", b"Thing");
+    let samples = nodes.folder().join("samples.txt");
+    fs::write(&samples, "write fill [0, 1]\nquery get [9]").unwrap();
+    let check = ["component", "check", &build, "--from", CATALOG, "--steps", "0", "--deny-differences", "--json"];
+    let output = nodes.command(&check).arg("--samples").arg(samples).output().unwrap();
+    assert_eq!(output.status.code(), Some(6), "{output:?}");
+    let report = json(&String::from_utf8_lossy(&output.stdout));
+    assert!(report["other_writes_after_upgrade"][0].as_str().unwrap().contains("row.name differs"), "{report}");
+    assert_eq!((&report["passed"], &report["other_answers_after_upgrade"]), (&json!(true), &json!([])));
     let removes = &summary["functions"]["remove"];
     assert!(removes["calls"] == 4 && removes["differences"] == 0 && removes["new_fuel"] == removes["old_fuel"]);
     assert!(replay(&["--with", "tests/components/catalog-2.wasm"]).contains("0 of 7 calls"), "other indexes and rows");

@@ -64,9 +64,13 @@ pub(in crate::cli) struct Check {
     #[arg(long, value_name = "FILE")]
     samples: Option<PathBuf>,
     /// An earlier component: a file, or the name of a bundled one. Checks that the new component takes over its state,
-    /// as in `zraft upgrade`. Fails if a call panics only after the upgrade, and prints the answers that differ.
+    /// as in `zraft upgrade`. Fails if a call panics only after the upgrade, and prints the calls whose answers
+    /// or writes differ.
     #[arg(long, value_name = "FILE")]
     from: Option<PathBuf>,
+    /// Exit 6 if any call differs from the earlier component's, as `zraft replay --with` does.
+    #[arg(long, requires = "from")]
+    deny_differences: bool,
     /// The argument for the migration, as with `zraft upgrade`.
     #[arg(long, value_name = "DATA", requires = "from", allow_hyphen_values = true)]
     migrate: Option<OsString>,
@@ -111,7 +115,11 @@ impl Check {
             checking.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
         })?;
         output.result(report.as_text(&self.file), &report.as_json(&self.file));
+        let differing = report.upgrades.as_ref().map_or(0, |it| it.other_answers.len() + it.other_writes.len());
         match report.broken() {
+            0 if self.deny_differences && differing > 0 => {
+                Err(Failure::different(format!("the builds differ in {differing} of the calls")).shown())
+            }
             0 => Ok(()),
             broken => Err(Failure::failed(format!("{broken} of {} rules are broken", report.rules().count()))),
         }

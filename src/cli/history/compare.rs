@@ -9,7 +9,8 @@ use super::records;
 use super::text::{call_as_text, effect_as_text};
 use crate::cli::output::{Failure, Output, print_next};
 use crate::cli::printable::in_line;
-use crate::history::{Candidate, Difference, FunctionSummary, HistoryError, Replay, Span};
+use crate::comparison::Compared;
+use crate::history::{Candidate, FunctionSummary, HistoryError, Replay, Span};
 
 /// Compares the rest of a replay, or up to `max_differences`.
 pub(super) fn run(
@@ -62,7 +63,7 @@ pub(super) fn run(
     }
 }
 
-fn as_json(Difference { invocation, old, new }: &Difference) -> Result<Value, Failure> {
+fn as_json(Compared { invocation, old, new, .. }: &Compared) -> Result<Value, Failure> {
     let mut json = records::invocation(invocation);
     for (build, effect) in [("old", old), ("new", new)] {
         json.insert(build.to_owned(), records::effect(invocation, effect, &|_| true)?.into());

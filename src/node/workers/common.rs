@@ -85,7 +85,7 @@ impl Common {
     pub(super) fn applied(&mut self, run: &Run, outcome: RunOutcome) {
         let paused_at = outcome.paused_at(run);
         let RunOutcome { applied, died } = outcome;
-        self.canary.take_if(|canary| !canary.applied(run, &applied));
+        self.canary.take_if(|canary| !canary.applied(run, applied.len()));
         if !applied.is_empty() {
             self.events.push(MachineEvent::Applied(applied));
         }

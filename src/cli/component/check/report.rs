@@ -129,12 +129,13 @@ impl Report {
                 fresh + rolled_back
             ));
         }
-        if let Some(UpgradeSummary { calls, differences }) = &self.upgrades
-            && !differences.is_empty()
-        {
-            let count = differences.len();
-            lines.push(format!("note: {count} of {calls} calls have another answer after an upgrade. Is that meant?"));
-            lines.extend(differences.iter().take(MAX_FINDINGS).map(|difference| format!("  - {difference}")));
+        if let Some(UpgradeSummary { calls, other_answers, other_writes }) = &self.upgrades {
+            let kinds = [("have another answer", other_answers), ("write something else", other_writes)];
+            for (what, differences) in kinds.into_iter().filter(|(_, differences)| !differences.is_empty()) {
+                let count = differences.len();
+                lines.push(format!("note: {count} of {calls} calls {what} after an upgrade. Is that meant?"));
+                lines.extend(differences.iter().take(MAX_FINDINGS).map(|difference| format!("  - {difference}")));
+            }
         }
         if let Some(run) = &self.run {
             lines.extend(run.usage_as_text(&self.effective_budgets()));
@@ -154,7 +155,8 @@ impl Report {
             "seed": self.seed,
             "passed": self.findings.is_empty(),
             "promises": self.rules().map(promise).collect::<Vec<_>>(),
-            "other_answers_after_upgrade": self.upgrades.as_ref().map(|upgrades| &upgrades.differences),
+            "other_answers_after_upgrade": self.upgrades.as_ref().map(|upgrades| &upgrades.other_answers),
+            "other_writes_after_upgrade": self.upgrades.as_ref().map(|upgrades| &upgrades.other_writes),
             "rolled_back_calls": self.instances.map(|instances| instances.rolled_back),
             "fresh_calls": self.instances.map(|instances| instances.fresh),
             "run": self.run.as_ref().map(|run| run.as_json(&self.effective_budgets())),

@@ -204,7 +204,7 @@ fn an_upgrade_of_a_service_is_compared_across_signatures_and_fails_on_a_new_pani
     let check = |change, samples| {
         let report = report_of_upgrade(halves(&[("u8", "u32"), change]), Some(halves(&[])), "", Some(samples));
         let findings = report.findings.iter().filter(|found| found.promise == Promise::Upgrade);
-        (findings.map(|found| found.message.clone()).collect::<Vec<_>>(), report.upgrades.unwrap().differences)
+        (findings.map(|found| found.message.clone()).collect::<Vec<_>>(), report.upgrades.unwrap().other_answers)
     };
     // The last sample fits only the new version.
     assert_eq!(check(("", ""), "write half [8]\nquery half [4]\nquery half [1000]"), (vec![], vec![]));

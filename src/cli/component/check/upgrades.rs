@@ -1,17 +1,18 @@
 //! Checks that a component takes over the state of an earlier one, as in an upgrade of a running cluster.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use rand::SeedableRng;
 use rand_chacha::ChaCha12Rng;
 
 use super::context::{CheckContext, ReferenceRun};
-use super::history::{History, shorten};
+use super::history::History;
 use super::promises::{CheckAbort, Finding, Promise};
-use crate::comparison::{Answers, Comparison, JsonCall, reply_of};
-use crate::machine::{BackendAnswer, ComponentSource, Factory, Fault, Machine, NoOtherBackends, Outcome, Runner};
+use crate::comparison::{
+    Answer, Answers, ComparisonError, Fork, JsonCall, Lockstep, NewBuild, interface_of, translate,
+};
+use crate::machine::{ComponentSource, Factory, Fault, Machine, Outcome};
 use crate::protocol::{CommandError, UpgradeRefusal};
 use crate::raft::Upgrade;
 use crate::settings::Budgets;
@@ -23,16 +24,18 @@ const UPGRADES: usize = 4;
 /// Maximum number of queries whose answers are compared at each handover.
 const MAX_QUERIES: usize = 100;
 
-/// Maximum number of entries that both versions of a service apply after each handover.
-const MAX_ENTRIES: usize = 250;
+/// After a handover, both builds apply the entries up to the next one, and at least this many.
+const MIN_ENTRIES: usize = 250;
 
 /// The results of the upgrades.
 #[derive(Debug, Default)]
 pub(super) struct UpgradeSummary {
-    /// How many answers were compared.
+    /// How many calls were compared.
     pub(super) calls: usize,
     /// The answers that differ from those of the earlier component. The difference might be intended.
-    pub(super) differences: Vec<String>,
+    pub(super) other_answers: Vec<String>,
+    /// Likewise, the commands that have the same answer, but write something else.
+    pub(super) other_writes: Vec<String>,
 }
 
 /// The component to which the earlier one is upgraded.
@@ -70,7 +73,7 @@ pub(super) fn check(
 }
 
 impl Successor<'_> {
-    /// Hands over the state after `position` entries, and compares the answers of both components from there on.
+    /// Hands over the state after `position` entries, and compares both components from there on.
     fn take_over(
         &mut self,
         earlier: &CheckContext<'_>,
@@ -81,18 +84,15 @@ impl Successor<'_> {
     ) -> Result<(), CheckAbort> {
         let at = earlier.history.after(position);
         let machine = || earlier.machine_after(first, position).map_err(of_earlier);
-        let new = self.upgrade(earlier, machine()?, &at, rng)?;
-        let interface = |history: &History| history.calls.as_ref().map(|calls| Arc::clone(&calls.0));
-        let interfaces = interface(earlier.history).zip(interface(self.context.history));
-        let comparison = interfaces.map(|(old, new)| Comparison { old, new });
-        let when = format!("after an upgrade {at}");
-        let mut handover = Handover { earlier, old: Runner::new(machine()?), new, when, summary };
-        handover.compare_queries(comparison.as_ref())?;
-        if let Some(comparison) = &comparison {
-            handover.run_new_queries(comparison, self.context)?;
-            handover.compare_commands(comparison, first, position)?;
-        }
-        Ok(())
+        let mut new = self.upgrade(earlier, machine()?, &at, rng)?;
+
+        let mut handover = Handover { earlier, first, position, when: format!("after an upgrade {at}"), summary };
+        let old = handover.compare_queries(&machine, &mut new)?;
+        handover.run_new_queries(&old, &mut new, self.context)?;
+
+        let build = NewBuild { component: self.context.genesis.component, migration: self.migration.clone() };
+        let fork = Fork::new(&old, new);
+        handover.compare_commands(Lockstep::new(old, build, fork), self)
     }
 
     /// Upgrades a machine of the earlier component. Returns a machine that was restored from its snapshot.
@@ -118,40 +118,69 @@ impl Successor<'_> {
     }
 }
 
-/// Both components, each with the state at one handover.
+/// The comparison that follows one handover.
 struct Handover<'a> {
     earlier: &'a CheckContext<'a>,
-    old: Runner,
-    new: Machine,
+    first: &'a ReferenceRun,
+    /// The number of entries before the handover.
+    position: usize,
     /// Describes the handover.
     when: String,
     summary: &'a mut UpgradeSummary,
 }
 
 impl Handover<'_> {
-    /// Runs the earlier component's queries on both. `comparison` is set if both are services.
-    fn compare_queries(&mut self, comparison: Option<&Comparison>) -> Result<(), CheckAbort> {
+    /// Runs the earlier component's queries on both. Returns its machine, which `start_old` builds.
+    fn compare_queries(
+        &mut self,
+        start_old: &dyn Fn() -> Result<Machine, CheckAbort>,
+        new: &mut Machine,
+    ) -> Result<Machine, CheckAbort> {
+        let mut old = start_old()?;
+        let interfaces = [&old, &*new].map(interface_of);
+        let [old_interface, new_interface] = interfaces.each_ref().map(Option::as_deref);
         for request in distinct_queries(self.earlier.history).take(MAX_QUERIES) {
-            // A query that kills the earlier component has no answer to compare.
-            let Ok(old) = self.earlier.query(&mut self.old, request).map_err(of_earlier)? else { continue };
+            let old_reply = match old.query(request) {
+                Ok(answer) => answer.reply,
+                // A query that kills the earlier component has no answer to compare.
+                Err(Fault::Guest { .. }) => {
+                    old = start_old()?;
+                    continue;
+                }
+                Err(Fault::Host(message)) => return Err(CheckAbort::Host(message)),
+            };
             let what = format!("{}, query {}", self.when, self.earlier.history.message(request));
-            let translated = comparison.map_or_else(|| request.clone(), |comparison| comparison.translate(request));
-            let new = self.new.query(&translated).map_err(|fault| CheckAbort::of(&what, fault))?;
-            let reply = |answer: &BackendAnswer| answer.reply.clone().map_err(CommandError::Refused);
-            let answers = comparison.and_then(|comparison| comparison.answers(request, &reply(&old), &reply(&new)));
-            self.record(&what, answers.unwrap_or_else(|| answers_as_bytes(request, &old, &new)))?;
+            let translated = old_interface.zip(new_interface).map(|(old, new)| translate(request, old, new));
+            let answer = new.query(translated.as_ref().unwrap_or(request));
+            let new_reply = answer.map_err(|fault| CheckAbort::of(&what, fault))?.reply;
+
+            let answers = Answers {
+                data: Some(request),
+                old: Answer { reply: old_reply.map_err(CommandError::Refused), interface: old_interface },
+                new: Answer { reply: new_reply.map_err(CommandError::Refused), interface: new_interface },
+            };
+            self.summary.calls += 1;
+            if !answers.agree() {
+                self.record(&what, &answers, answers.describe())?;
+            }
         }
-        Ok(())
+        Ok(old)
     }
 
     /// Runs the queries that only the new service has. They can read old rows too.
-    fn run_new_queries(&mut self, comparison: &Comparison, successor: &CheckContext<'_>) -> Result<(), CheckAbort> {
+    fn run_new_queries(
+        &self,
+        old: &Machine,
+        new: &mut Machine,
+        successor: &CheckContext<'_>,
+    ) -> Result<(), CheckAbort> {
+        let Some((old_interface, new_interface)) = interface_of(old).zip(interface_of(new)) else { return Ok(()) };
         let is_new = |request: &&Bytes| {
-            JsonCall::decode(&comparison.new, request).is_some_and(|call| call.encode_for(&comparison.old).is_err())
+            JsonCall::decode(&new_interface, request).is_some_and(|call| call.encode_for(&old_interface).is_err())
         };
         for request in distinct_queries(successor.history).filter(is_new).take(MAX_QUERIES) {
             let step = format!("{}, query", self.when);
-            let answer = self.new.query(request);
+            let answer = new.query(request);
             let answer = answer
                 .map_err(|fault| CheckAbort::of(&format!("{step} {}", successor.history.message(request)), fault))?;
             if let Some(finding) = successor.failed_call(&step, request, &answer.reply) {
@@ -161,41 +190,36 @@ impl Handover<'_> {
         Ok(())
     }
 
-    /// Applies the entries after `position` to both services.
-    fn compare_commands(
-        &mut self,
-        comparison: &Comparison,
-        first: &ReferenceRun,
-        position: usize,
-    ) -> Result<(), CheckAbort> {
+    /// Applies the entries after the handover to both components.
+    fn compare_commands(&mut self, mut builds: Lockstep, successor: &mut Successor<'_>) -> Result<(), CheckAbort> {
         let history = self.earlier.history;
-        for entry in history.entries[position..first.applied_entries.len()].iter().take(MAX_ENTRIES) {
-            let Ok(old) = self.earlier.apply(&mut self.old, entry, &first.rulings).map_err(of_earlier)? else { break };
+        let entries = &history.entries[..self.first.applied_entries.len()];
+        for entry in entries[self.position..].iter().take(MIN_ENTRIES.max(entries.len().div_ceil(UPGRADES))) {
             let what = format!("{}, {}", self.when, history.describe(entry.index));
-            let translated = comparison.translate_entry(entry);
-            let entries = std::slice::from_ref(translated.as_ref().map_or(entry, |(entry, _)| entry));
-            let new = self.new.apply(entries, &first.rulings, &mut NoOtherBackends);
-            let new = new.map_err(|fault| CheckAbort::of(&what, fault))?;
-            let answers = translated.and_then(|(_, call)| {
-                comparison.answers(&call, reply_of(&old.outcome)?, reply_of(&new.first()?.outcome)?)
-            });
-            answers.map_or(Ok(()), |answers| self.record(&what, answers))?;
+            let abort = |error| match error {
+                ComparisonError::NotUpgraded(refusal) => {
+                    broken(format!("it cannot take over the state before {}: {refusal}", history.describe(entry.index)))
+                }
+                ComparisonError::Fault(fault) => of_earlier(CheckAbort::of(&what, fault)),
+                error @ ComparisonError::State(_) => CheckAbort::Host(error.to_string()),
+            };
+            let Some(compared) = builds.apply(entry, &self.first.rulings, successor).map_err(abort)? else { continue };
+            self.summary.calls += 1;
+            if compared.differs() {
+                self.record(&what, &compared.answers(), compared.describe().map_err(|error| abort(error.into()))?)?;
+            }
         }
         Ok(())
     }
 
-    /// Records the answers to the call that `what` describes. A new failure breaks the rule.
-    fn record(
-        &mut self,
-        what: &str,
-        Answers { old, new, are_equal, new_failure, .. }: Answers,
-    ) -> Result<(), CheckAbort> {
-        self.summary.calls += 1;
-        let difference = || format!("{what}: {new}, and {old} before");
-        if new_failure.is_some() {
-            return Err(broken(difference()));
+    /// Records a difference in the call that `what` describes. A new failure breaks the rule.
+    fn record(&mut self, what: &str, answers: &Answers<'_>, [old, new]: [String; 2]) -> Result<(), CheckAbort> {
+        let difference = format!("{what}: {new}, and {old} before");
+        if answers.new_failure().is_some() {
+            return Err(broken(difference));
         }
-        self.summary.differences.extend((!are_equal).then(difference));
+        let list = if answers.agree() { &mut self.summary.other_writes } else { &mut self.summary.other_answers };
+        list.push(difference);
         Ok(())
     }
 }
@@ -221,18 +245,5 @@ fn of_earlier(abort: CheckAbort) -> CheckAbort {
     match abort {
         CheckAbort::Found(Finding { message, .. }) => broken(format!("the earlier component fails: {message}")),
         host @ CheckAbort::Host(_) => host,
-    }
-}
-
-/// Compares the answers of components that are not both services.
-fn answers_as_bytes(request: &[u8], old: &BackendAnswer, new: &BackendAnswer) -> Answers {
-    let are_equal = old.reply == new.reply;
-    Answers { call: shorten(request), old: reply_as_text(old), new: reply_as_text(new), are_equal, new_failure: None }
-}
-
-fn reply_as_text(answer: &BackendAnswer) -> String {
-    match &answer.reply {
-        Ok(reply) => format!("'{}'", shorten(reply)),
-        Err(reason) => format!("the refusal '{}'", shorten(reason.as_bytes())),
     }
 }

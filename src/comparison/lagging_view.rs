@@ -1,8 +1,7 @@
 //! A view of a service that catches up with its entries only when it is needed.
 
-use super::HistoryError;
 use crate::machine::Machine;
-use crate::service::{Service, Trace, View};
+use crate::service::{Service, StoreError, Trace, View};
 
 pub(super) struct LaggingView {
     /// `None` for a backend.
@@ -21,11 +20,11 @@ impl LaggingView {
     }
 
     /// The states before and after the entry that was just pushed.
-    pub(super) fn around_last(&mut self) -> Result<Option<(View, View)>, HistoryError> {
+    pub(super) fn around_last(&mut self) -> Result<Option<(View, View)>, StoreError> {
         let Some((view, last)) = self.view.as_mut().zip(self.traces.pop()) else { return Ok(None) };
-        self.traces.drain(..).try_for_each(|trace| view.advance(trace)).map_err(HistoryError::State)?;
+        self.traces.drain(..).try_for_each(|trace| view.advance(trace))?;
         let before = view.clone();
-        view.advance(last).map_err(HistoryError::State)?;
+        view.advance(last)?;
         Ok(Some((before, view.clone())))
     }
 }

@@ -1,0 +1,106 @@
+//! The machine of the new build.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::{Effect, call_of, interface_of, translate};
+use crate::interface::Interface;
+use crate::machine::{Applied, Budget, Command, ComponentSource, Fault, Kind, Machine, Outcome, Ruling, Rulings};
+use crate::protocol::{BackendFault, CommandError, UpgradeRefusal};
+use crate::raft::{Entry, Payload};
+use crate::service::StoreError;
+use crate::types::Digest;
+
+/// The build that is compared with the one that runs.
+pub(crate) struct NewBuild {
+    pub(crate) component: Digest,
+    /// The argument of the upgrade.
+    pub(crate) migration: Option<Bytes>,
+}
+
+/// A copy of the old build's machine that was upgraded to the new build.
+pub(crate) struct Fork {
+    pub(super) machine: Machine,
+    /// The old and the new interface, if both builds are services and their functions differ.
+    interfaces: Option<(Arc<Interface>, Arc<Interface>)>,
+}
+
+/// Why a comparison cannot continue.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ComparisonError {
+    /// The new build does not take over the state.
+    #[error(transparent)]
+    NotUpgraded(UpgradeRefusal),
+    /// The old build or this computer has failed.
+    #[error(transparent)]
+    Fault(#[from] Fault),
+    #[error("the state cannot be read: {0}")]
+    State(#[from] StoreError),
+}
+
+impl NewBuild {
+    /// Takes over the state of a machine.
+    pub(crate) fn fork(
+        &self,
+        old: &mut Machine,
+        components: &mut dyn ComponentSource,
+    ) -> Result<Fork, ComparisonError> {
+        let refusal = match old.fork(self.component, self.migration.clone(), components) {
+            Ok(Ok(machine)) => return Ok(Fork::new(old, machine)),
+            Ok(Err(reason)) => UpgradeRefusal::Refused(reason),
+            Err(Fault::Guest { kind, message }) => UpgradeRefusal::Fault(BackendFault { kind, message }),
+            Err(host) => return Err(host.into()),
+        };
+        Err(ComparisonError::NotUpgraded(refusal))
+    }
+}
+
+impl Fork {
+    /// `machine` must have taken over the current state of `old`.
+    pub(crate) fn new(old: &Machine, machine: Machine) -> Self {
+        let interfaces = interface_of(old).zip(interface_of(&machine)).filter(|(old, new)| old != new);
+        Self { machine, interfaces }
+    }
+
+    /// Applies an entry of the old build, on which the cluster has made the `recorded` rulings. A crash is an outcome.
+    /// If it has [killed](Effect::is_fatal) the machine, the fork must be dropped.
+    pub(crate) fn apply(
+        &mut self,
+        entry: &Entry,
+        recorded: &Rulings,
+        components: &mut dyn ComponentSource,
+    ) -> Result<Effect, Fault> {
+        let translated = self.translate(entry);
+        let entry = translated.as_ref().unwrap_or(entry);
+        let ruled = |ruling: Option<Ruling>| Rulings {
+            budget: Budget::Configured,
+            rulings: ruling.map(|ruling| (entry.index, ruling)).into_iter().collect(),
+        };
+
+        // The new build gets the configured fuel, and its own chance at an entry that crashed the old one.
+        let kept = recorded.on(entry.index).filter(|ruling| **ruling == Ruling::Keep).cloned();
+        let fault = match Effect::apply(&mut self.machine, entry, &ruled(kept), components) {
+            Err(Fault::Guest { kind, message }) => BackendFault { kind, message },
+            result => return result,
+        };
+
+        // A leader would now have the entry skipped, which still changes a service: a timer counts as failed.
+        if self.machine.kind() == Kind::Service {
+            return Effect::apply(&mut self.machine, entry, &ruled(Some(Ruling::Skip(fault))), components);
+        }
+        let outcome = Outcome::Written(Err(CommandError::Fault(fault)));
+        let applied = Applied { position: entry.position(), outcome, changed: Vec::new(), chain: self.machine.chain() };
+        Ok(Effect::of(applied, &mut self.machine))
+    }
+
+    /// Converts the call in an entry. `None` if the entry can stay as it is.
+    fn translate(&self, entry: &Entry) -> Option<Entry> {
+        let (old, new) = self.interfaces.as_ref()?;
+        let Payload::Data(data) = &entry.payload else { return None };
+        let mut command = Command::decode(data).ok()?;
+        let call = call_of(&mut command)?;
+        *call = translate(call, old, new);
+        Some(Entry { payload: Payload::Data(command.encode()), ..*entry })
+    }
+}
