@@ -2,19 +2,23 @@
 
 use std::mem::{discriminant, take};
 
+use super::fork::last_id;
 use super::lagging_view::LaggingView;
 use super::text::{describe_item, describe_keys, shown};
 use super::writes::{compare_items, has_same_bytes};
 use super::{Answer, Answers, Effect, Fork, Invocation, ItemId};
 use crate::description::Agreement;
 use crate::machine::Machine;
-use crate::service::StoreError;
+use crate::raft::Entry;
+use crate::service::{StoreError, first_id_at};
 
 /// Compares consecutive entries, which the machines can have applied long before.
 pub(crate) struct Comparison {
     old_view: LaggingView,
     new_view: LaggingView,
     is_stale: bool,
+    /// The last IDs of both builds, as of the last entry at which they could move apart.
+    last_ids: [u64; 2],
 }
 
 /// An entry that has run both builds.
@@ -31,8 +35,17 @@ pub(crate) struct Compared {
 
 impl Comparison {
     /// Begins after the entry that both machines have applied last.
-    pub(crate) fn begin(old: &Machine, fork: &Fork) -> Self {
-        Self { old_view: LaggingView::of(old), new_view: LaggingView::of(&fork.machine), is_stale: false }
+    pub(crate) fn begin(old: &Machine, fork: &Fork) -> Result<Self, StoreError> {
+        let last_ids = [last_id(old)?, last_id(&fork.machine)?];
+        Ok(Self { old_view: LaggingView::of(old), new_view: LaggingView::of(&fork.machine), is_stale: false, last_ids })
+    }
+
+    /// Whether both builds would get the same IDs at the next entry. If one has taken more, that holds again once the
+    /// time has overtaken its counter. Until then it takes a new fork: a counter that was set back would repeat the keys
+    /// of rows that only the new build has.
+    pub(crate) fn has_same_ids(&self, entry: &Entry) -> bool {
+        let [old, new] = self.last_ids;
+        old == new || old.max(new) < first_id_at(entry.time_ms)
     }
 
     /// Whether the states no longer correspond, so that the new build must be forked again.
@@ -61,6 +74,9 @@ impl Comparison {
         } else {
             old.views = self.old_view.around_last()?;
             new.views = self.new_view.around_last()?;
+            if let (Some((_, old)), Some((_, new))) = (&old.views, &new.views) {
+                self.last_ids = [old.last_id()?, new.last_id()?];
+            }
             compare_items(&old, &new)?
         };
 

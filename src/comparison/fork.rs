@@ -47,7 +47,7 @@ impl NewBuild {
         components: &mut dyn ComponentSource,
     ) -> Result<Fork, ComparisonError> {
         let refusal = match old.fork(self.component, self.migration.clone(), components) {
-            Ok(Ok(machine)) => return Ok(Fork::new(old, machine)),
+            Ok(Ok(machine)) => return Ok(Fork::new(old, machine)?),
             Ok(Err(reason)) => UpgradeRefusal::Refused(reason),
             Err(Fault::Guest { kind, message }) => UpgradeRefusal::Fault(BackendFault { kind, message }),
             Err(host) => return Err(host.into()),
@@ -58,9 +58,16 @@ impl NewBuild {
 
 impl Fork {
     /// `machine` must have taken over the current state of `old`.
-    pub(crate) fn new(old: &Machine, machine: Machine) -> Self {
+    pub(crate) fn new(old: &Machine, mut machine: Machine) -> Result<Self, Fault> {
+        // IDs that a migration has taken must not shift those of the calls.
+        let id = last_id(old)?;
+        if id != last_id(&machine)?
+            && let Some(service) = machine.service_mut()
+        {
+            service.set_last_id(id)?;
+        }
         let interfaces = interface_of(old).zip(interface_of(&machine)).filter(|(old, new)| old != new);
-        Self { machine, interfaces }
+        Ok(Self { machine, interfaces })
     }
 
     /// Applies an entry of the old build, on which the cluster has made the `recorded` rulings. A crash is an outcome.
@@ -103,4 +110,9 @@ impl Fork {
         *call = translate(call, old, new);
         Some(Entry { payload: Payload::Data(command.encode()), ..*entry })
     }
+}
+
+/// The highest ID that a machine has issued.
+pub(super) fn last_id(machine: &Machine) -> Result<u64, StoreError> {
+    machine.service().map_or(Ok(0), |service| service.view().last_id())
 }

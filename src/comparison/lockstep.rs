@@ -25,7 +25,11 @@ impl Lockstep {
         components: &mut dyn ComponentSource,
     ) -> Result<Option<Compared>, ComparisonError> {
         let mut fork = self.fork.take().map_or_else(|| self.build.fork(&mut self.old, components), Ok)?;
-        let mut comparison = Comparison::begin(&self.old, &fork);
+        let mut comparison = Comparison::begin(&self.old, &fork)?;
+        if !comparison.has_same_ids(entry) {
+            fork = self.build.fork(&mut self.old, components)?;
+            comparison = Comparison::begin(&self.old, &fork)?;
+        }
 
         let invocation = Invocation::of(entry, &self.old);
         let old = Effect::apply(&mut self.old, entry, rulings, components)?;

@@ -87,16 +87,20 @@ impl Candidate {
         self.fork(replay).map(|_| None)
     }
 
-    /// Applies at least the first of `entries` to both builds, and stops at a difference.
+    /// Applies some of `entries` to both builds, and stops where the fork must be replaced.
     fn compare_batch(&mut self, replay: &mut Replay, entries: &[Entry]) -> Result<Option<Compared>, HistoryError> {
         let (mut fork, mut components) = self.fork.take().map_or_else(|| self.fork(replay), Ok)?;
-        let mut comparison = Comparison::begin(replay.machine(), &fork);
+        let mut comparison = Comparison::begin(replay.machine(), &fork)?;
         let commits = replay.commits;
         let rulings = replay.rulings.clone();
 
         let mut is_stale = false;
         let difference = run_ahead(&mut fork, &mut components, entries, &rulings, |trials| {
             for (entry, trial) in entries.iter().zip(trials) {
+                if !comparison.has_same_ids(entry) {
+                    is_stale = true;
+                    break;
+                }
                 let compared = self.compare(replay, &mut comparison, entry, trial?)?;
                 // A fork never commits, so it would keep all changes in memory.
                 is_stale = comparison.is_stale() || replay.commits != commits;

@@ -98,7 +98,7 @@ impl Functions for Build {
     }
 
     fn has_migration(&self) -> bool {
-        false
+        !self.description.migrations.is_empty()
     }
 
     fn run(&self, invocation: Invocation<'_>, mut transaction: Transaction, _: Budget) -> Result<Completed, Fault> {
@@ -106,6 +106,9 @@ impl Functions for Build {
             let item = self.description.item_from_json(&row(&self.converted));
             let Ok(DataItem::Key { value, .. }) = item else { panic!("{item:?}") };
             Ok(Returned::Rows(vec![value; rows.len()]))
+        } else if let Invocation::Migrate { .. } = invocation {
+            self.call(&mut transaction).unwrap();
+            Ok(Returned::Progress(None))
         } else {
             let value = self.call(&mut transaction).unwrap();
             self.answer.clone().map(|answer| Returned::Value(value.or(answer)))
@@ -141,11 +144,12 @@ impl ComponentSource for Forks {
     }
 }
 
-/// Two builds on a log whose first entry opens a session. The time is always 1,000.
+/// Two builds on a log whose first entry opens a session.
 struct Pair {
     builds: Lockstep,
     forks: Forks,
     last: Index,
+    time_ms: u64,
     rulings: Rulings,
 }
 
@@ -160,7 +164,7 @@ impl Pair {
         let fork = build.fork(&mut old, &mut forks).unwrap();
 
         let builds = Lockstep::new(old, build, fork);
-        let mut pair = Self { builds, forks, last: Index::ZERO, rulings: Rulings::default() };
+        let mut pair = Self { builds, forks, last: Index::ZERO, time_ms: 1_000, rulings: Rulings::default() };
         let terms = SessionTerms { identity: "ann".to_owned(), secret: component, timeout_ms: 10_000 };
         assert!(pair.apply(&Command::OpenSession(terms)).is_none());
         pair
@@ -168,7 +172,8 @@ impl Pair {
 
     fn apply(&mut self, command: &Command) -> Option<Compared> {
         self.last = self.last.next();
-        let entry = Entry { term: Term(1), index: self.last, time_ms: 1_000, payload: Payload::Data(command.encode()) };
+        let entry =
+            Entry { term: Term(1), index: self.last, time_ms: self.time_ms, payload: Payload::Data(command.encode()) };
         self.builds.apply(&entry, &self.rulings, &mut self.forks).unwrap()
     }
 

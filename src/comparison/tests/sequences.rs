@@ -1,7 +1,7 @@
 //! What one entry means for the next ones.
 
 use super::*;
-use crate::machine::Ruling;
+use crate::machine::{Ruling, Seed};
 use crate::protocol::{BackendFault, GuestFault};
 use crate::service::testing::Seats;
 use crate::types::SessionId;
@@ -52,4 +52,39 @@ fn an_overflow_of_the_stack_differs_only_if_one_build_has_none() {
         }
         assert!(pair.apply(&write).is_none(), "a retry is not compared");
     }
+}
+
+/// Takes IDs, and returns the first.
+fn take_ids<const COUNT: usize>(store: &mut Transaction) -> Result<Option<Value>, StoreError> {
+    let ids = (0..COUNT).map(|_| store.next_id()).collect::<Result<Vec<_>, _>>()?;
+    Ok(Some(Value::U64(ids[0])))
+}
+
+fn with_migration(mut build: Build) -> Build {
+    Arc::make_mut(&mut build.description).migrations.push("first".to_owned());
+    build
+}
+
+#[test]
+fn extra_ids_do_not_shift_those_of_later_calls() {
+    let old = with_body(take_ids::<1>);
+    let greedy = with_body(take_ids::<9>);
+    for (new, forks) in [(old.clone(), 1), (greedy.clone(), 2), (with_migration(greedy), 2)] {
+        let mut pair = Pair::of(old.clone(), new);
+        for time_ms in [1, 1, 2, 3] {
+            pair.time_ms = 1_780_000_000_000 + time_ms;
+            assert!(!pair.differs(&call(&old)));
+        }
+        assert_eq!(pair.forks.count, forks, "only a call in the same millisecond needs a new fork");
+    }
+}
+
+#[test]
+fn an_equal_build_has_the_seed_and_does_not_migrate_again() {
+    let build = with_migration(with_body(|store| {
+        assert_eq!(store.context().seed, Some(Seed::FIXED));
+        let is_first = store.get(&"ran".into())?.is_none();
+        store.put("ran".into(), Bytes::new()).map(|()| Some(Value::U64(is_first.into())))
+    }));
+    assert!(!compare_call(build.clone(), build).differs());
 }

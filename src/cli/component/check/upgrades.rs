@@ -91,7 +91,7 @@ impl Successor<'_> {
         handover.run_new_queries(&old, &mut new, self.context)?;
 
         let build = NewBuild { component: self.context.genesis.component, migration: self.migration.clone() };
-        let fork = Fork::new(&old, new);
+        let fork = Fork::new(&old, new).map_err(|fault| CheckAbort::of(&handover.when, fault))?;
         handover.compare_commands(Lockstep::new(old, build, fork), self)
     }
 
