@@ -15,6 +15,8 @@ pub struct Catalog {
     pub segments: Vec<(SegmentName, u64)>,
     /// The segment that the head names, unless the head is missing or damaged.
     pub head: Option<SegmentName>,
+    /// Whether the archive has earlier bases, which were left out with their segments.
+    pub is_partial: bool,
 }
 
 /// Consecutive entries of a timeline, at each of which the cluster can be restored.
@@ -42,10 +44,30 @@ impl Catalog {
     /// # Errors
     /// [`ArchiveError`] if the target cannot be listed.
     pub fn read(archive: &Archive) -> Result<Self, ArchiveError> {
+        Self::read_from(archive, &|_| false)
+    }
+
+    /// Lists an archive from the last base that `is_early_enough` if that is sealed, or else all of it. The segments of
+    /// a week take hundreds of requests to list. Each timeline keeps its end.
+    ///
+    /// # Errors
+    /// [`ArchiveError`] if the target fails.
+    pub fn read_from(archive: &Archive, is_early_enough: &dyn Fn(&BaseName) -> bool) -> Result<Self, ArchiveError> {
         // In this order, what a leader adds meanwhile looks neither like a loss nor like a gap.
         let head = unless_lost(archive.head())?;
-        let bases = archive.list(EVERYWHERE)?;
-        Ok(Self { head, bases, segments: archive.list(EVERYWHERE)? })
+        let bases = archive.list::<BaseName>(EVERYWHERE)?;
+
+        let is_start =
+            |(base, _): &(BaseName, u64)| base.place.timeline == bases[0].0.place.timeline && is_early_enough(base);
+        if let Some(start @ 1..) = bases.iter().rposition(is_start) {
+            let (first, _) = bases[start];
+            let segments = archive.list(first.place..EVERYWHERE.end)?;
+            let partial = Self { head, bases: bases[start..].to_vec(), segments, is_partial: true };
+            if partial.seal_of(archive, &first)?.is_some() {
+                return Ok(partial);
+            }
+        }
+        Ok(Self { head, bases, segments: archive.list(EVERYWHERE)?, is_partial: false })
     }
 
     /// The last entry that was archived, even if its segment is lost.

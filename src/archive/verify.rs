@@ -38,7 +38,7 @@ pub fn verify(
     // Whatever an object names was uploaded before it, so each listing has all that the earlier ones need.
     let head = archive.head();
     let segments = archive.list(EVERYWHERE)?;
-    let catalog = Catalog { segments, bases: archive.list(EVERYWHERE)?, head: head.clone().ok() };
+    let catalog = Catalog { segments, bases: archive.list(EVERYWHERE)?, head: head.clone().ok(), is_partial: false };
     let sizes = catalog.segments.iter().map(|(_, size)| size).chain(catalog.bases.iter().map(|(_, size)| size));
     let (total_bytes, mut done_bytes) = (sizes.sum(), 0);
     let mut advance = |bytes| {

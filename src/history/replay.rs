@@ -56,7 +56,12 @@ impl Replay {
                 Err(error) => return Err(error),
             };
             let warning = format!("{error}; beginning at an earlier base");
-            backup = backups.next().ok_or(error)?;
+            let Some(earlier) = backups.next() else {
+                let wider = span.widened()?.ok_or(error)?;
+                (span.warn)(&warning);
+                return Self::open(engine, &wider, at, progress);
+            };
+            backup = earlier;
             (span.warn)(&warning);
         };
         replay.advance(at, progress)?;

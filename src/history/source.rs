@@ -61,6 +61,16 @@ pub(super) struct Piece {
 pub(super) type Pieces = Box<dyn Iterator<Item = Result<Piece, HistoryError>>>;
 
 impl Source {
+    /// Lists only as much of an archive as the state at a moment needs.
+    pub(crate) fn for_moment(archive: Archive, at: Point, timeline: Option<u64>) -> Result<Self, HistoryError> {
+        let mut catalog = Catalog::read_from(&archive, &|base| at.covers(base.place.index, base.time_ms))?;
+        // The error describes all that the archive has.
+        if catalog.is_partial && window_of(&catalog, at, timeline).is_err() {
+            catalog = Catalog::read(&archive)?;
+        }
+        Ok(Self::Archive(archive, Rc::new(catalog)))
+    }
+
     /// Selects the entries that lead to a moment. If several timelines have it, the latest is used.
     pub(crate) fn span(&self, to: Point, timeline: Option<u64>, warn: fn(&str)) -> Result<Span, HistoryError> {
         let (window, last) = match self {
@@ -143,6 +153,25 @@ fn window_of(catalog: &Catalog, to: Point, timeline: Option<u64>) -> Result<Wind
 }
 
 impl Span {
+    /// The span with the bases that its listing has left out, instead of its own. `None` if there are none.
+    pub(super) fn widened(&self) -> Result<Option<Self>, HistoryError> {
+        let (Source::Archive(archive, catalog), Some(window)) = (&self.source, &self.window) else { return Ok(None) };
+        if !catalog.is_partial {
+            return Ok(None);
+        }
+        let catalog = Rc::new(Catalog::read(archive)?);
+        let is_wider = |wider: &Window| wider.bases[1..].contains(&window.first()) && wider.last >= self.last;
+        Ok(catalog.windows().into_iter().find(is_wider).map(|mut wider| {
+            wider.bases.retain(|base| *base < window.first());
+            Self {
+                source: Source::Archive(archive.clone(), catalog),
+                last: wider.last,
+                window: Some(wider),
+                ..self.clone()
+            }
+        }))
+    }
+
     /// The end of the archive, if the span does not reach it.
     pub(crate) fn cut_off(&self) -> Option<Place> {
         let (Source::Archive(_, catalog), Some(window)) = (&self.source, &self.window) else { return None };
@@ -294,7 +323,7 @@ mod tests {
         let catalog = Catalog {
             bases: vec![base(place(1, 1), 10), base(place(1, 8), 30), base(place(2, 12), 60)],
             segments: vec![segment(1, place(1, 5), 20), segment(8, place(1, 9), 40), segment(9, place(2, 11), 50)],
-            head: None,
+            ..Catalog::default()
         };
         let last = |time_ms, timeline| window_of(&catalog, Point::Time(time_ms), timeline).ok().map(|it| it.last.0);
         assert_eq!([25, 45, 55, 65].map(|time_ms| last(time_ms, Some(1))), [None, Some(9), Some(9), Some(9)]);

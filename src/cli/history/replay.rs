@@ -93,7 +93,7 @@ impl ReplayCommand {
         if self.save.as_ref().is_some_and(|file| file.as_os_str() == "-" || file.exists() && !file.is_file()) {
             return Err(Failure::usage("--save needs the name of a file"));
         }
-        let (_, span) = self.source.open(workspace, self.at.unwrap_or(Point::Latest))?;
+        let (_, span) = self.source.open_moment(workspace, self.at.unwrap_or(Point::Latest))?;
         let mut replay = state_at_end(workspace, &span)?;
         if let Some(words) = &self.query {
             return state::print_answer(replay, words, output);

@@ -28,7 +28,7 @@ pub(in crate::cli) fn with_moment<T: Send + 'static>(
 ) -> Result<(T, Restored), Failure> {
     let directory = workspace::private_directory()?;
     let (file, restored) = workspace::run(directory.path(), move |workspace| {
-        let (source, span) = SourceArguments { source, snapshots: None, reading }.open(workspace, at)?;
+        let (source, span) = SourceArguments { source, snapshots: None, reading }.open_moment(workspace, at)?;
         let mut replay = state_at_end(workspace, &span)?;
         let (moment, now_ms) = (Moment::of(&replay), Utc::now().timestamp_millis().unsigned_abs());
         complain(format_args!("restoring {moment}"));

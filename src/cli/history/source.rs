@@ -10,7 +10,7 @@ use clap::Args;
 use super::moment::note_unix_time;
 use super::times::MAX_AHEAD_MS;
 use super::workspace::Workspace;
-use crate::archive::{Archive, Catalog, Location, Place};
+use crate::archive::{Archive, ArchiveError, Catalog, Location, Place};
 use crate::cli::output::{Failure, complain};
 use crate::cli::printable::in_line;
 use crate::cli::store::backup::StoppedPeer;
@@ -80,12 +80,28 @@ pub(in crate::cli) fn find_archives(source: &Path) -> Result<Vec<Archive>, Failu
 pub(in crate::cli) fn summarize(archive: &Archive) -> Result<(Catalog, Option<String>), Failure> {
     const MAX_TRIED_SEGMENTS: usize = 8;
     let catalog = Catalog::read(archive)?;
-    if let Some(problem) = time_in_future(&catalog, Utc::now().timestamp_millis()) {
-        warn(&format!("{} {problem}", archive.location()));
-    }
+    warn_if_in_future(archive, &catalog);
     let mut last = catalog.segments.iter().rev().take(MAX_TRIED_SEGMENTS);
     let name = last.find_map(|(name, _)| archive.segment(name).ok()).map(|it| in_line(it.header.peer.as_bytes()));
     Ok((catalog, name))
+}
+
+/// The name of an archive's peers, and the time of its last entry. Only a damaged archive is listed for that.
+fn identify(archive: &Archive) -> Result<(Option<String>, Option<u64>), Failure> {
+    match archive.latest_header() {
+        Ok(Some(header)) => Ok((Some(in_line(header.peer.as_bytes())), Some(header.time_ms))),
+        Err(error @ ArchiveError::Target { .. }) => Err(error.into()),
+        Ok(None) | Err(_) => {
+            let (catalog, name) = summarize(archive)?;
+            Ok((name, catalog.segments.last().map(|(last, _)| last.time_ms)))
+        }
+    }
+}
+
+fn warn_if_in_future(archive: &Archive, catalog: &Catalog) {
+    if let Some(problem) = time_in_future(catalog, Utc::now().timestamp_millis()) {
+        warn(&format!("{} {problem}", archive.location()));
+    }
 }
 
 /// Time in a log never goes backwards. After a clock was ahead, all later entries have times that are yet to come.
@@ -104,7 +120,22 @@ fn time_in_future(catalog: &Catalog, now_ms: i64) -> Option<String> {
 impl SourceArguments {
     /// Opens the source, and selects the entries up to a moment.
     pub(super) fn open(&self, workspace: &Workspace, to: Point) -> Result<(Source, Span), Failure> {
-        let source = self.open_source(workspace)?;
+        self.with_span(self.open_source(workspace)?, to)
+    }
+
+    /// Like [`open`](Self::open), for the state at that moment alone. The span can lack earlier entries.
+    pub(super) fn open_moment(&self, workspace: &Workspace, at: Point) -> Result<(Source, Span), Failure> {
+        if !is_archive(&self.source) {
+            return self.open(workspace, at);
+        }
+        let archive = self.select(find_archives(&self.source)?)?;
+        self.with_span(Source::for_moment(archive, at, self.reading.timeline)?, at)
+    }
+
+    fn with_span(&self, source: Source, to: Point) -> Result<(Source, Span), Failure> {
+        if let Source::Archive(archive, catalog) = &source {
+            warn_if_in_future(archive, catalog);
+        }
         if self.reading.timeline.is_some() && matches!(source, Source::Backup(_)) {
             return Err(Failure::usage("only an archive has timelines"));
         }
@@ -121,7 +152,9 @@ impl SourceArguments {
     fn open_source(&self, workspace: &Workspace) -> Result<Source, Failure> {
         let path = &self.source;
         if is_archive(path) {
-            self.select(find_archives(path)?)
+            let archive = self.select(find_archives(path)?)?;
+            let catalog = Catalog::read(&archive)?;
+            Ok(Source::Archive(archive, Rc::new(catalog)))
         } else if path.is_dir() {
             let (log_dir, peer, snapshots) = (path.clone(), self.reading.peer.clone(), self.snapshots.clone());
             let file = workspace.directory.join("node.backup");
@@ -139,18 +172,19 @@ impl SourceArguments {
         }
     }
 
-    fn select(&self, archives: Vec<Archive>) -> Result<Source, Failure> {
+    fn select(&self, archives: Vec<Archive>) -> Result<Archive, Failure> {
         let (mut selected, mut all) = (Vec::new(), String::new());
         for archive in archives {
-            let ((catalog, name), location) = (summarize(&archive)?, archive.location().to_string());
+            let (name, end_ms) = identify(&archive)?;
+            let location = archive.location().to_string();
             let id = location.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
             let is_wanted = |wanted: &str| {
                 name.as_deref() == wanted.split('@').next() || wanted.len() >= MIN_ID_CHARS && id.starts_with(wanted)
             };
-            let until = catalog.segments.last().map(|(last, _)| format!(", until {}", Point::Time(last.time_ms)));
+            let until = end_ms.map(|end_ms| format!(", until {}", Point::Time(end_ms)));
             all += &format!("\n  {location}  ({}{})", name.as_deref().unwrap_or("?"), until.unwrap_or_default());
             if self.reading.peer.as_deref().is_none_or(is_wanted) {
-                selected.push(Source::Archive(archive, Rc::new(catalog)));
+                selected.push(archive);
             }
         }
         match (selected.pop(), selected.is_empty()) {
