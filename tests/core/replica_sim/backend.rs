@@ -29,7 +29,7 @@ pub const QUERY_HEAD_BYTES: usize = 16;
 pub const OWNERS: [u8; 1] = [255];
 
 /// A quota that is large enough for the simulated service.
-const MAX_STATE_BYTES: u64 = 1 << 20;
+const MAX_STATE_BYTES: u64 = 1 << 30;
 
 /// No client writes this number or a larger one.
 const PHANTOM: u64 = 1 << 40;
@@ -120,7 +120,7 @@ impl Factories {
     pub fn of(&self, component: Digest) -> Factory {
         let (factory, version) = (self.clone(), version_of(component));
         if self.runs_services {
-            Factory::Service(ServiceFactory::new(Arc::new(Seats { version, factory }), MAX_STATE_BYTES))
+            Factory::Service(ServiceFactory::new(Arc::new(Seats::new(version, factory)), MAX_STATE_BYTES))
         } else {
             Factory::Backend(Arc::new(VersionFactory { factory, version }))
         }

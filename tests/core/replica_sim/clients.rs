@@ -46,10 +46,16 @@ pub enum ClientRequest {
         from: Digest,
         to: Digest,
     },
+    /// The administrator's command at this position among all that it has sent.
+    Administer {
+        position: usize,
+    },
 }
 
 /// The client that writes with request IDs and retries unanswered writes.
 const REPEATING_CLIENT: usize = 1;
+/// The client whose writes to a service always have claims, even if the cluster cannot take them yet.
+const TOKEN_CLIENT: usize = 2;
 
 impl Sim {
     pub(super) fn run_client(&mut self, client: usize) {
@@ -105,6 +111,10 @@ impl Sim {
             return self.send_write(client, node, number, operation);
         }
         self.count("ask: write");
+        // A forbidden call leaves its request ID unused, so its retry would count as a second run.
+        while client == REPEATING_CLIENT && self.plan.runs_service && seats::needs_role(self.tickets + 1) {
+            self.tickets += 1;
+        }
         let number = self.tickets + 1;
         let is_checked = !is_refused(number) && !self.plan.runs_service;
         let operation = is_checked.then(|| self.history.call(key_of(number, false), Call::Append(number)));
@@ -114,17 +124,27 @@ impl Sim {
     fn send_write(&mut self, client: usize, node: Incarnation, number: u64, operation: Option<OperationId>) {
         let (ticket, deadline_ms) = self.ask(client, node, ClientRequest::Write { number, operation });
         let data = self.plan.command(number, false);
+        let claims = || seats::claims(ticket.0).into();
         // Client 0 bypasses the access check.
         let write = match client {
             0 => Command::Write { data },
             REPEATING_CLIENT => {
                 let identity = format!("zraft://client/{}", name_of(client));
                 let command = Command::WriteOnce { identity, id: number.to_string(), data };
+                let command = if self.takes_claims(node) { command.with_claims(&claims()) } else { command };
                 return self.replica(node).write_once(ticket, command.encode(), deadline_ms);
+            }
+            TOKEN_CLIENT if self.plan.runs_service => {
+                let command = Command::WriteBy { client: name_of(client), data }.with_claims(&claims());
+                return self.replica(node).write_with_caller(ticket, command.encode(), deadline_ms);
             }
             _ => Command::WriteBy { client: name_of(client), data },
         };
         self.replica(node).write(ticket, write.encode(), deadline_ms);
+    }
+
+    pub(super) fn takes_claims(&self, node: Incarnation) -> bool {
+        self.plan.runs_service && self.nodes[&node].replica.feature_level() >= FeatureLevel::DESCRIPTIONS
     }
 
     /// Restricts some clients to reading, as an administrator would.
@@ -231,6 +251,9 @@ impl Sim {
             (ClientRequest::Upgrade { from, to }, Err(RequestError::NotUpgraded(refusal))) => {
                 return self.on_not_upgraded(from, to, &refusal);
             }
+            (ClientRequest::Administer { position }, Ok((index, reply))) => {
+                return self.on_administered(position, index, &reply);
+            }
             (_, Err(error)) => error,
         };
         self.on_failed(waiting, error);
@@ -244,7 +267,7 @@ impl Sim {
             }
             ClientRequest::Write { number, .. } => self.oracle.unknown(number),
             ClientRequest::Read { operation, .. } => operation.into_iter().for_each(|read| self.history.nothing(read)),
-            ClientRequest::SetAccess { .. } | ClientRequest::Upgrade { .. } => {}
+            ClientRequest::SetAccess { .. } | ClientRequest::Upgrade { .. } | ClientRequest::Administer { .. } => {}
         }
     }
 
@@ -270,7 +293,13 @@ impl Sim {
             }
             (ClientRequest::SetAccess { .. }, RequestError::Unknown) => self.count("access: unknown"),
             (ClientRequest::Upgrade { .. }, RequestError::Unknown) => self.count("upgrade: unknown"),
-            (ClientRequest::SetAccess { .. } | ClientRequest::Upgrade { .. }, error) => {
+            (ClientRequest::Administer { .. }, RequestError::Unknown) => self.count("administration: unknown"),
+            (ClientRequest::Administer { .. }, RequestError::AccessDenied(_)) => self.count("administration: denied"),
+            (ClientRequest::Administer { .. }, RequestError::NotUpgraded(_)) => self.count("administration: not yet"),
+            (
+                ClientRequest::SetAccess { .. } | ClientRequest::Upgrade { .. } | ClientRequest::Administer { .. },
+                error,
+            ) => {
                 self.on_refused(waiting.client, error);
             }
             (ClientRequest::Read { operation, .. }, error) => {
@@ -297,6 +326,7 @@ impl Sim {
             RequestError::Overloaded => self.count("write: overloaded"),
             // Some peer runs an older version.
             RequestError::Invalid { .. } if client == REPEATING_CLIENT => self.count("write: no request IDs yet"),
+            RequestError::Invalid { .. } if client == TOKEN_CLIENT => self.count("claims: not yet"),
             error => panic!("a write failed with '{error}'"),
         }
     }

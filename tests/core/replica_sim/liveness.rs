@@ -19,11 +19,15 @@ impl Sim {
         self.heal();
         (0..HEALED_STEPS).for_each(|_| self.step(false));
         assert!(self.waiting.is_empty(), "never answered: {:?}", self.waiting.keys());
+        self.settled_leader();
+        self.end_administration();
         let leader = self.settled_leader();
         let configuration = self.nodes[&leader].replica.raft().configuration();
         let members: Vec<_> = configuration.members().into_iter().collect();
         self.check_new_requests(leader, &members);
         self.check_deadlines_are_met();
+        self.step_until(SETTLED_STEPS, Self::is_archive_complete);
+        assert!(self.is_archive_complete(), "the archive stays behind; {}", self.describe_nodes());
         // Sessions can still expire and time can still advance, both of which add entries.
         self.step_until(HEALED_STEPS, |sim| members.iter().all(|node| sim.is_settled(&sim.nodes[node])));
         for (number, _) in std::mem::take(&mut self.unanswered) {

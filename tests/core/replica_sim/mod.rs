@@ -10,6 +10,8 @@
 //!
 //! The run prints a count of each event. A full run fails if an event in [`MUST_OCCUR`] was too rare.
 
+mod administration;
+mod archive;
 mod backend;
 mod clients;
 mod divergence;
@@ -47,6 +49,8 @@ use zraft::types::{ClusterId, Digest, Incarnation, Index, LogPosition};
 
 use crate::peer::configuration;
 use crate::sample::number;
+use administration::Administrator;
+use archive::Archive;
 use clients::{ClientRequest, PendingRequest};
 use history::{History, OperationId};
 use network::InFlight;
@@ -135,6 +139,8 @@ struct Sim {
     /// The components that some replica has tried to upgrade to, successfully or not.
     tried: BTreeSet<Digest>,
     rollbacks: Rollbacks,
+    administrator: Administrator,
+    archive: Archive,
 }
 
 impl Sim {
@@ -185,6 +191,8 @@ impl Sim {
             version: 0,
             tried: BTreeSet::new(),
             rollbacks: Rollbacks::new(seed),
+            administrator: Administrator::default(),
+            archive: Archive::default(),
         };
         for id in (1..=count).map(Incarnation) {
             let mut disk = MemStorage::default();

@@ -14,7 +14,7 @@ use zraft::machine::{
 };
 use zraft::raft::{Config, Entry, LogRead, LogReadPurpose, MemStorage, Payload, SnapshotMeta, Write, WriteToken};
 use zraft::replica::{Effects, Job, Now, Query, QueryAnswer, Replica, Requester, Ticket};
-use zraft::settings::Budgets;
+use zraft::settings::{Budgets, ClusterSettings};
 use zraft::types::{Digest, HashChain, Incarnation, Index, LogPosition, SessionId};
 
 use super::STEP_MS;
@@ -79,6 +79,7 @@ enum Report {
         sessions: Vec<(SessionId, SessionTerms)>,
         access: AccessControl,
         level: FeatureLevel,
+        settings: Box<ClusterSettings>,
     },
     Answered(Vec<QueryAnswer>),
     Declined(Vec<Query>),
@@ -90,7 +91,7 @@ impl Report {
     fn restored(meta: &SnapshotMeta, file: &File, machine: &Machine) -> Self {
         let (chain, sessions, access) = (machine.chain(), machine.sessions(), machine.access().clone());
         let (meta, size_bytes, level) = (meta.clone(), file.size_bytes(), machine.level());
-        Self::Restored { meta, size_bytes, chain, sessions, access, level }
+        Self::Restored { meta, size_bytes, chain, sessions, access, level, settings: Box::new(machine.settings()) }
     }
 }
 
@@ -192,7 +193,13 @@ impl Node {
         // Some processes run an older version.
         let oldest = if plan.runs_service { FeatureLevel::SERVICES } else { FeatureLevel::FIRST };
         let is_old = seed.is_multiple_of(if plan.runs_service { 8 } else { 4 });
-        let level = if is_old { oldest } else { FeatureLevel::NEWEST };
+        let level = if is_old {
+            oldest
+        } else if seed.is_multiple_of(13) {
+            FeatureLevel::DESCRIPTIONS
+        } else {
+            FeatureLevel::NEWEST
+        };
         let replica = Replica::new(id, plan.config.clone(), plan.genesis.settings, restored, STEP_MS, seed);
         Self {
             id,
@@ -310,9 +317,14 @@ impl Node {
         self.reports.iter().any(|report| matches!(report, Report::Restored { .. }))
     }
 
+    /// Returns whether the next report is that of a new snapshot, after which the replica discards entries.
+    pub fn reports_snapshot_next(&self) -> bool {
+        matches!(self.reports.front(), Some(Report::SnapshotTaken(..)))
+    }
+
     /// Returns whether a snapshot should have been taken by now. The required log length grows with each failure.
     pub fn is_snapshot_overdue(&self, log_bytes: u64) -> bool {
-        let (status, settings) = (self.replica.raft().status(), &self.plan.genesis.settings);
+        let (status, settings) = (self.replica.raft().status(), &self.replica.settings().base);
         let (attempt, failures) = self.snapshot_attempt;
         // A snapshot is requested together with the entries before it.
         let since_last = status.applied.0.saturating_sub(attempt.max(status.snapshot.index).0);
@@ -533,10 +545,11 @@ impl Node {
             Report::Outdated(query) => self.replica.outdated(query),
             Report::SnapshotDeclined => self.replica.snapshot_declined(),
             Report::Declined(queries) => self.replica.declined(queries),
-            Report::Restored { meta, size_bytes, chain, sessions, access, level } => {
+            Report::Restored { meta, size_bytes, chain, sessions, access, level, settings } => {
                 self.is_diverged = self.is_machine_diverged;
                 self.knows_changes_after = meta.position.index;
                 self.replica.restored(&meta, size_bytes, chain, sessions, access, level);
+                self.replica.settings_restored(*settings);
                 // Entries that a snapshot has replaced are never reported.
                 self.unreported = self.unreported.split_off(&meta.position.index.next());
             }

@@ -3,12 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use zraft::feature_level::FeatureLevel;
 use zraft::machine::{
-    Applied, Budget, Caller, Command, ComponentSource, Factory, Fault, Key, Machine, Outcome, Ruling, Rulings,
+    Applied, BackendReply, Budget, Caller, Command, ComponentSource, Factory, Fault, Key, Machine, Outcome, Ruling,
+    Rulings, StateUsage,
 };
 use zraft::protocol::{BackendFault, CommandError, CommandReply};
 use zraft::raft::{Entry, Payload};
-use zraft::settings::Budgets;
+use zraft::service::Service;
+use zraft::settings::{Budgets, ClusterSettings};
 use zraft::types::{Digest, HashChain, Index, Term};
 
 use super::backend::{
@@ -24,6 +27,11 @@ struct Record {
     outcome: Outcome,
     chain: HashChain,
     changed: Vec<Key>,
+    is_skipped: bool,
+    settings: ClusterSettings,
+    /// The size of a service's state, which includes the indexes that no query can read yet.
+    usage: Option<StateUsage>,
+    is_preparing: bool,
 }
 
 /// The history of the cluster. It grows whenever the first replica reports an entry as applied.
@@ -52,6 +60,8 @@ pub struct Oracle {
     skipped: BTreeMap<Index, (u64, BackendFault)>,
     /// The index of the latest state that any client has observed through a write or a read.
     known: Index,
+    /// The entry that turned the archive on, if it is on.
+    archiving_since: Option<Index>,
 }
 
 impl Oracle {
@@ -70,6 +80,7 @@ impl Oracle {
             acknowledged: BTreeMap::new(),
             skipped: BTreeMap::new(),
             known: Index::ZERO,
+            archiving_since: None,
         }
     }
 
@@ -145,7 +156,7 @@ impl Oracle {
                 self.states.entry(key).or_default().push((entry.index, state));
             }
             self.follow_command(entry, &applied, promises, now_ms);
-            return self.record_applied(entry, applied);
+            return self.record_applied(entry, ruling, applied, promises.settings());
         }
         let mut query = |request: &[u8]| {
             let answer = self.machine.query(request).expect("numbers do not die");
@@ -164,7 +175,7 @@ impl Oracle {
         self.follow_command(entry, &applied, promises, now_ms);
         let answer = self.machine.query(&OWNERS).expect("numbers do not die");
         promises.check_owned(&answer.reply.expect("numbers refuse no query"));
-        self.record_applied(entry, applied);
+        self.record_applied(entry, ruling, applied, promises.settings());
     }
 
     fn follow_command(&mut self, entry: &Entry, applied: &Applied, promises: &mut SessionPromises, now_ms: u64) {
@@ -181,15 +192,61 @@ impl Oracle {
                 | Command::WriteBy { data, .. }
                 | Command::WriteOnce { data, .. }
                 | Command::SessionWrite { data, .. },
-            ) = (has_run, &command)
+            ) = (has_run, &command.without_claims())
             {
                 self.record_write(number_of(data), entry.index);
             }
         }
     }
 
-    fn record_applied(&mut self, entry: &Entry, Applied { outcome, changed, chain, .. }: Applied) {
-        self.records.push(Record { entry: entry.clone(), outcome, chain, changed });
+    fn record_applied(&mut self, entry: &Entry, ruling: Option<&Ruling>, applied: Applied, settings: ClusterSettings) {
+        assert_eq!(self.machine.settings(), settings, "the settings at {}", entry.index);
+        self.archiving_since = settings.extended.archive_target.map(|_| self.archiving_since.unwrap_or(entry.index));
+        self.records.push(Record {
+            entry: entry.clone(),
+            outcome: applied.outcome,
+            chain: applied.chain,
+            changed: applied.changed,
+            is_skipped: matches!(ruling, Some(Ruling::Skip(_))),
+            settings,
+            usage: self.machine.service().map(Service::usage),
+            is_preparing: self.seats.as_ref().is_some_and(|seats| seats.guests.is_preparing()),
+        });
+    }
+
+    pub fn level(&self) -> FeatureLevel {
+        self.machine.level()
+    }
+
+    /// Returns the entry that turned the archive on, if it is on.
+    pub fn archiving_since(&self) -> Option<Index> {
+        self.archiving_since
+    }
+
+    /// Returns whether an upgrade was being prepared at an entry.
+    pub fn was_preparing(&self, index: Index) -> bool {
+        self.record(index).is_preparing
+    }
+
+    /// Checks that a replay of these entries under these rulings would repeat the history.
+    pub fn check_segment(&self, entries: &[Entry], rulings: &[(Index, Ruling)]) {
+        for entry in entries {
+            let record = self.record(entry.index);
+            let is_skipped = rulings.iter().any(|(on, ruling)| *on == entry.index && matches!(ruling, Ruling::Skip(_)));
+            assert_eq!((entry, is_skipped), (&record.entry, record.is_skipped), "the archive differs from the history");
+        }
+    }
+
+    /// Checks the index and the reply that an administrator received for a command.
+    pub fn administered(&mut self, command: &Command, index: Index, reply: &BackendReply) {
+        let Record { entry, outcome, .. } = self.record(index);
+        assert_eq!(entry.payload, Payload::Data(command.encode()), "{command:?} is acknowledged at a wrong index");
+        match outcome {
+            Outcome::Written(written) => assert_eq!(*written, reply.clone().map_err(CommandError::Refused)),
+            Outcome::SettingsNotChanged(_) | Outcome::NoSuchTimer => assert!(reply.is_err(), "{outcome:?}"),
+            _ => assert!(reply.is_ok(), "{outcome:?}"),
+        }
+        self.know(index);
     }
 
     /// Returns the next deadline, in log time.
@@ -315,6 +372,8 @@ impl Oracle {
     pub fn check_restored(&self, machine: &Machine) {
         let applied = machine.applied().index;
         assert_eq!(machine.chain(), self.chain_at(applied), "a restored machine at {applied} has a wrong hash chain");
+        let Record { settings, usage, .. } = self.record(applied);
+        assert_eq!((machine.settings(), machine.service().map(Service::usage)), (*settings, *usage), "at {applied}");
         if let Some(view) = machine.view() {
             let answer = view.query(&Caller::default(), &seats::request(&ALL_KEYS)).expect("no query dies");
             self.check_answer(applied, &ALL_KEYS, &seats::answer(&answer.reply.expect("no query is refused")));
@@ -336,6 +395,9 @@ impl Oracle {
     pub fn check_node(&self, node: &Node) {
         let (applied, chain) = node.replica.machine();
         assert!(node.is_diverged || chain == self.chain_at(applied), "{} has a wrong hash chain at {applied}", node.id);
+        if !node.is_diverged && applied > Index::ZERO {
+            assert_eq!(*node.replica.settings(), self.record(applied).settings, "{} at {applied}", node.id);
+        }
         let may_be_in_quarantine = node.is_diverged || node.is_backend_unavailable;
         assert!(
             may_be_in_quarantine || node.replica.quarantine().is_none(),
@@ -358,6 +420,8 @@ impl Oracle {
             assert_eq!(node.replica.machine(), (self.last(), self.machine.chain()), "{} differs", node.id);
             assert_eq!(node.orphaned(), promises.orphaned(), "{} has other orphans", node.id);
             assert_eq!(node.runner.machine().map(Machine::component), Some(self.component), "{}", node.id);
+            let state = node.runner.machine().and_then(service_state);
+            assert!(state == service_state(&self.machine), "{} has another state", node.id);
         }
         for number in self.placed.keys() {
             let fates = [self.acknowledged.contains_key(number), self.unknown.contains(number)];
@@ -365,6 +429,17 @@ impl Oracle {
             assert_eq!(known, 1, "write {number} is in the log, and its client was told something else");
         }
     }
+}
+
+/// Returns all bytes of a service's state, including its catalog and its indexes.
+fn service_state(machine: &Machine) -> Option<Vec<Bytes>> {
+    let mut chunks = Vec::new();
+    let mut sink = |chunk| {
+        chunks.push(chunk);
+        Ok(())
+    };
+    machine.service()?.snapshot(Machine::MAX_CHUNK_BYTES, &mut sink).expect("the state can be read");
+    Some(chunks)
 }
 
 /// Provides every version of the backend.

@@ -1,20 +1,21 @@
 //! Checks the guarantees of sessions, using a model that follows the history entry by entry.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::discriminant;
 
 use bytes::Bytes;
 use zraft::access::{Access, AccessControl, AccessList, AccessRefusal};
 use zraft::feature_level::FeatureLevel;
 use zraft::machine::{Command, Key, Outcome, SessionTerms};
 use zraft::protocol::{CommandError, CommandReply, SessionEnd, SessionRefusal};
-use zraft::settings::Settings;
+use zraft::settings::{ClusterSettings, Setting, Settings};
 use zraft::types::{Index, SessionId};
 
 use super::backend::{self, words};
 
 /// The sessions in the history, and the responses that their clients received.
 pub struct SessionPromises {
-    settings: Settings,
+    settings: ClusterSettings,
     open: BTreeMap<SessionId, Open>,
     ended: BTreeMap<SessionId, Ended>,
     /// For every command that has run, its entry and its reply.
@@ -53,7 +54,7 @@ struct Ended {
 impl SessionPromises {
     pub fn new(settings: Settings) -> Self {
         Self {
-            settings,
+            settings: settings.into(),
             open: BTreeMap::new(),
             ended: BTreeMap::new(),
             runs: BTreeMap::new(),
@@ -77,6 +78,10 @@ impl SessionPromises {
         changed: &[Key],
         now_ms: u64,
     ) -> bool {
+        if let Command::WithClaims { write, .. } = command {
+            assert!(self.level >= FeatureLevel::DESCRIPTIONS, "entry {index} is one that not all peers know");
+            return self.applied(index, write, outcome, changed, now_ms);
+        }
         for key in changed {
             self.changes.entry(key.clone()).or_default().push(index);
         }
@@ -94,7 +99,7 @@ impl SessionPromises {
                 assert_eq!(is_denied, self.readers.0.contains(client), "{client} at {index}: {outcome:?}");
                 assert!(!is_denied || changed.is_empty(), "a write that is denied at {index} changes something");
             }
-            Command::WithClaims { .. } => unreachable!("no simulated client has claims"),
+            Command::WithClaims { .. } => unreachable!("claims do not nest"),
             Command::WriteOnce { .. } => {
                 let is_denied = matches!(outcome, Outcome::Written(Err(CommandError::Denied(_))));
                 let has_run = !is_denied && !matches!(outcome, Outcome::WrittenBefore { .. });
@@ -105,15 +110,12 @@ impl SessionPromises {
             Command::AdvanceTime => {
                 assert!(self.level >= FeatureLevel::SERVICES, "entry {index} is one that not all peers know")
             }
-            Command::ChangeSettings { .. }
-            | Command::ChangeTimer { .. }
-            | Command::Import { .. }
-            | Command::WriteData { .. } => {
-                unreachable!("no simulated client sends this command")
-            }
-            Command::SetSeed { .. } => {
-                self.level = self.level.max(FeatureLevel::SECRET_SEED);
-                assert_eq!(*outcome, Outcome::Level(self.level), "at {index}");
+            Command::ChangeSettings { by, .. } | Command::ChangeTimer { by, .. } | Command::WriteData { by, .. } => {
+                assert!(self.level >= FeatureLevel::SETTINGS, "entry {index} is one that not all peers know");
+                assert_eq!(matches!(outcome, Outcome::Denied(_)), by.is_some(), "at {index}: {outcome:?}");
+                if let Command::ChangeSettings { by: None, changes } = command {
+                    self.change_settings(changes, outcome);
+                }
             }
             Command::RaiseLevel { level } => {
                 self.level = self.level.max(*level);
@@ -121,6 +123,31 @@ impl SessionPromises {
             }
         }
         matches!(command, Command::Write { .. } | Command::WriteBy { .. })
+    }
+
+    pub fn settings(&self) -> ClusterSettings {
+        self.settings
+    }
+
+    /// Applies all changes, or none.
+    fn change_settings(&mut self, changes: &[Setting], outcome: &Outcome) {
+        let is_repeated = matches!(changes, [one, other] if discriminant(one) == discriminant(other));
+        if is_repeated || changes.contains(&Setting::MaxLogCount(0)) {
+            return assert!(matches!(outcome, Outcome::SettingsNotChanged(_)), "{changes:?}: {outcome:?}");
+        }
+        assert_eq!(*outcome, Outcome::SettingsChanged(changes.to_vec()));
+        let ClusterSettings { base, extended, .. } = &mut self.settings;
+        for change in changes {
+            match *change {
+                Setting::MaxLogCount(count) => base.max_log_count = count,
+                Setting::KeptLogCount(count) => base.kept_log_count = count,
+                Setting::MaxSessions(count) => base.max_sessions = count,
+                Setting::MaxUnacknowledged(count) => base.max_unacknowledged = count,
+                Setting::Timers(are_on) => extended.timers = are_on,
+                Setting::ArchiveTarget(target) => extended.archive_target = target,
+                other => panic!("the model lacks {other:?}"),
+            }
+        }
     }
 
     fn set_access(&mut self, index: Index, expected: Index, list: &AccessList, outcome: &Outcome) {
@@ -134,7 +161,7 @@ impl SessionPromises {
     }
 
     fn open(&mut self, index: Index, terms: &SessionTerms, outcome: &Outcome) {
-        if self.open.len() as u64 >= self.settings.max_sessions {
+        if self.open.len() as u64 >= self.settings.base.max_sessions {
             assert_eq!(*outcome, Outcome::Refused(SessionRefusal::TooManySessions));
             return;
         }
@@ -157,7 +184,7 @@ impl SessionPromises {
         if seq > open.run + 1 {
             return refused(SessionRefusal::OutOfOrder { expected: open.run + 1 });
         }
-        if open.run - open.acked_up_to >= self.settings.max_unacknowledged {
+        if open.run - open.acked_up_to >= self.settings.base.max_unacknowledged {
             return refused(SessionRefusal::TooManyUnacknowledged);
         }
         open.run += 1;

@@ -7,7 +7,7 @@ use rand::Rng;
 use zraft::replica::Now;
 use zraft::types::Incarnation;
 
-use super::seats::HOLD_MS;
+use super::seats::{HOLD_MS, Model};
 use super::{HEALED_STEPS, STEP_MS, Sim};
 
 /// The number of steps without contact after which a node counts as lost.
@@ -119,7 +119,8 @@ impl Sim {
         if self.plan.runs_service {
             self.hand_over_deadline();
         }
-        for _ in 0..(HOLD_MS + MAX_RETRY_MS + MAX_LATE_MS) / STEP_MS {
+        let retry_ms = MAX_RETRY_MS + self.oracle.seats.as_ref().map_or(0, Model::longest_backoff_ms);
+        for _ in 0..(HOLD_MS + retry_ms + MAX_LATE_MS) / STEP_MS {
             if self.oracle.next_deadline_ms().is_none() {
                 break;
             }

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use rand::Rng;
+use zraft::access::SharedClaims;
 use zraft::protocol::{
     RequestError, SessionEvent, SessionRequest, SessionSecret, SessionStart, TriggerId, TriggerReason,
 };
@@ -11,6 +12,7 @@ use zraft::replica::SessionStreamId;
 use zraft::types::{Incarnation, SessionId};
 
 use super::Sim;
+use super::seats::claims;
 
 /// The number of steps after which an impostor abandons its stream.
 const IMPOSTOR_STEPS: u64 = 200;
@@ -199,7 +201,11 @@ impl Sim {
         let node = self.streams[&stream_id].node;
         let clocks = self.clocks(node);
         match frame {
-            ToNode::Start(identity, start) => self.replica(node).attach(stream_id, &identity, start, clocks),
+            ToNode::Start(identity, start) => {
+                // A client can resume its session with another token.
+                let claims = if self.takes_claims(node) { claims(stream_id.0).into() } else { SharedClaims::default() };
+                self.replica(node).attach_with_claims(stream_id, (&identity, claims), start, clocks);
+            }
             ToNode::Ask(request) => {
                 if let SessionRequest::Rearm { id, since, .. } = request
                     && since < self.nodes[&node].knows_changes_after

@@ -24,6 +24,7 @@ impl Sim {
         self.settle(id);
         self.unload(id);
         self.fetch_components(id);
+        self.run_archiver(id);
         // In a healed cluster, a node must not stall by chance for so long that it amounts to a fault.
         let least = u32::from(self.is_healed);
         for _ in 0..self.rng.random_range(least..4) * u32::from(disk_works) {
@@ -42,8 +43,12 @@ impl Sim {
         }
         for _ in 0..self.rng.random_range(least..6) {
             let before = self.nodes[&id].replica.machine().0;
+            let held_from = self.nodes[&id].reports_snapshot_next().then(|| self.held_from(id)).flatten();
             self.nodes.get_mut(&id).expect("a node").report_one();
             self.record_applied(id, before);
+            if let Some(first) = held_from {
+                self.check_held(id, first);
+            }
         }
         self.oracle.check_node(&self.nodes[&id]);
         if self.rng.random_bool(0.8) {
@@ -60,6 +65,7 @@ impl Sim {
             if entry.index > self.oracle.last() {
                 self.count_verdict(&entry, &applied.outcome);
                 self.count_change(&entry);
+                self.count_administration(&applied.outcome);
                 self.count_upgrade(&entry, &applied.outcome);
             }
             self.has_mass_change |= applied.changed.len() >= MAX_EXPIRED_KEYS;
@@ -116,6 +122,9 @@ impl Sim {
                 assert_eq!(machine.applied(), meta.position);
                 assert!(!node.is_machine_diverged, "no replica sends a diverged state");
                 self.oracle.check_restored(machine);
+                if self.oracle.was_preparing(meta.position.index) {
+                    self.count("preparation: in a restored snapshot");
+                }
             }
             Some(Done::SnapshotTaken) => self.count("snapshot taken"),
             Some(Done::SnapshotFailed) => self.count("snapshot failed"),

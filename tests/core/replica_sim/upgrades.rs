@@ -18,7 +18,11 @@ impl Sim {
         let leads = |id: &Incarnation| !self.down.contains(id) && self.nodes[id].replica.raft().is_leader();
         let Some(leader) = self.nodes.keys().copied().filter(leads).choose(&mut self.rng) else { return };
         self.version += 1;
-        let to = component(self.version);
+        self.upgrade_to(leader, self.version);
+    }
+
+    pub(super) fn upgrade_to(&mut self, leader: Incarnation, version: u64) {
+        let to = component(version);
         let voters: Vec<_> = self.nodes[&leader].replica.raft().configuration().members().into_iter().collect();
         let count = self.rng.random_range(voters.len() / 2 + 1..=voters.len());
         for id in voters.into_iter().choose_multiple(&mut self.rng, count) {
@@ -29,7 +33,7 @@ impl Sim {
         let from = if self.rng.random_bool(0.1) { component(self.version + 1) } else { known };
         self.count("ask: upgrade");
         let (ticket, deadline_ms) = self.ask(0, leader, ClientRequest::Upgrade { from, to });
-        let upgrade = Upgrade { from, to, migration: Some(command(self.version)) };
+        let upgrade = Upgrade { from, to, migration: Some(command(version)) };
         let clocks = self.clocks(leader);
         self.replica(leader).upgrade(ticket, upgrade, deadline_ms, clocks);
     }
@@ -40,6 +44,8 @@ impl Sim {
                 assert_ne!(*now, from);
                 self.count("upgrade: changed meanwhile");
             }
+            // The model of a service checks the refusals that depend on its rows.
+            UpgradeRefusal::Refused(_) if self.plan.runs_service => {}
             UpgradeRefusal::Refused(_) => assert_eq!(hand_over(version_of(to)), HandOver::Refused),
             // The new component can also crash on data that ended sessions have left behind.
             UpgradeRefusal::Fault(_) => assert_ne!(hand_over(version_of(to)), HandOver::Refused),

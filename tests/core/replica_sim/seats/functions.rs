@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use zraft::description::Description;
 use zraft::feature_level::FeatureLevel;
 use zraft::interface::{Interface, Value};
 use zraft::machine::{Budget, Fault, GuestFault, Key, Machine};
@@ -10,12 +11,17 @@ use zraft::service::limits::MAX_EXPIRED_KEYS;
 use zraft::service::{Completed, Functions, Invocation, KeyRange, Lifetime, Order, Returned, StoreError, Transaction};
 
 use super::super::backend::{Factories, HandOver, check_cost, hand_over, number};
-use super::{CAPACITY, FAILS_FOR_MS, HOLD_MS, INTERFACE, WORDS, is_mass_expiry, reads_clock, timer_fails, timer_of};
+use super::guests::{self, Guest, TABLES};
+use super::{
+    CAPACITY, FAILS_FOR_MS, HOLD_MS, INTERFACE, WORDS, is_mass_expiry, reads_clock, team_of, timer_fails, timer_of,
+};
 
 /// One version of the component, on one node.
 pub struct Seats {
-    pub version: u64,
-    pub factory: Factories,
+    version: u64,
+    factory: Factories,
+    interface: Arc<Interface>,
+    description: Option<Arc<Description>>,
 }
 
 /// The number of entries per page. It is small so that most ranges span several pages.
@@ -23,7 +29,11 @@ const PAGE: u32 = 2;
 
 impl Functions for Seats {
     fn interface(&self) -> &Arc<Interface> {
-        &INTERFACE
+        &self.interface
+    }
+
+    fn description(&self) -> Option<&Arc<Description>> {
+        self.description.as_ref()
     }
 
     fn has_events(&self) -> bool {
@@ -44,7 +54,11 @@ impl Functions for Seats {
         let dies_of = |number: u64| check_cost(number ^ (self.version << 32), wear, budget);
         let (store, mut fuel) = (&mut transaction, 0);
         let result = match invocation {
-            Invocation::Convert { .. } | Invocation::IndexKeys { .. } => unreachable!("it has no description"),
+            Invocation::Convert { rows, .. } => {
+                Ok(Returned::Rows(rows.iter().map(|row| row.to_vec().into()).collect()))
+            }
+            Invocation::IndexKeys { .. } => unreachable!("it has no computed index"),
+            Invocation::Call { function: "list", .. } => self.list(store).map(Returned::Value),
             Invocation::Call { function: "look", arguments } => look(store, &arguments).map(Returned::Value),
             Invocation::Call { function, arguments } => {
                 let [Value::U8(event), .., Value::U64(tag)] = arguments[..] else { panic!("{function} {arguments:?}") };
@@ -57,6 +71,7 @@ impl Functions for Seats {
                     ("hold", [_, Value::U8(seats), _]) => hold(store, event, *seats, tag),
                     ("sell", _) => sell(store, event),
                     ("refund", _) => refund(store, event),
+                    ("register", _) => self.register(store, tag),
                     ("present", _) => present(store, event, tag),
                     other => panic!("no function {other:?}"),
                 };
@@ -95,6 +110,48 @@ impl Functions for Seats {
 }
 
 impl Seats {
+    pub fn new(version: u64, factory: Factories) -> Self {
+        let description = guests::description(version).map(Arc::new);
+        let interface = Interface { rules: description.as_ref().map(|it| it.rules()), ..Interface::clone(&INTERFACE) };
+        Self { version, factory, interface: Arc::new(interface), description }
+    }
+
+    fn register(&self, store: &mut Transaction, tag: u64) -> Result<Option<Value>, StoreError> {
+        let team = if self.description.is_some() { team_of(&store.claim("team")?) } else { 0 };
+        let (place, badge) = guests::registration(tag);
+        let key = guests::store_key(place);
+        match badge {
+            Some(badge) => store.put(key, Guest { badge, team }.encode(guests::has_photo(tag)))?,
+            None => store.delete(&key)?,
+        }
+        Ok(done(team.into()))
+    }
+
+    /// Returns the keys and fields of each table of guests, in its own order and then in that of its index.
+    fn list(&self, store: &mut Transaction) -> Result<Option<Value>, StoreError> {
+        let mut listed = Vec::new();
+        let mut add = |key: &[u8], row: &[u8]| {
+            let Guest { badge, team } = Guest::decode(row).expect("a row as it was written");
+            listed.extend(key.iter().copied().chain([badge, team]));
+        };
+        for (table, name) in TABLES.into_iter().enumerate() {
+            let mut rest = Some(all(name.as_bytes(), 0));
+            while let Some(range) = rest {
+                let page = store.scan(&range, Order::Ascending, u32::MAX)?;
+                page.entries.iter().for_each(|(key, row)| add(&key[name.len() + 1..], row));
+                rest = page.rest;
+            }
+
+            let mut rest = self.description.is_some().then(KeyRange::default);
+            while let Some(range) = rest {
+                let page = store.scan_index(&guests::index_name(table), &range, Order::Ascending, u32::MAX)?;
+                page.entries.iter().for_each(|(key, row)| add(key, row));
+                rest = page.rest;
+            }
+        }
+        Ok(Some(Value::Bytes(listed)))
+    }
+
     /// Migrates the state in two steps, then succeeds, refuses or crashes as this version is meant to.
     fn migrate(
         &self,
@@ -225,10 +282,11 @@ fn read_timer(name: &str) -> (u8, u64) {
     (event.parse().expect("an event"), id.parse().expect("a number"))
 }
 
-/// Handles the timer of an expired hold. The hold must no longer be visible.
+/// Handles the timer of an expired hold. The hold must no longer be visible, unless the timer was made to run early.
 fn lapse(store: &mut Transaction, id: u64, data: &Bytes) -> Result<(), StoreError> {
     let (event, seats) = (data[0], data[1]);
-    if store.get(&key(b"held", &[&[event], &id.to_be_bytes()[..]].concat()))?.is_some() {
+    let has_expired = number(&data[2..]) <= store.context().at.time_ms;
+    if has_expired && store.get(&key(b"held", &[&[event], &id.to_be_bytes()[..]].concat()))?.is_some() {
         store.put(key(b"junk", &[event]), Bytes::new())?;
     }
     add(store, key(b"lapsed", &[event]), u64::from(seats))

@@ -5,18 +5,22 @@
 //! |---|---|
 //! | `hold` | holds seats at an event; refused if too many are taken |
 //! | `sell` | sells the oldest hold of an event |
-//! | `refund` | refunds the oldest sale |
+//! | `refund` | refunds the oldest sale; only for clerks, if the version has a description |
+//! | `register` | writes or deletes a row of the [`guests`] |
 //! | `present` | marks a client as present at a place until its session ends |
 //!
 //! The `look` query returns one event or place for each key of [`super::backend`], in the same format, and each number
 //! represents one command. All clients of the simulation therefore work with both components.
 
 mod functions;
+mod guest_model;
+pub mod guests;
 mod model;
 
 use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
+use zraft::access::Claims;
 use zraft::interface::{Call, Function, Interface, Type, Value, encode_arguments};
 use zraft::machine::{Key, ReadSet};
 
@@ -45,8 +49,10 @@ static INTERFACE: LazyLock<Arc<Interface>> = LazyLock::new(|| {
     let functions = [
         ("hold", function(&[event.clone(), ("seats", Type::U8), tag.clone()], outcome())),
         ("sell", function(&[event.clone(), tag.clone()], outcome())),
+        ("register", function(&[event.clone(), tag.clone()], outcome())),
         ("refund", function(&[event, tag.clone()], outcome())),
         ("present", function(&[("place", Type::U8), tag], None)),
+        ("list", function(&[], Some(bytes()))),
         ("look", function(&[("keys", bytes())], Some(bytes()))),
     ];
     let functions = functions.map(|(name, function)| (name.to_owned(), function)).into();
@@ -76,11 +82,31 @@ pub fn command(number: u64, is_ephemeral: bool) -> Bytes {
     if is_ephemeral {
         return call("present", &[event, tag]);
     }
+    if number % 7 < 2 {
+        return call("register", &[event, tag]);
+    }
     match number / EVENTS % 8 {
         0..5 => call("hold", &[event, small(1 + number / 32 % 3), tag]),
         5..7 => call("sell", &[event, tag]),
         _ => call("refund", &[event, tag]),
     }
+}
+
+/// Returns whether only clerks may send the command that a number represents.
+pub fn needs_role(number: u64) -> bool {
+    decode(&command(number, false)).0 == "refund"
+}
+
+/// Returns the claims of a token.
+pub fn claims(token: u64) -> Claims {
+    let role = if token.is_multiple_of(2) { "clerk" } else { "visitor" };
+    let claims = [("role", role.to_owned()), ("team", (1 + token % 3).to_string())];
+    Claims(claims.map(|(name, value)| (name.to_owned(), vec![value])).into())
+}
+
+/// Parses the values of the claim `team`.
+fn team_of(values: &[String]) -> u8 {
+    values.first().map_or(0, |team| team.parse().expect("a number"))
 }
 
 /// Returns the number that represents a command.

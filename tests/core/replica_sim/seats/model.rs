@@ -4,15 +4,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use zraft::access::Claims;
+use zraft::codec;
 use zraft::feature_level::FeatureLevel;
 use zraft::interface::Value;
 use zraft::machine::{Applied, Caller, Command, Key, Machine, Outcome, ReadSet};
+use zraft::protocol::{CommandError, DataWrite, TimerAction, UpgradeRefusal};
 use zraft::raft::{Entry, Payload};
-use zraft::service::limits::{FIRST_TIMER_RETRY_MS, MAX_TIMERS_PER_ENTRY};
+use zraft::service::limits::{
+    FIRST_TIMER_RETRY_MS, MAX_TIMER_ENTRY_FUEL, MAX_TIMER_RETRY_MS, MAX_TIMERS_PER_ENTRY, TIMER_FUEL,
+};
 use zraft::types::SessionId;
 
-use super::super::backend::{ALL_KEYS, QUERY_HEAD_BYTES, version_of};
-use super::{CAPACITY, HOLD_MS, WORDS, answer, decode, is_mass_expiry, request, timer_fails, timer_of};
+use super::super::backend::{ALL_KEYS, HandOver, QUERY_HEAD_BYTES, hand_over, version_of};
+use super::guest_model::GuestModel;
+use super::guests::FIRST_DESCRIBED;
+use super::{CAPACITY, HOLD_MS, WORDS, answer, decode, is_mass_expiry, request, team_of, timer_fails, timer_of};
 
 /// A hold or a sale: its event, the entry that created the hold, and its number of seats.
 #[derive(Clone, Copy)]
@@ -32,6 +39,13 @@ struct Presence {
     tag: u64,
     /// The session whose end deletes the row.
     owner: SessionId,
+}
+
+/// The sender of a call.
+struct Sender {
+    session: Option<SessionId>,
+    is_administrator: bool,
+    claims: Claims,
 }
 
 /// A query that is rerun after each entry.
@@ -56,6 +70,7 @@ pub struct Model {
     orphaned: BTreeSet<SessionId>,
     left: u64,
     version: u64,
+    pub guests: GuestModel,
     watched: BTreeMap<u8, Watched>,
     /// The keys whose watchers learn of a hidden hold only when it is deleted.
     untold: BTreeSet<u8>,
@@ -75,11 +90,13 @@ impl Model {
             self.expire(entry.time_ms);
         }
         let has_hidden = self.held.len() < held;
-        self.apply(entry, applied);
+        self.apply(entry, applied, machine);
+        std::mem::take(&mut self.guests.events).into_iter().for_each(|event| self.count(event));
         let failing = self.timers.values().filter(|(_, failures)| *failures > 0).count() as u64;
         let usage = machine.service().map(|service| service.usage()).expect("a service has a usage");
         assert_eq!((usage.timers, usage.failing_timers), (self.timers.len() as u64, failing), "at {}", entry.index);
         let view = machine.view().expect("a service has views");
+        self.guests.check(&view);
         let mut news = Vec::new();
         for place in ALL_KEYS {
             let answered = view.query(&Caller::default(), &request(&[place])).expect("no query dies");
@@ -103,7 +120,8 @@ impl Model {
             news.push((Key::copy_from_slice(&[place]), state));
         }
         let is_overdue = machine.next_deadline_ms().is_some_and(|deadline_ms| deadline_ms <= entry.time_ms);
-        assert!(is_overdue || self.untold.is_empty(), "the watchers of {:?} never learn of an expiry", self.untold);
+        let may_wait = is_overdue || !machine.settings().extended.timers;
+        assert!(may_wait || self.untold.is_empty(), "the watchers of {:?} never learn of an expiry", self.untold);
         news
     }
 
@@ -117,20 +135,40 @@ impl Model {
         !self.held.is_empty() || !self.timers.is_empty()
     }
 
+    pub fn timer_names(&self) -> impl Iterator<Item = &str> {
+        self.timers.keys().map(|(_, name)| name.as_str())
+    }
+
+    /// Returns how long a timer can wait after its next failure.
+    pub fn longest_backoff_ms(&self) -> u64 {
+        self.timers.values().map(|(_, failures)| backoff_ms(*failures)).max().unwrap_or(0)
+    }
+
     fn count(&mut self, what: &'static str) {
         *self.counts.entry(what).or_default() += 1;
     }
 
-    fn apply(&mut self, entry: &Entry, applied: &Applied) {
+    fn apply(&mut self, entry: &Entry, applied: &Applied, machine: &Machine) {
         let command = match &entry.payload {
             Payload::Data(data) => Some(Command::decode(data).expect("a command as it was written")),
             _ => None,
         };
         let reply = match &applied.outcome {
-            Outcome::Written(Ok(reply)) => reply,
-            Outcome::Answered { index, reply: Ok(reply), .. } if *index == entry.index => reply,
+            Outcome::Written(reply @ (Ok(_) | Err(CommandError::Refused(_)))) => reply,
+            Outcome::Answered { index, reply: reply @ (Ok(_) | Err(CommandError::Refused(_))), .. }
+                if *index == entry.index =>
+            {
+                reply
+            }
+            Outcome::TimerChanged | Outcome::NoSuchTimer => {
+                let Some(Command::ChangeTimer { name, action, .. }) = command else { panic!("{command:?}") };
+                let exists = self.change_timer(name, action, entry.time_ms);
+                return assert_eq!(applied.outcome == Outcome::TimerChanged, exists, "at {}", entry.index);
+            }
+            Outcome::NotUpgraded(UpgradeRefusal::Refused(reason)) => return self.not_upgraded(entry, reason),
             Outcome::Upgraded { component, .. } => {
                 self.version = version_of(*component);
+                self.guests.upgraded(self.version);
                 let failing: Vec<_> = self.timers.extract_if(.., |_, (_, failures)| *failures > 0).collect();
                 self.timers.extend(failing.into_iter().map(|((_, name), timer)| ((entry.time_ms, name), timer)));
                 let orphaned = std::mem::take(&mut self.orphaned);
@@ -138,26 +176,81 @@ impl Model {
             }
             Outcome::Ended { session, .. } => return self.end(*session, entry.time_ms),
             Outcome::Orphaned { session, .. } => return self.orphaned.extend([session]),
+            Outcome::Nothing if command == Some(Command::AdvanceTime) && !machine.settings().extended.timers => {
+                if self.timers.keys().any(|(at_ms, _)| *at_ms <= entry.time_ms) {
+                    self.count("timer: waits while timers are off");
+                }
+                return;
+            }
             Outcome::Nothing if command == Some(Command::AdvanceTime) => return self.advance(entry.time_ms),
             Outcome::Written(Err(_)) if command == Some(Command::AdvanceTime) => return self.skip_due(entry.time_ms),
             _ => return,
         };
-        let (session, data) = match command {
-            Some(Command::SessionWrite { session, data, .. }) => (Some(session), data),
-            Some(Command::Write { data } | Command::WriteBy { data, .. } | Command::WriteOnce { data, .. }) => {
-                (None, data)
+        match command.expect("only commands have replies") {
+            Command::WriteData { write, .. } => {
+                let written = codec::decode(reply.as_ref().expect("a result")).expect("a result as it was written");
+                match write {
+                    DataWrite::Import(items) => self.guests.import(&items, self.level, &written),
+                    DataWrite::Prepare(target) => self.guests.prepare(entry, &target, &written),
+                }
             }
-            other => panic!("{other:?} has a reply"),
-        };
-        let expected = self.run(entry, session, &data);
-        assert_eq!(*reply, expected, "the reply of entry {}", entry.index);
+            call => {
+                let (sender, data) = sender_of(call);
+                match (self.run(entry, &sender, &data), reply) {
+                    (Ok(expected), Ok(reply)) if expected == reply => {}
+                    (Err(cause), Err(CommandError::Refused(reason))) if reason.contains(cause) => {}
+                    (expected, reply) => panic!("the reply of entry {} is {reply:?}, not {expected:?}", entry.index),
+                }
+            }
+        }
     }
 
-    fn run(&mut self, entry: &Entry, session: Option<SessionId>, data: &Bytes) -> Bytes {
+    fn not_upgraded(&mut self, entry: &Entry, reason: &str) {
+        let Payload::Upgrade(upgrade) = &entry.payload else { panic!("{entry:?}") };
+        let version = version_of(upgrade.to);
+        if hand_over(version) != HandOver::Refused {
+            assert!(!self.guests.allows(version), "entry {} is refused: {reason}", entry.index);
+            self.count("index: an upgrade is refused for a duplicate");
+        }
+    }
+
+    /// Returns whether the timer exists.
+    fn change_timer(&mut self, name: String, action: TimerAction, now_ms: u64) -> bool {
+        let Some((_, timer)) = self.timers.extract_if(.., |(_, other), _| *other == name).next() else { return false };
+        match action {
+            TimerAction::Run => {
+                self.count("timer: made due");
+                self.timers.insert((now_ms, name), timer);
+            }
+            TimerAction::Drop => self.count("timer: dropped on request"),
+        }
+        true
+    }
+
+    /// Returns the reply to a call, or a part of the reason for which the host refuses it.
+    fn run(&mut self, entry: &Entry, sender: &Sender, data: &Bytes) -> Result<Bytes, &'static str> {
         self.expire(entry.time_ms);
         let (function, arguments) = decode(data);
         let [Value::U8(event), .., Value::U64(tag)] = arguments[..] else { panic!("{arguments:?}") };
+        let is_described = self.version >= FIRST_DESCRIBED;
+        if function == "refund" && is_described && !sender.is_administrator {
+            if sender.claims.values("role") != ["clerk"] {
+                self.count("claims: forbidden");
+                return Err("role");
+            }
+            self.count("claims: admitted");
+        }
         let returned = match (&function[..], &arguments[..]) {
+            ("register", _) => {
+                let team = if is_described { team_of(sender.claims.values("team")) } else { 0 };
+                if team > 0 {
+                    self.count(if sender.session.is_some() { "claims: read in a session" } else { "claims: read" });
+                }
+                if !self.guests.register(tag, team) {
+                    return Err("unique index");
+                }
+                Ok(team.into())
+            }
             ("hold", [_, Value::U8(seats), _]) => {
                 let taken = self.held.iter().chain(&self.sold).filter(|ticket| ticket.event == event);
                 if taken.map(|ticket| u64::from(ticket.seats)).sum::<u64>() + u64::from(*seats) > CAPACITY {
@@ -179,7 +272,7 @@ impl Model {
                 Some(place) => {
                     self.count("service: sold");
                     let ticket = self.held.remove(place);
-                    self.timers.remove(&(ticket.until_ms, timer_of(event, ticket.id)));
+                    self.timers.retain(|_, (other, _)| other.id != ticket.id);
                     // Sales are kept in the order of their holds.
                     let place = self.sold.partition_point(|sold| sold.id < ticket.id);
                     self.sold.insert(place, ticket);
@@ -193,12 +286,12 @@ impl Model {
             },
             ("present", _) => {
                 self.count("service: present");
-                let session = session.expect("a session");
+                let session = sender.session.expect("a session");
                 // An existing row keeps its original owner.
                 let before = self.here.get(&event).filter(|_| self.level >= FeatureLevel::KEPT_LIFETIMES);
                 self.here
                     .insert(event, Presence { owner: before.map_or(session, |before| before.owner), session, tag });
-                return Bytes::new();
+                return Ok(Bytes::new());
             }
             other => panic!("no function {other:?}"),
         };
@@ -206,7 +299,7 @@ impl Model {
         let err = |reason: &str| Some(Box::new(Value::String(reason.to_owned())));
         let mut bytes = Vec::new();
         Value::Result(returned.map(ok).map_err(err)).encode(&mut bytes);
-        bytes.into()
+        Ok(bytes.into())
     }
 
     /// Removes expired holds. The host does this before it calls the component.
@@ -214,9 +307,14 @@ impl Model {
         self.held.retain(|ticket| ticket.until_ms > now_ms);
     }
 
+    fn timers_per_entry(&self) -> usize {
+        let is_by_fuel = self.level >= FeatureLevel::TIMER_RETRIES;
+        (if is_by_fuel { MAX_TIMER_ENTRY_FUEL / TIMER_FUEL } else { MAX_TIMERS_PER_ENTRY }) as usize
+    }
+
     fn advance(&mut self, now_ms: u64) {
         self.expire(now_ms);
-        let most = if self.lone_timers == 0 { MAX_TIMERS_PER_ENTRY as usize } else { 1 };
+        let most = if self.lone_timers == 0 { self.timers_per_entry() } else { 1 };
         let mut called = 0;
         while called < most
             && let Some((ticket, failures)) = self.take_due(now_ms)
@@ -237,7 +335,7 @@ impl Model {
     /// Handles a timer that crashed the component. If several were due, the next entries run one each.
     fn skip_due(&mut self, now_ms: u64) {
         self.expire(now_ms);
-        let due = self.timers.keys().filter(|(at_ms, _)| *at_ms <= now_ms).count().min(MAX_TIMERS_PER_ENTRY as usize);
+        let due = self.timers.keys().filter(|(at_ms, _)| *at_ms <= now_ms).count().min(self.timers_per_entry());
         if self.lone_timers == 0 && due > 1 {
             self.count("service: several timers are suspects");
             self.lone_timers = due;
@@ -251,7 +349,7 @@ impl Model {
         if self.level < FeatureLevel::TIMER_RETRIES {
             return self.count("service: a timer is dropped");
         }
-        let at_ms = now_ms + (FIRST_TIMER_RETRY_MS << failures);
+        let at_ms = now_ms + backoff_ms(failures);
         self.timers.insert((at_ms, timer_of(ticket.event, ticket.id)), (ticket, failures + 1));
     }
 
@@ -283,4 +381,20 @@ impl Model {
         };
         words.into_iter().flat_map(u64::to_le_bytes).collect()
     }
+}
+
+fn backoff_ms(failures: u32) -> u64 {
+    (FIRST_TIMER_RETRY_MS << failures).min(MAX_TIMER_RETRY_MS)
+}
+
+/// Splits a write into its sender and its call.
+fn sender_of(command: Command) -> (Sender, Bytes) {
+    let claims = if let Command::WithClaims { claims, .. } = &command { claims.clone() } else { Claims::default() };
+    let (session, is_administrator, data) = match command.without_claims() {
+        Command::Write { data } => (None, true, data),
+        Command::WriteBy { data, .. } | Command::WriteOnce { data, .. } => (None, false, data),
+        Command::SessionWrite { session, data, .. } => (Some(session), false, data),
+        other => panic!("{other:?} has a reply"),
+    };
+    (Sender { session, is_administrator, claims }, data)
 }

@@ -1,0 +1,155 @@
+//! Simulates an administrator who changes settings and timers, imports rows, and prepares the indexes of upgrades.
+
+use rand::Rng;
+use rand::seq::IteratorRandom;
+use zraft::codec;
+use zraft::feature_level::FeatureLevel;
+use zraft::machine::{BackendReply, Command, Outcome};
+use zraft::protocol::{DataWrite, DataWritten, TimerAction};
+use zraft::settings::Setting;
+use zraft::types::{Incarnation, Index};
+
+use super::backend::version_of;
+use super::clients::ClientRequest;
+use super::seats::{self, guests};
+use super::{HEALED_STEPS, Sim};
+
+/// Maximum number of attempts at each request that ends a run. The log can be full, or a preparation can hold its lease.
+const MAX_CLEANUP_REQUESTS: usize = 100;
+
+#[derive(Default)]
+pub struct Administrator {
+    /// All commands so far.
+    sent: Vec<Command>,
+    /// The version that is being prepared.
+    preparing: Option<u64>,
+    /// The reply to its latest piece, until the administrator has acted on it.
+    progress: Option<DataWritten>,
+}
+
+impl Sim {
+    pub(super) fn run_administrator(&mut self) {
+        let Some(leader) = self.leaders().into_iter().choose(&mut self.rng) else { return };
+        // Without admin access, a client must be denied.
+        let by = self.rng.random_bool(0.05).then(|| "stranger".to_owned());
+        match self.rng.random_range(0..200) {
+            0..3 => {
+                let changes = (0..self.rng.random_range(1..3)).map(|_| self.any_setting()).collect();
+                self.administer(leader, Command::ChangeSettings { by, changes });
+            }
+            _ if !self.plan.runs_service => {}
+            3..7 => {
+                let timers = self.oracle.seats.iter().flat_map(seats::Model::timer_names);
+                let name = timers.choose(&mut self.rng).unwrap_or("none").to_owned();
+                let action = if self.rng.random() { TimerAction::Run } else { TimerAction::Drop };
+                self.administer(leader, Command::ChangeTimer { by, name, action });
+            }
+            7..13 => {
+                let write = DataWrite::Import(guests::any_items(&mut self.rng));
+                self.administer(leader, Command::WriteData { by, write });
+            }
+            13..50 if self.oracle.level() >= FeatureLevel::DESCRIPTIONS => self.continue_upgrade(leader),
+            _ => {}
+        }
+    }
+
+    fn any_setting(&mut self) -> Setting {
+        // Clients and the checks of liveness rely on the first settings as bounds.
+        let first = self.plan.genesis.settings;
+        match self.rng.random_range(0..9) {
+            0 => Setting::MaxLogCount(self.rng.random_range(5..=first.max_log_count)),
+            1 => Setting::MaxLogCount(0),
+            2 => Setting::KeptLogCount(self.rng.random_range(0..6)),
+            3 => Setting::MaxSessions(first.max_sessions + self.rng.random_range(0..2)),
+            4 => Setting::MaxUnacknowledged(first.max_unacknowledged + self.rng.random_range(0..2)),
+            5 => Setting::Timers(!self.promises.settings().extended.timers),
+            _ => Setting::ArchiveTarget(self.rng.random_bool(0.85).then(|| "vault".parse().expect("a name"))),
+        }
+    }
+
+    /// Takes the next step of an upgrade to a version with a description, as `zraft upgrade` does.
+    fn continue_upgrade(&mut self, leader: Incarnation) {
+        let Some(version) = self.administrator.preparing else {
+            if self.rng.random_bool(0.1) {
+                self.version = self.version.max(guests::FIRST_DESCRIBED) + 1;
+                self.administrator.preparing = Some(self.version);
+            }
+            return;
+        };
+        match self.administrator.progress.take() {
+            Some(DataWritten::Done) => {
+                self.administrator.preparing = None;
+                self.upgrade_to(leader, version);
+            }
+            Some(DataWritten::Preparing { .. }) => match self.rng.random_range(0..20) {
+                0 => self.administrator.preparing = None,
+                1..4 => self.crash(leader),
+                4..8 => self.transfer(),
+                _ => self.prepare(leader, version),
+            },
+            _ if self.waiting.values().any(|it| matches!(it.request, ClientRequest::Administer { .. })) => {}
+            _ => self.prepare(leader, version),
+        }
+    }
+
+    fn prepare(&mut self, leader: Incarnation, version: u64) {
+        self.administer(leader, preparation(version));
+    }
+
+    fn administer(&mut self, leader: Incarnation, command: Command) {
+        let request = ClientRequest::Administer { position: self.administrator.sent.len() };
+        let (ticket, deadline_ms) = self.ask(0, leader, request);
+        self.replica(leader).write_at_level(ticket, command.encode(), FeatureLevel::SETTINGS, deadline_ms);
+        self.administrator.sent.push(command);
+    }
+
+    pub(super) fn on_administered(&mut self, position: usize, index: Index, reply: &BackendReply) {
+        let Administrator { sent, preparing, progress } = &mut self.administrator;
+        self.oracle.administered(&sent[position], index, reply);
+        if preparing.is_some_and(|version| sent[position] == preparation(version)) {
+            *progress = Some(codec::decode(reply.as_ref().expect("a result")).expect("a result as it was written"));
+        }
+    }
+
+    pub(super) fn count_administration(&mut self, outcome: &Outcome) {
+        match outcome {
+            Outcome::SettingsChanged(_) => self.count("settings: changed"),
+            Outcome::SettingsNotChanged(_) => self.count("settings: refused"),
+            Outcome::NoSuchTimer => self.count("timer: not found"),
+            _ => {}
+        }
+    }
+
+    /// Turns the timers on and ends any preparation, so that a healed cluster has no distant deadline.
+    pub(super) fn end_administration(&mut self) {
+        for _ in 0..MAX_CLEANUP_REQUESTS {
+            if self.promises.settings().extended.timers {
+                break;
+            }
+            let leader = self.settled_leader();
+            self.administer(leader, Command::ChangeSettings { by: None, changes: vec![Setting::Timers(true)] });
+            self.step_until(HEALED_STEPS, |sim| sim.waiting.is_empty());
+        }
+        if self.version < guests::FIRST_DESCRIBED {
+            return;
+        }
+
+        let version = version_of(self.oracle.component());
+        self.administrator.preparing = Some(version);
+        self.administrator.progress = None;
+        for _ in 0..MAX_CLEANUP_REQUESTS {
+            let leader = self.settled_leader();
+            self.prepare(leader, version);
+            self.step_until(HEALED_STEPS, |sim| sim.waiting.is_empty());
+            if self.administrator.progress == Some(DataWritten::Done) {
+                return;
+            }
+            (0..30).for_each(|_| self.step(false));
+        }
+        panic!("an abandoned preparation blocks all others: {:?}", self.administrator.progress);
+    }
+}
+
+fn preparation(version: u64) -> Command {
+    Command::WriteData { by: None, write: DataWrite::Prepare(guests::target(version)) }
+}

@@ -1,0 +1,154 @@
+//! The model of the lists of guests, their indexes, and the imports and preparations that touch them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use zraft::feature_level::FeatureLevel;
+use zraft::machine::{Caller, MachineView};
+use zraft::protocol::{DataItem, DataWritten, UpgradeTarget};
+use zraft::raft::Entry;
+use zraft::service::limits::PREPARATION_LEASE_MS;
+use zraft::types::Term;
+
+use super::guests::{self, FIRST_DESCRIBED, Guest, GuestIndex, Place, TABLES};
+use super::{answer, call};
+
+type Rows = BTreeMap<Place, Guest>;
+
+#[derive(Default)]
+pub struct GuestModel {
+    version: u64,
+    rows: Rows,
+    preparation: Option<Preparation>,
+    /// Events for the simulation to count.
+    pub events: Vec<&'static str>,
+}
+
+struct Preparation {
+    target: UpgradeTarget,
+    /// The term and the time of its latest piece.
+    term: Term,
+    time_ms: u64,
+    has_changed_leader: bool,
+    /// The tables that it has completed.
+    done: BTreeSet<String>,
+}
+
+impl GuestModel {
+    /// Runs the command `register`. Returns false if it must be refused as a duplicate.
+    pub fn register(&mut self, number: u64, team: u8) -> bool {
+        let mut rows = self.rows.clone();
+        match guests::registration(number) {
+            (place, Some(badge)) => rows.insert(place, Guest { badge, team }),
+            (place, None) => rows.remove(&place),
+        };
+        if has_duplicate(&rows, self.version) {
+            self.events.push("index: a call is refused as a duplicate");
+            return false;
+        }
+        self.events.extend(self.preparation.as_ref().map(|_| "preparation: a call writes meanwhile"));
+        self.rows = rows;
+        true
+    }
+
+    pub fn import(&mut self, items: &[DataItem], level: FeatureLevel, written: &DataWritten) {
+        let mut rows = self.rows.clone();
+        let mut is_valid = self.version >= FIRST_DESCRIBED;
+        for item in items {
+            let DataItem::Key { key, value, .. } = item else { panic!("{item:?}") };
+            match Guest::decode(value) {
+                Some(guest) => drop(rows.insert(guests::place_of(key), guest)),
+                None => is_valid = false,
+            }
+            // Later levels check uniqueness only at the end of a batch.
+            is_valid &= level > FeatureLevel::DESCRIPTIONS || !has_duplicate(&rows, self.version);
+        }
+        is_valid &= !has_duplicate(&rows, self.version);
+
+        assert_eq!(*written == DataWritten::Done, is_valid, "{written:?} for {items:?} into {:?}", self.rows);
+        self.events.push(if is_valid { "import: done" } else { "import: refused" });
+        if is_valid {
+            self.events.extend(self.preparation.as_ref().map(|_| "preparation: an import writes meanwhile"));
+            self.rows = rows;
+        }
+    }
+
+    /// Checks a piece of a preparation: it continues where the last one stopped, whoever leads.
+    pub fn prepare(&mut self, entry: &Entry, target: &UpgradeTarget, written: &DataWritten) {
+        if let DataWritten::Refused { reason, .. } = written {
+            let is_leased =
+                |it: &Preparation| it.target != *target && entry.time_ms < it.time_ms + PREPARATION_LEASE_MS;
+            assert!(self.preparation.as_ref().is_some_and(is_leased), "entry {} is refused: {reason}", entry.index);
+            return self.events.push("preparation: waits for another");
+        }
+
+        if self.preparation.take_if(|it| it.target != *target).is_some() {
+            self.events.push("preparation: displaced");
+        }
+        let preparation = self.preparation.get_or_insert_with(|| Preparation {
+            target: target.clone(),
+            term: entry.term,
+            time_ms: entry.time_ms,
+            has_changed_leader: false,
+            done: BTreeSet::new(),
+        });
+        if let DataWritten::Preparing { table, rows } = written {
+            assert!(!preparation.done.contains(table) || *rows > 0, "entry {} prepares {table} again", entry.index);
+            if *rows == 0 {
+                preparation.done.insert(table.clone());
+            } else {
+                preparation.done.remove(table);
+                self.events.push("preparation: stops within a table");
+            }
+            if preparation.term != entry.term {
+                preparation.has_changed_leader = true;
+                self.events.push("preparation: continued by a new leader");
+            }
+        }
+        // An empty table needs no preparation, so it starts again once it has rows.
+        preparation.done.retain(|name| self.rows.keys().any(|(table, _)| TABLES[*table] == name));
+        preparation.term = entry.term;
+        preparation.time_ms = entry.time_ms;
+    }
+
+    /// Returns whether the rows fit the indexes of a version, and that version keeps a description.
+    pub fn allows(&self, version: u64) -> bool {
+        !has_duplicate(&self.rows, version) && (version >= FIRST_DESCRIBED || self.version < FIRST_DESCRIBED)
+    }
+
+    pub fn upgraded(&mut self, version: u64) {
+        assert!(self.allows(version), "version {version} takes over {:?}", self.rows);
+        self.version = version;
+        if version >= FIRST_DESCRIBED {
+            self.events.push(match self.preparation.take().filter(|it| it.target == guests::target(version)) {
+                Some(Preparation { has_changed_leader: true, .. }) => "index: prepared by several leaders",
+                Some(_) => "index: prepared",
+                None => "index: built at the switch",
+            });
+        }
+    }
+
+    pub fn is_preparing(&self) -> bool {
+        self.preparation.is_some()
+    }
+
+    /// Compares each table and its index with the machine's.
+    pub fn check(&self, view: &MachineView) {
+        let mut expected = Vec::new();
+        for table in 0..TABLES.len() {
+            let rows = || self.rows.range((table, 0)..(table + 1, 0));
+            expected.extend(rows().flat_map(|((_, key), guest)| [*key, guest.badge, guest.team]));
+            if let Some(index) = GuestIndex::of(self.version, table) {
+                let entries = rows().map(|((_, key), guest)| [index.key(*guest), *key, guest.badge, guest.team]);
+                expected.extend(entries.collect::<BTreeSet<_>>().into_iter().flatten());
+            }
+        }
+        let reply = view.query(&Caller::default(), &call("list", &[])).expect("no query dies").reply;
+        assert_eq!(answer(&reply.expect("no query is refused"))[..], expected, "the guests at {}", view.applied());
+    }
+}
+
+fn has_duplicate(rows: &Rows, version: u64) -> bool {
+    let mut seen = BTreeSet::new();
+    let is_unique = |table| GuestIndex::of(version, table) == Some(GuestIndex::UniqueBadge);
+    rows.iter().any(|((table, _), guest)| is_unique(*table) && !seen.insert((table, guest.badge)))
+}
