@@ -1,11 +1,11 @@
-//! Simulates an administrator who changes settings and timers, imports rows, and prepares the indexes of upgrades.
+//! Simulates an administrator who changes settings, timers and the seed, imports rows, and prepares the indexes of upgrades.
 
 use rand::Rng;
 use rand::seq::IteratorRandom;
 use zraft::codec;
 use zraft::feature_level::FeatureLevel;
-use zraft::machine::{BackendReply, Command, Outcome};
-use zraft::protocol::{DataWrite, DataWritten, TimerAction};
+use zraft::machine::{BackendReply, Command, Outcome, Seed};
+use zraft::protocol::{Condition, DataWrite, DataWritten, ImportBatch, ImportItem, ImportPart, TimerAction};
 use zraft::settings::Setting;
 use zraft::types::{Incarnation, Index};
 
@@ -37,6 +37,10 @@ impl Sim {
                 let changes = (0..self.rng.random_range(1..3)).map(|_| self.any_setting()).collect();
                 self.administer(leader, Command::ChangeSettings { by, changes });
             }
+            199 => {
+                let seed = Seed::new(self.rng.random());
+                self.administer(leader, Command::SetSeed { by, seed });
+            }
             _ if !self.plan.runs_service => {}
             3..7 => {
                 let timers = self.oracle.seats.iter().flat_map(seats::Model::timer_names);
@@ -45,10 +49,14 @@ impl Sim {
                 self.administer(leader, Command::ChangeTimer { by, name, action });
             }
             7..13 => {
-                let write = DataWrite::Import(guests::any_items(&mut self.rng));
+                let batch = self.any_batch();
+                self.administer(leader, Command::Import { by, batch });
+            }
+            13..16 => {
+                let write = DataWrite::Import(guests::any_items(0, &mut self.rng));
                 self.administer(leader, Command::WriteData { by, write });
             }
-            13..50 if self.oracle.level() >= FeatureLevel::DESCRIPTIONS => self.continue_upgrade(leader),
+            16..55 if self.oracle.level() >= FeatureLevel::DESCRIPTIONS => self.continue_upgrade(leader),
             _ => {}
         }
     }
@@ -67,11 +75,24 @@ impl Sim {
         }
     }
 
+    fn any_batch(&mut self) -> ImportBatch {
+        let (table, part) = match self.rng.random_range(0..4) {
+            0 => (0, Some(part(false))),
+            1 => (1, Some(part(true))),
+            other => (other % 2, None),
+        };
+        let condition = if self.rng.random_bool(0.3) { Condition::Absent } else { Condition::Always };
+        let items = guests::any_items(table, &mut self.rng).into_iter().map(|item| ImportItem::new(item, condition));
+        ImportBatch { items: items.collect(), last_id: self.oracle.last().0 + self.rng.random_range(0..50), part }
+    }
+
     /// Takes the next step of an upgrade to a version with a description, as `zraft upgrade` does.
     fn continue_upgrade(&mut self, leader: Incarnation) {
         let Some(version) = self.administrator.preparing else {
             if self.rng.random_bool(0.1) {
-                self.version = self.version.max(guests::FIRST_DESCRIBED) + 1;
+                let is_named = self.oracle.level() >= FeatureLevel::NAMED_MIGRATIONS && self.rng.random_bool(0.2);
+                self.version =
+                    self.version.max(if is_named { guests::FIRST_NAMED } else { guests::FIRST_DESCRIBED }) + 1;
                 self.administrator.preparing = Some(self.version);
             }
             return;
@@ -87,6 +108,7 @@ impl Sim {
                 4..8 => self.transfer(),
                 _ => self.prepare(leader, version),
             },
+            Some(DataWritten::Refused { .. }) if version < self.version => self.administrator.preparing = None,
             _ if self.waiting.values().any(|it| matches!(it.request, ClientRequest::Administer { .. })) => {}
             _ => self.prepare(leader, version),
         }
@@ -99,7 +121,12 @@ impl Sim {
     fn administer(&mut self, leader: Incarnation, command: Command) {
         let request = ClientRequest::Administer { position: self.administrator.sent.len() };
         let (ticket, deadline_ms) = self.ask(0, leader, request);
-        self.replica(leader).write_at_level(ticket, command.encode(), FeatureLevel::SETTINGS, deadline_ms);
+        let level = match command {
+            Command::SetSeed { .. } => FeatureLevel::SECRET_SEED,
+            Command::Import { .. } => FeatureLevel::CHECKED_IMPORTS,
+            _ => FeatureLevel::SETTINGS,
+        };
+        self.replica(leader).write_at_level(ticket, command.encode(), level, deadline_ms);
         self.administrator.sent.push(command);
     }
 
@@ -120,14 +147,18 @@ impl Sim {
         }
     }
 
-    /// Turns the timers on and ends any preparation, so that a healed cluster has no distant deadline.
+    /// Turns the timers on and ends any import or preparation, so that a healed cluster has no distant deadline.
     pub(super) fn end_administration(&mut self) {
         for _ in 0..MAX_CLEANUP_REQUESTS {
-            if self.promises.settings().extended.timers {
+            let command = if !self.promises.settings().extended.timers {
+                Command::ChangeSettings { by: None, changes: vec![Setting::Timers(true)] }
+            } else if self.oracle.seats.as_ref().is_some_and(|seats| seats.guests.has_staged()) {
+                Command::Import { by: None, batch: ImportBatch { part: Some(part(true)), ..ImportBatch::default() } }
+            } else {
                 break;
-            }
+            };
             let leader = self.settled_leader();
-            self.administer(leader, Command::ChangeSettings { by: None, changes: vec![Setting::Timers(true)] });
+            self.administer(leader, command);
             self.step_until(HEALED_STEPS, |sim| sim.waiting.is_empty());
         }
         if self.version < guests::FIRST_DESCRIBED {
@@ -148,6 +179,11 @@ impl Sim {
         }
         panic!("an abandoned preparation blocks all others: {:?}", self.administrator.progress);
     }
+}
+
+/// Returns one of the two parts of an import. All imports have the same ID, so any last part completes any first one.
+fn part(is_last: bool) -> ImportPart {
+    ImportPart { id: 1, number: is_last.into(), is_last }
 }
 
 fn preparation(version: u64) -> Command {

@@ -50,6 +50,8 @@ impl Sim {
         let members = node.replica.raft().configuration().members();
         assert!(self.oracle.knows((log.last.index, log.chain)), "{id} archives a wrong hash chain");
 
+        self.oracle.check_clock_only(node.replica.archive_needs(), node.replica.machine().0);
+
         let (archived, archived_term) = self.archive.last;
         if log.last.index <= archived {
             return;

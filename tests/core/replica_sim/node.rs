@@ -10,12 +10,12 @@ use zraft::access::AccessControl;
 use zraft::feature_level::FeatureLevel;
 use zraft::machine::{
     Applied, ApplyFailure, BackendAnswer, ComponentSource, Factory, Fault, Genesis, HostPart, Machine, MachineView,
-    Rebuild, Ruling, Run, RunError, RunOutcome, Runner, SessionTerms, SnapshotHead, ViewAnswer,
+    Rebuild, Ruling, Run, RunError, RunOutcome, Runner, Seed, SessionTerms, SnapshotHead, ViewAnswer,
 };
 use zraft::raft::{Config, Entry, LogRead, LogReadPurpose, MemStorage, Payload, SnapshotMeta, Write, WriteToken};
 use zraft::replica::{Effects, Job, Now, Query, QueryAnswer, Replica, Requester, Ticket};
 use zraft::settings::{Budgets, ClusterSettings};
-use zraft::types::{Digest, HashChain, Incarnation, Index, LogPosition, SessionId};
+use zraft::types::{Digest, HashChain, Incarnation, Index, LogPosition, SessionId, Term};
 
 use super::STEP_MS;
 use super::backend::{self, Factories};
@@ -23,6 +23,8 @@ use super::seats;
 
 /// Maximum number of times that the snapshot interval doubles while snapshots keep failing.
 const MAX_DOUBLINGS: u32 = 6;
+/// How long the leader of a new cluster holds back writes for its seed.
+const SEED_WAIT_TICKS: u32 = 20;
 
 /// The configuration shared by all nodes in a run.
 #[derive(Clone)]
@@ -200,10 +202,14 @@ impl Node {
         } else {
             FeatureLevel::NEWEST
         };
-        let replica = Replica::new(id, plan.config.clone(), plan.genesis.settings, restored, STEP_MS, seed);
+        let mut replica = Replica::new(id, plan.config.clone(), plan.genesis.settings, restored, STEP_MS, seed);
+        // Only the first processes of a cluster have stored no vote.
+        if disk.state().hard_state.term <= Term(1) {
+            replica.wait_for_seed(SEED_WAIT_TICKS);
+        }
         Self {
             id,
-            replica: replica.with_feature_level(level),
+            replica: replica.with_feature_level(level).with_seed(Seed::FIXED.derive(&seed.to_le_bytes())),
             runner: Runner::new(machine),
             plan: plan.clone(),
             factory,

@@ -237,6 +237,14 @@ impl Oracle {
         }
     }
 
+    /// Asserts that the entries in a range, which the archive does not wait for, have only advanced the time.
+    pub fn check_clock_only(&self, after: Index, last: Index) {
+        for Record { entry, changed, .. } in (after.0 + 1..=last.0).map(|index| self.record(Index(index))) {
+            let is_clock = entry.payload == Payload::Data(Command::AdvanceTime.encode());
+            assert!(is_clock && changed.is_empty(), "the archive does not wait for {entry:?}");
+        }
+    }
+
     /// Checks the index and the reply that an administrator received for a command.
     pub fn administered(&mut self, command: &Command, index: Index, reply: &BackendReply) {
         let Record { entry, outcome, .. } = self.record(index);

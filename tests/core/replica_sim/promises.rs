@@ -117,7 +117,16 @@ impl SessionPromises {
                     self.change_settings(changes, outcome);
                 }
             }
+            Command::Import { by, .. } | Command::SetSeed { by: by @ Some(_), .. } => {
+                assert!(self.level >= FeatureLevel::CHECKED_IMPORTS, "entry {index} is one that not all peers know");
+                assert_eq!(matches!(outcome, Outcome::Denied(_)), by.is_some(), "at {index}: {outcome:?}");
+            }
+            Command::SetSeed { by: None, .. } => {
+                self.level = self.level.max(FeatureLevel::SECRET_SEED);
+                assert_eq!(*outcome, Outcome::Level(self.level), "at {index}");
+            }
             Command::RaiseLevel { level } => {
+                assert!(*level != FeatureLevel::SECRET_SEED, "entry {index} reaches that level without a seed");
                 self.level = self.level.max(*level);
                 assert_eq!(*outcome, Outcome::Level(self.level), "at {index}");
             }

@@ -118,20 +118,21 @@ impl Seats {
 
     fn register(&self, store: &mut Transaction, tag: u64) -> Result<Option<Value>, StoreError> {
         let team = if self.description.is_some() { team_of(&store.claim("team")?) } else { 0 };
+        let id = if store.context().level >= FeatureLevel::IDS { store.next_id()? } else { 0 };
         let (place, badge) = guests::registration(tag);
         let key = guests::store_key(place);
         match badge {
-            Some(badge) => store.put(key, Guest { badge, team }.encode(guests::has_photo(tag)))?,
+            Some(badge) => store.put(key, Guest { badge, team, has_photo: guests::has_photo(tag) }.encode())?,
             None => store.delete(&key)?,
         }
-        Ok(done(team.into()))
+        Ok(done(guests::receipt(id, store.seed(), team)))
     }
 
     /// Returns the keys and fields of each table of guests, in its own order and then in that of its index.
     fn list(&self, store: &mut Transaction) -> Result<Option<Value>, StoreError> {
         let mut listed = Vec::new();
         let mut add = |key: &[u8], row: &[u8]| {
-            let Guest { badge, team } = Guest::decode(row).expect("a row as it was written");
+            let Guest { badge, team, .. } = Guest::decode(row).expect("a row as it was written");
             listed.extend(key.iter().copied().chain([badge, team]));
         };
         for (table, name) in TABLES.into_iter().enumerate() {
@@ -159,9 +160,11 @@ impl Seats {
         argument: &Bytes,
         progress: Option<&Bytes>,
     ) -> Result<Result<Option<Bytes>, StoreError>, Fault> {
+        let (name, argument) = argument.split_at(argument.len() - 8);
         assert_eq!(number(argument), self.version, "the migration data of another version");
         if progress.is_none() {
-            let written = store.put(key(b"version", &[]), argument.clone());
+            let written = store.put(key(b"version", &[]), Bytes::copy_from_slice(argument));
+            let written = written.and_then(|()| add(store, key(b"named", &[]), u64::from(!name.is_empty())));
             return Ok(written.map(|()| Some(Bytes::from_static(b"half"))));
         }
         match hand_over(self.version) {
@@ -319,7 +322,8 @@ fn look(store: &mut Transaction, arguments: &[Value]) -> Result<Option<Value>, S
     Ok(Some(Value::Bytes(words.into_iter().flat_map(u64::to_le_bytes).collect())))
 }
 
-/// Returns values that belong to no event: the version, the number of junk rows, and the number of departed clients.
+/// Returns values that belong to no event: the version, and the numbers of junk rows, of departed clients and of named
+/// migrations that have run.
 fn extra(store: &mut Transaction, place: u8) -> Result<u64, StoreError> {
     match place {
         0 => Ok(as_number(store.get(&key(b"version", &[]))?)),
@@ -328,6 +332,6 @@ fn extra(store: &mut Transaction, place: u8) -> Result<u64, StoreError> {
             Ok(store.scan(&junk, Order::Descending, 100)?.entries.len() as u64)
         }
         2 => Ok(as_number(store.get(&key(b"left", &[]))?)),
-        _ => Ok(0),
+        _ => Ok(as_number(store.get(&key(b"named", &[]))?)),
     }
 }

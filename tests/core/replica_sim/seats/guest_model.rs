@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use zraft::feature_level::FeatureLevel;
 use zraft::machine::{Caller, MachineView};
-use zraft::protocol::{DataItem, DataWritten, UpgradeTarget};
+use zraft::protocol::{Condition, DataItem, DataWritten, ImportBatch, ImportItem, Imported, UpgradeTarget};
 use zraft::raft::Entry;
 use zraft::service::limits::PREPARATION_LEASE_MS;
 use zraft::types::Term;
 
-use super::guests::{self, FIRST_DESCRIBED, Guest, GuestIndex, Place, TABLES};
+use super::guests::{self, FIRST_DESCRIBED, FIRST_NAMED, Guest, GuestIndex, Place, TABLES};
 use super::{answer, call};
 
 type Rows = BTreeMap<Place, Guest>;
@@ -18,6 +18,9 @@ type Rows = BTreeMap<Place, Guest>;
 pub struct GuestModel {
     version: u64,
     rows: Rows,
+    last_id: u64,
+    /// The first part of an import, with the term of its entry.
+    staged: Option<(Term, Vec<ImportItem>)>,
     preparation: Option<Preparation>,
     /// Events for the simulation to count.
     pub events: Vec<&'static str>,
@@ -38,7 +41,7 @@ impl GuestModel {
     pub fn register(&mut self, number: u64, team: u8) -> bool {
         let mut rows = self.rows.clone();
         match guests::registration(number) {
-            (place, Some(badge)) => rows.insert(place, Guest { badge, team }),
+            (place, Some(badge)) => rows.insert(place, Guest { badge, team, has_photo: guests::has_photo(number) }),
             (place, None) => rows.remove(&place),
         };
         if has_duplicate(&rows, self.version) {
@@ -50,31 +53,92 @@ impl GuestModel {
         true
     }
 
-    pub fn import(&mut self, items: &[DataItem], level: FeatureLevel, written: &DataWritten) {
-        let mut rows = self.rows.clone();
-        let mut is_valid = self.version >= FIRST_DESCRIBED;
-        for item in items {
-            let DataItem::Key { key, value, .. } = item else { panic!("{item:?}") };
-            match Guest::decode(value) {
-                Some(guest) => drop(rows.insert(guests::place_of(key), guest)),
-                None => is_valid = false,
-            }
-            // Later levels check uniqueness only at the end of a batch.
-            is_valid &= level > FeatureLevel::DESCRIPTIONS || !has_duplicate(&rows, self.version);
-        }
-        is_valid &= !has_duplicate(&rows, self.version);
+    pub fn next_id(&mut self, entry: &Entry) -> u64 {
+        self.events.extend((self.last_id > entry.index.0).then_some("import: IDs continue above it"));
+        self.last_id = self.last_id.max(entry.index.0) + 1;
+        self.last_id
+    }
 
-        assert_eq!(*written == DataWritten::Done, is_valid, "{written:?} for {items:?} into {:?}", self.rows);
-        self.events.push(if is_valid { "import: done" } else { "import: refused" });
-        if is_valid {
-            self.events.extend(self.preparation.as_ref().map(|_| "preparation: an import writes meanwhile"));
-            self.rows = rows;
+    /// Checks an import by a client of the previous version.
+    pub fn import(&mut self, items: &[DataItem], level: FeatureLevel, written: &DataWritten) {
+        let items: Vec<_> = items.iter().map(|item| ImportItem::new(item.clone(), Condition::Always)).collect();
+        assert_eq!(*written == DataWritten::Done, self.write(&items, level).is_some(), "{written:?} for {items:?}");
+    }
+
+    pub fn import_batch(
+        &mut self,
+        entry: &Entry,
+        ImportBatch { mut items, last_id, part }: ImportBatch,
+        imported: &Imported,
+    ) {
+        if let Some(part) = part.filter(|_| self.version >= FIRST_DESCRIBED) {
+            if !part.is_last {
+                self.staged = Some((entry.term, items));
+                return assert_eq!(*imported, Imported::Staged);
+            }
+            let Some((term, first)) = self.staged.take() else {
+                return assert!(matches!(imported, Imported::Refused { .. }), "half an import comes to {imported:?}");
+            };
+            self.events.extend((term != entry.term).then_some("import: completed by a new leader"));
+            items = [first, items].concat();
         }
+
+        let skipped = if let Imported::Done { skipped_count, .. } = imported { Some(*skipped_count) } else { None };
+        assert_eq!(skipped, self.write(&items, FeatureLevel::CHECKED_IMPORTS), "{imported:?} for {items:?}");
+        if skipped.is_some() {
+            self.last_id = self.last_id.max(last_id);
+        }
+    }
+
+    /// Returns the number of skipped items, or `None` if the import is refused.
+    fn write(&mut self, items: &[ImportItem], level: FeatureLevel) -> Option<u64> {
+        let Some((rows, skipped)) = self.rows_after(items, level) else {
+            self.events.push("import: refused");
+            return None;
+        };
+        self.events.push(if skipped > 0 { "import: keeps a newer row" } else { "import: done" });
+        self.events.extend(self.preparation.as_ref().map(|_| "preparation: an import writes meanwhile"));
+        self.rows = rows;
+        Some(skipped)
+    }
+
+    /// The items of one table have different keys, and the same condition.
+    fn rows_after(&self, items: &[ImportItem], level: FeatureLevel) -> Option<(Rows, u64)> {
+        let mut rows = self.rows.clone();
+        let mut skipped = 0;
+        for ImportItem { item, condition, .. } in items {
+            let DataItem::Key { key, value, .. } = item else { panic!("{item:?}") };
+            let place = guests::place_of(key);
+            let guest = Guest::decode(value)?;
+            if *condition == Condition::Absent
+                && let Some(current) = rows.get(&place)
+            {
+                skipped += u64::from(*current != guest);
+                continue;
+            }
+
+            rows.insert(place, guest);
+            if *condition == Condition::Absent && has_duplicate(&rows, self.version) {
+                rows.remove(&place);
+                skipped += 1;
+            } else if level < FeatureLevel::CHECKED_IMPORTS && has_duplicate(&rows, self.version) {
+                return None;
+            }
+        }
+        (self.version >= FIRST_DESCRIBED && !has_duplicate(&rows, self.version)).then_some((rows, skipped))
+    }
+
+    pub fn has_staged(&self) -> bool {
+        self.staged.is_some()
     }
 
     /// Checks a piece of a preparation: it continues where the last one stopped, whoever leads.
     pub fn prepare(&mut self, entry: &Entry, target: &UpgradeTarget, written: &DataWritten) {
         if let DataWritten::Refused { reason, .. } = written {
+            // A later version has overtaken this one.
+            if self.version > FIRST_NAMED && reason.contains("--drop migration/") {
+                return;
+            }
             let is_leased =
                 |it: &Preparation| it.target != *target && entry.time_ms < it.time_ms + PREPARATION_LEASE_MS;
             assert!(self.preparation.as_ref().is_some_and(is_leased), "entry {} is refused: {reason}", entry.index);
@@ -110,14 +174,18 @@ impl GuestModel {
         preparation.time_ms = entry.time_ms;
     }
 
-    /// Returns whether the rows fit the indexes of a version, and that version keeps a description.
+    /// Returns whether the rows fit the indexes of a version, and that version keeps the description and the migrations.
     pub fn allows(&self, version: u64) -> bool {
-        !has_duplicate(&self.rows, version) && (version >= FIRST_DESCRIBED || self.version < FIRST_DESCRIBED)
+        let keeps_migrations = version >= self.version || self.version <= FIRST_NAMED;
+        !has_duplicate(&self.rows, version)
+            && keeps_migrations
+            && (version >= FIRST_DESCRIBED || self.version < FIRST_DESCRIBED)
     }
 
     pub fn upgraded(&mut self, version: u64) {
         assert!(self.allows(version), "version {version} takes over {:?}", self.rows);
         self.version = version;
+        self.events.extend((version > FIRST_NAMED).then_some("upgrade: named migrations"));
         if version >= FIRST_DESCRIBED {
             self.events.push(match self.preparation.take().filter(|it| it.target == guests::target(version)) {
                 Some(Preparation { has_changed_leader: true, .. }) => "index: prepared by several leaders",

@@ -4,19 +4,21 @@ use bytes::Bytes;
 use rand::Rng;
 use serde_json::json;
 use zraft::description::Description;
-use zraft::machine::Key;
+use zraft::machine::{Key, Seed};
 use zraft::protocol::{DataItem, UpgradeTarget};
 use zraft::service::limits::MAX_PIECE_BYTES;
 
 /// The versions from this one on have a description.
 pub const FIRST_DESCRIBED: u64 = 1_000;
+/// Each version after this one lists one more named migration.
+pub const FIRST_NAMED: u64 = 2_000;
 pub const TABLES: [&str; 2] = ["guests", "staff"];
 /// The number of keys in each table.
 const KEYS: u8 = 6;
 /// The number of different badges. It is small, so that unique indexes see duplicates.
 const BADGES: u8 = 24;
 /// The size of a row up to its photo.
-pub const HEAD_BYTES: usize = 17;
+const HEAD_BYTES: usize = 17;
 
 /// The position of a table in [`TABLES`], and a key in it.
 pub type Place = (usize, u8);
@@ -26,6 +28,7 @@ pub struct Guest {
     pub badge: u8,
     /// The claim `team` of the caller who wrote the row, or zero.
     pub team: u8,
+    pub has_photo: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,9 +52,9 @@ impl GuestIndex {
 
 impl Guest {
     /// Encodes the row. With a photo, it fills a piece of a preparation, which then stops within its table.
-    pub fn encode(self, has_photo: bool) -> Bytes {
+    pub fn encode(self) -> Bytes {
         let mut row = [b"\x01\x13\x14\x85badge", &[128 + self.badge][..], b"\x14\x84team", &[128 + self.team]].concat();
-        if has_photo {
+        if self.has_photo {
             row.extend(b"\x14\x85photo\x03\x11\x08");
             let photo_bytes = MAX_PIECE_BYTES - row.len() - 5;
             row.extend((photo_bytes as u32).to_le_bytes());
@@ -63,8 +66,13 @@ impl Guest {
 
     pub fn decode(row: &[u8]) -> Option<Self> {
         let head = row.get(..HEAD_BYTES)?;
-        Some(Self { badge: head[9] - 128, team: head[16] - 128 })
+        Some(Self { badge: head[9] - 128, team: head[16] - 128, has_photo: row.len() > HEAD_BYTES + 1 })
     }
+}
+
+/// Returns the reply of `register`, which shows the ID, the seed and the claim that the call has seen.
+pub fn receipt(id: u64, seed: Option<Seed>, team: u8) -> u64 {
+    id << 16 | u64::from(seed.map_or(0, |seed| seed.expose()[0])) << 8 | u64::from(team)
 }
 
 pub fn index_name(table: usize) -> String {
@@ -92,12 +100,11 @@ pub fn has_photo(number: u64) -> bool {
 }
 
 /// Returns a few rows with different keys. Occasionally one is not of its table's type.
-pub fn any_items(rng: &mut impl Rng) -> Vec<DataItem> {
-    let table = rng.random_range(0..TABLES.len());
+pub fn any_items(table: usize, rng: &mut impl Rng) -> Vec<DataItem> {
     let first = rng.random_range(0..KEYS);
     let item = |key| {
-        let guest = Guest { badge: rng.random_range(0..BADGES), team: rng.random_range(0..4) };
-        let value = if rng.random_bool(0.05) { Bytes::from_static(b"\x01\x05") } else { guest.encode(false) };
+        let guest = Guest { badge: rng.random_range(0..BADGES), team: rng.random_range(0..4), has_photo: false };
+        let value = if rng.random_bool(0.05) { Bytes::from_static(b"\x01\x05") } else { guest.encode() };
         DataItem::Key { key: store_key((table, key)), value, lifetime: None }
     };
     (first..KEYS).take(3).map(item).collect()
@@ -137,6 +144,7 @@ pub fn target(version: u64) -> UpgradeTarget {
             ],
             "claims": ["team"],
             "raw": true,
+            "migrations": Vec::from_iter((FIRST_NAMED..version).map(|number| number.to_string())),
         })
     };
     let description = (version >= FIRST_DESCRIBED).then(|| describe().to_string());

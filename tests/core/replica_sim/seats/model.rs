@@ -8,7 +8,7 @@ use zraft::access::Claims;
 use zraft::codec;
 use zraft::feature_level::FeatureLevel;
 use zraft::interface::Value;
-use zraft::machine::{Applied, Caller, Command, Key, Machine, Outcome, ReadSet};
+use zraft::machine::{Applied, Caller, Command, Key, Machine, Outcome, ReadSet, Seed};
 use zraft::protocol::{CommandError, DataWrite, TimerAction, UpgradeRefusal};
 use zraft::raft::{Entry, Payload};
 use zraft::service::limits::{
@@ -18,7 +18,7 @@ use zraft::types::SessionId;
 
 use super::super::backend::{ALL_KEYS, HandOver, QUERY_HEAD_BYTES, hand_over, version_of};
 use super::guest_model::GuestModel;
-use super::guests::FIRST_DESCRIBED;
+use super::guests::{FIRST_DESCRIBED, FIRST_NAMED, receipt};
 use super::{CAPACITY, HOLD_MS, WORDS, answer, decode, is_mass_expiry, request, team_of, timer_fails, timer_of};
 
 /// A hold or a sale: its event, the entry that created the hold, and its number of seats.
@@ -58,6 +58,7 @@ struct Watched {
 #[derive(Default)]
 pub struct Model {
     level: FeatureLevel,
+    seed: Option<Seed>,
     held: Vec<Ticket>,
     sold: Vec<Ticket>,
     timers: Timers,
@@ -160,6 +161,13 @@ impl Model {
             {
                 reply
             }
+            Outcome::Level(_) => {
+                if let Some(Command::SetSeed { seed, .. }) = command {
+                    self.count(if self.seed.is_some() { "seed: rotated" } else { "seed: set" });
+                    self.seed = Some(seed);
+                }
+                return;
+            }
             Outcome::TimerChanged | Outcome::NoSuchTimer => {
                 let Some(Command::ChangeTimer { name, action, .. }) = command else { panic!("{command:?}") };
                 let exists = self.change_timer(name, action, entry.time_ms);
@@ -194,6 +202,10 @@ impl Model {
                     DataWrite::Prepare(target) => self.guests.prepare(entry, &target, &written),
                 }
             }
+            Command::Import { batch, .. } => {
+                let imported = codec::decode(reply.as_ref().expect("a result")).expect("a result as it was written");
+                self.guests.import_batch(entry, batch, &imported);
+            }
             call => {
                 let (sender, data) = sender_of(call);
                 match (self.run(entry, &sender, &data), reply) {
@@ -210,7 +222,9 @@ impl Model {
         let version = version_of(upgrade.to);
         if hand_over(version) != HandOver::Refused {
             assert!(!self.guests.allows(version), "entry {} is refused: {reason}", entry.index);
-            self.count("index: an upgrade is refused for a duplicate");
+            if version > self.version {
+                self.count("index: an upgrade is refused for a duplicate");
+            }
         }
     }
 
@@ -249,7 +263,8 @@ impl Model {
                 if !self.guests.register(tag, team) {
                     return Err("unique index");
                 }
-                Ok(team.into())
+                let id = if self.level >= FeatureLevel::IDS { self.guests.next_id(entry) } else { 0 };
+                Ok(receipt(id, self.seed, team))
             }
             ("hold", [_, Value::U8(seats), _]) => {
                 let taken = self.held.iter().chain(&self.sold).filter(|ticket| ticket.event == event);
@@ -374,7 +389,7 @@ impl Model {
         };
         let words: [u64; WORDS] = match place {
             0..4 => {
-                let extra = [self.version, 0, self.left, 0][usize::from(place)];
+                let extra = [self.version, 0, self.left, self.version.saturating_sub(FIRST_NAMED)][usize::from(place)];
                 [seats(&self.held), seats(&self.sold), self.lapsed[usize::from(place)], extra]
             }
             place => self.here.get(&(place - 4)).map_or([0; WORDS], |here| [here.session.0, here.tag, 0, 0]),
