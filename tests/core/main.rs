@@ -4,6 +4,7 @@ mod bounds;
 mod clocks;
 #[cfg(feature = "store")]
 mod cuts;
+mod data_model;
 #[cfg(feature = "store")]
 mod disk;
 mod exhaustive;
