@@ -12,6 +12,7 @@ use super::moment::progress;
 use crate::cli::output::{Failure, Output, complain};
 use crate::cli::printable::in_line;
 use crate::cli::service_data::export::Exporter;
+use crate::description::compare::{Change as TypeChange, compare_rows};
 use crate::description::{Description, split_name};
 use crate::history::{Change, Effect, ItemId, Point, Replay, Span};
 use crate::protocol::{Condition, DataItem};
@@ -191,6 +192,7 @@ impl DeletedItems {
             Ok::<_, Failure>(converted.unwrap_or_else(|| item.clone()))
         };
 
+        let mut lost = BTreeSet::new();
         for (id, Saved { before, after, description }) in &self.items {
             // An upgrade can have changed the bytes of a row, and a migration or a call in a gap its value.
             let stored = id.read(&view)?;
@@ -200,6 +202,7 @@ impl DeletedItems {
                 continue;
             }
 
+            lost.extend(removed_fields(id, description, &current));
             // Later migrations have not seen the item.
             current.migrations.clone_from(&description.migrations);
             let converted = convert(before)?;
@@ -207,6 +210,9 @@ impl DeletedItems {
             let is_declared = json.get("row").or(json.get("data")).is_some();
             let (description, item) = if is_declared { (&current, &converted) } else { (&**description, before) };
             exporter.write_if(description, item, Condition::of(stored.as_ref()))?;
+        }
+        for path in lost {
+            complain(format_args!("note: the service no longer has the field {path}, so its values are left out"));
         }
         if self.written_again > 0 {
             let count = self.written_again;
@@ -221,6 +227,24 @@ impl Saved {
     fn size_bytes(&self) -> usize {
         self.before.size_bytes() + self.after.as_ref().map_or(0, DataItem::size_bytes)
     }
+}
+
+/// The fields that an item loses without a conversion.
+fn removed_fields(id: &ItemId, old: &Description, new: &Description) -> impl Iterator<Item = String> + use<> {
+    let changes = match id {
+        ItemId::Key(key) => {
+            let tables = old.table_of(key).zip(new.table_of(key)).filter(|(old, new)| old.0.version == new.0.version);
+            tables.map(|((old, _), (new, _))| compare_rows(&old.row, &new.row, &new.name))
+        }
+        ItemId::Timer(name) => old
+            .timer_kind(name)
+            .zip(new.timer_kind(name))
+            .map(|(old, new)| compare_rows(&old.data, &new.data, &new.name)),
+    };
+    changes
+        .into_iter()
+        .flatten()
+        .filter_map(|it| if let TypeChange::Removed { path, .. } = it { Some(path) } else { None })
 }
 
 fn view(replay: &Replay) -> Result<View, Failure> {
