@@ -89,6 +89,10 @@ impl Build {
     fn rewrite(&self, table: &str, row: &[u8]) -> Bytes {
         let mut description = Description::clone(self.description.as_ref().unwrap());
         let table = description.tables.iter_mut().find(|it| it.name == table).unwrap();
+        table.key = DataType::Unit;
+        if table.check_row(&[], row, &[]).is_ok() {
+            return Bytes::copy_from_slice(row);
+        }
         let mut json = untyped(row);
         if row[0] < table.version {
             (self.convert)(&mut json);
@@ -96,7 +100,6 @@ impl Build {
         if let DataType::Record(fields) = &table.row {
             json.as_object_mut().unwrap().retain(|name, _| fields.iter().any(|field| field.name == *name));
         }
-        table.key = DataType::Unit;
         let json = json!({ "table": table.name, "key": null, "row": json });
         let Ok(DataItem::Key { value, .. }) = description.item_from_json(&json) else { panic!("{json}") };
         value
