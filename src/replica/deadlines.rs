@@ -44,6 +44,10 @@ impl Replica {
         if !is_current || !self.may_advance_time() || self.deadlines.proposed.is_some_and(waits) {
             return;
         }
+        // The overdue timers of a restored cluster might draw random numbers.
+        if self.awaits_seed() {
+            return;
+        }
         // If the log has no room for the entry, the next tick tries again.
         if let Ok(indexes) = self.raft.propose(vec![Command::AdvanceTime.encode()], now.wall_ms) {
             let term = self.raft.term();

@@ -127,3 +127,20 @@ fn the_first_writes_wait_for_the_seed_unless_a_member_is_old_or_silent() {
         assert_eq!(index.0, before.0 + 1 + u64::from(is_seeded));
     }
 }
+
+#[test]
+fn overdue_timers_wait_for_the_seed() {
+    let mut harness = leader();
+    harness.replica.levels.own = FeatureLevel::SECRET_SEED;
+    harness.replica.levels.cluster = FeatureLevel::ARCHIVES;
+    harness.replica.wait_for_seed(5);
+    harness.replica.deadline_changed(Some(0));
+    let before = harness.last();
+    harness.tick();
+    assert_eq!(harness.last(), before);
+
+    harness.receive_level(TWO, FeatureLevel::SECRET_SEED);
+    harness.receive_level(THREE, FeatureLevel::SECRET_SEED);
+    harness.tick();
+    assert_eq!(harness.last(), before.next().next(), "the seed, and then the time");
+}
