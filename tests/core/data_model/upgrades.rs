@@ -91,7 +91,8 @@ impl Sequence {
         let from = self.cluster.machine.component();
         let to = self.cluster.builds.add(new);
         let entry = |drop| {
-            Payload::Upgrade(Upgrade { from, to, migration: UpgradeArgument { drop, migration: None }.encode() })
+            let migration = UpgradeArgument { drop, migration: None }.encode();
+            Payload::Upgrade(Box::new(Upgrade { from, to, migration }))
         };
         if loses_data {
             let outcome = self.cluster.apply(entry(Vec::new()), self.now_ms);
