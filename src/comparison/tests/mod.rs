@@ -149,6 +149,7 @@ struct Pair {
     builds: Lockstep,
     forks: Forks,
     last: Index,
+    /// The time of the next entry.
     time_ms: u64,
     rulings: Rulings,
 }
@@ -174,6 +175,7 @@ impl Pair {
         self.last = self.last.next();
         let entry =
             Entry { term: Term(1), index: self.last, time_ms: self.time_ms, payload: Payload::Data(command.encode()) };
+        self.time_ms += 1;
         self.builds.apply(&entry, &self.rulings, &mut self.forks).unwrap()
     }
 
