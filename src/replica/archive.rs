@@ -40,7 +40,10 @@ impl Replica {
     /// this cluster is idle, the store would have to keep moving them for the busy ones.
     pub fn set_archived(&mut self, index: Index) {
         self.archived = index;
-        self.discard_unneeded_log();
+        // A replica that is still restoring its machine does not know yet that it must keep the later entries.
+        if self.settings.extended.archive_target.is_some() {
+            self.discard_unneeded_log();
+        }
     }
 
     /// Reports how many more bytes the disk can take before it is full.
