@@ -77,7 +77,11 @@ impl Workspace<'_> {
         };
         let writes = writes.map_err(StartError::Refused)?;
         if let Some(footprint) = &mut footprint {
-            writes.keys().filter(|key| matches!(key[0], DATA | TIMER)).for_each(|key| footprint.add_key(key));
+            // The entries of a computed index move whenever their rows change, which is no progress.
+            let description = self.component.description.as_deref();
+            let is_entry = |key: &[u8]| description.is_some_and(|it| it.is_computed_entry(key));
+            let keys = writes.keys().filter(|key| key[0] == TIMER || key[0] == DATA && !is_entry(&key[1..]));
+            keys.for_each(|key| footprint.add_key(key));
         }
         self.apply(writes)?;
         Ok((progress, footprint))
