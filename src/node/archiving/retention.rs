@@ -45,7 +45,8 @@ impl Retention {
             time.to_rfc3339_opts(SecondsFormat::Secs, true)
         });
         Some(format!(
-            "its shorter retention will delete the moments from {from} to {to}; to keep them, raise it before {deadline}"
+            "its shorter retention will delete the moments from {from} to {to}, starting at {deadline}, or as soon as \
+             the leader changes or the archive is turned off and on; raise it now to keep them"
         ))
     }
 }
