@@ -28,6 +28,15 @@ pub struct Administrator {
 }
 
 impl Sim {
+    /// Upgrades the service to a version with a description. Under faults, that can take most of a run.
+    pub(super) fn describe_service(&mut self) {
+        self.step_until(HEALED_STEPS, |sim| sim.leaders().into_iter().any(|leader| sim.takes_claims(leader)));
+        let Some(leader) = self.leaders().into_iter().find(|leader| self.takes_claims(*leader)) else { return };
+        self.version = guests::FIRST_DESCRIBED;
+        self.upgrade_to(leader, self.version);
+        self.step_until(HEALED_STEPS, |sim| sim.waiting.is_empty());
+    }
+
     pub(super) fn run_administrator(&mut self) {
         let Some(leader) = self.leaders().into_iter().choose(&mut self.rng) else { return };
         // Without admin access, a client must be denied.
@@ -118,7 +127,7 @@ impl Sim {
         self.administer(leader, preparation(version));
     }
 
-    fn administer(&mut self, leader: Incarnation, command: Command) {
+    pub(super) fn administer(&mut self, leader: Incarnation, command: Command) {
         let request = ClientRequest::Administer { position: self.administrator.sent.len() };
         let (ticket, deadline_ms) = self.ask(0, leader, request);
         let level = match command {

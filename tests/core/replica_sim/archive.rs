@@ -4,16 +4,19 @@
 use std::collections::BTreeMap;
 
 use rand::Rng;
+use zraft::feature_level::FeatureLevel;
+use zraft::machine::Command;
 use zraft::raft::{LogRead, LogReadPurpose};
+use zraft::settings::Setting;
 use zraft::types::{Incarnation, Index, Term};
 
-use super::Sim;
+use super::{HEALED_STEPS, Sim};
 
 #[derive(Default)]
 pub struct Archive {
     /// The last archived entry, and the term in which it was uploaded.
     last: (Index, Term),
-    outage_until: u64,
+    pub outage_until: u64,
     /// The notifications in flight, by recipient, each with its sender.
     notifications: BTreeMap<Incarnation, (Incarnation, Index)>,
 }
@@ -36,7 +39,7 @@ impl Sim {
         }
 
         let node = &self.nodes[&id];
-        let is_reachable = self.is_healed || self.archive.outage_until <= self.now;
+        let is_reachable = self.archive.outage_until <= self.now;
         if node.replica.archive_duty().is_some() && !node.is_diverged && is_reachable && self.rng.random_bool(0.05) {
             self.upload(id);
         }
@@ -120,4 +123,29 @@ impl Sim {
     pub(super) fn is_archive_complete(&self) -> bool {
         self.oracle.archiving_since().is_none() || self.archive.last.0 == self.oracle.last()
     }
+}
+
+#[test]
+fn a_follower_holds_the_log_while_it_restores_its_machine() {
+    let mut sim = Sim::new(0);
+    sim.sessions.clear();
+    sim.heal();
+    sim.step_until(HEALED_STEPS, |sim| sim.oracle.level() >= FeatureLevel::ARCHIVES);
+    let leader = sim.settled_leader();
+    let changes =
+        vec![Setting::ArchiveTarget("vault".parse().ok()), Setting::MaxLogCount(5), Setting::MinLogPercent(0)];
+    sim.administer(leader, Command::ChangeSettings { by: None, changes });
+    sim.step_until(HEALED_STEPS, |sim| sim.archive.last.0 > Index::ZERO);
+
+    sim.archive.outage_until = u64::MAX;
+    for _ in 0..30 {
+        sim.ask_write(0, leader);
+        sim.step_until(HEALED_STEPS, |sim| sim.waiting.is_empty());
+    }
+    assert!(sim.counts.contains_key("archive: holds the log"));
+
+    let follower = *sim.nodes.keys().find(|id| **id != leader).expect("a follower");
+    sim.crash(follower);
+    sim.restart_all();
+    sim.set_archived(follower, sim.archive.last.0);
 }

@@ -156,6 +156,7 @@ impl Sim {
         self.slow_machines.clear();
         self.full_disks.clear();
         self.paused.clear();
+        self.archive.outage_until = 0;
         self.loss = 0.0;
         self.is_healed = true;
         for node in self.nodes.values() {

@@ -74,6 +74,8 @@ const SEEDS_FOR_ALL: u64 = 300;
 const SEEDS_PER_EVENT: u64 = 50;
 /// One in this many seeds runs a service.
 const SERVICE_EVERY: u64 = 4;
+/// One in this many seeds runs a service that has a description before the faults begin.
+const DESCRIBED_EVERY: u64 = 2 * SERVICE_EVERY;
 /// One in this many seeds is checked for linearizability.
 const CHECKED_EVERY: u64 = 4;
 /// The number of seeds between progress reports.
@@ -316,6 +318,9 @@ fn plan(rng: &mut ChaCha8Rng) -> Plan {
 
 fn run(seed: u64, steps: u64) -> Sim {
     let mut sim = Sim::new(seed);
+    if seed % DESCRIBED_EVERY == DESCRIBED_EVERY - 1 {
+        sim.describe_service();
+    }
     (0..steps).for_each(|_| sim.step(true));
     sim.check_liveness();
     if let Some(seats) = &sim.oracle.seats {

@@ -149,6 +149,7 @@ impl SessionPromises {
         for change in changes {
             match *change {
                 Setting::MaxLogCount(count) => base.max_log_count = count,
+                Setting::MinLogPercent(percent) => base.min_log_percent = percent,
                 Setting::KeptLogCount(count) => base.kept_log_count = count,
                 Setting::MaxSessions(count) => base.max_sessions = count,
                 Setting::MaxUnacknowledged(count) => base.max_unacknowledged = count,
