@@ -235,7 +235,8 @@ impl ClusterAdmin {
         let located = self.client.locate_all(self.given.clone()).await;
         let mut existing = located.iter().filter(|(_, location)| location.incarnation().is_some());
         let Some((first, location)) = existing.next() else { return Ok(()) };
-        let Some((other, _)) = existing.find(|(_, other)| other.cluster != location.cluster) else { return Ok(()) };
+        let is_other = |other: &Location| other.cluster != location.cluster || location.may_be_other_recovery(other);
+        let Some((other, _)) = existing.find(|(_, other)| is_other(other)) else { return Ok(()) };
         let reason = format!(
             "{first} and {other} belong to different clusters, so nothing was deleted; name only the peers of one"
         );

@@ -11,11 +11,24 @@ use crate::client::{CallError, Client};
 use crate::protocol::extension::{ExtensionReply, ExtensionRequest, Wire, WireReply, WireRequest};
 use crate::protocol::location::{Location, Survey, SurveyAnswer};
 use crate::protocol::{Reply, RequestError};
+use crate::raft::Raft;
 use crate::transport::FrameError;
-use crate::types::{NodeAddr, PeerId};
+use crate::types::{NodeAddr, PeerId, Term};
 
 /// How long a node may take to answer, once it is connected.
 const TIMEOUT: Duration = Duration::from_secs(3);
+
+impl Location {
+    /// Whether two views of a cluster might come from separate forced recoveries. Those have similar terms, so only a
+    /// common member rules it out.
+    pub(crate) fn may_be_other_recovery(&self, other: &Self) -> bool {
+        let is_disjoint = match (&self.incarnations, &other.incarnations) {
+            (Some(own), Some(others)) => own.is_disjoint(others),
+            _ => self.members.is_disjoint(&other.members),
+        };
+        is_disjoint && Raft::is_recovered_between(Term(0), self.term)
+    }
+}
 
 impl Client {
     /// Returns what a peer's node knows about its cluster.

@@ -220,3 +220,22 @@ fn a_node_redirects_to_an_address_that_has_changed() {
     let leader = nodes.list("t", &[1]).parse().ok();
     assert_eq!(answer(&nodes, 0), Reply::Failed(RequestError::NotLeader { leader }));
 }
+
+#[test]
+fn two_recoveries_of_one_cluster_are_deleted_separately() {
+    let mut nodes = Nodes::start(2);
+    nodes.create_kv_on("t", &[0, 1], &[]);
+    nodes.until_equal("t");
+    (0..2).for_each(|number| nodes.kill(number));
+    for number in 0..2 {
+        nodes.run_ok(&["store", "recover", nodes.data(number).to_str().unwrap(), "--yes"]);
+        nodes.start_node(number);
+    }
+    nodes.create_kv_on("link", &[0, 1], &[]);
+
+    let refusal = nodes.run_err(1, &["delete", &nodes.list("t", &[0, 1]), "--yes", "--force"]);
+    assert!(refusal.contains("belong to different clusters"), "{refusal}");
+    assert!(nodes.run_ok(&["delete", &nodes.list("t", &[1]), "--yes", "--force"]).contains("deleted the cluster"));
+    assert!(matches!(answer(&nodes, 1), Reply::Failed(RequestError::NoSuchPeer { .. })), "it must not redirect");
+    assert_eq!(nodes.run_ok(&["kv", "get", &nodes.list("t", &[0]), "key"]), "value");
+}

@@ -35,7 +35,8 @@ impl Coordinator {
             let findings = self.survey_cluster(spec.cluster, Reach::AllNodes).await?;
             failures = select_peers(&own, &findings, &mut spec.peers);
             let is_spared = |view: &&Location| view.incarnation().is_some_and(|peer| !spec.contains_any(&[peer]));
-            survivor = findings.of(spec.cluster).filter(is_spared).max_by_key(|view| view.is_current()).cloned();
+            let views = findings.of(spec.cluster).filter(|view| !own.may_be_other_recovery(view));
+            survivor = views.filter(is_spared).max_by_key(|view| view.is_current()).cloned();
         } else {
             // Discarding an empty list changes nothing, but shows that the node responds.
             let failures = self.call_all_nodes(&spec, &BulkRequest::Discard(Vec::new()), Bytes::new()).await;

@@ -21,21 +21,8 @@
 //! trusts any leader of its cluster.
 
 use crate::node::peer::HostedPeer;
-use crate::protocol::location::Location;
 use crate::raft::{Envelope, Raft};
 use crate::types::{ClusterId, Incarnation, Index, NodeAddr, PeerId, Term};
-
-impl Location {
-    /// Whether two views of a cluster might come from separate forced recoveries. Those have similar terms, so only a
-    /// common member rules it out.
-    pub(in crate::node) fn may_be_other_recovery(&self, other: &Self) -> bool {
-        let is_disjoint = match (&self.incarnations, &other.incarnations) {
-            (Some(own), Some(others)) => own.is_disjoint(others),
-            _ => self.members.is_disjoint(&other.members),
-        };
-        is_disjoint && Raft::is_recovered_between(Term(0), self.term)
-    }
-}
 
 impl HostedPeer {
     pub(in crate::node) fn cluster(&self) -> ClusterId {
