@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use super::plan::Plan;
 use super::workspace::Workspace;
 use crate::component::{Budget, Caller, Fault, StartError};
 use crate::service::calls::written;
@@ -14,7 +15,16 @@ use crate::service::{Completed, Invocation, Returned};
 const NAME_MARK: &[u8] = b"\0zraft:migration\0";
 
 impl Workspace<'_> {
-    pub(super) fn migrate_named(&mut self, name: &str, argument: &Bytes) -> Result<(), StartError> {
+    pub(super) fn migrate_named(&mut self, plan: &Plan<'_>, name: &str, argument: &Bytes) -> Result<(), StartError> {
+        // A row that was written with its new type has already lost the fields, and optional ones would read as empty.
+        let mut trimmed = plan.tables.iter().filter(|it| it.loses_fields()).map(|it| it.table.name.as_str());
+        if let Some(table) = trimmed.find(|table| self.migrated.contains(*table)) {
+            return Err(StartError::Refused(format!(
+                "the migration {name} might miss the dropped fields of the table {table}, which an earlier migration \
+                 has written: first upgrade to a build that has the earlier one and still has those fields"
+            )));
+        }
+
         let argument = [NAME_MARK, name.as_bytes(), &[0], argument].concat().into();
         self.migrate(&argument).map_err(|error| match error {
             StartError::Refused(reason) => StartError::Refused(format!("in the migration {name}: {reason}")),
@@ -82,6 +92,11 @@ impl Workspace<'_> {
             let is_entry = |key: &[u8]| description.is_some_and(|it| it.is_computed_entry(key));
             let keys = writes.keys().filter(|key| key[0] == TIMER || key[0] == DATA && !is_entry(&key[1..]));
             keys.for_each(|key| footprint.add_key(key));
+        }
+        let component = self.component;
+        if let Some(description) = &component.description {
+            let rows = writes.keys().filter(|key| key[0] == DATA).filter_map(|key| description.table_of(&key[1..]));
+            self.migrated.extend(rows.map(|(table, _)| table.name.as_str()));
         }
         self.apply(writes)?;
         Ok((progress, footprint))

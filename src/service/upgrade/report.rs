@@ -49,7 +49,7 @@ impl Plan<'_> {
                 self.changes
                     .push(format!("the migration has no name, so it sees the table {name} only after its conversion"));
             } else if plan.rows == Rows::Converted || plan.loses_fields() {
-                self.changes.push(format!("migrations see the table {name} as it was before this upgrade"));
+                self.changes.push(format!("migrations begin with the table {name} as it was before this upgrade"));
             }
         }
     }

@@ -85,8 +85,10 @@ impl Workspace<'_> {
         &mut self,
         TablePlan { table, rebuilt, .. }: &TablePlan<'_>,
     ) -> Result<(), StartError> {
+        // What a migration writes through the former declaration of a table bypasses its computed indexes.
+        let is_migrated = self.migrated.contains(table.name.as_str());
         for index in &table.computed_indexes {
-            if !rebuilt.contains(&index) && self.agrees_on_sample(table, index)? {
+            if !is_migrated && !rebuilt.contains(&index) && self.agrees_on_sample(table, index)? {
                 continue;
             }
             self.clear_keys(&layout::all(prefix_of(&index.name).into()))?;

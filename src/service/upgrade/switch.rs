@@ -97,7 +97,7 @@ impl Workspace<'_> {
 
         if let Migrations::Named(names) = &plan.migrations {
             self.index_for_migration(plan, &mut needs)?;
-            names.iter().try_for_each(|name| self.migrate_named(name, argument))?;
+            names.iter().try_for_each(|name| self.migrate_named(plan, name, argument))?;
         }
         plan.tables.iter().try_for_each(|table| self.convert(table))?;
         needs.extend(converted);
@@ -110,10 +110,12 @@ impl Workspace<'_> {
         if let Some(reason) = self.complete(&mut needs)? {
             return Err(StartError::Refused(reason));
         }
-        // What a migration writes through the former declaration of a table bypasses its computed indexes.
-        let mut stale =
-            plan.tables.iter().filter(|table| plan.migrations != Migrations::Unnamed || table.loses_fields());
-        stale.try_for_each(|table| self.rebuild_computed(table))
+        for table in &plan.tables {
+            if plan.migrations != Migrations::Unnamed || self.migrated.contains(table.table.name.as_str()) {
+                self.rebuild_computed(table)?;
+            }
+        }
+        Ok(())
     }
 
     /// Drops fields before the migration. Entries of that level must replay as they ran.

@@ -1,5 +1,7 @@
 //! The state during an upgrade. It is a clone, so the old component keeps the original if the upgrade fails.
 
+use std::collections::BTreeSet;
+
 use crate::component::{Fault, Moment, StartError};
 use crate::service::calls::Component;
 use crate::service::overlay::{Overlay, Writes};
@@ -17,13 +19,15 @@ pub(super) struct Workspace<'a> {
     pub(super) max_interim_bytes: u64,
     /// How many pieces of migrations have run. Each draws other random numbers.
     pub(super) pieces: u64,
+    /// The declared tables that those pieces have written.
+    pub(super) migrated: BTreeSet<&'a str>,
     scratch: Option<Box<dyn Scratch>>,
 }
 
 impl<'a> Workspace<'a> {
     pub(super) fn new(component: &'a Component, at: Moment, state: State) -> Self {
         let max_interim_bytes = component.max_state_bytes.max(state.size_bytes()).saturating_mul(2);
-        Self { component, at, state, max_interim_bytes, pieces: 0, scratch: None }
+        Self { component, at, state, max_interim_bytes, pieces: 0, migrated: BTreeSet::new(), scratch: None }
     }
 
     pub(super) fn read(&self) -> Overlay {

@@ -120,6 +120,24 @@ fn a_migration_reads_a_field_before_it_is_dropped_or_converted_away() {
 }
 
 #[test]
+fn a_migration_cannot_erase_a_dropped_field_before_the_next_one_reads_it() {
+    let reason = booked().upgrade(&split(1, &["a", "b"]), &["bookings.charge"]).unwrap_err();
+    assert!(reason.contains("b might miss the dropped fields of the table bookings"), "{reason}");
+}
+
+#[test]
+fn a_computed_index_follows_a_migration_beyond_its_sample() {
+    for names in [&[][..], &["prune"]] {
+        let mut replica = Replica::new(Build::of(&schema(&["name"], 1, &[])));
+        let row = |id: u8| json!({ "table": "bookings", "key": id, "row": { "name": format!("{id:03}") } });
+        assert_eq!(replica.import(&(0..=255).map(row).collect::<Vec<_>>()), DataWritten::Done);
+        let migration: Migration = |store| store.delete(&Bytes::from_static(b"bookings\0\xff"));
+        replica.upgrade(&Build { migration: Some(migration), ..Build::of(&schema(&["name"], 1, names)) }, &[]).unwrap();
+        assert_eq!(replica.computed("names").len(), 255);
+    }
+}
+
+#[test]
 fn the_plan_says_what_a_migration_would_not_see() {
     let mut replica = booked();
     assert!(replica.plan(&split(2, &[]), &[]).changes.concat().contains("only after its conversion"));
