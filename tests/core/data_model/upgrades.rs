@@ -30,7 +30,7 @@ impl Sequence {
     fn take_next_build(&mut self) -> Build {
         let Self { rng, model, next_build, .. } = self;
         let old = model.build;
-        next_build.take().unwrap_or_else(|| {
+        let mut new = next_build.take().unwrap_or_else(|| {
             let converts = rng.random_bool(0.3);
             Build {
                 version: old.version + u8::from(converts),
@@ -45,7 +45,10 @@ impl Sequence {
                 },
                 bug: [Bug::FailingTimers, Bug::EndlessMigration].get(rng.random_range(0..6)).copied(),
             }
-        })
+        });
+        // Only the last migration of an upgrade may write a table that loses a field.
+        new.has_tips |= old.has_tips && old.version == new.version && new.migrations > model.migrated + 1;
+        new
     }
 
     /// Returns the target of an upgrade, with the consent to all that it deletes.
