@@ -262,6 +262,9 @@ impl Column {
             "\\N" | "NULL" if is_optional && !is_quoted => {
                 "\\N and NULL are read as text: for none, leave the cell empty"
             }
+            _ if dialect.is_verbatim && dialect.is_export && unguarded(text) != text => {
+                "a leading apostrophe is kept: if an export has added it, leave out --verbatim"
+            }
             _ if dialect.is_verbatim => return None,
             "" if *is_quoted && is_optional => "\"\" is read as none: if it is the empty string, pass --verbatim",
             _ if !is_quoted && text.starts_with(' ') => {

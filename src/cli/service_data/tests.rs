@@ -166,6 +166,8 @@ fn doubtful_cells_cause_a_warning() {
 
     let exported = write(&[item(("", 1), " 007", Some(""), 0.0)]);
     assert!(read_with(exported.as_bytes(), Format::Csv, &Options::default()).unwrap().1.is_empty());
+    let verbatim = Options { verbatim: true, ..Options::default() };
+    assert!(read_with(exported.as_bytes(), Format::Csv, &verbatim).unwrap().1[0].contains("apostrophe is kept"));
 }
 
 #[test]
