@@ -46,6 +46,8 @@ pub struct Tables {
 pub struct DataWriter {
     admin: ClusterAdmin,
     leader: PeerId,
+    /// See [`ImportBatch::migration`].
+    migration: Option<String>,
 }
 
 impl ClusterAdmin {
@@ -115,7 +117,7 @@ impl ClusterAdmin {
     /// # Errors
     /// See [`read_data`](Self::read_data).
     pub async fn data_writer(&self) -> Result<DataWriter, SessionError> {
-        Ok(DataWriter { admin: self.clone(), leader: self.locate().await?.0 })
+        Ok(DataWriter { admin: self.clone(), leader: self.locate().await?.0, migration: None })
     }
 }
 
@@ -179,6 +181,12 @@ impl DataWriter {
         &self.leader
     }
 
+    /// Has later [imports](Self::import) refused once the service's last named migration differs from that of this
+    /// description. Otherwise the items that arrive after an upgrade would miss its migrations.
+    pub fn expect_migrations(&mut self, description: &Description) {
+        self.migration = Some(description.migrations.last().cloned().unwrap_or_default());
+    }
+
     /// Applies a change of up to [`MAX_DATA_WRITE_BYTES`](crate::protocol::MAX_DATA_WRITE_BYTES). If its outcome is
     /// unknown, it is sent again until `timeout`: an import then writes the same items twice.
     ///
@@ -209,6 +217,7 @@ impl DataWriter {
         timeout: Duration,
     ) -> Result<Imported, MembershipError> {
         let id = RandomState::new().hash_one(());
+        let migration = self.migration.clone();
         let mut rest = items;
         let mut number = 0;
         loop {
@@ -219,7 +228,7 @@ impl DataWriter {
             let part = (is_commit || !is_last).then_some(ImportPart { id, number, is_last });
             let request = |peer: &PeerId, timeout_ms| ExtensionRequest::Import {
                 peer: peer.name().to_owned(),
-                batch: ImportBatch { items: next.to_vec(), last_id, part },
+                batch: ImportBatch { items: next.to_vec(), last_id, part, migration: migration.clone() },
                 timeout_ms,
             };
 

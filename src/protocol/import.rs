@@ -130,6 +130,8 @@ pub struct ImportBatch {
     pub last_id: u64,
     /// Set if the import is too large for one entry.
     pub part: Option<ImportPart>,
+    /// If set, this must be the last named migration of the service. The empty string stands for none.
+    pub migration: Option<String>,
 }
 
 /// The place of a batch in an import of several entries.

@@ -79,6 +79,7 @@ impl Import {
         }
 
         let mut writer = admin.data_writer().await?;
+        writer.expect_migrations(&description);
         let is_current = self.begin(&mut writer, &checked).await?;
         let write = async |items: &[ImportItem]| {
             if is_current {

@@ -228,7 +228,8 @@ fn imports() {
 
     let conditions = [Condition::Always, Condition::Absent, Condition::of(data_items().first())];
     let items = data_items().into_iter().zip(conditions).map(|(item, it)| ImportItem::new(item, it)).collect();
-    let batch = ImportBatch { items, last_id: 5, part: Some(ImportPart { id: 6, number: 7, is_last: true }) };
+    let part = Some(ImportPart { id: 6, number: 7, is_last: true });
+    let batch = ImportBatch { items, last_id: 5, part, migration: Some(name("m")) };
     let causes = [
         SkipCause::Changed,
         SkipCause::Duplicate { index: name("i"), other: text("k") },

@@ -86,6 +86,10 @@ impl Service {
         let Self { component, state, .. } = self;
         let no_description = "only a service with a description takes imports: the host does not know its indexes";
         let description = component.description.as_deref().ok_or_else(|| refused(no_description))?;
+        let last_migration = description.migrations.last().map_or("", String::as_str);
+        if batch.migration.as_deref().is_some_and(|expected| expected != last_migration) {
+            return Err(refused("an upgrade has changed the named migrations during the import"));
+        }
 
         let mut items = match batch.part {
             Some(part) if part.is_last => overlay.take_staged(part)?,

@@ -146,7 +146,7 @@ impl Sequence {
                 }
             }
         }
-        Some((ImportBatch { items, last_id: reader.last_id(), part: None }, lines))
+        Some((ImportBatch { items, last_id: reader.last_id(), part: None, ..ImportBatch::default() }, lines))
     }
 
     /// Sends the first half of a batch ahead. Returns false if the state has no room for it.
@@ -157,7 +157,7 @@ impl Sequence {
         for _ in 0..self.rng.random_range(1..3) {
             let id = self.rng.random();
             let part = Some(ImportPart { id, number: 0, is_last: false });
-            let first = ImportBatch { items: items.clone(), last_id: batch.last_id, part };
+            let first = ImportBatch { items: items.clone(), last_id: batch.last_id, part, ..ImportBatch::default() };
             match imported(self.apply(&Command::Import { by: None, batch: first })) {
                 Imported::Staged => batch.part = Some(ImportPart { id, number: 1, is_last: true }),
                 Imported::Refused { reason, .. } if reason.contains(FULL) => return false,

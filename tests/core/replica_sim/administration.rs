@@ -92,7 +92,7 @@ impl Sim {
         };
         let condition = if self.rng.random_bool(0.3) { Condition::Absent } else { Condition::Always };
         let items = guests::any_items(table, &mut self.rng).into_iter().map(|item| ImportItem::new(item, condition));
-        ImportBatch { items: items.collect(), last_id: self.oracle.last().0 + self.rng.random_range(0..50), part }
+        ImportBatch { items: items.collect(), last_id: self.oracle.last().0 + self.rng.random_range(0..50), part, ..ImportBatch::default() }
     }
 
     /// Takes the next step of an upgrade to a version with a description, as `zraft upgrade` does.

@@ -34,7 +34,7 @@ fn always(replica: &Replica, row: &Json) -> ImportItem {
 fn send(replica: &mut Replica, items: Vec<ImportItem>, part: Option<(u32, bool)>) -> Imported {
     let part = part.map(|(number, is_last)| ImportPart { id: 7, number, is_last });
     let at = replica.next();
-    replica.service.import(at, ImportBatch { items, last_id: 0, part }).unwrap().0
+    replica.service.import(at, ImportBatch { items, part, ..ImportBatch::default() }).unwrap().0
 }
 
 fn save(replica: &Replica) -> Vec<String> {
@@ -48,7 +48,7 @@ fn load(replica: &mut Replica, lines: &[String], dropped: &[String]) -> Result<(
     let mut reader = LineReader::new(replica.build.description.as_ref().unwrap(), dropped);
     let items = lines.iter().filter_map(|line| reader.read(serde_json::from_str(line).unwrap()).transpose());
     let items = items.collect::<Result<_, _>>().map_err(|error| error.to_string())?;
-    match replica.service.import(at, ImportBatch { items, last_id: reader.last_id(), part: None }).unwrap().0 {
+    match replica.service.import(at, ImportBatch { items, last_id: reader.last_id(), ..ImportBatch::default() }).unwrap().0 {
         Imported::Done { skipped_count: 0, .. } => Ok(()),
         other => Err(format!("{other:?}")),
     }
@@ -94,6 +94,14 @@ fn rows_that_have_missed_a_migration_are_refused() {
     assert!(moved(&[], &["a", "b"]).unwrap_err().contains("ran: a, b;"));
     assert!(moved(&["a"], &["a", "b"]).unwrap_err().contains("ran: b;"));
     assert!(moved(&["a"], &[]).unwrap_err().contains("which the service lacks"));
+
+    // The upgrade comes after the file was read.
+    let mut upgraded = with(&["a"]);
+    for (expected, is_refused) in [("", true), ("a", false)] {
+        let batch = ImportBatch { migration: Some(expected.to_owned()), ..ImportBatch::default() };
+        let (imported, _) = upgraded.service.import(upgraded.at, batch).unwrap();
+        assert_eq!(matches!(imported, Imported::Refused { .. }), is_refused);
+    }
 }
 
 #[test]

@@ -68,7 +68,7 @@ impl GuestModel {
     pub fn import_batch(
         &mut self,
         entry: &Entry,
-        ImportBatch { mut items, last_id, part }: ImportBatch,
+        ImportBatch { mut items, last_id, part, .. }: ImportBatch,
         imported: &Imported,
     ) {
         if let Some(part) = part.filter(|_| self.version >= FIRST_DESCRIBED) {
