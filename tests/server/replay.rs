@@ -288,8 +288,10 @@ fn a_failing_timer_is_named_and_is_no_difference() {
         });
         id
     };
-    let (first, second) = (hold(), hold());
+    let first = hold();
+    hold();
     nodes.run_ok(&["archive", "status", "--wait", &peer]);
+    let second = lines(&nodes.run_ok(&["replay", &target, "--function", "hold"]))[1]["index"].to_string();
     let crash = lines(&nodes.run_ok(&["replay", &target, "--function", "events.timer"])).remove(0)["crashes"][0].take();
     assert!(crash["timer"] == format!("hold/{first}") && crash["cause"].as_str().unwrap().contains("oops"), "{crash}");
     nodes.run_ok(&["replay", &target, "--from", &second, "--with", &build]);
