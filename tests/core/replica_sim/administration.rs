@@ -9,7 +9,7 @@ use zraft::protocol::{Condition, DataWrite, DataWritten, ImportBatch, ImportItem
 use zraft::settings::Setting;
 use zraft::types::{Incarnation, Index};
 
-use super::backend::version_of;
+use super::backend::{HandOver, hand_over, version_of};
 use super::clients::ClientRequest;
 use super::seats::{self, guests};
 use super::{HEALED_STEPS, Sim};
@@ -39,6 +39,13 @@ impl Sim {
 
     pub(super) fn run_administrator(&mut self) {
         let Some(leader) = self.leaders().into_iter().choose(&mut self.rng) else { return };
+        if self.administrator.preparing.is_some() && self.rng.random_bool(0.3) {
+            return self.continue_upgrade(leader);
+        }
+        if self.is_quiet() {
+            return;
+        }
+
         // Without admin access, a client must be denied.
         let by = self.rng.random_bool(0.05).then(|| "stranger".to_owned());
         match self.rng.random_range(0..200) {
@@ -102,6 +109,9 @@ impl Sim {
                 let is_named = self.oracle.level() >= FeatureLevel::NAMED_MIGRATIONS && self.rng.random_bool(0.2);
                 self.version =
                     self.version.max(if is_named { guests::FIRST_NAMED } else { guests::FIRST_DESCRIBED }) + 1;
+                while hand_over(self.version) != HandOver::Taken && self.rng.random_bool(0.8) {
+                    self.version += 1;
+                }
                 self.administrator.preparing = Some(self.version);
             }
             return;
@@ -114,13 +124,25 @@ impl Sim {
             Some(DataWritten::Preparing { .. }) => match self.rng.random_range(0..20) {
                 0 => self.administrator.preparing = None,
                 1..4 => self.crash(leader),
-                4..8 => self.transfer(),
+                4..14 => self.transfer(),
                 _ => self.prepare(leader, version),
             },
             Some(DataWritten::Refused { .. }) if version < self.version => self.administrator.preparing = None,
-            _ if self.waiting.values().any(|it| matches!(it.request, ClientRequest::Administer { .. })) => {}
+            // It waits for the lease of another preparation.
+            refused @ Some(DataWritten::Refused { .. }) if self.rng.random_bool(0.9) => {
+                self.administrator.progress = refused
+            }
+            _ if self.awaits_piece(leader) => {}
             _ => self.prepare(leader, version),
         }
+    }
+
+    fn awaits_piece(&self, leader: Incarnation) -> bool {
+        self.waiting.values().any(|waiting| {
+            let ClientRequest::Administer { position } = waiting.request else { return false };
+            waiting.node == leader
+                && matches!(self.administrator.sent[position], Command::WriteData { write: DataWrite::Prepare(_), .. })
+        })
     }
 
     fn prepare(&mut self, leader: Incarnation, version: u64) {

@@ -59,7 +59,7 @@ const TOKEN_CLIENT: usize = 2;
 
 impl Sim {
     pub(super) fn run_client(&mut self, client: usize) {
-        if !self.rng.random_bool(0.15) {
+        if !self.rng.random_bool(self.request_rate) {
             return;
         }
         let outstanding = self.waiting.values().filter(|waiting| waiting.client == client).count();
@@ -90,6 +90,7 @@ impl Sim {
     pub(super) fn ask(&mut self, client: usize, node: Incarnation, request: ClientRequest) -> (Ticket, u64) {
         let timeout_steps = match self.is_healed {
             true => HEALED_STEPS,
+            false if matches!(request, ClientRequest::Administer { .. }) => self.rng.random_range(1..200),
             false if self.rng.random_bool(0.3) => self.rng.random_range(1..300),
             false => self.rng.random_range(1..60),
         };

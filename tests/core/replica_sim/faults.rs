@@ -72,9 +72,7 @@ impl Sim {
         if self.rng.random_bool(0.002) {
             self.interrupt_archive();
         }
-        if !self.is_quiet() {
-            self.run_administrator();
-        }
+        self.run_administrator();
         self.roll_back_files();
     }
 

@@ -74,8 +74,6 @@ const SEEDS_FOR_ALL: u64 = 300;
 const SEEDS_PER_EVENT: u64 = 50;
 /// One in this many seeds runs a service.
 const SERVICE_EVERY: u64 = 4;
-/// One in this many seeds runs a service that has a description before the faults begin.
-const DESCRIBED_EVERY: u64 = 2 * SERVICE_EVERY;
 /// One in this many seeds is checked for linearizability.
 const CHECKED_EVERY: u64 = 4;
 /// The number of seeds between progress reports.
@@ -112,6 +110,8 @@ struct Sim {
     loss: f64,
     /// Scales the probability of faults.
     fault_rate: f64,
+    /// The probability that a client without a session sends requests in a step.
+    request_rate: f64,
     /// The probability that a node handles a message or frame immediately instead of in its next turn.
     settle_probability: f64,
     /// The node to which each client sends its requests.
@@ -149,7 +149,7 @@ impl Sim {
     fn new(seed: u64) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let count = if rng.random() { 3 } else { 5 };
-        let runs_service = seed % SERVICE_EVERY == SERVICE_EVERY - 1;
+        let runs_service = seed % SERVICE_EVERY == SERVICE_EVERY - 1 || is_administered(seed);
         let plan = Plan { runs_service, ..plan(&mut rng) };
         Self::with(seed, rng, count, plan)
     }
@@ -158,6 +158,7 @@ impl Sim {
         let mut sim = Self {
             loss: if rng.random() { 0.0 } else { rng.random_range(0.0..0.2) },
             settle_probability: 0.3,
+            request_rate: if is_administered(seed) { 0.02 } else { 0.15 },
             fault_rate: if rng.random() { 1.0 } else { 0.15 },
             oracle: Oracle::new(&plan),
             promises: SessionPromises::new(plan.genesis.settings),
@@ -183,7 +184,8 @@ impl Sim {
             streams: BTreeMap::new(),
             last_stream_id: 0,
             counts: BTreeMap::new(),
-            last_process_id: seed << 20,
+            // Every eighth process of a service runs an old version. Some clusters begin with one.
+            last_process_id: (seed << 20) + if seed % 32 == 3 { 7 } else { 0 },
             is_healed: false,
             diverged: None,
             recovering_until: 0,
@@ -289,6 +291,12 @@ impl Sim {
     }
 }
 
+/// Returns whether a seed is one of the further ones that run a service, for the administrator's sake: it has a
+/// description before the faults begin, and its clients leave room in the log.
+fn is_administered(seed: u64) -> bool {
+    seed % (2 * SERVICE_EVERY) == 5
+}
+
 fn plan(rng: &mut ChaCha8Rng) -> Plan {
     let values = ConfigValues {
         election_ticks: 10,
@@ -318,7 +326,7 @@ fn plan(rng: &mut ChaCha8Rng) -> Plan {
 
 fn run(seed: u64, steps: u64) -> Sim {
     let mut sim = Sim::new(seed);
-    if seed % DESCRIBED_EVERY == DESCRIBED_EVERY - 1 {
+    if is_administered(seed) {
         sim.describe_service();
     }
     (0..steps).for_each(|_| sim.step(true));

@@ -16,7 +16,7 @@ pub const TABLES: [&str; 2] = ["guests", "staff"];
 /// The number of keys in each table.
 const KEYS: u8 = 6;
 /// The number of different badges. It is small, so that unique indexes see duplicates.
-const BADGES: u8 = 24;
+const BADGES: u8 = 12;
 /// The size of a row up to its photo.
 const HEAD_BYTES: usize = 17;
 
@@ -96,7 +96,7 @@ pub fn registration(number: u64) -> (Place, Option<u8>) {
 
 /// Returns whether that row has a photo. Few do, since they make snapshots slow.
 pub fn has_photo(number: u64) -> bool {
-    registration(number).0 == (0, 1) && number.is_multiple_of(3)
+    registration(number).0 == (0, 1)
 }
 
 /// Returns a few rows with different keys. Occasionally one is not of its table's type.

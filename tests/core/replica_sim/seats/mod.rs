@@ -82,7 +82,7 @@ pub fn command(number: u64, is_ephemeral: bool) -> Bytes {
     if is_ephemeral {
         return call("present", &[event, tag]);
     }
-    if number % 7 < 2 {
+    if number % 7 < 2 && !is_mass_expiry(number) {
         return call("register", &[event, tag]);
     }
     match number / EVENTS % 8 {
