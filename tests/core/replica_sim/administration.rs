@@ -99,7 +99,14 @@ impl Sim {
         };
         let condition = if self.rng.random_bool(0.3) { Condition::Absent } else { Condition::Always };
         let items = guests::any_items(table, &mut self.rng).into_iter().map(|item| ImportItem::new(item, condition));
-        ImportBatch { items: items.collect(), last_id: self.oracle.last().0 + self.rng.random_range(0..50), part, ..ImportBatch::default() }
+        // The client can have read the description before the latest upgrade.
+        let version = version_of(self.oracle.component()).saturating_sub(self.rng.random_bool(0.1).into());
+        ImportBatch {
+            items: items.collect(),
+            last_id: self.oracle.last().0 + self.rng.random_range(0..50),
+            part,
+            migration: Some(guests::last_migration(version)),
+        }
     }
 
     /// Takes the next step of an upgrade to a version with a description, as `zraft upgrade` does.

@@ -68,9 +68,14 @@ impl GuestModel {
     pub fn import_batch(
         &mut self,
         entry: &Entry,
-        ImportBatch { mut items, last_id, part, .. }: ImportBatch,
+        ImportBatch { mut items, last_id, part, migration }: ImportBatch,
         imported: &Imported,
     ) {
+        if migration.is_some_and(|name| name != guests::last_migration(self.version)) {
+            self.staged.take_if(|_| part.is_some());
+            self.events.push("import: overtaken by a migration");
+            return assert!(matches!(imported, Imported::Refused { .. }), "rows miss a migration: {imported:?}");
+        }
         if let Some(part) = part.filter(|_| self.version >= FIRST_DESCRIBED) {
             if !part.is_last {
                 self.staged = Some((entry.term, items));

@@ -75,6 +75,11 @@ pub fn receipt(id: u64, seed: Option<Seed>, team: u8) -> u64 {
     id << 16 | u64::from(seed.map_or(0, |seed| seed.expose()[0])) << 8 | u64::from(team)
 }
 
+/// Returns the name of a version's last migration, or the empty string.
+pub fn last_migration(version: u64) -> String {
+    if version > FIRST_NAMED { (version - 1).to_string() } else { String::new() }
+}
+
 pub fn index_name(table: usize) -> String {
     format!("{}.index", TABLES[table])
 }
