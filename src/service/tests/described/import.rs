@@ -48,7 +48,12 @@ fn load(replica: &mut Replica, lines: &[String], dropped: &[String]) -> Result<(
     let mut reader = LineReader::new(replica.build.description.as_ref().unwrap(), dropped);
     let items = lines.iter().filter_map(|line| reader.read(serde_json::from_str(line).unwrap()).transpose());
     let items = items.collect::<Result<_, _>>().map_err(|error| error.to_string())?;
-    match replica.service.import(at, ImportBatch { items, last_id: reader.last_id(), ..ImportBatch::default() }).unwrap().0 {
+    match replica
+        .service
+        .import(at, ImportBatch { items, last_id: reader.last_id(), ..ImportBatch::default() })
+        .unwrap()
+        .0
+    {
         Imported::Done { skipped_count: 0, .. } => Ok(()),
         other => Err(format!("{other:?}")),
     }
