@@ -88,7 +88,7 @@ fn data_survives_an_upgrade_an_export_and_an_import() {
 
 #[test]
 fn old_exports_and_undos_are_converted_and_keep_newer_writes() {
-    let (mut nodes, target) = start_with_target(1);
+    let (nodes, target) = start_with_target(1);
     nodes.create("shop", &component("catalog"), &[]);
     let peer = nodes.peers("shop")[0].to_string();
     let file = |name: &str| nodes.folder().join(name).to_str().unwrap().to_owned();
