@@ -332,6 +332,13 @@ impl DurableSink for StoreEvents {
     }
 }
 
+/// Looks at the archive targets on a thread of its own, since an unreachable network file system blocks.
+fn warn_of_targets(options: NodeOptions) {
+    let look = move || options.target_warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
+    // Without the thread, archiving reports the problem when it first uses the target.
+    let _ = std::thread::Builder::new().name("archive-targets".to_owned()).spawn(look);
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -343,11 +350,4 @@ mod tests {
             assert_eq!(map_in_parallel(items.clone(), |item| item), items);
         }
     }
-}
-
-/// Looks at the archive targets on a thread of its own, since an unreachable network file system blocks.
-fn warn_of_targets(options: NodeOptions) {
-    let look = move || options.target_warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
-    // Without the thread, archiving reports the problem when it first uses the target.
-    let _ = std::thread::Builder::new().name("archive-targets".to_owned()).spawn(look);
 }
