@@ -30,6 +30,7 @@ const MAX_GROWTH: usize = 8;
 /// What a line says besides its item.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct Marks {
     /// The version of the row.
     #[serde(skip_serializing_if = "Option::is_none")]
