@@ -1,12 +1,15 @@
 """Decides which differences between two listings are breaks.
 
 A listing is a set of facts, one on each line, as `ITEM: FACT`. Released facts must stay, and new ones are free, with
-two exceptions:
+three exceptions:
 
 - `requires NAME` is a demand on users. A released item can drop one, but cannot gain one.
 - `exhaustive ...` says that a Rust type cannot grow, so a new type must not have it.
+- A macro's pattern can gain optional clauses that begin with a new keyword.
 """
 
+import re
+from itertools import accumulate
 from typing import NamedTuple
 
 
@@ -60,6 +63,8 @@ def find_breaks(released: set[Fact], current: set[Fact]) -> list[Break]:
         lost = [fact for fact in differences if fact.item == item and fact in released]
         lost = [fact for fact in lost if not fact.text.startswith("requires ")]
         gained = [fact for fact in differences if fact.item == item and fact in current]
+        if item.endswith("!"):
+            lost = [old for old in lost if not any(_extends(new.text, old.text) for new in gained)]
 
         if item not in current_items:
             breaks.append(Break(item, REMOVED, lost, []))
@@ -73,6 +78,17 @@ def find_breaks(released: set[Fact], current: set[Fact]) -> list[Break]:
         elif _starting("requires ", gained):
             breaks.append(Break(item, REQUIRES_MORE, [], gained))
     return breaks
+
+
+def _extends(pattern: str, released: str) -> bool:
+    """Returns whether a macro's pattern differs from the released one only by new `$(keyword ...)?` clauses."""
+    for clause in reversed(list(re.finditer(r" \$\((\w+)", pattern))):
+        rest = pattern[clause.end() :]
+        depths = list(accumulate((character == "(") - (character == ")") for character in rest))
+        after = rest[depths.index(-1) + 1 :]
+        if after.startswith("?") and clause[1] not in re.findall(r"\w+", released):
+            pattern = pattern[: clause.start()] + after[1:]
+    return pattern == released
 
 
 def _starting(prefix: str, facts: list[Fact]) -> list[Fact]:
