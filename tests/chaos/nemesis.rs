@@ -14,7 +14,7 @@ use crate::world::World;
 /// The interval between checks of the nodes.
 const WATCH: Duration = Duration::from_millis(100);
 /// A run can be extended to this multiple of its planned length so that every kind of fault has an effect.
-const MAX_TIMES_LONGER: u32 = 3;
+const MAX_TIMES_LONGER: u32 = 5;
 
 /// Injects the faults of a run.
 pub struct Nemesis {
