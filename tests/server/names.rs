@@ -49,3 +49,24 @@ fn a_cluster_that_has_moved_keeps_its_name_on_its_former_node() {
     nodes.run_ok(&["delete", &nodes.list("t", &[1]), "--yes"]);
     nodes.create_kv_on("t", &[0], &[]);
 }
+
+#[test]
+fn the_admin_of_one_cluster_gets_no_name_that_a_silent_node_might_have() {
+    let mut nodes = Nodes::prepare(4);
+    let seeds = format!("seed_nodes = '{}'", nodes.address(3));
+    (0..4).for_each(|number| nodes.start_node_with(number, &seeds));
+    nodes.create_kv_on("t", &[0], &["--grant", "alice=admin"]);
+    nodes.create_kv_on("u", &[0, 1, 3], &["--grant", "alice=admin"]);
+    nodes.create_kv_on("t", &[3], &[]);
+    nodes.kill(3);
+    let change = |name, from: &[usize], to: &[usize]| {
+        let from = nodes.list(name, from);
+        nodes.zraft(&["members", &from, "--as", "alice", "--from", &from, "--set", &nodes.list(name, to)])
+    };
+
+    let replaced = change("u", &[0, 1, 3], &[0, 1, 2]);
+    assert!(replaced.status.success(), "{replaced:?}");
+
+    let refusal = String::from_utf8(change("t", &[0], &[0, 2]).stderr).unwrap();
+    assert!(refusal.contains(&format!("{} does not answer", nodes.address(3))), "{refusal}");
+}

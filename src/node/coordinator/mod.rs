@@ -17,6 +17,7 @@ pub(super) mod restore;
 mod survey;
 pub(super) mod upgrade;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -73,6 +74,8 @@ pub(in crate::node) struct Coordinator {
     pub(in crate::node) min_free_bytes: u64,
     /// The highest level that this node's peers support.
     feature_level: FeatureLevel,
+    /// The other nodes that the configuration names.
+    seeds: Arc<BTreeSet<NodeAddr>>,
 }
 
 impl Coordinator {
@@ -100,7 +103,12 @@ impl Coordinator {
             snapshots,
             min_free_bytes,
             feature_level,
+            seeds: Arc::default(),
         }
+    }
+
+    pub(in crate::node) fn with_seeds(self, seeds: BTreeSet<NodeAddr>) -> Self {
+        Self { seeds: Arc::new(seeds), ..self }
     }
 
     /// Executes this node's part of an operation that this or another node coordinates.

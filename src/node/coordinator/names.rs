@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use crate::client::survey::Reach;
 use crate::node::coordinator::Coordinator;
 use crate::node::messages::plan::MembershipPlan;
-use crate::node::messages::wire::ClusterSpec;
+use crate::node::messages::wire::{ClusterSpec, shorten_reason};
 use crate::node::network::NodeCallError;
 use crate::protocol::location::{Location, Presence, Survey};
-use crate::protocol::{PeerFailure, RequestError};
-use crate::types::PeerId;
+use crate::protocol::{ChangeRefusal, PeerFailure, RequestError};
+use crate::types::{NodeAddr, PeerId};
 
 impl Coordinator {
     /// Checks a change by a client that administers only this cluster: its new peers must have a name that this cluster
@@ -33,14 +33,23 @@ impl Coordinator {
         }
 
         let survey = Survey { names: added.iter().map(|peer| peer.name().to_owned()).collect(), ..Survey::default() };
-        let nodes = added.iter().map(|peer| peer.node().clone()).collect();
+        let nodes = added.iter().map(|peer| peer.node()).chain(self.seeds.iter()).cloned().collect();
         let findings = self.survey(survey, nodes, Reach::AllNodes).await?;
         for other in findings.peers().filter(|view| view.cluster != plan.genesis.cluster) {
             if let Some(peer) = added.iter().find(|peer| peer.name() == other.peer.name()) {
                 return Err(refused(peer, format!("{} belongs to another cluster of that name", other.peer)));
             }
         }
-        Ok(())
+
+        // A silent node might have such a cluster, unless this one holds the name there. So a lost peer can be replaced.
+        let is_voter = |peer: PeerId| plan.voters.values().any(|voter| *voter == peer);
+        let holds_names = |node: &NodeAddr| added.iter().all(|peer| is_voter(peer.on(node.clone())));
+        let Some((node, error)) = findings.failed.iter().find(|(node, _)| !holds_names(node)) else { return Ok(()) };
+        if let Some(peer) = added.iter().find(|peer| peer.node() == node) {
+            let failure = PeerFailure { peer: PeerId::clone(peer), reason: shorten_reason(&error.to_string()) };
+            return Err(RequestError::NotChanged(ChangeRefusal::NotJoined { failures: vec![failure] }));
+        }
+        Err(refused(added[0], format!("{node} does not answer, and might have another cluster of that name")))
     }
 
     /// Checks that no new peer on this node takes the name of a former or lost one whose cluster still runs under that

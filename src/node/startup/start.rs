@@ -149,7 +149,8 @@ fn start_parts(
         store.snapshots(),
         tuning.min_free_bytes,
         tuning.feature_level,
-    );
+    )
+    .with_seeds(discovery.seeds.clone());
     let parts = Parts {
         node,
         raft: raft_config(tuning.quiesce),
