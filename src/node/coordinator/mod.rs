@@ -209,10 +209,14 @@ impl Coordinator {
     /// a component that embeds a language runtime, so it runs on its own thread and leaves the workers to running
     /// clusters.
     async fn prepare_backend(&self, genesis: Genesis, component: Bytes) -> Result<(), String> {
-        let _slot = self.prepare_slot.acquire().await.expect("the semaphore is never closed");
+        let slot = Arc::clone(&self.prepare_slot).acquire_owned().await.expect("the semaphore is never closed");
         let (done, result) = oneshot::channel();
         let registry = Arc::clone(&self.registry);
-        let prepare = move || drop(done.send(registry.prepare(&genesis, &component).map(drop)));
+        let prepare = move || {
+            // The thread outlives a request that times out. A retry must wait for its result, and not compile again.
+            let _slot = slot;
+            let _ = done.send(registry.prepare(&genesis, &component).map(drop));
+        };
         let thread = std::thread::Builder::new().name("zraft-prepare".to_owned());
         let spawned = thread.stack_size(wasm::GUEST_THREAD_STACK_BYTES).spawn(prepare);
         spawned.map_err(|error| format!("this node cannot start a thread to prepare the component: {error}"))?;

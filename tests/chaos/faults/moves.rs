@@ -1,5 +1,6 @@
 //! Moves all clusters to nodes that their clients were never given, and checks that the clients follow.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
@@ -23,7 +24,6 @@ impl FaultContext<'_> {
         let nodes = &world.nodes;
         let homes = self.memberships().await?;
         let reserves = vec![nodes.reserves().collect(); homes.len()];
-        nodes.reserves().for_each(|node| nodes.provide_compiled(node));
 
         self.relocate(&homes, &reserves).await?;
         world.http_nodes.send_replace(nodes.addresses(nodes.reserves()));
@@ -43,7 +43,6 @@ impl FaultContext<'_> {
         old.iter().try_for_each(|node| nodes.start(*node))?;
         for node in &old {
             world.admin.until_answers(*node).await?;
-            nodes.provide_compiled(*node);
         }
         self.relocate(&reserves, &homes).await?;
         world.http_nodes.send_replace(nodes.addresses(0..nodes.count()));
@@ -75,7 +74,20 @@ impl FaultContext<'_> {
                 Ok(())
             }
         });
-        try_join_all(moves).await.map(drop)
+
+        // A node deletes all compiled code that it does not use whenever it discards a peer.
+        let targets: BTreeSet<_> = to.iter().flatten().collect();
+        let provide_compiled = async {
+            loop {
+                targets.iter().for_each(|node| world.nodes.provide_compiled(**node));
+                sleep(POLL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            never = provide_compiled => never,
+            moved = try_join_all(moves) => moved.map(drop),
+        }
     }
 
     /// Waits for the duration of the fault, and until each client has completed a new operation.
