@@ -196,7 +196,9 @@ async fn set_members(client: &Client, lost: &Lost, new: &PeerId, left: Duration)
         if is_stuck_replacement(client, &membership, lost, new).await {
             admin.set_new_conf(&membership.peers, &membership.peers, timeout).await?;
         }
-        return Err(MembershipError::NotChanged(ChangeRefusal::InProgress));
+        let is_own = membership.joining.contains(new);
+        let refusal = if is_own { ChangeRefusal::Unfinished } else { ChangeRefusal::InProgress };
+        return Err(MembershipError::NotChanged(refusal));
     }
     let old = membership.peers;
     if *new != lost.peer && old.contains(&lost.peer) && old.contains(new) {

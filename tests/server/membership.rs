@@ -334,7 +334,9 @@ fn replace_withdraws_an_earlier_attempt_whose_new_node_has_died() {
         nodes.kill(1);
     });
 
-    let [old, new] = [0, 2].map(|number| nodes.address(number).as_str());
+    let [old, dead, new] = [0, 1, 2].map(|number| nodes.address(number).as_str());
+    let repeated = nodes.zraft(&["replace", old, "--via", old, "--with", dead, "--timeout-ms", "1"]);
+    assert!(!String::from_utf8_lossy(&repeated.stdout).contains("another change"), "{repeated:?}");
     let replaced = nodes.zraft(&["replace", old, "--via", old, "--with", new, "--timeout-ms", "180000"]);
     assert_eq!(members(&nodes, &peers[2])["peers"], json!([peers[2].to_string()]), "{replaced:?}");
 }
