@@ -1,5 +1,6 @@
 //! `zraft list`: finds the clusters that nodes host.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use crate::cli::runtime::block_on;
 use crate::client::survey::Reach;
 use crate::client::{CallError, Client};
 use crate::protocol::PeerStatus;
-use crate::protocol::location::Survey;
+use crate::protocol::location::{Location, Survey};
 use crate::types::{ClusterId, NodeAddr, PeerId};
 
 /// How long each node may take to name the others.
@@ -74,11 +75,21 @@ impl List {
     }
 }
 
-/// Keeps the peer with the most recent view of each cluster, and sorts them by name.
+/// Keeps the peer with the most recent view of each cluster, and sorts them by name. Forced recoveries of one cluster
+/// share its ID, and each counts as a cluster.
 fn latest_of_each_cluster(mut peers: Vec<PeerStatus>) -> Vec<PeerStatus> {
-    peers.sort_by_key(|peer| (peer.term, peer.leader.is_some(), peer.commit));
-    let latest: BTreeMap<ClusterId, _> = peers.into_iter().map(|peer| (peer.cluster, peer)).collect();
-    let mut clusters: Vec<_> = latest.into_values().collect();
+    peers.sort_by_key(|peer| Reverse((peer.term, peer.leader.is_some(), peer.commit)));
+    let mut latest: BTreeMap<ClusterId, Vec<PeerStatus>> = BTreeMap::new();
+    for peer in peers {
+        let view = Location::from(peer.clone());
+        let is_other = |newer: &PeerStatus| view.is_current() && view.may_be_other_recovery(&newer.clone().into());
+        let recoveries = latest.entry(peer.cluster).or_default();
+        if recoveries.iter().all(is_other) {
+            recoveries.push(peer);
+        }
+    }
+
+    let mut clusters: Vec<_> = latest.into_values().flatten().collect();
     clusters.sort_by_cached_key(|cluster| peer_names(cluster).join(","));
     clusters
 }

@@ -222,7 +222,7 @@ fn a_node_redirects_to_an_address_that_has_changed() {
 }
 
 #[test]
-fn two_recoveries_of_one_cluster_are_deleted_separately() {
+fn two_recoveries_of_one_cluster_are_listed_and_deleted_separately() {
     let mut nodes = Nodes::start(2);
     nodes.create_kv_on("t", &[0, 1], &[]);
     nodes.until_equal("t");
@@ -232,6 +232,10 @@ fn two_recoveries_of_one_cluster_are_deleted_separately() {
         nodes.start_node(number);
     }
     nodes.create_kv_on("link", &[0, 1], &[]);
+    until("both are listed", || {
+        let listed = nodes.zraft(&["list", nodes.address(0).as_str()]);
+        String::from_utf8_lossy(&listed.stderr).contains("2 different clusters are named 't'")
+    });
 
     let refusal = nodes.run_err(1, &["delete", &nodes.list("t", &[0, 1]), "--yes", "--force"]);
     assert!(refusal.contains("belong to different clusters"), "{refusal}");
