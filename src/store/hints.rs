@@ -26,12 +26,21 @@ impl HintFile {
     /// Reads the file, if there is one, and removes what an interrupted write has left.
     pub(crate) fn recover<T: DeserializeOwned>(&self) -> Result<Option<T>, StoreError> {
         files::remove_files(&SystemDisk, &self.log_dir, |name| files::is_temporary(name) && name.starts_with(FILE))?;
-        record::read(&SystemDisk, &self.log_dir.join(FILE))
+        self.read()
+    }
+
+    /// Reads the file, if there is one.
+    pub(crate) fn read<T: DeserializeOwned>(&self) -> Result<Option<T>, StoreError> {
+        record::read(&SystemDisk, &self.path())
+    }
+
+    pub(crate) fn path(&self) -> PathBuf {
+        self.log_dir.join(FILE)
     }
 
     /// Replaces the file, atomically and durably.
     pub(crate) fn write(&self, hints: &impl Serialize) -> Result<(), StoreError> {
         let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
-        record::write(&disk, self.log_dir.join(FILE), hints)
+        record::write(&disk, self.path(), hints)
     }
 }

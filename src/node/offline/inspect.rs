@@ -2,10 +2,12 @@
 //! are opaque bytes to the store.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::{Path, PathBuf};
 
+use crate::node::discovery::hints::Hints;
 use crate::node::messages::wire::PeerRecord;
-use crate::store::{CheckedSnapshot, Components, ReadOnlyLog, StoreCheck, StoreError, StoredPeer};
+use crate::store::{CheckedSnapshot, Components, HintFile, ReadOnlyLog, StoreCheck, StoreError, StoredPeer};
 use crate::types::Incarnation;
 
 /// Returns the snapshot directory to use if the settings name none.
@@ -34,6 +36,7 @@ impl NodeCheck {
         check.read_records();
         check.check_components(log_dir);
         check.check_snapshots();
+        check.check_hints(log_dir);
         Ok(check)
     }
 
@@ -71,6 +74,17 @@ impl NodeCheck {
             let reason = format!("it is of cluster {}", header.cluster);
             self.store.add_damage(&path, StoreError::Corrupt { path: path.clone(), reason });
         }
+    }
+
+    fn check_hints(&mut self, log_dir: &Path) {
+        let file = HintFile::in_dir(log_dir);
+        if file.read::<Hints>().is_ok() {
+            return;
+        }
+        // The error itself would advise to restore the directory.
+        let source =
+            io::Error::other("the next start replaces it, and no longer redirects the clients of former peers");
+        self.store.add_damage(&file.path(), StoreError::Io { path: file.path(), action: "read", source });
     }
 }
 
@@ -189,6 +203,18 @@ mod tests {
         let checked = check(&dir);
         assert!(checked.store.damage.is_empty(), "{:?}", checked.store.damage);
         assert_eq!(checked.store.snapshots.len(), 1);
+    }
+
+    #[test]
+    fn damaged_hints_are_reported_as_replaceable() {
+        let dir = files([record(1).encode(), record(2).encode()], 2);
+        let hints = HintFile::in_dir(dir.path());
+        hints.write(&Hints::default()).unwrap();
+        assert!(check(&dir).store.damage.is_empty());
+
+        std::fs::write(hints.path(), "damaged").unwrap();
+        let (path, reason) = only_damage(&dir);
+        assert!(path == hints.path() && reason.contains("the next start replaces it"), "{reason}");
     }
 
     #[test]
