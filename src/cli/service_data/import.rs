@@ -3,8 +3,8 @@
 use std::fs::File;
 use std::io::{self, Read, Seek as _};
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
 
+use chrono::Utc;
 use clap::Args;
 use serde_json::json;
 
@@ -17,6 +17,7 @@ use crate::cli::output::{Failure, Output, complain};
 use crate::cli::progress::{self, Progress};
 use crate::client::{DataWriter, MembershipError};
 use crate::description::{Description, Marks, Table};
+use crate::machine::issued_at_most;
 use crate::protocol::{Condition, DataItem, DataWrite, DataWritten, ImportItem, Imported, Lifetime, RequestError};
 
 #[derive(Debug, Args)]
@@ -248,19 +249,29 @@ pub(super) async fn check(
         // Keeps the connection alive.
         tokio::task::coop::consume_budget().await;
     }
-    let warnings = repetition.into_iter().chain(items.warnings(index)).collect();
-    Ok(Checked { last_id: items.last_id(), warnings, ..checked })
+
+    let last_id = items.last_id();
+    let now_ms = now_ms();
+    let far_ahead = (last_id > issued_at_most(0, now_ms, now_ms)).then(|| {
+        format!(
+            "the last_id {last_id} is far ahead of the clock, and the service continues above it: a cluster that is \
+             restored to a moment before this import issues lower IDs again"
+        )
+    });
+    let warnings = repetition.into_iter().chain(items.warnings(index)).chain(far_ahead).collect();
+    Ok(Checked { last_id, warnings, ..checked })
+}
+
+fn now_ms() -> u64 {
+    Utc::now().timestamp_millis().unsigned_abs()
 }
 
 impl LeftOut {
     /// Returns whether the item's lifetime has ended.
     fn count_if_ended(&mut self, item: &DataItem) -> bool {
-        let has_passed = |time_ms| {
-            SystemTime::now().duration_since(UNIX_EPOCH).is_ok_and(|now| now.as_millis() >= u128::from(time_ms))
-        };
         match item {
             DataItem::Key { lifetime: Some(Lifetime::Session(_)), .. } => self.of_sessions += 1,
-            DataItem::Key { lifetime: Some(Lifetime::Until(time_ms)), .. } if has_passed(*time_ms) => self.expired += 1,
+            DataItem::Key { lifetime: Some(Lifetime::Until(time_ms)), .. } if *time_ms <= now_ms() => self.expired += 1,
             _ => return false,
         }
         true

@@ -213,6 +213,17 @@ fn a_table_is_selected_among_several_and_renamed_if_alone() {
 }
 
 #[test]
+fn a_last_id_that_a_restore_could_not_exceed_causes_a_warning() {
+    let warnings = |last_id: u64| {
+        let mut line = item(("a", 1), "own", None, 0.0);
+        line["last_id"] = json!(last_id);
+        read_with(line.to_string().as_bytes(), Format::Jsonl, &Options::default()).unwrap().1
+    };
+    assert_eq!(warnings(1_000_000), [""; 0]);
+    assert!(matches!(&warnings(1 << 52)[..], [warning] if warning.contains("far ahead of the clock")));
+}
+
+#[test]
 fn a_line_of_too_many_values_is_refused_before_it_is_parsed() {
     let line = format!("[{}0]", r#"{"":0},"#.repeat(400_000));
     assert!(read(line.as_bytes(), Format::Jsonl).unwrap_err().reason.contains("more values"));
