@@ -130,6 +130,22 @@ fn a_member_that_has_missed_a_forced_deletion_is_deleted_without_harm_to_its_suc
 }
 
 #[test]
+fn a_deleted_cluster_stays_deleted_if_its_nodes_crash_at_once() {
+    let mut nodes = Nodes::start(2);
+    nodes.create_kv_on("t", &[0, 1], &[]);
+    let peer = nodes.peers("t").remove(0);
+    runtime().block_on(async {
+        nodes.client().delete(&peer, MAX_WAIT).await.unwrap();
+        (0..2).for_each(|number| nodes.kill(number));
+    });
+
+    for number in 0..2 {
+        nodes.start_node(number);
+        assert!(!has_peer(&nodes, "t", number));
+    }
+}
+
+#[test]
 fn commands_take_a_list_whose_first_peer_is_down() {
     let mut nodes = Nodes::start(3);
     nodes.create("t", "seats", &[]);

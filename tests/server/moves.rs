@@ -61,6 +61,27 @@ fn clients_follow_backends_and_services_through_three_moves_in_every_order() {
     });
 }
 
+#[test]
+fn clients_outlive_a_leader_whose_followers_were_replaced() {
+    let mut nodes = Nodes::start(2 * PEERS - 1);
+    nodes.provide_compiled(KV);
+    runtime().block_on(async {
+        let mut cluster = Cluster::create(&nodes, KV, Order::Last).await;
+        let (old, new) = cluster.peers.split_at(PEERS);
+        let leader = cluster.admin.get_conf(&old[0], MAX_WAIT).await.unwrap().leader;
+        let members = [new, std::slice::from_ref(&leader)].concat();
+        cluster.admin.set_new_conf(&leader, &members, old, MAX_WORK).await.unwrap();
+        sleep(LINGER).await;
+
+        // The leader never leaves, so its node redirects nobody.
+        (0..PEERS).for_each(|number| assert!(nodes.terminate(number)));
+        // The runtime was blocked, and a plain write cannot be retried on a connection that has ended meanwhile.
+        assert_eq!(cluster.counters.read(&cluster.busy_light, "light").await, 0);
+        cluster.check_busy_clients().await;
+        cluster.check_all_clients().await;
+    });
+}
+
 /// A cluster and its clients. Each has its own `Client`, so that it cannot learn the members from another.
 struct Cluster {
     name: String,

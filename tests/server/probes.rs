@@ -1,6 +1,8 @@
 //! The probes tell the truth, over HTTP and in `zraft health`. `rollouts` relies on them.
 
-use crate::harness::{Nodes, runtime, until};
+use std::time::Instant;
+
+use crate::harness::{MAX_WORK, Nodes, runtime, until};
 use crate::http::get;
 
 const READY: [&str; 2] = ["/readyz", "--ready"];
@@ -130,6 +132,30 @@ fn a_node_that_receives_a_snapshot_is_not_ready_and_no_other_may_stop() {
     (0..3).for_each(|number| start(&mut nodes, number, ""));
     (0..3).for_each(|number| until_passes(&nodes, number, READY));
     until_passes(&nodes, 1, MAY_STOP);
+}
+
+#[test]
+fn a_restarted_node_is_ready_only_once_it_has_applied_the_entries_that_it_missed() {
+    let mut nodes = installation("");
+    nodes.create_kv_on("t", &[0, 1, 2], &[]);
+    nodes.terminate(2);
+    runtime().block_on(async {
+        let kv = nodes.kv("t");
+        for number in 0..40 {
+            kv.put("large", vec![number; 1_000_000]).await.unwrap();
+        }
+        let client = nodes.client();
+        let missed = client.status(nodes.address(0)).await.unwrap().peers[0].commit;
+
+        start(&mut nodes, 2, "");
+        let deadline = Instant::now() + MAX_WORK;
+        // Any pause would give the peer time to catch up after a premature answer.
+        while get(nodes.address(2).as_str(), "/readyz").status != 200 {
+            assert!(Instant::now() < deadline, "the node does not become ready");
+        }
+        let peer = client.status(nodes.address(2)).await.unwrap().peers.remove(0);
+        assert!(peer.applied >= missed, "{peer:?}");
+    });
 }
 
 #[test]
