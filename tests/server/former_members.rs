@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use zraft::client::NewCluster;
 use zraft::protocol::{Reply, Request, RequestError};
 
@@ -81,6 +82,38 @@ fn deleting_a_leftover_peer_spares_its_cluster() {
     assert!(has_peer(&nodes, "t", 0) && !has_peer(&nodes, "t", 2));
     nodes.start_node(3);
     assert_eq!(nodes.run_ok(&["kv", "get", &nodes.list("t", &[0, 3]), "key"]), "value");
+}
+
+#[test]
+fn peers_that_are_removed_in_their_sleep_are_deleted_and_delete_nobody() {
+    let nodes = Nodes::start(4);
+    // The first peer leads. The last cluster stays, and keeps the nodes in contact.
+    let clusters = [("follows", [0, 1, 2]), ("leads", [2, 0, 1]), ("untouched", [0, 1, 2]), ("stays", [0, 1, 2])];
+    clusters.iter().for_each(|(name, numbers)| nodes.create_kv_on(name, numbers, &[]));
+    let is_asleep = |name| nodes.status(&nodes.peers(name)[2]).is_some_and(|status| status["asleep"] == true);
+    until("the clusters are quiescent", || clusters.iter().all(|(name, _)| is_asleep(name)));
+
+    let logged_before = [0, 1].map(|number| nodes.log(number).len());
+    nodes.pause(2);
+    let has_lost_link = |number: usize| nodes.log(number)[logged_before[number]..].contains("not connected");
+    until("nothing more is sent to the paused node", || (0..2).all(has_lost_link));
+    for (name, _) in &clusters[..3] {
+        let (old, new) = (nodes.list(name, &[0, 1, 2]), nodes.list(name, &[0, 1, 3]));
+        nodes.run_ok(&["members", &nodes.list(name, &[0, 1]), "--from", &old, "--set", &new]);
+    }
+
+    nodes.resume(2);
+    runtime().block_on(async {
+        let client = nodes.client();
+        let leftovers = ["follows", "leads"].map(|name| nodes.peers(name).remove(2));
+        for deleted in join_all(leftovers.iter().map(|peer| client.delete(peer, MAX_WAIT))).await {
+            assert!(deleted.is_err(), "a former member has deleted its cluster");
+        }
+    });
+    for (name, _) in &clusters[..3] {
+        until("the leftover is gone", || !has_peer(&nodes, name, 2));
+        assert!([0, 1, 3].into_iter().all(|number| has_peer(&nodes, name, number)), "{name}");
+    }
 }
 
 #[test]

@@ -6,6 +6,9 @@
 //!
 //! Any peer can be asked for a forced deletion, so its list of members might be outdated. Its node first asks the others.
 //! If the peer turns out to be a former member, only that one is deleted.
+//!
+//! A peer that was removed while its node was paused still believes that it leads or follows. So a plain deletion also
+//! asks the others before a leader deletes them, and before a follower sends the client to its leader.
 
 use std::time::Duration;
 
@@ -43,6 +46,7 @@ impl Coordinator {
             if !failures.is_empty() {
                 return Err(RequestError::NotDeleted { failures });
             }
+            self.confirm_leader(&own.peer).await?;
         }
 
         self.flush_archive(&own.peer).await;
@@ -63,6 +67,27 @@ impl Coordinator {
         } else {
             Err(RequestError::PartlyDeleted { failures })
         }
+    }
+
+    /// Checks that a peer exists, and that any other peer which it takes for the leader still counts it as a member.
+    pub(in crate::node) async fn confirm_follower(&self, peer: &str) -> Result<(), RequestError> {
+        let own = self.hosted(peer).await?;
+        let Some(leader) = own.leader.as_ref().filter(|leader| **leader != own.peer) else { return Ok(()) };
+        match self.locate(leader).await {
+            Some(view) if view.cluster == own.cluster && view.incarnation().is_some() && view.includes(&own) => Ok(()),
+            _ => Err(RequestError::NotLeader { leader: None }),
+        }
+    }
+
+    /// Checks that no member knows of a later term than this leader does.
+    async fn confirm_leader(&self, leader: &PeerId) -> Result<(), RequestError> {
+        let own = self.hosted(leader.name()).await?;
+        for member in &own.members {
+            if self.locate(member).await.is_some_and(|view| view.cluster == own.cluster && view.term > own.term) {
+                return Err(RequestError::NotLeader { leader: None });
+            }
+        }
+        Ok(())
     }
 
     /// Uploads the last entries, if the peer writes an archive. A broken target must not make a cluster undeletable.

@@ -293,6 +293,7 @@ impl EventLoop {
             Event::Connected { node } => {
                 self.parts.network.node_connected(&node);
                 self.send_time(&node);
+                self.node_reconnected(&node);
             }
             Event::History(event) => self.handle_history_event(event),
             Event::AuthorizeSnapshot { from, cluster, envelope, reply } => {

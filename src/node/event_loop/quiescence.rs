@@ -143,8 +143,19 @@ impl EventLoop {
         }
         if process == SHARES_NOTHING && before != Some(SHARES_NOTHING) {
             // Local leaders expect peers on that node. Their heartbeats will reveal that those peers are gone.
-            let this_node = self.parts.node.clone();
-            self.wake_leaders(|peer| peer.other_nodes(&this_node).any(|other| other == from));
+            self.wake_leaders_of_peers_on(from);
+        }
+    }
+
+    /// Wakes the peers that depend on a node which has opened a new connection. They might have missed anything since
+    /// the previous one, even their own removal, if this node was paused and so could not notice the silence.
+    pub(super) fn node_reconnected(&mut self, node: &NodeAddr) {
+        for incarnation in self.quiescence.quiescent.keys() {
+            let Some(peer) = self.peers.get_mut(incarnation) else { continue };
+            if peer.other_nodes(&self.parts.node).any(|other| other == node) {
+                peer.replica.wake();
+                self.touched.insert(*incarnation);
+            }
         }
     }
 

@@ -114,7 +114,7 @@ impl EventLoop {
 
     /// Wakes the quiescent local leaders of clusters that have a peer on `node`. If that node has lost some or all of
     /// its files, it says so in reply to their heartbeats, and they replace its peers (`replacement`).
-    fn wake_leaders_of_peers_on(&mut self, node: &NodeAddr) {
+    pub(super) fn wake_leaders_of_peers_on(&mut self, node: &NodeAddr) {
         let this_node = self.parts.node.clone();
         self.wake_leaders(|peer| peer.other_nodes(&this_node).any(|other| other == node));
     }

@@ -83,7 +83,9 @@ impl Listener {
                 Ok(Reply::Report(report.to_string()))
             }
             // Before the check of access, which would redirect the client of a former member to the live cluster.
-            Request::Delete { peer, is_forced: false } if let Err(error) = self.coordinator.hosted(&peer).await => {
+            Request::Delete { peer, is_forced: false }
+                if let Err(error) = self.coordinator.confirm_follower(&peer).await =>
+            {
                 Err(error)
             }
             request if let Err(error) = self.authorize(identity, &request).await => Err(error),
