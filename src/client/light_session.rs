@@ -516,7 +516,11 @@ impl LightSession {
                 self.peers().lost_leader();
                 Ok(RetryDecision::Later)
             }
-            RequestError::Overloaded | RequestError::NotApplied => Ok(RetryDecision::Later),
+            RequestError::Overloaded => {
+                self.peers().overloaded(peer);
+                Ok(RetryDecision::Later)
+            }
+            RequestError::NotApplied => Ok(RetryDecision::Later),
             RequestError::NoLeader | RequestError::Stopping => {
                 self.peers().failed(peer);
                 Ok(RetryDecision::Later)

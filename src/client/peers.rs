@@ -170,6 +170,11 @@ impl PeerSelector {
         self.attempt_failed((peer, Instant::now()), false);
     }
 
+    /// Records that a peer is too busy, or too far behind, to answer. Only the leader is still preferred.
+    pub(super) fn overloaded(&mut self, peer: &PeerId) {
+        self.last_responder.take_if(|last_responder| last_responder == peer);
+    }
+
     /// Records a failed attempt at a peer. The failure counts from when the attempt began, because a long attempt says
     /// nothing about a peer that has answered since or might have recovered. `is_lost` is set if the peer's node might
     /// be down.
@@ -249,6 +254,16 @@ mod tests {
     #[test]
     fn without_a_leader_peers_take_turns() {
         assert_eq!(chosen(&mut peers(Duration::MAX), 5), "abcab");
+    }
+
+    #[test]
+    fn an_overloaded_peer_is_asked_again_only_if_it_leads() {
+        for (is_leader, expected) in [(false, "ab"), (true, "cc")] {
+            let mut peers = peers(Duration::MAX);
+            peers.succeeded(&peer("c"), is_leader);
+            peers.overloaded(&peer("c"));
+            assert_eq!(chosen(&mut peers, 2), expected);
+        }
     }
 
     #[test]

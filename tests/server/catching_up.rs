@@ -3,9 +3,12 @@
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use zraft::client::{Kv, KvQuery, LightSession};
+use zraft::codec;
+use zraft::protocol::{NodeStatus, Reply, Request, RequestError};
 use zraft::types::PeerId;
 
-use crate::harness::{Nodes, bulky, runtime, until, until_some};
+use crate::harness::{MAX_WAIT, MAX_WORK, Nodes, bulky, runtime, until, until_some};
 use crate::load::Load;
 
 const NAME: &str = "bulky";
@@ -163,4 +166,39 @@ fn a_follower_catches_up_while_writes_go_on() {
     let received = nodes.log(LAGGING).matches("a snapshot was received").count();
     assert!((1..=2).contains(&received), "{received} snapshots were received");
     nodes.until_equal("kv");
+}
+
+#[test]
+fn a_joining_peer_sends_its_clients_to_the_leader() {
+    let mut nodes = Nodes::prepare(2);
+    (0..2).for_each(|number| nodes.start_node_with(number, "snapshot_bytes_per_second = '64KiB'"));
+    nodes.create_kv_on("t", &[0], &["--max-log-count", "10", "--kept-log-count", "1", "--min-log-percent", "1"]);
+    let peers = nodes.peers("t");
+    runtime().block_on(async {
+        let client = nodes.client();
+        let kv = Kv::new(LightSession::new(client.clone(), peers[..1].to_vec()));
+        for number in 0..40 {
+            kv.put(number.to_string(), vec![number; 300_000]).await.unwrap();
+        }
+        until("the log is compacted", || nodes.status(&peers[0]).is_some_and(|it| it["first"].as_u64() > Some(25)));
+
+        let at_joining_peer = async {
+            let is_receiving = |status: NodeStatus| status.peers.iter().any(|peer| peer.receiving.is_some());
+            while !client.status(peers[1].node()).await.is_ok_and(is_receiving) {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+            let redirect = Reply::Failed(RequestError::NotLeader { leader: Some(peers[0].clone()) });
+            let request = codec::encode(&KvQuery::Get { key: "key".into() }).into();
+            let query = Request::Query { peer: "t".to_owned(), request, timeout_ms: 10_000 };
+            for request in [query, Request::Interface { peer: "t".to_owned() }] {
+                assert_eq!(client.call(peers[1].node(), &request, MAX_WAIT).await.unwrap(), redirect);
+            }
+
+            assert_eq!(nodes.run_ok(&["kv", "get", &peers[1].to_string(), "key"]), "value");
+        };
+        tokio::select! {
+            changed = client.set_new_conf(&peers[0], &peers, &peers[..1], MAX_WORK) => panic!("{changed:?}"),
+            () = at_joining_peer => {}
+        }
+    });
 }

@@ -14,12 +14,14 @@ impl EventLoop {
         let is_empty = applied == Index::ZERO && peer.applies_entries();
         let is_replaying = is_empty || peer.is_replaying(self.startup_progress.is_waiting(incarnation));
         let level = peer.replica.feature_level();
+        // The log of a joining peer does not show the upgrades that it will get.
+        let component = peer.check_has_joined().is_ok().then_some(component);
         let version = (component, access.set_at, level, is_replaying);
         if self.admission_versions.get(&incarnation) != Some(&version) && self.by_name.get(name) == Some(&incarnation) {
             self.admission_versions.insert(incarnation, version);
             let will_upgrade = is_replaying && peer.replica.raft().upgrades().iter().any(|(index, _)| *index > applied);
             let admits_anonymous = Some(access.list.of(ANONYMOUS).is_some()).filter(|admits| *admits || !is_replaying);
-            self.admissions.publish(name, (!will_upgrade).then_some(component), admits_anonymous, level);
+            self.admissions.publish(name, component.filter(|_| !will_upgrade), admits_anonymous, level);
         }
     }
 

@@ -120,6 +120,13 @@ impl EventLoop {
     /// Returns the component that a peer's machine runs, if the peer's local access list lets the client read.
     pub(super) fn component_of(&mut self, name: &str, client: Option<&str>) -> Result<Digest, RequestError> {
         let (_, peer) = self.peer_named(name)?;
+        peer.check_has_joined()?;
+        // A follower that has yet to catch up might still run a component from before an upgrade.
+        if !peer.has_caught_up
+            && let Some(leader) = peer.replica.leader().filter(|it| *it != peer.record.peer)
+        {
+            return Err(RequestError::NotLeader { leader: Some(leader) });
+        }
         let list = &peer.replica.access().list;
         client.map_or(Ok(()), |client| list.check_client(client, Access::Read)).map_err(RequestError::AccessDenied)?;
         Ok(peer.component())
@@ -145,6 +152,12 @@ impl EventLoop {
         let peer = self.peers.get_mut(&incarnation).expect("the peer is hosted");
         if let Some(reason) = peer.stopped.clone() {
             refuse(&self.parts.latencies, request, reply, RequestError::PeerStopped { reason });
+            return None;
+        }
+        if let RequestKind::Query | RequestKind::Live = request
+            && let Err(error) = peer.check_has_joined()
+        {
+            refuse(&self.parts.latencies, request, reply, error);
             return None;
         }
         if self.waiting_clients.len() >= MAX_WAITING_CLIENTS {

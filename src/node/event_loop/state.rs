@@ -86,7 +86,7 @@ pub(in crate::node) struct EventLoop {
     pub(super) admissions: Admissions,
     /// What each peer's admission was derived from: its component, the entry that set its access list, its level, and
     /// whether it was replaying its log.
-    pub(super) admission_versions: BTreeMap<Incarnation, (Digest, Index, FeatureLevel, bool)>,
+    pub(super) admission_versions: BTreeMap<Incarnation, (Option<Digest>, Index, FeatureLevel, bool)>,
     /// Names and components of peers that are prepared but not yet started.
     pub(super) reservations: Reservations,
     /// Peers that are being created.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::node::peer::HostedPeer;
 use crate::node::timing::LEADERLESS_TICKS;
+use crate::protocol::RequestError;
 use crate::protocol::location::{Location, Presence};
 use crate::raft::Configuration;
 use crate::types::{Incarnation, Index};
@@ -63,6 +64,19 @@ impl HostedPeer {
         let configuration = raft.configuration();
         let is_committed = raft.committed().index >= raft.configuration_index();
         configuration.is_voter(raft.id()) && !configuration.is_joint() && is_committed
+    }
+
+    /// Sends the clients of a peer that has not joined yet to its leader. They know it as a member, but it might need
+    /// minutes to receive the state.
+    pub(in crate::node) fn check_has_joined(&self) -> Result<(), RequestError> {
+        let raft = self.replica.raft();
+        if self.has_caught_up || raft.configuration().is_voter(raft.id()) {
+            return Ok(());
+        }
+
+        // Its log might not have the leader's address yet.
+        let introduced = || self.record.introduction.as_ref()?.peers.get(&raft.leader()?).cloned();
+        Err(RequestError::NotLeader { leader: self.replica.leader().or_else(introduced) })
     }
 
     fn is_current(&self) -> bool {
