@@ -144,7 +144,7 @@ impl Acceptor {
         let keys = self.keyring.keys();
         let mut config = config(&keys, Arc::clone(seen)).map_err(|error| broken(error.to_string()))?;
         config.transport_config(Arc::new(tuning::accepting(remote)));
-        let connecting = incoming.accept_with(Arc::new(config)).map_err(|error| explain(error, seen))?;
+        let connecting = incoming.accept_with(Arc::new(config)).map_err(|error| explain_first_packet(error, seen))?;
         let quic = Arc::new(connecting.await.map_err(|error| explain(error, seen))?);
         let Some(identity) = proven_role(seen) else {
             return Err(broken("the handshake ended without a certificate".to_owned()));
@@ -224,6 +224,20 @@ async fn welcome(quic: &quinn::Connection) -> Result<(), String> {
     let mut stream = quic.open_uni().await.map_err(|error| ConnectionLost::from(error).to_string())?;
     stream.write_all(&[WELCOME]).await.map_err(|error| error.to_string())?;
     stream.finish().map_err(|error| error.to_string())
+}
+
+/// A late packet of a connection that this node has forgotten looks like the first of a new one, but cannot be
+/// decrypted. A busy node sends many of those, and nothing was refused.
+fn explain_first_packet(error: quinn::ConnectionError, seen: &CertificateCell) -> Failure {
+    match &error {
+        quinn::ConnectionError::TransportError(cause)
+            if cause.code == quinn::TransportErrorCode::PROTOCOL_VIOLATION =>
+        {
+            Failure::Abandoned(error.to_string())
+        }
+        quinn::ConnectionError::TimedOut => Failure::Abandoned(error.to_string()),
+        _ => explain(error, seen),
+    }
 }
 
 fn explain(error: quinn::ConnectionError, seen: &CertificateCell) -> Failure {

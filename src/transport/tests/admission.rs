@@ -28,6 +28,22 @@ async fn both_sides_know_each_other() {
 }
 
 #[tokio::test]
+async fn a_packet_of_a_forgotten_connection_is_no_refusal() {
+    let (log, ca) = (Log::capture_up_to(tracing::Level::DEBUG), authority());
+    let (server, addr) = node(&ca);
+    let socket = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+    // Only one in four passes the check of its header, by chance.
+    for id in 0..32 {
+        // An Initial packet of version 1, with a destination ID, neither a source ID nor a token, and 1,200 more bytes.
+        let packet = [&[0xc0, 0, 0, 0, 1, 8][..], &[id; 8], &[0, 0, 0x44, 0xb0], &[id; 1200]].concat();
+        socket.send_to(&packet, socket_addr(&addr)).unwrap();
+    }
+
+    log.has(&["zraft::transport", "authentication failed"]).await;
+    assert_eq!((server.refused(), log.count(&["refused a connection"])), (0, 0));
+}
+
+#[tokio::test]
 async fn a_client_without_certificate_is_told_so_and_logged() {
     let (log, ca) = (Log::capture(), authority());
     let (server, addr) = node(&ca);
