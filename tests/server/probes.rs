@@ -83,6 +83,20 @@ fn without_seed_nodes_an_empty_node_waits_for_leaders() {
 }
 
 #[test]
+fn without_seed_nodes_a_leader_keeps_an_empty_node_from_being_ready() {
+    let mut nodes = Nodes::start(3);
+    nodes.create_kv_on("t", &[0, 1, 2], &[]);
+    wipe(&mut nodes, 2);
+    // With this deadline, the new peer cannot be created.
+    let node = nodes.address(2).to_string();
+    nodes.start_node_with(2, &format!("http_addr = '{node}'\nready_grace_ms = 0\ncompile_deadline_ms = 1"));
+    until("it knows of its lost peer", || {
+        get(&node, "/readyz").body.contains("t: the files of its peer here are gone")
+    });
+    nodes.run_err(1, &["health", &node, "--ready"]);
+}
+
+#[test]
 fn a_node_whose_directory_vanishes_stops() {
     let mut nodes = Nodes::start(1);
     std::fs::rename(nodes.data(0), nodes.folder().join("elsewhere")).unwrap();

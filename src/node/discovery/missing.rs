@@ -78,10 +78,7 @@ impl MissingPeers {
     ) {
         let clusters: BTreeSet<_> = asked.iter().chain(findings.clusters.keys()).copied().collect();
         for cluster in clusters {
-            let latest = findings.latest(cluster);
-            // Former members remember members too, but they count on nobody.
-            let is_live = |view: &&Location| view.incarnation().is_some();
-            let counting = latest.filter(is_live).filter(|_| findings.deletion(cluster).is_none());
+            let counting = counting_view(findings, cluster);
             let here = counting.into_iter().flat_map(|view| &view.members);
             let here = here.filter(|peer| *peer.node() == self.node);
             let peers: Vec<_> = here.map(|peer| has_peer(cluster, peer.name())).collect();
@@ -89,7 +86,7 @@ impl MissingPeers {
             let is_tracked = self.contains(cluster);
             // A new peer is discarded again if the change that adds it fails.
             let is_missing = peers.contains(&None) || is_tracked && peers.contains(&Some(false));
-            if let Some(view) = latest.filter(|_| is_missing) {
+            if let Some(view) = counting.filter(|_| is_missing) {
                 if is_tracked || self.clusters.len() < MAX_CLUSTERS {
                     self.clusters.insert(cluster, Claim::View(view.clone()));
                 }
@@ -115,6 +112,14 @@ impl MissingPeers {
             }
         })
     }
+}
+
+/// The latest view of a cluster, if any of its members still exists. That view can be the record of a former member,
+/// which alone counts on nobody.
+fn counting_view(findings: &Findings, cluster: ClusterId) -> Option<&Location> {
+    let latest = findings.latest(cluster).filter(|_| findings.deletion(cluster).is_none())?;
+    let is_member = |view: &Location| view.incarnation().is_some() && (view == latest || latest.includes(view));
+    findings.of(cluster).any(is_member).then_some(latest)
 }
 
 #[cfg(test)]
@@ -146,6 +151,16 @@ mod tests {
 
         let outdated_deletion = Location { index: Index(1), ..location(1, 'd', Presence::Deleted, "bcd") };
         assert!(stays_missing(&findings([outdated_deletion], "bc"), None));
+    }
+
+    #[test]
+    fn the_record_of_a_former_member_counts_while_one_of_its_members_exists() {
+        let last_peer = location(1, 'b', UNCONFIRMED, "abc");
+        let with_record = |members| {
+            let record = Location { index: Index(9), ..location(1, 'd', Presence::Left, members) };
+            stays_missing(&findings([last_peer.clone(), record], ""), None)
+        };
+        assert_eq!(["abc", "abe", "bef", "aef"].map(with_record), [true, true, false, false]);
     }
 
     #[test]
