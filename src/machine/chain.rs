@@ -22,7 +22,7 @@ impl HashChain {
     }
 }
 
-/// If an entry has set the seed, returns it with a digest in the seed's place. Clients see the chain, and might invert it.
+/// If an entry has set the seed, returns it with a digest in the seed's place. The chain might be inverted.
 fn redact_seed(entry: &Entry, outcome: &Outcome) -> Option<Entry> {
     let (Outcome::Level(_), Payload::Data(data)) = (outcome, &entry.payload) else { return None };
     let Ok(Command::SetSeed { by, seed }) = Command::decode(data) else { return None };

@@ -77,6 +77,7 @@ pub struct PeerStatus {
     /// The index of the last entry that its machine has applied.
     pub applied: Index,
     /// The hash chain at `applied`: two peers that applied the same entries with the same results have the same value.
+    /// From feature level 7 on, a client without an admin certificate gets a digest of it.
     pub chain: HashChain,
     /// The last entry that its snapshot covers; zero without a snapshot.
     pub snapshot: Index,

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use zraft::client::{KvSession, Session};
+use zraft::types::PeerId;
 
 use crate::harness::{Nodes, runtime, until, until_some};
 
@@ -108,4 +109,21 @@ fn a_node_reports_whether_it_rolls_back_instances() {
     assert!(nodes.run_ok(&["status", &off]).contains("fresh for each call, because the setting `rollback` is off"));
     let status = |node: &str| serde_json::from_str::<Value>(&nodes.run_ok(&["status", "--json", node])).unwrap();
     assert_eq!([&on, &off].map(|node| status(node)["rollback"].clone()), [json!(true), json!(false)]);
+}
+
+#[test]
+fn a_client_can_compare_hash_chains_but_does_not_learn_them() {
+    let nodes = Nodes::start(2);
+    nodes.create_kv_on("t", &[0, 1], &[]);
+    let seen_by_client = |peer: &PeerId| {
+        let status = nodes.run_ok(&["status", "--json", &peer.to_string(), "--as", "alice"]);
+        serde_json::from_str::<Value>(&status).unwrap()["peers"][0].clone()
+    };
+    let (actual, seen) = until_some("no entry has come in between", || {
+        let actual = nodes.until_equal("t").remove(0);
+        let seen: Vec<_> = nodes.peers("t").iter().map(seen_by_client).collect();
+        seen.iter().all(|it| it["applied"] == actual["applied"]).then_some((actual, seen))
+    });
+    assert_eq!(seen[0]["chain"], seen[1]["chain"]);
+    assert_ne!(seen[0]["chain"], actual["chain"]);
 }

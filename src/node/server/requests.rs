@@ -9,15 +9,16 @@ use bytes::{Bytes, BytesMut};
 use tokio::sync::SemaphorePermit;
 
 use crate::access::AccessRefusal;
+use crate::feature_level::FeatureLevel;
 use crate::node::messages::event::{Event, SetAccess};
 use crate::node::server::Listener;
 use crate::node::server::limits::invalid;
 use crate::protocol::{
-    CreateCluster, MAX_COMPONENT_BYTES, MAX_MIGRATION_BYTES, MAX_REQUEST_TIMEOUT_MS, Reply, Request, RequestError,
-    RunCanary, UpgradeCluster, UpgradeStatus,
+    CreateCluster, MAX_COMPONENT_BYTES, MAX_MIGRATION_BYTES, MAX_REQUEST_TIMEOUT_MS, PeerStatus, Reply, Request,
+    RequestError, RunCanary, UpgradeCluster, UpgradeStatus,
 };
 use crate::transport::{FrameError, FrameReader, Role};
-use crate::types::Digest;
+use crate::types::{Digest, HashChain};
 
 /// How long a client may take to upload a component.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(60);
@@ -65,11 +66,7 @@ impl Listener {
             Request::Status => {
                 let mut status = self.ask(|reply| Event::Status { reply }).await?;
                 if client.is_some() {
-                    status
-                        .peers
-                        .iter_mut()
-                        .filter_map(|peer| peer.upgrade.as_mut())
-                        .for_each(UpgradeStatus::withhold_reason);
+                    status.peers.iter_mut().for_each(withhold_secrets);
                 }
                 Ok(Reply::Status(status))
             }
@@ -281,6 +278,18 @@ impl Listener {
             return Ok(Err(invalid("the component's bytes ended early".to_owned())));
         };
         Ok(Ok((slot, component)))
+    }
+}
+
+/// Removes from a status what could reveal a cluster's data to a client without an admin certificate.
+fn withhold_secrets(peer: &mut PeerStatus) {
+    peer.upgrade.iter_mut().for_each(UpgradeStatus::withhold_reason);
+
+    // Two links of the chain would confirm a guess of what a command wrote, such as a short random code. Their digests
+    // do not, because the seed makes the links secret. Below its level, older nodes must show the same values.
+    if peer.level >= FeatureLevel::SECRET_SEED {
+        let Digest(digest) = Digest::of(&peer.chain.0.to_le_bytes());
+        peer.chain = HashChain(u128::from_le_bytes(std::array::from_fn(|at| digest[at])));
     }
 }
 
