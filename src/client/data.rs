@@ -58,6 +58,15 @@ impl ClusterAdmin {
     /// [`SessionError::Call`] if no peer answers, [`SessionError::Failed`] if it refuses.
     pub async fn read_data(&self, read: DataRead, timeout: Duration) -> Result<DataDownload, SessionError> {
         let (peer, _) = self.locate().await?;
+        self.read_data_at(&peer, read, timeout).await
+    }
+
+    async fn read_data_at(
+        &self,
+        peer: &PeerId,
+        read: DataRead,
+        timeout: Duration,
+    ) -> Result<DataDownload, SessionError> {
         let node = peer.node();
         // The node gives up slightly earlier than the client, so that its own error still arrives.
         let timeout_ms = timeout.mul_f32(0.9).as_millis().try_into().unwrap_or(u64::MAX);
@@ -91,8 +100,13 @@ impl ClusterAdmin {
     /// # Errors
     /// See [`read_data`](Self::read_data).
     pub async fn plan_upgrade(&self, target: UpgradeTarget, timeout: Duration) -> Result<UpgradePlan, SessionError> {
-        let mut download = self.read_data(DataRead::Plan(target), timeout).await?;
-        let DataPart::Plan(plan) = download.part().await? else { return Err(download.mismatched()) };
+        let (peer, location) = self.locate().await?;
+        let is_older_node = location.incarnations.is_none();
+        let refusals = if is_older_node { drops_before_migration(&target) } else { Vec::new() };
+
+        let mut download = self.read_data_at(&peer, DataRead::Plan(target), timeout).await?;
+        let DataPart::Plan(mut plan) = download.part().await? else { return Err(download.mismatched()) };
+        plan.refusals.extend(refusals);
         Ok(plan)
     }
 
@@ -311,4 +325,19 @@ fn is_result_for(imported: &Imported, count: usize) -> bool {
 fn is_transient(error: &RequestError) -> bool {
     use RequestError::{NoLeader, NotApplied, Overloaded, PeerStopped, Quarantined, Stopping};
     matches!(error, NoLeader | NotApplied | Overloaded | PeerStopped { .. } | Quarantined | Stopping)
+}
+
+/// Nodes of version 0.2.0 drop the fields of a table before a migration can read them, and their plans allow that.
+fn drops_before_migration(target: &UpgradeTarget) -> Vec<String> {
+    let description = target.description.as_deref().and_then(|json| Description::parse(json).ok());
+    let Some(description) = description.filter(|_| target.has_migration) else { return Vec::new() };
+
+    let is_field = |name: &&String| name.split_once('.').is_some_and(|(table, _)| description.table(table).is_some());
+    let refusal = |field| {
+        format!(
+            "this version of the nodes drops {field} before the migration can read it: upgrade zraft on all nodes \
+             first, or drop the field in a later build without the migration"
+        )
+    };
+    target.drop.iter().filter(is_field).map(refusal).collect()
 }
