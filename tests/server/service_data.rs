@@ -1,6 +1,7 @@
 //! Upgrades of services with a description, and `zraft data`, on real nodes.
 
 use serde_json::{Value, json};
+use zraft::protocol::{DataWrite, UpgradeTarget};
 
 use crate::archive::{json, start_with_target};
 use crate::harness::{MAX_WORK, Nodes, runtime, until};
@@ -152,4 +153,21 @@ fn an_undo_has_the_timers_that_a_timer_cancelled_and_no_dropped_field() {
     let saved: Vec<_> = nodes.run_ok(&["replay", &target, "--deleted", "-"]).lines().map(json).collect();
     assert_eq!(saved[0]["row"], json!({ "event": "gig", "seats": 7 }));
     assert_eq!(saved[1..].iter().map(|it| &it["timer"]).collect::<Vec<_>>(), ["hold/due", "hold/later"]);
+}
+
+#[test]
+fn named_migrations_are_not_prepared_while_older_nodes_might_be_members() {
+    let mut nodes = Nodes::prepare(1);
+    nodes.start_node_with(0, "feature_level = 6");
+    nodes.create("shop", &component("catalog"), &[]);
+    runtime().block_on(async {
+        let admin = nodes.client().admin(nodes.peers("shop"));
+        let mut description = admin.tables(0, MAX_WORK).await.unwrap().description.unwrap();
+        description.migrations.push("first".to_owned());
+        let target = UpgradeTarget { description: Some(description.to_json()), has_migration: true, drop: Vec::new() };
+
+        let mut writer = admin.data_writer().await.unwrap();
+        let refusal = writer.write(&DataWrite::Prepare(target), MAX_WORK).await.unwrap_err();
+        assert!(refusal.to_string().contains("level 7"), "{refusal}");
+    });
 }

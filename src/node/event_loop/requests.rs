@@ -194,7 +194,7 @@ impl EventLoop {
         let reply = result.map_or_else(Reply::Failed, |(index, reply)| match client.request {
             RequestKind::Write
             | RequestKind::WriteOnce
-            | RequestKind::AdminWrite(AdminChange::Data | AdminChange::Import | AdminChange::Seed) => {
+            | RequestKind::AdminWrite(AdminChange::Data(_) | AdminChange::Import | AdminChange::Seed) => {
                 Reply::Written { index, reply }
             }
             RequestKind::Timers => {

@@ -277,7 +277,7 @@ pub(in crate::node) struct Surveyed {
 pub(in crate::node) enum AdminChange {
     Settings(FeatureLevel),
     Timer,
-    Data,
+    Data(FeatureLevel),
     Seed,
     Import,
 }
@@ -286,11 +286,10 @@ impl AdminChange {
     /// The feature level that its command needs.
     pub(in crate::node) fn level(self) -> FeatureLevel {
         match self {
-            Self::Settings(level) => level,
+            Self::Settings(level) | Self::Data(level) => level,
             Self::Timer => FeatureLevel::TIMER_RETRIES,
             Self::Seed => FeatureLevel::SECRET_SEED,
             Self::Import => FeatureLevel::CHECKED_IMPORTS,
-            Self::Data => FeatureLevel::DESCRIPTIONS,
         }
     }
 }

@@ -9,6 +9,7 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 use crate::codec;
 use crate::description::Description;
+use crate::feature_level::FeatureLevel;
 use crate::machine::{Command, MachineView};
 use crate::node::messages::event::{AdminChange, BackupEvent, Event};
 use crate::node::server::Listener;
@@ -16,6 +17,7 @@ use crate::node::server::administration::AdminWrite;
 use crate::node::server::limits::invalid;
 use crate::protocol::{
     DataPart, DataRead, DataWrite, ImportBatch, MAX_DATA_WRITE_BYTES, MAX_REQUEST_TIMEOUT_MS, Reply, RequestError,
+    UpgradeTarget,
 };
 use crate::service::StoreError;
 use crate::transport::{FrameError, FrameWriter, Role};
@@ -54,14 +56,13 @@ impl Listener {
         &self,
         peer: String,
         client: Option<String>,
-        write: DataWrite,
+        mut write: DataWrite,
         timeout_ms: u64,
     ) -> Result<Reply, RequestError> {
         check_size(&write)?;
+        let kind = AdminChange::Data(normalize(&mut write)?);
         let command = Command::WriteData { by: client.clone(), write };
-        self.write_as_admin(AdminWrite { peer, client, command, kind: AdminChange::Data, timeout_ms })
-            .await?
-            .map_err(invalid)
+        self.write_as_admin(AdminWrite { peer, client, command, kind, timeout_ms }).await?.map_err(invalid)
     }
 
     /// Proposes a batch of an import. `client` is `None` for administrators.
@@ -114,6 +115,17 @@ impl Listener {
         let backend = "the cluster runs a backend, which keeps its own data: only a service has tables";
         view.ok_or_else(|| invalid(backend.to_owned()))
     }
+}
+
+/// Returns the feature level that a change needs, and gives it a description that all replicas of that level read alike.
+/// Versions differ in what they refuse, and in the words for it, which the hash chain covers.
+fn normalize(write: &mut DataWrite) -> Result<FeatureLevel, RequestError> {
+    let DataWrite::Prepare(UpgradeTarget { description: Some(json), .. }) = write else {
+        return Ok(FeatureLevel::DESCRIPTIONS);
+    };
+    let description = Description::parse(json).map_err(|error| invalid(error.to_string()))?;
+    *json = description.to_json();
+    Ok(if description.migrations.is_empty() { FeatureLevel::DESCRIPTIONS } else { FeatureLevel::NAMED_MIGRATIONS })
 }
 
 fn check_size(write: &impl serde::Serialize) -> Result<(), RequestError> {
