@@ -177,7 +177,7 @@ impl<'a, R: Read> Items<'a, R> {
             None if text.trim().is_empty() => return Ok(None),
             None => parse_json(&text)?,
         };
-        if !self.select(&mut json, doubts) {
+        if !self.select(&mut json, doubts)? {
             self.unselected += 1;
             return Ok(None);
         }
@@ -197,7 +197,7 @@ impl<'a, R: Read> Items<'a, R> {
     }
 
     /// Completes a line according to the layout, and returns whether it is imported.
-    fn select(&mut self, json: &mut Value, doubts: &mut Vec<String>) -> bool {
+    fn select(&mut self, json: &mut Value, doubts: &mut Vec<String>) -> Result<bool, String> {
         let is_unnamed_row = json.get("row").is_some() && json.get("table").is_none();
         match &mut self.layout {
             Layout::Csv(_, marks) => {
@@ -205,7 +205,7 @@ impl<'a, R: Read> Items<'a, R> {
                 marks.ty = None;
             }
             Layout::Only(table) | Layout::Into(table) if is_unnamed_row => json["table"] = json!(table.name),
-            Layout::Only(table) => return table_name(json).as_ref() == Some(&table.name),
+            Layout::Only(table) => return Ok(table_name(json).as_ref() == Some(&table.name)),
             Layout::Into(table) if json.get("row").is_some() && json["table"] != table.name => {
                 let from = quoted(json["table"].as_str().unwrap_or_default());
                 doubts.push(format!("the rows of {from} go into the table {}, and are not converted", table.name));
@@ -213,9 +213,20 @@ impl<'a, R: Read> Items<'a, R> {
                 // They describe the other table.
                 ["version", "type", "migration"].into_iter().for_each(|mark| json[mark] = Value::Null);
             }
-            Layout::All | Layout::Into(_) => {}
+            Layout::Into(table) => match table_name(json) {
+                Some(name) if name != table.name && json.get("raw_key").is_some() => {
+                    return Err(format!(
+                        "a row of {} in base64 cannot go into the table {}",
+                        quoted(&name),
+                        table.name
+                    ));
+                }
+                Some(_) => {}
+                None => doubts.push("the file has timers or raw keys, which are imported despite --table".to_owned()),
+            },
+            Layout::All => {}
         }
-        true
+        Ok(true)
     }
 
     /// Looks at the integers of a key or of a timer's data, which the component is not asked to read.

@@ -11,7 +11,7 @@ use super::cells::Columns;
 use super::csv;
 use super::import::check;
 use super::items::{Items, Layout, Mistake, Options};
-use crate::description::{Description, Marks};
+use crate::description::{Description, Marks, prefix_of};
 
 fn description() -> Description {
     let fields = json!([
@@ -210,6 +210,14 @@ fn a_table_is_selected_among_several_and_renamed_if_alone() {
         read_with(format!("{other}\n{other}").as_bytes(), Format::Jsonl, &Options::default()).unwrap();
     assert_eq!(items, [renamed.clone(), renamed]);
     assert!(warnings[0].contains("same key as line 1") && warnings[1].contains("go into the table t"), "{warnings:?}");
+}
+
+#[test]
+fn a_row_in_base64_stays_out_of_its_own_table_if_another_is_named() {
+    let key = data_encoding::BASE64.encode(&[&prefix_of("other")[..], b"key"].concat());
+    let line = json!({ "raw_key": key, "raw_value": "AQ==" }).to_string();
+    let Mistake { reason, .. } = read(line.as_bytes(), Format::Jsonl).unwrap_err();
+    assert!(reason.contains("in base64 cannot go into the table t"), "{reason}");
 }
 
 #[test]
