@@ -230,7 +230,7 @@ impl<'a> LineReader<'a> {
                 self.warnings.entry(name).or_insert_with(|| {
                     format!(
                         "the file does not state the version of its rows of {name}, so they are taken for version \
-                         {current} and are not converted: state it with --row-version"
+                         {current} and are not converted: confirm that with --row-version {current}, or else {DETOUR}"
                     )
                 });
                 Ok(*current)
