@@ -12,7 +12,7 @@ use zraft::transport::{Credentials, TlsFiles};
 
 use crate::harness::{KV, Nodes, free_port, runtime, until, until_some};
 use crate::http::metric;
-use crate::load::Load;
+use crate::load::{Load, put_surely};
 use crate::object_store::ObjectStore;
 
 /// A write that was acknowledged this long before a disaster is in the archive.
@@ -90,7 +90,7 @@ fn survive_a_disaster(mut old: Nodes, new: &Nodes, target: &str) {
         for key in 0..18_u8 {
             let mut value = vec![0; 1_000_000];
             getrandom::fill(&mut value).unwrap();
-            old.kv("kv").put([key], value).await.unwrap();
+            put_surely(&old.kv("kv"), [key], value).await;
         }
     });
     let acknowledged = count_up(&old);

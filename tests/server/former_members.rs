@@ -54,7 +54,8 @@ fn a_removed_peer_that_returns_is_deleted_whoever_leads() {
     nodes.kill(2);
     let address = |number| nodes.address(number).as_str();
     nodes.run_ok(&["replace", address(2), "--via", address(0), "--with", address(3)]);
-    nodes.run_ok(&["transfer", &nodes.list("led", &[0]), "--to", &nodes.list("led", &[3])]);
+    let [old, new] = [0, 3].map(|number| nodes.list("led", &[number]));
+    until("the new peer leads", || nodes.zraft(&["transfer", &old, "--to", &new]).status.success());
     nodes.move_peers("moved", &[0, 1, 3], &[3]);
     nodes.run_ok(&["delete", &nodes.list("deleted", &[3]), "--yes"]);
     nodes.create_kv_on("deleted", &[0, 1, 3], &[]);
@@ -156,7 +157,7 @@ fn a_member_that_has_missed_a_forced_deletion_is_deleted_without_harm_to_its_suc
     }
     let node = nodes.address(2).as_str();
     until("the node warns", || nodes.run_ok(&["status", node]).contains(&advice));
-    assert!(nodes.run_err(1, &["health", &leftover, "--ready"]).contains(&advice));
+    assert!(nodes.run_err(1, &["health", &leftover, "--ready", "--timeout-ms", "30000"]).contains(&advice));
     nodes.run_ok(&["delete", &leftover, "--force", "--yes"]);
     until("the node is ready", || nodes.zraft(&["health", node, "--ready"]).status.success());
     assert_eq!(nodes.run_ok(&["kv", "get", &nodes.list("t", &[0]), "key"]), "value");
@@ -225,6 +226,8 @@ fn a_client_finds_the_cluster_that_is_created_where_its_lost_one_began() {
         std::fs::remove_dir_all(nodes.data(0)).unwrap();
         nodes.start_node(0);
         nodes.provide_compiled(KV);
+        let reaching = async { while creator.status(peers[0].node()).await.is_err() {} };
+        tokio::time::timeout(MAX_WAIT, reaching).await.expect("the creator reaches the new process");
         let created = creator.create(NewCluster::new(peers[..1].to_vec(), KV.into())).await.unwrap();
         assert_eq!(created.leader.as_ref(), Some(&peers[0]));
 
@@ -238,6 +241,9 @@ fn a_canary_avoids_the_leader_after_a_move() {
     let nodes = Nodes::start(3);
     nodes.create_kv_on("t", &[0], &[]);
     nodes.move_peers("t", &[0], &[1, 2]);
+    for node in [1, 2].map(|number| nodes.address(number).as_str()) {
+        until("its peer has caught up", || nodes.zraft(&["health", "--serving", node]).status.success());
+    }
     let peers = nodes.peers("t");
     for leader in &peers[1..] {
         runtime().block_on(async {

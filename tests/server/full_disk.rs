@@ -33,7 +33,7 @@ fn a_full_disk_refuses_writes_and_serves_reads_until_there_is_room() {
     assert!(refused.contains(&format!("the disk of {node} is full")) && refused.contains("make room"), "{refused}");
     assert_eq!(nodes.run_ok(&["kv", "get", &peer, "a"]), "1");
     until("it still wants requests", || nodes.zraft(&["health", node.as_str(), "--serving"]).status.success());
-    assert!(nodes.run_err(1, &["health", &peer, "--ready"]).contains("takes no writes"));
+    assert!(nodes.run_err(1, &["health", &peer, "--ready", "--timeout-ms", "30000"]).contains("takes no writes"));
     let other = nodes.peers("other")[0].to_string();
     let refused = nodes.run_err(1, &["create", "--backend", "kv", &other]);
     assert!(refused.contains("is full"), "{refused}");

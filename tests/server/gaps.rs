@@ -2,7 +2,7 @@
 //! that a node uses for fragments must not depend on how small they are.
 //!
 //! QUIC libraries do not send such traffic, so a proxy creates the gaps. It forwards every second packet from Mallory
-//! and none from the node, so that nothing is retransmitted.
+//! and hardly any from the node, so that little is retransmitted.
 
 use std::any::Any;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
@@ -20,7 +20,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::{DigitallySignedStruct, SignatureScheme};
 use zraft::transport::Protocol;
 
-use crate::harness::{MAX_WAIT, Nodes};
+use crate::harness::{MAX_WAIT, MAX_WORK, Nodes};
 use crate::hostile_clients::{memory, while_alice_is_served};
 
 /// Packets with one small fragment are below this size. Retransmissions are larger, and must not fill the gaps.
@@ -33,6 +33,8 @@ const MAX_GROWTH_BYTES: u64 = 32 << 20;
 const STREAMS: usize = 15;
 /// More fragments than a connection allows on one stream.
 const FRAGMENTS_OF_ONE_STREAM: u64 = 8_000;
+/// Mallory gets a packet this often, or her connection would time out on a slow machine.
+const MAX_SILENCE: Duration = Duration::from_secs(4);
 
 /// A UDP proxy between Mallory and a node. It runs on its own threads.
 struct Proxy {
@@ -65,8 +67,10 @@ impl Proxy {
             }
         });
         let (to_mallory, makes_gaps) = (proxy.front.try_clone().unwrap(), Arc::clone(&proxy.makes_gaps));
+        let mut passed_at = Instant::now();
         proxy.for_each_packet(back, move |packet| {
-            if !makes_gaps.load(Ordering::SeqCst) {
+            if !makes_gaps.load(Ordering::SeqCst) || passed_at.elapsed() > MAX_SILENCE {
+                passed_at = Instant::now();
                 let _ = to_mallory.send(packet);
             }
         });
@@ -93,7 +97,7 @@ impl Proxy {
             if self.forwarded.load(Ordering::SeqCst) - before >= fragments || connection.close_reason().is_some() {
                 return;
             }
-            assert!(begun.elapsed() < MAX_WAIT, "{} were forwarded", self.forwarded.load(Ordering::SeqCst) - before);
+            assert!(begun.elapsed() < MAX_WORK, "{} were forwarded", self.forwarded.load(Ordering::SeqCst) - before);
             let stream = turn % streams.len();
             if streams[stream].write_all(&[0]).await.is_err() {
                 return;

@@ -9,7 +9,7 @@ use std::net::{TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
@@ -344,16 +344,20 @@ impl Drop for Nodes {
 
 /// Returns the name and content of a component's file in a node's compilation cache, or `None` if it does not compile.
 fn compiled(component: &[u8]) -> Option<(OsString, Arc<Vec<u8>>)> {
-    type Files = BTreeMap<Digest, Option<(OsString, Arc<Vec<u8>>)>>;
-    static COMPILED: Mutex<Files> = Mutex::new(BTreeMap::new());
+    type Compiled = OnceLock<Option<(OsString, Arc<Vec<u8>>)>>;
+    static COMPILED: Mutex<BTreeMap<Digest, Arc<Compiled>>> = Mutex::new(BTreeMap::new());
+    // Compilations take turns, but a test whose component is compiled does not wait for them.
+    static COMPILER: Mutex<()> = Mutex::new(());
     let compile = || {
+        let _turn = COMPILER.lock().unwrap();
         let dir = tempfile::tempdir().unwrap();
         Wasm::in_process(dir.path()).unwrap().compile_component(component).ok()?;
         let mut files = dir.path().read_dir().unwrap().map(Result::unwrap);
         let file = files.find(|file| file.path().extension().is_some_and(|it| it == "cwasm")).unwrap();
         Some((file.file_name(), Arc::new(std::fs::read(file.path()).unwrap())))
     };
-    COMPILED.lock().unwrap().entry(Digest::of(component)).or_insert_with(compile).clone()
+    let compiled = Arc::clone(COMPILED.lock().unwrap().entry(Digest::of(component)).or_default());
+    compiled.get_or_init(compile).clone()
 }
 
 /// Builds a component whose snapshots have the given size.

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use tokio::task::JoinSet;
 use zraft::client::{Kv, KvCommand, KvQuery, LightSession, NewCluster};
 use zraft::codec;
@@ -67,7 +68,12 @@ impl Mallory {
 
 /// Lets Mallory act on a node with a kv cluster while Alice reads and writes. Then checks the node's memory growth.
 pub fn while_alice_is_served<F: Future<Output = ()>>(act: impl FnOnce(Mallory, Arc<Nodes>) -> F) {
-    let nodes = Nodes::start(1);
+    while_alice_is_served_with("", act);
+}
+
+fn while_alice_is_served_with<F: Future<Output = ()>>(settings: &str, act: impl FnOnce(Mallory, Arc<Nodes>) -> F) {
+    let mut nodes = Nodes::prepare(1);
+    nodes.start_node_with(0, settings);
     nodes.create("kv", "kv", &[]);
     nodes.run_ok(&["cert", "client", "mallory"]);
     let nodes = Arc::new(nodes);
@@ -277,7 +283,7 @@ fn unfinished_requests_are_bounded_in_memory_and_time() {
 
 #[test]
 fn one_identity_may_have_only_so_many_connections_and_others_are_served() {
-    while_alice_is_served(async |mallory, nodes| {
+    while_alice_is_served_with("max_connections_per_client = 16", async |mallory, nodes| {
         let mut connections = Vec::new();
         let refused = loop {
             match mallory.endpoint.connect(nodes.address(0), Protocol::Client).await {
@@ -285,7 +291,9 @@ fn one_identity_may_have_only_so_many_connections_and_others_are_served() {
                 Err(error) => break error,
             }
         };
-        assert_eq!(connections.len(), 2048, "{refused}");
+        // Any that were silent during a pause of this thread were displaced.
+        connections.retain(|connection| connection.closed().now_or_never().is_none());
+        assert_eq!(connections.len(), 16, "{refused}");
         assert!(refused.to_string().contains("one identity"), "{refused}");
         nodes.run_ok(&["status", "--as", "alice", nodes.address(0).as_str()]);
         drop(connections);

@@ -6,11 +6,11 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
-use zraft::client::{Client, Kv, KvError, KvSession, LightSession, Session, SessionOptions};
+use zraft::client::{Client, Kv, KvError, KvSession, LightSession, Session, SessionError, SessionOptions};
 use zraft::transport::{Credentials, TlsFiles};
 use zraft::types::PeerId;
 
-use crate::harness::{MAX_WAIT, Nodes, runtime, until};
+use crate::harness::{MAX_WAIT, MAX_WORK, Nodes, runtime, until};
 
 const WRITERS: usize = 8;
 const READERS: usize = 4;
@@ -108,5 +108,18 @@ impl Running {
             assert_eq!(found, last.to_string(), "of writer {writer}");
         }
         (self.load.answered.load(Ordering::Relaxed), longest)
+    }
+}
+
+/// Puts a value, even if an election leaves the outcome of an attempt unknown.
+pub async fn put_surely(kv: &Kv, key: impl Into<Vec<u8>>, value: Vec<u8>) {
+    let key = key.into();
+    let deadline = Instant::now() + MAX_WORK;
+    loop {
+        match kv.put(key.clone(), value.clone()).await {
+            Err(KvError::Session(SessionError::Unknown(_))) if Instant::now() < deadline => {}
+            Err(error) => panic!("{error}"),
+            Ok(_) => return,
+        }
     }
 }

@@ -16,6 +16,7 @@ use zraft::protocol::{ChangeRefusal, MAX_DATA_BYTES};
 use zraft::types::PeerId;
 
 use crate::harness::{MAX_WAIT, MAX_WORK, Nodes, runtime, until, until_some};
+use crate::load::put_surely;
 
 /// Creates a cluster on the first `count` nodes. Returns its peer IDs for all nodes.
 fn create_on(nodes: &Nodes, count: usize) -> Vec<PeerId> {
@@ -375,7 +376,7 @@ fn a_change_survives_a_paused_new_peer_and_a_new_leader_while_clients_write() {
         let kv = Kv::new(LightSession::new(nodes.client(), peers[..3].to_vec()));
         // Write enough data that the new peer takes a while to catch up.
         for number in 0..64 {
-            kv.put(format!("large {number}"), vec![b'x'; MAX_DATA_BYTES - 100]).await.unwrap();
+            put_surely(&kv, format!("large {number}"), vec![b'x'; MAX_DATA_BYTES - 100]).await;
         }
         let load = Load::start(&nodes, &peers[..3]).await;
         let written = async || {

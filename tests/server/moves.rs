@@ -40,7 +40,7 @@ enum Order {
 
 #[test]
 fn clients_follow_backends_and_services_through_three_moves_in_every_order() {
-    let mut nodes = Nodes::start(PEERS * (MOVES + 1));
+    let mut nodes = start(PEERS * (MOVES + 1));
     nodes.provide_compiled(KV);
     nodes.provide_compiled(LEDGER);
     runtime().block_on(async {
@@ -63,7 +63,7 @@ fn clients_follow_backends_and_services_through_three_moves_in_every_order() {
 
 #[test]
 fn clients_outlive_a_leader_whose_followers_were_replaced() {
-    let mut nodes = Nodes::start(2 * PEERS - 1);
+    let mut nodes = start(2 * PEERS - 1);
     nodes.provide_compiled(KV);
     runtime().block_on(async {
         let mut cluster = Cluster::create(&nodes, KV, Order::Last).await;
@@ -80,6 +80,13 @@ fn clients_outlive_a_leader_whose_followers_were_replaced() {
         cluster.check_busy_clients().await;
         cluster.check_all_clients().await;
     });
+}
+
+/// Starts nodes that hold no election merely because the machine is busy: that would leave a plain write unknown.
+fn start(count: usize) -> Nodes {
+    let mut nodes = Nodes::prepare(count);
+    (0..count).for_each(|number| nodes.start_node_with(number, "election_timeout_ms = 5000"));
+    nodes
 }
 
 /// A cluster and its clients. Each has its own `Client`, so that it cannot learn the members from another.

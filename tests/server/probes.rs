@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use crate::harness::{MAX_WORK, Nodes, runtime, until};
 use crate::http::get;
+use crate::load::put_surely;
 
 const READY: [&str; 2] = ["/readyz", "--ready"];
 const SERVING: [&str; 2] = ["/servingz", "--serving"];
@@ -93,7 +94,7 @@ fn without_seed_nodes_a_leader_keeps_an_empty_node_from_being_ready() {
     until("it knows of its lost peer", || {
         get(&node, "/readyz").body.contains("t: the files of its peer here are gone")
     });
-    nodes.run_err(1, &["health", &node, "--ready"]);
+    nodes.run_err(1, &["health", &node, "--ready", "--timeout-ms", "30000"]);
 }
 
 #[test]
@@ -123,7 +124,7 @@ fn a_node_that_receives_a_snapshot_is_not_ready_and_no_other_may_stop() {
     runtime().block_on(async {
         let kv = nodes.kv("t");
         for number in 0..40 {
-            kv.put(number.to_string(), vec![number; 300_000]).await.unwrap();
+            put_surely(&kv, number.to_string(), vec![number; 300_000]).await;
         }
     });
     let is_compacted = |peer| nodes.status(peer).is_some_and(|status| status["first"].as_u64() > Some(25));
@@ -156,7 +157,7 @@ fn a_restarted_node_is_ready_only_once_it_has_applied_the_entries_that_it_missed
     runtime().block_on(async {
         let kv = nodes.kv("t");
         for number in 0..40 {
-            kv.put("large", vec![number; 1_000_000]).await.unwrap();
+            put_surely(&kv, "large", vec![number; 1_000_000]).await;
         }
         let client = nodes.client();
         let missed = client.status(nodes.address(0)).await.unwrap().peers[0].commit;

@@ -66,6 +66,9 @@ fn functions_are_called_with_json_and_answers_are_live() {
     let wrong = nodes.run_err(2, &["call", &all, "hold", "rustconf"]);
     assert!(!wrong.is_empty());
 
+    // This compiles the second version, which can take longer than a hold lasts.
+    nodes.run_ok(&["upgrade", &peers[0], "--backend", "tests/components/seats-2.wasm", "--dry-run"]);
+
     // The second version sees the holds of the first, and has one more function.
     let held = nodes.run_ok(&["call", &all, "hold", "rustconf", "3"]);
     let held: Value = serde_json::from_str(&held).unwrap();

@@ -10,7 +10,10 @@ use crate::harness::{Nodes, runtime, until, until_some};
 
 #[test]
 fn a_leader_reports_lagging_followers_sessions_triggers_and_its_snapshot() {
-    let mut nodes = Nodes::start(3);
+    // The leader must stay, also on a busy machine.
+    const SETTINGS: &str = "election_timeout_ms = 3000";
+    let mut nodes = Nodes::prepare(3);
+    (0..3).for_each(|number| nodes.start_node_with(number, SETTINGS));
     nodes.create("kv", "kv", &["--max-log-count", "20", "--kept-log-count", "2"]);
     let leader = nodes.leader("kv");
     let peers = nodes.peers("kv");
@@ -26,7 +29,7 @@ fn a_leader_reports_lagging_followers_sessions_triggers_and_its_snapshot() {
 
         nodes.kill((leader + 1) % 3);
         for number in 0..30 {
-            nodes.run_ok(&["kv", "put", &leads.to_string(), "a", &number.to_string()]);
+            kv.put("a", number.to_string()).await.unwrap();
         }
         let status = until_some("a snapshot is taken, and the running follower is up to date", || {
             let status = nodes.status(leads)?;
@@ -61,7 +64,7 @@ fn a_leader_reports_lagging_followers_sessions_triggers_and_its_snapshot() {
         let other = nodes.status(&peers[(leader + 2) % 3]).unwrap();
         assert_eq!((&other["followers"], &other["triggers"]), (&json!([]), &json!(0)), "it does not lead");
     });
-    nodes.start_node((leader + 1) % 3);
+    nodes.start_node_with((leader + 1) % 3, SETTINGS);
     until("the restarted follower has caught up", || {
         let Some(status) = nodes.status(&peers[nodes.leader("kv")]) else { return false };
         let followers = status["followers"].as_array().unwrap();
@@ -73,7 +76,7 @@ fn a_leader_reports_lagging_followers_sessions_triggers_and_its_snapshot() {
 /// A quiescent cluster exchanges no messages, so its leader cannot notice a missing follower. The leader's node does.
 #[test]
 fn a_follower_that_is_down_is_not_shown_as_up_to_date() {
-    const SETTINGS: &str = "election_timeout_ms = 200";
+    const SETTINGS: &str = "election_timeout_ms = 2000";
     let mut nodes = Nodes::prepare(3);
     (0..3).for_each(|number| nodes.start_node_with(number, SETTINGS));
     nodes.create("kv", "kv", &[]);
@@ -90,7 +93,7 @@ fn a_follower_that_is_down_is_not_shown_as_up_to_date() {
     assert_eq!((&present["silent"], &present["behind"]), (&json!(false), &json!(0)), "{present}");
     nodes.kill(away);
     let missed = until_some("it is missed", || follower(&nodes).filter(|follower| follower["silent"] == true));
-    assert!(missed["silent_ms"].as_u64().unwrap() >= 200, "{missed}");
+    assert!(missed["silent_ms"].as_u64().unwrap() >= 2000, "{missed}");
     let text = nodes.run_ok(&["status", nodes.address(leader).as_str()]);
     assert!(text.contains(&format!("follower {}  SILENT, last heard ", peers[away])), "{text}");
     assert!(text.contains(&format!("WARNING: {} has been silent for ", nodes.address(away))), "{text}");
