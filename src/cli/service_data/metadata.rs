@@ -23,7 +23,7 @@ impl Metadata {
     }
 
     pub(super) fn save(&self, csv: &Path) -> Result<(), Failure> {
-        let mut file = BackupFile::create(&Self::path(csv))?;
+        let mut file = BackupFile::create_ordinary(&Self::path(csv))?;
         file.write(format!("{}\n", serde_json::json!(self)).as_bytes())?;
         file.publish()?;
         Ok(())

@@ -44,7 +44,7 @@ impl Writer {
         }
         // Without a byte order mark, Excel does not read CSV as UTF-8.
         let start = if columns.is_some() { "\u{feff}" } else { "" };
-        Ok(Self::new(Target::File(Box::new(BackupFile::create(&path)?)), columns, separator, start))
+        Ok(Self::new(Target::File(Box::new(BackupFile::create_ordinary(&path)?)), columns, separator, start))
     }
 
     fn new(target: Target, columns: Option<Columns>, separator: char, start: &str) -> Self {

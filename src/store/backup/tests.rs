@@ -279,3 +279,19 @@ fn a_file_appears_when_it_is_complete_and_an_abandoned_one_leaves_nothing() {
     file.publish().unwrap();
     assert_eq!((std::fs::read(&path).unwrap(), names()), (b"two".to_vec(), 1));
 }
+
+#[test]
+fn a_file_is_hidden_from_other_users_and_stays_as_private_as_the_one_that_it_replaces() {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    let directory = TempDir::new().unwrap();
+    let path = directory.path().join("backup");
+    let published_mode = || {
+        BackupFile::create(&path).unwrap().publish().unwrap();
+        std::fs::metadata(&path).unwrap().permissions().mode() & 0o777
+    };
+    assert_eq!(published_mode() & 0o007, 0);
+
+    std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600)).unwrap();
+    assert_eq!(published_mode(), 0o600);
+}

@@ -5,8 +5,9 @@
 
 use std::ffi::OsString;
 use std::fmt::Debug;
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read, Seek as _, SeekFrom, Write};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
 use redb::StorageBackend;
@@ -214,7 +215,8 @@ impl Disk for SystemDisk {
     }
 
     fn create_dir(&self, dir: &Path) -> io::Result<()> {
-        fs::create_dir(dir)
+        // The files of a node contain the data and the seeds of its clusters.
+        DirBuilder::new().mode(0o770).create(dir)
     }
 
     fn remove_dir(&self, dir: &Path) -> io::Result<()> {
