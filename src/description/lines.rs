@@ -260,8 +260,10 @@ impl<'a> LineReader<'a> {
                 return Ok(());
             }
         };
+        // The rows of an undo have the latest types, so the build of their time cannot import them.
+        let first = if marks.condition.is_some() { "export it with `zraft replay --at MOMENT --export`, " } else { "" };
         Err(ValueError::new(format!(
-            "{problem}; if that does not affect it, pass --ignore-migrations, or else {DETOUR}"
+            "{problem}; if that does not affect it, pass --ignore-migrations, or else {first}{DETOUR}"
         )))
     }
 

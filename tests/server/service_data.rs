@@ -131,6 +131,9 @@ fn old_exports_and_undos_are_converted_and_keep_newer_writes() {
     assert!(nodes.run_err(1, &import).contains("--row-version 1"));
     nodes.run_ok(&[&import[..], &["--row-version", "1"]].concat());
     assert_eq!(deposits(), ["300", "400"]);
+
+    std::fs::remove_file(format!("{cells}.meta")).unwrap();
+    assert!(nodes.run_err(1, &[&import[..], &["--row-version", "1"]].concat()).contains("deposits.tsv.meta"));
 }
 
 #[test]

@@ -160,8 +160,9 @@ impl Columns {
         let is_suspect = |name: &str| !missing.is_empty() || name.starts_with('$') || folded(name) == "expiresms";
         if let Some(name) = unknown.iter().find(|name| is_suspect(name)) {
             return Err(format!(
-                "the table has no column {}: leave it out with --drop TABLE.COLUMN, or name one of: {}",
+                "the table has no column {}: leave it out with --drop {}.COLUMN, or name one of: {}",
                 quoted(name),
+                self.table().unwrap_or("TABLE"),
                 listed(all.iter().map(|column| &column.name))
             ));
         }

@@ -149,7 +149,16 @@ impl Import {
     }
 
     fn marks_of_csv(&self, table: &Table) -> Result<Marks, Failure> {
-        let Some(Metadata { table: name, marks }) = Metadata::load(&self.file)? else { return Ok(Marks::default()) };
+        let Some(Metadata { table: name, marks }) = Metadata::load(&self.file)? else {
+            return match self.options.row_version {
+                Some(version) if version < table.version => Err(Failure::failed(format!(
+                    "rows of version {version} can only be converted with their type, and there is no {}: copy it from \
+                     the export; nothing was imported",
+                    Metadata::path(&self.file).display()
+                ))),
+                _ => Ok(Marks::default()),
+            };
+        };
         match (marks.version.filter(|_| name == table.name), self.options.row_version) {
             // Other rows may have been saved under the file's name since, and must not be converted twice.
             (Some(version), None) if version < table.version => Err(Failure::failed(format!(
