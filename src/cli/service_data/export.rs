@@ -93,7 +93,11 @@ impl Exporter {
         let Self { writer, metadata, items, of_sessions, .. } = self;
         let is_file = writer.is_file();
         writer.finish()?;
-        metadata.map_or(Ok(()), |(csv, metadata)| metadata.save(&csv))?;
+        if let Some((csv, metadata)) = metadata {
+            let incomplete =
+                |failure| Failure::unfinished(format!("{failure}; the CSV was written, but needs that file"));
+            metadata.save(&csv).map_err(incomplete)?;
+        }
 
         let mut text = format!("exported {} as of entry {index}", counted(items));
         if of_sessions > 0 {

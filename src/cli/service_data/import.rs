@@ -1,7 +1,7 @@
 //! `zraft data import`. A file is read twice: first to find mistakes before anything is written.
 
 use std::fs::File;
-use std::io::{self, Read, Seek as _};
+use std::io::{self, Read, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use chrono::Utc;
@@ -140,11 +140,24 @@ impl Import {
         let table = self.table.as_ref().map(|name| find_table(description, name)).transpose()?;
         match (self.format.unwrap_or_else(|| Format::of_file(&self.file)), table) {
             (Format::Csv, None) => Err(Failure::usage(CSV_NEEDS_TABLE)),
-            (Format::Csv, Some(table)) => Ok(Layout::Csv(table, self.marks_of_csv(table)?)),
+            (Format::Csv, Some(table)) => {
+                self.warn_if_cut_off(file);
+                Ok(Layout::Csv(table, self.marks_of_csv(table)?))
+            }
             (Format::Jsonl, None) => Ok(Layout::All),
             (Format::Jsonl, Some(table)) => Layout::of_lines(self.rewound(file)?, table)
                 .await
                 .map_err(|reason| Failure::failed(format!("{}: {reason}; nothing was imported", self.file.display()))),
+        }
+    }
+
+    /// A line of CSV can still be valid without its end, and then has another value in its last cell.
+    fn warn_if_cut_off(&self, mut file: &File) {
+        let mut last = [0];
+        let read = file.seek(SeekFrom::End(-1)).and_then(|_| file.read_exact(&mut last));
+        // Zero is the second byte of a line break in UTF-16.
+        if read.is_ok() && !b"\n\r\0".contains(&last[0]) && Metadata::path(&self.file).exists() {
+            complain("warning: unlike the export, the file does not end with a line break, so it might be cut off");
         }
     }
 

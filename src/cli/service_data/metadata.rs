@@ -36,7 +36,10 @@ impl Metadata {
         match File::open(&path).and_then(read) {
             Ok(metadata) => Ok(Some(metadata)),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(Failure::failed(format!("cannot read {}: {error}; move it away", path.display()))),
+            Err(error) => Err(Failure::failed(format!(
+                "cannot read {}: {error}; without it, the rows are taken for current ones and raise no IDs",
+                path.display()
+            ))),
         }
     }
 }
