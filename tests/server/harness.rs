@@ -155,7 +155,8 @@ impl Nodes {
         self.wait_for_end(number).success()
     }
 
-    fn signal(&self, number: usize, signal: &str) {
+    /// Sends a node a signal, given as an option of `kill`.
+    pub fn signal(&self, number: usize, signal: &str) {
         let id = self.processes[number].as_ref().unwrap().id().to_string();
         assert!(Command::new("kill").args([signal, &id]).status().unwrap().success());
     }

@@ -4,8 +4,8 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
 use serde_json::json;
+use tokio::sync::Barrier;
 use tokio::time::{sleep, timeout};
 use zraft::client::{
     Client, KvCommand, KvExpected, KvQuery, KvReply, LightSession, Live, NewCluster, Notice, Notices, Service, Session,
@@ -40,25 +40,35 @@ enum Order {
 
 #[test]
 fn clients_follow_backends_and_services_through_three_moves_in_every_order() {
-    let mut nodes = start(PEERS * (MOVES + 1));
+    let nodes = start(PEERS * (MOVES + 1));
     nodes.provide_compiled(KV);
     nodes.provide_compiled(LEDGER);
-    runtime().block_on(async {
-        let mut clusters = Vec::new();
-        for order in [Order::First, Order::Second, Order::Last, Order::WithFollowers] {
-            clusters.push(Cluster::create(&nodes, KV, order).await);
-            clusters.push(Cluster::create(&nodes, LEDGER, order).await);
-        }
+    let orders = [Order::First, Order::Second, Order::Last, Order::WithFollowers];
+    let barrier = Barrier::new(2 * orders.len());
 
-        for first in (0..MOVES).map(|done| done * PEERS) {
-            join_all(clusters.iter().map(|cluster| cluster.move_under_load(first))).await;
-            sleep(LINGER).await;
-            (first..first + PEERS).for_each(|number| nodes.kill(number));
-            join_all(clusters.iter_mut().map(Cluster::check_busy_clients)).await;
+    // On a busy machine, one thread for all clients would be too slow for their handshakes.
+    std::thread::scope(|scope| {
+        for (component, order) in orders.into_iter().flat_map(|order| [(KV, order), (LEDGER, order)]) {
+            let (nodes, barrier) = (&nodes, &barrier);
+            scope.spawn(move || runtime().block_on(move_three_times(nodes, component, order, barrier)));
         }
-
-        join_all(clusters.into_iter().map(Cluster::check_all_clients)).await;
     });
+}
+
+/// Moves one of the clusters that share the barrier.
+async fn move_three_times(nodes: &Nodes, component: &'static [u8], order: Order, barrier: &Barrier) {
+    let all_clusters = async || timeout(MAX_WORK, barrier.wait()).await.expect("another cluster has failed");
+    let mut cluster = Cluster::create(nodes, component, order).await;
+    for first in (0..MOVES).map(|done| done * PEERS) {
+        cluster.move_under_load(first).await;
+        if all_clusters().await.is_leader() {
+            sleep(LINGER).await;
+            (first..first + PEERS).for_each(|number| nodes.signal(number, "-KILL"));
+        }
+        all_clusters().await;
+        cluster.check_busy_clients().await;
+    }
+    cluster.check_all_clients().await;
 }
 
 #[test]

@@ -93,6 +93,8 @@ fn a_state_that_is_lost_or_damaged_comes_back_from_the_leader() {
     until("all have a checkpoint", || (0..3).all(|number| snapshot(&nodes, number) > 20));
     for is_cut in [false, true] {
         let follower = (nodes.leader("seats") + 1) % 3;
+        // The follower could restore its state from a snapshot that it has received.
+        until("it has only its database", || files(&nodes, follower) == (0, true));
         nodes.kill(follower);
         let path = database(&nodes, follower);
         if is_cut {
