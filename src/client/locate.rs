@@ -1,6 +1,6 @@
 //! Asks a node where clusters are.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::task::JoinSet;
@@ -99,7 +99,10 @@ impl Client {
 
     async fn survey_by_status(&self, node: &NodeAddr, survey: &Survey) -> Result<SurveyAnswer, CallError> {
         let status = self.status(node).await?;
-        Ok(survey.answer(status.node, status.peers.into_iter().map(Location::from), BTreeSet::new()))
+        let locations: Vec<_> = status.peers.into_iter().map(Location::from).collect();
+        // Such a node does not report its connections, and might have only peers without a leader.
+        let known_nodes = locations.iter().flat_map(Location::nodes).cloned().collect();
+        Ok(survey.answer(status.node, locations.into_iter(), known_nodes))
     }
 
     /// Returns `None` if the node's version lacks the request.
