@@ -45,6 +45,7 @@ pub(super) struct Checked {
     count: u64,
     keys: KeyLines,
     has_conditions: bool,
+    has_older_rows: bool,
     last_id: u64,
     pub(super) warnings: Vec<String>,
 }
@@ -197,6 +198,11 @@ impl Import {
                     "the cluster cannot protect newer writes from this file ({reason}); --overwrite imports it anyway"
                 )))
             }
+            Err(MembershipError::Failed(RequestError::Invalid { reason })) if checked.has_older_rows => {
+                Err(Failure::failed(format!(
+                    "the cluster cannot convert the older rows of this file ({reason}); nothing was imported"
+                )))
+            }
             Err(MembershipError::Failed(RequestError::Invalid { reason })) => {
                 complain(format_args!("warning: the service neither reads nor converts the rows first ({reason})"));
                 Ok(false)
@@ -266,6 +272,7 @@ pub(super) async fn check(
         }
         checked.count += 1;
         checked.has_conditions |= condition != Condition::Always;
+        checked.has_older_rows |= items.is_older_row(&item);
 
         progress.show(|| format!("checking: {}", progress::amount(items.lines.read_bytes, size_bytes)));
         // Keeps the connection alive.

@@ -11,7 +11,7 @@ use super::csv;
 use super::lines::Lines;
 use crate::description::{DataType, Description, LineReader, Marks, Table, check_complexity, table_name};
 use crate::interface::{MAX_EXACT_INTEGER, quoted};
-use crate::protocol::{Condition, ImportItem, MAX_DATA_WRITE_BYTES};
+use crate::protocol::{Condition, DataItem, ImportItem, MAX_DATA_WRITE_BYTES};
 
 /// Numbers below this cannot be IDs, which follow the time.
 const MIN_ID: u64 = 1 << 40;
@@ -153,6 +153,13 @@ impl<'a, R: Read> Items<'a, R> {
 
     pub(super) fn last_id(&self) -> u64 {
         self.reader.last_id()
+    }
+
+    /// Whether an item is a row that the service must convert.
+    pub(super) fn is_older_row(&self, item: &DataItem) -> bool {
+        let DataItem::Key { key, value, .. } = item else { return false };
+        let table = self.description.table_of(key).map(|(table, _)| table);
+        table.zip(value.first()).is_some_and(|(table, version)| *version < table.version)
     }
 
     /// What might be wrong with the lines so far, for a cluster whose log has reached `index`.
