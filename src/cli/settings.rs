@@ -75,7 +75,7 @@ pub(super) struct SettingFlags {
     /// Whether clients may make ephemeral calls, whose data ends with their session. [initially: on]
     #[arg(long, value_name = "on|off", value_parser = parse_switch)]
     ephemeral_calls: Option<bool>,
-    /// Whether timers run and expired rows are deleted. [initially: on, but off in a cluster from a past moment]
+    /// Whether timers run. [initially: on, but off in a cluster from a past moment]
     #[arg(long, value_name = "on|off", value_parser = parse_switch)]
     timers: Option<bool>,
 }

@@ -50,7 +50,8 @@ impl ClusterAdmin {
             timeout_ms,
         };
         let answer = self.ask_leader(request, timeout, !changes.is_empty()).await;
-        let (leader, reply) = answer.map_err(|error| error.explained("cannot show or change settings"))?;
+        let lack = if changes.is_empty() { "cannot show settings" } else { "cannot change all of these settings" };
+        let (leader, reply) = answer.map_err(|error| error.explained(lack))?;
         let settings = match reply {
             Reply::Settings(json) => serde_json::from_str(&json).ok(),
             _ => None,

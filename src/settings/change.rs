@@ -30,7 +30,7 @@ pub struct ExtendedSettings {
     pub request_id_ttl_ms: u64,
     /// Whether the cluster runs ephemeral calls, whose data is deleted with their session.
     pub ephemeral_calls: bool,
-    /// Whether timers run. Otherwise they wait, and so does the deletion of expired rows.
+    /// Whether timers run. Otherwise they wait. Below feature level 7, so does the deletion of expired rows.
     pub timers: bool,
     /// Where the cluster keeps its archive, if it has one. The configuration of each node maps the name to a location.
     pub archive_target: Option<TargetName>,

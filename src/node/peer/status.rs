@@ -121,9 +121,8 @@ impl HostedPeer {
         let level = level
             .map(|reason| format!("the timers of {peer} do not run, and its rows do not expire on time; {reason}"));
         let has_timers_off = self.replica.raft().is_leader() && !self.replica.settings().extended.timers;
-        let timers = has_timers_off.then(|| {
-            format!("the timers of {peer} are off, and its expired rows stay: `zraft settings {peer} --timers on`")
-        });
+        let timers =
+            has_timers_off.then(|| format!("the timers of {peer} are off: `zraft settings {peer} --timers on`"));
         let deletion = self.missed_deletion().map(|advice| format!("{peer}: {advice}"));
         let of_peer = [snapshot, stalled, quarantine, level, timers, deletion];
         of_peer.into_iter().flatten().chain(of_service).collect()
