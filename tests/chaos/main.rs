@@ -54,6 +54,9 @@ pub struct Options {
     /// How long to inject faults, in seconds. The run is extended if some kind of fault has had no effect yet.
     #[arg(long, default_value_t = 180)]
     seconds: u64,
+    /// Does not extend the run, and passes without the kinds of faults that have had no effect in that time.
+    #[arg(long)]
+    sample: bool,
     /// The number of nodes, without the three reserve nodes to which the fault `move` takes the clusters.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(3..=5))]
     nodes: u8,

@@ -31,9 +31,9 @@ pub struct Nemesis {
 }
 
 impl Nemesis {
-    /// `kinds` lists the kinds of faults in `plan`. Recorded times are relative to `start`.
-    pub fn new(world: Rc<World>, plan: Plan, kinds: &[Kind], start: Instant) -> Self {
-        let missing = kinds.iter().copied().collect();
+    /// `required` lists the kinds of faults that must have an effect. Recorded times are relative to `start`.
+    pub fn new(world: Rc<World>, plan: Plan, required: &[Kind], start: Instant) -> Self {
+        let missing = required.iter().copied().collect();
         let (records, running, active) = (Vec::new(), JoinSet::new(), Vec::new());
         Self { world, plan, start, missing, records, running, active, pauses: Vec::new() }
     }

@@ -108,7 +108,8 @@ pub async fn run(options: &Options, seed: u64) -> Result<bool, String> {
 
     let length = Duration::from_secs(options.seconds);
     let plan = Plan::new(seed, kinds.clone(), length);
-    let (records, result) = Nemesis::new(Rc::clone(&world), plan, &kinds, start).run(length).await;
+    let required = if options.sample { &[][..] } else { &kinds };
+    let (records, result) = Nemesis::new(Rc::clone(&world), plan, required, start).run(length).await;
     let is_cut_short = result.is_err();
     let mut failures: Vec<String> = result.err().into_iter().collect();
     failures.iter().for_each(|failure| println!("cut short: {failure}"));
@@ -141,8 +142,9 @@ pub async fn run(options: &Options, seed: u64) -> Result<bool, String> {
         }
     }
     failures.extend(verdict::wrong_in_logs(&world));
-    if !is_cut_short {
-        failures.extend(verdict::without_effect(&kinds, &records));
+    match verdict::without_effect(&kinds, &records) {
+        Some(untested) if options.sample => println!("a sample; {untested}"),
+        untested => failures.extend(untested.filter(|_| !is_cut_short)),
     }
     failures.extend(verdict::without_success(&history.successes_since(calm_since)));
     let verdicts = check::check(&history);
