@@ -373,7 +373,9 @@ fn a_change_survives_a_paused_new_peer_and_a_new_leader_while_clients_write() {
     let peers = create_on(&nodes, 3);
     runtime().block_on(async {
         let admin = nodes.client();
-        let kv = Kv::new(LightSession::new(nodes.client(), peers[..3].to_vec()));
+        // The first read at a peer waits for a copy of the large state.
+        let options = SessionOptions { request_timeout: MAX_WORK, ..SessionOptions::default() };
+        let kv = Kv::new(LightSession::with_options(nodes.client(), peers[..3].to_vec(), options));
         // Write enough data that the new peer takes a while to catch up.
         for number in 0..64 {
             put_surely(&kv, format!("large {number}"), vec![b'x'; MAX_DATA_BYTES - 100]).await;
@@ -390,7 +392,7 @@ fn a_change_survives_a_paused_new_peer_and_a_new_leader_while_clients_write() {
                     tokio::time::sleep(Duration::from_millis(5)).await;
                 }
             };
-            tokio::time::timeout(MAX_WAIT, more).await.expect("clients are served");
+            tokio::time::timeout(MAX_WORK, more).await.expect("clients are served");
         };
         let (changing, all, old) = (nodes.client(), peers.clone(), peers[..3].to_vec());
         let change = tokio::spawn(async move { changing.set_new_conf(&old[0], &all, &old, MAX_WORK).await });
