@@ -133,7 +133,7 @@ impl Service {
         let mut overlay = Overlay::new(self.state.clone());
         let mut catalog = overlay.catalog();
         let needs = plan.needs(&self.state, true);
-        if overlay.is_preparing_other(&needs, at.time_ms)? {
+        if overlay.is_preparing_other(&needs, at.time_ms, self.component.level)? {
             return Err(refused("another upgrade is being prepared: try again a few seconds after it has ended"));
         }
         overlay.set_pending(&mut catalog, &needs)?;

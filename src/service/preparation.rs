@@ -6,6 +6,7 @@
 use bytes::Bytes;
 
 use crate::description::{IndexLayout, Table, prefix_of};
+use crate::feature_level::FeatureLevel;
 use crate::service::catalog::{Catalog, Pending, Progress};
 use crate::service::layout::{self, DATA};
 use crate::service::limits::{
@@ -97,15 +98,34 @@ impl Overlay {
     }
 
     /// Whether the preparation of other tables or indexes is under way, and was continued a moment ago.
-    pub(super) fn is_preparing_other(&self, all: &[Needs<'_>], now_ms: u64) -> Result<bool, StoreError> {
-        let catalog @ Catalog { pending, pending_until_ms, .. } = &self.catalog();
+    pub(super) fn is_preparing_other(
+        &self,
+        all: &[Needs<'_>],
+        now_ms: u64,
+        level: FeatureLevel,
+    ) -> Result<bool, StoreError> {
+        let mut catalog = self.catalog();
+        if level >= FeatureLevel::EMPTIED_TABLES {
+            // An empty table has no needs, so it would look like another's to the upgrade that began with it.
+            for (table, pending) in std::mem::take(&mut catalog.pending) {
+                if self.has_rows(&table)? {
+                    catalog.pending.insert(table, pending);
+                }
+            }
+        }
+
         let is_recent =
-            now_ms.saturating_add(PREPARATION_TTL_MS) < pending_until_ms.saturating_add(PREPARATION_LEASE_MS);
+            now_ms.saturating_add(PREPARATION_TTL_MS) < catalog.pending_until_ms.saturating_add(PREPARATION_LEASE_MS);
         if !is_recent || !catalog.has_other_pending(all) {
             return Ok(false);
         }
-        let progress: Vec<_> = pending.keys().map(|table| self.progress(table)).collect::<Result<_, _>>()?;
+        let progress: Vec<_> = catalog.pending.keys().map(|table| self.progress(table)).collect::<Result<_, _>>()?;
         Ok(progress.iter().any(|progress| matches!(progress, Progress::At { .. })))
+    }
+
+    fn has_rows(&self, table: &str) -> Result<bool, StoreError> {
+        let (first, _) = self.piece(&layout::all(prefix_of(table).into()), 1)?;
+        Ok(!first.is_empty())
     }
 
     /// Prepares the next rows of a table, unless its preparation has ended. Returns its progress.

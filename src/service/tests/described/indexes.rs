@@ -274,6 +274,24 @@ fn a_preparation_costs_calls_nothing_and_is_not_displaced_while_it_runs() {
 }
 
 #[test]
+fn a_preparation_goes_on_when_its_table_becomes_empty() {
+    let next_piece = |level| {
+        let mut replica = with_rows(12);
+        replica.service.set_level(level);
+        let piece = DataWrite::Prepare(build(1).target(&[]));
+        assert!(matches!(replica.write(&piece), DataWritten::Preparing { .. }));
+
+        for key in 0..12 {
+            let DataItem::Key { key, .. } = item(key, (None, 0), None) else { panic!() };
+            replica.call(|store| store.delete(&key)).unwrap();
+        }
+        replica.write(&piece)
+    };
+    assert_eq!(next_piece(FeatureLevel::EMPTIED_TABLES), DataWritten::Done);
+    assert!(matches!(next_piece(FeatureLevel::DESCRIPTIONS), DataWritten::Refused { .. }), "an old entry has changed");
+}
+
+#[test]
 fn an_upgrade_to_the_current_build_deletes_a_preparation_and_each_entry_makes_progress() {
     let mut replica = with_rows(12);
     let before = entry_count(&replica);
