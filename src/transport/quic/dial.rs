@@ -2,13 +2,12 @@
 //! connection.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use quinn::crypto::rustls::QuicClientConfig;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::connection::Connection;
 use super::handshake::{WELCOME, protocol_of};
@@ -29,6 +28,10 @@ const CONNECTION_ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 /// long enough for the first response on an intercontinental link.
 const RETRY_DELAY: Duration = Duration::from_millis(750);
 
+/// They are also tried again if a handshake is not complete this long after the node's first response. The node might
+/// have been killed since, and its next process cannot reset a connection whose handshake has not ended.
+const STALLED_HANDSHAKE: Duration = Duration::from_secs(2);
+
 /// One attempt to connect to a node, at any of its addresses.
 #[derive(Clone)]
 struct ConnectAttempt {
@@ -40,8 +43,8 @@ struct ConnectAttempt {
     /// The address to dial.
     at: NodeAddr,
     protocol: Protocol,
-    /// Whether the node has answered at all.
-    has_answered: Arc<AtomicBool>,
+    /// When the node has last responded to a new handshake.
+    answered_at: Arc<Mutex<Option<Instant>>>,
 }
 
 /// Connects to `node` at the address `at`. Gives up if the node has not responded at all within `silence_timeout`, or
@@ -60,8 +63,8 @@ pub(super) async fn connect(
         reason: format!("its name does not resolve: {reason}; check the name, and this machine's name servers"),
     })?;
     let (quic, keyring, keys) = (quic.clone(), Arc::clone(keyring), keyring.keys());
-    let has_answered = Arc::new(AtomicBool::new(false));
-    let dial = ConnectAttempt { quic, keyring, keys, node: node.clone(), at: at.clone(), protocol, has_answered };
+    let answered_at = Arc::default();
+    let dial = ConnectAttempt { quic, keyring, keys, node: node.clone(), at: at.clone(), protocol, answered_at };
     let timed_out = |after| Err(ConnectError::Timeout { node: at.clone(), after });
     tokio::select! {
         outcome = timeout(CONNECT_TIMEOUT, dial.race_addresses(&addresses)) => {
@@ -75,9 +78,13 @@ impl ConnectAttempt {
     /// Completes if the node has not responded within `limit`, and never otherwise.
     async fn silence(&self, limit: Duration) {
         sleep(limit).await;
-        if self.has_answered.load(Ordering::Relaxed) {
+        if self.answered_at().is_some() {
             std::future::pending().await
         }
+    }
+
+    fn answered_at(&self) -> Option<Instant> {
+        *self.answered_at.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn race_addresses(&self, addresses: &[SocketAddr]) -> Result<Connection, ConnectError> {
@@ -93,7 +100,7 @@ impl ConnectAttempt {
             let outcome = tokio::select! {
                 outcome = attempts.join_next() => outcome,
                 () = sleep(if is_last { RETRY_DELAY } else { CONNECTION_ATTEMPT_DELAY }) => {
-                    if is_last && !self.has_answered.load(Ordering::Relaxed) {
+                    if is_last && self.answered_at().is_none_or(|at| at.elapsed() >= STALLED_HANDSHAKE) {
                         untried = addresses.iter();
                     }
                     continue;
@@ -117,8 +124,9 @@ impl ConnectAttempt {
                 quinn::ConnectError::EndpointStopping => ConnectError::EndpointClosed { node: self.node.clone() },
                 error => self.unreachable(&error.to_string()),
             })?;
-        let answer = connecting.handshake_data().await.map(drop);
-        self.has_answered.fetch_or(answer.is_ok(), Ordering::Relaxed);
+        if connecting.handshake_data().await.is_ok() {
+            *self.answered_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        }
         let quic = connecting.await.map_err(|error| self.explain(error, &seen))?;
         self.wait_for_welcome(&quic).await.map_err(|error| self.explain(error, &seen))?;
         let quic = Arc::new(quic);

@@ -85,6 +85,35 @@ async fn a_handshake_may_take_longer_than_the_first_answer() {
 }
 
 #[tokio::test]
+async fn a_handshake_whose_node_restarts_is_repeated() {
+    let (ca, front) = (authority(), UdpSocket::bind("127.0.0.1:0").await.unwrap());
+    let addr: NodeAddr = front.local_addr().unwrap().to_string().parse().unwrap();
+    let issued = ca.issue_node(&addr, &[], 1).unwrap();
+    let [before, after] = [(); 2].map(|()| {
+        let socket = bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        Endpoint::server_on(socket, credentials(&ca, &issued), Limits::default()).unwrap()
+    });
+
+    // The first process responds once, and receives nothing after that.
+    let [before_at, after_at] = [&before, &after].map(|process| process.local_addr().unwrap());
+    tokio::spawn(async move {
+        let (mut packet, mut node, mut dialer) = (vec![0; 1 << 16], before_at, None);
+        while let Ok((size, from)) = front.recv_from(&mut packet).await {
+            let is_from_node = [before_at, after_at].contains(&from);
+            let dialer = *dialer.get_or_insert(from);
+            front.send_to(&packet[..size], if is_from_node { dialer } else { node }).await.unwrap();
+            if is_from_node {
+                node = after_at;
+            }
+        }
+    });
+
+    let ann = client(&ca);
+    let (dialed, accepted) = within(async { tokio::join!(ann.connect(&addr, Protocol::Client), after.accept()) }).await;
+    within(exchange(&dialed.unwrap(), &accepted.unwrap().connection)).await;
+}
+
+#[tokio::test]
 async fn clients_reach_a_node_by_its_other_names_and_nodes_do_not() {
     let ca = authority();
     let socket = bind("127.0.0.1:0".parse().unwrap()).unwrap();
