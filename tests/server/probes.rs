@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use crate::harness::{MAX_WORK, Nodes, runtime, until};
+use crate::harness::{KV, MAX_WORK, Nodes, runtime, until};
 use crate::http::get;
 use crate::load::put_surely;
 
@@ -181,7 +181,9 @@ fn a_cluster_serves_under_the_name_of_one_that_has_lost_its_majority() {
     start(&mut nodes, 2, "");
     fails_with(&nodes, 2, READY, "there is no leader");
 
-    nodes.create_kv_on("t", &[2], &[]);
+    // The first cluster keeps its name for as long as an election might take.
+    nodes.provide_compiled(KV);
+    until("the name is free", || nodes.zraft(&["create", "--backend", "kv", &nodes.list("t", &[2])]).status.success());
     until_passes(&nodes, 2, SERVING);
     fails_with(&nodes, 2, READY, "another cluster has taken its name");
     nodes.run_ok(&["delete", &nodes.list("t", &[0]), "--force", "--yes"]);
