@@ -45,12 +45,7 @@ impl Sim {
         let before = self.answered();
         // This many writes trigger a new snapshot on every node, even where the last one failed.
         let writes = 2 * self.plan.genesis.settings.max_log_count;
-        for _ in 0..writes {
-            self.ask_write(0, leader);
-            self.step(false);
-            // The log might accept only one uncommitted write at a time.
-            self.step_until(HEALED_STEPS - 1, |sim| sim.waiting.is_empty());
-        }
+        (0..writes).for_each(|_| self.write_when_there_is_room(leader));
         (0..50).for_each(|_| self.step(false));
         // A restarted replica might have many entries to reapply.
         self.step_until(SETTLED_STEPS, |sim| members.iter().all(|node| sim.nodes[node].applied() == sim.oracle.last()));
@@ -66,6 +61,20 @@ impl Sim {
             "a healed cluster serves requests at {leader}; {}",
             self.describe_nodes()
         );
+    }
+
+    /// The log might accept only one uncommitted write at a time, and the clients with sessions write too.
+    fn write_when_there_is_room(&mut self, leader: Incarnation) {
+        let overloads = |sim: &Self| sim.counts.get("write: overloaded").copied();
+        for _ in 0..HEALED_STEPS {
+            let before = overloads(self);
+            self.ask_write(0, leader);
+            self.step(false);
+            self.step_until(HEALED_STEPS - 1, |sim| sim.waiting.is_empty());
+            if overloads(self) == before {
+                return;
+            }
+        }
     }
 
     /// Runs fault-free steps until the condition holds, up to `most` steps.
