@@ -3,19 +3,22 @@
 //! A failed operation aborts the call: later operations fail too, and the transaction is rolled back whatever the call
 //! returns.
 
+mod scans;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
 
+pub use self::scans::Page;
 use crate::component::{Caller, Key, Moment, ReadSet, Seed};
-use crate::description::{Description, prefix_of, split_name};
+use crate::description::{Description, split_name};
 use crate::feature_level::FeatureLevel;
 use crate::protocol::HostRefusal;
 use crate::service::footprint::Footprint;
 use crate::service::layout::{self, DATA};
 use crate::service::limits::{
-    EXTRA_ENTRY_FUEL, MAX_KEY_BYTES, MAX_PAGE_BYTES, MAX_PAGE_ENTRIES, MAX_PASSED_KEYS, MAX_TIMER_DATA_BYTES,
-    MAX_TIMER_NAME_BYTES, MAX_VALUE_BYTES, MAX_WRITTEN_BYTES, SCAN_AFTER_DELETE_FUEL, SCAN_FUEL, WRITE_COST,
+    EXTRA_ENTRY_FUEL, MAX_KEY_BYTES, MAX_TIMER_DATA_BYTES, MAX_TIMER_NAME_BYTES, MAX_VALUE_BYTES, MAX_WRITTEN_BYTES,
+    WRITE_COST,
 };
 use crate::service::overlay::{Overlay, Writes};
 use crate::service::{KeyRange, Lifetime, Order, State, StoreError, reads};
@@ -33,15 +36,6 @@ pub struct CallContext {
     pub level: FeatureLevel,
     /// The cluster's seed, or the nonce of a query. A query without one draws fresh random numbers.
     pub seed: Option<Seed>,
-}
-
-/// One page of a scan.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Page {
-    /// The keys with their values.
-    pub entries: Vec<(Key, Bytes)>,
-    /// The range to scan next, or `None` if the scan is complete.
-    pub rest: Option<KeyRange>,
 }
 
 /// The reads and writes of one call. The writes are committed only if the call succeeds.
@@ -394,94 +388,6 @@ impl Transaction {
         })
     }
 
-    /// Reads up to `limit` keys of a range, or fewer if they are large.
-    ///
-    /// # Errors
-    /// [`StoreError`]
-    pub fn scan(&mut self, range: &KeyRange, order: Order, limit: u32) -> Result<Page, StoreError> {
-        self.attempt(|call| {
-            check_range(range)?;
-            let limit = MAX_PAGE_ENTRIES.min(limit as usize);
-            let (mut page, mut bytes) = (Page::default(), 0);
-            // The answer also depends on the first key that does not fit, because that key shows that there is another
-            // page.
-            let mut read = range.clone();
-            call.visit(range, order, limit + 1, |key, value| {
-                bytes += key.len() + value.len();
-                if page.entries.len() < limit && (bytes <= MAX_PAGE_BYTES || page.entries.is_empty()) {
-                    page.entries.push((key, value));
-                    return Ok((0, true));
-                }
-                page.rest = Some(range.from(&key, order));
-                read = range.up_to(&key, order);
-                Ok((value.len() as u64, false))
-            })?;
-            call.use_fuel(SCAN_FUEL)?;
-            call.pass(&read)?;
-            if let Some(footprint) = &mut call.footprint {
-                footprint.add_scan(range, &page.entries);
-            }
-            if call.is_read_only() {
-                let read = layout::inside(DATA, &read);
-                reads::add_range(&mut call.reads, (read.start, read.end));
-            }
-            Ok(page)
-        })
-    }
-
-    /// Reads up to `limit` entries of an index that the host keeps, each with its row as the value.
-    ///
-    /// # Errors
-    /// [`StoreError`]
-    pub fn scan_index(&mut self, name: &str, range: &KeyRange, order: Order, limit: u32) -> Result<Page, StoreError> {
-        self.attempt(|call| {
-            check_range(range)?;
-            let found = call.overlay.state().catalog().and_then(|catalog| catalog.find(name));
-            let (table, id) =
-                found.map(|(table, index)| (prefix_of(table), index.id)).ok_or_else(|| call.no_index(name))?;
-            let entry_of = |key: &Key| layout::index_entry(id, key, &[]);
-            let end = range.end.as_ref().map(entry_of).or_else(|| layout::all(entry_of(&Key::new())).end);
-            let mut read = KeyRange { start: entry_of(&range.start), end };
-            let limit = MAX_PAGE_ENTRIES.min(limit as usize);
-            let mut fuel = SCAN_FUEL + if call.overlay.merge_deletions()? { SCAN_AFTER_DELETE_FUEL } else { 0 };
-            let (mut page, mut bytes) = (Page::default(), 0);
-            for entry in call.overlay.entries(&read, order).expecting(limit + 1) {
-                let (entry, value) = entry?;
-                let store_key = [&table, layout::indexed_row(&entry, &value)?].concat();
-                fuel += EXTRA_ENTRY_FUEL;
-                if fuel > call.fuel_limit {
-                    break;
-                }
-                let place = layout::named(DATA, &store_key);
-                // An expired row can be written again without a change to its entry.
-                if call.writing.is_none() {
-                    reads::add_key(&mut call.reads, place.clone());
-                }
-                if call.is_expired(&store_key)? {
-                    continue;
-                }
-                let row = call.overlay.get(&place)?.ok_or_else(|| layout::damaged("an index"))?;
-                let key = entry.slice(layout::INDEX_PREFIX_BYTES..);
-                bytes += key.len() + row.len();
-                if page.entries.len() >= limit || bytes > MAX_PAGE_BYTES && !page.entries.is_empty() {
-                    page.rest = Some(range.from(&key, order));
-                    read = read.up_to(&entry, order);
-                    fuel += row.len() as u64;
-                    break;
-                }
-                page.entries.push((key, row));
-            }
-            call.use_fuel(fuel)?;
-            if let Some(footprint) = &mut call.footprint {
-                footprint.add_scan(range, &page.entries);
-            }
-            if call.is_read_only() {
-                reads::add_range(&mut call.reads, (read.start, read.end));
-            }
-            Ok(page)
-        })
-    }
-
     /// Schedules a call of `events.timer`, at a time in milliseconds since the Unix epoch. Replaces any timer of the
     /// same name.
     ///
@@ -511,30 +417,6 @@ impl Transaction {
             call.charge(name.len())?;
             call.overlay.remove_timer(name).map(|_| ())
         })
-    }
-
-    /// Visits the unexpired keys of a range. `expected` estimates how many are needed. `each` returns the fuel for an
-    /// entry, and whether to continue.
-    fn visit(
-        &mut self,
-        range: &KeyRange,
-        order: Order,
-        expected: usize,
-        mut each: impl FnMut(Key, Bytes) -> Result<(u64, bool), StoreError>,
-    ) -> Result<(), StoreError> {
-        let mut fuel = if self.overlay.merge_deletions()? { SCAN_AFTER_DELETE_FUEL } else { 0 };
-        for entry in self.overlay.entries(&layout::inside(DATA, range), order).expecting(expected) {
-            let (key, value) = entry?;
-            let (used, continues) = match self.is_expired(&key[1..])? {
-                true => (EXTRA_ENTRY_FUEL + value.len() as u64, true),
-                false => each(key.slice(1..), value)?,
-            };
-            fuel += used;
-            if !continues || self.charges_fuel() && fuel > self.fuel_limit {
-                break;
-            }
-        }
-        self.use_fuel(fuel)
     }
 
     /// Whether a key has expired, and is hidden until it is deleted.
@@ -594,20 +476,6 @@ impl Transaction {
     fn declarations(&self) -> Option<&Description> {
         let is_migration = matches!(self.writing, Some(Writing { puts: Puts::Unchanged, .. }));
         self.description.as_deref().filter(|description| !description.raw && !is_migration)
-    }
-
-    fn no_index(&self, name: &str) -> StoreError {
-        let mut indexes = self.description.iter().flat_map(|it| &it.tables).flat_map(|table| &table.indexes);
-        match indexes.any(|index| index.name == name) {
-            true if self.context.level >= FeatureLevel::NAMED_MIGRATIONS => StoreError::Refused(format!(
-                "the index {name} is built only after the migration, because its table has rows that must first be \
-                 converted or fixed: read the table instead"
-            )),
-            true => StoreError::Refused(format!(
-                "the index {name} cannot be built until the migration has mended its table"
-            )),
-            false => undeclared("index", name.as_bytes()),
-        }
     }
 
     /// Runs an operation unless an earlier one has failed, and records its failure.
@@ -677,19 +545,6 @@ impl Transaction {
         let Some(writing) = &mut self.writing else { return Ok(()) };
         writing.written_bytes += WRITE_COST + bytes;
         if writing.written_bytes > MAX_WRITTEN_BYTES { Err(writes_too_much()) } else { Ok(()) }
-    }
-
-    /// Enforces [`MAX_PASSED_KEYS`] for entries of the feature levels at which scans stepped over each deleted key.
-    fn pass(&mut self, read: &KeyRange) -> Result<(), StoreError> {
-        if !self.charges_fuel() {
-            self.passed += self.overlay.count_deleted(&layout::inside(DATA, read));
-        }
-        if self.passed <= MAX_PASSED_KEYS {
-            return Ok(());
-        }
-        let reason =
-            "the call scans again and again over keys that it has deleted: begin behind them, or delete them last";
-        Err(StoreError::Refused(reason.to_owned()))
     }
 }
 
