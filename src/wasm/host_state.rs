@@ -1,6 +1,5 @@
 //! The host's data for an instance: its limits, and what the guest can see of the current call.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -9,6 +8,7 @@ use rand_chacha::rand_core::RngCore;
 
 use super::limits::InstanceLimits;
 use super::meter::Meter;
+use super::output::line_buffer::{LineBuffer, MAX_LINE_BYTES};
 use super::output::panic::{GO_MESSAGES, Panic};
 use super::output::{CallOutput, InstanceId, LogLevel, Source};
 use super::random;
@@ -18,9 +18,6 @@ use crate::machine::{Caller, GuestFault, Moment, Seed};
 use crate::protocol::LogScope;
 use crate::service::Transaction;
 use crate::types::ClusterId;
-
-/// Maximum length of a line of guest output, in bytes. Longer lines are truncated.
-const MAX_LINE_BYTES: usize = 1024;
 
 /// Maximum number of lines that one call can log. Later lines are dropped.
 const MAX_LINES_PER_CALL: usize = 100;
@@ -316,7 +313,7 @@ impl HostState {
                 if !is_stderr {
                     return;
                 }
-                if part == b"\n" && self.stderr.unfinished.is_empty() {
+                if part == b"\n" && self.stderr.is_empty() {
                     continue;
                 }
             }
@@ -470,38 +467,6 @@ impl Timers {
     }
 }
 
-/// Splits a stream of output into lines.
-#[derive(Debug, Default)]
-struct LineBuffer {
-    unfinished: Vec<u8>,
-}
-
-impl LineBuffer {
-    /// Adds a part of a line. Returns the line if the part ends with a line break. It might end with white space.
-    fn feed<'a>(&mut self, part: &'a [u8]) -> Option<Cow<'a, str>> {
-        let last = part.strip_suffix(b"\n");
-        if let Some(whole) = last.filter(|_| self.unfinished.is_empty()) {
-            return Some(String::from_utf8_lossy(&whole[..whole.len().min(MAX_LINE_BYTES)]));
-        }
-        self.extend(last.unwrap_or(part));
-        last.map(|_| self.take().into())
-    }
-
-    fn finish(&mut self) -> Option<String> {
-        (!self.unfinished.is_empty()).then(|| self.take())
-    }
-
-    fn extend(&mut self, part: &[u8]) {
-        let room = MAX_LINE_BYTES.saturating_sub(self.unfinished.len());
-        self.unfinished.extend_from_slice(&part[..part.len().min(room)]);
-    }
-
-    fn take(&mut self) -> String {
-        let line = std::mem::take(&mut self.unfinished);
-        String::from_utf8_lossy(&line).trim_end().to_owned()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -510,18 +475,6 @@ mod tests {
         let mut guest = HostState::new(ClusterId(1), InstanceLimits::new(0), WatchedInstance::default());
         guest.begin("apply", Moment { index: 7, time_ms: 0 });
         guest
-    }
-
-    #[test]
-    fn lines_are_assembled_and_bounded() {
-        let mut lines = LineBuffer::default();
-        assert_eq!(lines.feed(b"one"), None);
-        assert_eq!(lines.feed(b" two\r\n").as_deref(), Some("one two"));
-        assert_eq!(lines.feed(b"\xff"), None);
-        assert_eq!(lines.finish().as_deref(), Some("\u{fffd}"));
-        assert_eq!(lines.finish(), None);
-        let long = [vec![b'x'; 3 * MAX_LINE_BYTES], vec![b'\n']].concat();
-        assert_eq!(lines.feed(&long).unwrap().len(), MAX_LINE_BYTES);
     }
 
     #[test]

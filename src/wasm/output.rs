@@ -1,6 +1,7 @@
 //! Publishes what a call has printed and logged, and why it has failed: to the peer's [logs](super::meter), to the
 //! node's own log, and to the observer of `zraft dev`. None of that has an effect on any call.
 
+pub(super) mod line_buffer;
 mod node_log;
 pub(super) mod panic;
 
