@@ -258,7 +258,7 @@ pub(super) async fn check(
     index: u64,
 ) -> Result<Checked, Mistake> {
     let mut checked = Checked::default();
-    let mut repetition = None;
+    let mut duplicate = None;
     let mut progress = Progress::begin();
     while let Some((line, ImportItem { item, condition })) = items.next()? {
         if let Some(earlier) = checked.keys.add(line, &item) {
@@ -267,7 +267,7 @@ pub(super) async fn check(
             if is_csv {
                 return Err(Mistake { line, reason });
             }
-            repetition
+            duplicate
                 .get_or_insert_with(|| format!("line {line}: {reason}, and only the last line of a key is stored"));
         }
         checked.count += 1;
@@ -287,7 +287,7 @@ pub(super) async fn check(
              restored to a moment before this import issues lower IDs again"
         )
     });
-    let warnings = repetition.into_iter().chain(items.warnings(index)).chain(far_ahead).collect();
+    let warnings = duplicate.into_iter().chain(items.warnings(index)).chain(far_ahead).collect();
     Ok(Checked { last_id, warnings, ..checked })
 }
 
