@@ -171,7 +171,9 @@ fn a_follower_catches_up_while_writes_go_on() {
 #[test]
 fn a_joining_peer_sends_its_clients_to_the_leader() {
     let mut nodes = Nodes::prepare(2);
-    (0..2).for_each(|number| nodes.start_node_with(number, "snapshot_bytes_per_second = '64KiB'"));
+    // The peer must not forget its leader on a busy machine.
+    let settings = "snapshot_bytes_per_second = '64KiB'\nelection_timeout_ms = 3000";
+    (0..2).for_each(|number| nodes.start_node_with(number, settings));
     nodes.create_kv_on("t", &[0], &["--max-log-count", "10", "--kept-log-count", "1", "--min-log-percent", "1"]);
     let peers = nodes.peers("t");
     runtime().block_on(async {

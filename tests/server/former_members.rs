@@ -72,6 +72,8 @@ fn deleting_a_leftover_peer_spares_its_cluster() {
     nodes.create_kv_on("t", &[0, 1, 2], &[]);
     nodes.kill(2);
     nodes.move_peers("t", &[0, 1, 2], &[0, 1, 3]);
+    until("node 0 has stored the change", || nodes.status(&nodes.peers("t")[0]).is_some_and(|it| it["asleep"] == true));
+
     // Without a leader, nothing tells the leftover peer that it has left.
     (0..2).for_each(|number| nodes.kill(number));
     nodes.kill(3);
@@ -127,6 +129,7 @@ fn replace_finds_the_clusters_that_only_the_node_knows_and_admits_what_it_could_
     assert!(has_peer(&nodes, "alone", 2) && has_peer(&nodes, "shared", 2));
 
     nodes.create_kv_on("other", &[1, 2, 3], &[]);
+    nodes.until_ready("other", 1);
     nodes.kill(0);
     nodes.kill(3);
     let doubt = nodes.run_err(3, &["replace", &addresses[0], "--via", &addresses[1], "--with", &addresses[2]]);
@@ -198,6 +201,7 @@ fn commands_take_a_list_whose_first_peer_is_down() {
 fn administrative_calls_outlive_the_only_peer_that_they_were_given() {
     let mut nodes = Nodes::start(3);
     nodes.create_kv_on("t", &[0], &[]);
+    nodes.until_ready("t", 0);
     let peers = nodes.peers("t");
     runtime().block_on(async {
         let client = nodes.client();
@@ -212,6 +216,7 @@ fn administrative_calls_outlive_the_only_peer_that_they_were_given() {
 fn a_client_finds_the_cluster_that_is_created_where_its_lost_one_began() {
     let mut nodes = Nodes::start(2);
     nodes.create_kv_on("t", &[0], &[]);
+    nodes.until_ready("t", 0);
     let peers = nodes.peers("t");
     runtime().block_on(async {
         let [creator, bystander] = [nodes.client(), nodes.client()];

@@ -269,6 +269,12 @@ impl Nodes {
         self.run_ok(&["kv", "put", &peers, "key", "value"]);
     }
 
+    /// Waits until a peer has caught up. Only then does it vouch for its members to other nodes and to clients.
+    #[allow(dead_code, reason = "tests/disk, which shares this harness, has no use for it")]
+    pub fn until_ready(&self, name: &str, number: usize) {
+        until("the peer is ready", || self.zraft(&["health", "--ready", &self.list(name, &[number])]).status.success());
+    }
+
     /// Moves the peers called `name` to other nodes.
     #[allow(dead_code, reason = "tests/disk, which shares this harness, has no use for it")]
     pub fn move_peers(&self, name: &str, from: &[usize], to: &[usize]) {

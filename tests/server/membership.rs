@@ -482,10 +482,13 @@ fn a_peer_that_has_lost_its_files_is_replaced_by_membership_changes() {
     nodes.run_ok(&["kv", "put", &peers[0].to_string(), "a", "1"]);
     nodes.kill(2);
     std::fs::remove_dir_all(nodes.data(2)).unwrap();
-    nodes.start_node(2);
-    nodes.run_err(5, &["status", &peers[2].to_string()]);
+
+    // Before the node is back, because the leader would then replace the peer by itself.
     let (any, all, two) = (peers[0].to_string(), list(&peers), list(&peers[..2]));
     nodes.run_ok(&["members", &any, "--set", &two, "--from", &all]);
+    nodes.start_node(2);
+    nodes.run_err(5, &["status", &peers[2].to_string()]);
+
     nodes.run_ok(&["members", &any, "--set", &all, "--from", &two]);
     until_equal(&nodes, &peers);
     assert_eq!(nodes.run_ok(&["kv", "get", &peers[2].to_string(), "a"]), "1");

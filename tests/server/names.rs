@@ -1,6 +1,6 @@
 //! A name belongs to its cluster.
 
-use crate::harness::{Nodes, until};
+use crate::harness::{KV, Nodes, until};
 
 #[test]
 fn the_admin_of_one_cluster_gets_no_name_of_another() {
@@ -26,9 +26,18 @@ fn a_name_that_is_used_twice_is_reported_until_one_cluster_is_deleted() {
     let nodes = Nodes::start(2);
     nodes.create_kv_on("all", &[0, 1], &[]);
     nodes.create_kv_on("t", &[0], &[]);
-    let created = nodes.zraft(&["create", &nodes.list("t", &[1]), "--backend", "kv"]);
-    assert!(created.status.success());
-    assert!(String::from_utf8(created.stderr).unwrap().contains(&format!("warning: {}", nodes.list("t", &[0]))));
+    let (warning, second) = (format!("warning: {}", nodes.list("t", &[0])), nodes.list("t", &[1]));
+    // The command skips a node that is slow to answer.
+    until("the creation warns", || {
+        nodes.provide_compiled(KV);
+        let created = nodes.zraft(&["create", &second, "--backend", "kv"]);
+        assert!(created.status.success(), "{created:?}");
+        let has_warned = String::from_utf8_lossy(&created.stderr).contains(&warning);
+        if !has_warned {
+            nodes.run_ok(&["delete", &second, "--yes"]);
+        }
+        has_warned
+    });
 
     let warns = || nodes.run_ok(&["status", nodes.address(1).as_str()]).contains("two clusters are named 't'");
     until("the node warns", warns);
@@ -42,7 +51,7 @@ fn a_cluster_that_has_moved_keeps_its_name_on_its_former_node() {
     nodes.create_kv_on("t", &[0], &[]);
     nodes.move_peers("t", &[0], &[1]);
     until("the former peer is gone", || nodes.status(&nodes.peers("t")[0]).is_none());
-    until("the new one is ready", || nodes.zraft(&["health", "--ready", &nodes.list("t", &[1])]).status.success());
+    nodes.until_ready("t", 1);
 
     let refusal = nodes.run_err(1, &["create", &nodes.list("t", &[0]), "--backend", "kv"]);
     assert!(refusal.contains("redirects the clients of 't'"), "{refusal}");

@@ -182,8 +182,10 @@ fn a_cluster_serves_under_the_name_of_one_that_has_lost_its_majority() {
     fails_with(&nodes, 2, READY, "there is no leader");
 
     // The first cluster keeps its name for as long as an election might take.
-    nodes.provide_compiled(KV);
-    until("the name is free", || nodes.zraft(&["create", "--backend", "kv", &nodes.list("t", &[2])]).status.success());
+    until("the name is free", || {
+        nodes.provide_compiled(KV);
+        nodes.zraft(&["create", "--backend", "kv", &nodes.list("t", &[2])]).status.success()
+    });
     until_passes(&nodes, 2, SERVING);
     fails_with(&nodes, 2, READY, "another cluster has taken its name");
     nodes.run_ok(&["delete", &nodes.list("t", &[0]), "--force", "--yes"]);

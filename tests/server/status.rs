@@ -26,6 +26,9 @@ fn a_leader_reports_lagging_followers_sessions_triggers_and_its_snapshot() {
         let before = nodes.status(leads).unwrap();
         assert_eq!((&before["sessions"], &before["triggers"]), (&json!(1), &json!(1)), "{before}");
         assert_eq!((&before["joining"], &before["leaving"], &before["refused"]), (&json!([]), &json!([]), &json!(0)));
+        // The trigger ends with its connection, which the blocking waits below can starve.
+        let text = nodes.run_ok(&["status", &leads.to_string()]);
+        assert!(text.contains("sessions 1  triggers 1"), "{text}");
 
         nodes.kill((leader + 1) % 3);
         for number in 0..30 {
@@ -55,7 +58,6 @@ fn a_leader_reports_lagging_followers_sessions_triggers_and_its_snapshot() {
         for expected in [
             format!("applied {applied}  chain {}…", &chain[..16]),
             format!("snapshot at {}, ", status["snapshot"]),
-            "sessions 1  triggers 1".to_owned(),
             format!("follower {away}  SILENT, last heard "),
             " s ago".to_owned(),
         ] {
