@@ -91,7 +91,8 @@ impl Sim {
         let timeout_steps = match self.is_healed {
             true => HEALED_STEPS,
             false if matches!(request, ClientRequest::Administer { .. }) => self.rng.random_range(1..200),
-            false if self.rng.random_bool(0.3) => self.rng.random_range(1..300),
+            // Long enough for a deposed leader to get a snapshot meanwhile.
+            false if self.rng.random_bool(0.4) => self.rng.random_range(200..300),
             false => self.rng.random_range(1..60),
         };
         let deadline_ms = self.clock_ms(node) + STEP_MS * timeout_steps;
