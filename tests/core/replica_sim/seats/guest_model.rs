@@ -138,15 +138,20 @@ impl GuestModel {
     }
 
     /// Checks a piece of a preparation: it continues where the last one stopped, whoever leads.
-    pub fn prepare(&mut self, entry: &Entry, target: &UpgradeTarget, written: &DataWritten) {
+    pub fn prepare(&mut self, entry: &Entry, target: &UpgradeTarget, level: FeatureLevel, written: &DataWritten) {
         if let DataWritten::Refused { reason, .. } = written {
             // A later version has overtaken this one.
             if self.version > FIRST_NAMED && reason.contains("--drop migration/") {
                 return;
             }
-            let is_leased =
-                |it: &Preparation| it.target != *target && entry.time_ms < it.time_ms + PREPARATION_LEASE_MS;
-            assert!(self.preparation.as_ref().is_some_and(is_leased), "entry {} is refused: {reason}", entry.index);
+            // Older levels take an upgrade's own table for that of another once it is empty.
+            let is_mistaken =
+                level < FeatureLevel::EMPTIED_TABLES && !TABLES.iter().all(|name| has_rows(&self.rows, name));
+            let is_leased = |it: &Preparation| {
+                (it.target != *target || is_mistaken) && entry.time_ms < it.time_ms + PREPARATION_LEASE_MS
+            };
+            let is_expected = self.preparation.as_ref().is_some_and(is_leased);
+            assert!(is_expected, "entry {} is refused at level {level}, with {:?}: {reason}", entry.index, self.rows);
             return self.events.push("preparation: waits for another");
         }
 
@@ -174,7 +179,7 @@ impl GuestModel {
             }
         }
         // An empty table needs no preparation, so it starts again once it has rows.
-        preparation.done.retain(|name| self.rows.keys().any(|(table, _)| TABLES[*table] == name));
+        preparation.done.retain(|name| has_rows(&self.rows, name));
         preparation.term = entry.term;
         preparation.time_ms = entry.time_ms;
     }
@@ -218,6 +223,10 @@ impl GuestModel {
         let reply = view.query(&Caller::default(), &call("list", &[])).expect("no query dies").reply;
         assert_eq!(answer(&reply.expect("no query is refused"))[..], expected, "the guests at {}", view.applied());
     }
+}
+
+fn has_rows(rows: &Rows, name: &str) -> bool {
+    rows.keys().any(|(table, _)| TABLES[*table] == name)
 }
 
 fn has_duplicate(rows: &Rows, version: u64) -> bool {

@@ -199,7 +199,7 @@ impl Model {
                 let written = codec::decode(reply.as_ref().expect("a result")).expect("a result as it was written");
                 match write {
                     DataWrite::Import(items) => self.guests.import(&items, self.level, &written),
-                    DataWrite::Prepare(target) => self.guests.prepare(entry, &target, &written),
+                    DataWrite::Prepare(target) => self.guests.prepare(entry, &target, self.level, &written),
                 }
             }
             Command::Import { batch, .. } => {
