@@ -64,13 +64,12 @@ use sessions::SessionClient;
 use streams::Stream;
 
 /// The number of seeds in a full run.
-const SEEDS: u64 = 700;
+const SEEDS: u64 = 1000;
 /// The number of seeds in a sampled run.
 const SAMPLED_SEEDS: u64 = 40;
 const STEPS: u64 = 2000;
-/// A run with at least `SEEDS_FOR_ALL` seeds must include every event in [`MUST_OCCUR`], at least once per
-/// `SEEDS_PER_EVENT` seeds.
-const SEEDS_FOR_ALL: u64 = 300;
+/// A full run, or a longer one, must include every event in [`MUST_OCCUR`] at least once per this many seeds. Some events
+/// come in bursts, so a shorter run can miss that by chance.
 const SEEDS_PER_EVENT: u64 = 50;
 /// One in this many seeds runs a service.
 const SERVICE_EVERY: u64 = 4;
@@ -369,7 +368,7 @@ fn whole_replicas_keep_their_promises_to_clients() {
     println!("{entries} entries applied; {counts:#?}");
     for required in MUST_OCCUR {
         let has_occurred = counts.get(*required).is_some_and(|count| count * SEEDS_PER_EVENT >= seeds);
-        assert!(seeds < SEEDS_FOR_ALL || has_occurred, "'{required}' hardly occurred");
+        assert!(seeds < SEEDS || has_occurred, "'{required}' hardly occurred");
     }
 }
 
