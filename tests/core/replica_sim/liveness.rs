@@ -41,11 +41,13 @@ impl Sim {
     }
 
     /// Writes at the leader and reads at each member.
-    fn check_new_requests(&mut self, leader: Incarnation, members: &[Incarnation]) {
+    fn check_new_requests(&mut self, mut leader: Incarnation, members: &[Incarnation]) {
         let before = self.answered();
         // This many writes trigger a new snapshot on every node, even where the last one failed.
         let writes = 2 * self.plan.genesis.settings.max_log_count;
-        (0..writes).for_each(|_| self.write_when_there_is_room(leader));
+        for _ in 0..writes {
+            leader = self.write_patiently(leader);
+        }
         (0..50).for_each(|_| self.step(false));
         // A restarted replica might have many entries to reapply.
         self.step_until(SETTLED_STEPS, |sim| members.iter().all(|node| sim.nodes[node].applied() == sim.oracle.last()));
@@ -63,18 +65,31 @@ impl Sim {
         );
     }
 
-    /// The log might accept only one uncommitted write at a time, and the clients with sessions write too.
-    fn write_when_there_is_room(&mut self, leader: Incarnation) {
+    /// Writes at the leader, and returns the leader after that. A write is repeated for only two reasons: the clients with
+    /// sessions have filled the log, or an entry that crashes only some machines has made the leader hand over.
+    fn write_patiently(&mut self, mut leader: Incarnation) -> Incarnation {
         let overloads = |sim: &Self| sim.counts.get("write: overloaded").copied();
+        let answered = self.answered().writes;
         for _ in 0..HEALED_STEPS {
-            let before = overloads(self);
+            let overloads_before = overloads(self);
             self.ask_write(0, leader);
-            self.step(false);
-            self.step_until(HEALED_STEPS - 1, |sim| sim.waiting.is_empty());
-            if overloads(self) == before {
-                return;
+            let mut hands_over = false;
+            for _ in 0..HEALED_STEPS {
+                self.step(false);
+                hands_over |= self.nodes[&leader].replica.raft().transferring_to().is_some();
+                if self.waiting.is_empty() {
+                    break;
+                }
+            }
+
+            if hands_over {
+                leader = self.settled_leader();
+            }
+            if self.answered().writes > answered || !hands_over && overloads(self) == overloads_before {
+                break;
             }
         }
+        leader
     }
 
     /// Runs fault-free steps until the condition holds, up to `most` steps.
