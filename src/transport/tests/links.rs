@@ -88,10 +88,11 @@ async fn a_handshake_may_take_longer_than_the_first_answer() {
 async fn a_handshake_whose_node_restarts_is_repeated() {
     let (ca, front) = (authority(), UdpSocket::bind("127.0.0.1:0").await.unwrap());
     let addr: NodeAddr = front.local_addr().unwrap().to_string().parse().unwrap();
-    let issued = ca.issue_node(&addr, &[], 1).unwrap();
+    // With another key, the second process resets nothing, as if it had been down when the first packets were sent.
     let [before, after] = [(); 2].map(|()| {
         let socket = bind("127.0.0.1:0".parse().unwrap()).unwrap();
-        Endpoint::server_on(socket, credentials(&ca, &issued), Limits::default()).unwrap()
+        let credentials = credentials(&ca, &ca.issue_node(&addr, &[], 1).unwrap());
+        Endpoint::server_on(socket, credentials, Limits::default()).unwrap()
     });
 
     // The first process responds once, and receives nothing after that.
@@ -109,8 +110,9 @@ async fn a_handshake_whose_node_restarts_is_repeated() {
     });
 
     let ann = client(&ca);
-    let (dialed, accepted) = within(async { tokio::join!(ann.connect(&addr, Protocol::Client), after.accept()) }).await;
-    within(exchange(&dialed.unwrap(), &accepted.unwrap().connection)).await;
+    let dialed = within(ann.connect(&addr, Protocol::Client)).await.unwrap();
+    let accepted = within(after.accept()).await.unwrap().connection;
+    within(exchange(&dialed, &accepted)).await;
 }
 
 #[tokio::test]
