@@ -71,7 +71,7 @@ impl FeatureLevel {
     pub const NET_GROWTH: Self = Self(7);
     /// The interval between the uploads to an archive is a setting.
     pub const ARCHIVE_INTERVAL: Self = Self(7);
-    /// The preparation of an upgrade goes on if one of its tables becomes empty.
+    /// The preparation of an upgrade continues if one of its tables becomes empty.
     pub const EMPTIED_TABLES: Self = Self(7);
     /// The newest level that this version supports.
     pub const NEWEST: Self = Self(7);

@@ -274,7 +274,7 @@ fn a_preparation_costs_calls_nothing_and_is_not_displaced_while_it_runs() {
 }
 
 #[test]
-fn a_preparation_goes_on_when_its_table_becomes_empty() {
+fn a_preparation_continues_when_its_table_becomes_empty() {
     let next_piece = |level| {
         let mut replica = with_rows(12);
         replica.service.set_level(level);
