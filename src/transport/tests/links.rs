@@ -86,7 +86,8 @@ async fn a_handshake_may_take_longer_than_the_first_answer() {
 
 #[tokio::test]
 async fn a_handshake_whose_node_restarts_is_repeated() {
-    let (ca, front) = (authority(), UdpSocket::bind("127.0.0.1:0").await.unwrap());
+    let ca = authority();
+    let front = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let addr: NodeAddr = front.local_addr().unwrap().to_string().parse().unwrap();
     // With another key, the second process resets nothing, as if it had been down when the first packets were sent.
     let [before, after] = [(); 2].map(|()| {
@@ -98,7 +99,9 @@ async fn a_handshake_whose_node_restarts_is_repeated() {
     // The first process responds once, and receives nothing after that.
     let [before_at, after_at] = [&before, &after].map(|process| process.local_addr().unwrap());
     tokio::spawn(async move {
-        let (mut packet, mut node, mut dialer) = (vec![0; 1 << 16], before_at, None);
+        let mut packet = vec![0; 1 << 16];
+        let mut node = before_at;
+        let mut dialer = None;
         while let Ok((size, from)) = front.recv_from(&mut packet).await {
             let is_from_node = [before_at, after_at].contains(&from);
             let dialer = *dialer.get_or_insert(from);
