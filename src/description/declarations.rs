@@ -24,6 +24,10 @@ pub struct Description {
     // Version 0.2.0 refuses keys that it does not know.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub migrations: Vec<String>,
+    /// Whether it reads the keys and the timers of an import, because its types are narrower than their description.
+    // Only the node needs to know, and clients of 0.2.0 would refuse the key.
+    #[serde(rename = "checks-imports", skip_serializing)]
+    pub checks_imports: bool,
 }
 
 /// A table of a service.

@@ -12,6 +12,12 @@ use crate::service::{Completed, Invocation, Returned, State};
 /// A result for each row, or why the component has failed.
 pub(super) type PerRow<T> = Result<Result<Vec<T>, String>, Fault>;
 
+/// Begins the name with which `convert` is asked to read keys. The name of their table follows.
+pub(super) const KEYS_PREFIX: &str = "\0zraft:keys\0";
+
+/// Likewise for the data of timers, before the name of their kind.
+pub(super) const TIMERS_PREFIX: &str = "\0zraft:timers\0";
+
 impl Component {
     /// Converts rows, which are given with their keys in the store.
     pub(super) fn convert(&self, state: &State, at: Moment, table: &Table, rows: &[(Key, Bytes)]) -> PerRow<Bytes> {
@@ -26,6 +32,13 @@ impl Component {
                 Err(reason) => Err(reason),
             };
         Ok(converted.map_err(|reason| format!("the rows of the table {} cannot be converted: {reason}", table.name)))
+    }
+
+    /// Asks a component that [checks imports](crate::description::Description::checks_imports) to read keys or timers.
+    pub(super) fn check(&self, state: &State, at: Moment, name: &str, values: &[(Key, Bytes)]) -> PerRow<()> {
+        let rows: Vec<_> = values.iter().map(|(_, value)| &value[..]).collect();
+        let read = self.ask(state, at, name.as_bytes(), Invocation::Convert { table: name, rows: &rows })?;
+        Ok(read.map(|_| vec![(); values.len()]))
     }
 
     /// Returns the keys in the store of the entries that each row has in a computed index.

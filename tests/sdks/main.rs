@@ -7,6 +7,7 @@ mod engine;
 #[path = "../server/harness.rs"]
 #[expect(dead_code, reason = "only the tests of the server use all of it")]
 mod harness;
+mod imports;
 mod languages;
 mod replica;
 mod unruly;

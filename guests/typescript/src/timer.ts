@@ -15,6 +15,7 @@ export interface Timer<T> {
 export interface TimerKind {
   name: string;
   shape: Shape;
+  decode(data: Uint8Array): unknown;
   run(id: string, data: Uint8Array): unknown;
 }
 
@@ -26,8 +27,9 @@ export function timer<T>(name: string, data: Type<T>, handler: (data: T, id: str
   const label = `the data of the timer "${name}"`;
   const shape = shapeOf(data, label);
   const codec = engine.codec(shape, label);
-  const run = (id: string, bytes: Uint8Array) => handler(engine.decodeRow(codec, bytes, 0) as T, id);
-  declare(`the timer "${name}"`).timers.push({ name, shape, run });
+  const decode = (bytes: Uint8Array) => engine.decodeRow(codec, bytes, 0) as T;
+  const run = (id: string, bytes: Uint8Array) => handler(decode(bytes), id);
+  declare(`the timer "${name}"`).timers.push({ name, shape, decode, run });
   return {
     set(id, atMs, value) {
       if (typeof atMs !== "number" || !(atMs <= Number.MAX_SAFE_INTEGER)) {

@@ -236,7 +236,7 @@ impl<'a, R: Read> Items<'a, R> {
         Ok(true)
     }
 
-    /// Looks at the integers of a key or of a timer's data, which the component is not asked to read.
+    /// Looks at the integers of a key or of a timer's data, which a service of the SDK 0.2.0 is not asked to read.
     fn inspect_integers(&mut self, json: &Value, doubts: &mut Vec<String>) {
         let description = self.description;
         let mut magnitudes = Vec::new();

@@ -18,7 +18,7 @@ use crate::protocol::{
 };
 use crate::service::calls::Component;
 use crate::service::changes::Changed;
-use crate::service::conversions::PerRow;
+use crate::service::conversions::{KEYS_PREFIX, PerRow, TIMERS_PREFIX};
 use crate::service::layout::{self, DATA, TIMER};
 use crate::service::limits::{
     MAX_CONVERTED_ROWS, MAX_KEY_BYTES, MAX_PIECE_BYTES, MAX_TIMER_DATA_BYTES, MAX_TIMER_NAME_BYTES, MAX_VALUE_BYTES,
@@ -125,6 +125,9 @@ impl Import<'_> {
     fn run(mut self) -> Result<Imported, Failure> {
         let tables = &self.description.tables;
         tables.iter().try_for_each(|table| self.convert(table))?;
+        if self.description.checks_imports {
+            self.check_keys_and_timers()?;
+        }
 
         let mut skipped = self.check_conditions()?;
         let conflicts = conflicts::find(self.overlay, &self.items, self.at.time_ms)?;
@@ -171,6 +174,32 @@ impl Import<'_> {
             *value = converted;
             charge(&mut self.budget_bytes, value.len())
         })
+    }
+
+    fn check_keys_and_timers(&self) -> Result<(), Failure> {
+        let mut groups = BTreeMap::<_, Vec<Row>>::new();
+        for (position, ImportItem { item, .. }) in &self.items {
+            let (group, value) = match item {
+                DataItem::Key { key, .. } if let Some((table, key)) = self.description.table_of(key) => {
+                    ((KEYS_PREFIX, &table.name), Bytes::copy_from_slice(key))
+                }
+                DataItem::Timer { name, data, .. } if let Some(kind) = self.description.timer_kind(name) => {
+                    ((TIMERS_PREFIX, &kind.name), data.clone())
+                }
+                _ => continue,
+            };
+            groups.entry(group).or_default().push((*position, (place_of(item), value)));
+        }
+
+        for ((prefix, name), values) in groups {
+            let name = format!("{prefix}{name}");
+            let ask = |values: &[(Key, Bytes)]| {
+                let checked = self.component.check(self.state, self.at, &name, values)?;
+                Ok(checked.map_err(|reason| format!("the service cannot read it ({reason})")))
+            };
+            in_pieces(values.into_iter().map(Ok), ask, |_, ()| Ok(()))?;
+        }
+        Ok(())
     }
 
     /// Removes the items whose conditions fail, and returns those that are to be reported.

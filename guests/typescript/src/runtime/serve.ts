@@ -8,6 +8,7 @@ import { declarations, type MigrationStep } from "../declarations.js";
 import { describe } from "../description.js";
 import { Failure } from "../failure.js";
 import { interfaceOf } from "../interface.js";
+import { keyOf } from "../keys.js";
 import {
   type ExportedFunction,
   functionsOf,
@@ -23,13 +24,18 @@ import { engine, type Handlers } from "./native.js";
 /** Begins the argument of a named migration. The name, a zero and the operator's data follow. */
 const MIGRATION_PREFIX = "\0zraft:migration\0";
 
+/** With these before a name, `convert` gets the keys of a table or the data of timers, and only has to read them. */
+const KEYS_PREFIX = "\0zraft:keys\0";
+const TIMERS_PREFIX = "\0zraft:timers\0";
+
 export function serve(module: object): void {
   const functions = functionsOf(module);
   functions.forEach(offer);
   const { name, docs } = engine.build;
   const handlers: Partial<Handlers> = {
     functions: () => JSON.stringify({ package: `my:${name}`, functions: interfaceOf(module, functions, docs) }),
-    describe: () => JSON.stringify(describe(functions)),
+    // The description cannot say which integers must fit a number.
+    describe: () => JSON.stringify({ ...describe(functions), "checks-imports": true }),
     convert,
     indexKeys,
   };
@@ -53,13 +59,19 @@ function offer(called: ExportedFunction): void {
   });
 }
 
-function convert(name: string, row: Uint8Array): Uint8Array {
-  const table = found(
-    declarations.tables.find((it) => it.name === name),
-    "table",
-    name,
-  );
-  return table.encodeRow(table.decodeRow(row));
+function convert(name: string, bytes: Uint8Array): Uint8Array {
+  if (name.startsWith(KEYS_PREFIX)) {
+    const table = named(declarations.tables, "table", name.slice(KEYS_PREFIX.length));
+    engine.decodeKey(table.keys.codec, keyOf(bytes));
+    return new Uint8Array();
+  }
+  if (name.startsWith(TIMERS_PREFIX)) {
+    named(declarations.timers, "timer", name.slice(TIMERS_PREFIX.length)).decode(bytes);
+    return new Uint8Array();
+  }
+
+  const table = named(declarations.tables, "table", name);
+  return table.encodeRow(table.decodeRow(bytes));
 }
 
 function indexKeys(name: string, key: string, row: Uint8Array): string[] {
@@ -69,7 +81,7 @@ function indexKeys(name: string, key: string, row: Uint8Array): string[] {
     const keys = index.keysOf(table.decodeRow(row), engine.decodeKey(table.keys.codec, key));
     return Array.from(keys, (indexKey) => engine.encodeKey(index.keys.codec, indexKey));
   }
-  return found<string[]>(undefined, "computed index", name);
+  throw new Error(`the service has no computed index "${name}"`);
 }
 
 function migrate(argument: Uint8Array, progress: Uint8Array | undefined) {
@@ -88,7 +100,8 @@ function requestedMigration(argument: Uint8Array): [step: MigrationStep, data: U
   throw new Error("the node has asked for a migration that the service does not have");
 }
 
-function found<T>(item: T | undefined, what: string, name: string): T {
+function named<T extends { name: string }>(items: T[], what: string, name: string): T {
+  const item = items.find((it) => it.name === name);
   if (item === undefined) throw new Error(`the service has no ${what} "${name}"`);
   return item;
 }
