@@ -102,7 +102,9 @@ fn the_past_of_a_service_is_listed_queried_undone_searched_and_compared() {
 
     let file = |name: &str| nodes.folder().join(name).to_str().unwrap().to_owned();
     replay(&["--caller", "alice", "--deleted", &file("rows.jsonl")]);
-    nodes.run_ok(&["data", "import", &peer, &file("rows.jsonl")]);
+    let imported = nodes.zraft(&["data", "import", &peer, &file("rows.jsonl")]);
+    assert!(imported.status.success(), "{imported:?}");
+    assert!(String::from_utf8_lossy(&imported.stderr).contains("written and deleted again"), "{imported:?}");
     let name = |id: &str| json(&nodes.run_ok(&["query", &peer, "get", id]))["name"].clone();
     assert_eq!(["3", "4", "5", "6"].map(name), [json!("Item 3"), json!("\u{1b}[2J"), json!("Item 5"), Value::Null]);
 
