@@ -13,7 +13,7 @@ FILES = ("license", "licence", "copying", "copyright", "notice")
 SUBDIRECTORIES = ("quickjs", "vendor/wasi-libc")
 PROGRAMS = (
     ("Cargo.toml", f"{os.uname().machine}-unknown-linux-gnu"),
-    ("guests/quickjs/Cargo.toml", "wasm32-unknown-unknown"),
+    ("guests/engine/Cargo.toml", "wasm32-unknown-unknown"),
 )
 
 

@@ -321,7 +321,7 @@ const tests = {
       const summary = () => /^\{.*"page":.*\n/m.exec(output)?.[0];
       await until("it serves", () => summary() || dev.exitCode !== null);
       assert.ok(summary() && output.includes('"deployed":"board"'), output);
-      assert.ok(client() === committed, "guests/board/page/api.ts was out of date: commit the new one");
+      assert.ok(client() === committed, "guests/examples/board/page/api.ts was out of date: commit the new one");
       const { page: url } = JSON.parse(summary());
       const page = await browser.newPage();
       watch(page, [url]);

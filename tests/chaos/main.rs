@@ -70,7 +70,7 @@ pub struct Options {
     #[arg(long, value_delimiter = ',')]
     only: Vec<Kind>,
     /// Runs the cluster `seats` on these components instead of the Rust builds, and upgrades it between them. They are
-    /// ports of `guests/seats`, such as the examples of the SDKs.
+    /// ports of `guests/bundled/seats`, such as the examples of the SDKs.
     #[arg(long, value_name = "FILE", value_delimiter = ',')]
     seats: Vec<PathBuf>,
     /// Enables this planted bug on all nodes. The binary must be built with the `planted` feature.

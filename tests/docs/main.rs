@@ -147,9 +147,9 @@ fn code_in_the_pages_is_code_that_is_tested() {
     // The tests in `guests` run the code of `seats`, and the examples in the documentation of the SDKs.
     check_code(
         "docs/guides/backends.md",
-        &[sources(&format!("{templates}/rust/src")), sources("guests/sdk/src")].concat(),
+        &[sources(&format!("{templates}/rust/src")), sources("guests/sdks/backend/src")].concat(),
     );
-    check_code("docs/guides/services.md", &[sources("guests/seats/src"), sources("guests/service/src")].concat());
+    check_code("docs/guides/services.md", &[sources("guests/bundled/seats/src"), sources("guests/sdks/rust/src")].concat());
 }
 
 /// The text of all files in a directory, normalized by [`plain`].

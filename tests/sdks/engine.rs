@@ -40,7 +40,7 @@ fn no_error_and_no_work_of_a_call_is_lost() {
 fn odd_values_fare_as_in_the_test_store() {
     on_guest_thread(|| {
         let observed = replica("edges").call("observe", &json!([])).unwrap().unwrap();
-        let expected = String::from_utf8(read("guests/typescript/tests/observed.txt")).unwrap();
+        let expected = String::from_utf8(read("guests/sdks/typescript/tests/observed.txt")).unwrap();
         assert_eq!(observed.as_array().unwrap().len(), expected.lines().count());
         observed.as_array().unwrap().iter().zip(expected.lines()).for_each(|(found, line)| assert_eq!(found, line));
     });

@@ -1,7 +1,7 @@
 //! Runs services that were written with the SDKs of all languages, and holds them to the same answers and bytes.
 //!
 //! A component in Python is too large to commit, so those tests are ignored by default. `tests/languages/run` builds
-//! the examples of `guests/python`, names their directory in `ZRAFT_PYTHON_SERVICES`, and runs them.
+//! the examples of `guests/sdks/python`, names their directory in `ZRAFT_PYTHON_SERVICES`, and runs them.
 
 mod engine;
 #[path = "../server/harness.rs"]

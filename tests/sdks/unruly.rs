@@ -51,7 +51,7 @@ fn check(language: Language, (source, file): (&'static str, &'static str), recur
 fn typescript_cannot_disturb_its_replicas() {
     check(
         Language::TypeScript,
-        ("guests/typescript/examples/unruly.ts", "unruly.ts"),
+        ("guests/sdks/typescript/examples/unruly.ts", "unruly.ts"),
         "RangeError: Maximum call stack size exceeded",
     );
 }
@@ -59,5 +59,5 @@ fn typescript_cannot_disturb_its_replicas() {
 #[test]
 #[ignore = "needs ZRAFT_PYTHON_SERVICES"]
 fn python_cannot_disturb_its_replicas() {
-    check(Language::Python, ("guests/python/examples/unruly.py", "service.py"), "RecursionError");
+    check(Language::Python, ("guests/sdks/python/examples/unruly.py", "service.py"), "RecursionError");
 }

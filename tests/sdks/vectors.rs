@@ -1,4 +1,4 @@
-//! Runs the vectors of `guests/sampler` on the real host. Each SDK runs the same ones on its test store.
+//! Runs the vectors of `tests/guests/sampler` on the real host. Each SDK runs the same ones on its test store.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ const FAILURES: [(&str, &str); 6] = [
 ];
 
 fn vectors() -> Json {
-    serde_json::from_slice(&read("guests/sampler/vectors.json")).unwrap()
+    serde_json::from_slice(&read("tests/guests/sampler/vectors.json")).unwrap()
 }
 
 fn sorted(mut description: Description) -> Description {

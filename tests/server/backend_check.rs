@@ -17,7 +17,7 @@ fn printed(output: &Output) -> String {
 
 #[test]
 fn a_good_backend_passes_and_the_report_names_its_inputs() {
-    let output = check(&["kv", "--samples", "guests/kv/samples.txt", "--steps", "100"]);
+    let output = check(&["kv", "--samples", "guests/bundled/kv/samples.txt", "--steps", "100"]);
     let text = printed(&output);
     assert!(output.status.success(), "{text}");
     assert!(text.contains("'kv 1'") && text.contains("kept       restore"), "{text}");
@@ -57,10 +57,10 @@ fn wrong_arguments_and_broken_promises_have_different_exit_codes() {
 
 #[test]
 fn a_described_service_is_checked_by_its_rules_and_inspected_whole() {
-    let output = check(&["guests/dist/shop.wasm", "--steps", "100"]);
+    let output = check(&["tests/components/shop.wasm", "--steps", "100"]);
     assert!(output.status.success(), "{output:?}");
     let mut inspect = Command::new(env!("CARGO_BIN_EXE_zraft"));
-    inspect.current_dir(ROOT).args(["component", "inspect", "guests/dist/shop.wasm"]);
+    inspect.current_dir(ROOT).args(["component", "inspect", "tests/components/shop.wasm"]);
     let text = printed(&inspect.output().unwrap());
     assert!(text.contains("table    orders") && text.contains("-> u64  // query for administrators"), "{text}");
     let json: Value = serde_json::from_str(&printed(&inspect.arg("--json").output().unwrap())).unwrap();

@@ -9,10 +9,10 @@ use zraft::protocol::TriggerReason;
 use crate::harness::{MAX_WAIT, Nodes, runtime};
 
 /// The message types, taken from the backends' own sources.
-#[path = "../../guests/lock/src/api.rs"]
+#[path = "../../guests/bundled/lock/src/api.rs"]
 #[allow(dead_code, reason = "the test does not use all of it")]
 mod lock_api;
-#[path = "../../guests/queue/src/api.rs"]
+#[path = "../../guests/bundled/queue/src/api.rs"]
 #[allow(dead_code, reason = "the test does not use all of it")]
 mod queue_api;
 

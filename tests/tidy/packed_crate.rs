@@ -60,6 +60,6 @@ fn the_whole_sdks_are_bundled() {
         let entries = root().join(folder).read_dir().unwrap();
         entries.map(|entry| entry.unwrap().file_name().into_string().unwrap().replace("manifest", "Cargo")).collect()
     };
-    assert_eq!(names("bundled/sdk"), names("guests/sdk"));
-    assert_eq!(names("bundled/service"), names("guests/service"));
+    assert_eq!(names("bundled/sdk"), names("guests/sdks/backend"));
+    assert_eq!(names("bundled/service"), names("guests/sdks/rust"));
 }

@@ -11,7 +11,7 @@
 //! | `component` | builds these two services |
 
 mod bank;
-#[path = "../../../guests/bank/src/api.rs"]
+#[path = "../../guests/bank/src/api.rs"]
 mod bank_api;
 pub mod component;
 mod counter;

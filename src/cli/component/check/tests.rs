@@ -130,10 +130,16 @@ fn the_check_ends_early_if_many_calls_fail() {
 #[test]
 fn the_bundled_backends_pass_with_random_bytes_and_with_samples() {
     let bundled: [(&[u8], &str); 4] = [
-        (include_bytes!("../../../../guests/dist/kv.wasm"), include_str!("../../../../guests/kv/samples.txt")),
+        (include_bytes!("../../../../guests/dist/kv.wasm"), include_str!("../../../../guests/bundled/kv/samples.txt")),
         (include_bytes!("../../../../guests/dist/counter.wasm"), "write 1\nwrite -7\nephemeral s 3\nend s\nquery null"),
-        (include_bytes!("../../../../guests/dist/lock.wasm"), include_str!("../../../../guests/lock/samples.txt")),
-        (include_bytes!("../../../../guests/dist/queue.wasm"), include_str!("../../../../guests/queue/samples.txt")),
+        (
+            include_bytes!("../../../../guests/dist/lock.wasm"),
+            include_str!("../../../../guests/bundled/lock/samples.txt"),
+        ),
+        (
+            include_bytes!("../../../../guests/dist/queue.wasm"),
+            include_str!("../../../../guests/bundled/queue/samples.txt"),
+        ),
     ];
     for (component, samples) in bundled {
         let with_random_bytes = report_of(component, "", None);

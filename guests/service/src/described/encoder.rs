@@ -1,1 +1,0 @@
-../../../sdk/src/described/encoder.rs
