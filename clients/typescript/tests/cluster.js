@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { WebSocket } from "ws";
 
-import { Nodes, until } from "../../../tests/console/nodes.js";
+import { Nodes, until } from "../../../tests/web/console/nodes.js";
 import { Zraft } from "../dist/index.js";
 
 const CALLS = 60;
