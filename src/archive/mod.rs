@@ -33,7 +33,7 @@ mod names;
 mod objects;
 mod retention;
 mod segment;
-mod target;
+mod targets;
 #[cfg(test)]
 mod tests;
 mod upgrades;
@@ -46,6 +46,6 @@ pub use location::Location;
 pub use names::{BaseName, ComponentName, Place, SegmentName, parse_digest};
 pub use objects::{Archive, FailedBase};
 pub use segment::{SealedBase, Segment, SegmentHeader};
-pub use target::{Download, Target};
+pub use targets::{Download, Target};
 pub use verify::{Verification, verify};
 pub use writer::{Batch, Writer};

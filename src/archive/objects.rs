@@ -7,8 +7,8 @@ use bytes::Bytes;
 use super::error::unless_lost;
 use super::names::{BaseName, ComponentName, Name, Place, SegmentName};
 use super::segment::{Invalid, MAX_SEGMENT_BYTES, SealedBase, Segment, SegmentHeader, Sha256};
-use super::target::{Download, Target};
 use super::{ArchiveError, Location};
+use crate::archive::targets::{Download, Target};
 use crate::protocol::MAX_COMPONENT_BYTES;
 use crate::types::{ClusterId, Digest, Index};
 
