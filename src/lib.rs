@@ -56,5 +56,7 @@ mod history;
 #[cfg(feature = "server")]
 pub mod node;
 #[cfg(feature = "server")]
+mod token;
+#[cfg(feature = "server")]
 #[doc(hidden)]
 pub mod wasm;

@@ -18,8 +18,8 @@ use crate::node::{
     possible_connections,
 };
 use crate::settings::Settings;
+use crate::token::{SigningKey, TokenClaims, TokenKeys, TokenRules};
 use crate::transport::issue::CertificateAuthority;
-use crate::transport::token::{SigningKey, TokenClaims, TokenKeys, TokenRules};
 use crate::transport::{self, Credentials, TlsFiles};
 use crate::types::{ClusterId, NodeAddr, PeerId};
 

@@ -9,8 +9,8 @@ use crate::cli::cert::{CertDir, TOKEN, read_pem};
 use crate::cli::claims;
 use crate::cli::output::{Failure, Output};
 use crate::node::path_parser;
+use crate::token::{SigningKey, TokenClaims};
 use crate::transport::TlsFiles;
-use crate::transport::token::{SigningKey, TokenClaims};
 
 #[derive(Debug, Args)]
 pub(super) struct Token {

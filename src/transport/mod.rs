@@ -1,5 +1,5 @@
 //! Authenticated connections: QUIC with mutual TLS 1.3, between nodes and from clients to nodes, and the HTTPS
-//! configuration and bearer tokens of a node's HTTP listener. The transport carries bounded frames and does not
+//! configuration of a node's HTTP listener. The transport carries bounded frames and does not
 //! interpret them.
 //!
 //! - `pki`: a certificate alone determines an identity, the [`Role`] in its one `zraft://` URI. [`Credentials`] hold a
@@ -14,7 +14,6 @@
 //!   [`MultiplexedWriter`] carry many numbered sequences of them. Large transfers use separate connections:
 //!   [`send_bulk`] and [`accept_bulk`] for components, and the resumable [`start_upload`] and [`accept_upload`] for
 //!   snapshots.
-//! - `token` (feature `server`): JWTs, which authenticate HTTP clients that have no certificate.
 //!
 //! Everything runs on a current-thread tokio runtime. One runtime per endpoint is the fastest setup.
 
@@ -25,8 +24,12 @@ mod printable;
 mod protocol;
 mod quic;
 mod streams;
+
+/// Bearer tokens (JWTs), which authenticate HTTP clients that have no certificate.
 #[cfg(feature = "server")]
-pub mod token;
+pub mod token {
+    pub use crate::token::*;
+}
 
 #[cfg(all(test, feature = "server"))]
 mod tests;

@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::written::{self, in_file};
 use crate::access::{AccessList, is_name};
 use crate::node::config::ConfigError;
-use crate::transport::token::{
+use crate::token::{
     DEFAULT_CLIENT_CLAIM, DEFAULT_ISSUER, Issuer, KeySource, KeyUrl, RemoteKeys, TokenKeys, TokenRules,
 };
 

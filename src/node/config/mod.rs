@@ -19,7 +19,7 @@ use serde::Deserialize;
 use crate::feature_level::FeatureLevel;
 use crate::machine::BackendFactory;
 use crate::store::StoreOptions;
-use crate::transport::token::{DEFAULT_ISSUER, TokenKeys, TokenKeysError, TokenRules};
+use crate::token::{DEFAULT_ISSUER, TokenKeys, TokenKeysError, TokenRules};
 use crate::transport::{Credentials, Limits, TlsError};
 use crate::types::{Digest, NodeAddr};
 use crate::wasm::{CompileLimits, Compiler};

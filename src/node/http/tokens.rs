@@ -12,8 +12,8 @@ use serde_json::Value;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use crate::token::{KeyRef, KeySource, LEEWAY_S, TokenError, TokenKeys, Verified};
 use crate::transport::Role;
-use crate::transport::token::{KeyRef, KeySource, LEEWAY_S, TokenError, TokenKeys, Verified};
 use crate::types::Digest;
 use sources::{Fetcher, IssuerKeys};
 

@@ -25,7 +25,7 @@ pub(crate) use crate::node::config::written::{
 };
 use crate::node::config::{Config, ConfigError, HttpConfig, HttpTls, Isolation, Listen, LogFormat, Tuning};
 use crate::node::offline::inspect::default_snapshot_dir;
-use crate::transport::token::TokenRules;
+use crate::token::TokenRules;
 use crate::transport::{Credentials, TlsFiles};
 use crate::types::NodeAddr;
 use crate::util::permission;

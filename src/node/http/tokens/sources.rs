@@ -13,7 +13,7 @@ use rustix::io::Errno;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::transport::token::{KeySet, RemoteKeys, TokenKeys, TokenKeysError, read_key_file};
+use crate::token::{KeySet, RemoteKeys, TokenKeys, TokenKeysError, read_key_file};
 
 /// How often a key file is read.
 const READ_INTERVAL: Duration = Duration::from_millis(400);

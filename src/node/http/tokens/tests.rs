@@ -6,8 +6,8 @@ use serde_json::json;
 
 use super::sources::{KeyFile, MAX_BAD_READS, MIN_FETCH_INTERVAL};
 use super::*;
-use crate::transport::token::tests::provider::{Provider, TestKey, key_set};
-use crate::transport::token::{Issuer, KeySet, RemoteKeys};
+use crate::token::tests::provider::{Provider, TestKey, key_set};
+use crate::token::{Issuer, KeySet, RemoteKeys};
 
 const KEY_IS_GONE: &str = "the key that signed the token is no longer accepted";
 
@@ -94,7 +94,7 @@ async fn a_key_file_that_stays_unusable_stops_tokens_until_it_is_fixed() {
         || Ok("<html>".into()),
         || Err(io::ErrorKind::NotFound.into()),
         || Err(rustix::io::Errno::LOOP.into()),
-        || crate::transport::token::read_key_file("/dev/null".as_ref()),
+        || crate::token::read_key_file("/dev/null".as_ref()),
     ];
     for bad_read in bad_reads {
         (1..MAX_BAD_READS).for_each(|_| file.note(bad_read()));

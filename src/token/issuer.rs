@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::{LEEWAY_S, RemoteKeys, TokenError, TokenOwner, TokenRules};
 use crate::access::{ISSUER_SEPARATOR, SCOPE_CLAIMS, is_name, is_subject};
-use crate::transport::token::claims::find_claim;
+use crate::token::claims::find_claim;
 
 /// The name of the issuer that [`TokenRules`] describe. Only its tokens can name the same clients as certificates do.
 pub(crate) const DEFAULT_ISSUER: &str = "default";

@@ -4,8 +4,8 @@ use rustls::{ServerConfig, SupportedProtocolVersion};
 use serde_json::json;
 
 use super::*;
+use crate::token::tests::provider::{Provider, TestKey, key_set};
 use crate::transport::issue::CertificateAuthority;
-use crate::transport::token::tests::provider::{Provider, TestKey, key_set};
 
 fn at(url: &str) -> RemoteKeys {
     RemoteKeys { url: url.parse().unwrap(), discovered_issuer: None, ca: None, refresh: Duration::MAX }
