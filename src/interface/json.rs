@@ -36,7 +36,7 @@ pub(crate) const MAX_EXACT_INTEGER: u64 = (1 << 53) - 1;
 
 /// The largest number that rounds to a finite `f32`. It exceeds `f32::MAX`, as does the shortest decimal form of
 /// `f32::MAX`.
-pub(super) const MAX_F32: f64 = (f32::MAX as f64 + (1_u128 << 103) as f64).next_down();
+pub(crate) const MAX_F32: f64 = (f32::MAX as f64 + (1_u128 << 103) as f64).next_down();
 
 impl Function {
     /// Parses the arguments of a call from an array, or from an object keyed by parameter name. Optional arguments can

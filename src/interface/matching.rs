@@ -17,7 +17,7 @@ impl Interface {
 impl Type {
     /// The types that this type directly contains.
     #[cfg(feature = "client")]
-    pub(super) fn inner(&self) -> Vec<&Self> {
+    pub(crate) fn inner(&self) -> Vec<&Self> {
         match self {
             Self::List(inner) | Self::Option(inner) => vec![inner],
             Self::Result { ok, err } => [ok, err].into_iter().flatten().map(|ty| &**ty).collect(),

@@ -9,14 +9,11 @@
 //! - [`Call`] is the payload of a service's command or query.
 //! - `encoding` defines the binary form of values in calls and answers, and `json` their JSON form.
 //! - `signature` encodes a function's type. A call carries its digest to identify the type that the caller expects.
-//! - `describe` describes an interface for other languages and tools.
 
 mod call;
-#[cfg(feature = "client")]
-mod describe;
 mod encoding;
 mod error;
-mod json;
+pub(crate) mod json;
 mod matching;
 #[cfg(feature = "server")]
 mod parse;
@@ -30,11 +27,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::Rules;
 
-pub use call::{Call, MAX_FUNCTION_NAME_BYTES};
 #[cfg(feature = "server")]
-pub(crate) use describe::escape::is_misleading;
+pub(crate) use crate::codegen::escape::is_misleading;
 #[cfg(feature = "client")]
-pub use describe::{native_python, native_typescript, openapi, openapi_of_cluster, python, typescript};
+pub use crate::codegen::{native_python, native_typescript, openapi, openapi_of_cluster, python, typescript};
+pub use call::{Call, MAX_FUNCTION_NAME_BYTES};
 pub use encoding::{MAX_VALUES, encode_arguments};
 pub use error::ValueError;
 #[cfg(feature = "client")]

@@ -3,9 +3,9 @@
 //! The module's private names begin with `$`, as no name from WIT does.
 
 use super::{Invocation, Method, groups, identifiers, listed, name_of};
-use crate::interface::describe::escape::{doc, quoted};
-use crate::interface::describe::names::{NamedTypes, Names, camel_case, pascal_case};
-use crate::interface::describe::typescript::{RESERVED_PARAMS, union};
+use crate::codegen::escape::{doc, quoted};
+use crate::codegen::names::{NamedTypes, Names, camel_case, pascal_case};
+use crate::codegen::typescript::{RESERVED_PARAMS, union};
 use crate::interface::{Interface, Type};
 
 /// Global names that an importer would lose, and `T`, which is the type parameter of the classes.

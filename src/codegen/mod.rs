@@ -10,7 +10,7 @@
 //! - `names`: identifiers in other languages, and the types that need one
 //! - `escape`: string literals and comments
 
-pub(super) mod escape;
+pub(crate) mod escape;
 mod names;
 mod native;
 mod openapi;
@@ -25,8 +25,8 @@ pub use openapi::{openapi, openapi_of_cluster};
 pub use python::python;
 pub use typescript::typescript;
 
-use super::{Function, Interface, Type};
 use crate::access::{Callers, FunctionRule};
+use crate::interface::{Function, Interface, Type};
 
 /// A function's return type, split into its value and its error.
 struct Answer<'a> {

@@ -119,7 +119,7 @@ fn described_shop() -> Interface {
 
 #[track_caller]
 fn assert_golden(name: &str, text: &str) {
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/interface/describe/tests").join(name);
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/codegen/tests").join(name);
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
         std::fs::write(&file, text).unwrap();
     }

@@ -3,9 +3,9 @@
 //! The module's imports and private names begin with an underscore, as no name from WIT does.
 
 use super::{Invocation, Method, groups, identifiers, listed, name_of};
-use crate::interface::describe::escape::{docstring, quoted};
-use crate::interface::describe::names::{NamedTypes, Names, pascal_case, snake_case};
-use crate::interface::describe::python::literal;
+use crate::codegen::escape::{docstring, quoted};
+use crate::codegen::names::{NamedTypes, Names, pascal_case, snake_case};
+use crate::codegen::python::literal;
 use crate::interface::{Interface, Type};
 
 const IMPORTS: &str = "import collections.abc as _abc
