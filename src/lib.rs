@@ -61,3 +61,5 @@ mod token;
 #[cfg(feature = "server")]
 #[doc(hidden)]
 pub mod wasm;
+#[cfg(feature = "server")]
+mod workers;

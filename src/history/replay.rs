@@ -11,10 +11,10 @@ use super::engine::Components;
 use super::source::{OpenBackup, Piece, Pieces};
 use super::{Engine, HistoryError, Point, Span};
 use crate::machine::{Applied, Machine, Rulings};
-use crate::node::{RestoredMachine, Storage};
 use crate::raft::{Configuration, Entry, Payload};
 use crate::store::{BackupEncoder, BackupError, BackupFile, BackupHeader, BackupPart, SnapshotHeader, Snapshots};
 use crate::types::{Digest, HashChain, Incarnation, Index};
+use crate::workers::restoration::machine::{RestoredMachine, Storage};
 
 /// The state of a cluster as of an entry, and the entries that follow.
 pub(crate) struct Replay {

@@ -63,7 +63,6 @@
 
 mod archiving;
 mod backup;
-mod components;
 mod config;
 mod coordinator;
 mod discovery;
@@ -74,17 +73,14 @@ mod messages;
 mod network;
 mod offline;
 mod peer;
-mod restoration;
 mod safety;
 mod server;
-mod service_state;
 mod snapshot_transfer;
 mod startup;
 mod telemetry;
 #[cfg(test)]
 mod tests;
 mod timing;
-mod workers;
 
 use std::thread::JoinHandle;
 
@@ -102,7 +98,6 @@ pub use messages::wire::{Introduction, PeerRecord};
 pub(crate) use offline::backup::backup_header;
 pub use offline::inspect::{NodeCheck, NodeLog, default_snapshot_dir};
 pub use offline::{LostPeers, Readdressed, Recovery, RecoveryError, StoppedNode, WrongAddresses};
-pub(crate) use restoration::machine::{RestoredMachine, Storage};
 pub(crate) use snapshot_transfer::rate_limit::RateLimiter;
 
 use crate::node::messages::event::{Event, MAX_EVENTS};

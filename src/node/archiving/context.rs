@@ -11,10 +11,10 @@ use crate::archive::{Archive, Location, Target};
 use crate::node::config::settings::TargetLocations;
 use crate::node::messages::event::{ArchiveEvent, Event};
 use crate::node::messages::plan::{ArchivePlan, ArchiveProgress};
-use crate::node::workers::cpu_time::lower_priority;
 use crate::settings::TargetName;
 use crate::store::Store;
 use crate::types::{ClusterId, Incarnation, PeerId, Term};
+use crate::workers::cpu_time::lower_priority;
 
 /// How many threads work with one target at a time, for segments, for jobs and for requests. Each can hold segments or
 /// a part of a base in memory. A target that hangs blocks no more than these, and delays no other target.

@@ -8,9 +8,9 @@ use bytes::Bytes;
 
 use crate::node::messages::plan::BackupPlan;
 use crate::node::timing::wall_clock_ms;
-use crate::node::workers::backup::BackupState;
 use crate::store::{BackupHeader, BackupSource, BackupWriteError, HeldLog, SnapshotReader, Store};
 use crate::types::{Incarnation, Index};
+use crate::workers::backup::BackupState;
 
 /// A backup that has pinned the peer's snapshot and log.
 pub(super) struct PeerBackup {

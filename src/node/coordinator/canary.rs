@@ -1,5 +1,5 @@
 //! Starts canaries. A canary is a candidate component that runs alongside a peer's own before the cluster is upgraded
-//! to it. [`workers::canary`](crate::node::workers::canary) runs them.
+//! to it. [`workers::canary`](crate::workers::canary) runs them.
 //!
 //! Only the peer's own node is involved. The peer must not be the leader, so that the canary's CPU usage does not delay
 //! writes. It need not be a learner: no thread waits for a canary, and learners become voters as soon as they catch up.
@@ -15,8 +15,8 @@ use crate::node::coordinator::{Coordinator, check_digest, failure};
 use crate::node::messages::event::{CanaryEvent, Event};
 use crate::node::messages::plan::CanaryPlan;
 use crate::node::network::NodeCallError;
-use crate::node::workers::canary::CanaryOrder;
 use crate::protocol::{CanaryEnd, CanaryReport, MAX_CANARY_MS, RequestError, RunCanary, UpgradeRefusal};
+use crate::workers::canary::CanaryOrder;
 
 impl Coordinator {
     /// Asks the event loop whether a canary may run alongside a peer.

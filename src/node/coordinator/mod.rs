@@ -27,7 +27,6 @@ use tokio::task::JoinSet;
 use crate::client::Client;
 use crate::feature_level::FeatureLevel;
 use crate::machine::Genesis;
-use crate::node::components::ComponentRegistry;
 use crate::node::messages::event::Event;
 use crate::node::messages::wire::{BulkRequest, ClusterSpec, shorten_reason};
 use crate::node::network::{NodeCallError, call};
@@ -36,6 +35,7 @@ use crate::store::Snapshots;
 use crate::transport::Endpoint;
 use crate::types::{ClusterId, Digest, Incarnation, NodeAddr, PeerId};
 use crate::wasm;
+use crate::workers::components::ComponentRegistry;
 
 /// Maximum number of concurrent canaries on a node. Each holds a copy of its peer's state in memory.
 const MAX_CANARIES: usize = 1;

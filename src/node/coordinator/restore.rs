@@ -1,6 +1,6 @@
 //! Creates a cluster from a backup.
 //!
-//! This node restores the state and writes it as a snapshot ([`restoration`](crate::node::restoration)). The first peer
+//! This node restores the state and writes it as a snapshot ([`restoration`](crate::workers::restoration)). The first peer
 //! starts from that snapshot. The others start empty, like joining peers, and receive the snapshot from the first. Only
 //! the first peer knows the members, so no other peer can become leader before it has the state.
 
@@ -15,12 +15,12 @@ use crate::machine::Budget;
 use crate::node::coordinator::{Coordinator, assign_incarnations, random_cluster};
 use crate::node::messages::event::Event;
 use crate::node::messages::wire::{BulkRequest, ClusterSpec, Introduction};
-use crate::node::restoration::{Restoration, RestoredCluster};
 use crate::protocol::{PeerFailure, RequestError};
 use crate::raft::Configuration;
 use crate::settings::{Setting, Settings};
 use crate::types::{ClusterId, Digest, PeerId};
 use crate::wasm;
+use crate::workers::restoration::{Restoration, RestoredCluster};
 
 impl Coordinator {
     /// Creates a cluster with these peers from a backup that is being uploaded. The first peer is on this node.

@@ -9,9 +9,9 @@ use crate::machine::MachineView;
 use crate::node::event_loop::state::{EventLoop, RequestKind};
 use crate::node::messages::event::BackupEvent;
 use crate::node::messages::plan::BackupPlan;
-use crate::node::workers::job::MachineJob;
 use crate::protocol::RequestError;
 use crate::replica::Wanted;
+use crate::workers::job::MachineJob;
 
 impl EventLoop {
     pub(super) fn handle_backup_event(&mut self, event: BackupEvent) {

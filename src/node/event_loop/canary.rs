@@ -3,8 +3,8 @@
 use crate::node::event_loop::state::EventLoop;
 use crate::node::messages::event::CanaryEvent;
 use crate::node::messages::plan::CanaryPlan;
-use crate::node::workers::job::MachineJob;
 use crate::protocol::RequestError;
+use crate::workers::job::MachineJob;
 
 impl EventLoop {
     pub(super) fn handle_canary_event(&mut self, event: CanaryEvent) {

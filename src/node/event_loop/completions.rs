@@ -7,11 +7,11 @@ use crate::node::event_loop::state::EventLoop;
 use crate::node::peer::HostedPeer;
 use crate::node::peer::archive::PeerArchive;
 use crate::node::telemetry::recent::{Recent, Severity};
-use crate::node::workers::job::MachineEvent;
 use crate::protocol::{CommandError, RequestError};
 use crate::raft::{Entry, LogRead, WriteToken};
 use crate::store::{Completion, StoreError};
 use crate::types::{Incarnation, LogPosition};
+use crate::workers::job::MachineEvent;
 
 impl EventLoop {
     /// Handles a write, or the creation or removal of a peer, that has become durable.

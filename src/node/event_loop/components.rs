@@ -7,11 +7,11 @@
 use std::time::Duration;
 
 use crate::machine::Genesis;
-use crate::node::components::MissingComponent;
 use crate::node::event_loop::state::EventLoop;
 use crate::node::messages::event::UpgradeEvent;
 use crate::node::messages::wire::PeerFrame;
 use crate::types::{Digest, Incarnation, LogPosition, NodeAddr};
+use crate::workers::components::MissingComponent;
 
 /// Delay before asking all nodes again for a component that none could provide.
 const RETRY_AFTER: Duration = Duration::from_secs(1);

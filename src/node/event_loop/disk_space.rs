@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crate::node::event_loop::state::EventLoop;
 use crate::node::telemetry::recent::Severity;
-use crate::node::workers::job::MachineJob;
 use crate::types::{Incarnation, NodeAddr};
+use crate::workers::job::MachineJob;
 
 /// Delay before a machine that ran out of disk space tries to start again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);

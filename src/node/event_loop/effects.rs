@@ -9,10 +9,10 @@ use crate::node::network::Network;
 use crate::node::peer::HostedPeer;
 use crate::node::telemetry::latencies::Latencies;
 use crate::node::telemetry::recent::Severity;
-use crate::node::workers::job::MachineJob;
 use crate::raft::{Envelope, LogRead, Message, Write};
 use crate::replica::{Effects, PeerMessage};
 use crate::types::Incarnation;
+use crate::workers::job::MachineJob;
 
 /// How long a leader may defer sending entries to followers that its quorum does not need. This is long enough to
 /// combine several batches even when many clusters are busy, and short compared to any timeout.

@@ -19,14 +19,14 @@ use crate::node::peer::log_holds::LogHolds;
 use crate::node::peer::membership_change::MembershipChangeState;
 use crate::node::peer::usage::PeerUsage;
 use crate::node::timing::{ELECTION_TICKS, to_ms};
-use crate::node::workers::host::MachineHost;
-use crate::node::workers::job::MachineJob;
 use crate::protocol::PeerFailure;
 use crate::protocol::location::{Location, Presence};
 use crate::raft::{PersistentState, WriteToken};
 use crate::replica::Replica;
 use crate::types::{Digest, Incarnation};
 use crate::wasm::generate_seed;
+use crate::workers::host::MachineHost;
+use crate::workers::job::MachineJob;
 
 /// How long the first writes of a cluster wait for its seed.
 const SEED_WAIT_TICKS: u32 = 5 * ELECTION_TICKS;

@@ -8,9 +8,9 @@ use tokio::sync::{mpsc, watch};
 
 use crate::machine::Caller;
 use crate::node::event_loop::state::EventLoop;
-use crate::node::workers::job::MachineJob;
-use crate::node::workers::service::live_queries::{LiveJob, LiveQuery, LiveQueryId, LiveUpdate};
 use crate::types::Index;
+use crate::workers::job::MachineJob;
+use crate::workers::service::live_queries::{LiveJob, LiveQuery, LiveQueryId, LiveUpdate};
 
 impl EventLoop {
     /// Starts a live query. `known` is the result that the client already has.

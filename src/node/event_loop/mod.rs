@@ -68,10 +68,10 @@ use crate::node::event_loop::requests::ClientWrite;
 use crate::node::event_loop::state::{EventLoop, Parts, RequestKind};
 use crate::node::messages::event::Event;
 use crate::node::timing::{to_ms, wall_clock_ms};
-use crate::node::workers::job::MachineJob;
 use crate::protocol::RequestError;
 use crate::replica::{Job, Now, Wanted};
 use crate::store::StoreError;
+use crate::workers::job::MachineJob;
 
 /// How long a stopping node waits for its workers.
 const WORKERS_STOP_TIMEOUT: Duration = Duration::from_secs(5);

@@ -21,8 +21,8 @@ use crate::node::messages::wire::NodeFrame;
 use crate::node::peer::HostedPeer;
 use crate::node::telemetry::recent::Severity;
 use crate::node::timing::{ELECTION_TICKS, to_ms};
-use crate::node::workers::job::MachineJob;
 use crate::types::{Incarnation, NodeAddr};
+use crate::workers::job::MachineJob;
 
 /// Ticks between scans for idle machines, and for nodes that no longer share a quiescent cluster.
 const CLEANUP_TICKS: u32 = 2 * ELECTION_TICKS;

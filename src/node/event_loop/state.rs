@@ -9,7 +9,6 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::feature_level::FeatureLevel;
 use crate::node::archiving::Archiving;
-use crate::node::components::ComponentRegistry;
 use crate::node::config::Isolation;
 use crate::node::coordinator::Coordinator;
 use crate::node::discovery::Discovery;
@@ -34,9 +33,6 @@ use crate::node::telemetry::refusals::RefusalLog;
 use crate::node::telemetry::request_trace::RequestTraces;
 use crate::node::telemetry::startup_progress::StartupProgress;
 use crate::node::timing::wall_clock_ms;
-use crate::node::workers::backend::capture::CaptureBudget;
-use crate::node::workers::job::MachineJob;
-use crate::node::workers::pool::{WorkerPool, WorkerThreads};
 use crate::protocol::{Reply, RequestError};
 use crate::raft;
 use crate::raft::Write;
@@ -44,6 +40,10 @@ use crate::replica::{Now, SessionStreamId, Ticket};
 use crate::store::Store;
 use crate::types::{Digest, Incarnation, Index, NodeAddr};
 use crate::util::id_map::IdHasher;
+use crate::workers::backend::capture::CaptureBudget;
+use crate::workers::components::ComponentRegistry;
+use crate::workers::job::MachineJob;
+use crate::workers::pool::{WorkerPool, WorkerThreads};
 
 /// The node's other parts and settings, which the event loop uses.
 pub(in crate::node) struct Parts {

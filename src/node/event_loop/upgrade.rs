@@ -5,10 +5,10 @@ use crate::node::event_loop::state::{EventLoop, RequestKind};
 use crate::node::messages::event::UpgradeEvent;
 use crate::node::messages::plan::{BeginUpgrade, UpgradePlan};
 use crate::node::messages::replies::ReplyTo;
-use crate::node::workers::job::MachineJob;
 use crate::protocol::{RequestError, UpgradeRefusal};
 use crate::replica::Answer;
 use crate::types::Digest;
+use crate::workers::job::MachineJob;
 
 impl EventLoop {
     pub(super) fn handle_upgrade_event(&mut self, event: UpgradeEvent) {

@@ -21,8 +21,6 @@ use crate::node::telemetry::functions::MeteredPeer;
 use crate::node::telemetry::metrics::NodeMetrics;
 use crate::node::telemetry::refusals::Refusal;
 use crate::node::telemetry::request_trace::RequestTrace;
-use crate::node::workers::canary::CanaryOrder;
-use crate::node::workers::job::MachineEvent;
 use crate::protocol::archive::{ArchiveAnswer, ArchiveRequest};
 use crate::protocol::location::{Location, Survey, SurveyAnswer};
 use crate::protocol::{
@@ -34,8 +32,10 @@ use crate::replica::SessionStreamId;
 use crate::store::{Completion, SeenOpening, StoreError};
 use crate::transport::Role;
 use crate::types::{ClusterId, Digest, Incarnation, Index, NodeAddr, PeerId, Term};
+use crate::workers::canary::CanaryOrder;
+use crate::workers::job::MachineEvent;
 
-pub(in crate::node) use crate::node::workers::service::live_queries::LiveUpdate;
+pub(in crate::node) use crate::workers::service::live_queries::LiveUpdate;
 
 /// Capacity of the event loop's queue. Senders wait when it is full.
 pub(in crate::node) const MAX_EVENTS: usize = 4096;

@@ -11,12 +11,12 @@ use tokio::sync::oneshot;
 
 use crate::archive::SegmentName;
 use crate::machine::Genesis;
-use crate::node::workers::backup::BackupState;
 use crate::protocol::PeerFailure;
 use crate::raft::{Configuration, Upgrade};
 use crate::replica::SettledLog;
 use crate::store::{Store, StoreError};
 use crate::types::{Digest, Incarnation, Index, PeerId, Term};
+use crate::workers::backup::BackupState;
 
 /// An approved membership change.
 pub(in crate::node) struct MembershipPlan {

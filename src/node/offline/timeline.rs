@@ -6,12 +6,10 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 
 use crate::machine::Budget;
-use crate::node::components::ComponentRegistry;
 use crate::node::error::NodeError;
 use crate::node::messages::wire::PeerRecord;
 use crate::node::offline::backup::backup_header;
 use crate::node::offline::{Recovery, StoppedNode};
-use crate::node::restoration::{Restoration, RestorationError};
 use crate::node::timing::wall_clock_ms;
 use crate::raft::SnapshotMeta;
 use crate::store::{
@@ -19,6 +17,8 @@ use crate::store::{
 };
 use crate::types::PeerId;
 use crate::wasm::{CompileLimits, Compiler, GUEST_THREAD_STACK_BYTES, Wasm};
+use crate::workers::components::ComponentRegistry;
+use crate::workers::restoration::{Restoration, RestorationError};
 
 /// How many chunks of the backup can wait to be restored.
 const CHUNKS_AHEAD: usize = 4;

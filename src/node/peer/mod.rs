@@ -34,7 +34,6 @@ use std::sync::atomic::AtomicU64;
 
 use tokio::sync::{oneshot, watch};
 
-use crate::node::components::MissingComponent;
 use crate::node::messages::wire::PeerRecord;
 use crate::node::peer::archive::PeerArchive;
 use crate::node::peer::contacts::Contacts;
@@ -43,13 +42,14 @@ use crate::node::peer::live_clients::LiveClients;
 use crate::node::peer::log_holds::LogHolds;
 use crate::node::peer::membership_change::MembershipChangeState;
 use crate::node::peer::usage::PeerUsage;
-use crate::node::workers::backend::build::FirstQueryMachine;
-use crate::node::workers::service::usage::SharedUsage;
 use crate::protocol::RequestError;
 use crate::raft::WriteToken;
 use crate::replica::Replica;
 use crate::store::StoredPeer;
 use crate::types::{Digest, Index, LogPosition, PeerId};
+use crate::workers::backend::build::FirstQueryMachine;
+use crate::workers::components::MissingComponent;
+use crate::workers::service::usage::SharedUsage;
 
 /// A peer that this node hosts.
 pub(in crate::node) struct HostedPeer {

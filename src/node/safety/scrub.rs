@@ -7,9 +7,9 @@ use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
-use crate::node::workers::job::MachineJob;
-use crate::node::workers::pool::WorkerPool;
 use crate::store::{Scrub, Snapshots};
+use crate::workers::job::MachineJob;
+use crate::workers::pool::WorkerPool;
 
 /// The scrub's read rate, across all states. Most reads are 4 KiB.
 const BYTES_PER_SECOND: u32 = 2 << 20;

@@ -16,11 +16,11 @@ use crate::node::messages::event::{BackupEvent, Event};
 use crate::node::messages::plan::BackupPlan;
 use crate::node::server::limits::invalid;
 use crate::node::server::{Listener, MAX_BACKUPS};
-use crate::node::workers::backup::BackupState;
 use crate::protocol::{MAX_REQUEST_TIMEOUT_MS, Reply, RequestError};
 use crate::settings::Setting;
 use crate::transport::{FrameError, FrameReader, FrameWriter, Role};
 use crate::types::PeerId;
+use crate::workers::backup::BackupState;
 
 /// How many chunks of half a megabyte are buffered, for the network or for the machine that is being restored.
 const CHUNKS_AHEAD: usize = 4;

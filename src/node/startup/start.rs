@@ -15,7 +15,6 @@ use tokio::task::JoinHandle;
 
 use crate::machine::Factory;
 use crate::node::archiving::Archiving;
-use crate::node::components::ComponentRegistry;
 use crate::node::config::options::NodeOptions;
 use crate::node::config::{Config, Isolation, Listen};
 use crate::node::coordinator::Coordinator;
@@ -40,8 +39,6 @@ use crate::node::telemetry::latencies::Latencies;
 use crate::node::telemetry::recent::Recent;
 use crate::node::telemetry::refusals::RefusalLog;
 use crate::node::timing::{ELECTION_TICKS, HEARTBEAT_TICKS, QUIESCE_TICKS};
-use crate::node::workers::backend::capture::CaptureBudget;
-use crate::node::workers::pool::{WorkerPool, WorkerThreads};
 use crate::raft;
 use crate::store::{
     COMPILED_FOLDER, Completion, DurableSink, HintFile, RollbackDetector, Store, StoreError, StoreOptions, StoredPeer,
@@ -50,6 +47,9 @@ use crate::transport;
 use crate::transport::{Endpoint, Limits, TransportError};
 use crate::types::NodeAddr;
 use crate::wasm::{CompileLimits, Wasm, WasmError};
+use crate::workers::backend::capture::CaptureBudget;
+use crate::workers::components::ComponentRegistry;
+use crate::workers::pool::{WorkerPool, WorkerThreads};
 
 /// Interval between attempts to open the store when the disk is full at startup.
 const DISK_FULL_RETRY: Duration = Duration::from_secs(1);
