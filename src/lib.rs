@@ -53,9 +53,15 @@ pub mod cli;
 #[cfg(feature = "server")]
 mod comparison;
 #[cfg(feature = "server")]
+mod config;
+#[cfg(feature = "server")]
 mod history;
 #[cfg(feature = "server")]
+mod http;
+#[cfg(feature = "server")]
 pub mod node;
+#[cfg(feature = "server")]
+mod telemetry;
 #[cfg(feature = "server")]
 mod token;
 #[cfg(feature = "server")]

@@ -63,12 +63,10 @@
 
 mod archiving;
 mod backup;
-mod config;
 mod coordinator;
 mod discovery;
 mod error;
 mod event_loop;
-mod http;
 mod messages;
 mod network;
 mod offline;
@@ -77,7 +75,6 @@ mod safety;
 mod server;
 mod snapshot_transfer;
 mod startup;
-mod telemetry;
 #[cfg(test)]
 mod tests;
 mod timing;
@@ -87,13 +84,13 @@ use std::thread::JoinHandle;
 use tokio::sync::mpsc;
 
 pub use crate::archive::Location as ArchiveLocation;
-pub use config::options::NodeOptions;
-pub(crate) use config::settings::extended::AllSettings;
-pub use config::settings::{ArchiveTargets, Issuers, Origins, Settings, TargetLocations};
-pub(crate) use config::settings::{parse_millis, parse_size, parse_switch, path_parser};
-pub use config::{Config, ConfigError, HttpConfig, HttpTls, Isolation, Listen, LogFormat, Tuning};
+pub use crate::config::options::NodeOptions;
+pub(crate) use crate::config::settings::extended::AllSettings;
+pub use crate::config::settings::{ArchiveTargets, Issuers, Origins, Settings, TargetLocations};
+pub(crate) use crate::config::settings::{parse_millis, parse_size, parse_switch, path_parser};
+pub use crate::config::{Config, ConfigError, HttpConfig, HttpTls, Isolation, Listen, LogFormat, Tuning};
+pub(crate) use crate::http::possible_connections;
 pub use error::NodeError;
-pub(crate) use http::possible_connections;
 pub use messages::wire::{Introduction, PeerRecord};
 pub(crate) use offline::backup::backup_header;
 pub use offline::inspect::{NodeCheck, NodeLog, default_snapshot_dir};

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use crate::archive::{Archive, Location, Target};
-use crate::node::config::settings::TargetLocations;
+use crate::config::settings::TargetLocations;
 use crate::node::messages::event::{ArchiveEvent, Event};
 use crate::node::messages::plan::{ArchivePlan, ArchiveProgress};
 use crate::settings::TargetName;

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::sync::watch;
 
-use crate::node::config::options::NodeOptions;
+use crate::config::options::NodeOptions;
 use crate::node::discovery::census::Census;
 use crate::node::discovery::departures::Departures;
 use crate::node::discovery::hints::Hints;

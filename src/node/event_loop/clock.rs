@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use crate::node::event_loop::state::EventLoop;
 use crate::node::messages::wire::NodeFrame;
 use crate::node::safety::clock::warning;
-use crate::node::telemetry::architectures;
-use crate::node::telemetry::recent::Severity;
 use crate::node::timing::wall_clock_ms;
+use crate::telemetry::architectures;
+use crate::telemetry::recent::Severity;
 use crate::types::NodeAddr;
 
 impl EventLoop {

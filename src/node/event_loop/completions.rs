@@ -6,10 +6,10 @@ use crate::machine::{Applied, Outcome};
 use crate::node::event_loop::state::EventLoop;
 use crate::node::peer::HostedPeer;
 use crate::node::peer::archive::PeerArchive;
-use crate::node::telemetry::recent::{Recent, Severity};
 use crate::protocol::{CommandError, RequestError};
 use crate::raft::{Entry, LogRead, WriteToken};
 use crate::store::{Completion, StoreError};
+use crate::telemetry::recent::{Recent, Severity};
 use crate::types::{Incarnation, LogPosition};
 use crate::workers::job::MachineEvent;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::node::event_loop::state::EventLoop;
-use crate::node::telemetry::recent::Severity;
+use crate::telemetry::recent::Severity;
 use crate::types::{Incarnation, NodeAddr};
 use crate::workers::job::MachineJob;
 

@@ -7,10 +7,10 @@ use crate::node::messages::event::Event;
 use crate::node::messages::wire::{NodeFrame, PeerFrame};
 use crate::node::network::Network;
 use crate::node::peer::HostedPeer;
-use crate::node::telemetry::latencies::Latencies;
-use crate::node::telemetry::recent::Severity;
 use crate::raft::{Envelope, LogRead, Message, Write};
 use crate::replica::{Effects, PeerMessage};
+use crate::telemetry::latencies::Latencies;
+use crate::telemetry::recent::Severity;
 use crate::types::Incarnation;
 use crate::workers::job::MachineJob;
 

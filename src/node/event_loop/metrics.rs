@@ -5,9 +5,9 @@ use std::sync::Arc;
 use crate::access::Access;
 use crate::node::event_loop::state::EventLoop;
 use crate::node::peer::HostedPeer;
-use crate::node::telemetry::functions::MeteredPeer;
-use crate::node::telemetry::metrics::NodeMetrics;
 use crate::protocol::RequestError;
+use crate::telemetry::functions::MeteredPeer;
+use crate::telemetry::metrics::NodeMetrics;
 use crate::types::Incarnation;
 
 impl EventLoop {

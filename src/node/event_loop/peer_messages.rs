@@ -3,8 +3,8 @@
 use crate::node::event_loop::state::EventLoop;
 use crate::node::messages::wire::PeerFrame;
 use crate::node::peer::HostedPeer;
-use crate::node::telemetry::refusals::{Refusal, Refused};
 use crate::raft::Envelope;
+use crate::telemetry::refusals::{Refusal, Refused};
 use crate::types::{ClusterId, NodeAddr};
 
 impl EventLoop {

@@ -19,8 +19,8 @@ use crate::node::event_loop::liveness::{ALIVE_TICKS, NodeLiveness};
 use crate::node::event_loop::state::EventLoop;
 use crate::node::messages::wire::NodeFrame;
 use crate::node::peer::HostedPeer;
-use crate::node::telemetry::recent::Severity;
 use crate::node::timing::{ELECTION_TICKS, to_ms};
+use crate::telemetry::recent::Severity;
 use crate::types::{Incarnation, NodeAddr};
 use crate::workers::job::MachineJob;
 

@@ -12,10 +12,10 @@ use crate::node::event_loop::state::{EventLoop, RequestKind, WaitingClient};
 use crate::node::messages::event::{AdminChange, SetAccess};
 use crate::node::messages::replies::ReplyTo;
 use crate::node::peer::HostedPeer;
-use crate::node::telemetry::latencies::Latencies;
-use crate::node::telemetry::request_trace::{RequestTrace, TraceKey};
 use crate::protocol::{Reply, RequestError};
 use crate::replica::{Answer, Ticket, Wanted};
+use crate::telemetry::latencies::Latencies;
+use crate::telemetry::request_trace::{RequestTrace, TraceKey};
 use crate::types::{Digest, Incarnation};
 
 /// Maximum number of clients waiting for a reply, across all peers of the node.

@@ -6,10 +6,10 @@ use crate::access;
 use crate::access::{Access, SharedClaims};
 use crate::node::event_loop::state::{EventLoop, ServedSession};
 use crate::node::messages::session_events::SessionSender;
-use crate::node::telemetry::latencies::{Counted, OpenRequests};
-use crate::node::telemetry::request_trace::{RequestTrace, TraceKey};
 use crate::protocol::{RequestError, SessionEvent, SessionRequest, SessionStart};
 use crate::replica::SessionStreamId;
+use crate::telemetry::latencies::{Counted, OpenRequests};
+use crate::telemetry::request_trace::{RequestTrace, TraceKey};
 use crate::types::Incarnation;
 
 impl EventLoop {

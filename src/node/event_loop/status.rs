@@ -6,9 +6,9 @@ use std::time::SystemTime;
 use crate::node::event_loop::liveness::LOST_TICKS;
 use crate::node::event_loop::state::EventLoop;
 use crate::node::peer::HostedPeer;
-use crate::node::telemetry::{architectures, functions};
 use crate::node::timing::{to_ms, wall_clock_ms};
 use crate::protocol::{FollowerContact, NodeReport, NodeStatus};
+use crate::telemetry::{architectures, functions};
 use crate::types::{Incarnation, NodeAddr};
 use crate::wasm;
 

@@ -17,10 +17,6 @@ use crate::node::messages::plan::{
 use crate::node::messages::replies::ReplyTo;
 use crate::node::messages::session_events::SessionSender;
 use crate::node::messages::wire::{ClusterSpec, PeerFrame, RemovalCheckFrame};
-use crate::node::telemetry::functions::MeteredPeer;
-use crate::node::telemetry::metrics::NodeMetrics;
-use crate::node::telemetry::refusals::Refusal;
-use crate::node::telemetry::request_trace::RequestTrace;
 use crate::protocol::archive::{ArchiveAnswer, ArchiveRequest};
 use crate::protocol::location::{Location, Survey, SurveyAnswer};
 use crate::protocol::{
@@ -30,6 +26,10 @@ use crate::protocol::{
 use crate::raft::{Entry, Envelope, LogRead};
 use crate::replica::SessionStreamId;
 use crate::store::{Completion, SeenOpening, StoreError};
+use crate::telemetry::functions::MeteredPeer;
+use crate::telemetry::metrics::NodeMetrics;
+use crate::telemetry::refusals::Refusal;
+use crate::telemetry::request_trace::RequestTrace;
 use crate::transport::Role;
 use crate::types::{ClusterId, Digest, Incarnation, Index, NodeAddr, PeerId, Term};
 use crate::workers::canary::CanaryOrder;

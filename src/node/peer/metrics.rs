@@ -2,9 +2,9 @@
 
 use crate::node::peer::HostedPeer;
 use crate::node::safety::disk_space::FullDisks;
-use crate::node::telemetry::metrics::{ClusterMetrics, LeaderMetrics};
 use crate::protocol::SnapshotProgress;
 use crate::raft;
+use crate::telemetry::metrics::{ClusterMetrics, LeaderMetrics};
 use crate::types::{Incarnation, NodeAddr};
 
 impl HostedPeer {

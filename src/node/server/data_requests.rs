@@ -6,9 +6,9 @@ use crate::access::SharedClaims;
 use crate::node::messages::event::Event;
 use crate::node::messages::replies::ReplyTo;
 use crate::node::server::limits::{check_request_id, check_size, invalid};
-use crate::node::telemetry::request_trace::RequestTrace;
 use crate::protocol::{Request, RequestError, SessionRequest};
 use crate::replica::SessionStreamId;
+use crate::telemetry::request_trace::RequestTrace;
 use crate::transport::Role;
 
 /// A write or a query that is within the limits.

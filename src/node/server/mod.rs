@@ -37,10 +37,10 @@ use crate::node::messages::drain::ConnectionDrain;
 use crate::node::messages::event::Event;
 use crate::node::safety::store_histories::StoreHistories;
 use crate::node::server::quota::Quotas;
-use crate::node::telemetry::recent::Recent;
-use crate::node::telemetry::refusals::RefusalLog;
 use crate::protocol::{ProbeResult, RequestError};
 use crate::replica::SessionStreamId;
+use crate::telemetry::recent::Recent;
+use crate::telemetry::refusals::RefusalLog;
 use crate::transport::{CloseCode, Endpoint, Incoming, Protocol, Role};
 use crate::types::NodeAddr;
 

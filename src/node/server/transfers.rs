@@ -7,8 +7,8 @@ use crate::codec;
 use crate::node::messages::wire::{BulkReply, BulkRequest};
 use crate::node::network::NodeCallError;
 use crate::node::server::Listener;
-use crate::node::telemetry::refusals::Refused;
 use crate::protocol::MAX_COMPONENT_BYTES;
+use crate::telemetry::refusals::Refused;
 use crate::transport::{BulkBody, Connection, RecvStream, SendStream, accept_bulk};
 use crate::types::NodeAddr;
 

@@ -8,8 +8,8 @@ use crate::node::snapshot_transfer::blocked_ports::BlockedPorts;
 use crate::node::snapshot_transfer::exclusive::ReceiveLocks;
 use crate::node::snapshot_transfer::progress::ProgressTable;
 use crate::node::snapshot_transfer::rate_limit::RateLimiter;
-use crate::node::telemetry::refusals::RefusalLog;
 use crate::store::Snapshots;
+use crate::telemetry::refusals::RefusalLog;
 use crate::transport::Endpoint;
 use crate::types::NodeAddr;
 

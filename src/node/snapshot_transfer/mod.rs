@@ -24,7 +24,7 @@ use std::time::Instant;
 
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
-use crate::node::config::Listen;
+use crate::config::Listen;
 use crate::node::error::NodeError;
 use crate::node::messages::event::Event;
 use crate::node::messages::wire::PeerFrame;
@@ -33,9 +33,9 @@ use crate::node::snapshot_transfer::context::{Context, OutgoingSnapshot};
 use crate::node::snapshot_transfer::exclusive::ReceiveLocks;
 use crate::node::snapshot_transfer::progress::{Direction, ProgressTable};
 use crate::node::snapshot_transfer::rate_limit::RateLimiter;
-use crate::node::telemetry::refusals::RefusalLog;
 use crate::protocol::SnapshotProgress;
 use crate::store::Snapshots;
+use crate::telemetry::refusals::RefusalLog;
 use crate::transport::{Credentials, Endpoint, Incoming, Limits, Role, bind};
 use crate::types::{Incarnation, NodeAddr};
 

@@ -17,10 +17,10 @@ use crate::node::messages::wire::{BulkReply, SnapshotOffer};
 use crate::node::snapshot_transfer::context::Context;
 use crate::node::snapshot_transfer::exclusive::ReceiveLock;
 use crate::node::snapshot_transfer::progress::{Direction, ProgressEntry};
-use crate::node::telemetry::refusals::{Refusal, Refused};
 use crate::protocol::SnapshotProgress;
 use crate::raft::Message;
 use crate::store::{SnapshotReceiver, StoreError};
+use crate::telemetry::refusals::{Refusal, Refused};
 use crate::transport::{BulkError, Connection, Download, IncomingUpload, accept_upload};
 use crate::types::NodeAddr;
 

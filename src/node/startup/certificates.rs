@@ -4,7 +4,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use tokio::sync::mpsc;
 
-use crate::node::http::listener::server::HttpControl;
+use crate::http::listener::server::HttpControl;
 use crate::node::messages::event::Event;
 use crate::transport::{Credentials, Endpoint, TransportError};
 

@@ -2,9 +2,9 @@
 
 use std::io::ErrorKind;
 
-use crate::node::config::{Config, Listen};
+use crate::config::{Config, Listen};
+use crate::http::listener::server;
 use crate::node::error::NodeError;
-use crate::node::http::listener::server;
 use crate::node::startup::start::open_wasm;
 use crate::store::check_folders;
 use crate::transport::{self, TransportError};

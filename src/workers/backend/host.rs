@@ -3,8 +3,8 @@
 //! If a machine with a large state dies, another thread rebuilds it while the peer's jobs wait. Queries do not wait:
 //! the query machine answers them from the last state of the main machine, which is the newest that any client knows.
 
+use crate::config::Isolation;
 use crate::machine::{Attempt, Budget, Machine, Run, RunOutcome, Runner};
-use crate::node::config::Isolation;
 use crate::raft::SnapshotMeta;
 use crate::replica::Job;
 use crate::types::Index;

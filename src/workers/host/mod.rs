@@ -7,8 +7,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use crate::config::Isolation;
 use crate::machine::{Genesis, Kind, Machine, Rebuild as _, Runner};
-use crate::node::config::Isolation;
 use crate::protocol::RequestError;
 use crate::raft::SnapshotMeta;
 use crate::replica::{Job, Query};

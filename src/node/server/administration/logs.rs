@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use crate::node::messages::event::Event;
 use crate::node::server::Listener;
-use crate::node::telemetry::functions::MeteredPeer;
 use crate::protocol::{LogCursor, LogPage, LogScope, MAX_REQUEST_TIMEOUT_MS, Reply, RequestError};
+use crate::telemetry::functions::MeteredPeer;
 
 /// How long the first page waits for the peer to catch up, in milliseconds.
 const LOGS_BARRIER_TIMEOUT_MS: u64 = 1_000;

@@ -1,0 +1,401 @@
+//! Routes requests to the clusters that have a peer on this node.
+//!
+//! All requests share one client, which uses the node's certificate and acts on behalf of the callers. It reaches
+//! this node directly, and others over QUIC. A cluster's peers and the interface of its service are cached per caller,
+//! so most requests need neither this node's status nor an extra round trip. The cluster is looked up again after a
+//! second, because it might have been deleted and its name reused.
+
+use std::collections::{BTreeMap, HashMap};
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use serde_json::Value;
+use tokio::sync::{OnceCell, watch};
+use tokio::time::Instant;
+
+use crate::access::{SharedClaims, level_of_client};
+use crate::client::{Client, LightSession, Live, Service, ServiceError, SessionOptions};
+use crate::feature_level::FeatureLevel;
+use crate::http::api::error::ApiError;
+use crate::http::api::identity::Identity;
+use crate::http::api::limits::Limits;
+use crate::http::api::visitors::Visitors;
+use crate::http::state::HttpState;
+use crate::interface::Interface;
+use crate::node::messages::admissions::{Admission, Admissions};
+use crate::node::server::local::LocalCaller;
+use crate::protocol::{PeerStatus, RequestError};
+use crate::transport::Role;
+use crate::types::{ClusterId, Digest, PeerId};
+
+/// Cached metadata of this age is refreshed in the background.
+const CHECK_AFTER: Duration = Duration::from_secs(1);
+
+/// Cached metadata of this age is no longer used: requests wait for the refresh.
+const MAX_AGE: Duration = Duration::from_secs(5);
+
+/// Maximum number of cached routes, over all clusters and callers. Open streams and sockets survive the eviction of
+/// theirs.
+const MAX_ROUTES: usize = 16_384;
+
+/// How many of the least recently used routes are evicted at that limit. Finding them requires a full scan.
+const EVICTED_ROUTES: usize = MAX_ROUTES / 16;
+
+/// How long a live query looks for another peer after losing one. This node might be the partitioned one, so its client
+/// should soon try another node instead of showing a stale answer.
+const LIVE_FAILOVER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The listener's access to clusters. Cheap to clone.
+#[derive(Clone)]
+pub(super) struct Gateway(Arc<Shared>);
+
+struct Shared {
+    http: HttpState,
+    cache: Mutex<Cache>,
+    /// Fetched by the first request after the node has started.
+    admissions: OnceCell<Admissions>,
+    visitors: Visitors,
+}
+
+/// A caller with the claims that it has in one cluster. Tokens of one client share a route only if these are equal.
+pub(super) type RouteKey = (Arc<Role>, SharedClaims);
+
+#[derive(Default)]
+struct Cache {
+    /// Opened by the first request, since it belongs to the runtime that serves it.
+    client: Option<Client>,
+    /// Keyed by the name of the cluster's peer on this node.
+    clusters: HashMap<String, Cluster>,
+    /// The limits of each caller, over all clusters. They outlive the caller's routes while anything counts against
+    /// them.
+    limits: BTreeMap<Arc<Role>, Limits>,
+    /// A logical clock for finding the least recently used routes.
+    uses: u64,
+}
+
+struct Cluster {
+    metadata: Metadata,
+    level: FeatureLevel,
+    checked_at: Instant,
+    is_being_checked: bool,
+    interface: SharedInterface,
+    routes: BTreeMap<RouteKey, (u64, Arc<Route>)>,
+}
+
+/// The functions of a cluster's service as last fetched, so that thousands of callers share one copy of them.
+#[derive(Clone, Default)]
+struct SharedInterface(Arc<Mutex<Arc<Interface>>>);
+
+/// The metadata of a cluster. A change invalidates its cached routes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Metadata {
+    cluster: ClusterId,
+    component: Digest,
+    /// This node's own peer comes first, and is tried first.
+    peers: Vec<PeerId>,
+}
+
+/// The route of one caller to one cluster.
+pub(super) struct Route {
+    client: Client,
+    /// This node's own peer comes first.
+    peers: Vec<PeerId>,
+    session: LightSession,
+    service: OnceCell<Service>,
+    interface: SharedInterface,
+    pub(super) limits: Limits,
+    pub(super) claims: SharedClaims,
+}
+
+impl Gateway {
+    pub(super) fn new(http: HttpState) -> Self {
+        Self(Arc::new(Shared {
+            http,
+            cache: Mutex::default(),
+            admissions: OnceCell::new(),
+            visitors: Visitors::default(),
+        }))
+    }
+
+    pub(super) fn http(&self) -> &HttpState {
+        &self.0.http
+    }
+
+    /// Returns how the cluster of the peer with this name admits callers.
+    pub(super) async fn admission(&self, name: &str) -> Result<watch::Receiver<Arc<Admission>>, ApiError> {
+        let listener = &self.0.http.parts()?.listener;
+        let admissions = self.0.admissions.get_or_try_init(|| Box::pin(listener.admissions())).await?;
+        admissions.of(name).ok_or_else(|| self.no_such_peer(name))
+    }
+
+    /// Admits a request without credentials. A final refusal is the same whether or not the cluster exists.
+    pub(super) async fn admit_anonymous(&self, name: &str, address: Option<IpAddr>) -> Result<Identity, ApiError> {
+        match self.admission(name).await.map(|admission| admission.borrow().admits_anonymous) {
+            Ok(Some(true)) => Ok(Identity::anonymous(self.0.visitors.admit(address)?)),
+            Ok(None) => Err(ApiError::replaying()),
+            Err(error) if error.status() == StatusCode::SERVICE_UNAVAILABLE => Err(error),
+            _ => Err(ApiError::no_credentials()),
+        }
+    }
+
+    /// Returns a caller's route to the cluster whose peer on this node has this name.
+    pub(super) async fn route(&self, name: &str, key: &RouteKey) -> Result<Arc<Route>, ApiError> {
+        if let Some(route) = self.cached_route(name, key)? {
+            return Ok(route);
+        }
+        self.check(name).await?;
+        if let Some(cluster) = self.cache().clusters.get(name) {
+            cluster.check_level(&key.0)?;
+        }
+        self.cached_route(name, key)?.ok_or_else(|| self.no_such_peer(name))
+    }
+
+    fn no_such_peer(&self, name: &str) -> ApiError {
+        // Clients and proxies take 404 as final, and try another node after 503.
+        let admissions = self.0.admissions.get();
+        if admissions.is_some_and(Admissions::may_lack_names) {
+            let detail = format!(
+                "this node has no peer '{name}', and does not know yet which peers it has lost: try another node"
+            );
+            return ApiError::new(StatusCode::SERVICE_UNAVAILABLE, detail);
+        }
+        if admissions.is_some_and(|admissions| admissions.is_elsewhere(name)) {
+            let detail =
+                format!("the cluster '{name}' runs on other nodes, and has no peer on this one: try another node");
+            return ApiError::new(StatusCode::SERVICE_UNAVAILABLE, detail);
+        }
+        RequestError::NoSuchPeer { name: name.to_owned(), node: self.0.http.node().clone() }.into()
+    }
+
+    fn cache(&self) -> MutexGuard<'_, Cache> {
+        // Each change is complete before anything can panic.
+        self.0.cache.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns `None` if the cluster must be looked up first.
+    fn cached_route(&self, name: &str, key @ (role, claims): &RouteKey) -> Result<Option<Arc<Route>>, ApiError> {
+        let mut cache = self.cache();
+        let Some(cluster) = cache.clusters.get_mut(name) else { return Ok(None) };
+        let age = cluster.checked_at.elapsed();
+        if age >= MAX_AGE || cluster.check_level(role).is_err() {
+            return Ok(None);
+        }
+        if age >= CHECK_AFTER && !std::mem::replace(&mut cluster.is_being_checked, true) {
+            let (this, name) = (self.clone(), name.to_owned());
+            // If this fails, requests eventually wait for a lookup and get its error.
+            tokio::spawn(async move { drop(this.check(&name).await) });
+        }
+        if let Some(route) = cache.find(name, key) {
+            return Ok(Some(route));
+        }
+        let http = &self.0.http;
+        let local = LocalCaller::new(
+            Arc::clone(&http.parts()?.listener),
+            http.node().clone(),
+            Arc::clone(role),
+            claims.clone(),
+        );
+        let client = self.client(&mut cache)?.acting_as(role, claims.to_claims()).with_local(Arc::new(local));
+        Ok(cache.add(name, key, client))
+    }
+
+    /// Refreshes the cached metadata of a cluster.
+    async fn check(&self, name: &str) -> Result<(), ApiError> {
+        let status = self.0.http.status().await?;
+        let found = status.peers.iter().find(|peer| peer.peer.name() == name);
+        self.cache().update(name, found.map(|peer| (Metadata::of(peer), peer.level)), Instant::now());
+        Ok(())
+    }
+
+    /// Returns the shared client, and opens it on first use.
+    fn client(&self, cache: &mut Cache) -> Result<Client, ApiError> {
+        if let Some(client) = &cache.client {
+            return Ok(client.clone());
+        }
+        let mut credentials = self.0.http.credentials();
+        let opened = Client::new(credentials.borrow_and_update().clone());
+        let client = opened.map_err(|error| {
+            let detail = format!("this node cannot reach its clusters: {error}");
+            ApiError::new(StatusCode::SERVICE_UNAVAILABLE, detail)
+        })?;
+        cache.client = Some(client.clone());
+        let renewed = client.clone();
+        tokio::spawn(async move {
+            while credentials.changed().await.is_ok() {
+                let new = credentials.borrow_and_update().clone();
+                if let Err(error) = renewed.renew(new) {
+                    tracing::warn!(%error, "HTTP calls continue with the old certificate");
+                }
+            }
+        });
+        Ok(client)
+    }
+}
+
+impl Cluster {
+    /// Checks that all peers can serve this caller. Older versions refuse qualified names.
+    fn check_level(&self, role: &Role) -> Result<(), ApiError> {
+        let Role::Client(client) = role else { return Ok(()) };
+        let (needs, has) = (level_of_client(client), self.level);
+        if has >= needs {
+            return Ok(());
+        }
+        let detail = format!(
+            "the client '{client}' needs feature level {needs}, and the cluster has {has}: upgrade zraft on all its nodes, \
+             and remove the setting feature_level"
+        );
+        Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, detail))
+    }
+}
+
+impl Metadata {
+    fn of(status: &PeerStatus) -> Self {
+        let others = status.members.iter().filter(|peer| **peer != status.peer);
+        let peers = [&status.peer].into_iter().chain(others).cloned().collect();
+        Self { cluster: status.cluster, component: status.component, peers }
+    }
+}
+
+impl Cache {
+    /// Stores the result of a lookup. `found` is `None` if the peer no longer exists.
+    fn update(&mut self, name: &str, found: Option<(Metadata, FeatureLevel)>, now: Instant) {
+        let Some((metadata, level)) = found else {
+            self.clusters.remove(name);
+            return;
+        };
+        match self.clusters.get_mut(name) {
+            Some(cluster) if cluster.metadata == metadata => {
+                cluster.level = level;
+                cluster.checked_at = now;
+                cluster.is_being_checked = false;
+            }
+            _ => {
+                let (interface, routes) = Default::default();
+                let cluster = Cluster { metadata, level, checked_at: now, is_being_checked: false, interface, routes };
+                self.clusters.insert(name.to_owned(), cluster);
+            }
+        }
+    }
+
+    fn find(&mut self, name: &str, key: &RouteKey) -> Option<Arc<Route>> {
+        self.uses += 1;
+        let (used, route) = self.clusters.get_mut(name)?.routes.get_mut(key)?;
+        *used = self.uses;
+        Some(Arc::clone(route))
+    }
+
+    /// Adds a route for a caller. The caller's limits are shared by all its routes.
+    fn add(&mut self, name: &str, key @ (role, claims): &RouteKey, client: Client) -> Option<Arc<Route>> {
+        if self.clusters.values().map(|cluster| cluster.routes.len()).sum::<usize>() >= MAX_ROUTES {
+            self.evict_oldest();
+        }
+        // Prune only occasionally, since this visits all callers.
+        if self.limits.len().is_multiple_of(EVICTED_ROUTES) {
+            self.limits.retain(|_, limits| !limits.are_unused());
+        }
+        let cluster = self.clusters.get_mut(name)?;
+        let limits = self.limits.entry(Arc::clone(role)).or_insert_with(|| Limits::of(role)).clone();
+        let route = Arc::new(Route::new(client, cluster, limits, claims.clone()));
+        cluster.routes.insert(key.clone(), (self.uses, Arc::clone(&route)));
+        Some(route)
+    }
+
+    fn evict_oldest(&mut self) {
+        let routes = self.clusters.values().flat_map(|cluster| cluster.routes.values());
+        let mut uses: Vec<u64> = routes.map(|(used, _)| *used).collect();
+        let (_, &mut oldest_kept, _) = uses.select_nth_unstable(EVICTED_ROUTES);
+        self.clusters.values_mut().for_each(|cluster| cluster.routes.retain(|_, (used, _)| *used >= oldest_kept));
+    }
+}
+
+impl SharedInterface {
+    /// Returns the shared copy if it equals `fetched`. Otherwise `fetched` becomes the shared copy.
+    fn share(&self, fetched: Arc<Interface>) -> Arc<Interface> {
+        let mut shared = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if *shared != fetched {
+            *shared = fetched;
+        }
+        Arc::clone(&shared)
+    }
+}
+
+impl Route {
+    fn new(client: Client, cluster: &Cluster, limits: Limits, claims: SharedClaims) -> Self {
+        let (peers, interface) = (cluster.metadata.peers.clone(), cluster.interface.clone());
+        let session = session(&client, &peers);
+        Self { client, peers, session, service: OnceCell::new(), interface, limits, claims }
+    }
+
+    /// The service that the cluster runs. Each caller's first request asks for its functions, which checks the caller's
+    /// access.
+    pub(super) async fn service(&self) -> Result<&Service, ServiceError> {
+        let fetch = || async {
+            let interface = self.fetch_interface().await?;
+            Ok(Service::with_interface(session(&self.client, &self.peers), interface))
+        };
+        self.service.get_or_try_init(fetch).await
+    }
+
+    /// Asks for the current functions of the service, which checks the caller's current access.
+    pub(super) async fn fetch_interface(&self) -> Result<Arc<Interface>, ServiceError> {
+        let fetched = Service::new(session(&self.client, &self.peers)).await?.interface();
+        Ok(self.interface.share(fetched))
+    }
+
+    /// Starts a live query that fails quickly if this node loses contact with the cluster.
+    pub(super) async fn live(&self, function: &str, arguments: &Value) -> Result<Live, ServiceError> {
+        let live = self.service().await?.live(function, arguments).await?;
+        Ok(live.with_failover_timeout(LIVE_FAILOVER_TIMEOUT))
+    }
+
+    /// The name of the cluster's peer on this node.
+    pub(super) fn name(&self) -> &str {
+        self.peers[0].name()
+    }
+
+    /// The session for raw commands and queries.
+    pub(super) fn session(&self) -> &LightSession {
+        &self.session
+    }
+
+    /// Returns the client and the peers with which to open a session.
+    pub(super) fn for_session(&self) -> (Client, Vec<PeerId>) {
+        (self.client.clone(), self.peers.clone())
+    }
+}
+
+fn session(client: &Client, peers: &[PeerId]) -> LightSession {
+    LightSession::beginning_with_first(client.clone(), peers.to_vec(), SessionOptions::default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::transport::Credentials;
+    use crate::transport::issue::CertificateAuthority;
+
+    #[tokio::test]
+    async fn a_callers_limits_outlive_its_route_while_it_has_streams() {
+        let authority = CertificateAuthority::create("test CA", 1).unwrap();
+        let (ca, issued) = (authority.pem().cert_pem.as_bytes(), authority.issue_client("ann", 1).unwrap());
+        let credentials = Credentials::from_pem(ca, issued.cert_pem.as_bytes(), issued.key_pem.as_bytes());
+        let client = Client::new(credentials.unwrap()).unwrap();
+        let peers = vec!["seats@127.0.0.1:7400".parse().unwrap()];
+        let mut cache = Cache::default();
+        let metadata = Metadata { cluster: ClusterId(1), component: Digest::of(b""), peers };
+        cache.update("seats", Some((metadata, FeatureLevel::NEWEST)), Instant::now());
+        let role = |number: usize| (Arc::new(Role::Client(number.to_string())), SharedClaims::default());
+        let mut route = |number| {
+            let role = role(number);
+            cache.find("seats", &role).or_else(|| cache.add("seats", &role, client.clone())).unwrap()
+        };
+        let _streams: Vec<_> = std::iter::from_fn(|| route(0).limits.stream().ok()).collect();
+        let evicted = Arc::downgrade(&route(0));
+        (1..=MAX_ROUTES).for_each(|number| drop(route(number)));
+        assert!(evicted.upgrade().is_none());
+        assert!(route(0).limits.stream().is_err());
+        assert!(cache.limits.len() < MAX_ROUTES && cache.clusters["seats"].routes.len() < MAX_ROUTES);
+    }
+}
