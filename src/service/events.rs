@@ -5,12 +5,13 @@
 
 use crate::component::{Caller, Fault, Key, Moment};
 use crate::feature_level::FeatureLevel;
-use crate::service::calls::written;
-use crate::service::changes::Changed;
+use crate::service::call::changes::Changed;
+use crate::service::call::component::written;
+use crate::service::call::overlay::Overlay;
+use crate::service::call::timers::Timer;
 use crate::service::limits::{MAX_TIMER_ENTRY_FUEL, MAX_TIMERS_PER_ENTRY, MAX_WRITTEN_BYTES, TIMER_FUEL};
-use crate::service::overlay::Overlay;
-use crate::service::timers::Timer;
-use crate::service::{Invocation, Service, layout};
+use crate::service::state::layout;
+use crate::service::{Invocation, Service};
 
 impl Service {
     /// Deletes the next batch of expired keys.

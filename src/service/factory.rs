@@ -7,9 +7,10 @@ use bytes::Bytes;
 use crate::component::{Moment, Origin, StartError};
 use crate::description::Description;
 use crate::feature_level::FeatureLevel;
-use crate::service::calls::Component;
+use crate::service::call::component::Component;
+use crate::service::state::snapshot;
 use crate::service::upgrade::FailingTimers;
-use crate::service::{Functions, Service, State, snapshot, upgrade};
+use crate::service::{Functions, Service, State, upgrade};
 
 /// Identifies the format of the state. All services share it, so any service can take over the state of another.
 pub const VERSION: &str = "zraft service 1";

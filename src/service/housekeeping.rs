@@ -2,8 +2,9 @@
 
 use crate::component::{Fault, Key, Moment};
 use crate::feature_level::FeatureLevel;
-use crate::service::changes::Changed;
-use crate::service::{KeyRange, Order, Service, layout};
+use crate::service::call::changes::Changed;
+use crate::service::state::layout;
+use crate::service::{KeyRange, Order, Service};
 
 impl Service {
     /// Like [`next_deadline_ms`](Self::next_deadline_ms), without the timers. `now_ms` is the time of the last entry.

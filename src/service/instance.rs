@@ -11,11 +11,11 @@ use crate::component::{
 use crate::feature_level::FeatureLevel;
 use crate::interface::Interface;
 use crate::protocol::TimerAction;
-use crate::service::calls::{Called, Component};
-use crate::service::catalog::Catalog;
-use crate::service::changes::Changed;
-use crate::service::overlay::{Overlay, Writes};
-use crate::service::snapshot::Reader;
+use crate::service::call::changes::Changed;
+use crate::service::call::component::{Called, Component};
+use crate::service::call::overlay::{Overlay, Writes};
+use crate::service::data::catalog::Catalog;
+use crate::service::state::snapshot::Reader;
 use crate::service::{State, StoreError, Trace, View, ViewAnswer};
 use crate::settings::Budgets;
 

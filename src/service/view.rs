@@ -6,10 +6,11 @@ use crate::component::{Caller, Fault, Moment, Seed};
 use crate::description::Description;
 use crate::interface::Call;
 use crate::protocol::{DataItem, DataRead, TimerInfo};
-use crate::service::calls::Component;
-use crate::service::data_reads::{DataReader, DataSink};
-use crate::service::overlay::Overlay;
-use crate::service::{KeyRange, State, StoreError, Trace, ViewAnswer, authorization, reads};
+use crate::service::call::component::Component;
+use crate::service::call::overlay::Overlay;
+use crate::service::call::{authorization, reads};
+use crate::service::data::reads::{DataReader, DataSink};
+use crate::service::{KeyRange, State, StoreError, Trace, ViewAnswer};
 
 /// An immutable snapshot of a service's state. Any number of threads can use it at the same time.
 #[derive(Clone)]

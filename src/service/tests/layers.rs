@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use super::{TestBase, next_base};
 use crate::feature_level::FeatureLevel;
 use crate::machine::Key;
-use crate::service::overlay::Overlay;
+use crate::service::call::overlay::Overlay;
 use crate::service::{Base, CallContext, Change, KeyRange, Lifetime, Order, Scratch, State, Transaction};
 
 #[derive(Clone, Debug)]

@@ -5,8 +5,8 @@ use bytes::Bytes;
 use super::at;
 use crate::feature_level::FeatureLevel;
 use crate::machine::Key;
+use crate::service::call::overlay::Overlay;
 use crate::service::limits::{EXTRA_ENTRY_FUEL, MAX_EXPIRED_KEYS, SCAN_AFTER_DELETE_FUEL, SCAN_FUEL};
-use crate::service::overlay::Overlay;
 use crate::service::{CallContext, KeyRange, Lifetime, Order, State, StoreError, Transaction};
 
 const ANN: u64 = 1;

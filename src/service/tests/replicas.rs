@@ -185,7 +185,7 @@ fn run(service: &mut Service, entries: &[Entry], batch: usize) -> Vec<Outcome> {
 
 /// The component's data.
 fn data(service: &Service) -> BTreeMap<Key, Bytes> {
-    let range = crate::service::layout::all(vec![crate::service::layout::DATA].into());
+    let range = crate::service::state::layout::all(vec![crate::service::state::layout::DATA].into());
     state_of(service).entries(&range, crate::service::Order::Ascending).collect::<Result<_, _>>().unwrap()
 }
 

@@ -6,8 +6,8 @@ use proptest::prelude::*;
 use super::at;
 use crate::feature_level::FeatureLevel;
 use crate::machine::{Caller, Key};
+use crate::service::call::overlay::Overlay;
 use crate::service::limits::{MAX_KEY_BYTES, MAX_PAGE_BYTES, MAX_SESSION_KEYS, MAX_VALUE_BYTES};
-use crate::service::overlay::Overlay;
 use crate::service::{CallContext, KeyRange, Lifetime, Order, Page, State, StoreError, Transaction};
 
 fn context() -> CallContext {

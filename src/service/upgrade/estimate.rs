@@ -8,9 +8,9 @@ use std::time::Duration;
 use super::leftovers;
 use super::plan::{Migrations, Plan, Rows, TablePlan};
 use crate::component::Budget;
-use crate::service::calls::Component;
-use crate::service::layout::{self, DATA, TIMER};
-use crate::service::overlay::Overlay;
+use crate::service::call::component::Component;
+use crate::service::call::overlay::Overlay;
+use crate::service::state::layout::{self, DATA, TIMER};
 use crate::service::{CallContext, Completed, Invocation, KeyRange, Order, State, StoreError, Transaction};
 
 /// Counting stops after this many bytes of keys and values, in all tables together. That takes a few seconds.

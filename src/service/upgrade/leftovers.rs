@@ -2,8 +2,9 @@
 
 use crate::component::Key;
 use crate::description::Description;
-use crate::service::layout::{self, DATA, TIMER};
-use crate::service::{KeyRange, Order, State, StoreError, reads};
+use crate::service::call::reads;
+use crate::service::state::layout::{self, DATA, TIMER};
+use crate::service::{KeyRange, Order, State, StoreError};
 
 /// Maximum number of groups that are listed. Raw keys can each be a group of their own.
 const MAX_GROUPS: usize = 10_000;

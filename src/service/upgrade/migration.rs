@@ -5,10 +5,10 @@ use bytes::Bytes;
 use super::plan::Plan;
 use super::workspace::Workspace;
 use crate::component::{Budget, Caller, Fault, StartError};
-use crate::service::calls::written;
-use crate::service::footprint::Footprint;
-use crate::service::layout::{DATA, TIMER};
+use crate::service::call::component::written;
+use crate::service::call::footprint::Footprint;
 use crate::service::limits::{MAX_MIGRATION_PIECES, MAX_REPEATED_PIECES};
+use crate::service::state::layout::{DATA, TIMER};
 use crate::service::{Completed, Invocation, Returned};
 
 /// Begins the argument of a named migration. Its name, a zero byte and the operator's argument follow.

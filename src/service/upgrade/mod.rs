@@ -4,13 +4,14 @@
 //! - `report` presents it to the operator, with an `estimate` of how long calls will wait.
 //! - `leftovers` finds data that the new description does not cover.
 //! - `switch` does all that the plan needs, atomically, at the entry of the upgrade. It takes over what a
-//!   [preparation](super::preparation) has done in earlier entries, but does not depend on it.
+//!   [preparation](crate::service::upgrade::preparation) has done in earlier entries, but does not depend on it.
 //! - `rows` has the steps that pass over a table, and `migration` runs the author's own steps.
 
 mod estimate;
 mod leftovers;
 mod migration;
 mod plan;
+pub(super) mod preparation;
 mod report;
 mod rows;
 mod switch;

@@ -6,10 +6,11 @@ use super::leftovers::{self, Group};
 use crate::description::compare::{Change, compare_rows, keeps_keys, show_key_type};
 use crate::description::{ComputedIndex, Description, FunctionDeclaration, Table, TimerKind};
 use crate::feature_level::FeatureLevel;
-use crate::service::catalog::layouts;
-use crate::service::layout::{DATA, TIMER};
-use crate::service::preparation::Needs;
-use crate::service::{KeyRange, State, StoreError, authorization};
+use crate::service::call::authorization;
+use crate::service::data::catalog::layouts;
+use crate::service::state::layout::{DATA, TIMER};
+use crate::service::upgrade::preparation::Needs;
+use crate::service::{KeyRange, State, StoreError};
 
 /// The argument of `--drop` that allows a component without a description.
 const DESCRIPTION: &str = "description";

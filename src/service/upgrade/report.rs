@@ -4,7 +4,7 @@ use super::estimate;
 use super::plan::{Migrations, Plan, Rows};
 use crate::feature_level::FeatureLevel;
 use crate::protocol::UpgradePlan;
-use crate::service::calls::Component;
+use crate::service::call::component::Component;
 use crate::service::{State, StoreError};
 
 impl Plan<'_> {

@@ -7,8 +7,8 @@ use super::workspace::Workspace;
 use crate::component::StartError;
 use crate::description::{ComputedIndex, Table, prefix_of};
 use crate::service::KeyRange;
-use crate::service::layout::{self, DATA};
 use crate::service::limits::{MAX_CONVERTED_ROWS, MAX_PIECE_ENTRIES, MAX_VALUE_BYTES};
+use crate::service::state::layout::{self, DATA};
 
 /// How many rows show a change that the description does not: of a computed index, or of a type `any`.
 const SAMPLE_ROWS: usize = 200;

@@ -8,12 +8,12 @@ use crate::component::{Moment, StartError};
 use crate::description::{Description, TimerKind, UpgradeArgument};
 use crate::feature_level::FeatureLevel;
 use crate::protocol::{DataItem, HostRefusal};
-use crate::service::calls::Component;
-use crate::service::catalog::{Progress, layouts};
-use crate::service::layout::{self, DATA};
+use crate::service::call::component::Component;
+use crate::service::call::overlay::Overlay;
+use crate::service::data::catalog::{Progress, layouts};
 use crate::service::limits::MAX_PIECE_ENTRIES;
-use crate::service::overlay::Overlay;
-use crate::service::preparation::Needs;
+use crate::service::state::layout::{self, DATA};
+use crate::service::upgrade::preparation::Needs;
 use crate::service::{KeyRange, State, StoreError};
 
 /// How many failing timers are rescheduled at a time. Each can have 64 KiB of data.

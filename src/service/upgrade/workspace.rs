@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use crate::component::{Fault, Moment, StartError};
-use crate::service::calls::Component;
-use crate::service::overlay::{Overlay, Writes};
+use crate::service::call::component::Component;
+use crate::service::call::overlay::{Overlay, Writes};
 use crate::service::{Scratch, State, StoreError};
 
 /// An upgrade spills its changes to disk when they use this much memory.

@@ -7,8 +7,8 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::service::Lifetime;
-use crate::service::layout;
 use crate::service::limits::{MAX_PIECE_ENTRIES, PREPARATION_LEASE_MS, PREPARATION_TTL_MS};
+use crate::service::state::layout;
 
 const SESSION: u64 = 7;
 

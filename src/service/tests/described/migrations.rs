@@ -1,8 +1,8 @@
 //! What migrations see, when they run, and when they are stopped.
 
 use super::*;
-use crate::service::layout;
 use crate::service::limits::MAX_REPEATED_PIECES;
+use crate::service::state::layout;
 
 const LOG: Bytes = Bytes::from_static(b"log");
 const BOOKINGS: usize = 2 * MAX_REPEATED_PIECES;

@@ -18,7 +18,7 @@ use crate::description::{DataType, Description, UpgradeArgument, guess_json};
 use crate::feature_level::FeatureLevel;
 use crate::interface::Interface;
 use crate::protocol::{DataItem, DataPart, DataRead, DataWrite, DataWritten, UpgradePlan, UpgradeTarget};
-use crate::service::changes::Changed;
+use crate::service::call::changes::Changed;
 use crate::service::{
     Completed, Functions, Invocation, KeyRange, Order, Returned, Service, ServiceFactory, State, StoreError,
     Transaction,
@@ -278,7 +278,7 @@ impl Replica {
 
     /// The keys of a computed index, without its name.
     fn computed(&mut self, name: &str) -> Vec<Bytes> {
-        let range = crate::service::layout::all(format!("{name}\0").into());
+        let range = crate::service::state::layout::all(format!("{name}\0").into());
         let page = self.call(|store| store.scan(&range, Order::Ascending, u32::MAX)).unwrap();
         page.entries.into_iter().map(|(key, _)| key.slice(name.len() + 1..)).collect()
     }

@@ -1,0 +1,289 @@
+//! Uncommitted changes on top of a state.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use bytes::Bytes;
+use smallvec::SmallVec;
+use twox_hash::XxHash3_128;
+
+use crate::component::Key;
+use crate::service::call::reads;
+use crate::service::state::layout::{self, Counters};
+use crate::service::state::map::Path;
+use crate::service::state::merge::{Cursor, Merge, Source};
+use crate::service::state::ranges::{Ranges, Span};
+use crate::service::{KeyRange, Order, State, StoreError};
+
+/// Most calls write no more keys and bytes than this, and need no allocation for them.
+const USUAL_WRITES: usize = 4;
+const USUAL_WRITTEN_BYTES: usize = 512;
+
+/// A state with buffered changes. Dropping it discards them; [`into_writes`](Self::into_writes) extracts them for a
+/// commit.
+pub(in crate::service) struct Overlay {
+    state: State,
+    /// The new values, with whether the state has each key, and where.
+    values: BTreeMap<Key, (Bytes, bool, Path)>,
+    /// The deleted keys of the state.
+    deleted: BTreeSet<Key>,
+    /// The deletions that were [merged](Self::merge_deletions) into ranges for scans to skip. Most calls never need
+    /// them.
+    ranges: Option<Ranges>,
+    unmerged: Vec<Key>,
+    pub(in crate::service) counters: Counters,
+    /// The key that was last read from the state. Most calls write what they have just read.
+    last_read: Option<(Key, Stored)>,
+    /// False only if no key has a lifetime.
+    pub(in crate::service) may_have_lifetimes: bool,
+    pub(in crate::service) work: Work,
+}
+
+/// What a write needs to know about its key in the state.
+#[derive(Clone, Copy, Debug)]
+struct Stored {
+    /// `None` if the state does not have the key.
+    value_bytes: Option<usize>,
+    path: Path,
+}
+
+/// What the changes have cost so far. It is the same on every replica.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::service) struct Work {
+    /// How many entries were set or deleted.
+    pub(in crate::service) entries: u64,
+    /// The fuel for values that were read only to learn their size, or their keys in indexes.
+    pub(in crate::service) read_fuel: u64,
+    /// What the changes of indexes count towards the limit on writes.
+    pub(in crate::service) index_bytes: usize,
+}
+
+/// The change of one key.
+#[derive(Clone, Debug)]
+pub(in crate::service) struct Write {
+    /// None deletes it.
+    pub(in crate::service) value: Option<Bytes>,
+    /// Whether the state has the key.
+    pub(in crate::service) replaces: bool,
+    /// Where the key belongs in the top layer.
+    pub(in crate::service) path: Path,
+}
+
+impl Overlay {
+    pub(in crate::service) fn new(state: State) -> Self {
+        Self {
+            counters: state.counters(),
+            may_have_lifetimes: state.summary().may_have_lifetimes,
+            state,
+            values: BTreeMap::new(),
+            deleted: BTreeSet::new(),
+            ranges: None,
+            unmerged: Vec::new(),
+            last_read: None,
+            work: Work::default(),
+        }
+    }
+
+    /// The underlying state, without the changes.
+    pub(in crate::service) fn state(&self) -> &State {
+        &self.state
+    }
+
+    pub(in crate::service) fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        self.changed(key).map_or_else(|| self.state.get(key), Ok)
+    }
+
+    /// Like [`get`](Self::get), but caches the result, so that a following write of the key needs no second lookup.
+    pub(in crate::service) fn get_for_update(&mut self, key: Key) -> Result<Option<Bytes>, StoreError> {
+        self.changed(&key).map_or_else(|| self.get_original(key), Ok)
+    }
+
+    /// Returns the value that a key had before the overlay's changes.
+    pub(in crate::service) fn get_original(&mut self, key: Key) -> Result<Option<Bytes>, StoreError> {
+        let (value, path) = self.state.search(&key)?;
+        self.last_read = Some((key, Stored { value_bytes: value.as_ref().map(Bytes::len), path }));
+        Ok(value)
+    }
+
+    /// Deletes an entry whose current value has this size.
+    pub(in crate::service) fn delete_existing(&mut self, key: Key, value_bytes: usize) -> Result<(), StoreError> {
+        self.replace_existing(key, value_bytes, None)
+    }
+
+    /// Sets or deletes an entry whose current value has this size, without looking it up.
+    pub(in crate::service) fn replace_existing(
+        &mut self,
+        key: Key,
+        value_bytes: usize,
+        value: Option<Bytes>,
+    ) -> Result<(), StoreError> {
+        if !self.values.contains_key(&key) {
+            self.last_read = Some((key.clone(), Stored { value_bytes: Some(value_bytes), path: Path::default() }));
+        }
+        self.set(key, value)
+    }
+
+    /// Sets or deletes an entry. Creating a key and deleting it again leaves no trace.
+    pub(in crate::service) fn set(&mut self, key: Key, value: Option<Bytes>) -> Result<(), StoreError> {
+        let key_bytes = key.len();
+        let size = |value: &Bytes| (key_bytes + value.len()) as u64;
+        let new = value.as_ref().map_or(0, size);
+        let (old, deleted) = match (self.values.entry(key), value) {
+            (Entry::Occupied(mut write), Some(value)) => {
+                (size(&std::mem::replace(&mut write.get_mut().0, value)), None)
+            }
+            (Entry::Occupied(write), None) => {
+                let (key, (old, replaces, _)) = write.remove_entry();
+                (size(&old), replaces.then_some(key))
+            }
+            (Entry::Vacant(write), None) if self.deleted.contains(write.key()) => (0, None),
+            (Entry::Vacant(write), Some(value)) if self.deleted.remove(write.key()) => {
+                write.insert((value, true, Path::default()));
+                (0, None)
+            }
+            (Entry::Vacant(write), value) => {
+                let Stored { value_bytes: stored, path } = match self.last_read.take_if(|(read, _)| read == write.key())
+                {
+                    Some((_, stored)) => stored,
+                    None => {
+                        let (stored, path) = self.state.search(write.key())?;
+                        self.work.read_fuel += stored.as_ref().map_or(0, size);
+                        Stored { value_bytes: stored.as_ref().map(Bytes::len), path }
+                    }
+                };
+                let old = stored.map_or(0, |value_bytes| (key_bytes + value_bytes) as u64);
+                match value {
+                    Some(value) => {
+                        write.insert((value, stored.is_some(), path));
+                        (old, None)
+                    }
+                    None => (old, stored.map(|_| write.into_key())),
+                }
+            }
+        };
+        if let Some(key) = deleted {
+            self.unmerged.push(key.clone());
+            self.deleted.insert(key);
+        }
+        self.work.entries += 1;
+        self.counters.bytes =
+            (self.counters.bytes + new).checked_sub(old).ok_or_else(|| layout::damaged("the size"))?;
+        Ok(())
+    }
+
+    /// The entries of a range, including the changes.
+    pub(in crate::service) fn entries(&self, range: &KeyRange, order: Order) -> Merge<'_> {
+        let has_changes = !self.values.is_empty() || !self.deleted.is_empty();
+        Merge::new(range, order, has_changes.then_some(self as &dyn Source).into_iter().chain(self.state.layers()))
+    }
+
+    /// Lets later scans skip runs of deleted keys instead of visiting each one. Returns false if no key was deleted
+    /// since the previous call.
+    pub(in crate::service) fn merge_deletions(&mut self) -> Result<bool, StoreError> {
+        if self.unmerged.is_empty() {
+            return Ok(false);
+        }
+        let mut keys = std::mem::take(&mut self.unmerged);
+        keys.sort_unstable();
+        keys.dedup();
+        self.ranges.get_or_insert_default().add_keys(&keys, |range| self.state.entries(range, Order::Ascending))?;
+        Ok(true)
+    }
+
+    /// How many keys of a range were deleted from the state.
+    pub(in crate::service) fn count_deleted(&self, range: &KeyRange) -> usize {
+        if range.is_empty() { 0 } else { self.deleted.range::<Key, _>(range.bounds()).count() }
+    }
+
+    /// Releases the clone of the state, so that the writes can be applied in place.
+    pub(in crate::service) fn into_writes(self) -> Writes {
+        let values = self
+            .values
+            .into_iter()
+            .map(|(key, (value, replaces, path))| (key, Write { value: Some(value), replaces, path }));
+        let deleted =
+            self.deleted.into_iter().map(|key| (key, Write { value: None, replaces: true, path: Path::default() }));
+        let mut entries: SmallVec<[_; USUAL_WRITES]> = values.chain(deleted).collect();
+        // The stable sort merges the two sorted runs in linear time.
+        entries.sort_by(|(key, _), (other, _)| key.cmp(other));
+        Writes { entries, counters: self.counters }
+    }
+
+    fn changed(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        let value = self.values.get(key).map(|(value, ..)| Some(value.clone()));
+        value.or_else(|| self.deleted.contains(key).then_some(None))
+    }
+}
+
+impl Source for Overlay {
+    fn cursor(&self, range: &KeyRange, order: Order) -> Cursor<'_> {
+        let values = self.values.range::<Key, _>(range.bounds()).map(|(key, (value, ..))| (key.clone(), value.clone()));
+        Cursor::InMemory(match order {
+            Order::Ascending => Box::new(values),
+            Order::Descending => Box::new(values.rev()),
+        })
+    }
+
+    fn deleted(&self, key: &[u8]) -> Result<Option<Span>, StoreError> {
+        let merged = self.ranges.as_ref().and_then(|ranges| ranges.containing(key));
+        Ok(merged.or_else(|| self.deleted.get(key).map(|key| (key.clone(), reads::after(key)))))
+    }
+}
+
+impl fmt::Debug for Overlay {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { state, values, deleted, .. } = self;
+        let mut fields = f.debug_struct("Overlay");
+        fields.field("state", state).field("values", values).field("deleted", deleted).finish_non_exhaustive()
+    }
+}
+
+/// The writes of a transaction, ready to be applied to a state.
+#[derive(Clone, Debug)]
+pub(in crate::service) struct Writes {
+    /// Sorted by key.
+    entries: SmallVec<[(Key, Write); USUAL_WRITES]>,
+    counters: Counters,
+}
+
+impl Writes {
+    /// A digest of the writes, except those for indexes. It is equal on replicas that wrote the same data. `None` if
+    /// there are no others.
+    pub(in crate::service) fn digest(&self) -> Option<[u8; 16]> {
+        let size = |(key, write): &(Key, Write)| {
+            3 * size_of::<u64>() + key.len() + write.value.as_ref().map_or(0, |value| 1 + value.len())
+        };
+        let mut bytes = SmallVec::<[u8; USUAL_WRITTEN_BYTES]>::with_capacity(self.entries.iter().map(size).sum());
+        let mut put = |part: &[u8]| {
+            bytes.extend_from_slice(&(part.len() as u64).to_le_bytes());
+            bytes.extend_from_slice(part);
+        };
+        for (key, Write { value, .. }) in self.entries.iter().filter(|(key, _)| !layout::is_of_indexes(key)) {
+            put(key);
+            put(value.as_ref().map_or(&[], |_| &[1]));
+            put(value.as_deref().unwrap_or_default());
+        }
+        (!bytes.is_empty()).then(|| XxHash3_128::oneshot(&bytes).to_be_bytes())
+    }
+
+    /// The keys that are set or deleted, in order.
+    pub(in crate::service) fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.entries.iter().map(|(key, _)| key)
+    }
+
+    /// The names of the timers that are set or removed.
+    pub(in crate::service) fn timers(&self) -> impl Iterator<Item = String> {
+        let names = self.entries.iter().filter_map(|(key, _)| key.strip_prefix(&[layout::TIMER]));
+        names.map(|name| String::from_utf8_lossy(name).into_owned())
+    }
+
+    /// Applies the writes, and passes the keys that queries can read on to `changed`, including their prefix.
+    pub(in crate::service) fn apply(self, state: &mut State, mut changed: impl FnMut(Key)) -> Result<(), StoreError> {
+        state.apply(self.entries, self.counters, |key| {
+            if key[0] == layout::DATA || key.starts_with(layout::INDEX_ENTRY) {
+                changed(key);
+            }
+        })
+    }
+}
