@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use crate::cli::output::Failure;
+use crate::cli::common::output::Failure;
 use crate::wasm::{self, Compiler};
 
 #[derive(Debug, Args)]

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Command};
 
-use crate::cli::output::Failure;
+use crate::cli::common::output::Failure;
 
 #[derive(Debug, Args)]
 pub(super) struct Man {

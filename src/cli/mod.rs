@@ -1,63 +1,25 @@
-//! The command line. Each family of commands has its own file. `main` parses the arguments, runs one command and exits.
+//! The command line: it parses arguments, calls the other modules, and prints. The commands are in the groups of the
+//! help, with a file for each family. `common` has what they share.
 
-mod access;
-mod archive;
-mod backup;
-mod bench;
-mod call;
-mod cert;
-mod claims;
 mod command_line;
+mod common;
 mod compile;
-mod completions;
-mod component;
-mod component_file;
-mod config;
-mod connect;
-mod create;
-mod data;
-mod demo;
-mod dev;
-mod generate;
-mod health;
+mod develop;
 mod help;
 mod history;
-mod input;
-mod kv;
-mod lifecycle;
-mod list;
-mod local;
-mod logging;
-mod logs;
 mod man;
-mod members;
-mod namesakes;
-mod output;
-mod printable;
-mod progress;
-mod replace;
-mod rotate_seed;
-mod runtime;
-mod serve;
-mod service_data;
-mod session;
-mod settings;
-mod signals;
-mod status;
-mod store;
+mod operate;
+mod repair;
 #[cfg(test)]
 mod tests;
-mod timers;
-mod token;
-mod units;
-mod upgrade;
+mod using;
 
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser, Subcommand};
 
 use crate::wasm::COMPILE_COMMAND;
-use output::Output;
+use common::output::Output;
 
 /// The parsed command line.
 #[derive(Debug, Parser)]
@@ -74,85 +36,85 @@ pub struct Arguments {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Take a guided tour of a three-node cluster.
-    Demo(demo::Demo),
+    Demo(develop::demo::Demo),
     /// Run local nodes with your project or components, and show what they print.
-    Dev(dev::Dev),
+    Dev(develop::dev::Dev),
     /// Run a node.
-    Serve(Box<serve::Serve>),
+    Serve(Box<operate::node::serve::Serve>),
     /// Validate a node's settings, or print an example configuration.
     #[command(subcommand)]
-    Config(config::ConfigCommand),
+    Config(operate::node::config::ConfigCommand),
     /// Create a certificate authority (CA) and certificates for nodes and clients.
     #[command(subcommand)]
-    Cert(cert::Cert),
+    Cert(operate::node::cert::Cert),
     /// Sign a bearer token for a client that calls services over HTTP.
-    Token(token::Token),
+    Token(operate::node::token::Token),
     /// Create, build, inspect and check a service or a backend.
     #[command(subcommand)]
-    Component(component::Component),
+    Component(develop::component::Component),
     /// The former name of `component`.
     #[command(subcommand, hide = true)]
-    Backend(component::Component),
+    Backend(develop::component::Component),
     /// Generate a typed client for a service, or its OpenAPI document.
-    Generate(generate::Generate),
+    Generate(develop::generate::Generate),
     /// Create a cluster from a component, a backup or an archive.
-    Create(Box<create::Create>),
+    Create(Box<operate::create::Create>),
     /// Back up a cluster to a file, or verify a backup.
-    Backup(backup::Backup),
+    Backup(operate::backup::Backup),
     /// Keep a continuous backup of a cluster, or list and verify one.
     #[command(subcommand)]
-    Archive(archive::ArchiveCommand),
+    Archive(history::archive::ArchiveCommand),
     /// List past calls, ask the state of a past moment, or run past calls against a new build.
     Replay(Box<history::ReplayCommand>),
     /// Find the entry at which the answer of a query changed, or a script began to fail.
     Bisect(Box<history::Bisect>),
     /// Show the status of nodes and their peers.
-    Status(status::Status),
+    Status(operate::status::Status),
     /// Show what a service or a backend logs, and why its calls fail.
-    Logs(logs::Logs),
+    Logs(operate::logs::Logs),
     /// Check the health of a node or a cluster, and report it in the exit code.
-    Health(health::Health),
+    Health(operate::health::Health),
     /// Show or change the peers of a cluster.
-    Members(members::Members),
+    Members(operate::members::Members),
     /// Show or change the access list of a cluster.
-    Access(access::AccessCommand),
+    Access(operate::access::AccessCommand),
     /// Show or change the settings of a cluster: quota, fuel, snapshots, sessions, request IDs, timers.
-    Settings(settings::SettingsCommand),
+    Settings(operate::settings::SettingsCommand),
     /// Replace the secret seed of a cluster's random numbers.
-    RotateSeed(rotate_seed::RotateSeed),
+    RotateSeed(operate::rotate_seed::RotateSeed),
     /// Show, export or import the rows and timers of a service.
     #[command(subcommand)]
-    Data(service_data::Data),
+    Data(using::data::Data),
     /// List the timers of a service, or run or drop one.
-    Timers(timers::Timers),
+    Timers(using::timers::Timers),
     /// List the clusters that nodes host.
-    List(list::List),
+    List(operate::list::List),
     /// Upgrade a running cluster to another component, or test the upgrade.
-    Upgrade(upgrade::Upgrade),
+    Upgrade(operate::upgrade::Upgrade),
     /// Transfer leadership of a cluster to another peer.
-    Transfer(lifecycle::Transfer),
+    Transfer(operate::lifecycle::Transfer),
     /// Delete a cluster with all its data.
-    Delete(lifecycle::Delete),
+    Delete(operate::lifecycle::Delete),
     /// Replace all peers of a node that is gone or has lost its files.
-    Replace(replace::Replace),
+    Replace(repair::replace::Replace),
     /// Send a command to a backend.
-    Write(data::Write),
+    Write(using::raw::Write),
     /// Call a function of a service.
-    Call(call::Call),
+    Call(using::call::Call),
     /// Query a service or a backend, or follow a live query.
-    Query(data::Query),
+    Query(using::raw::Query),
     /// Open an interactive session: exactly-once writes, ephemeral data, triggers.
-    Session(session::Session),
+    Session(using::session::Session),
     /// Read and write keys in a cluster of the bundled kv backend.
     #[command(subcommand)]
-    Kv(kv::Kv),
+    Kv(using::kv::Kv),
     /// Measure the throughput and latency of a cluster.
-    Bench(bench::Bench),
+    Bench(using::bench::Bench),
     /// Verify, dump, back up or recover the files of a stopped node.
     #[command(subcommand)]
-    Store(store::Store),
+    Store(repair::store::Store),
     /// Print a shell completion script.
-    Completions(completions::Completions),
+    Completions(develop::completions::Completions),
     /// Write the manual pages, for packages.
     #[command(hide = true)]
     Man(man::Man),
@@ -180,8 +142,8 @@ pub fn run(arguments: Arguments) -> ExitCode {
         Command::Config(config) => config.run(output),
         Command::Cert(cert) => cert.run(output),
         Command::Token(token) => token.run(output),
-        Command::Component(component) => component.run(component::FileName::ByKind, output),
-        Command::Backend(component) => component.run(component::FileName::Backend, output),
+        Command::Component(component) => component.run(develop::component::FileName::ByKind, output),
+        Command::Backend(component) => component.run(develop::component::FileName::Backend, output),
         Command::Generate(generate) => generate.run(output),
         Command::Create(create) => create.run(output),
         Command::Backup(backup) => backup.run(output),

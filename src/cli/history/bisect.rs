@@ -12,8 +12,8 @@ use super::text::{call_as_text, effect_as_text, shown};
 use super::times::{parse_moment, range_end};
 use super::workspace::{self, Workspace};
 use super::{query, records};
-use crate::cli::output::{Failure, Output};
-use crate::cli::units::utc;
+use crate::cli::common::output::{Failure, Output};
+use crate::cli::common::units::utc;
 use crate::history::{Bisection, Point, Replay, bisect};
 
 #[derive(Debug, Args)]

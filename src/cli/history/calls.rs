@@ -5,7 +5,7 @@ use std::io::{IsTerminal as _, stdout};
 use super::filter::{Filter, Keys};
 use super::moment::progress;
 use super::records;
-use crate::cli::output::{Failure, complain, print_next};
+use crate::cli::common::output::{Failure, complain, print_next};
 use crate::history::{Replay, Span, Step};
 use crate::types::Index;
 

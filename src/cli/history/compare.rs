@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use super::moment::progress;
 use super::records;
 use super::text::{call_as_text, effect_as_text};
-use crate::cli::output::{Failure, Output, print_next};
-use crate::cli::printable::in_line;
+use crate::cli::common::output::{Failure, Output, print_next};
+use crate::cli::common::printable::in_line;
 use crate::comparison::Compared;
 use crate::history::{Candidate, FunctionSummary, HistoryError, Replay, Span};
 

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use clap::Args;
 
 use super::records::caller_kind;
-use crate::cli::output::Failure;
-use crate::cli::service_data::arguments::encode_key;
+use crate::cli::common::output::Failure;
+use crate::cli::using::data::arguments::encode_key;
 use crate::description::{Description, Table, prefix_of};
 use crate::history::{Invocation, ItemId};
 use crate::machine::Machine;

@@ -5,6 +5,7 @@
 //! - `replay` has the flags. `calls`, `deleted`, `state` and `compare` are its uses, and `records` and `text` format their
 //!   output.
 
+pub(super) mod archive;
 mod bisect;
 mod calls;
 mod compare;

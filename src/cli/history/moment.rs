@@ -6,9 +6,9 @@ use serde_json::{Value, json};
 
 use super::times::parse_moment;
 use super::workspace::Workspace;
-use crate::cli::output::{Failure, complain};
-use crate::cli::progress::Progress;
-use crate::cli::units::utc;
+use crate::cli::common::output::{Failure, complain};
+use crate::cli::common::progress::Progress;
+use crate::cli::common::units::utc;
 use crate::history::{Point, Replay, Span, last_upgrade};
 use crate::types::{HashChain, Index};
 

@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::records;
-use crate::cli::call;
-use crate::cli::output::{Failure, bytes_as_json};
+use crate::cli::common::output::{Failure, bytes_as_json};
+use crate::cli::using::call;
 use crate::comparison::JsonAnswer;
 use crate::interface::{Call, encode_arguments};
 use crate::machine::{Fault, Kind, Machine};

@@ -2,8 +2,8 @@
 
 use serde_json::{Map, Value, json};
 
-use crate::cli::output::{Failure, bytes_as_json};
-use crate::cli::units::utc;
+use crate::cli::common::output::{Failure, bytes_as_json};
+use crate::cli::common::units::utc;
 use crate::comparison::{JsonAnswer, reply_of};
 use crate::description::guess_json;
 use crate::history::{Change, Effect, Invocation, ItemId, Step};

@@ -14,9 +14,9 @@ use super::source::{SourceArguments, latest_span};
 use super::times::{parse_moment, range_end};
 use super::workspace::{self, Workspace};
 use super::{calls, compare, state};
-use crate::cli::component_file::read_component;
-use crate::cli::input::bytes_of;
-use crate::cli::output::{Failure, Output, complain};
+use crate::cli::common::component_file::read_component;
+use crate::cli::common::input::bytes_of;
+use crate::cli::common::output::{Failure, Output, complain};
 use crate::description::UpgradeArgument;
 use crate::history::{Candidate, HistoryError, Point};
 

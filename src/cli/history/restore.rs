@@ -7,7 +7,7 @@ use chrono::Utc;
 use super::moment::{Moment, state_at_end};
 use super::source::{ReadingFlags, SourceArguments};
 use super::workspace;
-use crate::cli::output::{Failure, complain};
+use crate::cli::common::output::{Failure, complain};
 use crate::history::Point;
 use crate::machine::issued_at_most;
 use crate::types::Index;

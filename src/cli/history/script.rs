@@ -11,8 +11,8 @@ use serde_json::Value;
 
 use super::moment::Moment;
 use super::workspace::{COMPILED_VARIABLE, Workspace};
-use crate::cli::output::Failure;
-use crate::cli::units::utc;
+use crate::cli::common::output::Failure;
+use crate::cli::common::units::utc;
 use crate::history::Replay;
 
 /// Shells exit with this code or a higher one if a command cannot be run or was killed.

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::cli::printable::in_line;
+use crate::cli::common::printable::in_line;
 
 /// Maximum number of characters of a value, and number of changed rows, in the text for people. JSON has all.
 const MAX_SHOWN_CHARS: usize = 300;

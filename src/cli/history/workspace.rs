@@ -8,10 +8,10 @@ use std::sync::Arc;
 use tempfile::TempDir;
 use tokio::sync::oneshot;
 
+use crate::cli::common::output::Failure;
+use crate::cli::common::runtime::block_on;
+use crate::cli::common::signals::Signals;
 use crate::cli::compile;
-use crate::cli::output::Failure;
-use crate::cli::runtime::block_on;
-use crate::cli::signals::Signals;
 use crate::history::Engine;
 use crate::wasm::GUEST_THREAD_STACK_BYTES;
 

@@ -1,0 +1,95 @@
+//! The components that commands are given: files, or the ones bundled with zraft.
+
+use std::path::Path;
+
+use bytes::Bytes;
+use wasmparser::{Parser, Payload};
+
+use crate::cli::common::output::Failure;
+use crate::cli::common::progress;
+use crate::client::Client;
+use crate::wasm::{is_description, is_machine};
+
+/// The bundled key-value backend: `--backend kv`.
+pub(in crate::cli) const BUNDLED_KV: &[u8] = include_bytes!("../../../bundled/components/kv.wasm");
+/// The bundled counter: `--backend counter`.
+pub(in crate::cli) const BUNDLED_COUNTER: &[u8] = include_bytes!("../../../bundled/components/counter.wasm");
+
+/// The bundled components by name.
+const BUNDLED: &[(&str, &[u8])] = &[
+    ("kv", BUNDLED_KV),
+    ("counter", BUNDLED_COUNTER),
+    ("lock", include_bytes!("../../../bundled/components/lock.wasm")),
+    ("queue", include_bytes!("../../../bundled/components/queue.wasm")),
+    ("seats", include_bytes!("../../../bundled/components/seats.wasm")),
+];
+
+/// The progress message while nodes compile a component.
+pub(in crate::cli) const COMPILING: &str = "the nodes compile the component if it is new to them";
+
+/// The progress message while a component is sent to the nodes: the upload, and then `after_upload`.
+pub(in crate::cli) fn component_progress(client: &Client, size_bytes: u64, after_upload: &str) -> String {
+    match client.uploaded_bytes() {
+        done if done < size_bytes => format!("uploading the component: {}", progress::amount(done, size_bytes)),
+        _ => after_upload.to_owned(),
+    }
+}
+
+/// Reads a component from a file, or returns a bundled one. A file takes precedence over a bundled component of the
+/// same name.
+pub(in crate::cli) fn read_component(path: &Path) -> Result<Bytes, Failure> {
+    let bundled = BUNDLED.iter().find(|(name, _)| path.to_str() == Some(name) && !path.exists());
+    if let Some((_, bytes)) = bundled {
+        return Ok(Bytes::from_static(bytes));
+    }
+    if path.is_dir() {
+        let dir = path.display();
+        return Err(Failure::usage(format!(
+            "{dir} is a directory: specify the .wasm file that `zraft component build {dir}` writes"
+        )));
+    }
+    let read = std::fs::read(path).map(Bytes::from);
+    read.map_err(|error| Failure::usage(format!("cannot read the component {}: {error}", path.display())))
+}
+
+/// Whether a component is a service, judging by its exports: a backend exports the state machine interface. This does
+/// not validate the component, and a core module counts as a backend.
+pub(in crate::cli) fn is_service(component: &[u8]) -> bool {
+    Parser::is_component(component) && !has_export(component, is_machine)
+}
+
+/// Whether a component exports a description.
+pub(in crate::cli) fn is_described(component: &[u8]) -> bool {
+    has_export(component, is_description)
+}
+
+fn has_export(component: &[u8], is_wanted: fn(&str) -> bool) -> bool {
+    let mut depth = 0_usize;
+    for payload in Parser::new(0).parse_all(component).map_while(Result::ok) {
+        match payload {
+            Payload::Version { .. } => depth += 1,
+            Payload::End(_) => depth -= 1,
+            Payload::ComponentExportSection(exports)
+                if depth == 1
+                    && exports.clone().into_iter().map_while(Result::ok).any(|export| is_wanted(export.name.name)) =>
+            {
+                return true;
+            }
+            _ => {}
+        }
+    }
+    false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_exports_of_a_component_determine_its_kind() {
+        for (name, component) in BUNDLED {
+            assert_eq!(is_service(component), *name == "seats", "{name}");
+        }
+        assert!(!is_service(b"not WebAssembly"));
+    }
+}

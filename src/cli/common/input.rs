@@ -1,0 +1,24 @@
+//! Reads the data that command-line arguments refer to.
+
+use std::ffi::OsString;
+use std::io::Read as _;
+use std::os::unix::ffi::OsStringExt as _;
+use std::path::Path;
+
+use crate::cli::common::output::Failure;
+
+/// Returns an argument's bytes, or standard input if it is `-`.
+pub(in crate::cli) fn bytes_of(argument: OsString) -> Result<Vec<u8>, Failure> {
+    if argument != "-" {
+        return Ok(argument.into_vec());
+    }
+    let mut data = Vec::new();
+    let read = std::io::stdin().read_to_end(&mut data);
+    read.map_err(|error| Failure::failed(format!("cannot read standard input: {error}")))?;
+    Ok(data)
+}
+
+/// Reads a file that was named on the command line.
+pub(in crate::cli) fn read_file(path: &Path) -> Result<Vec<u8>, Failure> {
+    std::fs::read(path).map_err(|error| Failure::usage(format!("cannot read {}: {error}", path.display())))
+}

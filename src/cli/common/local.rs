@@ -1,0 +1,278 @@
+//! A local cluster for `zraft demo` and `zraft dev`: real nodes with certificates and files, in one process.
+
+use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::task::JoinSet;
+
+use crate::cli::common::component_file::BUNDLED_KV;
+use crate::cli::common::output::Failure;
+use crate::cli::compile;
+use crate::cli::operate::node::cert::{self, OverwritePolicy};
+use crate::client::{Client, NewCluster};
+use crate::node::{
+    ArchiveLocation, Config, HttpConfig, HttpTls, Listen, Node, NodeOptions, TargetLocations, Tuning,
+    possible_connections,
+};
+use crate::settings::Settings;
+use crate::token::{SigningKey, TokenClaims, TokenKeys, TokenRules};
+use crate::transport::issue::CertificateAuthority;
+use crate::transport::{self, Credentials, TlsFiles};
+use crate::types::{ClusterId, NodeAddr, PeerId};
+
+/// The name of the admin's certificate.
+pub(in crate::cli) const ADMIN: &str = "admin";
+/// The name of the peers of the first cluster.
+pub(in crate::cli) const PEER_NAME: &str = "kv";
+const DAYS: u32 = 365;
+/// Timeout of an upgrade, which includes compiling the component on all nodes.
+pub(in crate::cli) const UPGRADE_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// What each node serves over HTTP. Its TCP port has the same number as its UDP port.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::cli) enum LocalHttp {
+    Off,
+    /// The API, monitoring and the console, plus the files of `page` at `/app/`. That page may call all nodes.
+    On {
+        page: Option<PathBuf>,
+    },
+}
+
+/// The nodes of a local cluster.
+pub(in crate::cli) struct LocalCluster {
+    dir: PathBuf,
+    addresses: Vec<NodeAddr>,
+    /// `None` for stopped nodes.
+    nodes: Vec<Option<Node>>,
+    http: LocalHttp,
+}
+
+impl LocalCluster {
+    /// Starts a node on each socket, with files in `dir`. Creates missing certificates.
+    pub(in crate::cli) fn start(dir: &Path, sockets: Vec<UdpSocket>, http: LocalHttp) -> Result<Self, Failure> {
+        let address = |socket: &UdpSocket| {
+            let address = socket.local_addr().map_err(|error| Failure::failed(format!("a socket failed: {error}")))?;
+            Ok::<NodeAddr, Failure>(address.to_string().parse().expect("a bound socket's address is host:port"))
+        };
+        let addresses = sockets.iter().map(address).collect::<Result<_, _>>()?;
+        let nodes = sockets.iter().map(|_| None).collect();
+        let mut local = Self { dir: dir.to_owned(), addresses, nodes, http };
+        for (number, socket) in sockets.into_iter().enumerate() {
+            local.start_node_on(number, Listen::Socket(socket))?;
+        }
+        Ok(local)
+    }
+
+    /// Starts a stopped node.
+    pub(in crate::cli) fn start_node(&mut self, number: usize) -> Result<(), Failure> {
+        self.start_node_on(number, Listen::Address(self.socket_address(number)))
+    }
+
+    fn socket_address(&self, number: usize) -> SocketAddr {
+        self.addresses[number].as_str().parse().expect("nodes on this machine have IP addresses")
+    }
+
+    fn start_node_on(&mut self, number: usize, listen: Listen) -> Result<(), Failure> {
+        let node = self.addresses[number].clone();
+        let data = self.node_dir(number);
+        let config = Config {
+            credentials: Credentials::load(&self.certificate(&node)?)?,
+            node,
+            listen,
+            snapshot_listener: Listen::Address((Ipv4Addr::LOCALHOST, 0).into()),
+            snapshot_advertised_addr: None,
+            http: self.http_config(number)?,
+            snapshot_dir: data.join("snapshots"),
+            log_dir: data,
+            tuning: Tuning {
+                guest_threads: 1,
+                // All nodes compile a component at the same time on the same CPUs.
+                compile_deadline_ms: 3 * Tuning::default().compile_deadline_ms,
+                // The user did not choose this limit, so lower it to fit the open-file limit without a warning.
+                http_max_connections: possible_connections(Tuning::default().http_max_connections),
+                ..Tuning::default()
+            },
+            compiler: compile::compiler()?,
+            native: BTreeMap::new(),
+        };
+        // No rollout waits for these nodes.
+        let options = NodeOptions::default().archive_targets(self.archive_targets()?).ready_grace(Duration::ZERO);
+        self.nodes[number] = Some(Node::start_with(config, options)?);
+        Ok(())
+    }
+
+    /// One target, which all nodes share.
+    fn archive_targets(&self) -> Result<TargetLocations, Failure> {
+        let dir = self.dir.join("archive");
+        let created = std::fs::create_dir_all(&dir).and_then(|()| std::path::absolute(&dir));
+        let dir = created.map_err(|error| Failure::failed(format!("cannot create {}: {error}", dir.display())))?;
+        Ok([("local".parse().expect("the name is valid"), ArchiveLocation::Directory(dir))].into())
+    }
+
+    fn http_config(&self, number: usize) -> Result<Option<HttpConfig>, Failure> {
+        let LocalHttp::On { page } = &self.http else { return Ok(None) };
+        let keys = self.token_files()?.cert;
+        let tokens = TokenKeys::load(TokenRules { keys, ..TokenRules::default() });
+        let tokens = Some(tokens.map_err(|error| Failure::failed(error.to_string()))?);
+        // One node serves the page, which fails over to the others.
+        let hosts = self.addresses.iter().flat_map(|node| [node.to_string(), format!("localhost:{}", node.port())]);
+        let origins = if page.is_some() { hosts.map(|host| format!("http://{host}")).collect() } else { Vec::new() };
+        let http = HttpConfig::new(self.socket_address(number), HttpTls::Auto);
+        Ok(Some(HttpConfig { tokens, origins, page: page.clone(), is_for_development: true, ..http }))
+    }
+
+    /// Returns the files of the token key pair, creating them if they are missing.
+    fn token_files(&self) -> Result<TlsFiles, Failure> {
+        let files = TlsFiles::in_folder(&self.certs(), cert::TOKEN);
+        if !files.cert.exists() {
+            let pair = SigningKey::create().map_err(Failure::failed)?;
+            cert::store(&self.certs(), cert::TOKEN, &pair, OverwritePolicy::Replace)?;
+        }
+        Ok(files)
+    }
+
+    /// Signs a token for calls over HTTP.
+    pub(in crate::cli) fn token(&self, client: &str) -> Result<String, Failure> {
+        let key = SigningKey::from_pem(&cert::read_pem(&self.token_files()?.key)?).map_err(Failure::failed)?;
+        key.sign(&TokenClaims::new(client, DAYS)).map_err(Failure::failed)
+    }
+
+    fn certificate(&self, node: &NodeAddr) -> Result<TlsFiles, Failure> {
+        let (certs, name) = (self.certs(), cert::file_name(node));
+        let files = TlsFiles::in_folder(&certs, &name);
+        if !files.cert.exists() {
+            let issued = authority(&certs)?.issue_node(node, &[], DAYS);
+            cert::store(
+                &certs,
+                &name,
+                &issued.map_err(|error| Failure::failed(error.to_string()))?,
+                OverwritePolicy::Replace,
+            )?;
+        }
+        Ok(files)
+    }
+
+    /// Stops a node and waits until it has stopped.
+    pub(in crate::cli) async fn stop_node(&mut self, number: usize) -> Result<(), Failure> {
+        stop_all(self.nodes[number].take()).await
+    }
+
+    /// Stops all nodes.
+    pub(in crate::cli) async fn stop(self) -> Result<(), Failure> {
+        stop_all(self.nodes.into_iter().flatten()).await
+    }
+
+    /// The directory with all certificates.
+    pub(in crate::cli) fn certs(&self) -> PathBuf {
+        self.dir.join("certs")
+    }
+
+    /// The directory of a node's files.
+    pub(in crate::cli) fn node_dir(&self, number: usize) -> PathBuf {
+        self.dir.join(format!("node-{}", number + 1))
+    }
+
+    pub(in crate::cli) fn addresses(&self) -> &[NodeAddr] {
+        &self.addresses
+    }
+
+    /// A peer of the kv cluster on each node.
+    pub(in crate::cli) fn peers(&self) -> Vec<PeerId> {
+        self.peers_named(PEER_NAME)
+    }
+
+    /// A peer with this name on each node.
+    pub(in crate::cli) fn peers_named(&self, name: &str) -> Vec<PeerId> {
+        let peer = |node: &NodeAddr| PeerId::new(name, node.clone()).expect("the name was checked");
+        self.addresses.iter().map(peer).collect()
+    }
+
+    /// Creates a client with an admin certificate. Must be called within a runtime.
+    pub(in crate::cli) fn admin(&self) -> Result<Client, Failure> {
+        let certs = self.certs();
+        let files = TlsFiles::in_folder(&certs, ADMIN);
+        if !files.cert.exists() {
+            let issued = authority(&certs)?.issue_admin(ADMIN, DAYS);
+            cert::store(
+                &certs,
+                ADMIN,
+                &issued.map_err(|error| Failure::failed(error.to_string()))?,
+                OverwritePolicy::Replace,
+            )?;
+        }
+        Ok(Client::new(Credentials::load(&files)?)?)
+    }
+
+    /// Creates a cluster of a component on all nodes, or upgrades it if it `exists`.
+    pub(in crate::cli) async fn run(
+        &self,
+        client: &Client,
+        name: &str,
+        component: Bytes,
+        exists: bool,
+    ) -> Result<(), Failure> {
+        let peers = self.peers_named(name);
+        if exists {
+            let advice = "`zraft upgrade` has more options";
+            let upgraded = client.upgrade(&peers[0], component, None, UPGRADE_TIMEOUT).await;
+            upgraded.map_err(|error| Failure::from(error).with_advice(advice))?;
+        } else {
+            client.create(NewCluster::new(peers, component)).await?;
+        }
+        Ok(())
+    }
+
+    /// Creates the kv cluster.
+    pub(in crate::cli) async fn create_kv(&self, client: &Client, settings: Settings) -> Result<ClusterId, Failure> {
+        let (peers, component) = (self.peers(), Bytes::from_static(BUNDLED_KV));
+        Ok(client.create(NewCluster { settings, ..NewCluster::new(peers, component) }).await?.cluster)
+    }
+}
+
+/// Stops nodes without a graceful shutdown, and waits until all have stopped.
+async fn stop_all(nodes: impl IntoIterator<Item = Node>) -> Result<(), Failure> {
+    let mut stops = JoinSet::new();
+    for node in nodes {
+        stops.spawn_blocking(move || node.stop_now());
+    }
+    stops.join_all().await.into_iter().try_for_each(|stopped| Ok(stopped?))
+}
+
+/// Loads the CA in a directory, or creates it.
+fn authority(certs: &Path) -> Result<CertificateAuthority, Failure> {
+    let files = TlsFiles::in_folder(certs, "ca");
+    let failed = |error: String| Failure::failed(format!("the CA in {}: {error}", certs.display()));
+    if files.cert.exists() {
+        let read = |path: &Path| std::fs::read_to_string(path).map_err(|error| failed(error.to_string()));
+        return CertificateAuthority::load(&read(&files.cert)?, &read(&files.key)?)
+            .map_err(|error| failed(error.to_string()));
+    }
+    let authority = CertificateAuthority::create("zraft CA", 10 * DAYS).map_err(|error| failed(error.to_string()))?;
+    cert::store(certs, "ca", authority.pem(), OverwritePolicy::Replace)?;
+    Ok(authority)
+}
+
+/// Binds a UDP socket to a port of the loopback interface.
+pub(in crate::cli) fn bind(port: u16) -> Result<UdpSocket, Failure> {
+    Ok(transport::bind(([127, 0, 0, 1], port).into())?)
+}
+
+/// Binds a UDP socket to a free loopback port below the ephemeral range. The system could hand an ephemeral port to
+/// another program while the node is stopped.
+pub(in crate::cli) fn bind_any() -> Result<UdpSocket, Failure> {
+    const PORTS: std::ops::Range<u32> = 20_000..30_000;
+    const ATTEMPTS: usize = 100;
+    let mut last = Failure::failed("no port was tried");
+    for _ in 0..ATTEMPTS {
+        let random = getrandom::u32().map_err(|error| Failure::failed(format!("no randomness: {error}")))?;
+        let port = PORTS.start + random % (PORTS.end - PORTS.start);
+        match bind(u16::try_from(port).expect("the range contains only ports")) {
+            Ok(socket) => return Ok(socket),
+            Err(failure) => last = failure,
+        }
+    }
+    Err(last)
+}

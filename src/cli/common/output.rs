@@ -1,0 +1,355 @@
+//! Prints the results and errors of commands, and maps errors to exit codes.
+
+use std::fmt::Display;
+use std::io::{ErrorKind, IsTerminal as _, Write as _};
+use std::process::ExitCode;
+
+use serde_json::{Value, json};
+
+use crate::archive::ArchiveError;
+use crate::cli::common::printable;
+use crate::client::{CallError, CreateError, KvError, MembershipError, ServiceError, SessionError, SessionFailure};
+use crate::history::HistoryError;
+use crate::node::{ConfigError, NodeError};
+use crate::protocol::RequestError;
+use crate::service;
+use crate::transport::{TlsError, TransportError};
+
+/// Prints results as text for people, or as one line of JSON for programs.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::cli) struct Output {
+    is_json: bool,
+}
+
+impl Output {
+    pub(in crate::cli) fn new(is_json: bool) -> Self {
+        Self { is_json }
+    }
+
+    /// Whether results are printed as JSON.
+    pub(in crate::cli) fn is_json(self) -> bool {
+        self.is_json
+    }
+
+    /// Prints a result, as text or as JSON.
+    pub(in crate::cli) fn result(self, text: impl Display, json: &Value) {
+        if self.is_json {
+            print_line(json);
+        } else {
+            print_line(text);
+        }
+    }
+
+    /// Prints one of many results. Returns false if the reader has closed the pipe.
+    pub(in crate::cli) fn next_result(self, text: impl Display, json: &Value) -> bool {
+        if self.is_json { print_next(json) } else { print_next(text) }
+    }
+
+    /// Prints text for people. Prints nothing if results are printed as JSON.
+    pub(in crate::cli) fn say(self, text: impl Display) {
+        if !self.is_json {
+            print_line(text);
+        }
+    }
+
+    /// Prints a backend's reply: its bytes and, unless `is_raw`, a newline; or as the key `reply` of `json`.
+    pub(in crate::cli) fn reply(self, reply: &[u8], mut json: Value, is_raw: bool) -> Result<(), Failure> {
+        if self.is_json {
+            json["reply"] = bytes_as_json(reply);
+            print_line(json);
+            return Ok(());
+        }
+        print_bytes(reply, if is_raw { "" } else { "\n" })
+    }
+
+    /// Prints exactly these bytes, so that a stored file is reproduced unchanged. Adds a newline on a terminal.
+    pub(in crate::cli) fn bytes(self, bytes: &[u8], json: &Value) -> Result<(), Failure> {
+        if self.is_json {
+            print_line(json);
+            return Ok(());
+        }
+        print_bytes(bytes, "")
+    }
+}
+
+/// Prints one of zraft's own lines, which might quote untrusted text.
+fn print_line(text: impl Display) {
+    // Errors do not matter: the reader, such as `head`, may have closed the pipe.
+    let _ = try_print_line(text);
+}
+
+/// Prints one of many lines. Returns false if the reader has closed the pipe.
+pub(in crate::cli) fn print_next(line: impl Display) -> bool {
+    try_print_line(line).is_ok()
+}
+
+fn try_print_line(text: impl Display) -> std::io::Result<()> {
+    let mut out = std::io::stdout().lock();
+    match out.is_terminal() {
+        true => writeln!(out, "{}", printable::for_terminal(&text.to_string())),
+        false => writeln!(out, "{text}"),
+    }
+}
+
+/// Prints the bytes unchanged, followed by `end`. On a terminal, control characters are escaped.
+fn print_bytes(bytes: &[u8], end: &str) -> Result<(), Failure> {
+    let mut out = std::io::stdout().lock();
+    if out.is_terminal() {
+        print_line(String::from_utf8_lossy(bytes));
+        return Ok(());
+    }
+    let written = out.write_all(bytes).and_then(|()| out.write_all(end.as_bytes())).and_then(|()| out.flush());
+    match written {
+        // The reader, such as `head`, has closed the pipe.
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
+        written => written.map_err(|error| Failure::failed(format!("cannot write the output: {error}"))),
+    }
+}
+
+/// Converts UTF-8 text to a JSON string, and other bytes to `{"hex": …}`.
+pub(in crate::cli) fn bytes_as_json(bytes: &[u8]) -> Value {
+    match std::str::from_utf8(bytes) {
+        Ok(text) => json!(text),
+        Err(_) => json!({ "hex": bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>() }),
+    }
+}
+
+/// Prints a line to standard error.
+pub(in crate::cli) fn complain(text: impl Display) {
+    let mut out = std::io::stderr().lock();
+    // If standard error is closed, there is nowhere to report that.
+    let _ = match out.is_terminal() {
+        true => writeln!(out, "{}", printable::for_terminal(&text.to_string())),
+        false => writeln!(out, "{text}"),
+    };
+}
+
+/// Why a command failed, and its exit code.
+#[derive(Debug)]
+pub(in crate::cli) struct Failure {
+    code: u8,
+    message: String,
+    is_shown: bool,
+}
+
+impl Failure {
+    const FAILED: u8 = 1;
+    const USAGE: u8 = 2;
+    const UNKNOWN: u8 = 3;
+    const UNREACHABLE: u8 = 4;
+    const ABSENT: u8 = 5;
+    const DIFFERENT: u8 = 6;
+
+    fn new(code: u8, message: impl Into<String>) -> Self {
+        Self { code, message: message.into(), is_shown: false }
+    }
+
+    /// The command failed and nothing was changed.
+    pub(in crate::cli) fn failed(message: impl Into<String>) -> Self {
+        Self::new(Self::FAILED, message)
+    }
+
+    /// The command made only some of its changes, or a change is still in progress.
+    pub(in crate::cli) fn unfinished(message: impl Into<String>) -> Self {
+        Self::new(Self::UNKNOWN, message)
+    }
+
+    /// The arguments, a configuration or a file that they name is invalid.
+    pub(in crate::cli) fn usage(message: impl Into<String>) -> Self {
+        Self::new(Self::USAGE, message)
+    }
+
+    /// No node could be reached in time.
+    pub(in crate::cli) fn unreachable(message: impl Into<String>) -> Self {
+        Self::new(Self::UNREACHABLE, message)
+    }
+
+    /// The peer, key or file does not exist.
+    pub(in crate::cli) fn absent(message: impl Into<String>) -> Self {
+        Self::new(Self::ABSENT, message)
+    }
+
+    /// Two builds were compared, and differ.
+    pub(in crate::cli) fn different(message: impl Into<String>) -> Self {
+        Self::new(Self::DIFFERENT, message)
+    }
+
+    /// Adds what to do about the failure.
+    pub(in crate::cli) fn with_advice(self, advice: &str) -> Self {
+        Self { message: format!("{}; {advice}", self.message), ..self }
+    }
+
+    /// Marks the failure as already printed.
+    pub(in crate::cli) fn shown(self) -> Self {
+        Self { is_shown: true, ..self }
+    }
+
+    pub(in crate::cli) fn report(mut self, output: Output) -> ExitCode {
+        self.show(output);
+        ExitCode::from(self.code)
+    }
+
+    /// Prints the failure, unless it was printed before.
+    pub(in crate::cli) fn show(&mut self, output: Output) {
+        if std::mem::replace(&mut self.is_shown, true) {
+            return;
+        }
+        if output.is_json {
+            print_line(json!({ "error": self.message, "exit_code": self.code }));
+        }
+        complain(format_args!("error: {}", self.message));
+    }
+}
+
+impl Display for Failure {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl From<SessionError> for Failure {
+    fn from(error: SessionError) -> Self {
+        let code = match &error {
+            SessionError::Refused(_) | SessionError::Failed(_) => Self::FAILED,
+            SessionError::NoPeers => Self::USAGE,
+            SessionError::Unknown(_) => Self::UNKNOWN,
+            SessionError::AllFailed(_) | SessionError::Timeout { .. } | SessionError::Call(_) => Self::UNREACHABLE,
+        };
+        Self::new(code, error.to_string())
+    }
+}
+
+impl From<SessionFailure> for Failure {
+    fn from(failure: SessionFailure) -> Self {
+        let code = match &failure {
+            SessionFailure::Refused(_)
+            | SessionFailure::Skipped { .. }
+            | SessionFailure::Denied(_)
+            | SessionFailure::Ended(_)
+            | SessionFailure::NotRun(_)
+            | SessionFailure::TooManyTriggers
+            | SessionFailure::Failed(_) => Self::FAILED,
+            SessionFailure::TooLarge { .. } | SessionFailure::NoPeers => Self::USAGE,
+            SessionFailure::Unanswered { .. }
+            | SessionFailure::Unknown(_)
+            | SessionFailure::ReplyLost
+            | SessionFailure::Dropped => Self::UNKNOWN,
+            SessionFailure::Timeout { .. } | SessionFailure::AllFailed(_) => Self::UNREACHABLE,
+        };
+        Self::new(code, failure.to_string())
+    }
+}
+
+impl From<CreateError> for Failure {
+    fn from(error: CreateError) -> Self {
+        let code = match &error {
+            CreateError::Peers(_) | CreateError::Refused(_) => Self::FAILED,
+            CreateError::Unreachable(_) => Self::UNREACHABLE,
+            CreateError::Unknown(_) => Self::UNKNOWN,
+            CreateError::NoPeers => Self::USAGE,
+        };
+        Self::new(code, error.to_string())
+    }
+}
+
+impl From<MembershipError> for Failure {
+    fn from(error: MembershipError) -> Self {
+        let code = match &error {
+            MembershipError::NotChanged(refusal) if refusal.has_begun() => Self::UNKNOWN,
+            MembershipError::NotChanged(_) => Self::FAILED,
+            MembershipError::Failed(RequestError::NoSuchPeer { .. }) => Self::ABSENT,
+            MembershipError::Failed(RequestError::PartlyDeleted { .. } | RequestError::Unknown) => Self::UNKNOWN,
+            MembershipError::Failed(_) => Self::FAILED,
+            MembershipError::Unknown(_) => Self::UNKNOWN,
+            MembershipError::Timeout { .. } | MembershipError::Call(_) => Self::UNREACHABLE,
+        };
+        Self::new(code, error.to_string())
+    }
+}
+
+impl From<KvError> for Failure {
+    fn from(error: KvError) -> Self {
+        match error {
+            KvError::Session(error) => error.into(),
+            KvError::InSession(failure) => failure.into(),
+            KvError::Malformed(_) | KvError::Mismatched => Self::failed(error.to_string()),
+        }
+    }
+}
+
+impl From<ServiceError> for Failure {
+    fn from(error: ServiceError) -> Self {
+        match error {
+            ServiceError::Session(error) => error.into(),
+            ServiceError::NoSuchFunction { .. } | ServiceError::Arguments(_) => Self::usage(error.to_string()),
+            ServiceError::Returned(_)
+            | ServiceError::Refused(_)
+            | ServiceError::InterfaceChanged
+            | ServiceError::RequestIdReused
+            | ServiceError::Malformed(_) => Self::failed(error.to_string()),
+        }
+    }
+}
+
+impl From<CallError> for Failure {
+    fn from(error: CallError) -> Self {
+        Self::new(Self::UNREACHABLE, error.to_string())
+    }
+}
+
+impl From<ArchiveError> for Failure {
+    fn from(error: ArchiveError) -> Self {
+        Self::failed(error.to_string())
+    }
+}
+
+impl From<HistoryError> for Failure {
+    fn from(error: HistoryError) -> Self {
+        match error {
+            HistoryError::NotCovered(reason) => Self::absent(reason),
+            HistoryError::Archive(error) => {
+                Self::failed(error.to_string()).with_advice("`zraft archive verify` checks the whole archive")
+            }
+            error @ HistoryError::Diverged { .. } => {
+                Self::failed(error.to_string()).with_advice("--ignore-chain continues regardless")
+            }
+            error @ HistoryError::Apply { .. } => {
+                Self::failed(error.to_string()).with_advice("an earlier moment for --to or --at avoids that")
+            }
+            error @ HistoryError::Refused { .. } => Self::failed(error.to_string()).with_advice(
+                "pass --migrate or --drop as for an upgrade, or leave out earlier builds with --from last-upgrade",
+            ),
+            error => Self::failed(error.to_string()),
+        }
+    }
+}
+
+impl From<service::StoreError> for Failure {
+    fn from(error: service::StoreError) -> Self {
+        HistoryError::State(error).into()
+    }
+}
+
+impl From<ConfigError> for Failure {
+    fn from(error: ConfigError) -> Self {
+        Self::usage(error.to_string())
+    }
+}
+
+impl From<TlsError> for Failure {
+    fn from(error: TlsError) -> Self {
+        Self::usage(error.to_string())
+    }
+}
+
+impl From<TransportError> for Failure {
+    fn from(error: TransportError) -> Self {
+        Self::failed(error.to_string())
+    }
+}
+
+impl From<NodeError> for Failure {
+    fn from(error: NodeError) -> Self {
+        Self::failed(error.to_string())
+    }
+}

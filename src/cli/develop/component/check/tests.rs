@@ -1,0 +1,237 @@
+//! Checks a component for each way to break a rule, and the bundled backends, which break none.
+
+use super::*;
+use crate::settings::Settings;
+
+const BROKEN: &[u8] = include_bytes!("../../../../../tests/components/broken.wasm");
+
+const COUNTER: &[u8] = include_bytes!("../../../../../guests/dist/counter.wasm");
+
+/// Small budgets, so that endless calls fail soon.
+const SMALL: Budgets =
+    Budgets { apply_fuel: 20_000_000, query_fuel: 20_000_000, chunk_fuel: 20_000_000, memory_bytes: 16 << 20 };
+
+fn report_of(component: &'static [u8], config: &str, samples: Option<&str>) -> Report {
+    report_of_upgrade(component, None, config, samples)
+}
+
+fn report_of_upgrade(
+    component: &'static [u8],
+    earlier: Option<&'static [u8]>,
+    config: &str,
+    samples: Option<&str>,
+) -> Report {
+    let plan = Plan {
+        config: Bytes::copy_from_slice(config.as_bytes()),
+        settings: Settings { budgets: SMALL, ..Settings::default() },
+        samples: samples.map(|text| samples::parse(text).unwrap()),
+        earlier: earlier.map(|component| Earlier { component: Bytes::from_static(component), migration: None }),
+        steps: 200,
+        seed: 1,
+    };
+    let dir = tempfile::tempdir().unwrap();
+    let run = move || check(&Bytes::from_static(component), plan, dir.path(), Compiler::InProcess).unwrap();
+    std::thread::Builder::new().stack_size(GUEST_THREAD_STACK_BYTES).spawn(run).unwrap().join().unwrap()
+}
+
+fn broken_promises(report: &Report) -> Vec<Promise> {
+    Promise::ALL.into_iter().filter(|promise| report.findings.iter().any(|found| found.promise == *promise)).collect()
+}
+
+#[test]
+fn each_breach_is_reported_under_its_rule_only() {
+    use Promise::{Batches, Budgets, Contract, Queries, Restore, Snapshots, Survival};
+    let cases: [(&str, &[Promise], &str); 23] = [
+        ("", &[], ""),
+        ("nameless", &[Contract], "version is empty"),
+        ("no such breach", &[Contract], "no breach is called"),
+        ("short", &[Contract], "0 outcomes for 1 commands"),
+        ("traps", &[Survival], "trap"),
+        ("end-traps", &[Survival], "end "),
+        ("query-traps", &[Survival], "query "),
+        ("init-traps", &[Survival], "starting: trap"),
+        ("snapshot-traps", &[Survival], "writing a snapshot"),
+        ("loops", &[Budgets], "out of fuel"),
+        ("hungry", &[Budgets], "out of memory"),
+        ("init-loops", &[Budgets], "starting: out of fuel"),
+        ("init-hungry", &[Budgets], "starting: out of memory"),
+        ("query-loops", &[Budgets], "query "),
+        ("snapshot-loops", &[Budgets], "writing a snapshot"),
+        ("snapshot-endless", &[Contract], "does not end"),
+        ("batches", &[Batches], "in a batch of"),
+        ("queries", &[Queries], " queries"),
+        ("counted-queries", &[Queries], " queries: "),
+        ("moods", &[Queries], "different answer the second time"),
+        ("cuts", &[Snapshots], "in chunks of at most"),
+        ("restores", &[Snapshots], "written differently"),
+        ("refuses", &[Restore], "no snapshot is good enough"),
+    ];
+    for (config, promises, expected) in cases {
+        let report = report_of(BROKEN, config, None);
+        assert_eq!(broken_promises(&report), promises, "{config}: {:?}", report.findings);
+        let is_reported = report.findings.iter().any(|found| found.message.contains(expected));
+        assert!(is_reported || promises.is_empty(), "{config}: {:?}", report.findings);
+    }
+}
+
+#[test]
+fn a_state_that_cannot_be_restored_is_traced_to_its_command() {
+    // The restores are at random places, and this component refuses all of them.
+    let report = report_of(BROKEN, "refuses", None);
+    assert!(
+        report.findings.iter().any(|found| found.message.contains("snapshot at the start")),
+        "{:?}",
+        report.findings
+    );
+}
+
+#[test]
+fn a_different_order_is_named_as_the_likely_cause() {
+    let difference = |other: &[u8]| context::state_difference(b"a1b2", other).unwrap();
+    assert!(difference(b"b2a1").contains("hash table"));
+    assert!(!difference(b"b2a2").contains("hash table"));
+}
+
+#[test]
+fn an_upgrade_must_take_over_the_state() {
+    const BANK: &[u8] = include_bytes!("../../../../../tests/components/bank.wasm");
+    const BANK_2: &[u8] = include_bytes!("../../../../../tests/components/bank-2.wasm");
+    let good = report_of_upgrade(BANK_2, Some(BANK), "3 100", None);
+    assert_eq!(good.findings, []);
+    assert!(good.as_text(Path::new("it")).contains("kept       upgrade"));
+    let refused = report_of_upgrade(include_bytes!("../../../../../guests/dist/kv.wasm"), Some(COUNTER), "", None);
+    assert_eq!(refused.findings.len(), 1, "{:?}", refused.findings);
+    assert!(refused.findings[0].message.contains("refuses the state of the earlier component at the start"));
+    assert!(refused.as_text(Path::new("it")).contains("broken     upgrade"));
+}
+
+#[test]
+fn an_incomplete_snapshot_is_found_by_later_results() {
+    for config in ["forgets", "snapshot-empty"] {
+        let report = report_of(BROKEN, config, None);
+        assert_eq!(broken_promises(&report), [Promise::Restore], "{config}: {:?}", report.findings);
+    }
+}
+
+#[test]
+fn a_file_that_is_not_a_component_breaks_the_contract() {
+    let report = report_of(b"hello", "", None);
+    assert_eq!(broken_promises(&report), [Promise::Contract]);
+    assert!(report.as_text(Path::new("hello.wasm")).contains("not WebAssembly"));
+    assert!(report.run.is_none());
+}
+
+#[test]
+fn the_check_ends_early_if_many_calls_fail() {
+    let run = report_of(BROKEN, "traps", None).run.unwrap();
+    assert!(run.is_broken_off);
+}
+
+#[test]
+fn the_bundled_backends_pass_with_random_bytes_and_with_samples() {
+    let bundled: [(&[u8], &str); 4] = [
+        (
+            include_bytes!("../../../../../guests/dist/kv.wasm"),
+            include_str!("../../../../../guests/bundled/kv/samples.txt"),
+        ),
+        (
+            include_bytes!("../../../../../guests/dist/counter.wasm"),
+            "write 1\nwrite -7\nephemeral s 3\nend s\nquery null",
+        ),
+        (
+            include_bytes!("../../../../../guests/dist/lock.wasm"),
+            include_str!("../../../../../guests/bundled/lock/samples.txt"),
+        ),
+        (
+            include_bytes!("../../../../../guests/dist/queue.wasm"),
+            include_str!("../../../../../guests/bundled/queue/samples.txt"),
+        ),
+    ];
+    for (component, samples) in bundled {
+        let with_random_bytes = report_of(component, "", None);
+        assert_eq!(with_random_bytes.findings, []);
+        let text = with_random_bytes.as_text(Path::new("it"));
+        assert!(text.contains("random bytes") && text.contains("has tested little"), "{text}");
+        let with_samples = report_of(component, "", Some(samples));
+        assert_eq!(with_samples.findings, []);
+        let run = with_samples.run.unwrap();
+        assert!(run.refused < run.commands && run.ephemerals > 0 && run.ends > 0 && run.queries > 0, "{run:?}");
+    }
+}
+
+#[test]
+fn a_component_that_imports_clocks_gets_one_command_per_call() {
+    let hostile = include_bytes!("../../../../../tests/components/hostile.wasm");
+    let report = report_of(hostile, "", Some("write look\nquery look"));
+    let run = report.run.as_ref().unwrap();
+    assert!(run.is_one_by_one && run.refused == 0);
+    // It breaks other rules: for example, the order of its hash maps depends on how many were created before.
+    let broken = broken_promises(&report);
+    assert!(!broken.contains(&Promise::Batches) && broken.contains(&Promise::Queries), "{broken:?}");
+}
+
+#[test]
+fn a_report_depends_only_on_the_seed_and_includes_the_usage() {
+    let text = |seed| {
+        let mut report = report_of(BROKEN, "", None);
+        report.seed = seed;
+        report.as_text(Path::new("it"))
+    };
+    assert_eq!(text(1), text(1));
+    let report = report_of(BROKEN, "", None);
+    let json = report.as_json(Path::new("it"));
+    assert_eq!((&json["passed"], &json["promises"][0]["verdict"]), (&true.into(), &"kept".into()));
+    let most = |what: &str| json["run"][what]["most"].as_u64().unwrap();
+    for what in ["apply_fuel", "query_fuel", "chunk_fuel", "memory_bytes"] {
+        assert!(most(what) > 0, "{what}: {json}");
+    }
+    // A command takes a few thousand units of fuel. A higher figure would mean that a whole batch was measured.
+    assert!(most("apply_fuel") < 20_000, "{json}");
+}
+
+#[test]
+fn a_service_is_compared_in_rolled_back_and_in_fresh_instances() {
+    const SEATS: &[u8] = include_bytes!("../../../../../guests/dist/seats.wasm");
+    let report = report_of(SEATS, "", Some("write hold [\"concert\", 1]\nquery free [\"concert\"]"));
+    assert_eq!(report.findings, []);
+    assert!(report.instances.is_some_and(|used| used.rolled_back > 10 * used.fresh), "{report:?}");
+    assert!(report.as_text(Path::new("seats")).contains("\nkept       rollback "));
+    assert!(report_of(COUNTER, "", None).rules().all(|rule| rule != Promise::Rollback));
+}
+
+#[test]
+fn a_returned_error_counts_as_a_refusal() {
+    const SEATS: &[u8] = include_bytes!("../../../../../guests/dist/seats.wasm");
+    let run = report_of(SEATS, "", Some("write hold [\"concert\", 1000]")).run.unwrap();
+    assert_eq!(run.refused, run.commands);
+}
+
+#[test]
+fn an_upgrade_of_a_service_is_compared_across_signatures_and_fails_on_a_new_panic() {
+    let halves = |changes: &[(&str, &str)]| {
+        let source = include_str!("../../../../../tests/components/halves.wat").to_owned();
+        let source = changes.iter().fold(source, |source, (from, to)| source.replace(from, to));
+        &*wat::parse_str(source).unwrap().leak()
+    };
+    let check = |change, samples| {
+        let report = report_of_upgrade(halves(&[("u8", "u32"), change]), Some(halves(&[])), "", Some(samples));
+        let findings = report.findings.iter().filter(|found| found.promise == Promise::Upgrade);
+        (findings.map(|found| found.message.clone()).collect::<Vec<_>>(), report.upgrades.unwrap().other_answers)
+    };
+    // The last sample fits only the new version.
+    assert_eq!(check(("", ""), "write half [8]\nquery half [4]\nquery half [1000]"), (vec![], vec![]));
+    let (findings, differences) = check(("shr_u", "shl"), "write half [8]\nquery half [4]");
+    assert!(findings.is_empty(), "{findings:?}");
+    assert_eq!(differences[0], "after an upgrade at the start, query half [4]: 8, and 2 before");
+    assert_eq!(differences[1], "after an upgrade at the start, entry 1 (write half [8]): 16, and 4 before");
+
+    let panics = (";; checks", "(if (i32.gt_u (local.get $number) (i32.const 7)) (then unreachable))");
+    for (samples, expected) in [
+        ("query half [8]", "query half [8]: trap: "),
+        ("write half [8]\nquery half [4]", "(write half [8]): trap: "),
+        ("query half [1000]", "query half [1000]: trap: "),
+    ] {
+        let (findings, _) = check(panics, samples);
+        assert!(findings.len() == 1 && findings[0].contains(expected), "{samples}: {findings:?}");
+    }
+}

@@ -1,0 +1,38 @@
+//! `zraft component`: commands for the authors of services and backends.
+
+mod build;
+mod check;
+mod declarations;
+mod inspect;
+mod language;
+mod new;
+pub(in crate::cli) mod signatures;
+mod template;
+
+use clap::Subcommand;
+
+use crate::cli::common::output::{Failure, Output};
+pub(in crate::cli) use build::{FileName, Project};
+
+#[derive(Debug, Subcommand)]
+pub(in crate::cli) enum Component {
+    /// Create a project with a small example, ready to build.
+    New(new::New),
+    /// Build a project into a component.
+    Build(build::Build),
+    /// Show a component's imports, exports and resource usage. Exits 1 if a node would refuse it.
+    Inspect(inspect::Inspect),
+    /// Test that a component fits the contract, stays within its budgets and is deterministic.
+    Check(check::Check),
+}
+
+impl Component {
+    pub(in crate::cli) fn run(self, file_name: FileName, output: Output) -> Result<(), Failure> {
+        match self {
+            Self::New(new) => new.run(output),
+            Self::Build(build) => build.run(file_name, output),
+            Self::Inspect(inspect) => inspect.run(output),
+            Self::Check(check) => check.run(output),
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! The files of new projects. The templates are also the only examples of backends in C, Python, JavaScript and Go.
+//!
+//! A project gets a copy of the SDK and of the contract, so that it needs no registry and fits this version of zraft.
+
+use std::path::{Path, PathBuf};
+
+use include_dir::{Dir, include_dir};
+
+use super::language::Language;
+
+/// The placeholders for the project's name, and for `ts` or `js`.
+const NAME: &str = "{{name}}";
+const EXTENSION: &str = "{{extension}}";
+
+static TEMPLATES: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/src/cli/develop/component/templates");
+
+const BACKEND_CONTRACT: &str = include_str!("../../../../wit/zraft.wit");
+const SERVICE_CONTRACT: &str = include_str!("../../../../wit/service.wit");
+
+static RUST_BACKEND_SDK: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/bundled/sdk");
+static RUST_SERVICE_SDK: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/bundled/service");
+
+/// The packages of the SDK and of the client, which `guests/pack` builds.
+static NPM_PACKAGES: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/bundled/components/npm");
+static WHEELS: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/bundled/components/wheels");
+
+/// A path inside the project, and the contents of the file.
+type File = (PathBuf, Vec<u8>);
+
+/// Returns the files of a new project in order, or `None` if there is no such template.
+pub(super) fn files(name: &str, language: Language, is_service: bool) -> Option<Vec<File>> {
+    let contract = |path: &str, wit: &str| vec![(PathBuf::from(path), wit.into())];
+    let backend_contract = || contract("wit/zraft.wit", BACKEND_CONTRACT);
+    let (template, mut files) = match (language, is_service) {
+        (Language::Rust, true) => {
+            let contract = contract("wit/deps/zraft-service.wit", SERVICE_CONTRACT);
+            ("service", [copy(&RUST_SERVICE_SDK, "zraft-service"), contract].concat())
+        }
+        (Language::Ts | Language::Js, true) => ("service-typescript", copy(&NPM_PACKAGES, "vendor")),
+        (Language::Python, true) => ("service-python", copy(&WHEELS, "vendor")),
+        (Language::Rust, false) => ("rust", copy(&RUST_BACKEND_SDK, "zraft-backend")),
+        (Language::C, false) => ("c", backend_contract()),
+        (Language::Python, false) => ("python", backend_contract()),
+        (Language::Js, false) => ("js", backend_contract()),
+        (Language::Go, false) => ("go", backend_contract()),
+        (Language::C | Language::Go, true) | (Language::Ts, false) => return None,
+    };
+    let extension = if language == Language::Js { "js" } else { "ts" };
+    for (path, contents) in copy(TEMPLATES.get_dir(template)?, "") {
+        let text = String::from_utf8_lossy(&contents).replace(NAME, name).replace(EXTENSION, extension);
+        // The TypeScript template has no type annotations, so it is JavaScript too.
+        let is_script = path.extension().is_some_and(|own| own == "ts");
+        files.push((if is_script { path.with_extension(extension) } else { path }, text.into()));
+    }
+    files.sort_unstable();
+    Some(files)
+}
+
+/// Returns all files below a directory, with their paths below `target`.
+fn copy(root: &Dir<'static>, target: &str) -> Vec<File> {
+    let (mut files, mut dirs) = (Vec::new(), vec![root]);
+    while let Some(dir) = dirs.pop() {
+        dirs.extend(dir.dirs());
+        files.extend(dir.files().map(|file| {
+            let path = file.path().strip_prefix(root.path()).unwrap_or(file.path());
+            (Path::new(target).join(real_name(path)), file.contents().to_vec())
+        }));
+    }
+    files
+}
+
+/// Maps a template file to its name in the project. Under their real names, cargo and git would act on these files in
+/// this repository.
+fn real_name(path: &Path) -> PathBuf {
+    match path.to_str() {
+        Some("manifest.toml") => PathBuf::from("Cargo.toml"),
+        Some("cargo-config.toml") => PathBuf::from(".cargo/config.toml"),
+        Some("gitignore") => PathBuf::from(".gitignore"),
+        _ => path.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn paths(language: Language, is_service: bool) -> Vec<String> {
+        let files = files("counter2", language, is_service).unwrap();
+        let has_placeholder = |text: &str| text.contains(NAME) || text.contains(EXTENSION);
+        assert!(!files.iter().any(|(_, contents)| has_placeholder(&String::from_utf8_lossy(contents))));
+        files.into_iter().map(|(path, _)| path.display().to_string()).collect()
+    }
+
+    #[test]
+    fn a_project_has_all_files_that_its_build_needs() {
+        let rust = paths(Language::Rust, false);
+        for path in ["Cargo.toml", "src/lib.rs", "zraft-backend/Cargo.toml", "zraft-backend/src/lib.rs"] {
+            assert!(rust.iter().any(|there| there == path), "{path} is not in {rust:?}");
+        }
+        assert!(rust.iter().any(|there| there == "zraft-backend/wit/zraft.wit"), "{rust:?}");
+        for lang in [Language::C, Language::Python, Language::Js, Language::Go] {
+            let files = paths(lang, false);
+            assert!(files.iter().any(|path| path == "wit/zraft.wit"), "{files:?}");
+            assert!(files.iter().any(|path| path == ".gitignore"), "{files:?}");
+        }
+    }
+
+    #[test]
+    fn a_service_has_all_files_that_its_build_needs() {
+        let files = paths(Language::Rust, true);
+        let needed =
+            [".cargo/config.toml", "Cargo.toml", "src/lib.rs", "wit/service.wit", "wit/deps/zraft-service.wit"];
+        let sdk = ["Cargo.toml", "src/lib.rs", "src/described/encoder.rs", "wit/service.wit"];
+        let sdk = sdk.iter().map(|path| format!("zraft-service/{path}"));
+        for path in needed.map(str::to_owned).into_iter().chain(sdk) {
+            assert!(files.contains(&path), "{path} is not in {files:?}");
+        }
+    }
+
+    #[test]
+    fn a_service_in_a_scripting_language_has_the_packages_that_it_names() {
+        let manifests =
+            [(Language::Ts, "package.json"), (Language::Js, "package.json"), (Language::Python, "requirements.txt")];
+        for (language, manifest) in manifests {
+            let (paths, files) = (paths(language, true), files("sums", language, true).unwrap());
+            assert!(paths.iter().any(|path| Some(path.as_str()) == language.service_file()), "{paths:?}");
+            let (_, manifest) = files.iter().find(|(path, _)| path == Path::new(manifest)).unwrap();
+            let named =
+                |path: &&String| path.starts_with("vendor/") && String::from_utf8_lossy(manifest).contains(*path);
+            assert_eq!(paths.iter().filter(named).count(), 2, "{paths:?}");
+        }
+    }
+}

@@ -1,0 +1,280 @@
+//! `zraft dev`: local clusters for development.
+
+mod builder;
+mod client_file;
+mod deployment;
+mod printer;
+mod replays;
+mod sources;
+
+use std::net::{TcpListener, UdpSocket};
+use std::path::PathBuf;
+
+use clap::Args;
+use serde_json::json;
+
+use crate::cli::common::component_file::{is_service, read_component};
+use crate::cli::common::local::{ADMIN, LocalCluster, LocalHttp, PEER_NAME, bind};
+use crate::cli::common::logging::log;
+use crate::cli::common::output::{Failure, Output};
+use crate::cli::common::runtime::runtime;
+use crate::cli::common::signals::Signals;
+use crate::cli::develop::component::Project;
+use crate::cli::develop::dev::builder::Builder;
+use crate::cli::develop::dev::client_file::ClientFile;
+use crate::cli::develop::dev::deployment::Deployment;
+use crate::cli::develop::dev::printer::Printer;
+use crate::node::LogFormat;
+use crate::settings::Settings;
+use crate::types::PeerId;
+
+/// Maximum number of local nodes.
+const MAX_NODES: u16 = 7;
+
+/// The client whose token is printed.
+const CLIENT: &str = "dev";
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Dev {
+    /// Build the project in this directory and run it, and again whenever a file is saved. Its cluster is named NAME, or
+    /// after the directory.
+    #[arg(value_name = "[NAME=]DIR", value_parser = NamedComponent::of_project)]
+    project: Option<NamedComponent>,
+    /// Keep a typed client of the project's service in this .ts or .py file. May be repeated. [default: `client-api.ts`
+    /// or `client_api.py` in a project of that language]
+    #[arg(long, value_name = "FILE", requires = "project", value_parser = |file: &str| ClientFile::new(file.into()))]
+    client: Vec<ClientFile>,
+    /// Number of nodes, from 1 to 7.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=i64::from(MAX_NODES)))]
+    nodes: u16,
+    /// UDP port of the first node, and its TCP port for HTTP. The others use the following ports.
+    #[arg(long, default_value_t = 7400)]
+    port: u16,
+    /// Directory for data and certificates, which are reused on the next start.
+    #[arg(long, value_name = "DIR", default_value = "zraft-dev")]
+    data: PathBuf,
+    /// Also run this component: a file, or a bundled one such as `seats`. Its cluster is named NAME, or after the file.
+    /// An existing cluster of that name is upgraded. May be repeated.
+    #[arg(long, visible_alias = "backend", value_name = "[NAME=]FILE")]
+    service: Vec<NamedComponent>,
+    /// Serve the files of this directory at `/app/`, for a web page that calls your services. It is reachable only from
+    /// this host.
+    #[arg(long, value_name = "DIR")]
+    page: Option<PathBuf>,
+}
+
+/// A component to run, or the directory of its project.
+#[derive(Clone, Debug, PartialEq)]
+struct NamedComponent {
+    name: String,
+    file: PathBuf,
+}
+
+impl std::str::FromStr for NamedComponent {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (name, file) = text.split_once('=').map_or((None, text), |(name, file)| (Some(name), file));
+        let file = PathBuf::from(file);
+        let name = name.or_else(|| file.file_stem()?.to_str()).ok_or("it names no file")?.to_owned();
+        Self::new(name, file, "NAME=FILE")
+    }
+}
+
+impl NamedComponent {
+    fn of_project(text: &str) -> Result<Self, String> {
+        let (name, dir) = text.split_once('=').map_or((None, text), |(name, dir)| (Some(name), dir));
+        let real = std::fs::canonicalize(dir).map_err(|error| error.to_string())?;
+        if !real.is_dir() {
+            return Err("it is not a directory; run a built component with --service FILE".to_owned());
+        }
+        let name = name.or_else(|| real.file_name()?.to_str()).unwrap_or_default();
+        if name == PEER_NAME {
+            return Err(format!("{name} is the cluster that `zraft dev` always runs; choose another name: NAME=DIR"));
+        }
+        Self::new(name.to_owned(), dir.into(), "NAME=DIR")
+    }
+
+    fn new(name: String, file: PathBuf, form: &str) -> Result<Self, String> {
+        let any_node = "127.0.0.1:1".parse().expect("a constant address");
+        PeerId::new(&name, any_node).map_err(|error| format!("{error}; choose another name: {form}"))?;
+        Ok(Self { name, file })
+    }
+}
+
+impl Dev {
+    pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
+        // All nodes are in this process, so their links break only when it stops.
+        // The printer shows what components log.
+        log("warn,zraft::transport::quic::peer=error,zraft::backend=off", LogFormat::Text);
+        let components = self.service.iter().map(|service| Ok((service.name.as_str(), read_component(&service.file)?)));
+        let components: Vec<_> = components.collect::<Result<_, Failure>>()?;
+        let project = self.project.as_ref().map(|named| Project::open(&named.file).map(|it| (named.name.as_str(), it)));
+        let project = project.transpose()?;
+        let ports = (0..self.nodes).map(|number| self.port.checked_add(number));
+        let sockets = ports.map(|port| bind(port.ok_or_else(|| Failure::usage("the highest port is 65535"))?));
+        let sockets = sockets.collect::<Result<Vec<UdpSocket>, _>>();
+        let sockets = sockets.map_err(|failure| failure.with_advice("choose other ports with --port"))?;
+        // Another program might be using the TCP ports. The cluster also works without HTTP.
+        let is_free = |socket: &UdpSocket| socket.local_addr().is_ok_and(|address| TcpListener::bind(address).is_ok());
+        let has_http = sockets.iter().all(is_free);
+        if let Some(page) = &self.page {
+            if !has_http {
+                return Err(Failure::usage(
+                    "another program has the TCP ports, so no page can be served: choose others with --port",
+                ));
+            }
+            if !page.join("index.html").is_file() {
+                return Err(Failure::usage(format!("there is no index.html in {}", page.display())));
+            }
+        }
+        let http = if has_http { LocalHttp::On { page: self.page.clone() } } else { LocalHttp::Off };
+        let mut printer = Printer::install();
+        let local = LocalCluster::start(&self.data, sockets, http)?;
+        let runtime = runtime()?;
+        let served = runtime.block_on(async {
+            // Handle signals before the nodes answer, since a script may then stop this process.
+            let mut signals = Signals::listen()?;
+            let client = local.admin()?;
+            let serve = async {
+                let first = client.status(&local.addresses()[0]).await?;
+                if first.peers.is_empty() {
+                    local.create_kv(&client, Settings::default()).await?;
+                }
+                for (name, component) in &components {
+                    let exists = first.peers.iter().any(|peer| peer.peer.name() == *name);
+                    local.run(&client, name, component.clone(), exists).await?;
+                }
+                let token = if has_http { Some(local.token(CLIENT)?) } else { None };
+                let mut kinds: Vec<_> = components.iter().map(|(name, bytes)| (*name, is_service(bytes))).collect();
+                let Some((name, project)) = project else {
+                    self.explain(&local, &kinds, token.as_deref(), output);
+                    signals.received().await;
+                    return Ok::<_, Failure>(());
+                };
+                let follow = async {
+                    let mut deployment = self.deployment(name, project, &local)?;
+                    deployment.next(&local, &client, output).await?;
+                    kinds.push((name, deployment.is_service()));
+                    self.explain(&local, &kinds, token.as_deref(), output);
+                    loop {
+                        deployment.next(&local, &client, output).await?;
+                    }
+                };
+                tokio::select! {
+                    failed = follow => failed,
+                    () = signals.received() => Ok(()),
+                }
+            };
+            tokio::select! {
+                served = serve => served,
+                never = printer.run(&client, local.addresses()) => never,
+            }
+        });
+        // If a component failed to start, its last lines are likely to say why.
+        printer.flush();
+        served?;
+        output.say("\nstopping; the data stays");
+        runtime.block_on(local.stop())
+    }
+
+    fn deployment<'a>(&self, name: &'a str, project: Project, local: &LocalCluster) -> Result<Deployment<'a>, Failure> {
+        let default = project.client_file().and_then(|file| ClientFile::new(file).ok());
+        let clients = if self.client.is_empty() { default.into_iter().collect() } else { self.client.clone() };
+        let node_dirs = (0..local.addresses().len()).map(|number| local.node_dir(number)).collect();
+        Deployment::start(name, Builder::new(project, self.data.clone(), node_dirs), clients)
+    }
+
+    /// Prints how to use the clusters. `components` has their names, and whether they are services. `token` is for calls
+    /// over HTTP, or `None` if the nodes do not serve HTTP.
+    fn explain(&self, local: &LocalCluster, components: &[(&str, bool)], token: Option<&str>, output: Output) {
+        let peers: Vec<_> = local.peers().iter().map(ToString::to_string).collect();
+        // Absolute, so that it works in another working directory.
+        let certs = std::path::absolute(local.certs()).unwrap_or_else(|_| local.certs());
+        let http = format!("http://{}", local.addresses()[0]);
+        let console = token.map(|_| format!("{http}/console"));
+        let about_http = match token {
+            Some(token) => format!(
+                "The console is at {http}/console. For calls over HTTP, you are the client '{CLIENT}' with this token:\n\n  \
+                 export TOKEN={token}\n\n"
+            ),
+            None => "There is no HTTP, since another program has the TCP ports. ".to_owned(),
+        };
+        let (first, last) = (&peers[0], &peers[peers.len() - 1]);
+        let (subject, kv_commands) = match self.project {
+            Some(_) => ("zraft", String::new()),
+            None => {
+                ("A kv cluster", format!("zraft kv put {first} greeting hello\n  zraft kv get {last} greeting\n  "))
+            }
+        };
+        let text = format!(
+            "{subject} is running on {count} local nodes. Try it in another terminal:\n\n  \
+             export ZRAFT_CERTS={certs}\n  \
+             {kv_commands}zraft status {nodes}\n\n\
+             {about_http}Files are in {data}. Ctrl-C stops the nodes; the data stays.",
+            count = peers.len(),
+            certs = certs.display(),
+            nodes = local.addresses().iter().map(ToString::to_string).collect::<Vec<_>>().join(" "),
+            data = self.data.display(),
+        );
+        let services: Vec<_> = components.iter().map(|(name, _)| local.peers_named(name)).collect();
+        let calls = services.iter().zip(components).map(|(peers, (_, is_service))| {
+            if !is_service {
+                return format!("\n  zraft write {0} COMMAND\n  zraft query {0} QUERY", peers[0]);
+            }
+            let service = format!("{http}/v1/{}", peers[0].name());
+            let by_http = token.map(|token| {
+                format!(
+                    "\n  curl -H \"authorization: Bearer $TOKEN\" {service}/query/FUNCTION\n  \
+                     in a browser: {service}/openapi.json?access_token={token}"
+                )
+            });
+            format!("\n  zraft call {} FUNCTION ARGUMENT…{}", peers[0], by_http.unwrap_or_default())
+        });
+        let calls: String = calls.collect();
+        let text = if calls.is_empty() {
+            text
+        } else {
+            format!("{text}\n\nYour components, whose output appears below:\n{calls}")
+        };
+        // The token goes into the URL fragment, which browsers never send to a server.
+        let nodes: Vec<_> = local.addresses().iter().map(|node| format!("http://{node}")).collect();
+        let page = self.page.as_ref().zip(token);
+        let page = page.map(|(_, token)| format!("{http}/app/#token={token}&nodes={}", nodes.join(",")));
+        let text = match &page {
+            Some(page) => format!("{text}\n\nYour page:\n\n  {page}"),
+            None => text,
+        };
+        let services: Vec<Vec<_>> =
+            services.iter().map(|peers| peers.iter().map(ToString::to_string).collect()).collect();
+        output.result(
+            text,
+            &json!({
+                "peers": peers, "certs": certs, "identity": ADMIN, "console": console, "token": token,
+                "services": services, "page": page,
+            }),
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cluster_is_named_after_its_file_unless_a_name_is_given() {
+        let named = |text: &str| text.parse::<NamedComponent>().map(|service| (service.name, service.file));
+        assert_eq!(named("seats"), Ok(("seats".to_owned(), "seats".into())));
+        assert_eq!(named("a/b.wasm"), Ok(("b".to_owned(), "a/b.wasm".into())));
+        assert_eq!(named("shop=a/b.wasm"), Ok(("shop".to_owned(), "a/b.wasm".into())));
+        assert!(named("").is_err() && named("a@b=c.wasm").is_err());
+    }
+
+    #[test]
+    fn a_project_is_named_after_its_directory() {
+        let named = |text: &str| NamedComponent::of_project(text).map(|project| project.name);
+        assert_eq!([named("src/.."), named("shop=src")], [named("."), Ok("shop".to_owned())]);
+        assert_eq!(named("src/cli/."), Ok("cli".to_owned()));
+        assert!(["kv=src", "Cargo.toml", "missing"].iter().all(|text| named(text).is_err()));
+    }
+}

@@ -1,0 +1,113 @@
+//! Deploys each build of a project to its local cluster, and reports the outcome.
+
+use std::time::{Duration, Instant};
+
+use serde_json::json;
+use tokio::sync::mpsc;
+
+use super::builder::{Build, Builder};
+use super::client_file::ClientFile;
+use crate::cli::common::local::{LocalCluster, UPGRADE_TIMEOUT};
+use crate::cli::common::output::{Failure, Output, complain};
+use crate::cli::operate::upgrade::plan;
+use crate::client::{Client, SessionError};
+use crate::protocol::{RequestError, UpgradePlan, UpgradeTarget};
+use crate::types::{Digest, PeerId};
+
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+pub(super) struct Deployment<'a> {
+    name: &'a str,
+    builds: mpsc::Receiver<Result<Build, Failure>>,
+    clients: Vec<ClientFile>,
+    /// The build that serves, unless a failure has been shown since.
+    reported: Option<Digest>,
+    is_service: bool,
+}
+
+impl<'a> Deployment<'a> {
+    pub(super) fn start(name: &'a str, builder: Builder, clients: Vec<ClientFile>) -> Result<Self, Failure> {
+        Ok(Self { name, builds: builder.start(&clients)?, clients, reported: None, is_service: true })
+    }
+
+    /// False once a build has turned out to be a backend.
+    pub(super) fn is_service(&self) -> bool {
+        self.is_service
+    }
+
+    /// Waits for the next build and deploys it. A failure is shown, and leaves the cluster as it is.
+    pub(super) async fn next(&mut self, local: &LocalCluster, client: &Client, output: Output) -> Result<(), Failure> {
+        let build = self.builds.recv().await.ok_or_else(|| Failure::failed("the thread that builds has ended"))?;
+        let name = self.name;
+        self.is_service = build.as_ref().map_or(self.is_service, |build| build.service.is_some());
+        let digest = build.as_ref().ok().map(|build| Digest::of(&build.component));
+        let exists = client.status(&local.addresses()[0]).await?.peers.iter().any(|peer| peer.peer.name() == name);
+        let deployed = match build {
+            Ok(build) if exists && digest == self.reported => {
+                self.write_clients(&build);
+                return Ok(());
+            }
+            Ok(build) => self.deploy(&build, local, client, exists, output).await.map(|()| build.started.elapsed()),
+            Err(failure) => Err(failure),
+        };
+        self.reported = digest.filter(|_| deployed.is_ok());
+        match deployed {
+            Ok(took) => output.result(
+                format_args!("{name} runs the new build, after {:.1} s", took.as_secs_f64()),
+                &json!({ "deployed": name, "digest": digest.map(|digest| digest.to_string()) }),
+            ),
+            Err(mut failure) => {
+                failure.show(output);
+                let state = if exists { "still runs its last good build" } else { "is not running yet" };
+                complain(format_args!("{name} {state}; save a file to try again"));
+            }
+        }
+        Ok(())
+    }
+
+    async fn deploy(
+        &self,
+        build: &Build,
+        local: &LocalCluster,
+        client: &Client,
+        exists: bool,
+        output: Output,
+    ) -> Result<(), Failure> {
+        let peer = &local.peers_named(self.name)[0];
+        if let Some((_, target)) = build.service.as_ref().filter(|_| exists) {
+            let plan = plan_once_started(client, peer, target).await?;
+            plan::show(&plan, output).map_err(|refused| {
+                let upgrade = format!("`zraft upgrade {peer} --service service.wasm` takes --drop and --migrate");
+                Failure::failed(format!("{refused}\n{upgrade}, and `zraft delete {peer}` deletes all its data"))
+            })?;
+        }
+        local.run(client, self.name, build.component.clone(), exists).await?;
+        self.write_clients(build);
+        Ok(())
+    }
+
+    fn write_clients(&self, build: &Build) {
+        let Some((interface, _)) = &build.service else { return };
+        let failures = self.clients.iter().filter_map(|file| file.write(interface).err());
+        failures.for_each(|failure| complain(format_args!("warning: {failure}")));
+    }
+}
+
+/// The first build can be ready while the peers are still applying their logs.
+async fn plan_once_started(
+    client: &Client,
+    peer: &PeerId,
+    target: &UpgradeTarget,
+) -> Result<UpgradePlan, SessionError> {
+    let deadline = Instant::now() + UPGRADE_TIMEOUT;
+    loop {
+        match client.plan_upgrade(peer, target.clone(), UPGRADE_TIMEOUT).await {
+            Err(SessionError::Failed(RequestError::Overloaded | RequestError::NoLeader))
+                if Instant::now() < deadline =>
+            {
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+            planned => return planned,
+        }
+    }
+}

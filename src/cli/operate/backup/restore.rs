@@ -1,0 +1,152 @@
+//! `zraft create --from`: creates a cluster from a backup, or from a copy of a snapshot.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::mpsc;
+
+use crate::cli::common::component_file::read_component;
+use crate::cli::common::connect::Identity;
+use crate::cli::common::output::{Failure, complain};
+use crate::cli::common::progress::{self, Progress, amount};
+use crate::cli::common::runtime::block_on;
+use crate::cli::operate::backup::archived::ArchivedSnapshot;
+use crate::cli::operate::backup::contents::Contents;
+use crate::cli::operate::backup::files::{CHUNKS_AHEAD, Input};
+use crate::cli::operate::members;
+use crate::cli::operate::namesakes::warn_of_namesakes;
+use crate::cli::operate::settings::change_after_creation;
+use crate::client::{Client, Created};
+use crate::settings::Setting;
+use crate::store::BackupError;
+use crate::types::{ClusterId, Digest, PeerId};
+
+/// A cluster to be created from a file.
+pub(in crate::cli) struct Restore {
+    pub(in crate::cli) peers: Vec<PeerId>,
+    pub(in crate::cli) from: PathBuf,
+    /// The component of a copied snapshot.
+    pub(in crate::cli) backend: Option<PathBuf>,
+    /// The settings that override those of the backup.
+    pub(in crate::cli) changes: Vec<Setting>,
+    pub(in crate::cli) identity: Identity,
+}
+
+impl Restore {
+    pub(in crate::cli) fn run(self) -> Result<Created, Failure> {
+        let saved = Saved::open(&self.from, self.backend.as_deref())?;
+        block_on(async {
+            let client = self.identity.client()?;
+            let first = self.peers[0].clone();
+            let mut changes = self.changes.clone();
+            let mut late_changes = Vec::new();
+            if client.lacks_restore_with_settings(&first).await {
+                complain(format_args!(
+                    "warning: {} runs an older version of zraft: unless you give --at, the new cluster repeats indexes, \
+                     and runs overdue timers before any flag takes effect",
+                    first.node()
+                ));
+                late_changes = std::mem::take(&mut changes);
+            }
+
+            let cluster = upload(&client, self.peers.clone(), &changes, saved).await?;
+            let waiting = async || members::state_transfers(&client, &first, "the cluster elects a leader").await;
+            let leader = progress::during(serving_leader(&client, &first), waiting).await;
+            change_after_creation(&client, &first, &late_changes).await?;
+            warn_of_namesakes(&client, &self.peers).await;
+            Ok(Created { cluster, leader })
+        })
+    }
+}
+
+/// The source from which a cluster is restored.
+enum Saved {
+    Backup(Input),
+    Snapshot(Box<ArchivedSnapshot>, Bytes),
+}
+
+impl Saved {
+    fn open(path: &Path, backend: Option<&Path>) -> Result<Self, Failure> {
+        let Some(archived) = ArchivedSnapshot::open(path)? else {
+            return match backend {
+                None => Ok(Self::Backup(Input::open(path)?)),
+                Some(_) => Err(Failure::usage("a backup has its component: leave out --backend and --service")),
+            };
+        };
+        let wanted = archived.header.component;
+        let Some(backend) = backend else {
+            return Err(Failure::usage(format!(
+                "{} is a copy of a snapshot, which has no component: name it with --backend or --service; it is the file \
+                 components/{wanted}.wasm in the log_dir of a node that ran the cluster",
+                path.display()
+            )));
+        };
+        let component = read_component(backend)?;
+        match Digest::of(&component) {
+            found if found == wanted => Ok(Self::Snapshot(archived.into(), component)),
+            found => Err(Failure::usage(format!(
+                "the state is of backend {wanted}, and {} is {found}: create the cluster with its own backend, and \
+                 upgrade it then",
+                backend.display()
+            ))),
+        }
+    }
+
+    /// Reads and checks the source, and sends it in the backup format.
+    fn read(self, sender: &mpsc::Sender<Bytes>) -> Result<(), Failure> {
+        let work = "sending the backup";
+        let send = |chunk| sender.blocking_send(chunk).map_err(|_| "the node wants no more".to_owned());
+        match self {
+            Self::Backup(mut input) => {
+                let read = Contents::read(work, input.size_bytes, || {
+                    let chunk = input.next()?;
+                    chunk.clone().into_iter().try_for_each(send)?;
+                    Ok(chunk)
+                });
+                let failed = |error: BackupError| Failure::failed(format!("the backup cannot be used: {error}"));
+                read.map(drop).map_err(failed)
+            }
+            Self::Snapshot(archived, component) => {
+                let total_bytes = archived.snapshot.left_bytes() + component.len() as u64;
+                let (mut progress, mut done_bytes) = (Progress::begin(), 0);
+                archived.write(component, &mut |chunk| {
+                    done_bytes += chunk.len() as u64;
+                    progress.show(|| format!("{work}: {}", amount(done_bytes, total_bytes)));
+                    send(chunk)
+                })
+            }
+        }
+    }
+}
+
+async fn upload(client: &Client, peers: Vec<PeerId>, changes: &[Setting], saved: Saved) -> Result<ClusterId, Failure> {
+    let mut upload = client.restore_with_settings(peers, changes).await?;
+    let (sender, mut chunks) = mpsc::channel(CHUNKS_AHEAD);
+    let reading = tokio::task::spawn_blocking(move || saved.read(&sender));
+    let mut is_wanted = true;
+    while is_wanted && let Some(chunk) = chunks.recv().await {
+        is_wanted = upload.send(chunk).await?;
+    }
+    drop(chunks);
+    let read = reading.await.unwrap_or_else(|_| Err(Failure::failed("reading the backup panicked")));
+    // If the node stops reading, its reply contains the reason.
+    if is_wanted {
+        read?;
+    }
+    Ok(progress::during(upload.finish(), async || "the nodes restore the state".to_owned()).await?)
+}
+
+/// Waits until a majority of the peers has received the state and the cluster serves requests. Returns `None` if they
+/// stop making progress.
+async fn serving_leader(client: &Client, first: &PeerId) -> Option<PeerId> {
+    /// How long to wait without progress.
+    const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+    loop {
+        match client.serving_leader(first, STALL_TIMEOUT).await {
+            Ok(leader) => return Some(leader),
+            Err(_) if members::transfers(client, first).await.is_empty() => return None,
+            Err(_) => {}
+        }
+    }
+}

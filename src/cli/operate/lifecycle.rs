@@ -1,0 +1,113 @@
+//! `zraft transfer` and `zraft delete`: change a cluster's leader, or delete the cluster.
+
+use std::time::Duration;
+
+use clap::Args;
+use serde_json::json;
+
+use crate::cli::common::connect::{Identity, Peers};
+use crate::cli::common::output::{Failure, Output};
+use crate::cli::common::runtime::block_on;
+use crate::cli::history::archive::flush_before_deletion;
+use crate::client::{Client, MembershipError};
+use crate::node::parse_millis;
+use crate::protocol::RequestError;
+use crate::types::PeerId;
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Transfer {
+    /// One or more peers of the cluster, separated by commas: name@host:port.
+    peers: Peers,
+    /// The new leader. [default: the most up-to-date peer on another node]
+    #[arg(long, value_name = "PEER")]
+    to: Option<PeerId>,
+    /// Timeout in milliseconds.
+    #[arg(long, value_name = "MS", value_parser = parse_millis::<u64>, default_value_t = 10_000)]
+    timeout_ms: u64,
+    #[command(flatten)]
+    identity: Identity,
+}
+
+impl Transfer {
+    pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
+        let timeout = Duration::from_millis(self.timeout_ms);
+        block_on(async {
+            let leader = self.peers.admin(&self.identity.client()?).transfer(self.to.as_ref(), timeout).await?;
+            output.result(format_args!("{leader} leads"), &json!({ "leader": leader.to_string() }));
+            Ok(())
+        })
+    }
+}
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Delete {
+    /// One or more peers of the cluster, separated by commas: name@host:port.
+    peers: Peers,
+    /// Confirm the deletion. The data of all peers is lost.
+    #[arg(long)]
+    yes: bool,
+    /// Delete the reachable peers of a cluster that has lost its majority or was only partly deleted. A peer that is no
+    /// longer a member is deleted alone.
+    #[arg(long)]
+    force: bool,
+    /// Timeout in milliseconds.
+    #[arg(long, value_name = "MS", value_parser = parse_millis::<u64>, default_value_t = 30_000)]
+    timeout_ms: u64,
+    #[command(flatten)]
+    identity: Identity,
+}
+
+impl Delete {
+    pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
+        if !self.yes {
+            let peer = &self.peers;
+            return Err(Failure::usage(format!(
+                "this deletes the cluster of {peer} with all its data; add --yes to confirm (`zraft members {peer}` \
+                 shows its peers)"
+            )));
+        }
+        let timeout = Duration::from_millis(self.timeout_ms);
+        block_on(async {
+            let client = self.identity.client()?;
+            let admin = self.peers.admin(&client);
+            flush_before_deletion(&admin, timeout).await;
+            let deleted = if self.force { admin.delete_by_force(timeout).await } else { admin.delete(timeout).await };
+
+            let peers = &self.peers;
+            let may_continue = self.force || deleted.is_err();
+            let remaining = if may_continue { remaining_members(&client, peers, deleted.is_ok()).await } else { None };
+            match (deleted, remaining) {
+                (Ok(()), None) => {
+                    output.result(format_args!("deleted the cluster of {peers}"), &json!({ "deleted": true }))
+                }
+                (Ok(()), Some(members)) => output.result(
+                    format_args!("deleted only {peers}, a leftover; its cluster continues as {members}"),
+                    &json!({ "deleted": true, "continues": members.0 }),
+                ),
+                (Err(MembershipError::Failed(RequestError::PartlyDeleted { failures })), None) => {
+                    // The same command would delete a cluster that takes the name meanwhile.
+                    let rest = Peers(failures.iter().map(|failure| failure.peer.clone()).collect());
+                    let advice = format!(
+                        "once their nodes are back, check with `zraft members {rest}`, and to delete the whole cluster \
+                         run `zraft delete {rest} --force --yes`"
+                    );
+                    let error = MembershipError::Failed(RequestError::PartlyDeleted { failures });
+                    return Err(Failure::from(error).with_advice(&advice));
+                }
+                (Err(error), None) => return Err(error.into()),
+                (Err(error), Some(members)) => {
+                    let advice = format!("{peers} is no member; to delete the whole cluster, name one of {members}");
+                    return Err(Failure::from(error).with_advice(&advice));
+                }
+            }
+            Ok(())
+        })
+    }
+}
+
+/// The members of the cluster, if it continues without these peers.
+async fn remaining_members(client: &Client, peers: &Peers, are_deleted: bool) -> Option<Peers> {
+    let (asked, location) = peers.admin(client).locate().await.ok()?;
+    let has_left = |peer: &PeerId| are_deleted || *peer != asked && !location.members.contains(peer);
+    peers.0.iter().all(has_left).then(|| Peers(location.members.into_iter().collect()))
+}

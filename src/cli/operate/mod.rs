@@ -1,0 +1,16 @@
+//! The commands that create, inspect and change clusters, and those for a [`node`].
+
+pub(super) mod access;
+pub(super) mod backup;
+pub(super) mod create;
+pub(super) mod health;
+pub(super) mod lifecycle;
+pub(super) mod list;
+pub(super) mod logs;
+pub(super) mod members;
+pub(super) mod namesakes;
+pub(super) mod node;
+pub(super) mod rotate_seed;
+pub(super) mod settings;
+pub(super) mod status;
+pub(super) mod upgrade;

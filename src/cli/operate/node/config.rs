@@ -1,0 +1,77 @@
+//! `zraft config`: checks a node's settings without starting it, or prints an example.
+
+use std::path::PathBuf;
+use std::time::SystemTime;
+
+use clap::Subcommand;
+use serde_json::json;
+
+use crate::cli::common::output::{Failure, Output, complain};
+use crate::cli::compile;
+use crate::node::{AllSettings, Config, Node, path_parser};
+
+/// An example with every setting.
+const EXAMPLE: &str = include_str!("../../../../docs/zraft.toml");
+
+#[derive(Debug, Subcommand)]
+pub(in crate::cli) enum ConfigCommand {
+    /// Validate a node's settings, and test what `zraft serve` would need: certificates, directories, addresses and
+    /// memory.
+    Check {
+        /// TOML file with the settings.
+        #[arg(value_name = "FILE", env = "ZRAFT_CONFIG", value_parser = path_parser())]
+        config: PathBuf,
+        #[command(flatten)]
+        settings: Box<AllSettings>,
+    },
+    /// Print an example configuration with every setting, its meaning and its default.
+    Example,
+}
+
+impl ConfigCommand {
+    pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
+        match self {
+            Self::Check { config: path, settings } => {
+                let settings = settings.or(AllSettings::load(&path)?);
+                let options = settings.options()?;
+                let config = settings.base.into_config(compile::compiler()?)?;
+                if let Some(objection) = config.credentials.objection(SystemTime::now()) {
+                    return Err(Failure::usage(format!("others would refuse connections with this node: {objection}")));
+                }
+                // A node starts without these files, but refuses the tokens that need them.
+                if let Some(tokens) = config.http.as_ref().and_then(|http| http.tokens.as_ref()) {
+                    tokens.check_files().map_err(Failure::usage)?;
+                }
+                let is_running = Node::check(&config).map_err(|error| Failure::usage(error.to_string()))?;
+                let mut warnings = config.credentials.warnings(SystemTime::now());
+                warnings.extend(options.warning(&config.node).map(str::to_owned));
+                warnings.extend(options.target_warnings());
+                warnings.iter().for_each(|warning| complain(format_args!("warning: {warning}")));
+                let Config { node, http, log_dir, snapshot_dir, tuning, .. } = config;
+                let target = |(name, location)| format!("archive_targets.{name} = \"{location}\"\n");
+                let targets: String = options.archive_targets.into_iter().map(target).collect();
+                let readiness = format!(
+                    "seed_nodes = {}\nready_grace_ms = {}\n",
+                    json!(options.seed_nodes),
+                    options.ready_grace.as_millis()
+                );
+                let running = if is_running { "\nthe node runs now, so its log was not checked" } else { "" };
+                let http = http.map(|http| format!("{http}\n")).unwrap_or_default();
+                let text = format!(
+                    "{} is valid for node {node}{running}\nlog_dir = \"{}\"\nsnapshot_dir = \"{}\"\n{readiness}{targets}{http}{tuning}",
+                    path.display(),
+                    log_dir.display(),
+                    snapshot_dir.display(),
+                );
+                output.result(
+                    text,
+                    &json!({
+                        "node": node.as_str(), "valid": true, "running": is_running, "warnings": warnings,
+                    }),
+                );
+            }
+            Self::Example => output.result(EXAMPLE.trim_end(), &json!({ "example": EXAMPLE })),
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,152 @@
+//! `zraft settings`: shows or changes the settings of a cluster. `zraft create` has the same flags.
+
+use std::time::Duration;
+
+use clap::Args;
+use serde_json::Value;
+
+use crate::cli::common::connect::{Identity, Peers};
+use crate::cli::common::output::{Failure, Output};
+use crate::cli::common::runtime::block_on;
+use crate::cli::common::units;
+use crate::client::Client;
+use crate::node::{parse_millis, parse_size, parse_switch};
+use crate::settings::{ClusterSettings, Setting};
+use crate::types::PeerId;
+
+/// The default timeout of a change. A backend may have to move a large state to a new instance.
+const TIMEOUT_MS: u64 = 60_000;
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct SettingsCommand {
+    /// One or more peers of the cluster, separated by commas: name@host:port.
+    peers: Peers,
+    /// Timeout in milliseconds.
+    #[arg(long, value_name = "MS", value_parser = parse_millis::<u64>, default_value_t = TIMEOUT_MS)]
+    timeout_ms: u64,
+    #[command(flatten)]
+    identity: Identity,
+    #[command(flatten)]
+    flags: SettingFlags,
+}
+
+// A flag for each setting.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Settings of the cluster")]
+pub(in crate::cli) struct SettingFlags {
+    /// Maximum total size of a service's keys and values, in bytes or with a unit such as 10GiB. [initially: 1GiB]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size::<u64>, conflicts_with = "memory_bytes")]
+    quota: Option<u64>,
+    /// Maximum memory of a backend's instance, such as 256MiB. For a service, this is the same as --quota. [initially:
+    /// 1GiB]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size::<u64>)]
+    memory_bytes: Option<u64>,
+    /// Fuel for each command. One unit is about one instruction. [initially: 1000000000]
+    #[arg(long, value_name = "N")]
+    apply_fuel: Option<u64>,
+    /// Fuel for each query. [initially: 1000000000]
+    #[arg(long, value_name = "N")]
+    query_fuel: Option<u64>,
+    /// Fuel for starting an instance, and for reading or writing each chunk of a snapshot. [initially: 10000000000]
+    #[arg(long, value_name = "N")]
+    chunk_fuel: Option<u64>,
+    /// Take a snapshot after this many log entries. [initially: 100000]
+    #[arg(long, value_name = "N")]
+    max_log_count: Option<u64>,
+    /// Delay a snapshot until the log since the last one has reached this percentage of that snapshot's size.
+    /// [initially: 50]
+    #[arg(long, value_name = "PERCENT")]
+    min_log_percent: Option<u64>,
+    /// Keep this many log entries from before a snapshot, for peers that are slightly behind. [initially: 1000]
+    #[arg(long, value_name = "N")]
+    kept_log_count: Option<u64>,
+    /// Maximum number of open sessions. [initially: 100000]
+    #[arg(long, value_name = "N")]
+    max_sessions: Option<u64>,
+    /// Maximum number of open sessions per client. [initially: 20000]
+    #[arg(long, value_name = "N")]
+    max_sessions_per_identity: Option<u64>,
+    /// Maximum number of unacknowledged replies per session. [initially: 1024]
+    #[arg(long, value_name = "N")]
+    max_unacknowledged: Option<u64>,
+    /// How long request IDs are remembered, from 2min to 24h. [initially: 10min]
+    #[arg(long, value_name = "TIME", value_parser = parse_millis::<u64>)]
+    request_id_ttl: Option<u64>,
+    /// Whether clients may make ephemeral calls, whose data ends with their session. [initially: on]
+    #[arg(long, value_name = "on|off", value_parser = parse_switch)]
+    ephemeral_calls: Option<bool>,
+    /// Whether timers run. [initially: on, but off in a cluster from a past moment]
+    #[arg(long, value_name = "on|off", value_parser = parse_switch)]
+    timers: Option<bool>,
+}
+
+impl SettingFlags {
+    /// Returns the settings given on the command line, after checking their ranges.
+    pub(in crate::cli) fn changes(&self) -> Result<Vec<Setting>, Failure> {
+        let given = [
+            self.quota.or(self.memory_bytes).map(Setting::MemoryBytes),
+            self.apply_fuel.map(Setting::ApplyFuel),
+            self.query_fuel.map(Setting::QueryFuel),
+            self.chunk_fuel.map(Setting::ChunkFuel),
+            self.max_log_count.map(Setting::MaxLogCount),
+            self.min_log_percent.map(Setting::MinLogPercent),
+            self.kept_log_count.map(Setting::KeptLogCount),
+            self.max_sessions.map(Setting::MaxSessions),
+            self.max_sessions_per_identity.map(Setting::MaxSessionsPerIdentity),
+            self.max_unacknowledged.map(Setting::MaxUnacknowledged),
+            self.request_id_ttl.map(Setting::RequestIdTtlMs),
+            self.ephemeral_calls.map(Setting::EphemeralCalls),
+            self.timers.map(Setting::Timers),
+        ];
+        let changes: Vec<_> = given.into_iter().flatten().collect();
+        // The same exit code as if the node had refused them.
+        ClusterSettings::default().with(&changes).map_err(|error| Failure::failed(error.to_string()))?;
+        Ok(changes)
+    }
+}
+
+impl SettingsCommand {
+    pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
+        let (changes, timeout) = (self.flags.changes()?, Duration::from_millis(self.timeout_ms));
+        block_on(async {
+            let settings = self.peers.admin(&self.identity.client()?).change_settings(&changes, timeout).await?.list();
+            let json: Value =
+                settings.iter().map(|setting| (setting.name(), setting.value().parse::<Value>().ok())).collect();
+            output.result(settings.into_iter().map(as_text).collect::<Vec<_>>().join("\n"), &json);
+            Ok(())
+        })
+    }
+}
+
+/// Applies the settings that the creation request cannot carry to a newly created cluster.
+pub(in crate::cli) async fn change_after_creation(
+    client: &Client,
+    peer: &PeerId,
+    changes: &[Setting],
+) -> Result<(), Failure> {
+    if changes.is_empty() {
+        return Ok(());
+    }
+    let changed = client.change_settings(peer, changes, Duration::from_millis(TIMEOUT_MS)).await;
+    changed.map(drop).map_err(|error| {
+        Failure::unfinished(format!(
+            "the cluster was created, but {error}; check and change its settings with `zraft settings {peer}`"
+        ))
+    })
+}
+
+/// Formats a setting as the name of its flag and its value.
+fn as_text(setting: Setting) -> String {
+    let (flag, value) = match setting {
+        Setting::MemoryBytes(bytes) => ("quota, memory-bytes".to_owned(), units::size(bytes)),
+        Setting::RequestIdTtlMs(ms) => ("request-id-ttl".to_owned(), units::exact_time(ms)),
+        Setting::EphemeralCalls(is_on) | Setting::Timers(is_on) => {
+            (setting.name().replace('_', "-"), if is_on { "on" } else { "off" }.to_owned())
+        }
+        Setting::ArchiveTarget(name) => ("archive-target".to_owned(), name.map_or("none".to_owned(), String::from)),
+        Setting::ArchiveRetentionMs(ms) => ("archive-retention".to_owned(), units::exact_time(ms)),
+        Setting::ArchiveIntervalMs(ms) => ("archive-interval".to_owned(), units::exact_time(ms)),
+        _ => (setting.name().replace('_', "-"), setting.value()),
+    };
+    format!("{flag:<27}{value}")
+}

@@ -1,0 +1,215 @@
+//! `zraft upgrade`: upgrades a cluster to another component, or tests the upgrade with a canary.
+
+mod breaking;
+pub(in crate::cli) mod plan;
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use bytes::Bytes;
+use clap::Args;
+use serde_json::json;
+
+use crate::cli::common::component_file::{COMPILING, component_progress, is_described, read_component};
+use crate::cli::common::connect::{Identity, Peers};
+use crate::cli::common::input::bytes_of;
+use crate::cli::common::output::{Failure, Output};
+use crate::cli::common::progress;
+use crate::cli::common::runtime::block_on;
+use crate::cli::common::units::exact_time;
+use crate::client::MembershipError;
+use crate::description::UpgradeArgument;
+use crate::node::parse_millis;
+use crate::protocol::{
+    CanaryEnd, CanaryReport, MAX_CANARY_MS, MAX_MIGRATION_BYTES, RequestError, UpgradePlan, UpgradeRefusal,
+};
+use crate::types::{Digest, PeerId};
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Upgrade {
+    /// One or more peers of the cluster, separated by commas: name@host:port. With --canary, the first one that does
+    /// not lead runs the canary.
+    peers: Peers,
+    /// The new component: a file, or a bundled one (`kv`, `lock`, `queue`, `counter`, `seats`).
+    #[arg(long, visible_alias = "service", value_name = "FILE")]
+    backend: PathBuf,
+    /// Argument for the new component's migration; `-` reads standard input.
+    #[arg(long, value_name = "DATA", allow_hyphen_values = true)]
+    migrate: Option<OsString>,
+    /// Allow the loss of this data: a table, a kind of timer, or a field as `table.field`. `description` allows a
+    /// service without one, and `migration/NAME` one that lacks a migration which has run. Can be repeated.
+    #[arg(long, value_name = "NAME")]
+    drop: Vec<String>,
+    /// Only print what the upgrade of a service would change. Exits 1 if it would be refused.
+    #[arg(long, conflicts_with = "canary")]
+    dry_run: bool,
+    /// Refuse the upgrade of a service, and exit 1, if it would break clients of the current one.
+    #[arg(long, conflicts_with = "canary")]
+    deny_breaking: bool,
+    /// Test the upgrade without performing it: run the new component next to the current one, on a copy of its state
+    /// and with the same commands, and print each result that differs. Exits 1 if there are any.
+    #[arg(long)]
+    canary: bool,
+    /// End the canary after this many commands.
+    #[arg(long, value_name = "N", default_value_t = 1000, requires = "canary")]
+    commands: u64,
+    /// End the canary after this time in milliseconds, at most one hour.
+    #[arg(long, value_name = "MS", default_value_t = 60_000, requires = "canary",
+        value_parser = parse_canary_time)]
+    canary_ms: u64,
+    /// Timeout in milliseconds. Compiling the component on all nodes may take minutes.
+    #[arg(long, value_name = "MS", value_parser = parse_millis::<u64>, default_value_t = 360_000, conflicts_with = "canary")]
+    timeout_ms: u64,
+    #[command(flatten)]
+    identity: Identity,
+}
+
+fn parse_canary_time(text: &str) -> Result<u64, String> {
+    match parse_millis(text)? {
+        ms @ 1..=MAX_CANARY_MS => Ok(ms),
+        _ => Err(format!("it must be between 1ms and {}", exact_time(MAX_CANARY_MS))),
+    }
+}
+
+impl Upgrade {
+    pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
+        let component = read_component(&self.backend)?;
+        let migration = self.migrate.map(bytes_of).transpose()?.map(Bytes::from);
+        let migration = UpgradeArgument { drop: self.drop.clone(), migration }.encode();
+        if migration.as_ref().is_some_and(|migration| migration.len() > MAX_MIGRATION_BYTES) {
+            return Err(Failure::usage(format!("--migrate takes at most {MAX_MIGRATION_BYTES} bytes")));
+        }
+        let (peers, digest, timeout) = (self.peers, Digest::of(&component), Duration::from_millis(self.timeout_ms));
+        let size_bytes = component.len() as u64;
+        if self.canary {
+            let max_time = Duration::from_millis(self.canary_ms);
+            let (peer, report) = block_on(async {
+                let client = self.identity.client()?;
+                let admin = peers.admin(&client);
+                let running = admin.canary(component, migration, self.commands, max_time);
+                Ok(progress::during(running, async || component_progress(&client, size_bytes, "the canary runs"))
+                    .await?)
+            })?;
+            return show(&report, &peer, output);
+        }
+        // Without a new description there is nothing to prepare, and the upgrade itself refuses what it must.
+        let has_plan = self.dry_run || self.deny_breaking || !self.drop.is_empty() || is_described(&component);
+        let target = has_plan.then(|| plan::target(&component, self.drop)).transpose()?;
+        block_on(async {
+            let client = self.identity.client()?;
+            let admin = peers.admin(&client);
+            let (from, plan, breaking) = match &target {
+                Some((target, interface)) => {
+                    // This comes first, so that any upgrade that outdates the plan also changes it.
+                    let (from, current) = admin.current_service(timeout).await?;
+                    (
+                        Some(from),
+                        admin.plan_upgrade(target.clone(), timeout).await?,
+                        breaking::changes(&current, interface),
+                    )
+                }
+                None => (None, UpgradePlan::default(), Vec::new()),
+            };
+            plan::show(&plan, output)?;
+            plan::show_breaking(&breaking, self.deny_breaking, output)?;
+            if self.dry_run {
+                let text = match plan.needs_preparation {
+                    true => "dry run: the descriptions allow this upgrade, which will also check the rows",
+                    false => "dry run: the descriptions allow this upgrade",
+                };
+                output.result(
+                    text,
+                    &json!({ "backend": digest.to_string(), "changes": plan.changes, "breaking": breaking }),
+                );
+                return Ok(());
+            }
+
+            if let Some((target, _)) = target.filter(|_| plan.needs_preparation) {
+                plan::prepare(&admin, target, timeout).await?;
+            }
+            let upgrading = async {
+                match from {
+                    Some(from) => admin.upgrade_from(from, component, migration, timeout).await,
+                    None => admin.upgrade(component, migration, timeout).await,
+                }
+            };
+            let upgraded =
+                progress::during(upgrading, async || component_progress(&client, size_bytes, COMPILING)).await;
+            if plan.needs_preparation
+                && let Err(MembershipError::Failed(RequestError::NotUpgraded(UpgradeRefusal::Changed { .. }))) =
+                    upgraded
+            {
+                // If this fails, the preparation expires by itself.
+                let _ = plan::abandon(&admin, timeout).await;
+            }
+
+            let index = upgraded?;
+            let text = match index {
+                Some(index) => format!("the cluster of {peers} runs {digest} from entry {index} on"),
+                None => format!("the cluster of {peers} already runs {digest}"),
+            };
+            output.result(
+                text,
+                &json!({
+                    "backend": digest.to_string(), "index": index.map(|index| index.0), "changes": plan.changes,
+                    "breaking": breaking,
+                }),
+            );
+            Ok(())
+        })
+    }
+}
+
+/// Prints a canary's report. Succeeds only if the canary has run commands and all results were equal.
+fn show(report: &CanaryReport, peer: &PeerId, output: Output) -> Result<(), Failure> {
+    let CanaryReport { from, commands, differing, differences, end } = report;
+    for difference in differences {
+        output.say(format_args!("entry {}", difference.index));
+        output.say(format_args!("  current: {}", difference.present));
+        output.say(format_args!("  new:     {}", difference.canary));
+    }
+    let more = differing.saturating_sub(differences.len() as u64);
+    if more > 0 {
+        output.say(format_args!("and {more} more"));
+    }
+    let problem = match end {
+        CanaryEnd::Done if *commands == 0 => Some("no command came, so nothing was compared".to_owned()),
+        CanaryEnd::Done if *differing > 0 => Some(format!("{differing} of {commands} commands had a different result")),
+        CanaryEnd::Done => None,
+        CanaryEnd::NotUpgraded(refusal) => Some(format!("an upgrade would fail: {refusal}")),
+        CanaryEnd::Died { on, fault } => Some(format!(
+            "the new component failed at entry {on}, after {commands} commands, {differing} with another result: {fault}"
+        )),
+        CanaryEnd::FellBehind => Some(format!(
+            "the canary fell behind: commands arrive faster than it can run them on this node; it ran {commands} \
+             commands, {differing} with another result"
+        )),
+        CanaryEnd::Interrupted(reason) => Some(format!(
+            "the canary ended early, after {commands} commands, {differing} with another result: {reason}"
+        )),
+    };
+    let text = format!(
+        "the new component took the state of {peer} at entry {from} and ran {commands} commands, all with the same result"
+    );
+    let differences: Vec<_> = differences
+        .iter()
+        .map(|difference| {
+            json!({ "index": difference.index.0, "present": difference.present, "new": difference.canary })
+        })
+        .collect();
+    let json = json!({
+        "from": from.0, "commands": commands, "differing": differing, "differences": differences,
+        "is_good": problem.is_none(), "problem": problem,
+    });
+    let Some(problem) = problem else {
+        output.result(text, &json);
+        return Ok(());
+    };
+    if output.is_json() {
+        // The JSON includes the problem.
+        output.result("", &json);
+        return Err(Failure::failed(problem).shown());
+    }
+    Err(Failure::failed(problem))
+}
