@@ -12,7 +12,7 @@ use super::language::Language;
 const NAME: &str = "{{name}}";
 const EXTENSION: &str = "{{extension}}";
 
-static TEMPLATES: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/src/cli/develop/component/templates");
+static TEMPLATES: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/src/project/templates");
 
 const BACKEND_CONTRACT: &str = include_str!("../../../../wit/zraft.wit");
 const SERVICE_CONTRACT: &str = include_str!("../../../../wit/service.wit");
