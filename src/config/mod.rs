@@ -10,7 +10,7 @@ mod written;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{SocketAddr, UdpSocket};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
 
@@ -407,6 +407,12 @@ pub enum ConfigError {
     /// The keys for verifying bearer tokens cannot be used.
     #[error("'http_token_keys': {0}")]
     TokenKeys(#[from] TokenKeysError),
+}
+
+/// Returns the snapshot directory to use if the settings name none.
+#[must_use]
+pub fn default_snapshot_dir(log_dir: &Path) -> PathBuf {
+    log_dir.join("snapshots")
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 //! `listener` accepts connections, with or without TLS, and `guard` rejects requests from foreign pages. `api` calls
 //! services, `monitoring` serves probes and Prometheus, `console` is the web console, and `page` serves a web page
 //! under development. The listener opens before the rest of the node, and reports that the node is starting while the
-//! log is being read.
+//! log is being read. After that it reaches the node through a [`NodeHandle`](node::NodeHandle).
 //!
 //! # Adding routes
 //!
@@ -29,6 +29,7 @@
 //! Idle connections are closed. A long-lived response, such as an event stream, prevents that by holding an
 //! [`OpenStream`](listener::connections::OpenStream).
 
+pub(crate) mod admissions;
 mod api;
 mod caller;
 mod coalesced;
@@ -36,6 +37,7 @@ mod console;
 mod guard;
 pub(crate) mod listener;
 mod monitoring;
+pub(crate) mod node;
 mod page;
 pub(crate) mod problem;
 mod problem_type;
@@ -53,10 +55,9 @@ use axum::routing::get;
 use tower_http::timeout::RequestBodyTimeoutLayer;
 
 use crate::config::{Config, HttpTls};
-use crate::http::listener::server::HttpServer;
+use crate::http::listener::server::{HttpServer, StartError};
 use crate::http::problem::Problem;
 use crate::http::state::HttpState;
-use crate::node::error::NodeError;
 pub(crate) use listener::open_files::possible_connections;
 
 /// Maximum size of a request body, in bytes, except for service calls.
@@ -66,7 +67,7 @@ const MAX_BODY_BYTES: usize = 4 << 10;
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Starts the HTTP listener, if one is configured.
-pub(crate) fn start(config: &Config) -> Result<Option<HttpServer>, NodeError> {
+pub(crate) fn start(config: &Config) -> Result<Option<HttpServer>, StartError> {
     let Some(http) = &config.http else { return Ok(None) };
     let is_plain_on_loopback = !http.has_tls() && http.tls != HttpTls::Proxy;
     let state = HttpState::new(config, http, is_plain_on_loopback);

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use axum::http::StatusCode;
 use bytes::Bytes;
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::watch;
 
 use crate::config::{Config, HttpConfig};
 use crate::http::caller::Caller;
@@ -16,12 +16,11 @@ use crate::http::listener::connections::Connections;
 use crate::http::listener::open_files::allowed_connections;
 use crate::http::monitoring::process::{DiskSize, disk_size};
 use crate::http::monitoring::status_counts::StatusCounts;
+use crate::http::node::{Answer, NodeHandle};
 use crate::http::problem::Problem;
 use crate::http::tokens::Tokens;
-use crate::node::messages::event::Event;
-use crate::node::server::Listener;
-use crate::node::timing::wall_clock_ms;
 use crate::protocol::{NodeReport, NodeStatus, ProbeResult, Reply, Request, RequestError};
+use crate::sys::clock::wall_clock_ms;
 use crate::telemetry::latencies::Latencies;
 use crate::telemetry::metrics::NodeMetrics;
 use crate::telemetry::recent::{LoadSample, RecentEvent};
@@ -71,7 +70,7 @@ struct Shared {
 
 /// The parts of a node that has started.
 pub(super) struct NodeParts {
-    pub(super) listener: Arc<Listener>,
+    pub(super) node: Arc<dyn NodeHandle>,
     pub(super) latencies: Latencies,
     /// The runtime on which the node runs.
     pub(super) runtime: Handle,
@@ -135,35 +134,35 @@ impl HttpState {
 
     /// The node's QUIC endpoint.
     pub(crate) fn endpoint(&self) -> Result<&Endpoint, Problem> {
-        Ok(self.parts()?.listener.endpoint())
+        Ok(self.parts()?.node.endpoint())
     }
 
     /// Returns what `zraft status` shows.
     pub(crate) async fn status(&self) -> Result<Arc<NodeStatus>, Problem> {
-        let asking = ask(self.parts()?.listener.events().clone(), |reply| Event::Status { reply });
+        let asking = ask(Arc::clone(&self.parts()?.node), |node| node.status());
         self.0.status.get(asking).await.unwrap_or_else(|| Err(panicked()))
     }
 
     /// Returns the warnings that `zraft status` shows.
     pub(crate) async fn report(&self) -> Result<Arc<NodeReport>, Problem> {
-        let asking = ask(self.parts()?.listener.events().clone(), |reply| Event::Report { reply });
+        let asking = ask(Arc::clone(&self.parts()?.node), |node| node.report());
         self.0.report.get(asking).await.unwrap_or_else(|| Err(panicked()))
     }
 
     /// Returns the numbers behind `/metrics` and `/readyz`.
     pub(crate) async fn metrics(&self) -> Result<Arc<NodeMetrics>, Problem> {
-        let asking = ask(self.parts()?.listener.events().clone(), |reply| Event::Metrics { reply });
+        let asking = ask(Arc::clone(&self.parts()?.node), |node| node.metrics());
         self.0.metrics.get(asking).await.unwrap_or_else(|| Err(panicked()))
     }
 
     /// Asks the other nodes whether this one may stop.
     pub(super) async fn may_stop(&self) -> Result<Arc<ProbeResult>, Problem> {
         let parts = self.parts()?;
-        let listener = Arc::clone(&parts.listener);
+        let node = Arc::clone(&parts.node);
         let runtime = parts.runtime.clone();
         let asking = async move {
             // The connections to other nodes belong to the node's runtime.
-            let result = runtime.spawn(async move { listener.may_stop().await }).await;
+            let result = runtime.spawn(async move { node.may_stop().await }).await;
             Ok(Arc::new(result.unwrap_or(Err(RequestError::Stopping))?))
         };
         self.0.may_stop.get(asking).await.unwrap_or_else(|| Err(panicked()))
@@ -193,20 +192,21 @@ impl HttpState {
     /// over QUIC.
     pub(crate) async fn request(&self, caller: &Caller, request: Request) -> Result<Reply, Problem> {
         let parts = self.parts()?;
-        let (identity, listener) = (caller.require_identity()?.clone(), Arc::clone(&parts.listener));
+        let identity = caller.require_identity()?.clone();
+        let node = Arc::clone(&parts.node);
         // Run on the node's runtime, so that stopping this listener does not abort a change in progress.
-        let answering = parts.runtime.spawn(async move { listener.answer_without_upload(&identity, request).await });
+        let answering = parts.runtime.spawn(async move { node.request(&identity, request).await });
         Ok(answering.await.unwrap_or(Err(RequestError::Stopping))?)
     }
 
     /// Returns the load of the last few minutes, oldest first.
     pub(crate) fn recent_load(&self) -> Vec<LoadSample> {
-        self.0.parts.get().map(|parts| parts.listener.recent.load()).unwrap_or_default()
+        self.0.parts.get().map(|parts| parts.node.recent().load()).unwrap_or_default()
     }
 
     /// Returns the recent events, oldest first.
     pub(crate) fn recent_events(&self) -> Vec<RecentEvent> {
-        self.0.parts.get().map(|parts| parts.listener.recent.events()).unwrap_or_default()
+        self.0.parts.get().map(|parts| parts.node.recent().events()).unwrap_or_default()
     }
 
     /// When the node was started, in milliseconds since the Unix epoch.
@@ -274,24 +274,13 @@ impl HttpState {
     }
 }
 
-/// Sends the event loop a request and waits for the reply.
-fn ask<T: Send + Sync + 'static>(
-    events: mpsc::Sender<Event>,
-    event: fn(oneshot::Sender<T>) -> Event,
-) -> impl Future<Output = Result<Arc<T>, Problem>> + Send + 'static {
-    let (reply, answer) = oneshot::channel();
-    let event = event(reply);
-    async move {
-        let asking = async {
-            events.send(event).await.map_err(|_| RequestError::Stopping)?;
-            answer.await.map_err(|_| RequestError::Stopping)
-        };
-        match tokio::time::timeout(ANSWER_TIMEOUT, asking).await {
-            Ok(answer) => Ok(Arc::new(answer?)),
-            Err(_) => {
-                let detail = format!("the node's event loop has not answered for {} s", ANSWER_TIMEOUT.as_secs());
-                Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, detail))
-            }
+/// Asks the node's event loop, and waits for the reply.
+async fn ask<T>(node: Arc<dyn NodeHandle>, question: fn(&dyn NodeHandle) -> Answer<'_, T>) -> Result<Arc<T>, Problem> {
+    match tokio::time::timeout(ANSWER_TIMEOUT, question(&*node)).await {
+        Ok(answer) => Ok(Arc::new(answer?)),
+        Err(_) => {
+            let detail = format!("the node's event loop has not answered for {} s", ANSWER_TIMEOUT.as_secs());
+            Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, detail))
         }
     }
 }

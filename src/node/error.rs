@@ -1,6 +1,7 @@
 //! Errors that prevent a node from starting, or stop it.
 
 use crate::codec;
+use crate::http::listener::server::StartError;
 use crate::store::StoreError;
 use crate::transport::TransportError;
 use crate::types::NodeAddr;
@@ -55,4 +56,14 @@ pub enum NodeError {
     /// The node's thread panicked. This is a bug in zraft.
     #[error("the node panicked: this is a bug in zraft; its log has the details")]
     Panicked,
+}
+
+impl NodeError {
+    pub(super) fn of_http(error: StartError) -> Self {
+        match error {
+            StartError::Bind { address, source } => Self::Http { address, source },
+            StartError::Tls(error) => Self::Transport(error),
+            StartError::Thread(error) => Self::Thread(error),
+        }
+    }
 }

@@ -88,12 +88,14 @@ pub use crate::config::options::NodeOptions;
 pub(crate) use crate::config::settings::extended::AllSettings;
 pub use crate::config::settings::{ArchiveTargets, Issuers, Origins, Settings, TargetLocations};
 pub(crate) use crate::config::settings::{parse_millis, parse_size, parse_switch, path_parser};
-pub use crate::config::{Config, ConfigError, HttpConfig, HttpTls, Isolation, Listen, LogFormat, Tuning};
+pub use crate::config::{
+    Config, ConfigError, HttpConfig, HttpTls, Isolation, Listen, LogFormat, Tuning, default_snapshot_dir,
+};
 pub(crate) use crate::http::possible_connections;
 pub use error::NodeError;
 pub use messages::wire::{Introduction, PeerRecord};
 pub(crate) use offline::backup::backup_header;
-pub use offline::inspect::{NodeCheck, NodeLog, default_snapshot_dir};
+pub use offline::inspect::{NodeCheck, NodeLog};
 pub use offline::{LostPeers, Readdressed, Recovery, RecoveryError, StoppedNode, WrongAddresses};
 pub(crate) use snapshot_transfer::rate_limit::RateLimiter;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::MissedTickBehavior;
 
-use crate::node::timing::wall_clock_ms;
+use crate::sys::clock::wall_clock_ms;
 use crate::telemetry::latencies::{Latencies, LatencyCounts};
 
 /// The interval that a [`LoadSample`] covers.

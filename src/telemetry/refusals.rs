@@ -7,7 +7,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
-use crate::node::timing::to_ms;
+use crate::sys::clock::to_ms;
 use crate::types::NodeAddr;
 use crate::util::log_rate_limit::LogRateLimit;
 

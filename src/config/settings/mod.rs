@@ -16,6 +16,7 @@ use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 pub use crate::config::archive_targets::{ArchiveTargets, TargetLocations};
+use crate::config::default_snapshot_dir;
 pub use crate::config::issuers::Issuers;
 pub use crate::config::origins::Origins;
 use crate::config::written::{self, in_file};
@@ -24,7 +25,6 @@ pub(crate) use crate::config::written::{
 };
 use crate::config::{Config, ConfigError, HttpConfig, HttpTls, Isolation, Listen, LogFormat, Tuning};
 use crate::feature_level::FeatureLevel;
-use crate::node::offline::inspect::default_snapshot_dir;
 use crate::token::TokenRules;
 use crate::transport::{Credentials, TlsFiles};
 use crate::types::NodeAddr;

@@ -19,9 +19,9 @@ use crate::http::problem_type::ProblemType;
 pub(super) async fn kept_claims(gateway: &Gateway, peer: &str, identity: &Identity) -> Result<SharedClaims, ApiError> {
     let Some(payload) = identity.payload() else { return Ok(SharedClaims::default()) };
     let admission = Arc::clone(&gateway.admission(peer).await?.borrow());
-    let listener = &gateway.http().parts()?.listener;
+    let node = &gateway.http().parts()?.node;
     let component = admission.component.ok_or_else(ApiError::replaying)?;
-    let rules = admission.rules.get_or_try_init(|| Box::pin(listener.rules(component))).await?;
+    let rules = admission.rules.get_or_try_init(|| node.rules(component)).await?;
 
     let mut claims = Claims::of_token(payload, &rules.claims);
     if claims.size_bytes() > Claims::MAX_BYTES && admission.level >= FeatureLevel::CLAIM_VALUES {

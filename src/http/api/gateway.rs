@@ -18,14 +18,13 @@ use tokio::time::Instant;
 use crate::access::{SharedClaims, level_of_client};
 use crate::client::{Client, LightSession, Live, Service, ServiceError, SessionOptions};
 use crate::feature_level::FeatureLevel;
+use crate::http::admissions::{Admission, Admissions};
 use crate::http::api::error::ApiError;
 use crate::http::api::identity::Identity;
 use crate::http::api::limits::Limits;
 use crate::http::api::visitors::Visitors;
 use crate::http::state::HttpState;
 use crate::interface::Interface;
-use crate::node::messages::admissions::{Admission, Admissions};
-use crate::node::server::local::LocalCaller;
 use crate::protocol::{PeerStatus, RequestError};
 use crate::transport::Role;
 use crate::types::{ClusterId, Digest, PeerId};
@@ -125,8 +124,8 @@ impl Gateway {
 
     /// Returns how the cluster of the peer with this name admits callers.
     pub(super) async fn admission(&self, name: &str) -> Result<watch::Receiver<Arc<Admission>>, ApiError> {
-        let listener = &self.0.http.parts()?.listener;
-        let admissions = self.0.admissions.get_or_try_init(|| Box::pin(listener.admissions())).await?;
+        let node = &self.0.http.parts()?.node;
+        let admissions = self.0.admissions.get_or_try_init(|| node.admissions()).await?;
         admissions.of(name).ok_or_else(|| self.no_such_peer(name))
     }
 
@@ -191,13 +190,8 @@ impl Gateway {
             return Ok(Some(route));
         }
         let http = &self.0.http;
-        let local = LocalCaller::new(
-            Arc::clone(&http.parts()?.listener),
-            http.node().clone(),
-            Arc::clone(role),
-            claims.clone(),
-        );
-        let client = self.client(&mut cache)?.acting_as(role, claims.to_claims()).with_local(Arc::new(local));
+        let local = Arc::clone(&http.parts()?.node).local_caller(http.node().clone(), Arc::clone(role), claims.clone());
+        let client = self.client(&mut cache)?.acting_as(role, claims.to_claims()).with_local(local);
         Ok(cache.add(name, key, client))
     }
 

@@ -15,8 +15,8 @@ use crate::http::console::overview::{NodeInfo, Overview};
 use crate::http::console::remote::{self, FullReport, NodeAnswer, RemoteError};
 use crate::http::problem::Problem;
 use crate::http::state::HttpState;
-use crate::node::timing::wall_clock_ms;
 use crate::protocol::{PeerStatus, RequestError};
+use crate::sys::clock::wall_clock_ms;
 use crate::transport::{Connection, Endpoint};
 use crate::types::NodeAddr;
 

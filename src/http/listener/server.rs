@@ -35,10 +35,9 @@ use crate::http::caller::Caller;
 use crate::http::listener::bodies::{RequestBody, ResponseBody};
 use crate::http::listener::connections::{Connection, MAX_STREAMS_OF_CONNECTION, no_room};
 use crate::http::listener::counted::Counted;
+use crate::http::node::NodeHandle;
 use crate::http::state::{HttpState, NodeParts};
-use crate::node::error::NodeError;
-use crate::node::server::Listener;
-use crate::node::timing::to_ms;
+use crate::sys::clock::to_ms;
 use crate::telemetry::latencies::Latencies;
 use crate::transport::{Credentials, TransportError, identity_of};
 use crate::util::log_rate_limit::LogRateLimit;
@@ -81,6 +80,17 @@ pub(crate) struct HttpServer {
     thread: Option<JoinHandle<()>>,
 }
 
+/// Why the listener could not start.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum StartError {
+    #[error("cannot listen on {address}: {source}")]
+    Bind { address: SocketAddr, source: io::Error },
+    #[error(transparent)]
+    Tls(#[from] TransportError),
+    #[error(transparent)]
+    Thread(#[from] io::Error),
+}
+
 /// Reconfigures the running listener. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct HttpControl {
@@ -109,7 +119,7 @@ impl HttpServer {
         credentials: Option<&Credentials>,
         state: HttpState,
         router: Router,
-    ) -> Result<Self, NodeError> {
+    ) -> Result<Self, StartError> {
         let listener = bind(listen)?;
         let tls = credentials.map(tls_config).transpose()?;
         let address = listener.local_addr()?;
@@ -130,9 +140,9 @@ impl HttpServer {
 
     /// Marks the node as started. Until then, requests get a response saying that it is starting. Must be called on the
     /// node's runtime.
-    pub(crate) fn node_started(&self, listener: &Listener, latencies: &Latencies) {
+    pub(crate) fn node_started(&self, node: Arc<dyn NodeHandle>, latencies: &Latencies) {
         let runtime = Handle::current();
-        self.state.started(NodeParts { listener: Arc::new(listener.clone()), latencies: latencies.clone(), runtime });
+        self.state.started(NodeParts { node, latencies: latencies.clone(), runtime });
     }
 
     pub(crate) fn control(&self) -> HttpControl {
@@ -174,7 +184,7 @@ fn tls_config(credentials: &Credentials) -> Result<Arc<ServerConfig>, TransportE
 }
 
 /// Binds the address of the listener.
-pub(crate) fn bind(address: SocketAddr) -> Result<TcpListener, NodeError> {
+pub(crate) fn bind(address: SocketAddr) -> Result<TcpListener, StartError> {
     let listen = || {
         let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
         socket.set_reuse_address(true)?;
@@ -183,7 +193,7 @@ pub(crate) fn bind(address: SocketAddr) -> Result<TcpListener, NodeError> {
         socket.listen(ACCEPT_BACKLOG)?;
         Ok(socket.into())
     };
-    listen().map_err(|source| NodeError::Http { address, source })
+    listen().map_err(|source| StartError::Bind { address, source })
 }
 
 async fn serve(listener: TcpListener, router: Router, state: HttpState, mode: watch::Receiver<Mode>) -> io::Result<()> {

@@ -171,7 +171,7 @@ async fn scrape(http: &HttpState) -> Result<Scrape, Problem> {
         http_connections: http.connections().count(),
         http_max_connections: http.connections().max(),
         http_requests: http.status_counts().read(),
-        refused_connections: parts.listener.endpoint().refused(),
+        refused_connections: parts.node.endpoint().refused(),
         disks: http.disks(),
         min_free_bytes: http.min_free_bytes(),
         started_ms: http.started_ms(),

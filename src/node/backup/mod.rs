@@ -7,8 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::node::messages::plan::BackupPlan;
-use crate::node::timing::wall_clock_ms;
 use crate::store::{BackupHeader, BackupSource, BackupWriteError, HeldLog, SnapshotReader, Store};
+use crate::sys::clock::wall_clock_ms;
 use crate::types::{Incarnation, Index};
 use crate::workers::backup::BackupState;
 

@@ -24,8 +24,8 @@ use crate::node::coordinator::{Coordinator, assign_incarnations};
 use crate::node::messages::event::{Event, HistoryEvent};
 use crate::node::messages::plan::{MembershipChange, MembershipPlan};
 use crate::node::messages::wire::{BulkRequest, ClusterSpec, Introduction};
-use crate::node::timing::wall_clock_ms;
 use crate::protocol::{ChangeMembers, ChangeRefusal, MAX_PEERS, PeerFailure, RequestError};
+use crate::sys::clock::wall_clock_ms;
 use crate::transport::Role;
 use crate::types::{Digest, Incarnation, PeerId};
 

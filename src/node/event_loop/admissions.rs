@@ -1,4 +1,4 @@
-//! Keeps the [admissions](crate::node::messages::admissions) of this node's peers up to date.
+//! Keeps the [admissions](crate::http::admissions) of this node's peers up to date.
 
 use crate::access::ANONYMOUS;
 use crate::node::event_loop::state::EventLoop;

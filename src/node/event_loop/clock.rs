@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use crate::node::event_loop::state::EventLoop;
 use crate::node::messages::wire::NodeFrame;
 use crate::node::safety::clock::warning;
-use crate::node::timing::wall_clock_ms;
+use crate::sys::clock::wall_clock_ms;
 use crate::telemetry::architectures;
 use crate::telemetry::recent::Severity;
 use crate::types::NodeAddr;

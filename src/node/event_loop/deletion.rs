@@ -3,9 +3,9 @@
 use crate::access::AccessList;
 use crate::node::event_loop::state::EventLoop;
 use crate::node::messages::wire::ClusterSpec;
-use crate::node::timing::wall_clock_ms;
 use crate::protocol::{ChangeRefusal, RequestError};
 use crate::raft::Configuration;
+use crate::sys::clock::wall_clock_ms;
 use crate::types::PeerId;
 
 impl EventLoop {

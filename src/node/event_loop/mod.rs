@@ -67,10 +67,10 @@ use crate::node::event_loop::busy_poll::BusyPoll;
 use crate::node::event_loop::requests::ClientWrite;
 use crate::node::event_loop::state::{EventLoop, Parts, RequestKind};
 use crate::node::messages::event::Event;
-use crate::node::timing::{to_ms, wall_clock_ms};
 use crate::protocol::RequestError;
 use crate::replica::{Job, Now, Wanted};
 use crate::store::StoreError;
+use crate::sys::clock::{to_ms, wall_clock_ms};
 use crate::workers::job::MachineJob;
 
 /// How long a stopping node waits for its workers.

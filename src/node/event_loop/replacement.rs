@@ -19,10 +19,10 @@ use tokio::time::Instant;
 use crate::node::event_loop::state::EventLoop;
 use crate::node::messages::wire::{NodeFrame, PeerFrame};
 use crate::node::peer::HostedPeer;
-use crate::node::timing::to_ms;
 use crate::protocol::ChangeMembers;
 use crate::raft::Raft;
 use crate::replica::PeerMessage;
+use crate::sys::clock::to_ms;
 use crate::types::{ClusterId, LogPosition, NodeAddr, PeerId};
 
 /// How long a leader waits before it replaces a peer. While a cluster is being deleted, its nodes remove their peers

@@ -9,8 +9,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::access::{AccessList, SharedClaims};
 use crate::client::survey::Findings;
 use crate::feature_level::FeatureLevel;
+use crate::http::admissions::Admissions;
 use crate::machine::{Caller, Command, MachineView};
-use crate::node::messages::admissions::Admissions;
 use crate::node::messages::plan::{
     ArchivePlan, ArchiveProgress, BackupPlan, BeginUpgrade, CanaryPlan, MembershipChange, MembershipPlan, UpgradePlan,
 };

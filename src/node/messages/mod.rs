@@ -1,6 +1,5 @@
 //! What the parts of a node send to each other, and to other nodes. These files import no handler.
 
-pub(super) mod admissions;
 pub(super) mod drain;
 pub(super) mod event;
 pub(super) mod plan;

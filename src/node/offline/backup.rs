@@ -2,9 +2,9 @@
 
 use crate::machine::Ruling;
 use crate::node::messages::wire::PeerRecord;
-use crate::node::timing::wall_clock_ms;
 use crate::raft::PersistentState;
 use crate::store::{BackupHeader, SnapshotHeader};
+use crate::sys::clock::wall_clock_ms;
 use crate::types::{Index, LogPosition};
 
 /// Returns the header of a backup that ends at `position`, or what is wrong with the log.

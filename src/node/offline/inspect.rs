@@ -5,16 +5,11 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use crate::config::default_snapshot_dir;
 use crate::node::discovery::hints::Hints;
 use crate::node::messages::wire::PeerRecord;
 use crate::store::{CheckedSnapshot, Components, HintFile, ReadOnlyLog, StoreCheck, StoreError, StoredPeer};
 use crate::types::Incarnation;
-
-/// Returns the snapshot directory to use if the settings name none.
-#[must_use]
-pub fn default_snapshot_dir(log_dir: &Path) -> PathBuf {
-    log_dir.join("snapshots")
-}
 
 /// The result of checking the files of a stopped node.
 #[derive(Debug)]

@@ -10,11 +10,11 @@ use crate::node::error::NodeError;
 use crate::node::messages::wire::PeerRecord;
 use crate::node::offline::backup::backup_header;
 use crate::node::offline::{Recovery, StoppedNode};
-use crate::node::timing::wall_clock_ms;
 use crate::raft::SnapshotMeta;
 use crate::store::{
     BackupHeader, BackupSource, BackupWriteError, COMPILED_FOLDER, OfflineStore, SnapshotReader, StoreError, StoredPeer,
 };
+use crate::sys::clock::wall_clock_ms;
 use crate::types::PeerId;
 use crate::wasm::{CompileLimits, Compiler, GUEST_THREAD_STACK_BYTES, Wasm};
 use crate::workers::components::ComponentRegistry;

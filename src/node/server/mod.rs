@@ -8,17 +8,18 @@
 //! their interfaces, [`live`] serves each live query on its own stream, and [`administration`] handles settings,
 //! timers, rows and logs.
 //!
-//! Nodes also forward the requests of their HTTP clients, and a node's own HTTP listener calls it directly ([`local`]).
-//! Such requests have the client's rights and quota.
+//! Nodes also forward the requests of their HTTP clients, and a node's own HTTP listener calls it directly ([`handle`],
+//! [`local`]). Such requests have the client's rights and quota.
 
 pub(super) mod administration;
 pub(super) mod backups;
 pub(super) mod clients;
 mod data_requests;
 mod extension;
+mod handle;
 pub(super) mod limits;
 pub(super) mod live;
-pub(super) mod local;
+mod local;
 pub(super) mod multiplexed;
 pub(super) mod peers;
 pub(super) mod quota;
@@ -41,7 +42,7 @@ use crate::protocol::{ProbeResult, RequestError};
 use crate::replica::SessionStreamId;
 use crate::telemetry::recent::Recent;
 use crate::telemetry::refusals::RefusalLog;
-use crate::transport::{CloseCode, Endpoint, Incoming, Protocol, Role};
+use crate::transport::{CloseCode, Incoming, Protocol, Role};
 use crate::types::NodeAddr;
 
 /// Maximum number of components in memory for each purpose: uploads from clients, uploads from other nodes, and
@@ -64,7 +65,7 @@ pub(super) struct Listener {
     next_session_stream: Arc<AtomicU64>,
     refusal_log: RefusalLog,
     /// The node's history of the last few minutes.
-    pub(super) recent: Recent,
+    recent: Recent,
     quotas: Quotas,
     /// For components that clients upload.
     client_upload_slots: Arc<Semaphore>,
@@ -105,15 +106,6 @@ impl Listener {
             data_slots: Arc::new(Semaphore::new(administration::MAX_DATA_READS)),
             local_live_slots: Arc::new(Semaphore::new(stream_slots::MAX_LIVE)),
         }
-    }
-
-    /// The channel to the event loop.
-    pub(super) fn events(&self) -> &mpsc::Sender<Event> {
-        &self.events
-    }
-
-    pub(super) fn endpoint(&self) -> &Endpoint {
-        &self.coordinator.endpoint
     }
 
     /// Asks the other nodes whether this one may stop.

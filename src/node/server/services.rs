@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use crate::access::Rules;
 use crate::interface::MAX_FUNCTION_NAME_BYTES;
-use crate::node::messages::admissions::Admissions;
 use crate::node::messages::event::Event;
 use crate::node::server::Listener;
 use crate::node::server::limits::invalid;
@@ -29,11 +28,6 @@ impl Listener {
         }
         let (client, timeout_ms) = (identity.client(), timeout_ms.min(MAX_REQUEST_TIMEOUT_MS));
         self.ask(|reply| Event::Signatures { peer, client, function, timeout_ms, reply: reply.into() }).await
-    }
-
-    /// The table in which the event loop publishes how its peers admit callers.
-    pub(in crate::node) async fn admissions(&self) -> Result<Admissions, RequestError> {
-        self.ask(|reply| Event::Admissions { reply }).await
     }
 
     /// The rules of a component, with the claims that it uses.

@@ -37,7 +37,7 @@ fn check_addresses(config: &Config, is_running: bool) -> Result<(), TransportErr
 }
 
 fn check_http(config: &Config, is_running: bool) -> Result<(), NodeError> {
-    match config.http.as_ref().map(|http| server::bind(http.listen)) {
+    match config.http.as_ref().map(|http| server::bind(http.listen).map_err(NodeError::of_http)) {
         // A running node already holds the address.
         Some(Err(NodeError::Http { source, .. })) if is_running && source.kind() == ErrorKind::AddrInUse => Ok(()),
         Some(Err(error)) => Err(error),

@@ -64,7 +64,7 @@ pub(in crate::node) async fn run(
 ) -> Result<(), NodeError> {
     config.listen = Listen::Socket(bind(config.listen)?);
     config.snapshot_listener = Listen::Socket(bind(config.snapshot_listener)?);
-    let http = http::start(&config)?;
+    let http = http::start(&config).map_err(NodeError::of_http)?;
     let (store, peers) = open_store_with_retry(&config, &events).await?;
     let (node, credentials) = (config.node.clone(), config.credentials.clone());
     let min_free_bytes = config.tuning.min_free_bytes;
@@ -85,7 +85,7 @@ pub(in crate::node) async fn run(
     let scrubbing = scrub::run(parts.store.snapshots(), parts.workers.clone());
     let event_loop = EventLoop::new(parts, peers);
     if let Some(http) = &http {
-        http.node_started(&listener, &latencies);
+        http.node_started(Arc::new(listener.clone()), &latencies);
     }
     let endpoints = [endpoint.clone(), transfer_thread.endpoint.clone()];
     let http_control = http.as_ref().map(HttpServer::control);

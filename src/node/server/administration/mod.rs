@@ -15,10 +15,10 @@ use crate::node::coordinator::upgrade::FEATURE_LEVEL_TIMEOUT;
 use crate::node::messages::event::{AdminChange, Event};
 use crate::node::server::Listener;
 use crate::node::server::limits::invalid;
-use crate::node::timing::to_ms;
 use crate::protocol::{MAX_REQUEST_TIMEOUT_MS, Reply, RequestError, TimerAction, TimerPage, UpgradeRefusal};
 use crate::service::limits::MAX_TIMER_NAME_BYTES;
 use crate::settings::{ClusterSettings, Setting};
+use crate::sys::clock::to_ms;
 use crate::wasm::generate_seed;
 pub(super) use service_data::MAX_DATA_READS;
 

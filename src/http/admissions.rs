@@ -16,7 +16,7 @@ use crate::types::Digest;
 
 /// One [`Admission`] for each peer of this node, by the peer's name. Cheap to clone.
 #[derive(Clone, Default)]
-pub(in crate::node) struct Admissions {
+pub(crate) struct Admissions {
     by_peer: Arc<RwLock<BTreeMap<String, watch::Sender<Arc<Admission>>>>>,
     /// The names of former and lost peers whose clusters run on other nodes.
     elsewhere: Arc<RwLock<BTreeSet<String>>>,
@@ -26,16 +26,16 @@ pub(in crate::node) struct Admissions {
 
 /// How a cluster admits callers, as of the last entry that this node's peer has applied. While it replays its log after
 /// a restart, what that might still change is `None`.
-pub(in crate::node) struct Admission {
-    pub(in crate::node) component: Option<Digest>,
-    pub(in crate::node) admits_anonymous: Option<bool>,
-    pub(in crate::node) level: FeatureLevel,
+pub(crate) struct Admission {
+    pub(crate) component: Option<Digest>,
+    pub(crate) admits_anonymous: Option<bool>,
+    pub(crate) level: FeatureLevel,
     /// The component's rules, with the claims that it uses. The listener fills this in.
-    pub(in crate::node) rules: OnceCell<Rules>,
+    pub(crate) rules: OnceCell<Rules>,
 }
 
 impl Admissions {
-    pub(in crate::node) fn publish(
+    pub(crate) fn publish(
         &self,
         peer: &str,
         component: Option<Digest>,
@@ -51,31 +51,31 @@ impl Admissions {
         sender.send_replace(admission);
     }
 
-    pub(in crate::node) fn remove(&self, peer: &str) {
+    pub(crate) fn remove(&self, peer: &str) {
         let removed = self.by_peer.write().unwrap_or_else(PoisonError::into_inner).remove(peer);
         drop(removed);
     }
 
-    pub(in crate::node) fn set_elsewhere(&self, names: BTreeSet<String>, may_lack_names: bool) {
+    pub(crate) fn set_elsewhere(&self, names: BTreeSet<String>, may_lack_names: bool) {
         *self.elsewhere.write().unwrap_or_else(PoisonError::into_inner) = names;
         self.may_lack_names.store(may_lack_names, Ordering::Release);
     }
 
     /// Check this before [`is_elsewhere`](Self::is_elsewhere), since names arrive before it is cleared.
-    pub(in crate::node) fn may_lack_names(&self) -> bool {
+    pub(crate) fn may_lack_names(&self) -> bool {
         self.may_lack_names.load(Ordering::Acquire)
     }
 
-    pub(in crate::node) fn add_elsewhere(&self, name: &str) {
+    pub(crate) fn add_elsewhere(&self, name: &str) {
         self.elsewhere.write().unwrap_or_else(PoisonError::into_inner).insert(name.to_owned());
     }
 
-    pub(in crate::node) fn is_elsewhere(&self, name: &str) -> bool {
+    pub(crate) fn is_elsewhere(&self, name: &str) -> bool {
         self.elsewhere.read().unwrap_or_else(PoisonError::into_inner).contains(name)
     }
 
     /// The admission of a peer, which the receiver follows until the peer is removed.
-    pub(in crate::node) fn of(&self, peer: &str) -> Option<watch::Receiver<Arc<Admission>>> {
+    pub(crate) fn of(&self, peer: &str) -> Option<watch::Receiver<Arc<Admission>>> {
         self.by_peer.read().unwrap_or_else(PoisonError::into_inner).get(peer).map(watch::Sender::subscribe)
     }
 }
