@@ -75,8 +75,11 @@ impl ApplyCursor {
         if !self.has_next(log) {
             return None;
         }
-        let (from, to) = (self.given.next(), log.may_apply());
+
+        let from = self.given.next();
+        let to = log.may_apply();
         let max_bytes = self.max_bytes - self.unapplied.bytes();
+
         if self.fetched.is_empty() {
             let Some(entries) = log.cached(from, to, max_bytes) else {
                 let to = to.min(log.first_cached().prev());
@@ -86,6 +89,8 @@ impl ApplyCursor {
             };
             return Some(Next::Entries(self.give(entries)));
         }
+
+        // The store might have returned more than the machine may take now.
         let count = within(self.fetched.iter(), max_bytes).count();
         let rest = self.fetched.split_off(count);
         let entries = std::mem::replace(&mut self.fetched, rest);

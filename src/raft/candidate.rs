@@ -47,6 +47,7 @@ impl Raft {
         if self.waits_for_other_leaders() {
             return;
         }
+
         let is_inactive = self.is_rolled_back() || self.is_excluded();
         let is_unable = self.is_disk_stalled() || self.is_quarantined || is_inactive;
         if self.is_quarantined && !is_inactive {
@@ -55,18 +56,23 @@ impl Raft {
         if !self.may_campaign() || is_unable || self.leaves_election_to_others() {
             return self.become_follower(self.term(), None);
         }
+
         let has_lost_leader = self.leader().is_some();
         let mut candidacy = Candidacy { has_lost_leader, ..self.candidacy() };
         candidacy.record_vote(self.id, true);
         self.change_role(Role::PreCandidate(candidacy));
+
         self.request_pre_votes();
+        // A sole voter has won already.
         self.count_votes();
     }
 
     /// Sends pre-vote requests to all voters that have not answered.
     fn request_pre_votes(&mut self) {
         let Role::PreCandidate(candidacy) = &self.role else { return };
-        let (from, term, last) = (self.id, self.term().next(), self.log.last_position());
+        let from = self.id;
+        let term = self.term().next();
+        let last = self.log.last_position();
         let voters = self.log.configuration().all_voters().into_iter();
         let unanswered = voters.filter(|voter| *voter != from && candidacy.vote(*voter).is_none());
         let request = |to| Envelope { from, to, term, message: Message::PreVote { last } };
@@ -80,12 +86,14 @@ impl Raft {
     /// vote, and cannot get it if a later leader, now gone, sent entries only to learners. Leaving voters and learners
     /// do not count their own vote.
     fn may_campaign(&self) -> bool {
-        let (configuration, index) = (self.log.configuration(), self.log.configuration_index());
+        let configuration = self.log.configuration();
+        let index = self.log.configuration_index();
         let is_leaving = || index > self.log.commit() && self.log.configuration_at(index.prev()).is_voter(self.id);
         let is_last_resort = || {
             let learner_timeout_ticks = self.config.election_ticks.saturating_mul(LEARNER_CAMPAIGN_TIMEOUTS);
             configuration.contains(self.id) && self.leader_silent_ticks >= learner_timeout_ticks
         };
+
         configuration.is_voter(self.id) || is_leaving() || is_last_resort()
     }
 
@@ -95,6 +103,7 @@ impl Raft {
         self.enter_term(self.term().next(), Some(self.id));
         let candidacy = self.candidacy();
         self.change_role(Role::Candidate(candidacy));
+
         let last = self.log.last_position();
         for voter in self.log.configuration().all_voters() {
             let is_self = voter == self.id;
@@ -112,9 +121,12 @@ impl Raft {
         let may_vote = term > self.term() || self.may_vote_for(from);
         let has_log = last >= self.log.last_position() && !self.lacks_committed(last);
         let granted = may_vote && has_log;
+
+        // A grant names the term that it is for. A refusal tells the candidate the current one.
         let term = if granted { term } else { self.term() };
         let message = Message::PreVoteReply { granted };
         self.out.messages.push(Envelope { from: self.id, to: from, term, message });
+
         if !has_log {
             self.campaign_instead_of(from);
         }

@@ -99,13 +99,16 @@ impl Config {
         if let Some((name, _)) = positive.into_iter().find(|(_, value)| *value == 0) {
             return Err(ConfigError::Zero(name));
         }
+
         if values.election_ticks > Self::MAX_ELECTION_TICKS {
             return Err(ConfigError::ElectionTooLate(values.election_ticks));
         }
         if values.election_ticks / 2 < values.heartbeat_ticks {
-            let (election, heartbeat) = (values.election_ticks, values.heartbeat_ticks);
+            let election = values.election_ticks;
+            let heartbeat = values.heartbeat_ticks;
             return Err(ConfigError::ElectionTooSoon { election, heartbeat });
         }
+
         Ok(Self { values })
     }
 

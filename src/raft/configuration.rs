@@ -218,7 +218,8 @@ mod tests {
         let long = |id: u64| (Incarnation(u64::MAX - id), name(id).parse().unwrap());
         let waiting = Configuration::of((1..=5).map(long).collect()).begin(&(4..=6).map(long).collect());
         for configuration in [waiting.joined(), waiting, Configuration::of(peers(1..=3)), Configuration::EMPTY] {
-            let (size, encoded) = (configuration.size_bytes(), crate::codec::encode(&configuration).len());
+            let size = configuration.size_bytes();
+            let encoded = crate::codec::encode(&configuration).len();
             assert!(encoded <= size + 4, "{encoded} bytes with the four counts, {size} without");
             assert!(size <= 2 * encoded, "{encoded} bytes are counted as {size}");
         }
@@ -230,16 +231,19 @@ mod tests {
             old in prop::collection::btree_set(0_u64..6, 1..6),
             new in prop::collection::btree_set(0_u64..6, 1..6),
         ) {
-            let (old, new) = (peers(old), peers(new));
+            let old = peers(old);
+            let new = peers(new);
             let mut steps = vec![Configuration::of(old.clone()), Configuration::of(old.clone()).begin(&new)];
             while let Some(last) = steps.last().filter(|last| !last.is_settled()) {
                 let next = if last.is_waiting() { last.joined() } else { last.settled() };
                 steps.push(next);
             }
+
             prop_assert_eq!(ids(&steps.last().unwrap().voters), ids(&new));
             for step in &steps {
                 prop_assert!(step.is_valid(), "{:?}", step);
             }
+
             let quorums = |of: &Configuration| {
                 let of = of.clone();
                 (0_u64..1 << 6).filter(move |set| {

@@ -38,7 +38,8 @@ impl Raft {
     pub(super) fn contradicted(&mut self, leader: Incarnation, other: LogPosition) {
         self.refuse(leader, InvalidMessage::ContradictsCommitted(other.index));
         let committed = LogPosition::new(self.log.term_at(other.index).unwrap_or_default(), other.index);
-        let (leader_entry_term, leader_term) = (Some(other.term), self.term());
+        let leader_entry_term = Some(other.term);
+        let leader_term = self.term();
         let before = self.contradiction.replace(Contradiction { committed, leader_entry_term, leader_term });
         // This may replace a vote of this term. That is safe: `lacks_committed` refuses all other candidates in it.
         self.log.mark_vote(Some(HardState::CONTRADICTED));
@@ -52,7 +53,8 @@ impl Raft {
     /// Restores the contradiction after a restart, from the marker that is stored in place of the vote.
     pub(super) fn remember_contradiction(&mut self) {
         if self.log.vote() == Some(HardState::CONTRADICTED) {
-            let (committed, leader_term) = (self.committed(), self.term());
+            let committed = self.committed();
+            let leader_term = self.term();
             self.contradiction = Some(Contradiction { committed, leader_entry_term: None, leader_term });
         }
     }

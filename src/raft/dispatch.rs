@@ -16,6 +16,7 @@ impl Raft {
             Ordering::Greater if carries_entered_term(&envelope.message) => self.become_follower(envelope.term, None),
             Ordering::Greater | Ordering::Equal => {}
         }
+
         let Envelope { from, term, message, .. } = envelope;
         match message {
             Message::PreVote { last } => self.on_pre_vote(from, term, last),
@@ -51,6 +52,7 @@ impl Raft {
         }
         self.leader_silent_ticks = 0;
         self.first_leader_term.get_or_insert(term);
+
         match message {
             Message::Append { prev, entries, commit } => self.on_append(from, prev, entries, commit),
             Message::Heartbeat { commit, round } => self.on_heartbeat(from, commit, round),

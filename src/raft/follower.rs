@@ -37,13 +37,17 @@ impl Raft {
         if self.is_contradicted_in_term() {
             return;
         }
+
+        // The consistency check. Committed entries need none: they were compared above, or are compacted.
         if prev.index > committed && !self.log.holds(prev) {
             return self.reject_append(leader, prev);
         }
+
         let append_end = Index(prev.index.0 + entries.len() as u64);
         if append_end >= committed {
             self.settle_contradiction();
         }
+
         // The leader has every entry that is committed here (Leader Completeness), including compacted ones.
         let matched = if self.contradiction.is_none() { append_end.max(committed) } else { append_end };
         self.append_missing(entries);
@@ -100,6 +104,7 @@ impl Raft {
             // This log might be the last copy of entries that the other peers have lost.
             return;
         }
+
         if self.replace_state(&meta) {
             tracing::info!(me = %self.id, %position, "replacing the machine's state by a snapshot");
         } else if position.index <= self.log.commit() {
@@ -112,6 +117,7 @@ impl Raft {
             self.apply_cursor.install(position.index);
             self.out.install = Some(meta.into());
         }
+
         self.accept(leader, position.index.max(self.log.commit()));
     }
 }

@@ -22,6 +22,7 @@ impl Raft {
         self.contradiction = None;
         self.leader_wait_ticks = 0;
         self.first_leader_term.get_or_insert(self.log.term());
+
         let term_start = self.log.last().next();
         let members = self.log.configuration().members();
         let others = members.into_iter().filter(|member| *member != self.id);
@@ -39,6 +40,7 @@ impl Raft {
             has_deferred: false,
             log_ahead_since: None,
         }));
+
         self.append_own(Payload::Noop);
     }
 
@@ -69,7 +71,8 @@ impl Raft {
     /// Returns the wall-clock time at which the log's time will reach `log_ms`, assuming that the clock is not reset.
     #[must_use]
     pub fn clock_at_log_time_ms(&self, log_ms: u64) -> u64 {
-        let (clock_ms, last_ms) = (self.clock_ms, self.log.last_time_ms());
+        let clock_ms = self.clock_ms;
+        let last_ms = self.log.last_time_ms();
         let Role::Leader(leader) = &self.role else { return log_ms };
         if clock_ms >= last_ms {
             return log_ms;
@@ -82,12 +85,14 @@ impl Raft {
     /// Returns the timestamp for the next entry. Log time never goes backwards, whatever the leaders' clocks say. It
     /// also keeps advancing while this clock is behind an earlier leader's, because expiry would otherwise stall.
     fn next_time_ms(&mut self) -> u64 {
-        let (clock_ms, last_ms) = (self.clock_ms, self.log.last_time_ms());
+        let clock_ms = self.clock_ms;
+        let last_ms = self.log.last_time_ms();
         let Role::Leader(leader) = &mut self.role else { return clock_ms.max(last_ms) };
         if clock_ms >= last_ms {
             leader.log_ahead_since = None;
             return clock_ms;
         }
+
         // Measure from the start of the lag, because less than a millisecond can pass between two entries.
         let since = leader.log_ahead_since.filter(|(since_ms, _)| *since_ms <= clock_ms);
         let (since_clock_ms, since_log_ms) = since.unwrap_or((clock_ms, last_ms));
@@ -100,15 +105,18 @@ impl Raft {
             tracing::warn!(me = %self.id, "stepped down: the disk has not answered for an election timeout");
             return self.become_follower(self.term(), None);
         }
+
         self.send_deferred();
         let Role::Leader(leader) = &mut self.role else { return };
         leader.heartbeat_ticks += 1;
         leader.progress.values_mut().for_each(|progress| progress.ticks_since_sent += 1);
         leader.quorum_ticks += 1;
         let is_heartbeat_due = leader.heartbeat_ticks >= self.config.heartbeat_ticks;
+
         if leader.quorum_ticks >= self.config.election_ticks && !self.check_quorum() {
             return self.become_follower(self.term(), None);
         }
+
         let is_idle = self.tick_quiescence();
         if is_heartbeat_due && is_idle {
             self.broadcast_quiesce();
@@ -147,10 +155,14 @@ impl Raft {
     pub(super) fn begin_round(&mut self, followers: Vec<Incarnation>) {
         let Role::Leader(leader) = &mut self.role else { return };
         let round = leader.reads.start_round();
-        let (from, term, committed) = (self.id, self.log.term(), self.log.commit());
+        let from = self.id;
+        let term = self.log.term();
+        let committed = self.log.commit();
+
         for to in followers {
             let Some(progress) = leader.progress.get_mut(&to) else { continue };
             progress.ticks_since_sent = 0;
+            // Beyond `matched`, the follower might hold other entries, which it must not commit.
             let commit = committed.min(progress.matched);
             self.out.messages.push(Envelope { from, to, term, message: Message::Heartbeat { commit, round } });
         }

@@ -57,7 +57,9 @@ impl Log {
         let mut state = restored;
         let snapshot = state.snapshot.as_ref().map_or(Index::ZERO, |meta| meta.position.index);
         let written = state.hard_state;
+        // The stored commit index is only a lower bound, and whatever a snapshot covers is committed.
         state.hard_state.commit = written.commit.min(state.last).max(snapshot).max(state.base.index);
+
         Self {
             written,
             submitted: state.last,
@@ -215,16 +217,21 @@ impl Log {
     pub(super) fn install(&mut self, meta: SnapshotMeta) {
         assert!(meta.position.index > self.commit(), "a snapshot that is behind is not installed");
         let base = meta.position;
+
+        // The store must drop the entries after the snapshot as well: they belong to another history.
         if self.submitted > base.index || self.truncate_from.is_some() {
             self.truncate_from = Some(base.index.next());
         }
+
         self.state.snapshot = Some(self.state.at_present_nodes(meta));
         self.state.discard_through(base);
         self.state.truncate_from(base.index.next());
         self.cache = Cache::default();
+
         self.clamp(base.index);
         self.submitted = base.index;
         self.stable = base.index;
+
         self.snapshot_changed = true;
         self.base_changed = true;
         self.commit_to(base.index);
@@ -256,7 +263,8 @@ impl Log {
     }
 
     pub(super) fn has_write(&self) -> bool {
-        let (now, written) = (self.state.hard_state, self.written);
+        let now = self.state.hard_state;
+        let written = self.written;
         (now.term, now.vote) != (written.term, written.vote)
             || self.submitted < self.last()
             || self.truncate_from.is_some()
@@ -269,6 +277,7 @@ impl Log {
         if !self.has_write() {
             return None;
         }
+
         let mut write = Write::new(self.next_token);
         self.next_token.0 += 1;
         write.hard_state = Some(self.state.hard_state).filter(|now| *now != self.written);
@@ -279,6 +288,7 @@ impl Log {
             let entries = self.cached(self.submitted.next(), self.last(), usize::MAX);
             write.entries = entries.expect("entries that were not written are in the cache");
         }
+
         self.written = self.state.hard_state;
         self.submitted = self.last();
         self.snapshot_changed = false;
@@ -467,12 +477,16 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(300))]
         #[test]
         fn invariants_hold_after_any_steps(steps in prop::collection::vec(step(), 1..60)) {
-            let (mut log, mut store, mut term) = (log(), MemStorage::default(), 1);
+            let mut log = log();
+            let mut store = MemStorage::default();
+            let mut term = 1;
             let mut unreported = VecDeque::new();
             let mut model: std::collections::BTreeMap<Index, Term> = std::collections::BTreeMap::new();
             let mut durable_model;
+
             for step in steps {
-                let (before, commit) = (log.commit(), log.commit());
+                let before = log.commit();
+                let commit = log.commit();
                 match step {
                     Step::Append(count) => {
                         append(&mut log, term, count);
@@ -509,6 +523,7 @@ mod tests {
                         }
                     }
                 }
+
                 prop_assert!(log.base().index <= log.stable && log.stable <= log.submitted);
                 prop_assert!(log.submitted <= log.last());
                 prop_assert!(log.base().index <= log.commit() && log.commit() <= log.last() && before <= log.commit());
@@ -517,12 +532,14 @@ mod tests {
                     prop_assert_eq!(log.term_at(*index), Some(*term));
                 }
                 prop_assert_eq!(log.last(), model.keys().last().copied().unwrap_or(log.base().index));
+
                 // The store holds what counts as durable, unless a later truncation or discard is pending.
                 durable_model = store.restored();
                 for index in log.base().index.next().0..=log.stable().0 {
                     prop_assert_eq!(durable_model.term_at(Index(index)), log.term_at(Index(index)));
                 }
             }
+
             unreported.extend(log.take_write());
             for write in unreported {
                 store.write(&write).unwrap();

@@ -69,12 +69,14 @@ impl Raft {
             return Err(MembershipError::NotLeader { leader: self.leader() });
         };
         let now = self.log.configuration();
+
         if voters.is_empty() {
             return Err(MembershipError::Empty);
         }
         if voters.len() > Configuration::MAX_VOTERS {
             return Err(MembershipError::TooMany(voters.len()));
         }
+
         // Without this check, two leaders could each change the members without knowing of the other's change, and
         // decide by majorities that do not intersect (the bug found in 2015 in the thesis' single-server changes).
         if self.log.commit() < leader.term_start {
@@ -86,6 +88,7 @@ impl Raft {
         if leader.transfer.is_some() {
             return Err(MembershipError::Transferring);
         }
+
         match (now.is_waiting(), *voters == now.voters) {
             (true, true) => Ok(now.settled()),
             (true, false) => Err(MembershipError::InProgress),

@@ -107,6 +107,7 @@ impl Raft {
         let log = Log::new(restored, config.cached_log_bytes);
         let applied = log.snapshot().map_or(Index::ZERO, |meta| meta.position.index);
         let reported = SoftState { role: crate::raft::RoleName::Follower, term: log.term(), leader: None };
+
         let mut raft = Self {
             id,
             apply_cursor: ApplyCursor::new(applied, config.max_apply_bytes),
@@ -132,6 +133,7 @@ impl Raft {
             leader_wait_ticks: 0,
             has_proposed: false,
         };
+
         raft.remember_contradiction();
         raft.become_follower(raft.term(), None);
         raft
@@ -157,6 +159,7 @@ impl Raft {
     /// [`Status::refused`](crate::raft::Status::refused).
     pub fn step(&mut self, envelope: Envelope, now_ms: u64) {
         self.set_clock(now_ms);
+
         if envelope.to != self.id || envelope.from == self.id {
             tracing::debug!(me = %self.id, from = %envelope.from, to = %envelope.to,
                 "dropped a message for another peer");
@@ -165,6 +168,8 @@ impl Raft {
         if let Err(reason) = validate::check(&envelope) {
             return self.refuse(envelope.from, reason);
         }
+
+        // This can mark the peer as rolled back, so it comes first.
         self.check_growth(&envelope);
         if self.is_rolled_back() {
             return self.reply_rolled_back(&envelope);
@@ -176,6 +181,7 @@ impl Raft {
             tracing::debug!(me = %self.id, from = %envelope.from, "dropped a message from a peer that is not a member");
             return;
         }
+
         self.wake_by(&envelope);
         self.step_checked(envelope);
     }
@@ -210,17 +216,20 @@ impl Raft {
         now_ms: u64,
     ) -> Result<RangeInclusive<Index>, ProposeError> {
         self.set_clock(now_ms);
-        let (leader, next_leader) = (self.leader(), self.transferring_to());
+        let leader = self.leader();
+        let next_leader = self.transferring_to();
         let Role::Leader(state) = &mut self.role else { return Err(ProposeError::NotLeader { leader }) };
         if let Some(to) = next_leader {
             return Err(ProposeError::Transferring { to });
         }
+
         let bytes: usize = payloads.iter().map(Payload::size_bytes).sum();
         let pending = state.uncommitted.bytes();
         // Accept an oversized batch if no other proposal is uncommitted; otherwise it could never be proposed.
         if pending > 0 && pending + bytes > self.config.max_uncommitted_bytes {
             return Err(ProposeError::TooMuchUncommitted);
         }
+
         let first = self.log.last().next();
         state.uncommitted.add(Index(self.log.last().0 + payloads.len() as u64), bytes);
         state.flush = true;

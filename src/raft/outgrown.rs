@@ -82,6 +82,7 @@ impl Raft {
     fn shows_growth(&self, Envelope { from, term, message, .. }: &Envelope) -> bool {
         let index = self.log.configuration_index();
         let alone_since = LogPosition::new(self.log.term_at(index).unwrap_or_default(), index);
+
         let is_of_later_member = match message {
             Message::PreVote { last } | Message::Vote { last, .. } => *last > alone_since,
             Message::Append { .. }
@@ -97,6 +98,7 @@ impl Raft {
             },
             _ => false,
         };
+
         is_of_later_member && !self.log.configuration().contains(*from)
     }
 

@@ -132,7 +132,8 @@ impl Raft {
     /// Whether no work is pending on this leader or its followers.
     fn may_quiesce(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
-        let (last, configuration) = (self.log.last(), self.log.configuration());
+        let last = self.log.last();
+        let configuration = self.log.configuration();
         let is_done = self.log.commit() == last && leader.term_start <= last && self.has_finished_log();
         let is_stable = leader.transfer.is_none() && configuration.is_settled() && configuration.is_voter(self.id);
         is_done
@@ -155,7 +156,9 @@ impl Raft {
 
     /// Asks the followers to quiesce. The message is also a heartbeat.
     pub(super) fn broadcast_quiesce(&mut self) {
-        let (from, term, last) = (self.id, self.log.term(), self.log.last_position());
+        let from = self.id;
+        let term = self.log.term();
+        let last = self.log.last_position();
         let Role::Leader(leader) = &mut self.role else { return };
         leader.heartbeat_ticks = 0;
         let round = leader.reads.start_round();
@@ -172,10 +175,12 @@ impl Raft {
         if self.is_contradicted_in_term() {
             return;
         }
+
         let is_equal = last == self.log.last_position();
         if is_equal {
             self.log.commit_to(last.index);
         }
+
         let can_quiesce = is_equal && self.config.quiesce_ticks > 0 && self.has_finished_log() && !self.is_quarantined;
         let Role::Follower(follower) = &mut self.role else { return };
         follower.is_quiescent = can_quiesce && follower.reads.is_empty();

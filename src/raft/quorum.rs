@@ -40,7 +40,8 @@ pub(super) fn reached<T: Ord>(configuration: &Configuration, value: impl Fn(Inca
 }
 
 fn majority_tally(voters: &BTreeMap<Incarnation, PeerId>, vote: impl Fn(Incarnation) -> Option<bool>) -> Tally {
-    let (mut yes, mut no) = (0, 0);
+    let mut yes = 0;
+    let mut no = 0;
     for voter in voters.keys() {
         match vote(*voter) {
             Some(true) => yes += 1,
@@ -48,6 +49,7 @@ fn majority_tally(voters: &BTreeMap<Incarnation, PeerId>, vote: impl Fn(Incarnat
             None => {}
         }
     }
+
     let quorum = voters.len() / 2 + 1;
     if yes >= quorum {
         Tally::Won

@@ -92,6 +92,7 @@ impl Raft {
                 has_deferred = true;
                 continue;
             }
+
             while self.send_next(to) {}
             if let Role::Leader(leader) = &mut self.role
                 && let Some(progress) = leader.progress.get_mut(&to)
@@ -99,6 +100,7 @@ impl Raft {
                 progress.is_urgent = false;
             }
         }
+
         if let Role::Leader(leader) = &mut self.role {
             leader.has_deferred = has_deferred;
         }

@@ -64,7 +64,8 @@ impl Write {
     #[must_use]
     pub fn recovery(state: &PersistentState, id: Incarnation, peer: PeerId) -> Self {
         let before = state.hard_state.term.max(state.last_position().term);
-        let (term, index) = (Term(before.0 + RECOVERY_TERMS), state.last.next());
+        let term = Term(before.0 + RECOVERY_TERMS);
+        let index = state.last.next();
         let configuration = Configuration::of([(id, peer)].into());
         let payload = Payload::Membership(configuration.into());
         Self {
@@ -107,9 +108,12 @@ impl Raft {
     /// Returns the first local entry, if any, that the recovered log lacks and that might have been acknowledged.
     #[must_use]
     pub fn first_missing_in(&self, recovered: &LogOutline) -> Option<Index> {
-        let (base, last) = (self.log.base().index, self.log.last());
+        let base = self.log.base().index;
+        let last = self.log.last();
         let terms_at = |index| (self.log.term_at(index), recovered.term_at(index));
         let is_equal = |index| matches!(terms_at(index), (Some(here), Some(there)) if here == there);
+
+        // The recovered log lacks nothing up to `equal`.
         let mut equal = recovered.committed;
         if last <= equal {
             return None;
@@ -118,12 +122,15 @@ impl Raft {
         if matches!(terms_at(equal), (Some(here), Some(there)) if here != there) {
             return None;
         }
+
+        // Compacted entries cannot be compared, but an equal base implies that they are equal (Log Matching).
         if base > equal {
             if !is_equal(base) {
                 return Some(equal.next());
             }
             equal = base;
         }
+
         while equal < last && is_equal(equal.next()) {
             equal = equal.next();
         }

@@ -9,12 +9,14 @@ use crate::types::{Incarnation, LogPosition};
 
 impl Raft {
     pub(super) fn on_append_reply(&mut self, from: Incarnation, reply: AppendReply) {
-        let (last, base) = (self.log.last(), self.log.base().index);
+        let last = self.log.last();
+        let base = self.log.base().index;
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&from) else { return };
         if reply.is_rolled_back_reply() {
             return progress.rolled_back(from);
         }
+
         progress.heard = true;
         leader.flush = true;
         match reply {
@@ -32,22 +34,27 @@ impl Raft {
     }
 
     pub(super) fn on_heartbeat_reply(&mut self, from: Incarnation, round: u64) {
-        let (last, base) = (self.log.last(), self.log.base().index);
-        let (max_messages, max_bytes) = (self.config.max_inflight_messages, self.config.max_inflight_bytes);
+        let last = self.log.last();
+        let base = self.log.base().index;
+        let max_messages = self.config.max_inflight_messages;
+        let max_bytes = self.config.max_inflight_bytes;
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&from) else { return };
         if round > leader.reads.started() {
             return self.refuse(from, InvalidMessage::UnsolicitedReply);
         }
+
         progress.heard = true;
         progress.round = progress.round.max(round);
         progress.resume();
         leader.flush = true;
+
         // Appends in flight might have been lost. If so, the follower rejects an empty append that follows them.
         let lags = matches!(progress.state, ProgressState::Replicate(_)) && progress.matched < last;
         if !lags || (progress.next <= last && progress.may_send(max_messages, max_bytes)) {
             return;
         }
+        // An append must name the entry before it, which might be compacted by now.
         if progress.next <= base {
             progress.restart();
         } else {
@@ -67,11 +74,15 @@ impl Raft {
         if !progress.may_send(self.config.max_inflight_messages, self.config.max_inflight_bytes) {
             return false;
         }
-        let (from, last, max_bytes) = (progress.next, self.log.last(), self.config.max_append_bytes);
+
+        let from = progress.next;
+        let last = self.log.last();
+        let max_bytes = self.config.max_append_bytes;
         if from <= self.log.base().index {
             self.send_snapshot(to);
             return false;
         }
+
         let probing = matches!(progress.state, ProgressState::Probe { .. });
         let entries = match self.log.cached(from, last, max_bytes) {
             Some(entries) => entries,
@@ -85,6 +96,8 @@ impl Raft {
                 return false;
             }
         };
+
+        // An empty append is only worth sending as a probe, or for a new commit index.
         if entries.is_empty() && !probing && progress.sent_commit >= self.log.commit() {
             return false;
         }
@@ -98,12 +111,14 @@ impl Raft {
         let Some(progress) = leader.progress.get_mut(&to) else { return };
         let prev = progress.next.prev();
         let Some(prev_term) = self.log.term_at(prev) else { return };
+
         let commit = self.log.commit();
         progress.sent_commit = commit;
         let last = entries.last().map_or(prev, |entry| entry.index);
         progress.sent(last, entries.iter().map(Entry::size_bytes).sum());
         progress.ticks_since_sent = 0;
         progress.was_sent_entries |= self.config.is_quorum_first && !entries.is_empty();
+
         let prev = LogPosition::new(prev_term, prev);
         self.send(to, Message::Append { prev, entries, commit });
     }

@@ -127,7 +127,9 @@ impl PersistentState {
     /// by an append in the same write, which has its own time.)
     fn take_time_of_base(&mut self) {
         let at_base = self.snapshot.as_ref().filter(|snapshot| snapshot.position == self.base);
-        if let (true, Some(snapshot)) = (self.last == self.base.index, at_base) {
+        if self.last == self.base.index
+            && let Some(snapshot) = at_base
+        {
             self.last_time_ms = snapshot.time_ms;
         }
     }
@@ -136,6 +138,7 @@ impl PersistentState {
         if entry.index != self.last.next() {
             return Err(InvalidWrite::Gap { last: self.last, found: entry.index });
         }
+
         if self.terms.last().is_none_or(|start| start.term != entry.term) {
             self.terms.push(entry.position());
         }
@@ -149,6 +152,7 @@ impl PersistentState {
             Payload::Upgrade(upgrade) => self.upgrades.push((entry.index, upgrade.to)),
             Payload::Noop | Payload::Data(_) => {}
         }
+
         self.last = entry.index;
         self.last_time_ms = entry.time_ms;
         Ok(())
@@ -256,7 +260,10 @@ mod tests {
     proptest! {
         #[test]
         fn replay_agrees_with_a_plain_list(steps in prop::collection::vec(step(), 1..15)) {
-            let (mut store, mut naive, mut term) = (MemStorage::default(), Naive::default(), 1);
+            let mut store = MemStorage::default();
+            let mut naive = Naive::default();
+            let mut term = 1;
+
             for (number, (truncate, discard, appends)) in (1..).zip(steps) {
                 let mut write = Write::new(WriteToken(number));
                 if let Some(forward) = discard {
@@ -293,11 +300,13 @@ mod tests {
                         prop_assert!(restored.last_not_after(index, Term(4)) < naive.base);
                     }
                 }
+
                 let configurations = naive.entries.iter().filter(|entry| entry.index > naive.base);
                 let is_membership = |entry: &&Entry| matches!(entry.payload, Payload::Membership(_));
                 let expected: Vec<_> = configurations.filter(is_membership).map(|entry| entry.index).collect();
                 let found: Vec<_> = restored.configurations.iter().map(|(index, _)| *index).collect();
                 prop_assert_eq!(found, expected);
+
                 let read = LogRead {
                     purpose: crate::raft::LogReadPurpose::Apply,
                     from: naive.base.next(),

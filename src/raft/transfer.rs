@@ -34,6 +34,7 @@ impl Raft {
         self.wake();
         let Role::Leader(leader) = &mut self.role else { return Err(TransferError::NotLeader { leader: current }) };
         leader.flush = true;
+
         if to == self.id {
             leader.transfer = None;
             return Ok(());
@@ -41,6 +42,7 @@ impl Raft {
         if !self.log.configuration().voters.contains_key(&to) {
             return Err(TransferError::NotAVoter(to));
         }
+
         match leader.transfer {
             Some(running) if running.to != to => Err(TransferError::InProgress(running.to)),
             Some(_) => Ok(()),

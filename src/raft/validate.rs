@@ -38,6 +38,7 @@ pub(super) fn check(envelope: &Envelope) -> Result<(), InvalidMessage> {
     let term = envelope.term;
     let fits = |value: u64| if value <= MAX_COUNTER { Ok(()) } else { Err(InvalidMessage::TooLarge) };
     fits(term.0)?;
+
     match &envelope.message {
         Message::PreVote { last } | Message::Vote { last, .. } | Message::Quiesce { last, .. } => {
             check_position(*last, term)
@@ -66,12 +67,14 @@ fn check_position(position: LogPosition, term: Term) -> Result<(), InvalidMessag
 }
 
 fn check_entries(prev: LogPosition, entries: &[Entry], term: Term) -> Result<(), InvalidMessage> {
-    let (mut before, mut time_ms) = (prev, 0);
+    let mut before = prev;
+    let mut time_ms = 0;
     for entry in entries {
         check_position(entry.position(), term)?;
         if entry.index != before.index.next() || entry.term < before.term || entry.time_ms < time_ms {
             return Err(InvalidMessage::Unordered);
         }
+
         match &entry.payload {
             Payload::Membership(configuration) if !configuration.is_valid() => {
                 return Err(InvalidMessage::InvalidConfiguration);
@@ -79,7 +82,9 @@ fn check_entries(prev: LogPosition, entries: &[Entry], term: Term) -> Result<(),
             Payload::Verdict(verdict) if verdict.on >= entry.index => return Err(InvalidMessage::VerdictAhead),
             Payload::Noop | Payload::Membership(_) | Payload::Data(_) | Payload::Verdict(_) | Payload::Upgrade(_) => {}
         }
-        (before, time_ms) = (entry.position(), entry.time_ms);
+
+        before = entry.position();
+        time_ms = entry.time_ms;
     }
     Ok(())
 }

@@ -17,7 +17,8 @@ impl Raft {
     /// [`ProposeError::NotLeader`] and [`ProposeError::Transferring`].
     pub fn propose_verdict(&mut self, verdict: Verdict, now_ms: u64) -> Result<Index, ProposeError> {
         self.set_clock(now_ms);
-        let (leader, next_leader) = (self.leader(), self.transferring_to());
+        let leader = self.leader();
+        let next_leader = self.transferring_to();
         let Role::Leader(state) = &mut self.role else { return Err(ProposeError::NotLeader { leader }) };
         if let Some(to) = next_leader {
             return Err(ProposeError::Transferring { to });

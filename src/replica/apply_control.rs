@@ -45,14 +45,17 @@ impl Replica {
                 .failed_entry
                 .as_ref()
                 .filter(|failed_entry| matches!(failed_entry.remedy, Remedy::RetryElsewhere { .. }));
-            let (apply_limit, retry) = (self.applied, failed_entry.map(|failed_entry| failed_entry.on));
+            let apply_limit = self.applied;
+            let retry = failed_entry.map(|failed_entry| failed_entry.on);
             let verdict = self.raft.last_verdict(apply_limit);
             let directive = || Directive { apply_limit, verdict, retry, diverged: self.diverged(to) };
             return self.raft.knows_all_verdicts().then(|| Piggyback::Directive(directive()));
         }
+
         if self.raft.leader() != Some(to) {
             return None;
         }
+
         // The snapshot must also be later than one that this replica is writing.
         let needs_after = self.quarantine().map(|_| self.raft.snapshot_index().max(self.snapshots.latest_index));
         let retry = self.apply_control.requested_retry(&self.raft).and_then(|on| Some((on, self.retry_result(on)?)));
@@ -74,6 +77,7 @@ impl Replica {
         if term != self.raft.term() {
             return;
         }
+
         match piggyback {
             Piggyback::Directive(directive) if self.raft.leader() == Some(from) && !self.raft.is_leader() => {
                 self.apply_control.directive = Some((term, directive));
@@ -115,6 +119,7 @@ impl Replica {
         if retry.is_some_and(|retry| retry.is_stale) || self.divergence.is_suspect() {
             return;
         }
+
         tracing::warn!(entry = %on, %fault, ?budget, "the backend crashed on an entry");
         let is_own = entry.term == self.raft.term();
         self.apply_queue.requeue();
@@ -122,6 +127,7 @@ impl Replica {
             // The snapshot that was requested after this entry will not be written.
             self.snapshots.latest_index = self.raft.status().snapshot.index;
         }
+
         if retry.is_some() {
             self.apply_control.failed_retry = Some((on, fault.clone()));
             if let Some(failed_entry) =
@@ -131,6 +137,7 @@ impl Replica {
                 failed_entry.remedy = Remedy::RetryElsewhere { fault, failed, passed: BTreeSet::new() };
             }
         } else if matches!(budget, Budget::Relaxed | Budget::Unlimited) {
+            // Other replicas have applied the entry, so the fault is local and no verdict can help.
             if self.cannot_apply(on) {
                 self.apply_control.stop =
                     Some(format!("its backend crashed on entry {on}, which other replicas could apply ({fault})"));
@@ -171,11 +178,13 @@ impl Replica {
         if !self.resolve_passed_retry(wall_ms, jobs) || self.apply_control.retrying.is_some() {
             return;
         }
+
         let limit = self.limit(wall_ms, jobs);
         let limit = self.before_missing_component(limit);
         if self.apply_queue.may_defer() && !self.is_machine_wanted() {
             return;
         }
+
         // All replicas take snapshots at the same entries, however their entries are batched. An interrupted transfer
         // can therefore resume from another replica's snapshot.
         if self.snapshots.is_service() {
@@ -190,6 +199,7 @@ impl Replica {
             let entries = self.apply_queue.give(limit);
             self.run_committed(entries, jobs);
         }
+
         if let Some(on) = self.apply_control.requested_retry(&self.raft) {
             let has_failed = self.apply_control.failed_retry.as_ref().is_some_and(|(failed, _)| *failed == on);
             if !has_failed {
@@ -227,15 +237,20 @@ impl Replica {
         let Some(retry) = self.apply_control.passed_retry.take() else { return true };
         let on = retry.on();
         let ruling = self.raft.rulings(on..=on).next().map(|(_, ruling)| Ruling::decode(ruling));
+
+        // Without a verdict, an apply limit that covers the entry shows that a leader has applied it.
         let is_kept = matches!(ruling, Some(Ok(Ruling::Keep)));
         if is_kept || (ruling.is_none() && self.apply_control.apply_limit >= on) {
             self.notify(vec![retry.applied]);
             return true;
         }
+
+        // The entry is skipped, but this machine has run it.
         if ruling.is_some() {
             jobs.push(Job::Rewind(on.prev(), retry.before));
             return true;
         }
+
         self.propose_ruling(on, &Ruling::Keep, wall_ms);
         self.apply_control.passed_retry = Some(retry);
         false
@@ -248,6 +263,7 @@ impl Replica {
             self.apply_control.failed_entry = None;
             return self.apply_control.apply_limit;
         }
+
         let majority_limit = match self.majority() {
             Majority::Agrees => self.raft.commit(),
             Majority::Unknown(limit) => limit.min(self.raft.commit()),
@@ -256,6 +272,7 @@ impl Replica {
                 return self.applied;
             }
         };
+
         let is_resolved = |failed_entry: &mut FailedEntry| {
             let is_ruled = self.raft.rulings(failed_entry.on..=failed_entry.on).next().is_some();
             is_ruled || failed_entry.term != self.raft.term() || failed_entry.on <= self.applied
@@ -263,6 +280,7 @@ impl Replica {
         if let Some(FailedEntry { on, .. }) = self.apply_control.failed_entry.take_if(is_resolved) {
             self.answer_if_skipped(on);
         }
+
         let Some(FailedEntry { on, remedy, .. }) = &mut self.apply_control.failed_entry else { return majority_limit };
         let on = *on;
         let skip = match remedy {
@@ -284,6 +302,7 @@ impl Replica {
                 }
             }
         };
+
         if let Some(fault) = skip {
             self.propose_ruling(on, &Ruling::Skip(fault), wall_ms);
         }

@@ -82,7 +82,8 @@ impl Replica {
     /// # Errors
     /// [`DecodeError`] if this version does not know one of the rulings.
     pub fn settled_log(&self) -> Result<SettledLog, DecodeError> {
-        let (first, last) = (self.raft.status().first, self.apply_queue.reported());
+        let first = self.raft.status().first;
+        let last = self.apply_queue.reported();
         let rulings = self.raft.rulings(first..=last.index).map(|(on, ruling)| Ok((on, Ruling::decode(ruling)?)));
         let rulings = rulings.collect::<Result<_, _>>()?;
         Ok(SettledLog { first, last, time_ms: self.apply_queue.reported_time_ms(), chain: self.chain, rulings })

@@ -78,6 +78,7 @@ impl Replica {
         {
             return self.refuse(ticket, RequestError::NotUpgraded(refusal));
         }
+
         match self.raft.propose_upgrade(upgrade, now.wall_ms) {
             Ok(index) => self.writes.wait_at(Waiter::Client(ticket), (index, self.raft.term()), deadline_ms),
             Err(ProposeError::TooMuchUncommitted | ProposeError::Transferring { .. }) => {
@@ -198,6 +199,7 @@ impl Replica {
                         Outcome::WrittenBefore { index, reply } => (index, Outcome::Written(reply)),
                         outcome => (index, outcome),
                     });
+
                     let result = result.and_then(|(index, outcome)| match outcome {
                         Outcome::Written(Ok(reply)) => Ok((index, Ok(reply))),
                         Outcome::Written(Err(CommandError::Refused(reason))) => Ok((index, Err(reason))),
@@ -218,6 +220,7 @@ impl Replica {
                         Outcome::NotUpgraded(refusal) => Err(RequestError::NotUpgraded(refusal)),
                         other => unreachable!("a write without a session came to {other:?}"),
                     });
+
                     self.answers.push(Answer { ticket, result });
                 }
                 Waiter::Opening(_) | Waiter::Session(..) | Waiter::Closing(_) | Waiter::Expiring(_) => {

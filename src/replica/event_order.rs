@@ -94,6 +94,7 @@ impl EventOrder {
     ) {
         self.release(stream, index);
         self.released.push((stream, answer));
+
         match (fired, self.waiting.get_mut(&stream)) {
             (Some((changed_at, event)), Some(held)) => {
                 self.held_bytes += size_bytes(&event);
@@ -102,6 +103,7 @@ impl EventOrder {
             }
             (fired, _) => self.released.extend(fired.map(|(_, event)| (stream, event))),
         }
+
         self.query_returned(stream);
     }
 

@@ -115,9 +115,10 @@ impl Replica {
     /// level without waiting for the next tick. Other peers cannot tell whether a higher level is possible.
     pub fn reach_common_level(&mut self, now: Now) -> bool {
         self.raise_level(now);
-        match self.raft.is_leader() {
-            true => self.common_level().is_some_and(|common| self.levels.cluster >= common),
-            false => self.levels.cluster > FeatureLevel::FIRST,
+        if self.raft.is_leader() {
+            self.common_level().is_some_and(|common| self.levels.cluster >= common)
+        } else {
+            self.levels.cluster > FeatureLevel::FIRST
         }
     }
 
@@ -127,14 +128,17 @@ impl Replica {
         if !is_current {
             return;
         }
+
         self.levels.enter(self.raft.term());
         let current = self.levels.proposed.unwrap_or(self.levels.cluster);
         if let Some(level) = self.common_level().filter(|level| *level > current) {
+            // No entry may pass the level of the seed without carrying one. A later entry raises the level further.
             let (level, command) = if current < FeatureLevel::SECRET_SEED && level >= FeatureLevel::SECRET_SEED {
                 (FeatureLevel::SECRET_SEED, Command::SetSeed { by: None, seed: self.levels.seed })
             } else {
                 (level, Command::RaiseLevel { level })
             };
+
             // If the log has no room for the entry, the next tick tries again.
             if self.raft.propose(vec![command.encode()], now.wall_ms).is_ok() {
                 self.levels.proposed = Some(level);

@@ -153,9 +153,11 @@ impl Replica {
         seed: u64,
     ) -> Self {
         let snapshot = restored.snapshot.as_ref();
-        let (apply_queue, snapshots) = (ApplyQueue::new(snapshot), Snapshots::new(snapshot));
+        let apply_queue = ApplyQueue::new(snapshot);
+        let snapshots = Snapshots::new(snapshot);
         let writes = Writes::new(config.values().max_uncommitted_bytes);
         let election_timeout_ms = tick_ms.saturating_mul(config.values().election_ticks.into());
+
         Self {
             apply_control: ApplyControl::new(snapshots.latest_index),
             raft: Raft::new(id, config, restored, seed),
@@ -189,6 +191,7 @@ impl Replica {
             now.monotonic_ms.saturating_sub(std::mem::replace(&mut self.clock.ticked_ms, now.monotonic_ms));
         self.raft.tick(now.wall_ms);
         self.apply_queue.tick();
+
         let mut settled = Vec::new();
         self.writes.expire(now.monotonic_ms, &mut settled);
         self.settle(settled);
@@ -198,12 +201,15 @@ impl Replica {
                 self.answers.push(Answer { ticket, result: Err(error) });
             }
         }
+
         self.tick_sessions(stalled_ms);
         self.tick_levels(now);
         self.follow_clock(now);
         self.advance_time_if_due(now);
+
         self.snapshots.tick(now.monotonic_ms);
         self.add_entry_for_snapshot(now);
+
         self.transfer_if_machine_unavailable();
         self.prevent_quiescence();
     }
@@ -215,7 +221,8 @@ impl Replica {
         if piggyback == Some(Piggyback::NeedsTime) {
             return self.on_needs_time(envelope, now);
         }
-        let (from, term) = (envelope.from, envelope.term);
+        let from = envelope.from;
+        let term = envelope.term;
         self.raft.step(envelope, now.wall_ms);
         if let Some(piggyback) = piggyback {
             self.on_piggyback(piggyback, from, term);
@@ -243,6 +250,7 @@ impl Replica {
     /// Reports the outcomes of entries to all clients that wait for them.
     fn notify(&mut self, applied: Vec<Applied>) {
         let Some((last, chain)) = applied.last().map(|last| (last.position.index, last.chain)) else { return };
+
         let mut settled = Vec::new();
         for Applied { position, outcome, changed, chain } in applied {
             self.divergence.applied(position.index, chain);
@@ -251,6 +259,7 @@ impl Replica {
             // Triggers fire first, so that a client that learns of an entry already knows of its changes.
             self.fire(position.index, &changed);
             self.session_outcome(position.index, &outcome);
+
             if let Outcome::AccessSet(access) = &outcome {
                 self.set_access(access.clone());
             }
@@ -264,9 +273,11 @@ impl Replica {
                     self.archived = Index::ZERO;
                 }
             }
+
             self.writes.applied(position, outcome, &mut settled);
             self.settle(settled.drain(..));
         }
+
         self.chain = chain;
         self.applied = last;
         self.apply_queue.applied(last);
@@ -290,12 +301,15 @@ impl Replica {
         self.levels.cluster = level;
         self.chain = chain;
         self.applied = meta.position.index;
+
         self.snapshots.restored(size_bytes);
         self.upgrades.restored();
         self.divergence.restored(self.applied, chain);
         self.apply_control.restored();
+
         self.raft.applied(self.applied);
         self.raft.machine_started();
+
         self.streams.restored(sessions, self.clock.now_ms);
         self.streams.events.advance_to(self.applied);
         self.triggers.skip_to(self.applied);
@@ -412,6 +426,7 @@ impl Replica {
         if unfit > 0 && 2 * (voters.len() - unfit) <= voters.len() {
             return Err(MembershipError::Diverged);
         }
+
         self.raft.propose_membership(voters, now.wall_ms)
     }
 
@@ -439,6 +454,8 @@ impl Replica {
     pub fn effects(&mut self, now: Now) -> Effects {
         self.clock.now_ms = now.monotonic_ms;
         let mut settled = Vec::new();
+
+        // Hand the new requests to Raft first, so that this `Ready` has their writes and messages.
         if !self.awaits_seed() {
             self.writes.propose(&mut self.raft, now.wall_ms, &mut settled);
         }
@@ -449,6 +466,7 @@ impl Replica {
             self.note_read_request(request);
         }
         self.streams.ask(&mut self.raft);
+
         let ready = self.raft.ready();
         let mut jobs = Vec::new();
         if let Some(meta) = ready.install {
@@ -459,9 +477,12 @@ impl Replica {
             self.snapshots.install(&meta);
             jobs.push(Job::Restore(*meta));
         }
+
         self.apply_queue.push(ready.apply);
         self.schedule_jobs(now.wall_ms, &mut jobs);
         jobs.extend(self.snapshot_due());
+
+        // Queries are scheduled last, so that they see the entries of the jobs above.
         self.reads.lost(&ready.reads_lost);
         let visible_index = self.visible_index();
         let early_answers = self.reads.confirmed(&ready.reads, visible_index);
@@ -470,15 +491,19 @@ impl Replica {
         self.streams.confirmed(&ready.reads);
         self.serve_checks();
         self.schedule_queries(read_request, now, &mut jobs);
+
         if !self.raft.is_leader() && self.writes.has_new() {
             self.writes.refuse_new(self.leader().as_ref(), &mut settled);
         }
         self.settle(settled);
         self.update_session_leadership();
+
         let mut snapshots = ready.snapshots;
         self.send_snapshots_to_diverged(&mut snapshots);
         let with_piggyback = |mut envelope: Envelope| {
-            if let (Message::ReadIndexReply { index, .. }, Some(visible_index)) = (&mut envelope.message, visible_index)
+            // A follower's reads need to see no more than the leader's own: see `reads`.
+            if let Message::ReadIndexReply { index, .. } = &mut envelope.message
+                && let Some(visible_index) = visible_index
             {
                 *index = visible_index.min(*index);
             }
@@ -486,6 +511,7 @@ impl Replica {
             PeerMessage { piggyback, envelope }
         };
         let messages = ready.messages.into_iter().map(with_piggyback).collect();
+
         Effects {
             write: ready.write,
             messages,
@@ -507,10 +533,14 @@ impl Replica {
         let is_service = self.snapshots.is_service();
         let position = if is_service { self.apply_queue.reported() } else { self.apply_queue.position().0 }.index;
         let (mut at, mut queries) = if may_answer { self.reads.servable(position) } else { (position, Vec::new()) };
-        if let (true, Some(request), Some(visible_index)) = (may_answer, request, self.visible_index()) {
+        if may_answer
+            && let Some(request) = request
+            && let Some(visible_index) = self.visible_index()
+        {
             queries.extend(self.reads.early(request));
             at = at.max(visible_index);
         }
+
         self.check_time_of(&mut queries, now);
         self.hold_events_for(&queries);
         let mut queries = queries.into_iter();

@@ -66,7 +66,8 @@ impl Replica {
 
     /// Resumes the requests that were waiting for the time to advance, once it has.
     pub(super) fn serve_present_time(&mut self, now: Now) {
-        let (is_leader, applied_ms) = (self.raft.is_leader(), self.apply_queue.reported_time_ms());
+        let is_leader = self.raft.is_leader();
+        let applied_ms = self.apply_queue.reported_time_ms();
         let is_reached = |needed_ms: u64| !is_leader || applied_ms >= needed_ms;
         while let Some((_, request)) = self.present.held.pop_front_if(|(needed_ms, _)| is_reached(*needed_ms)) {
             self.raft.step(request, now.wall_ms);

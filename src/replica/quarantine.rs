@@ -48,6 +48,7 @@ impl Replica {
             self.divergence.term = self.raft.term();
             self.divergence.machines = BTreeMap::new();
         }
+
         if let Some((at, chain)) = mark {
             self.divergence.compare(from, at, chain, false);
         }
@@ -59,6 +60,7 @@ impl Replica {
             // This counts even if the leader does not know its own chain there.
             progress.differs.take_if(|differs| at < *differs);
         }
+
         let progress = self.divergence.machines.entry(from).or_default();
         progress.needs_after = needs_after;
         progress.is_starting = last.is_none();
@@ -141,6 +143,7 @@ impl Replica {
         }
         let machines = &self.divergence.machines;
         let Some(at) = machines.values().filter_map(|progress| progress.differs).max() else { return Majority::Agrees };
+
         let me = self.raft.id();
         let differs = |voter| self.differs(voter);
         let agrees = |voter| machines.get(&voter).is_some_and(|progress| progress.agrees >= at);
@@ -267,7 +270,10 @@ impl Replica {
             self.snapshots.wanted_after = None;
             return;
         }
-        let (from, term, own) = (self.raft.id(), self.raft.term(), self.raft.snapshot());
+
+        let from = self.raft.id();
+        let term = self.raft.term();
+        let own = self.raft.snapshot();
         let mut wanted_after = None;
         for (to, progress) in &mut self.divergence.machines {
             let is_receiving = self.divergence.receiving_snapshot.contains_key(to);
@@ -276,6 +282,7 @@ impl Replica {
             };
             let needs_after = progress.needs_after.filter(|needs_after| !is_receiving && !has_received(*needs_after));
             let Some(needs_after) = needs_after else { continue };
+
             match own.filter(|meta| meta.position.index > needs_after) {
                 Some(meta) => {
                     let meta = meta.clone();
@@ -287,6 +294,7 @@ impl Replica {
                 None => wanted_after = wanted_after.max(Some(needs_after)),
             }
         }
+
         self.snapshots.wanted_after = wanted_after;
     }
 

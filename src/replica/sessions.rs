@@ -38,6 +38,8 @@ impl Replica {
             let leader = self.leader();
             return self.streams.refuse(stream, RequestError::NotLeader { leader });
         }
+
+        // A change of leadership ends all streams, so it must be noticed before this one is added.
         self.update_session_leadership();
         if !self.streams.has_room() {
             return self.streams.refuse(stream, RequestError::Overloaded);
@@ -47,6 +49,7 @@ impl Replica {
         {
             return self.streams.refuse(stream, error);
         }
+
         match start {
             SessionStart::Open { timeout_ms, secret } => {
                 let allowed = MIN_SESSION_TIMEOUT_MS..=MAX_SESSION_TIMEOUT_MS;
@@ -55,6 +58,7 @@ impl Replica {
                     let reason = format!("a session's timeout is between {least} and {most} ms, not {timeout_ms}");
                     return self.streams.refuse(stream, RequestError::Invalid { reason });
                 }
+
                 let terms = SessionTerms { identity: identity.to_owned(), secret: secret.digest(), timeout_ms };
                 self.streams.opening(stream, claims);
                 self.propose(stream, Waiter::Opening(stream), &Command::OpenSession(terms));
@@ -80,6 +84,7 @@ impl Replica {
             let reason = "a session takes no requests before it is attached".to_owned();
             return self.end_stream(stream, RequestError::Invalid { reason });
         };
+
         match request {
             SessionRequest::Write { seq, acked_up_to, is_ephemeral, data } => {
                 if !self.streams.admit(stream, RequestKind::Write, self.settings.base.max_unacknowledged) {
@@ -125,8 +130,8 @@ impl Replica {
             self.end_stream(stream, RequestError::Overloaded);
         } else if self.streams.admit(stream, RequestKind::Query, self.settings.base.max_unacknowledged) {
             let requester = Requester::Session { stream, id, watch };
-            let (client, session) =
-                (self.streams.client_of(stream).map(str::to_owned), self.streams.session_of(stream));
+            let client = self.streams.client_of(stream).map(str::to_owned);
+            let session = self.streams.session_of(stream);
             let wanted = Wanted::Answer(request);
             self.reads.add(Query {
                 requester,
@@ -317,6 +322,7 @@ impl Replica {
         if self.streams.answered(stream, RequestKind::Query).is_none() {
             return;
         }
+
         let (result, watched) = match result {
             // Fail only the query. If the stream were closed instead, its client would just retry the query.
             Ok(answer) if watch && !self.make_room((stream, id), &answer.watched) => {
@@ -325,6 +331,7 @@ impl Replica {
             Ok(answer) => (Ok(answer.reply), if watch { answer.watched } else { Vec::new() }),
             Err(error) => (Err(error), Vec::new()),
         };
+
         let reason = if watch && result.is_ok() { self.arm((stream, id), &watched, index) } else { None };
         let fired =
             reason.map(|reason| (self.triggers.first_change(&watched, index), SessionEvent::Fired { id, reason }));

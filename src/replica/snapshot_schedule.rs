@@ -155,6 +155,7 @@ impl Snapshots {
         if self.writing.is_some() || self.will_retry() {
             return None;
         }
+
         let since_last = at.0 - self.latest_index.0;
         if self.wanted_after.is_some_and(|after| at > after && since_last > 0) {
             return Some(Due::Wanted);
@@ -162,6 +163,7 @@ impl Snapshots {
         if (self.is_wanted_soon || self.would_free_space(log_bytes)) && since_last > 0 {
             return Some(Due::Log);
         }
+
         // A machine that was rewound can be behind the most recently started snapshot.
         let is_much = log_bytes.saturating_sub(self.started_bytes) >= Self::FEW_ENTRIES_BYTES << self.doublings();
         let is_many = at >= self.next_at(settings);
@@ -279,9 +281,14 @@ impl Snapshots {
     pub(super) fn max_unarchived_count(&self, at: Index) -> u64 {
         let room_bytes = if self.is_disk_full { 0 } else { self.disk_room_bytes };
         let max_bytes = room_bytes.clamp(Self::MIN_UNARCHIVED_BYTES, Self::MAX_HELD_LOG_BYTES);
-        let (Marks(marks), from_bytes) = (&self.marks, self.log_bytes.saturating_sub(max_bytes));
+
+        // All entries after the oldest mark within the limit fit.
+        let Marks(marks) = &self.marks;
+        let from_bytes = self.log_bytes.saturating_sub(max_bytes);
         let position = marks.partition_point(|(_, bytes)| *bytes < from_bytes);
         let (mark, mark_bytes) = marks.get(position).copied().unwrap_or((at, self.log_bytes));
+
+        // The rest of the limit goes to the entries before that mark, at their average size.
         let entry_bytes = match position.checked_sub(1).map(|earlier| marks[earlier]) {
             Some((index, bytes)) => (mark_bytes - bytes) / mark.0.saturating_sub(index.0).max(1),
             // Nothing is known about the entries from before a restart, so a full disk cannot afford them.
@@ -367,7 +374,8 @@ mod tests {
             assert_eq!(kept_at(at), Snapshots::MAX_HELD_LOG_BYTES, "entries have 1 MiB");
         }
         let kept = [(300, false), (30, false), (0, false), (300, true)].map(|(room, is_full)| {
-            (snapshots.disk_room_bytes, snapshots.is_disk_full) = (room << 20, is_full);
+            snapshots.disk_room_bytes = room << 20;
+            snapshots.is_disk_full = is_full;
             snapshots.max_unarchived_count(Index(49 * 64))
         });
         assert_eq!(kept, [300, 30, 4, 4]);

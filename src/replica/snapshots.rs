@@ -114,9 +114,11 @@ impl Replica {
         if is_uncertain || !self.apply_control.has_no_retry() || self.quarantine().is_some() {
             return None;
         }
+
         let log_bytes = self.apply_queue.log_bytes();
         let due = self.snapshots.due(position.index, log_bytes, &self.settings.base)?;
         self.snapshots.begin(position.index, log_bytes);
+
         let configuration = self.raft.configuration_at(position.index);
         let meta = SnapshotMeta { position, time_ms, configuration };
         Some(match due {

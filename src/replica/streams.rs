@@ -254,6 +254,7 @@ impl SessionStreams {
         let StreamState::Resuming(resuming) = state else { return None };
         let Resuming { identity, session, secret, epoch } = &**resuming;
         let session = *session;
+
         let Some(open) = self.open.get_mut(&session) else {
             self.end(stream, SessionEnd::Expired);
             return None;
@@ -270,6 +271,7 @@ impl SessionStreams {
             self.refuse(stream, RequestError::Superseded);
             return None;
         }
+
         open.epoch = epoch.unwrap_or(open.epoch);
         let before = open.stream;
         if let Some(before) = before {
@@ -337,8 +339,10 @@ impl SessionStreams {
     pub(super) fn restored(&mut self, sessions: impl IntoIterator<Item = (SessionId, SessionTerms)>, now_ms: u64) {
         let before = std::mem::take(&mut self.open);
         for (session, terms) in sessions {
-            let (is_expiring, stream, epoch) =
-                before.get(&session).map_or((false, None, 0), |open| (open.is_expiring, open.stream, open.epoch));
+            let known = before.get(&session);
+            let is_expiring = known.is_some_and(|open| open.is_expiring);
+            let stream = known.and_then(|open| open.stream);
+            let epoch = known.map_or(0, |open| open.epoch);
             self.open.insert(session, OpenSession { terms, heard_at_ms: now_ms, is_expiring, stream, epoch });
         }
         self.next_expiry_ms = 0;
@@ -352,10 +356,12 @@ impl SessionStreams {
             return false;
         }
         self.leads = leads;
+
         // Expiries that a previous leader has proposed are applied before this one serves any request.
         self.open.values_mut().for_each(|open| open.is_expiring = false);
         self.next_expiry_ms = 0;
         self.renew_all(now_ms);
+
         self.open.values_mut().for_each(|open| open.stream = None);
         let ended = std::mem::take(&mut self.streams).into_ids();
         let leader = raft.leader().and_then(|leader| raft.address(leader)).cloned();
@@ -375,7 +381,9 @@ impl SessionStreams {
         if self.leads.is_none() || now_ms <= self.next_expiry_ms {
             return Vec::new();
         }
-        let (mut expired, mut earliest_ms) = (Vec::new(), u64::MAX);
+
+        let mut expired = Vec::new();
+        let mut earliest_ms = u64::MAX;
         for (session, open) in self.open.iter_mut().filter(|(_, open)| !open.is_expiring) {
             if open.expires_at_ms() < now_ms {
                 // The stream's time is copied to the session only here, so that a request only has to update its own
@@ -390,6 +398,7 @@ impl SessionStreams {
                 earliest_ms = earliest_ms.min(open.expires_at_ms());
             }
         }
+
         self.next_expiry_ms = earliest_ms;
         expired
     }

@@ -57,6 +57,7 @@ impl Triggers {
         if let Some(reason) = self.recent.changed_since(&keys, since) {
             return Some(reason);
         }
+
         for key in &keys {
             if let Some(names) = self.by_key.get_mut(*key) {
                 names.insert(name);
@@ -273,6 +274,7 @@ mod tests {
             let key = if index % 3 == 0 { index % 7 } else { index * 7919 % 30_011 };
             recent.add(Index(index), KeyHash(key));
             changes.push((index, key));
+
             if index % 1_009 == 0 {
                 let lately = changes[changes.len().saturating_sub(4_000)].1;
                 for (back, key) in [(10, 3), (70, 3), (70, key), (5_000, index), (5_000, lately)] {
@@ -288,6 +290,7 @@ mod tests {
                 }
             }
         }
+
         assert!(recent.latest.len() <= RecentChanges::MAX_CHANGES);
     }
 

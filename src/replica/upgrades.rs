@@ -84,12 +84,15 @@ impl Replica {
         let is_needed = |component: &Digest| needed.iter().any(|(_, needed)| needed == component);
         self.upgrades.ready.retain(is_needed);
         self.upgrades.requested.take_if(|(requested, _)| !is_needed(requested));
+
         let given = self.apply_queue.position().0.index;
         let mut ahead = needed.iter().filter(|(index, _)| given < *index && *index <= limit);
         let Some((index, component)) = ahead.find(|(index, component)| self.is_missing(*index, component)) else {
             return limit;
         };
-        let (before, component) = (index.prev(), *component);
+
+        let before = index.prev();
+        let component = *component;
         if self.upgrades.requested.is_none_or(|(requested, _)| requested != component) {
             self.upgrades.requested = Some((component, true));
         }
@@ -125,6 +128,7 @@ impl Replica {
             }
             _ => return,
         };
+
         self.upgrades.latest = Some(UpgradeStatus { index, result });
     }
 }

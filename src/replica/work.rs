@@ -133,6 +133,7 @@ impl Query {
     /// [`RequestError::AccessDenied`], or [`RequestError::BackendFault`] if the query crashed the component.
     pub fn answer_from(&self, view: &MachineView) -> Result<ViewAnswer, RequestError> {
         self.check_access(&view.access().list)?;
+
         let of_host = |reply: Bytes| ViewAnswer { reply: Ok(reply), reads: ReadSet::default() };
         let answer = match &self.wanted {
             Wanted::Answer(request) => view.query(
@@ -151,6 +152,7 @@ impl Query {
                 timers.map(|timers| of_host(codec::encode(&timers).into()))
             }
         };
+
         answer.map_err(|fault| {
             let message = match fault {
                 Fault::Guest { kind, message } => BackendFault { kind, message }.to_string(),

@@ -99,6 +99,7 @@ impl Writes {
         if !raft.configuration().voters.contains_key(&raft.id()) {
             return;
         }
+
         let new = std::mem::take(&mut self.new);
         self.new_bytes = 0;
         match raft.propose(new.iter().map(|write| write.data.clone()).collect(), wall_ms) {

@@ -47,11 +47,14 @@ fn losing_read_access_ends_a_stream_and_its_triggers() {
     }
     harness.run_jobs();
     assert!([1, 2, 3].iter().all(|stream| matches!(harness.events_on(*stream)[..], [SessionEvent::Answered { .. }])));
+
     harness.set_access(list(Some(Access::Read), &[("bob", Access::Write)]));
     assert_eq!([1, 2, 3].map(|stream| harness.events_on(stream)), [vec![], vec![], vec![]], "all may still read");
+
     harness.set_access(list(None, &[("bob", Access::Write)]));
     let end = SessionEvent::Detached(RequestError::AccessDenied(denied("alice", Access::Read)));
     assert_eq!([1, 2, 3].map(|stream| harness.events_on(stream)), [vec![end], vec![], vec![]]);
+
     harness.write(7, "key");
     harness.settle();
     harness.run_jobs();

@@ -16,7 +16,9 @@ fn verdict(on: u64, ruling: &Ruling) -> Payload {
 }
 
 fn directive(apply_limit: u64, verdict: u64, retry: Option<u64>) -> Option<Piggyback> {
-    let (apply_limit, verdict, retry) = (Index(apply_limit), Index(verdict), retry.map(Index));
+    let apply_limit = Index(apply_limit);
+    let verdict = Index(verdict);
+    let retry = retry.map(Index);
     Some(Piggyback::Directive(Directive { apply_limit, verdict, retry, diverged: None }))
 }
 
@@ -259,7 +261,9 @@ fn the_result_of_a_retry_is_ignored_after_a_snapshot() {
     assert_eq!(harness.runs(), [(vec![3], Budget::Relaxed, vec![])]);
     harness.receive(TWO, 2, Message::Snapshot { meta: meta(2, 9) });
     let position = LogPosition::new(Term(2), Index(3));
-    let (outcome, changed, chain) = (Outcome::Nothing, vec![], HashChain(u128::MAX));
+    let outcome = Outcome::Nothing;
+    let changed = vec![];
+    let chain = HashChain(u128::MAX);
     harness.replica.applied(vec![Applied { position, outcome, changed, chain }]);
     assert_eq!(harness.replica.machine(), (Index(2), chain_at(Index(2))), "not reported");
     harness.replica.restored(&meta(2, 9), 0, chain_at(Index(9)), vec![], AccessControl::default(), FeatureLevel::FIRST);

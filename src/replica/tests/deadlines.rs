@@ -102,12 +102,14 @@ fn a_cluster_sleeps_until_its_deadline_is_near() {
     harness.tick_until(RoleName::Leader);
     harness.run_jobs();
     raise_level(&mut harness);
+
     let deadline_ms = harness.now_ms + 10_000;
     harness.replica.deadline_changed(Some(deadline_ms));
     harness.advance_ms(200);
     assert!(harness.replica.is_quiescent());
     let wakes_at_ms = harness.replica.wakes_at_ms().unwrap();
     assert!((deadline_ms - 500..deadline_ms).contains(&wakes_at_ms), "{wakes_at_ms} for {deadline_ms}");
+
     let asleep_ms = wakes_at_ms - harness.now_ms;
     harness.sleep_ms(asleep_ms);
     harness.replica.wake();

@@ -99,7 +99,8 @@ fn an_upgrade_needs_the_feature_level() {
     let now = harness.now();
     harness.replica.upgrade(Ticket(1), upgrade, NO_DEADLINE_MS, now);
     harness.settle();
-    let (needs, has) = (FeatureLevel::UPGRADES, FeatureLevel::FIRST);
+    let needs = FeatureLevel::UPGRADES;
+    let has = FeatureLevel::FIRST;
     let by = [TWO, THREE].map(|other| harness.replica.raft().address(other).unwrap().clone()).into();
     let refused = RequestError::NotUpgraded(UpgradeRefusal::NotYet { needs, has, by });
     assert_eq!(harness.answer(1), Some(&Err(refused)));

@@ -171,6 +171,7 @@ impl Harness {
             if effects == Effects::default() && !self.replica.has_effects() {
                 return;
             }
+
             if let Some(write) = effects.write {
                 self.disk.write(&write).unwrap();
                 self.replica.persisted(write.token);
@@ -178,6 +179,7 @@ impl Harness {
             for read in effects.log_reads {
                 self.replica.log_read(read, self.disk.read(&read));
             }
+
             assert_eq!(effects.stop, None);
             self.messages.extend(effects.messages.into_iter().map(|message| message.envelope));
             self.jobs.extend(effects.jobs);
@@ -229,7 +231,8 @@ impl Harness {
     }
 
     fn receive_with(&mut self, from: Incarnation, term: u64, message: Message, piggyback: Option<Piggyback>) {
-        let (now, envelope) = (self.now(), Envelope { from, to: ME, term: Term(term), message });
+        let now = self.now();
+        let envelope = Envelope { from, to: ME, term: Term(term), message };
         self.replica.step(PeerMessage { envelope, piggyback }, now);
     }
 

@@ -123,13 +123,16 @@ fn a_replica_that_agrees_after_its_difference_no_longer_differs() {
     let at = harness.last();
     harness.receive_report(TWO, report(at.0, chain_at(at), None));
     harness.receive_report(THREE, report(at.0, wrong(), None));
+
     for count in 0..200 {
         harness.write(count, "a");
         harness.settle();
         harness.replicate();
         harness.run_jobs();
     }
-    let [mark, forgotten] = [Index(64), Index(70)];
+
+    let mark = Index(64);
+    let forgotten = Index(70);
     assert!(mark > at);
     let report_at_mark = Report {
         applied: Some((forgotten, chain_at(forgotten))),
@@ -248,7 +251,9 @@ fn a_diverged_replica_neither_applies_nor_answers_before_it_has_a_snapshot() {
     let mut harness = Harness::follower();
     let entries = (2..=5).map(|index| entry(2, index, Payload::Data(data("a")))).collect();
     let directive = |diverged| {
-        let (apply_limit, verdict, retry) = (Index(5), Index::ZERO, None);
+        let apply_limit = Index(5);
+        let verdict = Index::ZERO;
+        let retry = None;
         Some(Piggyback::Directive(Directive { apply_limit, verdict, retry, diverged }))
     };
     let append = Message::Append { prev: LogPosition::new(Term(1), Index(1)), entries, commit: Index(5) };

@@ -81,7 +81,8 @@ fn the_early_reads_of_a_deposed_leader_run_again_on_the_state_of_the_new_one() {
     // The second query is still running when the leader is deposed.
     harness.query(2);
     harness.settle();
-    let (last, term) = (harness.last().0, harness.term());
+    let last = harness.last().0;
+    let term = harness.term();
     harness.receive(TWO, term + 1, Message::Heartbeat { commit: Index(last), round: 1 });
     harness.run_jobs();
     for id in read_requests_to(&harness, TWO) {
@@ -171,7 +172,8 @@ fn a_read_runs_after_the_entries_that_it_needs() {
 #[test]
 fn a_read_does_not_wait_for_an_entry_that_crashed_the_component() {
     let mut harness = Harness::settled_leader();
-    let (applied, fatal) = (harness.last(), harness.last().next());
+    let applied = harness.last();
+    let fatal = harness.last().next();
     harness.write(1, "a");
     harness.settle();
     harness.replicate();
@@ -205,21 +207,26 @@ fn with_quorum_first_replication_an_unread_follower_applies_at_ticks() {
         harness.clear_effects();
         last
     };
+
     harness.receive_entries(TWO, 2, (1, 1), vec![entry(2, 2, Payload::Noop)], 2);
     harness.tick();
     assert_eq!(applied(&mut harness), Some(2));
+
     harness.tick();
     harness.receive_entries(TWO, 2, (2, 2), vec![entry(2, 3, Payload::Noop)], 3);
     harness.receive_entries(TWO, 2, (2, 3), vec![entry(2, 4, Payload::Noop)], 4);
     assert_eq!(applied(&mut harness), Some(3), "the first entry after a tick is applied at once");
     harness.tick();
     assert_eq!(applied(&mut harness), Some(4));
+
     harness.receive_entries(TWO, 2, (2, 4), vec![entry(2, 5, Payload::Noop)], 5);
     harness.receive_entries(TWO, 2, (2, 5), vec![entry(2, 6, Payload::Noop)], 6);
     assert_eq!(applied(&mut harness), None);
+
     let large = Payload::Data(vec![0; 256 << 10].into());
     harness.receive_entries(TWO, 2, (2, 6), vec![entry(2, 7, large)], 7);
     assert_eq!(applied(&mut harness), Some(7));
+
     harness.query(1);
     harness.settle();
     harness.receive_entries(TWO, 2, (2, 7), vec![entry(2, 8, Payload::Noop)], 8);

@@ -275,7 +275,8 @@ fn a_ping_is_not_answered_while_the_expiry_of_its_session_is_in_the_log() {
 #[test]
 fn every_request_keeps_a_session_alive() {
     let keys = vec![data("a")];
-    let (id, since) = (TriggerId(1), Index(1));
+    let id = TriggerId(1);
+    let since = Index(1);
     let requests = [
         command(1, "a"),
         SessionRequest::Query { id, request: data("a"), watch: false },
@@ -283,17 +284,20 @@ fn every_request_keeps_a_session_alive() {
         SessionRequest::Disarm { id },
         ping(1),
     ];
+
     let (mut harness, session) = Harness::with_session(TIMEOUT_MS);
     for request in requests {
         harness.advance_ms(TIMEOUT_MS - TICK_MS);
         harness.ask(1, request);
         harness.run_jobs();
     }
+
     harness.advance_ms(TIMEOUT_MS);
     harness.replica.detach(SessionStreamId(1));
     harness.resume(2, session);
     harness.advance_ms(TIMEOUT_MS);
     assert_eq!(harness.replica.session_count(), 1);
+
     harness.advance_ms(2 * TICK_MS);
     harness.run_jobs();
     assert_eq!(harness.events_on(2), [SessionEvent::Ended(SessionEnd::Expired)]);
@@ -348,20 +352,25 @@ fn an_expiry_lost_with_an_earlier_term_does_not_hide_the_new_one() {
     let (mut harness, session) = leader_with_session(TIMEOUT_MS);
     harness.advance_as_leader(2 * TIMEOUT_MS);
     assert_eq!(expiries_sent(&harness), [session]);
+
     // Another leader's entry replaces the expiry, and is not applied yet when this replica leads again.
-    let (term, before) = (harness.term(), session.0);
+    let term = harness.term();
+    let before = session.0;
     let noop = entry(term + 1, before + 1, Payload::Noop);
     harness.receive_entries(TWO, term + 1, (term, before), vec![noop], before);
     harness.win_election();
     harness.replicate();
+
     let jobs = std::mem::take(&mut harness.jobs);
     harness.advance_as_leader(TIMEOUT_MS + 2 * TICK_MS);
     assert_eq!(expiries_sent(&harness), [session], "anew");
+
     harness.attach(2, resume(session));
     harness.confirm();
     harness.jobs = jobs;
     harness.run_jobs();
     assert_eq!(harness.events_on(2), [], "the session is about to end");
+
     harness.replicate();
     harness.run_jobs();
     assert_eq!(harness.events_on(2), [SessionEvent::Ended(SessionEnd::Expired)]);
@@ -378,6 +387,7 @@ fn a_session_whose_expiry_found_no_room_can_be_resumed() {
     harness.replicate();
     harness.run_jobs();
     let [SessionEvent::Attached { session }] = harness.events_on(1)[..] else { panic!("attached") };
+
     // The uncommitted write leaves no room for the expiry.
     harness.write(1, &"large".repeat(70));
     harness.settle();
@@ -387,6 +397,7 @@ fn a_session_whose_expiry_found_no_room_can_be_resumed() {
     harness.replica.tick(now);
     harness.ask(1, ping(1));
     assert_eq!(harness.events_on(1), [SessionEvent::Detached(RequestError::Overloaded)]);
+
     harness.attach(2, resume(session));
     harness.replicate();
     harness.run_jobs();
@@ -435,19 +446,23 @@ fn too_many_requests_end_the_stream_and_not_the_session() {
     let settings = Settings { max_unacknowledged: 2, ..settings() };
     let mut harness = Harness::alone(settings);
     let session = harness.open(1, TIMEOUT_MS);
+
     (1..=2).for_each(|seq| harness.ask_unsettled(1, command(seq, "a")));
     harness.settle();
     harness.run_jobs();
     assert_eq!(harness.events_on(1).len(), 2);
+
     (3..=5).for_each(|seq| harness.ask_unsettled(1, command(seq, "a")));
     harness.settle();
     harness.run_jobs();
     assert_eq!(harness.events_on(1), too_much());
+
     harness.resume(2, session);
     let query = |id| SessionRequest::Query { id: TriggerId(id), request: data("a"), watch: false };
     (0..=MAX_TRIGGERS as u64).for_each(|id| harness.ask_unsettled(2, query(id)));
     harness.settle();
     assert_eq!(harness.events_on(2), too_much());
+
     harness.run_jobs();
     harness.resume(3, session);
     assert_eq!(harness.events, []);
@@ -470,7 +485,8 @@ fn the_unanswered_pings_of_a_stream_are_bounded() {
 fn restore(harness: &mut Harness, index: u64, session: SessionId) {
     let terms = SessionTerms { identity: "me".to_owned(), secret: SECRET.digest(), timeout_ms: TIMEOUT_MS };
     let at = meta(harness.term(), index);
-    let (chain, access) = (chain_at(at.position.index), AccessControl::default());
+    let chain = chain_at(at.position.index);
+    let access = AccessControl::default();
     harness.replica.restored(&at, 0, chain, vec![(session, terms)], access, FeatureLevel::FIRST);
 }
 

@@ -294,9 +294,11 @@ fn the_next_snapshot_depends_on_the_size_of_the_restored_one() {
     harness.receive_entries(TWO, 2, (1, 1), noops(2, 5), 5);
     harness.receive_unsettled(TWO, 2, Message::Snapshot { meta: meta(2, 20) });
     let size_bytes = 7 * Entry::OVERHEAD_BYTES as u64;
+
     // No snapshot is due before the size of the restored one is known.
     harness.receive_entries(TWO, 2, (2, 20), noops(21, 25), 25);
     assert_eq!(snapshots(&harness), [meta(2, 5)]);
+
     harness.jobs.clear();
     harness.replica.restored(
         &meta(2, 20),
@@ -308,6 +310,7 @@ fn the_next_snapshot_depends_on_the_size_of_the_restored_one() {
     );
     harness.replica.snapshot_taken(meta(2, 5), 0);
     harness.apply(&noops(21, 25));
+
     harness.receive_entries(TWO, 2, (2, 25), noops(26, 26), 26);
     assert_eq!(snapshots(&harness), []);
     harness.receive_entries(TWO, 2, (2, 26), noops(27, 27), 27);
@@ -328,11 +331,13 @@ fn unarchived_entries_are_kept_within_a_bound() {
         harness.settle();
         harness.disk.restored().base.index.0
     };
+
     assert_eq!(base_after_snapshot(&|_| {}), 0, "nothing is known to be archived");
     assert_eq!(base_after_snapshot(&|replica| replica.set_archived(Index(3))), 2);
     assert_eq!(base_after_snapshot(&|replica| replica.disk_full_changed(true)), 2, "these few fit on a full disk");
     assert_eq!(base_after_snapshot(&|replica| replica.set_archived(Index(1))), 4 * EVERY, "a gap is certain");
     assert_eq!(base_after_snapshot(&Replica::archive_resumes), 4 * EVERY, "the entries after the gap are needed");
+
     harness.replica.set_archived(Index(4 * EVERY + 3));
     harness.settle();
     assert_eq!(harness.disk.restored().base.index.0, 4 * EVERY + 2, "that needs no further snapshot");

@@ -116,7 +116,8 @@ fn a_query_that_failed_arms_nothing() {
     let (mut harness, _) = Harness::with_session(TIMEOUT_MS);
     harness.ask(1, query(1, "a", true));
     let Some(Job::Query(_, queries)) = harness.jobs.pop() else { panic!("{:?}", harness.jobs) };
-    let (requester, index) = (queries[0].requester, harness.last());
+    let requester = queries[0].requester;
+    let index = harness.last();
     let fault = RequestError::BackendFault { message: "died".to_owned() };
     harness.replica.answered(vec![QueryAnswer { requester, index, result: Err(fault.clone()) }]);
     harness.change("a");
@@ -146,6 +147,7 @@ fn a_rearmed_trigger_fires_for_missed_and_for_unknown_changes() {
     harness.ask(1, rearm(2, "b", early));
     harness.ask(1, rearm(3, "b", late));
     assert_eq!(harness.events_on(1), [fired(2)]);
+
     // A new stream has no triggers until the client arms them again.
     harness.attach(2, resume(session));
     harness.events.clear();
@@ -153,6 +155,7 @@ fn a_rearmed_trigger_fires_for_missed_and_for_unknown_changes() {
     harness.change("a");
     harness.change("b");
     assert_eq!(harness.events_on(2), [fired(1)]);
+
     let at = meta(harness.term(), harness.last().0);
     let terms = SessionTerms { identity: "me".to_owned(), secret: SECRET.digest(), timeout_ms: TIMEOUT_MS };
     harness.replica.restored(
@@ -198,6 +201,7 @@ fn the_triggers_of_a_stream_are_bounded() {
     let too_much = [SessionEvent::Detached(RequestError::TooMuch)];
     let (mut harness, session) = Harness::with_session(TIMEOUT_MS);
     let last = harness.last();
+
     // A trigger that is armed again replaces itself, and one that has fired makes room.
     (0..MAX_TRIGGERS as u64).for_each(|id| harness.ask_unsettled(1, rearm(id, "a", last)));
     harness.ask(1, rearm(0, "b", last));
@@ -206,6 +210,7 @@ fn the_triggers_of_a_stream_are_bounded() {
     assert_eq!(harness.events_on(1), [fired(0)]);
     harness.ask(1, rearm(5001, "a", last));
     assert_eq!(harness.events_on(1), too_much);
+
     harness.resume(2, session);
     let large = "k".repeat(MAX_WATCHED_BYTES / 2);
     harness.ask(2, rearm(1, &large, last));
@@ -213,6 +218,7 @@ fn the_triggers_of_a_stream_are_bounded() {
     harness.ask(2, SessionRequest::Disarm { id: TriggerId(2) });
     harness.ask(2, rearm(3, &large, last));
     assert_eq!(harness.events_on(2), []);
+
     // A query that would watch too much fails and arms no trigger. Its stream continues.
     harness.ask(2, query(4, "k", true));
     harness.run_jobs();
@@ -260,7 +266,8 @@ fn each_answer_releases_the_events_up_to_its_state() {
     let (mut harness, _) = Harness::with_session(TIMEOUT_MS);
     let before = harness.last();
     harness.ask_and_run(rearm(9, "b", before));
-    let (first, second) = (harness.long_query(query(1, "x", false)), harness.long_query(query(2, "x", false)));
+    let first = harness.long_query(query(1, "x", false));
+    let second = harness.long_query(query(2, "x", false));
     harness.ask_and_run(command(1, "a"));
     harness.ask_and_run(command(2, "b"));
     harness.ask_and_run(ping(1));

@@ -123,6 +123,7 @@ fn an_upgrade_fires_all_older_triggers() {
     let behind = Index(since.0 + 100);
     harness.ask(1, SessionRequest::Rearm { id: TriggerId(2), keys: vec![data("a")], since: behind });
     harness.events_on(1);
+
     harness.upgrade(1);
     harness.settle();
     harness.replica.component_ready(component("new"));
@@ -132,6 +133,7 @@ fn an_upgrade_fires_all_older_triggers() {
     harness.notify(on, upgraded());
     let in_doubt = |id| SessionEvent::Fired { id: TriggerId(id), reason: TriggerReason::LeaderChanged };
     assert_eq!(harness.events_on(1), [in_doubt(1)]);
+
     // A trigger that is armed again with an earlier index fires too.
     harness.ask(1, SessionRequest::Rearm { id: TriggerId(3), keys: vec![data("b")], since });
     assert_eq!(harness.events_on(1), [in_doubt(3)]);
@@ -168,6 +170,7 @@ fn a_change_that_leaves_only_replicas_before_the_upgrade_is_refused() {
     harness.settle();
     let on = harness.replica.raft().upgrades()[0].0;
     harness.notify(on, upgraded());
+
     let has_applied = |index| {
         Piggyback::Report(Report {
             applied: Some((index, chain_at(index))),
@@ -177,10 +180,12 @@ fn a_change_that_leaves_only_replicas_before_the_upgrade_is_refused() {
             level: FeatureLevel::UPGRADES,
         })
     };
+
     let voters = BTreeMap::from([(TWO, address(TWO).expect("a peer"))]);
     harness.receive_with(TWO, harness.term(), Message::HeartbeatReply { round: 0 }, Some(has_applied(on.prev())));
     let now = harness.now();
     assert_eq!(harness.replica.change_members(voters.clone(), now), Err(MembershipError::Diverged));
+
     harness.receive_with(TWO, harness.term(), Message::HeartbeatReply { round: 0 }, Some(has_applied(on)));
     assert!(harness.replica.change_members(voters, now).is_ok());
 }
