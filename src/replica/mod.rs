@@ -5,6 +5,8 @@
 //! the replica returns [`Job`]s for it, which must run in the given order, and the driver reports their results. That
 //! order places reads and snapshots between the right entries.
 //!
+//! - `effects`: the order in which the outputs are collected.
+//! - `machine_reports`: what follows once the machine has applied entries, or was restored.
 //! - `clients`: requests without a session, and their answers.
 //! - `writes`: all writes since the last `effects` are proposed as one append.
 //! - `reads`: reads are linearizable (ReadIndex, thesis section 6.4). All reads since the last `effects` share one
@@ -36,9 +38,11 @@ mod clients;
 mod deadlines;
 mod divergence;
 mod early_reads;
+mod effects;
 mod event_order;
 mod feature_levels;
 mod idle;
+mod machine_reports;
 mod piggyback;
 mod present;
 mod quarantine;
@@ -59,14 +63,9 @@ mod writes;
 use std::collections::BTreeMap;
 
 use crate::access::{Access, AccessControl, AccessDenied};
-use crate::feature_level::FeatureLevel;
-use crate::machine::{Applied, Outcome, SessionTerms};
-use crate::raft::{
-    self, Entry, Envelope, LogRead, MembershipError, Message, PersistentState, Raft, ReadId, SnapshotMeta,
-    TransferError, WriteToken,
-};
+use crate::raft::{self, Entry, LogRead, MembershipError, PersistentState, Raft, TransferError, WriteToken};
 use crate::settings::{ClusterSettings, Settings};
-use crate::types::{HashChain, Incarnation, Index, LogPosition, PeerId, SessionId};
+use crate::types::{HashChain, Incarnation, Index, LogPosition, PeerId};
 
 pub use archive::SettledLog;
 pub use piggyback::{Directive, PeerMessage, Piggyback, Report};
@@ -239,101 +238,6 @@ impl Replica {
         self.raft.log_read(read, entries);
     }
 
-    /// Reports that the machine has applied these entries.
-    pub fn applied(&mut self, applied: Vec<Applied>) {
-        let reportable = self.hold_passed_retry(applied);
-        if !self.divergence.is_suspect() {
-            self.notify(reportable);
-        }
-    }
-
-    /// Reports the outcomes of entries to all clients that wait for them.
-    fn notify(&mut self, applied: Vec<Applied>) {
-        let Some((last, chain)) = applied.last().map(|last| (last.position.index, last.chain)) else { return };
-
-        let mut settled = Vec::new();
-        for Applied { position, outcome, changed, chain } in applied {
-            self.divergence.applied(position.index, chain);
-            self.streams.events.advance_to(position.index);
-            self.upgrade_outcome(position.index, &outcome);
-            // Triggers fire first, so that a client that learns of an entry already knows of its changes.
-            self.fire(position.index, &changed);
-            self.session_outcome(position.index, &outcome);
-
-            if let Outcome::AccessSet(access) = &outcome {
-                self.set_access(access.clone());
-            }
-            if let Outcome::Level(level) = &outcome {
-                self.levels.cluster = *level;
-            }
-            if let Outcome::SettingsChanged(changes) = &outcome {
-                let target = self.settings.extended.archive_target;
-                changes.iter().for_each(|setting| self.settings.set(*setting));
-                if self.settings.extended.archive_target != target {
-                    self.archived = Index::ZERO;
-                }
-            }
-
-            self.writes.applied(position, outcome, &mut settled);
-            self.settle(settled.drain(..));
-        }
-
-        self.chain = chain;
-        self.applied = last;
-        self.apply_queue.applied(last);
-        self.present.applied(self.clock.now_ms);
-        self.raft.applied(last);
-        self.serve_checks();
-    }
-
-    /// Reports that the machine was restored from this snapshot, either for a job or when the peer started. The
-    /// snapshot takes `size_bytes`, and has these open sessions, this access list and this feature level.
-    pub fn restored(
-        &mut self,
-        meta: &SnapshotMeta,
-        size_bytes: u64,
-        chain: HashChain,
-        sessions: Vec<(SessionId, SessionTerms)>,
-        access: AccessControl,
-        level: FeatureLevel,
-    ) {
-        self.access = access;
-        self.levels.cluster = level;
-        self.chain = chain;
-        self.applied = meta.position.index;
-
-        self.snapshots.restored(size_bytes);
-        self.upgrades.restored();
-        self.divergence.restored(self.applied, chain);
-        self.apply_control.restored();
-
-        self.raft.applied(self.applied);
-        self.raft.machine_started();
-
-        self.streams.restored(sessions, self.clock.now_ms);
-        self.streams.events.advance_to(self.applied);
-        self.triggers.skip_to(self.applied);
-    }
-
-    /// Reports the settings in the snapshot from which the machine was [restored](Self::restored).
-    pub fn settings_restored(&mut self, settings: ClusterSettings) {
-        self.settings = settings;
-    }
-
-    /// Whether the machine has reached this entry and will never again be restored from a snapshot before it. While the
-    /// machine is about to be replaced, it can still crash on an earlier job and be restored to its old state.
-    #[must_use]
-    pub fn is_past(&self, snapshot: Index) -> bool {
-        self.applied >= snapshot && !self.divergence.is_replacing()
-    }
-
-    /// Reports that the machine runs a service. A service's snapshots are database commits, whose cost is proportional
-    /// to the changes, and its queries do not delay the other events of their sessions.
-    pub fn runs_service(&mut self) {
-        self.snapshots.set_incremental();
-        self.streams.events.allow_late_answers();
-    }
-
     /// Reports that a snapshot has reached its receiver, or could not be sent.
     pub fn snapshot_sent(&mut self, to: Incarnation, ok: bool) {
         self.diverged_snapshot_sent(to, ok);
@@ -428,125 +332,6 @@ impl Replica {
         }
 
         self.raft.propose_membership(voters, now.wall_ms)
-    }
-
-    /// Whether [`Replica::effects`] would return anything.
-    #[must_use]
-    pub fn has_effects(&self) -> bool {
-        !self.answers.is_empty()
-            || self.streams.events.has_events()
-            || self.raft.has_ready()
-            || self.reads.has_newly_outdated()
-    }
-
-    /// Returns the answers if there are no other effects, which is common after [`Replica::applied`]. The driver then
-    /// need not call [`Replica::effects`], which costs much more, before the next tick.
-    pub fn only_answers(&mut self) -> Option<Vec<Answer>> {
-        let has_more =
-            self.streams.events.has_events() || self.raft.has_ready() || self.apply_control.awaits_machine(&self.raft);
-        // A service gets its next batch only after finishing the last one, and another deadline might be due.
-        let is_due = self.deadlines.is_due(self.apply_queue.reported_time_ms()) || self.awaits_present_time();
-        let has_more = has_more || is_due || self.snapshots.is_service() && self.apply_queue.first().is_some();
-        (!has_more).then(|| std::mem::take(&mut self.answers))
-    }
-
-    /// Returns all effects. The driver calls it again while [`Replica::has_effects`].
-    pub fn effects(&mut self, now: Now) -> Effects {
-        self.clock.now_ms = now.monotonic_ms;
-        let mut settled = Vec::new();
-
-        // Hand the new requests to Raft first, so that this `Ready` has their writes and messages.
-        if !self.awaits_seed() {
-            self.writes.propose(&mut self.raft, now.wall_ms, &mut settled);
-        }
-        self.serve_present_time(now);
-        self.advance_time_if_due(now);
-        let read_request = self.reads.ask(&mut self.raft);
-        if let Some(request) = read_request {
-            self.note_read_request(request);
-        }
-        self.streams.ask(&mut self.raft);
-
-        let ready = self.raft.ready();
-        let mut jobs = Vec::new();
-        if let Some(meta) = ready.install {
-            self.writes.skipped(meta.position.index, &mut settled);
-            self.apply_queue.install(&meta);
-            self.apply_control.install(meta.position.index);
-            self.leave_quarantine();
-            self.snapshots.install(&meta);
-            jobs.push(Job::Restore(*meta));
-        }
-
-        self.apply_queue.push(ready.apply);
-        self.schedule_jobs(now.wall_ms, &mut jobs);
-        jobs.extend(self.snapshot_due());
-
-        // Queries are scheduled last, so that they see the entries of the jobs above.
-        self.reads.lost(&ready.reads_lost);
-        let visible_index = self.visible_index();
-        let early_answers = self.reads.confirmed(&ready.reads, visible_index);
-        self.answer_early_reads(early_answers);
-        self.streams.lost(&ready.reads_lost);
-        self.streams.confirmed(&ready.reads);
-        self.serve_checks();
-        self.schedule_queries(read_request, now, &mut jobs);
-
-        if !self.raft.is_leader() && self.writes.has_new() {
-            self.writes.refuse_new(self.leader().as_ref(), &mut settled);
-        }
-        self.settle(settled);
-        self.update_session_leadership();
-
-        let mut snapshots = ready.snapshots;
-        self.send_snapshots_to_diverged(&mut snapshots);
-        let with_piggyback = |mut envelope: Envelope| {
-            // A follower's reads need to see no more than the leader's own: see `reads`.
-            if let Message::ReadIndexReply { index, .. } = &mut envelope.message
-                && let Some(visible_index) = visible_index
-            {
-                *index = visible_index.min(*index);
-            }
-            let piggyback = self.present.piggyback(&envelope.message).or_else(|| self.piggyback(envelope.to));
-            PeerMessage { piggyback, envelope }
-        };
-        let messages = ready.messages.into_iter().map(with_piggyback).collect();
-
-        Effects {
-            write: ready.write,
-            messages,
-            log_reads: ready.log_reads,
-            snapshots,
-            jobs,
-            component: self.upgrades.take_wanted(),
-            answers: std::mem::take(&mut self.answers),
-            events: self.streams.events.take(),
-            status: ready.status,
-            stop: self.apply_control.take_stop(),
-        }
-    }
-
-    /// Adds jobs for the reads that can run now. `request` is the ReadIndex request just issued for the newest reads.
-    fn schedule_queries(&mut self, request: Option<ReadId>, now: Now, jobs: &mut Vec<Job>) {
-        let may_answer = self.apply_control.has_no_retry() && self.quarantine().is_none();
-        // Jobs run in order, so a query sees all entries of earlier jobs. A service's batch can end early, however.
-        let is_service = self.snapshots.is_service();
-        let position = if is_service { self.apply_queue.reported() } else { self.apply_queue.position().0 }.index;
-        let (mut at, mut queries) = if may_answer { self.reads.servable(position) } else { (position, Vec::new()) };
-        if may_answer
-            && let Some(request) = request
-            && let Some(visible_index) = self.visible_index()
-        {
-            queries.extend(self.reads.early(request));
-            at = at.max(visible_index);
-        }
-
-        self.check_time_of(&mut queries, now);
-        self.hold_events_for(&queries);
-        let mut queries = queries.into_iter();
-        while queries.len() > 0 {
-            jobs.push(Job::Query(at, queries.by_ref().take(Self::MAX_QUERIES_PER_JOB).collect()));
-        }
     }
 
     /// Returns the last entry that any client can have observed, if this replica leads and has applied an entry of its

@@ -19,15 +19,15 @@ use bytes::Bytes;
 
 use super::*;
 use crate::feature_level::FeatureLevel;
-use crate::machine::{BackendAnswer, BackendReply, Command, Key, Outcome, Run};
+use crate::machine::{Applied, BackendAnswer, BackendReply, Command, Key, Outcome, Run, SessionTerms};
 use crate::protocol::{
     CommandError, RequestError, SessionEnd, SessionEvent, SessionRequest, SessionSecret, SessionStart, TriggerId,
 };
 use crate::raft::{
-    AppendReply, ConfigValues, Configuration, Envelope, HardState, MemStorage, Message, Payload, RoleName,
-    Write as DiskWrite,
+    AppendReply, ConfigValues, Configuration, Envelope, HardState, MemStorage, Message, Payload, ReadId, RoleName,
+    SnapshotMeta, Write as DiskWrite,
 };
-use crate::types::{Digest, HashChain, LogPosition, Term};
+use crate::types::{Digest, HashChain, LogPosition, SessionId, Term};
 
 const ME: Incarnation = Incarnation(1);
 const TWO: Incarnation = Incarnation(2);

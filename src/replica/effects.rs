@@ -1,0 +1,125 @@
+//! Collects a replica's outputs: those of its Raft peer, the jobs for its machine, and the answers for its clients.
+
+use crate::raft::{Envelope, Message, ReadId};
+use crate::replica::{Answer, Effects, Job, Now, PeerMessage, Replica};
+
+impl Replica {
+    /// Whether [`Replica::effects`] would return anything.
+    #[must_use]
+    pub fn has_effects(&self) -> bool {
+        !self.answers.is_empty()
+            || self.streams.events.has_events()
+            || self.raft.has_ready()
+            || self.reads.has_newly_outdated()
+    }
+
+    /// Returns the answers if there are no other effects, which is common after [`Replica::applied`]. The driver then
+    /// need not call [`Replica::effects`], which costs much more, before the next tick.
+    pub fn only_answers(&mut self) -> Option<Vec<Answer>> {
+        let has_more =
+            self.streams.events.has_events() || self.raft.has_ready() || self.apply_control.awaits_machine(&self.raft);
+        // A service gets its next batch only after finishing the last one, and another deadline might be due.
+        let is_due = self.deadlines.is_due(self.apply_queue.reported_time_ms()) || self.awaits_present_time();
+        let has_more = has_more || is_due || self.snapshots.is_service() && self.apply_queue.first().is_some();
+        (!has_more).then(|| std::mem::take(&mut self.answers))
+    }
+
+    /// Returns all effects. The driver calls it again while [`Replica::has_effects`].
+    pub fn effects(&mut self, now: Now) -> Effects {
+        self.clock.now_ms = now.monotonic_ms;
+        let mut settled = Vec::new();
+
+        // Hand the new requests to Raft first, so that this `Ready` has their writes and messages.
+        if !self.awaits_seed() {
+            self.writes.propose(&mut self.raft, now.wall_ms, &mut settled);
+        }
+        self.serve_present_time(now);
+        self.advance_time_if_due(now);
+        let read_request = self.reads.ask(&mut self.raft);
+        if let Some(request) = read_request {
+            self.note_read_request(request);
+        }
+        self.streams.ask(&mut self.raft);
+
+        let ready = self.raft.ready();
+        let mut jobs = Vec::new();
+        if let Some(meta) = ready.install {
+            self.writes.skipped(meta.position.index, &mut settled);
+            self.apply_queue.install(&meta);
+            self.apply_control.install(meta.position.index);
+            self.leave_quarantine();
+            self.snapshots.install(&meta);
+            jobs.push(Job::Restore(*meta));
+        }
+
+        self.apply_queue.push(ready.apply);
+        self.schedule_jobs(now.wall_ms, &mut jobs);
+        jobs.extend(self.snapshot_due());
+
+        // Queries are scheduled last, so that they see the entries of the jobs above.
+        self.reads.lost(&ready.reads_lost);
+        let visible_index = self.visible_index();
+        let early_answers = self.reads.confirmed(&ready.reads, visible_index);
+        self.answer_early_reads(early_answers);
+        self.streams.lost(&ready.reads_lost);
+        self.streams.confirmed(&ready.reads);
+        self.serve_checks();
+        self.schedule_queries(read_request, now, &mut jobs);
+
+        if !self.raft.is_leader() && self.writes.has_new() {
+            self.writes.refuse_new(self.leader().as_ref(), &mut settled);
+        }
+        self.settle(settled);
+        self.update_session_leadership();
+
+        let mut snapshots = ready.snapshots;
+        self.send_snapshots_to_diverged(&mut snapshots);
+        let with_piggyback = |mut envelope: Envelope| {
+            // A follower's reads need to see no more than the leader's own: see `reads`.
+            if let Message::ReadIndexReply { index, .. } = &mut envelope.message
+                && let Some(visible_index) = visible_index
+            {
+                *index = visible_index.min(*index);
+            }
+            let piggyback = self.present.piggyback(&envelope.message).or_else(|| self.piggyback(envelope.to));
+            PeerMessage { piggyback, envelope }
+        };
+        let messages = ready.messages.into_iter().map(with_piggyback).collect();
+
+        Effects {
+            write: ready.write,
+            messages,
+            log_reads: ready.log_reads,
+            snapshots,
+            jobs,
+            component: self.upgrades.take_wanted(),
+            answers: std::mem::take(&mut self.answers),
+            events: self.streams.events.take(),
+            status: ready.status,
+            stop: self.apply_control.take_stop(),
+        }
+    }
+
+    /// Adds jobs for the reads that can run now. `request` is the ReadIndex request just issued for the newest reads.
+    fn schedule_queries(&mut self, request: Option<ReadId>, now: Now, jobs: &mut Vec<Job>) {
+        let may_answer = self.apply_control.has_no_retry() && self.quarantine().is_none();
+        // Jobs run in order, so a query sees all entries of earlier jobs. A service's batch can end early, however.
+        let is_service = self.snapshots.is_service();
+        let position = if is_service { self.apply_queue.reported() } else { self.apply_queue.position().0 }.index;
+        let (mut at, mut queries) = if may_answer { self.reads.servable(position) } else { (position, Vec::new()) };
+        if may_answer
+            && let Some(request) = request
+            && let Some(visible_index) = self.visible_index()
+        {
+            queries.extend(self.reads.early(request));
+            at = at.max(visible_index);
+        }
+
+        self.check_time_of(&mut queries, now);
+        self.hold_events_for(&queries);
+        let mut queries = queries.into_iter();
+        while queries.len() > 0 {
+            jobs.push(Job::Query(at, queries.by_ref().take(Self::MAX_QUERIES_PER_JOB).collect()));
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! What a replica does when its machine has applied entries, or was restored from a snapshot.
+
+use crate::access::AccessControl;
+use crate::feature_level::FeatureLevel;
+use crate::machine::{Applied, Outcome, SessionTerms};
+use crate::raft::SnapshotMeta;
+use crate::replica::Replica;
+use crate::settings::ClusterSettings;
+use crate::types::{HashChain, Index, SessionId};
+
+impl Replica {
+    /// Reports that the machine has applied these entries.
+    pub fn applied(&mut self, applied: Vec<Applied>) {
+        let reportable = self.hold_passed_retry(applied);
+        if !self.divergence.is_suspect() {
+            self.notify(reportable);
+        }
+    }
+
+    /// Reports the outcomes of entries to all clients that wait for them.
+    pub(super) fn notify(&mut self, applied: Vec<Applied>) {
+        let Some((last, chain)) = applied.last().map(|last| (last.position.index, last.chain)) else { return };
+
+        let mut settled = Vec::new();
+        for Applied { position, outcome, changed, chain } in applied {
+            self.divergence.applied(position.index, chain);
+            self.streams.events.advance_to(position.index);
+            self.upgrade_outcome(position.index, &outcome);
+            // Triggers fire first, so that a client that learns of an entry already knows of its changes.
+            self.fire(position.index, &changed);
+            self.session_outcome(position.index, &outcome);
+
+            if let Outcome::AccessSet(access) = &outcome {
+                self.set_access(access.clone());
+            }
+            if let Outcome::Level(level) = &outcome {
+                self.levels.cluster = *level;
+            }
+            if let Outcome::SettingsChanged(changes) = &outcome {
+                let target = self.settings.extended.archive_target;
+                changes.iter().for_each(|setting| self.settings.set(*setting));
+                if self.settings.extended.archive_target != target {
+                    self.archived = Index::ZERO;
+                }
+            }
+
+            self.writes.applied(position, outcome, &mut settled);
+            self.settle(settled.drain(..));
+        }
+
+        self.chain = chain;
+        self.applied = last;
+        self.apply_queue.applied(last);
+        self.present.applied(self.clock.now_ms);
+        self.raft.applied(last);
+        self.serve_checks();
+    }
+
+    /// Reports that the machine was restored from this snapshot, either for a job or when the peer started. The
+    /// snapshot takes `size_bytes`, and has these open sessions, this access list and this feature level.
+    pub fn restored(
+        &mut self,
+        meta: &SnapshotMeta,
+        size_bytes: u64,
+        chain: HashChain,
+        sessions: Vec<(SessionId, SessionTerms)>,
+        access: AccessControl,
+        level: FeatureLevel,
+    ) {
+        self.access = access;
+        self.levels.cluster = level;
+        self.chain = chain;
+        self.applied = meta.position.index;
+
+        self.snapshots.restored(size_bytes);
+        self.upgrades.restored();
+        self.divergence.restored(self.applied, chain);
+        self.apply_control.restored();
+
+        self.raft.applied(self.applied);
+        self.raft.machine_started();
+
+        self.streams.restored(sessions, self.clock.now_ms);
+        self.streams.events.advance_to(self.applied);
+        self.triggers.skip_to(self.applied);
+    }
+
+    /// Reports the settings in the snapshot from which the machine was [restored](Self::restored).
+    pub fn settings_restored(&mut self, settings: ClusterSettings) {
+        self.settings = settings;
+    }
+
+    /// Whether the machine has reached this entry and will never again be restored from a snapshot before it. While the
+    /// machine is about to be replaced, it can still crash on an earlier job and be restored to its old state.
+    #[must_use]
+    pub fn is_past(&self, snapshot: Index) -> bool {
+        self.applied >= snapshot && !self.divergence.is_replacing()
+    }
+
+    /// Reports that the machine runs a service. A service's snapshots are database commits, whose cost is proportional
+    /// to the changes, and its queries do not delay the other events of their sessions.
+    pub fn runs_service(&mut self) {
+        self.snapshots.set_incremental();
+        self.streams.events.allow_late_answers();
+    }
+}
