@@ -54,16 +54,21 @@ impl ApplyCursor {
 
     /// Continues after a newly installed snapshot. Drops an outstanding read.
     pub(super) fn install(&mut self, position: Index) {
-        self.given = position;
-        self.reading = None;
-        self.fetched.clear();
+        assert!(position > self.given, "an installed snapshot is ahead of the machine");
+        self.continue_after(position);
     }
 
     /// Continues after a snapshot that is older than the machine's position.
     pub(super) fn rewind(&mut self, position: Index) {
-        self.install(position);
+        self.continue_after(position);
         self.applied = self.applied.min(position);
         self.unapplied = Inflights::default();
+    }
+
+    fn continue_after(&mut self, position: Index) {
+        self.given = position;
+        self.reading = None;
+        self.fetched.clear();
     }
 
     pub(super) fn has_next(&self, log: &Log) -> bool {
@@ -72,6 +77,7 @@ impl ApplyCursor {
 
     /// Returns what the machine may apply next.
     pub(super) fn next(&mut self, log: &Log) -> Option<Next> {
+        debug_assert!(self.applied <= self.given, "only given entries are applied");
         if !self.has_next(log) {
             return None;
         }
@@ -87,18 +93,20 @@ impl ApplyCursor {
                 self.reading = Some(read);
                 return Some(Next::Read(read));
             };
-            return Some(Next::Entries(self.give(entries)));
+            return Some(Next::Entries(self.give(log, entries)));
         }
 
         // The store might have returned more than the machine may take now.
         let count = within(self.fetched.iter(), max_bytes).count();
         let rest = self.fetched.split_off(count);
         let entries = std::mem::replace(&mut self.fetched, rest);
-        Some(Next::Entries(self.give(entries)))
+        Some(Next::Entries(self.give(log, entries)))
     }
 
-    fn give(&mut self, entries: Vec<Entry>) -> Vec<Entry> {
+    fn give(&mut self, log: &Log, entries: Vec<Entry>) -> Vec<Entry> {
+        assert!(entries.first().is_none_or(|first| first.index == self.given.next()), "entries are given without gaps");
         self.given = entries.last().map_or(self.given, |entry| entry.index);
+        assert!(self.given <= log.may_apply(), "only committed and durable entries are given");
         self.unapplied.add(self.given, entries.iter().map(Entry::size_bytes).sum());
         entries
     }

@@ -20,6 +20,7 @@ impl Cache {
 
     /// Appends the entry that follows the last one.
     pub(super) fn push(&mut self, entry: Entry) {
+        debug_assert!(self.entries.back().is_none_or(|last| last.index.next() == entry.index), "the cache has no gaps");
         self.bytes += entry.size_bytes();
         self.entries.push_back(entry);
     }

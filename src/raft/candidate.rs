@@ -14,7 +14,9 @@ const PRE_VOTE_REPEATS: u32 = 5;
 
 impl Raft {
     pub(super) fn tick_candidate(&mut self) {
-        let (Role::PreCandidate(candidacy) | Role::Candidate(candidacy)) = &mut self.role else { return };
+        let (Role::PreCandidate(candidacy) | Role::Candidate(candidacy)) = &mut self.role else {
+            panic!("only a candidate does this")
+        };
         candidacy.elapsed_ticks += 1;
         let may_resend = candidacy.has_lost_leader && candidacy.elapsed_ticks <= PRE_VOTE_REPEATS;
         if candidacy.elapsed_ticks >= candidacy.timeout_ticks {
@@ -44,6 +46,7 @@ impl Raft {
     /// cut off does not depose a healthy leader when it reconnects. A peer that may not campaign, whose disk is
     /// stalled, or whose machine is still starting, only forgets its leader.
     pub(super) fn pre_campaign(&mut self) {
+        assert!(!self.is_leader(), "a leader does not campaign");
         if self.waits_for_other_leaders() {
             return;
         }
@@ -69,7 +72,7 @@ impl Raft {
 
     /// Sends pre-vote requests to all voters that have not answered.
     fn request_pre_votes(&mut self) {
-        let Role::PreCandidate(candidacy) = &self.role else { return };
+        let Role::PreCandidate(candidacy) = &self.role else { panic!("only a pre-candidate asks for pre-votes") };
         let from = self.id;
         let term = self.term().next();
         let last = self.log.last_position();
@@ -100,6 +103,12 @@ impl Raft {
     /// Starts an election. The peer sends its own vote to itself as a message, so that the vote counts only once it is
     /// durable. `appointed` is set if the leader asked this peer to campaign.
     pub(super) fn campaign(&mut self, appointed: bool) {
+        assert!(
+            matches!(self.role, Role::Follower(_) | Role::PreCandidate(_)),
+            "a pre-vote or a leader starts an election"
+        );
+        assert!(!self.is_quarantined, "a peer in quarantine does not campaign");
+
         self.enter_term(self.term().next(), Some(self.id));
         let candidacy = self.candidacy();
         self.change_role(Role::Candidate(candidacy));
@@ -165,7 +174,9 @@ impl Raft {
     }
 
     fn count_votes(&mut self) {
-        let (Role::PreCandidate(candidacy) | Role::Candidate(candidacy)) = &self.role else { return };
+        let (Role::PreCandidate(candidacy) | Role::Candidate(candidacy)) = &self.role else {
+            panic!("only a candidate counts votes")
+        };
         let tally = quorum::tally(self.log.configuration(), |voter| candidacy.vote(voter));
         match (tally, &self.role) {
             (Tally::Won, Role::PreCandidate(_)) => self.campaign(false),

@@ -116,6 +116,8 @@ impl Configuration {
     /// Returns the first step from a settled configuration to the voters in `new`. Changed addresses take effect
     /// immediately; if only addresses change, this is the only step.
     pub(super) fn begin(&self, new: &BTreeMap<Incarnation, PeerId>) -> Self {
+        assert!(self.is_settled(), "a change begins after the last one has ended");
+
         let is_new = |(id, _): &(&Incarnation, &PeerId)| !self.voters.contains_key(id);
         let entry = |(id, address): (&Incarnation, &PeerId)| (*id, address.clone());
         let learners: BTreeMap<_, _> = new.iter().filter(is_new).map(entry).collect();
@@ -131,6 +133,7 @@ impl Configuration {
     /// Returns the step from waiting to joint: the learners become voters, and the leaving voters remain only in the
     /// outgoing set.
     pub(super) fn joined(&self) -> Self {
+        assert!(!self.is_joint(), "the outgoing voters would be lost");
         let stays = self.voters.iter().filter(|(id, _)| !self.leaving.contains(id));
         let voters = stays.chain(&self.learners).map(|(id, address)| (*id, address.clone())).collect();
         Self { voters, outgoing: self.voters.clone(), ..Self::EMPTY }

@@ -75,6 +75,8 @@ impl Raft {
     /// Ends the contradiction. Called when the leader of a later term has this peer's last committed entry, and
     /// therefore all earlier ones.
     pub(super) fn settle_contradiction(&mut self) {
+        // Clearing the marker within that term would allow a second vote in it.
+        assert!(!self.is_contradicted_in_term(), "only a later term ends a contradiction");
         if self.contradiction.take().is_some() {
             tracing::info!(me = %self.id, "the contradiction has ended: the leader has every entry committed here");
             if self.log.vote() == Some(HardState::CONTRADICTED) {

@@ -53,6 +53,7 @@ impl Raft {
         self.leader_silent_ticks = 0;
         self.first_leader_term.get_or_insert(term);
 
+        debug_assert_eq!((self.term(), self.leader()), (term, Some(from)), "the peer follows the sender");
         match message {
             Message::Append { prev, entries, commit } => self.on_append(from, prev, entries, commit),
             Message::Heartbeat { commit, round } => self.on_heartbeat(from, commit, round),

@@ -1,12 +1,11 @@
 //! The follower role: keeps the log equal to the leader's (thesis section 3.5).
 
-use crate::raft::role::Role;
 use crate::raft::{AppendReply, Entry, Message, Raft, SnapshotMeta};
 use crate::types::{Incarnation, Index, LogPosition};
 
 impl Raft {
     pub(super) fn tick_follower(&mut self) {
-        let Role::Follower(follower) = &mut self.role else { return };
+        let follower = self.role.expect_follower_mut();
         follower.silent_ticks = follower.silent_ticks.saturating_add(1);
         let lost = follower.reads.tick(self.config.election_ticks);
         self.out.reads_lost.extend(lost);
@@ -17,13 +16,12 @@ impl Raft {
     }
 
     pub(super) fn leader_heard(&mut self) {
-        if let Role::Follower(follower) = &mut self.role {
-            if !follower.is_leader_suspect {
-                self.longest_silence.observe(follower.silent_ticks, self.config.election_ticks);
-            }
-            follower.silent_ticks = 0;
-            follower.is_leader_suspect = false;
+        let follower = self.role.expect_follower_mut();
+        if !follower.is_leader_suspect {
+            self.longest_silence.observe(follower.silent_ticks, self.config.election_ticks);
         }
+        follower.silent_ticks = 0;
+        follower.is_leader_suspect = false;
     }
 
     pub(super) fn on_append(&mut self, leader: Incarnation, prev: LogPosition, entries: Vec<Entry>, commit: Index) {
@@ -43,14 +41,15 @@ impl Raft {
             return self.reject_append(leader, prev);
         }
 
-        let append_end = Index(prev.index.0 + entries.len() as u64);
-        if append_end >= committed {
+        let end = entries.last().map_or(prev, Entry::position);
+        if end.index >= committed {
             self.settle_contradiction();
         }
 
         // The leader has every entry that is committed here (Leader Completeness), including compacted ones.
-        let matched = if self.contradiction.is_none() { append_end.max(committed) } else { append_end };
+        let matched = if self.contradiction.is_none() { end.index.max(committed) } else { end.index };
         self.append_missing(entries);
+        debug_assert!(end.index <= committed || self.log.holds(end), "the log holds what it acknowledges");
         self.log.commit_to(commit.min(matched));
         self.accept(leader, matched);
     }
@@ -58,6 +57,8 @@ impl Raft {
     /// Appends the entries that are not in the log yet. Only a conflict truncates the log: a delayed message must not
     /// remove the entries after it.
     fn append_missing(&mut self, entries: Vec<Entry>) {
+        assert!(!self.is_leader(), "a leader takes no entries from others");
+
         let committed = self.log.commit();
         let is_held = |entry: &Entry| entry.index <= committed || self.log.holds(entry.position());
         let held = entries.iter().take_while(|entry| is_held(entry)).count();

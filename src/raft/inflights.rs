@@ -14,6 +14,7 @@ pub(super) struct Inflights {
 
 impl Inflights {
     pub(super) fn add(&mut self, last: Index, bytes: usize) {
+        debug_assert!(self.batches.back().is_none_or(|(before, _)| *before <= last), "batches are in log order");
         self.batches.push_back((last, bytes));
         self.bytes += bytes;
     }

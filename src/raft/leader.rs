@@ -19,6 +19,10 @@ const SLOW_DOWN: u64 = 2;
 impl Raft {
     /// Becomes leader. An empty entry of the new term commits the entries of older terms.
     pub(super) fn become_leader(&mut self) {
+        assert!(matches!(self.role, Role::Candidate(_)), "only a candidate becomes leader");
+        assert_eq!(self.log.vote(), Some(self.id), "a leader has voted for itself");
+        assert!(!self.is_quarantined, "a peer in quarantine does not lead");
+
         self.contradiction = None;
         self.leader_wait_ticks = 0;
         self.first_leader_term.get_or_insert(self.log.term());
@@ -46,6 +50,7 @@ impl Raft {
 
     /// Appends an entry in the leader's term.
     pub(super) fn append_own(&mut self, payload: Payload) {
+        assert!(self.is_leader(), "only a leader creates entries");
         self.wake();
         let time_ms = self.next_time_ms();
         self.log.append(Entry { term: self.term(), index: self.log.last().next(), time_ms, payload });
@@ -107,7 +112,7 @@ impl Raft {
         }
 
         self.send_deferred();
-        let Role::Leader(leader) = &mut self.role else { return };
+        let leader = self.role.expect_leader_mut();
         leader.heartbeat_ticks += 1;
         leader.progress.values_mut().for_each(|progress| progress.ticks_since_sent += 1);
         leader.quorum_ticks += 1;
@@ -128,7 +133,7 @@ impl Raft {
 
     /// Whether this leader has heard from a quorum since the last check.
     fn check_quorum(&mut self) -> bool {
-        let Role::Leader(leader) = &mut self.role else { return false };
+        let leader = self.role.expect_leader_mut();
         leader.quorum_ticks = 0;
         let heard = |voter| voter == self.id || leader.progress.get(&voter).is_some_and(|progress| progress.heard);
         let tally = quorum::tally(self.log.configuration(), |voter| Some(heard(voter)));
@@ -145,15 +150,13 @@ impl Raft {
     }
 
     pub(super) fn broadcast_heartbeat(&mut self) {
-        if let Role::Leader(leader) = &mut self.role {
-            leader.heartbeat_ticks = 0;
-        }
+        self.role.expect_leader_mut().heartbeat_ticks = 0;
         self.begin_round(self.followers());
     }
 
     /// Begins a heartbeat round with these followers.
     pub(super) fn begin_round(&mut self, followers: Vec<Incarnation>) {
-        let Role::Leader(leader) = &mut self.role else { return };
+        let leader = self.role.expect_leader_mut();
         let round = leader.reads.start_round();
         let from = self.id;
         let term = self.log.term();
@@ -178,6 +181,7 @@ impl Raft {
             None => Index::ZERO,
         };
         let Some(index) = quorum::reached(self.log.configuration(), held) else { return };
+        assert!(index <= self.log.last(), "a quorum has no entry that its leader lacks");
         if index > self.log.commit() && self.log.term_at(index) == Some(self.log.term()) {
             self.log.commit_to(index);
             leader.uncommitted.release_through(index);

@@ -31,7 +31,7 @@ impl Raft {
 
     /// Whether this follower has waited long enough to campaign.
     pub(super) fn is_campaign_due(&self) -> bool {
-        let Role::Follower(follower) = &self.role else { return false };
+        let follower = self.role.expect_follower();
         let Some(leader) = follower.leader.filter(|_| !follower.is_leader_suspect) else {
             return follower.silent_ticks >= follower.timeout_ticks;
         };

@@ -20,6 +20,8 @@ use crate::types::{Digest, Incarnation, Index, LogPosition, PeerId, Term};
 /// 5. Replaying the submitted writes gives the state kept here, except for the commit index, which is only written
 ///    along with other changes, and for [`PersistentState::moved`].
 /// 6. The term of every entry is known without reading the disk.
+/// 7. The term never goes back, and has at most one vote. Only a marker replaces a vote.
+/// 8. Snapshots only advance, and one of the local machine covers only committed and durable entries.
 #[derive(Clone, Debug)]
 pub(super) struct Log {
     state: PersistentState,
@@ -181,13 +183,16 @@ impl Log {
     /// Enters a term, with or without a vote in it.
     pub(super) fn set_term(&mut self, term: Term, vote: Option<Incarnation>) {
         let may_replace = |old| Some(old) == vote || old == HardState::CONTRADICTED;
-        debug_assert!(term > self.term() || self.vote().is_none_or(may_replace));
+        assert!(term >= self.term(), "the term never goes back");
+        assert!(term > self.term() || self.vote().is_none_or(may_replace), "a peer votes once in a term");
+
         self.state.hard_state.term = term;
         self.state.hard_state.vote = vote;
     }
 
     /// Writes a marker in place of the vote: see [`HardState::ROLLED_BACK`] and [`HardState::CONTRADICTED`].
     pub(super) fn mark_vote(&mut self, mark: Option<Incarnation>) {
+        assert!(mark.is_some() || self.vote() == Some(HardState::CONTRADICTED), "a vote is never withdrawn");
         self.state.hard_state.vote = mark;
     }
 
@@ -240,6 +245,11 @@ impl Log {
     /// Records a snapshot of the local machine, and discards the prefix that it covers except for the last `keep`
     /// entries (thesis section 5.1).
     pub(super) fn compact(&mut self, meta: SnapshotMeta, keep: u64) {
+        let position = meta.position;
+        assert!(position.index <= self.may_apply(), "a snapshot covers only committed and durable entries");
+        assert!(self.holds(position), "a snapshot is of this log");
+        assert!(self.snapshot().is_none_or(|old| old.position.index < position.index), "snapshots only advance");
+
         self.state.snapshot = Some(meta);
         self.snapshot_changed = true;
         self.discard_covered(keep);
@@ -262,6 +272,11 @@ impl Log {
         self.writes.iter_mut().for_each(|write| write.last = write.last.min(last));
     }
 
+    fn assert_order(&self) {
+        assert!(self.stable <= self.submitted, "only submitted entries are durable");
+        assert!(self.submitted <= self.last(), "truncated entries do not count as submitted");
+    }
+
     pub(super) fn has_write(&self) -> bool {
         let now = self.state.hard_state;
         let written = self.written;
@@ -278,6 +293,7 @@ impl Log {
             return None;
         }
 
+        self.assert_order();
         let mut write = Write::new(self.next_token);
         self.next_token.0 += 1;
         write.hard_state = Some(self.state.hard_state).filter(|now| *now != self.written);
@@ -323,6 +339,7 @@ impl Log {
         while let Some(write) = self.writes.pop_front_if(|write| write.token <= token) {
             self.stable = self.stable.max(write.last);
         }
+        self.assert_order();
         self.cache.shrink(self.max_cached_bytes, self.stable);
     }
 }
@@ -446,6 +463,23 @@ mod tests {
         append(&mut log, 1, 2);
         log.commit_to(Index(2));
         log.truncate_from(Index(2));
+    }
+
+    #[test]
+    #[should_panic(expected = "a peer votes once in a term")]
+    fn a_term_has_one_vote() {
+        let mut log = log();
+        log.set_term(Term(1), Some(Incarnation(1)));
+        log.set_term(Term(1), Some(Incarnation(2)));
+    }
+
+    #[test]
+    #[should_panic(expected = "a snapshot covers only committed and durable entries")]
+    fn a_snapshot_is_never_ahead_of_the_disk() {
+        let mut log = log();
+        append(&mut log, 1, 2);
+        log.commit_to(Index(2));
+        log.compact(meta(1, 2), 0);
     }
 
     #[derive(Clone, Debug)]

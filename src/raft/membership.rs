@@ -100,7 +100,7 @@ impl Raft {
     /// Takes the next step of a change in progress, once the last step is committed. During a leadership transfer, the
     /// next leader does this.
     pub(super) fn continue_membership(&mut self) {
-        let Role::Leader(leader) = &self.role else { return };
+        let leader = self.role.expect_leader();
         let is_too_early = self.log.commit() < self.log.configuration_index().max(leader.term_start);
         if is_too_early || leader.transfer.is_some() {
             return;
@@ -116,7 +116,7 @@ impl Raft {
     /// Whether a learner has the configuration that contains it and is close to the commit index, so that commits will
     /// not wait for it.
     fn has_caught_up(&self, learner: Incarnation) -> bool {
-        let Role::Leader(leader) = &self.role else { return false };
+        let leader = self.role.expect_leader();
         leader.progress.get(&learner).is_some_and(|progress| {
             let lag = self.log.commit().0.saturating_sub(progress.matched.0);
             progress.matched >= self.log.configuration_index() && lag <= self.config.max_promotion_lag
@@ -125,15 +125,19 @@ impl Raft {
 
     /// Appends a configuration, which takes effect immediately (thesis section 4.1).
     fn append_configuration(&mut self, configuration: Configuration) -> Index {
+        // Majorities are only known to intersect between one configuration and the next.
+        assert!(self.log.commit() >= self.log.configuration_index(), "the previous configuration is committed");
+        assert!(self.log.commit() >= self.role.expect_leader().term_start, "the leader has committed in its term");
+        assert!(configuration.is_valid(), "followers accept the configuration");
+
         let members = configuration.members();
         self.append_own(Payload::Membership(configuration.into()));
         let index = self.log.last();
-        if let Role::Leader(leader) = &mut self.role {
-            for member in members.into_iter().filter(|member| *member != self.id) {
-                leader.progress.entry(member).or_insert_with(|| Progress::new(index));
-            }
-            leader.flush = true;
+        let leader = self.role.expect_leader_mut();
+        for member in members.into_iter().filter(|member| *member != self.id) {
+            leader.progress.entry(member).or_insert_with(|| Progress::new(index));
         }
+        leader.flush = true;
         index
     }
 
@@ -141,7 +145,7 @@ impl Raft {
     /// how they learn of the removal. A leader that was removed (thesis section 4.2.2) or is a learner steps down once
     /// the voters have its entries.
     pub(super) fn finish_membership(&mut self) {
-        let Role::Leader(leader) = &mut self.role else { return };
+        let leader = self.role.expect_leader_mut();
         let configuration = self.log.configuration();
         if self.log.commit() < self.log.configuration_index().max(leader.term_start) {
             return;

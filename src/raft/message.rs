@@ -101,6 +101,14 @@ pub enum Message {
 }
 
 impl Message {
+    /// Whether the receiver relies on the sender's vote or entries being durable.
+    pub(super) fn promises_durable_state(&self) -> bool {
+        matches!(
+            self,
+            Self::Vote { .. } | Self::VoteReply { granted: true } | Self::AppendReply(AppendReply::Accepted { .. })
+        )
+    }
+
     /// Tries to merge `other`, a message of the same term to the same peer, into this one. Returns whether it
     /// succeeded.
     pub(super) fn merge(&mut self, other: &Self) -> bool {

@@ -57,6 +57,14 @@ pub enum ReadError {
 /// The driver calls the input methods, then carries out what [`Raft::ready`] returns. Time passes by [`Raft::tick`].
 /// The same inputs and the same seed give the same outputs. A clone continues from the same state, which lets a model
 /// checker follow every branch.
+///
+/// Invariants, which hold whatever other peers send:
+/// - The term and the commit index never go back, and a peer votes once in a term.
+/// - Only a candidate that has voted for itself becomes leader. Only a leader creates entries, and it overwrites none.
+/// - A vote or an acceptance is held back until it is durable, and dropped if its term ends first.
+/// - The machine gets committed and durable entries, in order and without gaps.
+/// - A leader appends a configuration only once the previous one and an entry of its own term are committed.
+/// - A peer in quarantine is a follower. A rolled-back or excluded peer enters no new term.
 #[derive(Clone, Debug)]
 pub struct Raft {
     pub(super) id: Incarnation,

@@ -4,7 +4,10 @@ use crate::raft::{Envelope, Message, Raft};
 use crate::types::Incarnation;
 
 impl Raft {
+    /// Sends a message that promises nothing about this peer's disk.
     pub(super) fn send(&mut self, to: Incarnation, message: Message) {
+        debug_assert!(!message.promises_durable_state(), "votes and acceptances wait for the disk");
+        debug_assert_ne!(to, self.id, "only its own vote goes to the peer itself");
         self.out.messages.push(Envelope { from: self.id, to, term: self.term(), message });
     }
 
@@ -22,6 +25,7 @@ impl Raft {
     }
 
     pub(super) fn dispatch(&mut self, envelope: Envelope) {
+        assert_eq!(envelope.term, self.term(), "held messages end with their term");
         if envelope.to == self.id {
             self.step_checked(envelope);
         } else {

@@ -20,7 +20,11 @@ pub(super) enum ProgressState {
 
 /// A follower as its leader sees it.
 ///
-/// Invariants: `matched < next`; `matched` never decreases, because it counts only durable entries.
+/// Invariants:
+/// - `matched < next`, and `matched` is within the leader's log.
+/// - `matched` never decreases, because it counts only durable entries.
+/// - While appends are pipelined, each begins after the one before.
+/// - No append is sent during a snapshot transfer, and no second snapshot.
 #[derive(Clone, Debug)]
 pub(super) struct Progress {
     /// The last entry known to be durable on the follower and to match the leader's log.
@@ -55,6 +59,7 @@ pub(super) struct Progress {
 impl Progress {
     /// Creates the progress of a follower whose log is unknown. Probing begins at `next`.
     pub(super) fn new(next: Index) -> Self {
+        assert!(next > Index::ZERO, "the first entry has index 1");
         Self {
             matched: Index::ZERO,
             next,
@@ -115,9 +120,11 @@ impl Progress {
 
     /// Records that an append with entries up to `last` was sent; without entries, `bytes` is 0.
     pub(super) fn sent(&mut self, last: Index, bytes: usize) {
+        debug_assert!(!matches!(self.state, ProgressState::Snapshot(_)), "appends wait for the snapshot");
         match &mut self.state {
             ProgressState::Probe { waiting } => *waiting = true,
             ProgressState::Replicate(inflights) if bytes > 0 => {
+                debug_assert!(last >= self.next, "pipelined entries are sent once");
                 inflights.add(last, bytes);
                 self.next = last.next();
             }
@@ -166,6 +173,7 @@ impl Progress {
     }
 
     fn probe(&mut self, next: Index, waiting: bool) {
+        assert!(next > self.matched, "a probe never goes back before what is matched");
         self.next = next;
         self.reading = None;
         self.state = ProgressState::Probe { waiting };
@@ -191,6 +199,7 @@ impl Progress {
     }
 
     pub(super) fn snapshot_started(&mut self, index: Index) {
+        debug_assert!(!matches!(self.state, ProgressState::Snapshot(_)), "one snapshot is sent at a time");
         self.reading = None;
         self.state = ProgressState::Snapshot(index);
     }

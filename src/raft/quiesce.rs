@@ -63,11 +63,10 @@ impl Raft {
         }
         self.wake();
         let timeout_ticks = self.election_timeout();
-        if let Role::Follower(follower) = &mut self.role {
-            follower.silent_ticks = self.config.election_ticks;
-            follower.timeout_ticks = timeout_ticks;
-            follower.is_leader_suspect = true;
-        }
+        let follower = self.role.expect_follower_mut();
+        follower.silent_ticks = self.config.election_ticks;
+        follower.timeout_ticks = timeout_ticks;
+        follower.is_leader_suspect = true;
     }
 
     /// Wakes the other voters when a quarantined peer has no leader. The peer needs a leader to get a snapshot, but it
@@ -82,10 +81,9 @@ impl Raft {
     }
 
     fn wake_follower(&mut self) {
-        if let Role::Follower(follower) = &mut self.role {
-            follower.is_quiescent = false;
-            follower.silent_ticks = 0;
-        }
+        let follower = self.role.expect_follower_mut();
+        follower.is_quiescent = false;
+        follower.silent_ticks = 0;
     }
 
     /// Wakes this peer for a received message, unless the message is part of quiescing.
@@ -108,10 +106,9 @@ impl Raft {
     /// leader soon sends a heartbeat. Otherwise this peer becomes ready to vote while the other is still asking.
     fn expect_heartbeat(&mut self) {
         let silent_ticks = self.leader_timeout().saturating_sub(2 * self.config.heartbeat_ticks);
-        if let Role::Follower(follower) = &mut self.role {
-            follower.silent_ticks = silent_ticks;
-            follower.is_leader_suspect = true;
-        }
+        let follower = self.role.expect_follower_mut();
+        follower.silent_ticks = silent_ticks;
+        follower.is_leader_suspect = true;
     }
 
     /// Counts a leader's tick. Returns whether heartbeats should ask the followers to quiesce.
@@ -120,7 +117,7 @@ impl Raft {
             return false;
         }
         let may_quiesce = self.may_quiesce();
-        let Role::Leader(leader) = &mut self.role else { return false };
+        let leader = self.role.expect_leader_mut();
         if !may_quiesce {
             leader.quiescence = Quiescence::default();
             return false;
@@ -156,10 +153,13 @@ impl Raft {
 
     /// Asks the followers to quiesce. The message is also a heartbeat.
     pub(super) fn broadcast_quiesce(&mut self) {
+        // Followers commit the entry that the message names.
+        assert_eq!(self.log.commit(), self.log.last(), "a leader quiesces only with a committed log");
+
         let from = self.id;
         let term = self.log.term();
         let last = self.log.last_position();
-        let Role::Leader(leader) = &mut self.role else { return };
+        let leader = self.role.expect_leader_mut();
         leader.heartbeat_ticks = 0;
         let round = leader.reads.start_round();
         leader.quiescence.asked_round.get_or_insert(round);
@@ -182,7 +182,7 @@ impl Raft {
         }
 
         let can_quiesce = is_equal && self.config.quiesce_ticks > 0 && self.has_finished_log() && !self.is_quarantined;
-        let Role::Follower(follower) = &mut self.role else { return };
+        let follower = self.role.expect_follower_mut();
         follower.is_quiescent = can_quiesce && follower.reads.is_empty();
         let is_quiescent = follower.is_quiescent;
         let answer = if is_quiescent { Message::QuiesceReply { round } } else { Message::HeartbeatReply { round } };

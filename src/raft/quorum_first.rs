@@ -65,7 +65,7 @@ impl Raft {
         if !self.config.is_quorum_first {
             return self.broadcast_heartbeat();
         }
-        let Role::Leader(leader) = &mut self.role else { return };
+        let leader = self.role.expect_leader_mut();
         leader.heartbeat_ticks = 0;
         let is_due = |progress: &Progress| progress.is_due(self.config.heartbeat_ticks);
         let due: Vec<_> = leader.progress.iter().filter(|(_, progress)| is_due(progress)).map(|(to, _)| *to).collect();
@@ -94,21 +94,17 @@ impl Raft {
             }
 
             while self.send_next(to) {}
-            if let Role::Leader(leader) = &mut self.role
-                && let Some(progress) = leader.progress.get_mut(&to)
-            {
+            if let Some(progress) = self.role.expect_leader_mut().progress.get_mut(&to) {
                 progress.is_urgent = false;
             }
         }
 
-        if let Role::Leader(leader) = &mut self.role {
-            leader.has_deferred = has_deferred;
-        }
+        self.role.expect_leader_mut().has_deferred = has_deferred;
     }
 
     /// Whether a follower has pending messages that can be deferred.
     fn may_defer(&self, to: Incarnation) -> bool {
-        let Role::Leader(leader) = &self.role else { return false };
+        let leader = self.role.expect_leader();
         let Some(progress) = leader.progress.get(&to).filter(|progress| !progress.is_urgent) else { return false };
         let is_steady = matches!(progress.state, ProgressState::Replicate(_))
             && leader.transfer.is_none()
@@ -124,7 +120,7 @@ impl Raft {
 
     /// Whether `follower` is among the most advanced followers that, with the leader, form a minimal quorum.
     fn is_needed_for_quorum<T: Ord>(&self, follower: Incarnation, measure: impl Fn(&Progress) -> T) -> bool {
-        let Role::Leader(leader) = &self.role else { return true };
+        let leader = self.role.expect_leader();
         let configuration = self.log.configuration();
         if !configuration.is_voter(self.id) {
             return true;

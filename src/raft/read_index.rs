@@ -32,9 +32,7 @@ impl Raft {
         }
         self.wake();
         self.answer_read(Some(from), id, self.log.commit());
-        if let Role::Leader(leader) = &mut self.role {
-            leader.flush = true;
-        }
+        self.role.expect_leader_mut().flush = true;
     }
 
     /// Whether a follower's read request itself confirms the leader. The request carries the leader's term, which
@@ -48,7 +46,7 @@ impl Raft {
 
     /// The latest heartbeat round that a quorum has answered.
     fn confirmed_round(&self) -> u64 {
-        let Role::Leader(leader) = &self.role else { return 0 };
+        let leader = self.role.expect_leader();
         let answered = |voter| match leader.progress.get(&voter) {
             _ if voter == self.id => u64::MAX,
             Some(progress) => progress.round,
@@ -59,16 +57,18 @@ impl Raft {
 
     /// Answers the reads that wait for the round `confirmed` or an earlier one, if the leader knows the commit index.
     fn answer_reads(&mut self, confirmed: u64) {
-        while let Role::Leader(leader) = &mut self.role
-            && self.log.commit() >= leader.term_start
-            && let Some(read) = leader.reads.pop_confirmed(confirmed)
-        {
+        if self.log.commit() < self.role.expect_leader().term_start {
+            return;
+        }
+        while let Some(read) = self.role.expect_leader_mut().reads.pop_confirmed(confirmed) {
             self.answer_read(read.requester, read.id, read.index);
         }
     }
 
     fn answer_read(&mut self, requester: Option<Incarnation>, id: ReadId, index: Index) {
-        let Role::Leader(leader) = &mut self.role else { return };
+        let leader = self.role.expect_leader_mut();
+        assert!(index >= leader.term_start, "a read sees all that earlier leaders have committed");
+        assert!(index <= self.log.commit(), "a read index is committed");
         let Some(to) = requester else { return self.out.reads.push(ReadReady { id, index }) };
         // The follower serves the read only after it has learned of this commit index.
         if let Some(progress) = leader.progress.get_mut(&to) {
@@ -79,13 +79,11 @@ impl Raft {
 
     /// Answers the reads whose round is confirmed, and begins the next round if reads wait for it.
     pub(super) fn serve_reads(&mut self) {
-        if !matches!(&self.role, Role::Leader(leader) if leader.reads.is_waiting()) {
+        if !self.role.expect_leader().reads.is_waiting() {
             return;
         }
         self.answer_reads(self.confirmed_round());
-        if let Role::Leader(leader) = &self.role
-            && leader.reads.is_round_due()
-        {
+        if self.role.expect_leader().reads.is_round_due() {
             self.begin_read_round();
         }
     }
@@ -93,7 +91,7 @@ impl Raft {
     /// Forwards a read on this peer to the leader.
     pub(super) fn forward_read(&mut self, id: ReadId) -> Result<(), ReadError> {
         self.wake();
-        let Role::Follower(follower) = &mut self.role else { return Err(ReadError::NoLeader) };
+        let follower = self.role.expect_follower_mut();
         let leader = follower.leader.ok_or(ReadError::NoLeader)?;
         if follower.reads.is_full() {
             return Err(ReadError::TooManyReads);

@@ -39,6 +39,7 @@ impl ReadRounds {
 
     /// Adds a read that waits for the next round.
     pub(super) fn add(&mut self, requester: Option<Incarnation>, id: ReadId, index: Index) {
+        debug_assert!(!self.is_full(), "waiting reads are bounded");
         self.waiting.push_back(WaitingRead { requester, id, index, round: self.started + 1 });
     }
 
@@ -85,6 +86,8 @@ impl ForwardedReads {
     }
 
     pub(super) fn add(&mut self, id: ReadId) {
+        debug_assert!(!self.is_full(), "forwarded reads are bounded");
+        debug_assert!(!self.waited.contains_key(&id), "a read ID is used once");
         self.waited.insert(id, 0);
     }
 

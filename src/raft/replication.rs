@@ -63,13 +63,12 @@ impl Raft {
     }
 
     pub(super) fn followers(&self) -> Vec<Incarnation> {
-        let Role::Leader(leader) = &self.role else { return Vec::new() };
-        leader.progress.keys().copied().collect()
+        self.role.expect_leader().progress.keys().copied().collect()
     }
 
     /// Sends a follower the next message that it needs, and returns whether more may follow.
     pub(super) fn send_next(&mut self, to: Incarnation) -> bool {
-        let Role::Leader(leader) = &mut self.role else { return false };
+        let leader = self.role.expect_leader_mut();
         let Some(progress) = leader.progress.get_mut(&to) else { return false };
         if !progress.may_send(self.config.max_inflight_messages, self.config.max_inflight_bytes) {
             return false;
@@ -107,8 +106,9 @@ impl Raft {
 
     /// Sends entries from the follower's `next` on.
     fn send_append(&mut self, to: Incarnation, entries: Vec<Entry>) {
-        let Role::Leader(leader) = &mut self.role else { return };
+        let leader = self.role.expect_leader_mut();
         let Some(progress) = leader.progress.get_mut(&to) else { return };
+        assert!(entries.first().is_none_or(|first| first.index == progress.next), "an append begins at `next`");
         let prev = progress.next.prev();
         let Some(prev_term) = self.log.term_at(prev) else { return };
 
@@ -141,7 +141,7 @@ impl Raft {
 
     /// Sends a snapshot to a follower that needs compacted entries, unless the follower is unresponsive.
     fn send_snapshot(&mut self, to: Incarnation) {
-        let Role::Leader(leader) = &mut self.role else { return };
+        let leader = self.role.expect_leader_mut();
         let Some(progress) = leader.progress.get_mut(&to).filter(|progress| progress.heard) else { return };
         let Some(meta) = self.log.snapshot().cloned() else { return };
         progress.snapshot_started(meta.position.index);

@@ -9,6 +9,9 @@ use crate::raft::{ReadId, RoleName};
 use crate::types::{Incarnation, Index};
 
 /// The current role, with its state.
+///
+/// A message, a report of the driver or a public method can meet any role, so its handler tests the role. Code that
+/// such a handler calls afterwards asserts it.
 #[derive(Clone, Debug)]
 pub(super) enum Role {
     Follower(Follower),
@@ -115,6 +118,32 @@ impl Role {
             Self::Candidate(_) => RoleName::Candidate,
             Self::Leader(_) => RoleName::Leader,
         }
+    }
+
+    /// The state of a leader, for code that only a leader runs.
+    #[track_caller]
+    pub(super) fn expect_leader(&self) -> &Leader {
+        let Self::Leader(leader) = self else { panic!("only a leader does this") };
+        leader
+    }
+
+    #[track_caller]
+    pub(super) fn expect_leader_mut(&mut self) -> &mut Leader {
+        let Self::Leader(leader) = self else { panic!("only a leader does this") };
+        leader
+    }
+
+    /// The state of a follower, for code that only a follower runs.
+    #[track_caller]
+    pub(super) fn expect_follower(&self) -> &Follower {
+        let Self::Follower(follower) = self else { panic!("only a follower does this") };
+        follower
+    }
+
+    #[track_caller]
+    pub(super) fn expect_follower_mut(&mut self) -> &mut Follower {
+        let Self::Follower(follower) = self else { panic!("only a follower does this") };
+        follower
     }
 
     /// This peer's own reads, which are lost when the role ends.

@@ -63,7 +63,7 @@ impl Raft {
     /// Gives up a transfer after an election timeout, so that an unreachable successor does not block proposals for
     /// longer than an election would.
     pub(super) fn tick_transfer(&mut self) {
-        let Role::Leader(leader) = &mut self.role else { return };
+        let leader = self.role.expect_leader_mut();
         let Some(transfer) = &mut leader.transfer else { return };
         transfer.elapsed_ticks += 1;
         // The request might be lost, so resend it with each heartbeat.
@@ -79,7 +79,7 @@ impl Raft {
     /// Asks the successor to campaign, once it has the whole log.
     pub(super) fn continue_transfer(&mut self) {
         let last = self.log.last();
-        let Role::Leader(leader) = &mut self.role else { return };
+        let leader = self.role.expect_leader_mut();
         let Some(transfer) = &mut leader.transfer else { return };
         let matched = leader.progress.get(&transfer.to).map_or(Index::ZERO, |progress| progress.matched);
         if matched == last && !std::mem::replace(&mut transfer.asked, true) {
@@ -91,7 +91,7 @@ impl Raft {
     /// Asks the voter with the longest matching log to campaign immediately. Called when this leader leaves the
     /// cluster.
     pub(super) fn appoint_successor(&mut self) {
-        let Role::Leader(leader) = &self.role else { return };
+        let leader = self.role.expect_leader();
         let voters = self.log.configuration().voters.keys();
         let progress = voters.filter_map(|voter| leader.progress.get(voter).map(|progress| (progress.matched, *voter)));
         if let Some((_, successor)) = progress.max() {

@@ -10,6 +10,9 @@ impl Raft {
     /// Becomes a follower in `term`, with or without a known leader. A later term than the current one is entered
     /// without a vote.
     pub(super) fn become_follower(&mut self, term: Term, leader: Option<Incarnation>) {
+        assert!(term >= self.term(), "the term never goes back");
+        assert_ne!(leader, Some(self.id), "a peer does not follow itself");
+
         if term > self.term() {
             self.enter_term(term, None);
         }
@@ -19,6 +22,10 @@ impl Raft {
 
     /// Enters a term. Drops the messages that wait for a write, since they belong to an older term.
     pub(super) fn enter_term(&mut self, term: Term, vote: Option<Incarnation>) {
+        assert!(term > self.term(), "a term is entered once");
+        // The marker is stored in place of the vote, so a new term would erase it.
+        assert!(!self.is_rolled_back() && !self.is_excluded(), "a rolled-back or excluded peer enters no term");
+
         self.log.set_term(term, vote.or(self.contradiction.map(|_| HardState::CONTRADICTED)));
         self.held.clear();
     }
