@@ -98,6 +98,7 @@ impl Replica {
     }
 
     fn on_retry_result(&mut self, from: Incarnation, on: Index, has_passed: bool) {
+        debug_assert!(self.raft.is_leader(), "only a leader collects the results of retries");
         let term = self.raft.term();
         let failed_entry = self
             .apply_control
@@ -163,6 +164,7 @@ impl Replica {
         let Some(Retry { on, is_stale }) = self.apply_control.retrying.take_if(is_of) else { return applied };
         let last = applied.pop().expect("a retry has an outcome");
         if !is_stale {
+            assert!(self.apply_control.passed_retry.is_none(), "one passed retry waits for its verdict at a time");
             tracing::info!(entry = %on, "a retry has passed: the backend can apply the entry");
             self.apply_control.passed_retry = Some(Box::new(PassedRetry { applied: last, before: self.chain }));
         }
@@ -173,6 +175,7 @@ impl Replica {
     pub(super) fn schedule_jobs(&mut self, wall_ms: u64, jobs: &mut Vec<Job>) {
         self.apply_control.take_effect(&self.raft);
         if self.quarantine().is_some() {
+            assert!(!self.raft.is_leader(), "a replica in quarantine does not lead");
             return;
         }
         if !self.resolve_passed_retry(wall_ms, jobs) || self.apply_control.retrying.is_some() {
@@ -304,6 +307,7 @@ impl Replica {
         };
 
         if let Some(fault) = skip {
+            assert!(on > self.applied, "an applied entry is never skipped");
             self.propose_ruling(on, &Ruling::Skip(fault), wall_ms);
         }
         on.prev()
@@ -324,6 +328,7 @@ impl Replica {
 
     /// Proposes a ruling, if this replica leads and has not proposed one.
     fn propose_ruling(&mut self, on: Index, ruling: &Ruling, wall_ms: u64) {
+        assert!(on <= self.raft.commit(), "a verdict concerns a committed entry");
         if self.raft.knows_all_verdicts() && !self.raft.has_verdict(on) {
             let verdict = Verdict { on, ruling: ruling.encode() };
             match self.raft.propose_verdict(verdict, wall_ms) {
@@ -337,6 +342,7 @@ impl Replica {
     fn retry_entry(&mut self, on: Index, jobs: &mut Vec<Job>) {
         let is_next = self.apply_queue.is_idle() && self.apply_queue.first().is_some_and(|entry| entry.index == on);
         if is_next && self.before_missing_component(on) == on {
+            assert!(self.apply_control.has_no_retry(), "one entry is retried at a time");
             let entries = self.apply_queue.first().cloned().into_iter().collect();
             self.apply_control.retrying = Some(Retry { on, is_stale: false });
             self.run(entries, Budget::Relaxed, jobs);
@@ -361,6 +367,8 @@ impl Replica {
     /// Schedules entries together with their rulings.
     fn run(&mut self, entries: Vec<Entry>, budget: Budget, jobs: &mut Vec<Job>) {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return };
+        assert!(last.index <= self.raft.commit(), "only committed entries are applied");
+
         let of_entries = self.raft.rulings(first.index..=last.index);
         let decoded = of_entries.map(|(on, ruling)| Ruling::decode(ruling).map(|ruling| (on, ruling)));
         match decoded.collect() {

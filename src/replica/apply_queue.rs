@@ -43,6 +43,11 @@ impl ApplyQueue {
     }
 
     pub(super) fn push(&mut self, entries: Vec<Entry>) {
+        if let Some(first) = entries.first() {
+            let last = self.entries.back().map_or(self.reported().index, |entry| entry.index);
+            assert_eq!(first.index, last.next(), "committed entries arrive without gaps");
+        }
+
         self.waiting_bytes += entries.iter().map(size_bytes).sum::<u64>();
         self.entries.extend(entries);
     }
@@ -114,6 +119,10 @@ impl ApplyQueue {
             self.reported_bytes += size_bytes(&entry);
             self.reported = (entry.position(), entry.time_ms);
         }
+
+        debug_assert!(self.given <= self.entries.len(), "given entries stay queued until they are reported");
+        debug_assert_eq!(self.given == 0, self.given_bytes == 0, "the bytes of given entries add up");
+        debug_assert_eq!(self.given == self.entries.len(), self.waiting_bytes == 0, "the bytes of the others add up");
     }
 
     /// Requeues the entries that the machine was given but did not report as applied.

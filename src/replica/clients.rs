@@ -180,6 +180,7 @@ impl Replica {
     }
 
     fn answer_read(&mut self, QueryAnswer { requester, index, result }: QueryAnswer) {
+        assert!(result.is_err() || index <= self.applied, "clients see only entries that are reported as applied");
         match requester {
             Requester::Client(ticket) => {
                 let result = result.map(|answer| (index, answer.reply));

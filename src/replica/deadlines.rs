@@ -58,6 +58,7 @@ impl Replica {
             let is_clock_only = self.applied == index.prev() && !self.deadlines.is_due(self.raft.log_time_ms());
             let earlier = if previous == Some((term, index.prev())) { self.deadlines.clock_only_count } else { 0 };
             self.deadlines.clock_only_count = if is_clock_only { earlier + 1 } else { 0 };
+            debug_assert!(self.deadlines.clock_only_count <= index.0, "the counted entries end at this one");
         }
     }
 

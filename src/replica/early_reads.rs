@@ -52,7 +52,10 @@ impl EarlyReads {
 
     /// Registers queries that are handed to the machine before `request` confirms them.
     pub(super) fn add(&mut self, queries: &[Query], request: ReadId) {
+        debug_assert!(queries.len() <= self.room(), "early reads are bounded");
         for query in queries {
+            // Its answer would otherwise be delivered without a confirmation.
+            assert!(Self::accepts(query), "a query of a session does not run early");
             let read = EarlyRead { query: query.clone(), request: Some(request), answer: None };
             self.reads.extend(ticket(query.requester).map(|ticket| (ticket, read)));
         }

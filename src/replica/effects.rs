@@ -44,6 +44,7 @@ impl Replica {
         let ready = self.raft.ready();
         let mut jobs = Vec::new();
         if let Some(meta) = ready.install {
+            assert_eq!(meta.position.index, self.raft.snapshot_index(), "the log continues from this snapshot");
             self.writes.skipped(meta.position.index, &mut settled);
             self.apply_queue.install(&meta);
             self.apply_control.install(meta.position.index);

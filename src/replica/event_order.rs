@@ -110,6 +110,7 @@ impl EventOrder {
     /// Records that one of the stream's queries is no longer running.
     pub(super) fn query_returned(&mut self, stream: SessionStreamId) {
         let Some(held) = self.waiting.get_mut(&stream) else { return };
+        debug_assert!(held.queries > 0, "events are held only while a query runs");
         held.queries -= 1;
         if held.queries == 0 {
             self.stop_holding(stream);
@@ -119,6 +120,7 @@ impl EventOrder {
     /// Drops the held events of a stream that has ended.
     pub(super) fn forget(&mut self, stream: SessionStreamId) {
         self.held_bytes -= self.waiting.remove(&stream).map_or(0, |held| held.size_bytes);
+        debug_assert!(!self.waiting.is_empty() || self.held_bytes == 0, "the bytes of held events add up");
     }
 
     /// Returns the stream to close if the held events exceed their limit.

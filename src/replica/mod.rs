@@ -95,6 +95,14 @@ use triggers::Triggers;
 use writes::{Waiter, Writes};
 
 /// One replica of a cluster.
+///
+/// Invariants, which hold whatever peers and clients send:
+/// - The machine gets only committed entries, in order. A verdict concerns a committed entry, and a leader never
+///   proposes to skip one that it has applied.
+/// - At most one entry is being retried or waits for the verdict on its retry.
+/// - No answer shows a state after the last entry that is reported as applied.
+/// - At most one snapshot is being written, and it covers only committed entries.
+/// - A replica in quarantine does not lead, and only a leader accepts session streams.
 pub struct Replica {
     raft: Raft,
     /// The cluster's settings as of the last entry applied.

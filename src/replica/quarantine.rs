@@ -44,6 +44,7 @@ impl Replica {
         last: Option<(Index, HashChain)>,
         needs_after: Option<Index>,
     ) {
+        debug_assert!(self.raft.is_leader(), "only a leader compares the chains of others");
         if self.divergence.term != self.raft.term() {
             self.divergence.term = self.raft.term();
             self.divergence.machines = BTreeMap::new();
@@ -237,6 +238,7 @@ impl Replica {
     /// no state to send.
     pub(super) fn on_component_found(&mut self, component: Digest) {
         if self.divergence.missing_component.take_if(|missing_component| *missing_component == component).is_some() {
+            debug_assert!(self.quarantine().is_some(), "a missing component is recorded only in quarantine");
             tracing::info!(me = %self.raft.id(), %component, "out of quarantine: the missing component was found");
             self.divergence.quarantine = None;
             self.raft.end_quarantine();
@@ -244,6 +246,7 @@ impl Replica {
     }
 
     fn begin_quarantine(&mut self) {
+        debug_assert!(self.quarantine().is_some(), "the entry of the quarantine is recorded first");
         self.raft.quarantine();
         for query in self.reads.take_all() {
             if let Requester::Client(ticket) = query.requester {

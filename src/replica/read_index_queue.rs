@@ -50,7 +50,8 @@ impl<T> ReadIndexQueue<T> {
         let id = raft.read_index().ok()?;
         let items = std::mem::take(&mut self.new);
         self.waiting += items.len();
-        self.asked.insert(id, items);
+        let replaced = self.asked.insert(id, items);
+        assert!(replaced.is_none(), "a read ID is used once");
         Some(id)
     }
 
@@ -103,6 +104,12 @@ impl<T> ReadIndexQueue<T> {
 
     /// Removes the items that match, in whatever state they are.
     pub(super) fn extract(&mut self, mut is_wanted: impl FnMut(&T) -> bool) -> Extracted<T> {
+        debug_assert_eq!(
+            self.waiting,
+            self.asked.values().chain(self.confirmed.values()).map(Vec::len).sum::<usize>(),
+            "every waiting item is counted"
+        );
+
         let mut unconfirmed = Vec::new();
         for items in self.asked.values_mut() {
             unconfirmed.extend(items.extract_if(.., |item| is_wanted(item)));

@@ -261,6 +261,7 @@ impl Replica {
     /// there are no triggers, and any later trigger's query will have seen this entry.
     pub(super) fn fire(&mut self, index: Index, changed: &[Key]) {
         if self.streams.is_empty() {
+            debug_assert_eq!(self.triggers.total(), 0, "triggers end with their streams");
             return self.triggers.skip_to(index);
         }
         let fired = self.triggers.changed(index, changed);
@@ -285,6 +286,7 @@ impl Replica {
     /// Arms a trigger for changes after `since`, or returns why it fires immediately. The caller must have made room
     /// for it.
     fn arm(&mut self, name: (SessionStreamId, TriggerId), keys: &[Key], since: Index) -> Option<TriggerReason> {
+        debug_assert!(self.triggers.count(name.0) < MAX_TRIGGERS, "the stream has room for the trigger");
         let reason = self.triggers.arm(name, keys, since)?;
         self.streams.unwatch(name.0, keys.iter().map(Key::len).sum());
         Some(reason)

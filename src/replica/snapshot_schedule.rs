@@ -244,6 +244,7 @@ impl Snapshots {
 
     /// Records the start of a snapshot of the state after entry `at`.
     pub(super) fn begin(&mut self, at: Index, log_bytes: u64) {
+        assert!(self.writing.is_none(), "one snapshot is written at a time");
         self.latest_index = at;
         self.started_bytes = log_bytes;
         self.is_wanted_soon = false;

@@ -117,6 +117,7 @@ impl Replica {
 
         let log_bytes = self.apply_queue.log_bytes();
         let due = self.snapshots.due(position.index, log_bytes, &self.settings.base)?;
+        assert!(position.index <= self.raft.commit(), "a snapshot covers only committed entries");
         self.snapshots.begin(position.index, log_bytes);
 
         let configuration = self.raft.configuration_at(position.index);

@@ -90,6 +90,7 @@ impl FeatureLevels {
 
     /// Reports from an earlier term do not count: the member might have been downgraded to an older version since.
     pub(super) fn enter(&mut self, term: Term) {
+        debug_assert!(term >= self.term, "the term never goes back");
         if self.term != term {
             self.term = term;
             self.reported = BTreeMap::new();

@@ -135,13 +135,19 @@ impl SessionStreams {
 
     /// Adds a stream whose client opens a session.
     pub(super) fn opening(&mut self, stream: SessionStreamId, claims: SharedClaims) {
-        self.streams.insert(stream, StreamRecord::new(StreamState::Opening, claims));
+        self.add(stream, StreamState::Opening, claims);
     }
 
     /// Adds a stream whose client resumes a session.
     pub(super) fn resuming(&mut self, stream: SessionStreamId, claims: SharedClaims, resuming: Resuming) {
-        self.streams.insert(stream, StreamRecord::new(StreamState::Resuming(Box::new(resuming)), claims));
+        self.add(stream, StreamState::Resuming(Box::new(resuming)), claims);
         self.checks.add(Check { stream, ping: None });
+    }
+
+    fn add(&mut self, stream: SessionStreamId, state: StreamState, claims: SharedClaims) {
+        assert!(self.leads.is_some(), "only a leader has streams");
+        debug_assert!(self.has_room(), "streams are bounded");
+        self.streams.insert(stream, StreamRecord::new(state, claims));
     }
 
     /// Records activity from a stream's client, and returns the session that the stream serves.
@@ -284,6 +290,9 @@ impl SessionStreams {
     /// Attaches a stream to a session.
     fn attach(&mut self, stream: SessionStreamId, session: SessionId, now_ms: u64) {
         let (Some(of_stream), Some(open)) = (self.streams.get_mut(stream), self.open.get_mut(&session)) else { return };
+        debug_assert!(of_stream.session().is_none(), "a stream serves one session");
+        debug_assert!(open.stream.is_none(), "a session uses one stream");
+
         of_stream.state = StreamState::Attached(session);
         open.stream = Some(stream);
         if !open.is_expiring {
@@ -355,6 +364,7 @@ impl SessionStreams {
         if leads == self.leads {
             return false;
         }
+        debug_assert!(self.leads.is_some() || self.streams.is_empty(), "streams end with their leader's term");
         self.leads = leads;
 
         // Expiries that a previous leader has proposed are applied before this one serves any request.

@@ -89,6 +89,7 @@ impl Triggers {
                 }
             }
         }
+        debug_assert!(!self.armed.is_empty() || self.by_key.is_empty(), "only armed triggers are indexed");
         size_bytes
     }
 
@@ -203,6 +204,7 @@ impl RecentChanges {
     fn index(&mut self) {
         self.latest.extend(self.changes.range(self.indexed..).map(|(index, key)| (*key, *index)));
         self.indexed = self.changes.len();
+        debug_assert!(self.latest.len() <= self.indexed, "forgotten changes leave the index");
     }
 }
 

@@ -101,6 +101,11 @@ impl Writes {
         }
 
         let new = std::mem::take(&mut self.new);
+        debug_assert_eq!(
+            self.new_bytes,
+            new.iter().map(|write| entry_bytes(&write.data)).sum::<usize>(),
+            "the bytes of new writes add up"
+        );
         self.new_bytes = 0;
         match raft.propose(new.iter().map(|write| write.data.clone()).collect(), wall_ms) {
             Ok(indexes) => self.wait_for(new, *indexes.start(), raft.term()),
@@ -124,14 +129,14 @@ impl Writes {
 
     fn wait_for(&mut self, writes: Vec<QueuedWrite>, first: Index, term: Term) {
         for (write, index) in writes.into_iter().zip(first.0..) {
-            let waiting = ProposedWrite { waiter: write.waiter, deadline_ms: write.deadline_ms };
-            self.proposed.insert((Index(index), term), waiting);
+            self.wait_at(write.waiter, (Index(index), term), write.deadline_ms);
         }
     }
 
     /// Registers a client that is waiting for the entry at a position.
     pub(super) fn wait_at(&mut self, waiter: Waiter, at: (Index, Term), deadline_ms: u64) {
-        self.proposed.insert(at, ProposedWrite { waiter, deadline_ms });
+        let replaced = self.proposed.insert(at, ProposedWrite { waiter, deadline_ms });
+        assert!(replaced.is_none(), "a position in the log has one write");
     }
 
     /// Whether any write waits to be proposed.
