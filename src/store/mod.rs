@@ -172,13 +172,16 @@ impl Store {
         let (mut engine, peers) = StorageEngine::open(disk, &options, purge_limits)?;
         let queue = Arc::new(WriteQueue::default());
         let worker_queue = Arc::clone(&queue);
-        let (view, space_monitor) = (engine.view(), engine.space_monitor());
+        let view = engine.view();
+        let space_monitor = engine.space_monitor();
         space_monitor.space_wait.enable();
         engine.spawn_worker(move || worker_queue.interrupt())?;
-        let (snapshots, components, sync_latencies) =
-            (engine.snapshots(), engine.components(), engine.sync_latencies());
+        let snapshots = engine.snapshots();
+        let components = engine.components();
+        let sync_latencies = engine.sync_latencies();
         let recovered_peers = engine.recovered_peers().clone();
-        let (max_segment_bytes, writer_queue) = (options.max_segment_bytes, Arc::clone(&queue));
+        let max_segment_bytes = options.max_segment_bytes;
+        let writer_queue = Arc::clone(&queue);
         let thread = thread::Builder::new()
             .name("store-writer".to_owned())
             .spawn(move || {

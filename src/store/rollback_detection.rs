@@ -134,8 +134,14 @@ impl RollbackDetector {
             // Other nodes still see the previous opening.
             own = before.unwrap_or(own);
         }
-        let (own, alone, seen) = (Mutex::new(own), Mutex::new(alone), Mutex::new(seen));
-        Ok(Self { shared: Arc::new(DetectorState { disk, log_dir: log_dir.to_owned(), own, alone, seen }) })
+        let state = DetectorState {
+            disk,
+            log_dir: log_dir.to_owned(),
+            own: Mutex::new(own),
+            alone: Mutex::new(alone),
+            seen: Mutex::new(seen),
+        };
+        Ok(Self { shared: Arc::new(state) })
     }
 
     /// This store's history, to be sent to other nodes.

@@ -52,7 +52,8 @@ impl<S: FnMut() -> Result<Option<Bytes>, String>> BackupReader<S> {
             return if self.fill(1)? { Err(damaged("something follows its end")) } else { Ok(None) };
         }
         let prefix = self.take(PREFIX_BYTES)?;
-        let (length, expected) = (number(&prefix[..4]), number(&prefix[4..]));
+        let length = number(&prefix[..4]);
+        let expected = number(&prefix[4..]);
         if length as usize > MAX_PART_BYTES {
             return Err(damaged("a part is too long"));
         }

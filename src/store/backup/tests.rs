@@ -82,7 +82,8 @@ fn snapshot_header(at: u64) -> SnapshotHeader {
 
 /// Writes a snapshot of `blocks` outside a node's directory.
 fn snapshot(directory: &Path, at: u64, blocks: &[&[u8]]) -> SnapshotReader {
-    let (mut encoder, header) = (SnapshotEncoder::default(), codec::encode(&snapshot_header(at)));
+    let mut encoder = SnapshotEncoder::default();
+    let header = codec::encode(&snapshot_header(at));
     let mut file = [&encoder.start(&header).unwrap()[..], &header].concat();
     for block in blocks {
         file.extend(encoder.block(block));
@@ -146,7 +147,8 @@ fn state(bytes: &'static [u8]) -> BackupPart {
 
 #[test]
 fn a_backup_has_the_snapshot_and_the_log_behind_it_and_their_components() {
-    let (backup, log) = (small_backup(), log());
+    let backup = small_backup();
+    let log = log();
     let size_hint_bytes = match read(&backup, backup.len()).unwrap().remove(0) {
         BackupPart::Header(header) => header.size_hint_bytes,
         part => panic!("{part:?}"),
@@ -180,7 +182,8 @@ fn a_young_cluster_has_only_a_log_and_a_quiet_one_only_a_snapshot() {
 
 #[test]
 fn a_large_state_passes_in_chunks_that_fit_a_frame() {
-    let (directory, block) = (TempDir::new().unwrap(), vec![7; MAX_BLOCK_BYTES]);
+    let directory = TempDir::new().unwrap();
+    let block = vec![7; MAX_BLOCK_BYTES];
     let chunks = write(5, Some(snapshot(directory.path(), 5, &[&block[..]; 9])));
     assert!(chunks.len() > 4 && chunks.iter().all(|chunk| chunk.len() <= 512 << 10), "{}", chunks.len());
     assert_eq!(read(&chunks.concat(), 100_000).unwrap().len(), 3 + 9 + 1);
@@ -215,7 +218,8 @@ fn a_backup_with_any_altered_byte_is_refused() {
 
 #[test]
 fn inconsistent_parts_are_refused_although_their_checksums_match() {
-    let (start, log) = (BackupPart::Header(header(9).into()), log());
+    let start = BackupPart::Header(header(9).into());
+    let log = log();
     let snapshot = BackupPart::Snapshot(snapshot_header(5).into());
     let entries = |from: usize, to: usize| BackupPart::Entries(log[from - 1..to].to_vec());
     let whole = [start.clone(), component(OLD), snapshot.clone(), state(b"s"), entries(6, 9)];

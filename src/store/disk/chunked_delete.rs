@@ -108,7 +108,8 @@ mod tests {
     #[test]
     fn a_removed_file_with_another_name_keeps_its_content() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, backup) = (dir.path().join("large"), dir.path().join("backup"));
+        let path = dir.path().join("large");
+        let backup = dir.path().join("backup");
         let content = vec![7; STEP_BYTES as usize + 5];
         fs::write(&path, &content).unwrap();
         fs::hard_link(&path, &backup).unwrap();

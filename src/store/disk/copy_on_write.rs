@@ -56,7 +56,8 @@ impl<B: StorageBackend> CopyOnWriteFile<B> {
 /// start within the block, and its length.
 fn overlap(block: u64, offset: u64, length: usize) -> (usize, usize, usize) {
     let start = block * BLOCK_BYTES;
-    let (from, to) = (offset.max(start), (offset + length as u64).min(start + BLOCK_BYTES));
+    let from = offset.max(start);
+    let to = (offset + length as u64).min(start + BLOCK_BYTES);
     ((from - offset) as usize, (from - start) as usize, (to - from) as usize)
 }
 

@@ -69,7 +69,8 @@ pub(in crate::store) struct UncachedReader {
 
 impl UncachedReader {
     pub(in crate::store) fn open(path: &Path) -> io::Result<Self> {
-        let (cached, direct) = (File::open(path)?, open_direct(path, OpenOptions::new().read(true)).ok());
+        let cached = File::open(path)?;
+        let direct = open_direct(path, OpenOptions::new().read(true)).ok();
         Ok(Self { size_bytes: cached.metadata()?.len(), cached, direct })
     }
 

@@ -98,7 +98,8 @@ impl PageRef {
     fn read(bytes: &[u8], number_at: usize, checksum_at: usize, layout: TreeLayout) -> Option<Self> {
         let number = u64::from_le_bytes(array_at(bytes, number_at)?);
         let order = number >> 59;
-        let (region, index) = ((number / REGION_PAGES) % REGION_PAGES, number & ((REGION_PAGES - 1) >> order));
+        let region = (number / REGION_PAGES) % REGION_PAGES;
+        let index = number & ((REGION_PAGES - 1) >> order);
         Some(Self {
             // The header occupies the first page of the file.
             offset: (1 + region * REGION_PAGES + (index << order)) * PAGE_BYTES,
@@ -127,7 +128,8 @@ impl<'a> Page<'a> {
         if !self.is_leaf {
             let numbers_at = 8 + CHECKSUM_BYTES * (self.key_count + 1);
             let child = |index| {
-                let (number_at, checksum_at) = (numbers_at + PAGE_NUMBER_BYTES * index, 8 + CHECKSUM_BYTES * index);
+                let number_at = numbers_at + PAGE_NUMBER_BYTES * index;
+                let checksum_at = 8 + CHECKSUM_BYTES * index;
                 PageRef::read(self.bytes, number_at, checksum_at, self.layout)
             };
             return (0..=self.key_count).map(child).collect();

@@ -126,7 +126,8 @@ impl EntryLocations {
             // Entries move in runs, so a block is unpacked once for all of its entries.
             let slot = self.block_of(*index);
             let block = &self.blocks[slot];
-            let (first, last) = (block.first, block.last());
+            let first = block.first;
+            let last = block.last();
             let mut locations: Vec<Location> = block.from(first).collect();
             let mut replace = |(index, location): &(Index, Location)| {
                 on_removed(std::mem::replace(&mut locations[(index.0 - first.0) as usize], *location));
@@ -326,7 +327,9 @@ mod tests {
     #[test]
     fn a_packed_log_is_the_list_of_its_locations() {
         let mut rng = ChaCha8Rng::seed_from_u64(1);
-        let (mut log, mut list, mut base) = (EntryLocations::default(), Vec::new(), 0);
+        let mut log = EntryLocations::default();
+        let mut list = Vec::new();
+        let mut base = 0;
         for _ in 0..600 {
             let last = base + list.len() as u64;
             match rng.random_range(0..6) {
@@ -371,7 +374,8 @@ mod tests {
         let mut rng = ChaCha8Rng::seed_from_u64(2);
         let list = random_locations(&mut rng, 1_000);
         for cut in [0, 1, 127, 128, 129, 500, 1_000] {
-            let (mut log, mut next) = (EntryLocations::new(Index(7)), EntryLocations::new(Index(7 + cut as u64)));
+            let mut log = EntryLocations::new(Index(7));
+            let mut next = EntryLocations::new(Index(7 + cut as u64));
             log.append(&list[..cut]);
             next.append(&list[cut..]);
             log.join(next);

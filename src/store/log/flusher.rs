@@ -89,7 +89,9 @@ impl Flusher {
     pub(in crate::store) fn spawn_worker(&mut self, failed: impl FnOnce() + Send + 'static) -> Result<(), StoreError> {
         let (tasks, waiting) = sync_channel(1);
         let (done, results) = sync_channel(1);
-        let (database, path, step_bytes) = (Arc::clone(&self.database), self.path.clone(), self.step_bytes);
+        let database = Arc::clone(&self.database);
+        let path = self.path.clone();
+        let step_bytes = self.step_bytes;
         let work = move || {
             // Dropping the other ends of the channels ends the loop.
             while let Ok(task) = waiting.recv() {

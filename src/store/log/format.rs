@@ -154,7 +154,8 @@ impl BatchBuilder {
         self.bytes.extend_from_slice(&[0; ENTRY_PREFIX_BYTES]);
         codec::encode_into(entry, &mut self.bytes);
         let body = &self.bytes[start + ENTRY_PREFIX_BYTES..];
-        let (length, checksum) = (size_u32(body.len()), crc32fast::hash(body));
+        let length = size_u32(body.len());
+        let checksum = crc32fast::hash(body);
         self.bytes[start..start + 4].copy_from_slice(&length.to_le_bytes());
         self.bytes[start + 4..start + ENTRY_PREFIX_BYTES].copy_from_slice(&checksum.to_le_bytes());
         self.location_from(start)
@@ -312,7 +313,8 @@ impl Parser<'_> {
         let header_bytes = size_u32(self.offset - start);
         let max_entries = (self.batch.len() - self.offset) / ENTRY_PREFIX_BYTES;
         let capacity = usize::try_from(count).unwrap_or(usize::MAX).min(max_entries);
-        let (mut entries, mut locations) = (Vec::with_capacity(capacity), Vec::with_capacity(capacity));
+        let mut entries = Vec::with_capacity(capacity);
+        let mut locations = Vec::with_capacity(capacity);
         for _ in 0..count {
             let (entry, location) = self.entry()?;
             entries.push(entry);

@@ -108,8 +108,12 @@ impl View {
         let limit = read.max_bytes / Entry::OVERHEAD_BYTES + 1;
         let locations = group.range(read.from, read.to, limit);
         if locations.is_empty() {
-            let (from, first, last) = (read.from, group.first(), group.last());
-            return Err(StoreError::NotInLog { incarnation, from, first, last });
+            return Err(StoreError::NotInLog {
+                incarnation,
+                from: read.from,
+                first: group.first(),
+                last: group.last(),
+            });
         }
         let batches = || locations.iter().map(|location| location.seq);
         let range = batches().min().unwrap_or_default()..=batches().max().unwrap_or_default();

@@ -159,8 +159,11 @@ pub(in crate::store) fn read(disk: &dyn Disk, path: &Path, next: u64) -> Result<
             }
             BlockHeader::Batch { .. } => {}
             BlockHeader::Unknown(version) => {
-                let (path, found, supported) = (path.to_owned(), version.into(), VERSION.into());
-                return Err(StoreError::UnknownVersion { path, found, supported });
+                return Err(StoreError::UnknownVersion {
+                    path: path.to_owned(),
+                    found: version.into(),
+                    supported: VERSION.into(),
+                });
             }
         }
     }

@@ -161,9 +161,9 @@ impl StoreCheck {
                 self.note(&path, manifest::refuse_lost_database(&SystemDisk, &path));
             }
             Ok(true) => {
-                let (path, log_dir, snapshot_dir) =
-                    (database::path_in(log_dir), log_dir.to_owned(), snapshot_dir.to_owned());
-                self.add_damage(&path, StoreError::LogMissing { log_dir, snapshot_dir });
+                let error =
+                    StoreError::LogMissing { log_dir: log_dir.to_owned(), snapshot_dir: snapshot_dir.to_owned() };
+                self.add_damage(&database::path_in(log_dir), error);
             }
             Err(error) => self.add_damage(snapshot_dir, error),
         }
@@ -275,7 +275,8 @@ impl StoreCheck {
         let role = match recorded {
             None => SnapshotRole::Unused,
             Some(recorded) if header.meta.position.index < recorded.unwrap_or_default() => {
-                let (found, recorded) = (header.meta.position, recorded.unwrap_or_default());
+                let found = header.meta.position;
+                let recorded = recorded.unwrap_or_default();
                 return Err(StoreError::corrupt(path, format!("it ends at {found}, but the log begins at {recorded}")));
             }
             Some(_) => SnapshotRole::Current,

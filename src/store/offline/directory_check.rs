@@ -117,7 +117,8 @@ mod tests {
     #[test]
     fn a_check_refuses_what_a_start_would_refuse_and_creates_nothing() {
         let directory = tempfile::tempdir().unwrap();
-        let (log_dir, snapshot_dir) = (directory.path().join("a/log"), directory.path().join("a/snapshots"));
+        let log_dir = directory.path().join("a/log");
+        let snapshot_dir = directory.path().join("a/snapshots");
         let [node, other] = ["h:1", "h:2"].map(|node| node.parse::<NodeAddr>().unwrap());
         let check = |node: &NodeAddr| check_folders(&log_dir, &snapshot_dir, node);
         assert!(!check(&node).unwrap());

@@ -82,7 +82,8 @@ fn memory_for_histories_is_bounded() {
 }
 
 fn open(directory: &Path, is_in_use: bool, number: u64) -> Result<RollbackDetector, StoreError> {
-    let (store, secret) = (u128::from(number), u128::from(number) + 100);
+    let store = u128::from(number);
+    let secret = u128::from(number) + 100;
     RollbackDetector::open(directory, is_in_use, Seeds { store, secret, opening: number })
 }
 

@@ -206,7 +206,8 @@ impl Checker {
             Piece::Header { checksum, .. } => self.take_header(piece, checksum)?,
             Piece::Prefix => {
                 self.checksum = extend_checksum(self.checksum, &[&piece[..4]]);
-                let (length, checksum) = (number(&piece[..4]) as usize, number(&piece[4..]));
+                let length = number(&piece[..4]) as usize;
+                let checksum = number(&piece[4..]);
                 match length {
                     0 => Piece::Totals { checksum },
                     1..=MAX_BLOCK_BYTES => Piece::Data { length, checksum },
@@ -235,7 +236,8 @@ impl Checker {
         if start[..8] != MAGIC {
             return Err(damaged("it does not begin like a snapshot"));
         }
-        let (version, length) = (number(&start[8..12]), number(&start[12..]));
+        let version = number(&start[8..12]);
+        let length = number(&start[12..]);
         if version != VERSION {
             return Err(FormatError::UnknownVersion(version));
         }

@@ -154,7 +154,9 @@ fn check_stored(disk: &dyn Disk, path: &Path, identity: &SnapshotIdentity) -> Re
         Err(error) => return Err(StoreError::io(path, "open")(error)),
     };
     let mut left_bytes = file.size_bytes().map_err(StoreError::io(path, "measure"))?.min(identity.size_bytes);
-    let (mut read_bytes, mut whole_bytes, mut mark) = (0, 0, checker.mark());
+    let mut read_bytes = 0;
+    let mut whole_bytes = 0;
+    let mut mark = checker.mark();
     let mut piece = Vec::new();
     while !checker.is_done() && checker.next_piece_bytes() as u64 <= left_bytes {
         piece.resize(checker.next_piece_bytes(), 0);
@@ -181,8 +183,10 @@ fn partial_name(identity: &SnapshotIdentity) -> String {
 /// The position of the snapshot that a partial file belongs to; `None` if the name is not that of a partial file.
 pub(in crate::store) fn partial_position(name: &str) -> Option<LogPosition> {
     let mut parts = name.strip_suffix(SUFFIX)?.split('-');
-    let (index, term) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
-    let (size_bytes, checksum) = (parts.next()?.parse().ok()?, u32::from_str_radix(parts.next()?, 16).ok()?);
+    let index = parts.next()?.parse().ok()?;
+    let term = parts.next()?.parse().ok()?;
+    let size_bytes = parts.next()?.parse().ok()?;
+    let checksum = u32::from_str_radix(parts.next()?, 16).ok()?;
     let identity = SnapshotIdentity { position: LogPosition::new(Term(term), Index(index)), size_bytes, checksum };
     (partial_name(&identity) == name).then_some(identity.position)
 }

@@ -42,8 +42,8 @@ impl Snapshots {
             checkpoint => checkpoint?,
         };
         let is_current = |found: &Checkpoint| {
-            let (meta, chain) = (&found.header().meta, found.header().chain);
-            meta.position == position && file.as_ref().is_none_or(|file| file.header().chain == chain)
+            let header = found.header();
+            header.meta.position == position && file.as_ref().is_none_or(|file| file.header().chain == header.chain)
         };
         Ok(checkpoint.filter(is_current).map(Arc::new))
     }

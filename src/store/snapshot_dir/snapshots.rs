@@ -236,7 +236,8 @@ impl Snapshots {
     ) -> Result<(), StoreError> {
         files::create_dir(self.disk.as_ref(), &self.dir(to))?;
         for name in [&file_name(position)[..], state::database::FILE_NAME, state::database::MARKER_NAME] {
-            let (source, target) = (self.dir(from).join(name), self.dir(to).join(name));
+            let source = self.dir(from).join(name);
+            let target = self.dir(to).join(name);
             if source.exists() && fs::hard_link(&source, &target).is_err() {
                 let copied = fs::copy(&source, &target).and_then(|_| File::open(&target)?.sync_all());
                 copied.map_err(StoreError::io(&target, "write"))?;

@@ -20,7 +20,8 @@ pub(super) fn apply_changes(
     table: &mut Entries<'_>,
     changes: impl Iterator<Item = Result<Change, String>>,
 ) -> Result<(), redb::Error> {
-    let (mut changes, mut new_keys) = (changes.peekable(), 0);
+    let mut changes = changes.peekable();
+    let mut new_keys = 0;
     while let Some(change) = changes.next() {
         match change.map_err(io::Error::other)? {
             Change::Put(key, value) => {
@@ -75,7 +76,8 @@ mod tests {
             runs in prop::collection::vec((prop::bool::weighted(0.2), 0u16..600, 1u16..300, 1usize..4), 1..10),
         ) {
             let key = |number: u16| Bytes::copy_from_slice(&number.to_be_bytes());
-            let (mut changes, mut model) = (Vec::new(), BTreeMap::new());
+            let mut changes = Vec::new();
+            let mut model = BTreeMap::new();
             for (round, (is_deletion, first, count, step)) in runs.into_iter().enumerate() {
                 if is_deletion {
                     changes.push(Change::Delete(key(first), key(first + count)));

@@ -244,7 +244,8 @@ impl Base for Checkpoint {
             Some(end) => ReadableTable::range::<&[u8]>(&*self.entries, start..&end[..]),
             None => ReadableTable::range::<&[u8]>(&*self.entries, start..),
         })?;
-        let (mut page, mut page_bytes) = (Vec::new(), 0);
+        let mut page = Vec::new();
+        let mut page_bytes = 0;
         while page.len() < limit && page_bytes < MAX_PAGE_BYTES {
             let next = match order {
                 Order::Ascending => self.read(|| rows.next().transpose())?,

@@ -272,8 +272,8 @@ fn read(database: &Database, path: &Path) -> Result<CheckpointRows, StoreError> 
             Some(FIRST_VERSION) => None,
             Some(VERSION) => Some(RequestIdTable::open(&transaction).map_err(StoreError::database(path))?),
             found => {
-                let (path, found) = (path.to_owned(), found.unwrap_or_default());
-                return Err(StoreError::UnknownVersion { path, found, supported: VERSION });
+                let found = found.unwrap_or_default();
+                return Err(StoreError::UnknownVersion { path: path.to_owned(), found, supported: VERSION });
             }
         };
         let sealed = row(META_CHECKPOINT)?;

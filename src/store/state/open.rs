@@ -76,7 +76,9 @@ impl OpenStates {
 
     /// Opens a peer's database, or shares the open one. Returns `None` if there is no file.
     pub(in crate::store) fn open(&self, peer: Incarnation) -> Result<Option<Arc<StateDatabase>>, StoreError> {
-        let (disk, path, slot) = (&self.disk, self.path(peer), self.slot(peer));
+        let disk = &self.disk;
+        let path = self.path(peer);
+        let slot = self.slot(peer);
         let mut open = slot.lock();
         if let Some(reason) = open.damage.reason() {
             return Err(StoreError::State(reason.to_owned()));
@@ -124,7 +126,8 @@ impl OpenStates {
         peer: Incarnation,
         original: Option<&Arc<StateDatabase>>,
     ) -> Result<StateLoader, StoreError> {
-        let (disk, dir) = (&self.disk, self.dir(peer));
+        let disk = &self.disk;
+        let dir = self.dir(peer);
         let marker = dir.join(MARKER_NAME);
         disk.create(&marker).map_err(StoreError::io(&marker, "create"))?;
         // A new state can arrive during a copy, so the two need different names.
@@ -154,7 +157,8 @@ impl OpenStates {
 
     /// Removes a peer's database. If it is open, it stays readable until it is closed.
     pub(in crate::store) fn remove(&self, peer: Incarnation) -> Result<(), StoreError> {
-        let (disk, dir) = (&self.disk, self.dir(peer));
+        let disk = &self.disk;
+        let dir = self.dir(peer);
         let slot = self.lock().remove(&peer);
         if let Some(slot) = &slot {
             slot.lock().space_wait.cancel();
@@ -284,7 +288,8 @@ impl StateLoader {
             return Ok(false);
         }
         if let Some(temporary) = &self.temporary {
-            let (path, discarded) = (self.dir.join(FILE_NAME), discarded_path(&self.dir));
+            let path = self.dir.join(FILE_NAME);
+            let discarded = discarded_path(&self.dir);
             // Freeing a large file is slow, so the old one keeps a link until a background thread removes it.
             let is_kept = self.disk.link(&path, &discarded).is_ok();
             files::rename(self.disk.as_ref(), temporary, &path)?;
@@ -295,11 +300,10 @@ impl StateLoader {
         self.temporary = None;
         // Remaining users of the old database now read a file that is no longer the peer's.
         open.space_wait.cancel();
-        let (gate, damage) = (Arc::clone(&self.gate), Arc::clone(&self.damage));
         *open = CurrentFile {
             database: Arc::downgrade(&self.database),
-            gate,
-            damage,
+            gate: Arc::clone(&self.gate),
+            damage: Arc::clone(&self.damage),
             space_wait: self.database.space_wait(),
         };
         drop(open);
@@ -342,7 +346,9 @@ mod tests {
     fn header(index: u64) -> SnapshotHeader {
         let position = LogPosition::new(Term(1), Index(index));
         let meta = SnapshotMeta { position, time_ms: 0, configuration: Configuration::default() };
-        let (cluster, backend, chain) = (ClusterId(1), Digest::of(b"a service"), HashChain(1));
+        let cluster = ClusterId(1);
+        let backend = Digest::of(b"a service");
+        let chain = HashChain(1);
         SnapshotHeader { cluster, meta, backend, chain, host: Bytes::new() }
     }
 

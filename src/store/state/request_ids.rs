@@ -43,8 +43,10 @@ pub(in crate::store) fn write(
     transaction: &WriteTransaction,
     changes: impl Iterator<Item = Change>,
 ) -> Result<bool, redb::Error> {
-    let (mut table, mut meta) = (transaction.open_table(REQUEST_IDS)?, transaction.open_table(META)?);
-    let (mut added_bytes, mut deleted_bytes) = (0, 0);
+    let mut table = transaction.open_table(REQUEST_IDS)?;
+    let mut meta = transaction.open_table(META)?;
+    let mut added_bytes = 0;
+    let mut deleted_bytes = 0;
     for change in changes {
         match change {
             Change::Put(key, value) => {

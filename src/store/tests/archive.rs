@@ -67,7 +67,8 @@ fn opening_archives_missed_snapshots_and_removes_unfinished_copies() {
     let dir = bench.closed().0;
     drop(with_archive(&dir, 3));
     assert_eq!(names(&directory(&dir)), ["2-1.snap"]);
-    let (leftover, notes) = (directory(&dir).join("3-1.snap.0.tmp"), directory(&dir).join("notes.txt"));
+    let leftover = directory(&dir).join("3-1.snap.0.tmp");
+    let notes = directory(&dir).join("notes.txt");
     fs::write(&leftover, b"half").unwrap();
     fs::write(notes, b"the operator's").unwrap();
     // A node without an archive leaves existing copies alone.

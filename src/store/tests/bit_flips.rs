@@ -49,7 +49,8 @@ impl UsedBytes {
             let bytes = &file[at.offset as usize..][..at.size_bytes as usize];
             let page = Page::parse(bytes, at.layout).unwrap();
             let used = (1..=bytes.len()).find(|end| Page::parse(&bytes[..*end], at.layout).is_some()).unwrap();
-            let (tables, children) = (page.tables().unwrap(), page.children().unwrap());
+            let tables = page.tables().unwrap();
+            let children = page.children().unwrap();
             let mut add = |kind, length| parts.entry(kind).or_default().push((at.offset, length));
             match (is_data, children.is_empty()) {
                 (false, _) => add(Kind::Tables, used),
@@ -85,7 +86,8 @@ struct Flip {
 
 impl Flip {
     fn apply(self, path: &Path) {
-        let (file, mut byte) = (File::options().read(true).write(true).open(path).unwrap(), [0]);
+        let file = File::options().read(true).write(true).open(path).unwrap();
+        let mut byte = [0];
         file.read_exact_at(&mut byte, self.byte).unwrap();
         file.write_all_at(&[byte[0] ^ (1 << self.bit)], self.byte).unwrap();
     }
@@ -105,11 +107,13 @@ fn key(number: u32) -> Key {
 }
 
 fn read_snapshot(checkpoint: &Arc<Checkpoint>) -> Result<Vec<(Key, Bytes)>, StoreError> {
-    let (mut reader, mut chunks) = (SnapshotReader::of_checkpoint(Arc::clone(checkpoint)), Vec::new());
+    let mut reader = SnapshotReader::of_checkpoint(Arc::clone(checkpoint));
+    let mut chunks = Vec::new();
     while let Some(chunk) = reader.next()? {
         chunks.push(chunk);
     }
-    let (mut chunks, mut entries) = (chunks.into_iter(), Vec::new());
+    let mut chunks = chunks.into_iter();
+    let mut entries = Vec::new();
     let mut keep = |key, value| {
         entries.push((key, value));
         Ok(())
@@ -119,7 +123,8 @@ fn read_snapshot(checkpoint: &Arc<Checkpoint>) -> Result<Vec<(Key, Bytes)>, Stor
 }
 
 fn scan_backwards(checkpoint: &Checkpoint) -> Result<Vec<(Key, Bytes)>, String> {
-    let (mut range, mut entries) = (KeyRange::default(), Vec::new());
+    let mut range = KeyRange::default();
+    let mut entries = Vec::new();
     loop {
         let page = checkpoint.range(&range, Order::Descending, 100)?;
         let Some((last, _)) = page.last() else { return Ok(entries.into_iter().rev().collect()) };
@@ -144,7 +149,8 @@ struct Sample {
 
 impl Sample {
     fn new() -> Self {
-        let (bench, peer) = (Bench::new(), Incarnation(1));
+        let bench = Bench::new();
+        let peer = Incarnation(1);
         let snapshots = bench.store.snapshots();
         let value = |number: u32| Bytes::from(pattern(if number % 500 == 1 { 9_000 } else { number as usize % 60 }));
         let mut state = change(State::default(), |call| (0..ROWS).for_each(|n| call.put(key(n), value(n)).unwrap()));
@@ -184,12 +190,15 @@ impl Sample {
 
 #[test]
 fn a_flipped_bit_in_a_state_is_an_error_and_never_an_answer() {
-    let (sample, bench) = (Sample::new(), Bench::new());
-    let (used, snapshots) = (UsedBytes::of(&sample.file, "entries"), bench.store.snapshots());
+    let sample = Sample::new();
+    let bench = Bench::new();
+    let used = UsedBytes::of(&sample.file, "entries");
+    let snapshots = bench.store.snapshots();
     let position = snapshot_meta(1, 2).position;
     let mut counts: BTreeMap<_, u64> = BTreeMap::new();
     for seed in 0..flip_count() {
-        let (flip, peer) = (used.choose(seed), Incarnation(seed));
+        let flip = used.choose(seed);
+        let peer = Incarnation(seed);
         let path = snapshots.states.path(peer);
         fs::create_dir(path.parent().unwrap()).unwrap();
         fs::write(&path, &sample.file).unwrap();
@@ -226,14 +235,17 @@ fn a_flipped_bit_in_the_log_is_an_error_and_never_another_entry_or_vote() {
     let hard_state = Some(HardState { term: Term(3), vote: Some(peer), commit: Index(1) });
     bench.write(peer, Write { hard_state, ..Write::new(WriteToken(99)) });
     let bench = bench.reopened();
-    let (peers, dir) = (bench.peers.clone(), bench.closed().0);
-    let (path, options) = (log_path(&dir), StoreOptions { cache_bytes: 0, ..options(&dir) });
+    let peers = bench.peers.clone();
+    let dir = bench.closed().0;
+    let path = log_path(&dir);
+    let options = StoreOptions { cache_bytes: 0, ..options(&dir) };
     let open = || Store::open(options.clone(), Box::new(TestSink(channel().0)));
     let file = fs::read(&path).unwrap();
     let used = UsedBytes::of(&file, "rounds");
     for seed in 0..flip_count() {
         fs::write(&path, &file).unwrap();
-        let (flip, before) = (used.choose(seed), (seed % 2 == 0).then(open));
+        let flip = used.choose(seed);
+        let before = (seed % 2 == 0).then(open);
         flip.apply(&path);
         match before.unwrap_or_else(open) {
             Ok((store, found)) => {

@@ -121,7 +121,8 @@ fn the_files_of_a_killed_store_are_undamaged_and_not_repaired() {
 #[test]
 fn readers_and_a_node_lock_each_other_out() {
     let bench = sample();
-    let (log_dir, snapshot_dir) = (options(&bench.dir).log_dir, options(&bench.dir).snapshot_dir);
+    let log_dir = options(&bench.dir).log_dir;
+    let snapshot_dir = options(&bench.dir).snapshot_dir;
     let in_use = |error: Option<StoreError>| assert!(matches!(error, Some(StoreError::InUse { .. })), "{error:?}");
     in_use(StoreCheck::run(&log_dir, &snapshot_dir).err());
     in_use(ReadOnlyLog::open(&log_dir).err());

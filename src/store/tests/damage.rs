@@ -213,7 +213,8 @@ fn flipped_bits_in_the_file_never_change_what_is_restored() {
 #[test]
 fn errors_name_the_file_the_reason_and_the_fix() {
     let dir = sample();
-    let (log, options) = (log_path(&dir).display().to_string(), options(&dir));
+    let log = log_path(&dir).display().to_string();
+    let options = options(&dir);
     let sound = fs::read(log_path(&dir)).unwrap();
     let cure = "restore it, or start the node with log_dir and snapshot_dir empty: its peers then get their state from \
                 the other nodes";
@@ -235,7 +236,8 @@ fn errors_name_the_file_the_reason_and_the_fix() {
     );
 
     let theirs = StoreOptions { node: "127.0.0.1:7401".parse().unwrap(), ..options.clone() };
-    let (log_dir, snapshot_dir) = (options.log_dir.display(), options.snapshot_dir.display());
+    let log_dir = options.log_dir.display();
+    let snapshot_dir = options.snapshot_dir.display();
     let belongs = "belongs to node 127.0.0.1:7400, this is 127.0.0.1:7401: give each node a directory of its own, \
          or, if the node's address has changed, see `zraft store readdress --help`";
     assert_eq!(refused(theirs.clone()), format!("{log_dir} {belongs}"));
@@ -274,7 +276,8 @@ fn errors_name_the_file_the_reason_and_the_fix() {
         format!("{path} has format version 3, this release reads 2: use the release that wrote it")
     );
 
-    let (components, digest) = (store.components(), Digest::of(b"component"));
+    let components = store.components();
+    let digest = Digest::of(b"component");
     components.put(digest, b"component").unwrap();
     let path = Components::path_in(&options.log_dir, digest);
     fs::write(&path, b"c0mponent").unwrap();

@@ -172,7 +172,8 @@ fn snapshot_meta(term: u64, index: u64) -> SnapshotMeta {
 }
 
 fn header(meta: SnapshotMeta) -> SnapshotHeader {
-    let (backend, chain) = (Digest::of(b"backend"), HashChain(5));
+    let backend = Digest::of(b"backend");
+    let chain = HashChain(5);
     SnapshotHeader { cluster: ClusterId(7), meta, backend, chain, host: Bytes::from_static(b"host") }
 }
 

@@ -47,7 +47,8 @@ fn with_two_peers() -> (Bench, Incarnation, Incarnation) {
 #[test]
 fn a_recovered_peer_has_its_whole_log_under_a_new_id_also_after_a_kill() {
     let (bench, former, other) = with_two_peers();
-    let (log, log_of_other) = (bench.read(former, 3, 9).unwrap(), bench.read(other, 1, 3).unwrap());
+    let log = bench.read(former, 3, 9).unwrap();
+    let log_of_other = bench.read(other, 1, 3).unwrap();
     let killed = copied(bench.dir.path());
     let (stopped, limits) = bench.closed();
     for dir in [stopped, killed] {

@@ -49,7 +49,8 @@ fn the_space_of_a_removed_log_is_reclaimed_without_writes_while_readers_continue
 fn the_newest_entries_are_read_while_the_database_is_compacted() {
     let dir = TempDir::new().unwrap();
     let (mut engine, _) = StorageEngine::open(Arc::new(SystemDisk), &options(&dir), PurgeLimits::default()).unwrap();
-    let (peer, bootstrap) = (Incarnation(1), Write::bootstrap(configuration(1), 1_000));
+    let peer = Incarnation(1);
+    let bootstrap = Write::bootstrap(configuration(1), 1_000);
     engine.commit(vec![Operation::Create { incarnation: peer, record: record(peer), bootstrap }]).unwrap();
     engine.commit(vec![Operation::Write(peer, append(2, 9, 10))]).unwrap();
     let mut found = Vec::new();

@@ -31,7 +31,8 @@ impl Model {
     fn random_write(&mut self, rng: &mut ChaCha8Rng) -> Write {
         self.token += 1;
         let mut write = Write::new(WriteToken(self.token));
-        let (base, last) = (self.restored.base.index.0, self.restored.last.0);
+        let base = self.restored.base.index.0;
+        let last = self.restored.last.0;
         let mut next = last + 1;
         match rng.random_range(0..100) {
             0..10 => {
@@ -77,7 +78,8 @@ fn random_entry(term: u64, index: u64, rng: &mut ChaCha8Rng) -> Entry {
 
 fn check(bench: &Bench, models: &BTreeMap<Incarnation, Model>) {
     for (&peer, model) in models {
-        let (base, last) = (model.restored.base.index.0, model.restored.last.0);
+        let base = model.restored.base.index.0;
+        let last = model.restored.last.0;
         match bench.read(peer, base + 1, last) {
             Ok(entries) => assert!(entries.iter().eq(model.log.values()), "the log of {peer} differs"),
             Err(error) => assert!(matches!(error, StoreError::NotInLog { .. }) && last == base, "{error}"),

@@ -84,7 +84,9 @@ fn swapped_repeated_and_dropped_blocks_are_noticed() {
     let sound = fs::read(&file.path).unwrap();
     let block = MAX_BLOCK_BYTES + 8;
     let end = sound.len() - 24;
-    let (start, blocks, end) = (&sound[..end - 3 * block], &sound[end - 3 * block..end], &sound[end..]);
+    let start = &sound[..end - 3 * block];
+    let blocks = &sound[end - 3 * block..end];
+    let end = &sound[end..];
     let [one, two, three] = [0, 1, 2].map(|number| &blocks[number * block..][..block]);
     let orders: [&[&[u8]]; 4] = [&[one, three, two], &[one, two, two, three], &[one, two], &[]];
     for order in orders {

@@ -152,7 +152,8 @@ fn bench() -> (Bench, SwitchedDisk, Incarnation) {
 }
 
 fn bench_with(limits: PurgeLimits) -> (Bench, SwitchedDisk, Incarnation) {
-    let (disk, dir) = (SwitchedDisk::default(), TempDir::new().unwrap());
+    let disk = SwitchedDisk::default();
+    let dir = TempDir::new().unwrap();
     let (sender, events) = channel();
     let options = StoreOptions { cache_bytes: 0, ..options(&dir) };
     let (store, peers) = Store::open_on(Arc::new(disk.clone()), options, Box::new(TestSink(sender)), limits).unwrap();
@@ -309,7 +310,9 @@ fn a_temporary_database_waits_for_space_and_is_removed_after_its_last_reader() {
 
 #[test]
 fn request_ids_need_room_for_their_commit() {
-    let (component, config, settings) = (Digest::of(b"seats"), Bytes::new(), Settings::default());
+    let component = Digest::of(b"seats");
+    let config = Bytes::new();
+    let settings = Settings::default();
     let factory = crate::machine::Factory::Service(ServiceFactory::new(Arc::new(Seats::default()), 1 << 30));
     let mut machine = Machine::start(Genesis { cluster: ClusterId(7), component, config, settings }, &factory).unwrap();
     let write = Command::WriteOnce { identity: "ann".to_owned(), id: "1".to_owned(), data: Bytes::new() };
@@ -318,7 +321,8 @@ fn request_ids_need_room_for_their_commit() {
         let rulings = Rulings { budget: Budget::Unlimited, rulings: Vec::new() };
         machine.apply(&[entry], &rulings, &mut NoOtherBackends).unwrap();
     }
-    let ((bench, disk, peer), mut state) = (bench(), State::default());
+    let (bench, disk, peer) = bench();
+    let mut state = State::default();
     let checkpoint = load(&bench.store.snapshots(), peer, &mut state);
     disk.set_full(true);
     checkpoint.check_room(&state, &RequestIdChanges::default()).unwrap();

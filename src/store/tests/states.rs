@@ -128,7 +128,8 @@ fn a_file_that_is_far_larger_than_its_entries_is_copied_whatever_the_cause() {
 #[test]
 fn entries_of_an_invalid_state_are_neither_sent_nor_copied() {
     let bench = Bench::new();
-    let (snapshots, (sender, reported)) = (bench.store.snapshots(), channel());
+    let snapshots = bench.store.snapshots();
+    let (sender, reported) = channel();
     snapshots.on_damage(move |peer| sender.send(peer).unwrap());
     let mut state = change(State::default(), |call| (0..3).for_each(|n| call.put(key(n), key(n)).unwrap()));
     let entries = load(&snapshots, PEER, &mut state).range(&KeyRange::default(), Order::Ascending, 9).unwrap();
