@@ -170,16 +170,20 @@ impl Store {
         dirs.iter().try_for_each(|dir| disk::files::create_dir(disk.as_ref(), dir))?;
         let locks = DirLocks::exclusive(&dirs)?;
         let (mut engine, peers) = StorageEngine::open(disk, &options, purge_limits)?;
+
         let queue = Arc::new(WriteQueue::default());
         let worker_queue = Arc::clone(&queue);
         let view = engine.view();
         let space_monitor = engine.space_monitor();
         space_monitor.space_wait.enable();
         engine.spawn_worker(move || worker_queue.interrupt())?;
+
         let snapshots = engine.snapshots();
         let components = engine.components();
         let sync_latencies = engine.sync_latencies();
         let recovered_peers = engine.recovered_peers().clone();
+
+        // The writer thread holds the locks, so that they outlast its last write.
         let max_segment_bytes = options.max_segment_bytes;
         let writer_queue = Arc::clone(&queue);
         let thread = thread::Builder::new()
@@ -189,6 +193,7 @@ impl Store {
                 drop(locks);
             })
             .map_err(StoreError::io(&options.log_dir, "start the writer thread of"))?;
+
         let writer = Mutex::new(Some(thread));
         let shared =
             Shared { queue, view, space_monitor, snapshots, components, recovered_peers, sync_latencies, writer };

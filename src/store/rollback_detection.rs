@@ -125,15 +125,18 @@ impl RollbackDetector {
         let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
         let is_unfinished = |name: &str| files::is_temporary(name) && name.starts_with(OWN_FILE);
         files::remove_files(disk.as_ref(), log_dir, is_unfinished)?;
+
         let before = read::<OwnHistory>(disk.as_ref(), &log_dir.join(OWN_FILE))?;
         let mut own = before.clone().unwrap_or_else(|| OwnHistory::begin(seeds, is_in_use));
         own.open(seeds.opening);
         let alone = read(disk.as_ref(), &log_dir.join(ALONE_FILE))?.unwrap_or_default();
         let seen = read(disk.as_ref(), &log_dir.join(SEEN_FILE))?.unwrap_or_default();
+
         if !write_if_room(&disk, log_dir.join(OWN_FILE), &own)? {
             // Other nodes still see the previous opening.
             own = before.unwrap_or(own);
         }
+
         let state = DetectorState {
             disk,
             log_dir: log_dir.to_owned(),

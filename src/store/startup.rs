@@ -27,6 +27,7 @@ pub(super) fn open_database(
     files::create_dir(disk.as_ref(), &options.log_dir)?;
     files::create_dir(disk.as_ref(), &options.snapshot_dir)?;
     drop_stale_pages(disk.as_ref(), &options.log_dir, &options.snapshot_dir)?;
+
     match files::size_bytes(disk.as_ref(), path)? {
         None => {
             refuse_lost_log(disk.as_ref(), options)?;
@@ -37,10 +38,12 @@ pub(super) fn open_database(
         Some(0) => return Err(StoreError::corrupt(path, "it is empty")),
         Some(_) => {}
     }
+
     // The process that created or renamed it may have been killed before it synced the directory.
     files::sync_dir(disk.as_ref(), &options.log_dir)?;
     let database = database::open_file(disk, options.cache_bytes / 2, space_wait, path)?;
     StoreError::check_node(&options.log_dir, database::read_node(&database, path)?.to_string(), &options.node)?;
+
     check_owner(disk.as_ref(), &options.snapshot_dir, &options.node)?;
     if read_owner(disk.as_ref(), &options.snapshot_dir)?.is_none() {
         write_owner(disk, &options.snapshot_dir, &options.node)?;

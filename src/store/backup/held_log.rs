@@ -47,9 +47,11 @@ impl HeldLog {
     pub fn release(&self, min_free_bytes: u64) -> Result<(), StoreError> {
         let mut source = self.lock();
         let Source::Log { mut next, .. } = *source else { return Ok(()) };
+
         let snapshots = self.store.snapshots();
         let path = snapshots.temporary_path();
         let mut file = create_unnamed(&path).map_err(StoreError::io(&path, "create"))?;
+
         while next <= self.last {
             let read = LogRead { purpose: LogReadPurpose::Apply, from: next, to: self.last, max_bytes: READ_BYTES };
             let entries = self.store.read(self.peer, &read)?;
@@ -62,6 +64,8 @@ impl HeldLog {
             let written = file.write_all(prefix.as_flattened()).and_then(|()| file.write_all(&batch));
             written.map_err(StoreError::io(&path, "write"))?;
         }
+
+        // The source is replaced last, because that drops the hold.
         file.rewind().map_err(StoreError::io(&path, "read"))?;
         *source = Source::Copy { file, path };
         Ok(())

@@ -51,18 +51,21 @@ impl<S: FnMut() -> Result<Option<Bytes>, String>> BackupReader<S> {
         if self.order.is_over() {
             return if self.fill(1)? { Err(damaged("something follows its end")) } else { Ok(None) };
         }
+
         let prefix = self.take(PREFIX_BYTES)?;
         let length = number(&prefix[..4]);
         let expected = number(&prefix[4..]);
         if length as usize > MAX_PART_BYTES {
             return Err(damaged("a part is too long"));
         }
+
         let content = self.take(length as usize)?;
         let checksum = extend_checksum(checksum, &[&prefix[..4], &content]);
         if checksum != expected {
             return Err(damaged("a checksum does not match"));
         }
         self.checksum = Some(checksum);
+
         let part = codec::decode_shared(&content).map_err(|error| BackupError::Damaged(error.to_string()))?;
         self.order.check(&part)?;
         Ok(Some(part))
@@ -80,6 +83,7 @@ impl<S: FnMut() -> Result<Option<Bytes>, String>> BackupReader<S> {
     }
 
     fn begin(&mut self) -> Result<u32, BackupError> {
+        // The magic bytes are checked first, so that a short file of another kind is not taken for a truncated backup.
         let is_long_enough = self.fill(START_BYTES)?;
         let magic = &self.buffer[..self.buffer.len().min(MAGIC.len())];
         if !MAGIC.starts_with(magic) {
@@ -88,6 +92,7 @@ impl<S: FnMut() -> Result<Option<Bytes>, String>> BackupReader<S> {
         if !is_long_enough {
             return Err(BackupError::CutShort);
         }
+
         let start = self.buffer.split_to(START_BYTES);
         let found = number(&start[MAGIC.len()..]);
         if !(1..=VERSION).contains(&found) {

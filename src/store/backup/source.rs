@@ -77,9 +77,11 @@ impl BackupSource<'_> {
         let component = self.log.component(first_component)?;
         let state_bytes = self.snapshot.as_ref().map_or(0, SnapshotReader::left_bytes);
         self.header.size_hint_bytes = component.len() as u64 + state_bytes;
+
         let mut encoder = BackupEncoder::begin(sink);
         encoder.add(&BackupPart::Header(self.header.clone().into()))?;
         encoder.add(&BackupPart::Component(component))?;
+
         let mut next = Index(1);
         if let Some(mut snapshot) = self.snapshot.take() {
             next = snapshot.header().meta.position.index.next();
@@ -88,6 +90,7 @@ impl BackupSource<'_> {
                 encoder.add(&BackupPart::State(state))?;
             }
         }
+
         self.write_log(next, BTreeSet::from([first_component]), &mut encoder)?;
         encoder.finish()
     }

@@ -154,6 +154,7 @@ fn a_backup_has_the_snapshot_and_the_log_behind_it_and_their_components() {
         part => panic!("{part:?}"),
     };
     assert!((10..backup.len() as u64).contains(&size_hint_bytes), "{size_hint_bytes}");
+
     let expected = [
         BackupPart::Header(BackupHeader { size_hint_bytes, ..header(9) }.into()),
         component(OLD),
@@ -224,6 +225,7 @@ fn inconsistent_parts_are_refused_although_their_checksums_match() {
     let entries = |from: usize, to: usize| BackupPart::Entries(log[from - 1..to].to_vec());
     let whole = [start.clone(), component(OLD), snapshot.clone(), state(b"s"), entries(6, 9)];
     assert_eq!(read(&encode(&whole), 64).unwrap().len(), 6);
+
     let wrong: [&[BackupPart]; 11] = [
         &[],
         &[BackupPart::Header(header(4).into()), component(OLD), snapshot.clone()],
@@ -240,6 +242,7 @@ fn inconsistent_parts_are_refused_although_their_checksums_match() {
     for parts in wrong {
         assert!(matches!(read(&encode(parts), 64), Err(BackupError::Damaged(_))), "{parts:?}");
     }
+
     for index in [0, u64::MAX] {
         let parts = [BackupPart::Header(header(index).into()), component(OLD)];
         assert!(matches!(read(&encode(&parts), 64), Err(BackupError::Damaged(_))), "{index}");

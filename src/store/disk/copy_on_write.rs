@@ -187,6 +187,7 @@ mod tests {
             file.set_len(FILE_BYTES as u64).unwrap();
             StorageBackend::write(&file, 0, &original).unwrap();
             let overlay = CopyOnWriteFile::new(file).unwrap();
+
             let mut expected = original.clone();
             for step in steps {
                 match step {
@@ -212,6 +213,7 @@ mod tests {
                 }
                 prop_assert_eq!(overlay.len().unwrap(), expected.len() as u64);
             }
+
             let mut after = vec![0; FILE_BYTES];
             StorageBackend::read(&overlay.file, 0, &mut after).unwrap();
             prop_assert_eq!(after, original);

@@ -82,9 +82,12 @@ impl UncachedReader {
         if offset + size_bytes > self.size_bytes {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
+
+        // Direct I/O needs an aligned address, so the buffer has a block to spare.
         let mut memory = vec![0; size_bytes as usize + BLOCK_BYTES];
         let start = memory.as_ptr().align_offset(BLOCK_BYTES);
         memory.truncate(start + size_bytes as usize);
+
         let mut read =
             |mut file: &File| file.seek(SeekFrom::Start(offset)).and_then(|_| file.read_exact(&mut memory[start..]));
         match self.direct.as_ref().map(&mut read) {
@@ -95,6 +98,7 @@ impl UncachedReader {
             Some(result) => result?,
             None => read(&self.cached)?,
         }
+
         memory.drain(..start);
         Ok(memory)
     }
@@ -183,6 +187,7 @@ mod tests {
             let file = Preallocated::new(direct);
             let mut expected = vec![0; 1 << 20];
             file.set_len(expected.len() as u64).unwrap();
+
             let memory: Vec<_> = (0..16 * BLOCK_BYTES).map(|at| (at % 251) as u8 + 1).collect();
             let start = memory.as_ptr().align_offset(4 * BLOCK_BYTES);
             // A write that every device accepts, a block that some refuse, a part of a block, blocks at an unaligned
@@ -194,6 +199,7 @@ mod tests {
                 (2 * BLOCK_BYTES, start + 1, 2 * BLOCK_BYTES),
                 (0, start, 4 * BLOCK_BYTES),
             ];
+
             for (offset, from, size) in writes {
                 let data = &memory[from..from + size];
                 file.write(offset as u64, data).unwrap();

@@ -134,6 +134,7 @@ mod tests {
         recorded.set_len(PIECE_BYTES / 2).unwrap();
         let file = Preallocated::new(recorded);
         file.set_len(6 * PIECE_BYTES).unwrap();
+
         let page = [7; 4096];
         // The first piece existed in part, so it is not filled.
         file.write(0, &page).unwrap();
@@ -145,6 +146,7 @@ mod tests {
         file.set_len(5 * PIECE_BYTES).unwrap();
         file.set_len(6 * PIECE_BYTES).unwrap();
         file.write(5 * PIECE_BYTES, &page).unwrap();
+
         let expected = [
             (0, 4096),
             (2 * PIECE_BYTES, PIECE),
@@ -181,6 +183,7 @@ mod tests {
             let mut expected = vec![1; before as usize];
             storage.write(0, &expected).unwrap();
             let file = Preallocated::new(storage);
+
             for (step, number) in steps.into_iter().zip(2..) {
                 match step {
                     Step::Write(offset, length) => {
@@ -195,6 +198,7 @@ mod tests {
                         file.set_len(len).unwrap();
                     }
                 }
+
                 let mut content = vec![9; expected.len()];
                 file.read(0, &mut content).unwrap();
                 prop_assert!(content == expected);

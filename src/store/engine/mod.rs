@@ -100,10 +100,12 @@ impl StorageEngine {
                 let recovered = recovery::recover(disk.as_ref(), &database, &path)?;
                 Ok((database, recovered))
             })?;
+
         // The amount of free space in the file is unknown, so the whole file counts as purged.
         let purged_bytes = files::size_bytes(disk.as_ref(), &path)?.unwrap_or_default();
         let head = HighWaterMarkFile::open(disk.as_ref(), &options.log_dir)?;
         let mut flusher = Flusher::new(database, path.clone(), purge_limits);
+
         // A killed process may have written the batches in the WAL without a sync. They must be durable before files
         // that they no longer refer to are removed. They stay in the WAL if possible: on a full disk the database has
         // no space for them.
@@ -118,9 +120,14 @@ impl StorageEngine {
             None => (Wal::open(disk.as_ref(), &options.log_dir, &space_wait, purge_limits)?, 0),
         };
         manifest::complete(&flusher.database(), &path, &head, wal.size_bytes())?;
+
+        // Batches in the other half of the WAL are flushed before that half is reused. Those in the current half count
+        // towards the next flush.
         let (older, newer): (Vec<_>, Vec<_>) = found.iter().cloned().partition(|(seq, _)| *seq < first);
         let since_purge = (newer.len() as u64, newer.iter().map(|(_, batch)| batch.len() as u64).sum());
         flusher.submit(Flush { batches: older, purged_through: 0 })?;
+
+        // The checkpoint of a service can be newer than the snapshot that its log refers to.
         let mut stored = stored_peers(&peers, &changes);
         adopt_checkpoints(disk.as_ref(), &options.snapshot_dir, &mut stored)?;
         let snapshot_of = |peer: &StoredPeer| peer.restored.snapshot.as_ref().map(|meta| meta.position);
@@ -128,6 +135,7 @@ impl StorageEngine {
         let snapshots =
             Snapshots::open_dir(Arc::clone(&disk), &options.snapshot_dir, &referring, options.snapshot_backup_count)?;
         let components = Components::open(Arc::clone(&disk), &options.log_dir)?;
+
         let view = Arc::new(View::new(path, table, groups, found));
         let space_monitor = SpaceMonitor { disk, log_dir: options.log_dir.clone(), space_wait };
         let engine = Self {
@@ -170,6 +178,8 @@ impl StorageEngine {
         let seq = self.space_usage.next_seq();
         let mut batch = CommitBatch::new(seq);
         let is_synced = is_synced(seq, &operations);
+
+        // A purge reads the database, and the next flush builds on the previous one, so that one must have finished.
         let is_due = self.purge_is_due();
         if is_due {
             self.wait_for_flush()?;
@@ -178,6 +188,7 @@ impl StorageEngine {
         if let Some(purge) = &purge {
             self.write_moved(purge, &mut batch);
         }
+
         for operation in operations {
             self.add(operation, &mut batch)?;
         }
@@ -185,19 +196,25 @@ impl StorageEngine {
         if builder.is_empty() && purge.is_none() {
             return Ok((completions, FollowUp { newest: None, purged_through: None }));
         }
+
         let bytes = Bytes::from(builder.finish());
         let size = bytes.len() as u32;
         let (batches, size_bytes) = if is_due { (0, 0) } else { self.since_purge };
         self.since_purge = (batches + 1, size_bytes + u64::from(size));
+
         let purged_through = purge.map_or(0, |purge| purge.through);
         let began = Instant::now();
         let committed_to = self.write_batch(seq, bytes, purged_through, is_synced)?;
         self.sync_latencies.observe(began.elapsed());
+
+        // Readers see the batch, and files are removed, only now that it is durable.
         let is_in_wal = matches!(committed_to, CommittedTo::Wal(_));
         self.space_usage.add_batch(size);
         self.view.advance(seq, committed_to, &changes, &mut self.space_usage);
         self.purged_bytes += self.space_usage.purge(purged_through);
         self.remove_files(&changes);
+
+        // A batch that went to the database has already advanced the mark and switched the half.
         let newest = HighWaterMark { batch: seq, last_flushed: self.last_flushed };
         let follow_up = FollowUp {
             newest: Some(newest).filter(|_| is_in_wal && is_synced),
@@ -242,11 +259,13 @@ impl StorageEngine {
         if self.space_usage.has_any(through) && self.space_usage.purgeable(self.purge_limits).is_some() {
             return Ok(());
         }
+
         self.reclaimed_through = None;
         let (log_bytes, _) = self.space_usage.size_and_dead_bytes();
         if self.purged_bytes < log_bytes + self.purge_limits.every_bytes {
             return Ok(());
         }
+
         self.purged_bytes = 0;
         self.wait_for_flush()?;
         self.flusher.compact(&self.view, self.last_flushed)
@@ -321,6 +340,8 @@ impl StorageEngine {
             self.wal.append(seq, &bytes, is_synced)?;
             return Ok(CommittedTo::Wal(bytes));
         }
+
+        // The database has no gaps, so the batches that are only in the WAL go along.
         self.wait_for_flush()?;
         let mut flush = self.next_flush(purged_through)?;
         flush.batches.push((seq, bytes));
@@ -366,6 +387,7 @@ impl StorageEngine {
                     let reason = "it exists already".to_owned();
                     return Err(StoreError::WrongWrite { incarnation, reason });
                 }
+
                 let mut peer = Peer { record: record.clone(), restored: PersistentState::default() };
                 batch.create(incarnation, record);
                 batch.write(incarnation, &mut peer, bootstrap)?;
@@ -427,6 +449,9 @@ impl StorageEngine {
                 found_bytes += u64::from(record.header_bytes);
                 purge.moved.entry(incarnation).or_default();
             }
+
+            // An entry is live if the index still points at this copy. Moved entries can have gaps, so the index is
+            // asked for each run of consecutive ones.
             let runs = record.entries.chunk_by(|entry, next| entry.index.next() == next.index);
             let present = runs.flat_map(|run| self.view.locations(incarnation, run[0].index, run[run.len() - 1].index));
             for ((entry, location), present) in record.entries.iter().zip(record.locations).zip(present) {

@@ -164,12 +164,14 @@ impl WriteQueue {
         };
         let mut state =
             self.changed.wait_while(self.lock(), is_idle).expect("no thread panics while it holds the queue");
+
         if state.status == QueueStatus::Overflowed {
             return Err(StoreError::QueueFull { max_bytes: MAX_QUEUED_BYTES });
         }
         if std::mem::take(&mut state.is_interrupted) {
             return Ok(Some(Vec::new()));
         }
+
         let mut taken = Vec::new();
         let mut left_bytes = max_bytes;
         while let Some((_, size_bytes)) = state.operations.front() {
@@ -181,6 +183,7 @@ impl WriteQueue {
             state.size_bytes -= size_bytes;
             taken.push(operation);
         }
+
         Ok((!taken.is_empty() || state.status == QueueStatus::Open).then_some(taken))
     }
 
@@ -230,6 +233,7 @@ mod tests {
         std::thread::spawn(
             move || while taken.send(tokens(consumer.take(MAX_QUEUED_BYTES, false).unwrap())).is_ok() {},
         );
+
         let changes: [(&dyn Fn(), _); 4] = [
             (&|| queue.push(write(1)), Some(vec![1])),
             // Pushed together, so they share one sync.

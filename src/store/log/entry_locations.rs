@@ -64,10 +64,13 @@ impl EntryLocations {
     pub(in crate::store) fn discard_through(&mut self, base: Index, on_removed: impl FnMut(Location)) {
         let count = usize::try_from(base.0.saturating_sub(self.base.0)).unwrap_or(usize::MAX);
         self.locations().take(count).for_each(on_removed);
+
         if base > self.packed_last() {
             let from_tail = (base.0 - self.packed_last().0).min(self.tail.len() as u64);
             self.tail.drain(..from_tail as usize);
         }
+
+        // Only the last of these blocks can reach beyond the base. Its rest is packed again.
         while let Some(block) = self.blocks.pop_front_if(|block| block.first <= base) {
             if block.last() > base {
                 let kept: Vec<Location> = block.from(base.next()).collect();
@@ -82,8 +85,11 @@ impl EntryLocations {
     pub(in crate::store) fn truncate_from(&mut self, from: Index, on_removed: impl FnMut(Location)) {
         let from = from.max(self.first());
         self.from(from).for_each(on_removed);
+
         let kept = from.0.saturating_sub(self.packed_last().0 + 1);
         self.tail.truncate(usize::try_from(kept).unwrap_or(usize::MAX));
+
+        // What remains of a block that is cut becomes the tail.
         while let Some(block) = self.blocks.pop_back_if(|block| block.last() >= from) {
             if block.first < from {
                 self.tail = block.from(block.first).take((from.0 - block.first.0) as usize).collect();
@@ -123,12 +129,14 @@ impl EntryLocations {
                 on_removed(std::mem::replace(&mut self.tail[slot], *location));
                 continue;
             }
+
             // Entries move in runs, so a block is unpacked once for all of its entries.
             let slot = self.block_of(*index);
             let block = &self.blocks[slot];
             let first = block.first;
             let last = block.last();
             let mut locations: Vec<Location> = block.from(first).collect();
+
             let mut replace = |(index, location): &(Index, Location)| {
                 on_removed(std::mem::replace(&mut locations[(index.0 - first.0) as usize], *location));
             };
@@ -330,6 +338,7 @@ mod tests {
         let mut log = EntryLocations::default();
         let mut list = Vec::new();
         let mut base = 0;
+
         for _ in 0..600 {
             let last = base + list.len() as u64;
             match rng.random_range(0..6) {
@@ -358,6 +367,7 @@ mod tests {
                     list[run].copy_from_slice(&targets);
                 }
             }
+
             assert_eq!((log.first(), log.last()), (Index(base + 1), Index(base + list.len() as u64)));
             assert!(log.locations().eq(list.iter().copied()));
             let slot = rng.random_range(0..=list.len());

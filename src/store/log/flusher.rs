@@ -108,9 +108,12 @@ impl Flusher {
                 }
             }
         };
+
         let thread = thread::Builder::new().name("store-database".to_owned()).spawn(work);
         let thread = thread.map_err(StoreError::io(&self.path, "start a thread for"))?;
         self.worker = Some(Worker { channels: Some(Channels { tasks, results }), thread: Some(thread) });
+
+        // Opening the store may have submitted a flush, which the worker takes over.
         match self.submitted.take() {
             Some(Submitted::Flush(flush)) => self.submit(flush),
             _ => Ok(()),

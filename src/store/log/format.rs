@@ -374,6 +374,7 @@ mod tests {
             discard_through: Some(position),
             truncate_from: Some(Index(8)),
         };
+
         let mut builder = BatchBuilder::new(7);
         builder.record(Incarnation(1), &Header::Create { record: Bytes::from_static(b"one") }, 0);
         builder.record(Incarnation(1), &Header::Remove, 0);
@@ -383,6 +384,7 @@ mod tests {
         }
         builder.record(Incarnation(1), &Header::Moved { record: Bytes::from_static(b"one"), restored }, 1);
         builder.entry(&Entry { payload: Payload::Data(Bytes::from_static(b"d")), ..entry(9) });
+
         let hex: String = builder.finish().iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(
             hex,

@@ -35,6 +35,7 @@ impl ReadOnlyLog {
         if !path.exists() {
             return Err(StoreError::NothingThere { dir: log_dir.to_owned() });
         }
+
         let locks = DirLocks::shared(&[log_dir])?;
         let (database, recovered) = catch_panics(&path, || {
             let database = redb_file::open_read_only(&path, true)?;
@@ -42,6 +43,7 @@ impl ReadOnlyLog {
             let recovered = recovery::recover(&SystemDisk, &database, &path)?;
             Ok((database, recovered))
         })?;
+
         let peers = stored_peers(&recovered.peers, &recovered.changes);
         let transaction = database.begin_read().map_err(StoreError::database(&path))?;
         let table = transaction.open_table(BATCHES).map_err(StoreError::database(&path))?;

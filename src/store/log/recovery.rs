@@ -82,15 +82,19 @@ pub(in crate::store) fn recover(disk: &dyn Disk, database: &Database, path: &Pat
         let seq = seq.value();
         recovery.batch(seq, batch.value()).map_err(|damage| database::damaged(path, seq, damage))?;
     }
+
+    // redb rolls a damaged commit back silently. Only the files beside the database reveal that.
     manifest::check(disk, database, path)?;
     let newest = HighWaterMarkFile::read(disk, path)?;
     check_end(path, recovery.next_seq(), newest.last_flushed)?;
+
     let wal_path = wal::path_beside(path);
     let wal = wal::read(disk, &wal_path, recovery.next_seq())?;
     for (seq, batch) in &wal {
         recovery.batch(*seq, batch).map_err(|damage| database::damaged(&wal_path, *seq, damage))?;
     }
     check_end(&wal_path, recovery.next_seq(), newest.batch)?;
+
     let changes = offline_changes::read(database, path)?;
     recovery.finish(wal, changes).map_err(|reason| StoreError::corrupt(path, reason))
 }
@@ -146,6 +150,7 @@ impl Recovery {
     fn record(&mut self, seq: u64, record: Record) -> Result<(), String> {
         let Record { incarnation, header, header_bytes, entries, locations } = record;
         let found = self.found.entry(incarnation).or_default();
+
         let applied = match header {
             Header::Remove => {
                 self.found.remove(&incarnation);
@@ -171,6 +176,7 @@ impl Recovery {
                 found.write(&write, &locations)
             }
         };
+
         applied.map_err(|reason| format!("peer {incarnation}: {reason}"))
     }
 
@@ -208,15 +214,18 @@ impl PeerRecovery {
     }
 
     fn write(&mut self, write: &Write, locations: &[Location]) -> Result<(), String> {
+        // The state is unknown before the first record that holds all of it. Until then, only locations are collected.
         if let Some(peer) = &mut self.peer {
             peer.restored.replay(write).map_err(|error| error.to_string())?;
         }
+
         if let Some(base) = write.discard_through {
             self.pieces.discard_through(base.index);
         }
         if let Some(from) = write.truncate_from {
             self.pieces.truncate_from(from);
         }
+
         let Some(first) = write.entries.first().map(|entry| entry.index) else { return Ok(()) };
         if !write.entries.iter().map(|entry| entry.index.0).eq((first.0..).take(locations.len())) {
             return Err(format!("the entries after {first} do not follow one another"));

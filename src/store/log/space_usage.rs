@@ -117,12 +117,14 @@ impl SpaceUsage {
             if (moves_too_much || sum.size > limits.max_deleted_bytes) && longest.is_some() {
                 break;
             }
+
             longest = Some((seq, sum.live));
             let freed = sum.size.saturating_sub(2 * sum.live);
             if freed > best.0 {
                 best = (freed, longest);
             }
         }
+
         let mostly_dead = self.total.size > 2 * self.total.live;
         best.1.or(longest.filter(|_| mostly_dead))
     }

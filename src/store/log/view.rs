@@ -58,6 +58,8 @@ impl View {
         if database_guard.is_some() || batches.has_all(&locations) {
             return self.collect(&batches, locations, read);
         }
+
+        // A compaction is in progress. A purge may move the entries during the wait, so they are located again.
         let _database_guard = self.database_lock.read().unwrap_or_else(PoisonError::into_inner);
         let (batches, locations) = self.locate(incarnation, read, true)?;
         self.collect(&batches, locations, read)
@@ -71,6 +73,7 @@ impl View {
     ) -> Result<Vec<Entry>, StoreError> {
         let mut entries = Vec::with_capacity(locations.len());
         let mut size_bytes = 0;
+        // Consecutive entries usually share a batch, which is then read once.
         let mut row = None;
         for (location, expected) in locations.into_iter().zip(read.from.0..) {
             let damaged = |reason: String| database::damaged(&self.path, location.seq, Damage::Content(reason));
@@ -78,11 +81,13 @@ impl View {
                 Some((seq, value)) if seq == location.seq => value,
                 _ => batches.get(&self.path, location.seq)?,
             };
+
             let bytes = location.slice(value.bytes()).ok_or_else(|| damaged("it is cut short".to_owned()))?;
             let entry = format::decode_entry(bytes).map_err(damaged)?;
             if entry.index != Index(expected) {
                 return Err(damaged(format!("entry {} is in the place of {expected}", entry.index)));
             }
+
             row = Some((location.seq, value));
             size_bytes += entry.size_bytes();
             entries.push(entry);
@@ -104,6 +109,7 @@ impl View {
         let current = self.read_lock();
         let table = if may_read_database { Some(current.table()?) } else { None };
         let group = current.groups.get(&incarnation).ok_or(StoreError::UnknownPeer(incarnation))?;
+
         // Every entry counts at least its overhead, so no more entries than this are returned.
         let limit = read.max_bytes / Entry::OVERHEAD_BYTES + 1;
         let locations = group.range(read.from, read.to, limit);
@@ -115,6 +121,7 @@ impl View {
                 last: group.last(),
             });
         }
+
         let batches = || locations.iter().map(|location| location.seq);
         let range = batches().min().unwrap_or_default()..=batches().max().unwrap_or_default();
         let wal = current.wal.range(range).map(|(seq, batch)| (*seq, batch.clone())).collect();

@@ -108,9 +108,11 @@ impl Wal {
         if content.len() as u64 != 2 * half_bytes {
             return Ok(None);
         }
+
         let halves = content.chunks(half_bytes as usize).map(|half| batches_in(half).collect::<Vec<_>>());
         let newest = (0..).zip(halves).find(|(_, batches)| batches.last().is_some_and(|(seq, _)| *seq == last));
         let Some((half, batches)) = newest else { return Ok(None) };
+
         let written_bytes = batches.iter().map(|(_, batch)| size_bytes(batch.len())).sum();
         let wal = Self { half: half * half_bytes, written_bytes, ..Self::open(disk, log_dir, space_wait, limits)? };
         wal.file.sync_data().map_err(StoreError::io(&wal.path, "sync"))?;
@@ -150,6 +152,8 @@ pub(in crate::store) fn read(disk: &dyn Disk, path: &Path, next: u64) -> Result<
     // batches of a half.
     let mut found: BTreeMap<u64, Bytes> = batches_in(halves.0).chain(batches_in(halves.1)).collect();
     let batches: Vec<_> = (next..).map_while(|seq| found.remove_entry(&seq)).collect();
+
+    // A later batch proves that the missing one was durable. Its header is enough, even if its content is damaged.
     let missing = next + batches.len() as u64;
     for header in content.chunks(BLOCK_BYTES).filter_map(parse_block_header) {
         match header {
@@ -213,6 +217,7 @@ fn batch_at(content: &[u8], seq: u64) -> Option<Bytes> {
     if found != seq || length > MAX_BATCH_BYTES {
         return None;
     }
+
     let blocks = content.get(..size_bytes(length) as usize)?.chunks(BLOCK_BYTES);
     let mut bytes = Vec::with_capacity(blocks.len() * BLOCK_BYTES);
     for (number, block) in blocks.enumerate() {
@@ -222,6 +227,7 @@ fn batch_at(content: &[u8], seq: u64) -> Option<Bytes> {
         }
         bytes.extend_from_slice(rest);
     }
+
     bytes.truncate(HEADER_BYTES + length);
     let batch = Bytes::from(bytes).split_off(HEADER_BYTES);
     (checksum_of(seq, &batch) == checksum).then_some(batch)
@@ -255,21 +261,25 @@ fn size_bytes(batch: usize) -> u64 {
 fn encode<'a>(memory: &'a mut Vec<u8>, seq: u64, batch: &[u8]) -> &'a [u8] {
     let length = u32::try_from(batch.len()).expect("only short batches come here");
     let size = size_bytes(batch.len()) as usize;
+
     memory.clear();
     memory.reserve(BLOCK_BYTES + size);
     // Enough memory is reserved, so the buffer does not move and the alignment stays valid.
     let start = memory.as_ptr().align_offset(BLOCK_BYTES);
     memory.resize(start, 0);
+
     memory.push(VERSION);
     memory.extend_from_slice(&seq.to_le_bytes());
     memory.extend_from_slice(&length.to_le_bytes());
     memory.extend_from_slice(&checksum_of(seq, batch).to_le_bytes());
+
     let (first, rest) = batch.split_at(batch.len().min(BLOCK_BYTES - 1 - HEADER_BYTES));
     memory.extend_from_slice(first);
     for part in rest.chunks(BLOCK_BYTES - 1) {
         memory.push(CONTINUATION);
         memory.extend_from_slice(part);
     }
+
     // Whole blocks can be written without reading their old content.
     memory.resize(start + size, 0);
     &memory[start..]
@@ -315,6 +325,7 @@ mod tests {
     fn batches_that_the_database_lacks_are_found_in_either_half() {
         let dir = TempDir::new().unwrap();
         assert_eq!(found(&dir, 1).unwrap(), []);
+
         let mut wal = open(&dir);
         let sizes = [0, 1, 4_078, 4_079, 4_080, 8_174, 20_000];
         let batches: Vec<_> = (1..).zip(sizes).map(|(seq, size)| (seq, batch(seq, size))).collect();
@@ -324,6 +335,7 @@ mod tests {
                 wal.switch_half();
             }
         }
+
         // The seventh batch has overwritten the first three.
         assert_eq!(found(&dir, 4).unwrap(), batches[3..]);
         // The database might already have some batches of this half.
@@ -331,6 +343,7 @@ mod tests {
         assert_eq!(found(&dir, 7).unwrap(), batches[6..]);
         assert_eq!(found(&dir, 8).unwrap(), []);
         assert!(matches!(found(&dir, 3), Err(StoreError::Corrupt { .. })));
+
         // `open` requires that the database has all of them.
         open(&dir).append(8, &batch(8, 10), true).unwrap();
         assert_eq!(found(&dir, 8).unwrap(), [(8, batch(8, 10))]);

@@ -191,9 +191,11 @@ impl StoreCheck {
                 return Ok(());
             }
         }
+
         manifest::check(&SystemDisk, database, path)?;
         let newest = HighWaterMarkFile::read(&SystemDisk, path)?;
         recovery::check_end(path, next, newest.last_flushed)?;
+
         let wal_path = wal::path_beside(path);
         let wal = match wal::read(&SystemDisk, &wal_path, next) {
             Ok(wal) => wal,
@@ -206,6 +208,7 @@ impl StoreCheck {
             self.batch(&wal_path, *seq, batch, &mut recovery);
         }
         self.note(&wal_path, recovery::check_end(&wal_path, next + wal.len() as u64, newest.batch));
+
         let Some(recovery) = recovery else { return Ok(()) };
         let changes = offline_changes::read(database, path)?;
         let recovered = recovery.finish(wal, changes).map_err(|reason| StoreError::corrupt(path, reason))?;
@@ -239,6 +242,7 @@ impl StoreCheck {
             Err(error) => return self.add_damage(snapshot_dir, error),
         };
         self.leftovers.extend(found.leftovers);
+
         for (incarnation, path) in found.states {
             match self.state(incarnation, &path) {
                 Ok(checked) => self.snapshots.push(checked),
@@ -251,6 +255,8 @@ impl StoreCheck {
                 Err(error) => self.add_damage(&snapshot.path, error),
             }
         }
+
+        // A service has a database in place of the file that its log refers to.
         let missing: Vec<_> = self
             .peers
             .iter()
@@ -270,6 +276,7 @@ impl StoreCheck {
         let checkpoint = Arc::new(checkpoint.ok_or_else(|| StoreError::SnapshotMissing { path: path.to_owned() })?);
         let header = checkpoint.header().clone();
         SnapshotReader::of_checkpoint(checkpoint).verify()?;
+
         let peer = self.peers.iter().find(|peer| peer.stored.incarnation == incarnation);
         let recorded = peer.map(|peer| peer.stored.restored.snapshot.as_ref().map(|meta| meta.position.index));
         let role = match recorded {
@@ -281,6 +288,7 @@ impl StoreCheck {
             }
             Some(_) => SnapshotRole::Current,
         };
+
         let written = metadata.modified().ok();
         Ok(CheckedSnapshot { incarnation, path: path.to_owned(), size_bytes: metadata.len(), written, header, role })
     }
@@ -289,6 +297,7 @@ impl StoreCheck {
         let FoundSnapshot { incarnation, position, path, archived } = found;
         let metadata = fs::metadata(path).map_err(StoreError::io(path, "measure"))?;
         let header = found.verify(&SystemDisk)?;
+
         let role = match self.reference(*incarnation, *position) {
             _ if archived.is_some() => SnapshotRole::Archived,
             None => SnapshotRole::Unused,
@@ -298,6 +307,7 @@ impl StoreCheck {
             }
             Some(_) => return Err(StoreError::corrupt(path, "its time or membership is not what the log says")),
         };
+
         Ok(CheckedSnapshot {
             incarnation: *incarnation,
             path: path.clone(),

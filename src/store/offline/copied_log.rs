@@ -35,7 +35,9 @@ impl CopiedLog {
             *next_seq += 1;
             Ok::<_, StoreError>(BatchBuilder::new(*next_seq))
         };
+
         let PersistentState { hard_state, snapshot, base, last, .. } = &self.restored;
+        // The number of a builder only goes into the locations that it returns, which are not used here.
         let mut batch = BatchBuilder::new(0);
         batch.record(self.former, &Header::Remove, 0);
         batch.record(self.new, &Header::Create { record: self.record.clone() }, 0);
@@ -46,6 +48,7 @@ impl CopiedLog {
             ..Write::new(self.last.token)
         };
         self.add(&mut batch, beginning);
+
         let mut from = base.index.next();
         while from <= *last {
             let read = LogRead { purpose: LogReadPurpose::Apply, from, to: *last, max_bytes: BATCH_BYTES };
@@ -54,6 +57,7 @@ impl CopiedLog {
             self.add(&mut batch, Write { entries, ..Write::new(self.last.token) });
             batch = insert(batch)?;
         }
+
         self.add(&mut batch, self.last.clone());
         insert(batch).map(drop)
     }

@@ -62,6 +62,7 @@ fn check_access(dir: &Path) -> Result<(), StoreError> {
         let nearest = above.find(|above| above.exists()).unwrap_or(here);
         return may_use(nearest, Access::WRITE_OK | Access::EXEC_OK).map_err(StoreError::io(dir, "create"));
     }
+
     may_use(dir, Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK).map_err(StoreError::io(dir, "write to"))?;
     for entry in fs::read_dir(dir).map_err(StoreError::io(dir, "read"))? {
         let entry = entry.map_err(StoreError::io(dir, "read"))?;

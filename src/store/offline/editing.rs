@@ -76,9 +76,11 @@ impl OfflineStore {
         if !path.exists() {
             return Err(StoreError::NothingThere { dir: log_dir.to_owned() });
         }
+
         let locks = DirLocks::exclusive(&[log_dir, snapshot_dir])?;
         let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
         startup::drop_stale_pages(disk.as_ref(), log_dir, snapshot_dir)?;
+
         let (database, node, recovered) = catch_panics(&path, || {
             let database = database::open_file(&disk, CACHE_BYTES, &Arc::default(), &path)?;
             let node = database::read_node(&database, &path)?;
@@ -86,6 +88,7 @@ impl OfflineStore {
             Ok((database, node, recovered))
         })?;
         owner::check_owner(disk.as_ref(), snapshot_dir, &node)?;
+
         let Recovered { peers, groups, space_usage, wal, changes } = recovered;
         let view = View::new(path.clone(), database::latest(&database, &path)?, groups, wal.clone());
         Ok(Self {
@@ -184,10 +187,13 @@ impl OfflineStore {
         let snapshot_of = |peer: &StoredPeer| peer.restored.snapshot.as_ref().map(|meta| meta.position);
         let referring: Vec<_> = self.peers.iter().map(|peer| (peer.incarnation, snapshot_of(peer))).collect();
         let snapshots = Snapshots::open_dir(Arc::new(SystemDisk), &self.snapshot_dir, &referring, 0)?;
+
+        // The snapshots of the new peers are written first. Nothing refers to them until the transaction commits.
         let mut copies = Vec::new();
         for recovery @ PeerRecovery { former, new, cluster, peer, record } in recoveries {
             let stored = self.peers.iter().find(|stored| stored.incarnation == *former);
             let restored = &stored.ok_or(StoreError::UnknownPeer(*former))?.restored;
+
             let mut kept = restored.clone();
             if let Some(meta) = rebuild(&self, &snapshots, recovery)? {
                 kept = PersistentState::default();
@@ -196,12 +202,14 @@ impl OfflineStore {
             } else if let Some(meta) = &restored.snapshot {
                 snapshots.link(*former, *new, meta.position)?;
             }
+
             let last = Write::recovery(&kept, *new, peer.clone());
             let term = last.hard_state.map(|hard_state| hard_state.term).unwrap_or_default();
             let recovered = RecoveredPeer { cluster: *cluster, term, log: LogOutline::of(restored) };
             self.changes.recovered.insert(*former, recovered);
             copies.push(CopiedLog { former: *former, new: *new, record: record.clone(), restored: kept, last });
         }
+
         catch_panics(&self.path, || {
             self.change(|_, batches| {
                 let mut next_seq = self.next_seq;
@@ -212,6 +220,7 @@ impl OfflineStore {
                 })
             })
         })?;
+
         // The next start removes the snapshots of the former peers.
         Ok(())
     }

@@ -40,6 +40,7 @@ impl SnapshotListing {
         for directory in archive::peer_dirs(disk, snapshot_dir)? {
             found.add_dir(disk, &directory.dir, directory.incarnation, Some(directory.cluster))?;
         }
+
         found.leftovers.sort_unstable();
         found.states.sort_unstable();
         found.snapshots.sort_unstable_by_key(|snapshot| {

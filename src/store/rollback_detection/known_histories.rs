@@ -55,6 +55,7 @@ impl KnownHistories {
             // A directory that was in use before histories existed is older than any known history.
             return latest.filter(|_| history.is_adopted).map_or(HistoryCheck::Replaced, HistoryCheck::Outdated);
         };
+
         let (Some(seen), Some(newest)) = (known.history.newest(), history.newest()) else { return HistoryCheck::New };
         if known.refused.iter().any(|refused| history.last.contains(refused)) {
             HistoryCheck::Refused

@@ -75,6 +75,7 @@ impl SnapshotReceiver {
         if self.received_bytes().saturating_add(bytes.len() as u64) > self.identity.size_bytes {
             return Err(self.wrong_size(self.received_bytes().saturating_add(bytes.len() as u64)));
         }
+
         while !bytes.is_empty() {
             let missing = self.checker.next_piece_bytes() - (self.arrived.len() - self.checked);
             let (taken, rest) = bytes.split_at(missing.min(bytes.len()));
@@ -147,12 +148,14 @@ impl SnapshotReceiver {
 /// that was not synced may be missing.
 fn check_stored(disk: &dyn Disk, path: &Path, identity: &SnapshotIdentity) -> Result<(Checker, u64), StoreError> {
     let mut checker = Checker::new(identity.position);
+    // After a failed sync, the cache may show blocks that the disk lacks.
     page_cache::drop_file(disk, path)?;
     let mut file = match disk.open(path) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((checker, 0)),
         Err(error) => return Err(StoreError::io(path, "open")(error)),
     };
+
     let mut left_bytes = file.size_bytes().map_err(StoreError::io(path, "measure"))?.min(identity.size_bytes);
     let mut read_bytes = 0;
     let mut whole_bytes = 0;
@@ -171,6 +174,8 @@ fn check_stored(disk: &dyn Disk, path: &Path, identity: &SnapshotIdentity) -> Re
             mark = checker.mark();
         }
     }
+
+    // The transfer resumes after the last whole block, so the checker forgets what it has seen of the next one.
     checker.rewind_to(mark);
     Ok((checker, whole_bytes))
 }

@@ -27,6 +27,7 @@ impl Snapshots {
         incarnation: Incarnation,
         position: LogPosition,
     ) -> Result<Option<Arc<Checkpoint>>, StoreError> {
+        // An error is kept for later, because a snapshot file may supersede a damaged database.
         let database = match self.states.open(incarnation) {
             Ok(None) => return Ok(None),
             database => database,
@@ -35,12 +36,14 @@ impl Snapshots {
             Err(StoreError::SnapshotMissing { .. }) => None,
             file => Some(file?),
         };
+
         let checkpoint = match database.and_then(|open| open.map(|database| Checkpoint::latest(&database)).transpose())
         {
             // The leader sent the file because the database is damaged.
             Err(error) if file.is_some() && error.damage().is_some() => None,
             checkpoint => checkpoint?,
         };
+
         let is_current = |found: &Checkpoint| {
             let header = found.header();
             header.meta.position == position && file.as_ref().is_none_or(|file| file.header().chain == header.chain)
@@ -184,6 +187,7 @@ pub(in crate::store) fn adopt_checkpoints(
         if has_file || files::size_bytes(disk, &path)?.is_none() {
             continue;
         }
+
         match read_header(disk, &path) {
             Ok(SnapshotHeader { meta, .. }) => {
                 let LogPosition { term, index } = meta.position;

@@ -45,6 +45,8 @@ impl Snapshots {
         let states = Arc::new(OpenStates::new(Arc::clone(&disk), root));
         let snapshots = Self { disk, root: root.into(), archive, states, exporting: Arc::default() };
         let disk = snapshots.disk.as_ref();
+
+        // Nothing is removed until every snapshot that a log needs has been found.
         let referenced = || peers.iter().filter_map(|(incarnation, position)| Some((*incarnation, (*position)?)));
         for (incarnation, position) in referenced() {
             // A service's state is checked when its peer starts, because damage affects only that peer.
@@ -52,6 +54,7 @@ impl Snapshots {
                 snapshots.open(incarnation, position)?;
             }
         }
+
         let kept: BTreeMap<Incarnation, Option<LogPosition>> = peers.iter().copied().collect();
         files::remove_files(disk, root, files::is_temporary)?;
         for peer in peer_dir::list(disk, root)? {
@@ -61,6 +64,7 @@ impl Snapshots {
                 None => remove_peer_dir(disk, &dir)?,
             }
         }
+
         for (incarnation, position) in referenced() {
             // A missing archive copy is not fatal. Services are skipped because an export would delay startup.
             if !snapshots.states.is_service(incarnation)?

@@ -90,10 +90,12 @@ mod tests {
                     model.insert(key(number), value);
                 }
             }
+
             let database = Database::builder().create_with_backend(InMemoryBackend::new()).unwrap();
             let transaction = database.begin_write().unwrap();
             let mut table = transaction.open_table(TableDefinition::new("entries")).unwrap();
             apply_changes(&mut table, changes.into_iter().map(Ok)).unwrap();
+
             let rows = table.iter().unwrap().map(Result::unwrap).map(|(key, sealed)| {
                 let value = unseal(key.value(), sealed.value()).unwrap();
                 (Bytes::copy_from_slice(key.value()), Bytes::copy_from_slice(value))

@@ -152,12 +152,15 @@ impl Checkpoint {
     ) -> Result<Self, StoreError> {
         let peak_bytes = self.peak_bytes.max(state.size_bytes() + self.request_ids_bytes());
         let changes = state.frozen().map(|change| change.map_err(|error| error.to_string()));
+
         // If a reader were dropped during the commit, redb would free its pages in a follow-up commit that stays in the
         // write buffer. Reads would then lock that buffer during the next commit, and block with it if the disk is
         // full.
         let readers: Vec<_> = self.database.readers().iter().filter_map(Weak::upgrade).collect();
         let before_bytes = self.size_bytes()?;
         self.database.write(changes, request_ids::table_changes(request_ids), Some((header, peak_bytes)))?;
+
+        // Growth while an older checkpoint pins its pages counts towards the next compaction.
         if readers.first().is_some_and(|oldest| !Arc::ptr_eq(oldest, &self.entries)) {
             let grown_bytes = self.size_bytes()?.saturating_sub(before_bytes);
             self.database.pinned_bytes.fetch_add(grown_bytes, Ordering::Relaxed);
@@ -239,11 +242,13 @@ impl Base for Checkpoint {
         if range.is_empty() {
             return Ok(Vec::new());
         }
+
         let start = &range.start[..];
         let mut rows = self.read(|| match &range.end {
             Some(end) => ReadableTable::range::<&[u8]>(&*self.entries, start..&end[..]),
             None => ReadableTable::range::<&[u8]>(&*self.entries, start..),
         })?;
+
         let mut page = Vec::new();
         let mut page_bytes = 0;
         while page.len() < limit && page_bytes < MAX_PAGE_BYTES {

@@ -53,6 +53,7 @@ pub(in crate::store) fn shrink(
         let mut loader = states.load(peer, Some(checkpoint.database()))?;
         copy(&checkpoint, &mut loader).map(|copy| Some((copy, loader)))
     };
+
     match copied() {
         Ok(Some((copy, loader))) => {
             if loader.publish()? {

@@ -185,8 +185,10 @@ impl StateDatabase {
             let mut transaction = self.database().begin_write()?;
             transaction.set_durability(Durability::Immediate)?;
             transaction.set_quick_repair(true);
+
             apply_changes(&mut transaction.open_table(ENTRIES)?, changes)?;
             let has_request_ids = request_ids::write(&transaction, request_ids)?;
+
             if let Some((header, peak_bytes)) = header {
                 let version = if has_request_ids { VERSION } else { FIRST_VERSION };
                 let mut meta = transaction.open_table(META)?;
@@ -268,6 +270,7 @@ fn read(database: &Database, path: &Path) -> Result<CheckpointRows, StoreError> 
             let row = ReadableTable::get(&meta, name).map_err(StoreError::database(path))?;
             row.map(|row| row.value().to_vec()).ok_or_else(|| StoreError::corrupt(path, format!("it has no {name}")))
         };
+
         let request_ids = match row(META_VERSION)?.first_chunk().map(|version| u32::from_le_bytes(*version)) {
             Some(FIRST_VERSION) => None,
             Some(VERSION) => Some(RequestIdTable::open(&transaction).map_err(StoreError::database(path))?),
@@ -276,13 +279,16 @@ fn read(database: &Database, path: &Path) -> Result<CheckpointRows, StoreError> 
                 return Err(StoreError::UnknownVersion { path: path.to_owned(), found, supported: VERSION });
             }
         };
+
         let sealed = row(META_CHECKPOINT)?;
         let header = unseal(META_CHECKPOINT.as_bytes(), &sealed)
             .ok_or_else(|| StoreError::corrupt(path, "the checksum of its header does not match"))?;
         let header = codec::decode(header).map_err(|error| StoreError::corrupt(path, error.to_string()))?;
+
         let peak_bytes = ReadableTable::get(&meta, META_PEAK_BYTES).map_err(StoreError::database(path))?;
         // This only affects when the next compaction happens.
         let peak_bytes = peak_bytes.and_then(|row| row.value().try_into().ok()).map_or(0, u64::from_le_bytes);
+
         let entries = Arc::new(transaction.open_table(ENTRIES).map_err(StoreError::database(path))?);
         Ok(CheckpointRows { header, peak_bytes, entries, request_ids })
     })

@@ -86,6 +86,8 @@ impl OpenStates {
         if let Some(database) = open.database.upgrade() {
             return Ok(Some(database));
         }
+
+        // The last user may still be closing the file, and redb can open it only once.
         open.gate.wait_until_closed();
         match files::size_bytes(disk.as_ref(), &path)? {
             None => return Ok(None),
@@ -93,6 +95,7 @@ impl OpenStates {
             Some(0) => return open.damage.note(Err(StoreError::corrupt(&path, "it is empty"))),
             Some(_) => {}
         }
+
         let closing = Closing::new();
         let gate = closing.gate();
         let database = open.damage.note(StateDatabase::open(disk, &path, &path, closing))?;
@@ -130,15 +133,18 @@ impl OpenStates {
         let dir = self.dir(peer);
         let marker = dir.join(MARKER_NAME);
         disk.create(&marker).map_err(StoreError::io(&marker, "create"))?;
+
         // A new state can arrive during a copy, so the two need different names.
         let kind = if original.is_some() { ".copy" } else { "" };
         let temporary = dir.join(format!("{FILE_NAME}{kind}{}", files::TEMPORARY_SUFFIX));
         files::remove_file(disk.as_ref(), &temporary)?;
+
         let closing = Closing::new();
         let gate = closing.gate();
         let damage = DamageMark::new(&self.damage_listener, peer);
         let database =
             Arc::new(StateDatabase::open(disk, &temporary, &dir.join(FILE_NAME), closing)?.with_mark(&damage));
+
         Ok(StateLoader {
             disk: Arc::clone(disk),
             slot: self.slot(peer),
@@ -287,6 +293,7 @@ impl StateLoader {
         if self.original.as_ref().is_some_and(|original| !original.ptr_eq(&open.database)) {
             return Ok(false);
         }
+
         if let Some(temporary) = &self.temporary {
             let path = self.dir.join(FILE_NAME);
             let discarded = discarded_path(&self.dir);
@@ -298,6 +305,7 @@ impl StateLoader {
             }
         }
         self.temporary = None;
+
         // Remaining users of the old database now read a file that is no longer the peer's.
         open.space_wait.cancel();
         *open = CurrentFile {
@@ -307,6 +315,7 @@ impl StateLoader {
             space_wait: self.database.space_wait(),
         };
         drop(open);
+
         files::sync_dir(self.disk.as_ref(), &self.dir)?;
         Ok(true)
     }

@@ -45,6 +45,7 @@ pub(in crate::store) fn write(
 ) -> Result<bool, redb::Error> {
     let mut table = transaction.open_table(REQUEST_IDS)?;
     let mut meta = transaction.open_table(META)?;
+
     let mut added_bytes = 0;
     let mut deleted_bytes = 0;
     for change in changes {
@@ -61,6 +62,7 @@ pub(in crate::store) fn write(
             })?,
         }
     }
+
     let size_bytes = size_bytes(&meta)?.saturating_add(added_bytes).saturating_sub(deleted_bytes);
     meta.insert(META_SIZE_BYTES, size_bytes.to_le_bytes().as_slice())?;
     Ok(!table.is_empty()?)

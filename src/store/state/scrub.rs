@@ -61,6 +61,7 @@ impl Scrub {
         let mark = self.states.damage_mark(peer);
         // The peer may have been removed.
         let Ok(file) = UncachedReader::open(&path) else { return Some(0) };
+
         let mut walk = Walk { file, read_bytes: 0 };
         let header = walk.header();
         match header.clone().and_then(|header| walk.run(&header, checked.as_ref())) {
@@ -95,6 +96,7 @@ impl Walk {
     /// Resumes after the keys that earlier steps checked. Returns the new progress, or `None` at the end. The first
     /// step also checks the small tables.
     fn run(&mut self, header: &Header, checked: Option<&Progress>) -> Result<Option<Progress>, String> {
+        // A commit may have moved the tables, so each step finds their roots anew.
         let mut roots = [None; ROW_TABLES.len()];
         let mut pending = page_format::catalogs(header)?;
         while let Some(next) = pending.pop() {
@@ -113,6 +115,7 @@ impl Walk {
                 }
             }
         }
+
         for (table, root) in roots.iter().enumerate().skip(checked.map_or(0, |(table, _)| *table)) {
             let checked = checked.filter(|(checked, _)| *checked == table).map(|(_, key)| &key[..]);
             if let Some(root) = root
@@ -131,10 +134,13 @@ impl Walk {
         let invalid = || format!("the page at byte {} has a damaged entry", at.offset);
         let keys = page.keys().filter(|keys| are_in_order(keys, bounds)).ok_or_else(invalid)?;
         let children = page.children().ok_or_else(invalid)?;
+
         if children.is_empty() {
             let is_intact = |(index, key)| page.value(index).and_then(|sealed| unseal(key, sealed)).is_some();
             return if keys.into_iter().enumerate().all(is_intact) { Ok(None) } else { Err(invalid()) };
         }
+
+        // The last child has no key of its own, so it is never skipped, and a step cannot end after it.
         for (index, child) in children.iter().enumerate() {
             let last = keys.get(index).copied();
             if last.is_some() && last <= checked {

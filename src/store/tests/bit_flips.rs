@@ -51,6 +51,7 @@ impl UsedBytes {
             let used = (1..=bytes.len()).find(|end| Page::parse(&bytes[..*end], at.layout).is_some()).unwrap();
             let tables = page.tables().unwrap();
             let children = page.children().unwrap();
+
             let mut add = |kind, length| parts.entry(kind).or_default().push((at.offset, length));
             match (is_data, children.is_empty()) {
                 (false, _) => add(Kind::Tables, used),
@@ -60,11 +61,13 @@ impl UsedBytes {
                     add(Kind::Keys, page.value(0).unwrap().as_ptr().addr() - bytes.as_ptr().addr());
                 }
             }
+
             if tables.is_empty() {
                 pending.extend(children.into_iter().map(|child| (child, is_data)));
             }
             pending.extend(tables.into_iter().map(|(name, root)| (root, name == table.as_bytes())));
         }
+
         assert_eq!(parts.len(), 5, "the file has all kinds of pages");
         Self(parts.into_iter().collect())
     }
@@ -195,6 +198,7 @@ fn a_flipped_bit_in_a_state_is_an_error_and_never_an_answer() {
     let used = UsedBytes::of(&sample.file, "entries");
     let snapshots = bench.store.snapshots();
     let position = snapshot_meta(1, 2).position;
+
     let mut counts: BTreeMap<_, u64> = BTreeMap::new();
     for seed in 0..flip_count() {
         let flip = used.choose(seed);
@@ -202,6 +206,7 @@ fn a_flipped_bit_in_a_state_is_an_error_and_never_an_answer() {
         let path = snapshots.states.path(peer);
         fs::create_dir(path.parent().unwrap()).unwrap();
         fs::write(&path, &sample.file).unwrap();
+
         let way = ["closed", "open", "open and committed", "scrubbed"][seed as usize % 4];
         let open = way.starts_with("open").then(|| snapshots.checkpoint(peer, position));
         flip.apply(&path);
@@ -220,6 +225,7 @@ fn a_flipped_bit_in_a_state_is_an_error_and_never_an_answer() {
             // The header has padding, and a commit that is not current.
             assert!(snapshots.damage(peer).is_some() || flip.kind == Kind::Header, "{flip:?} was not found");
         }
+
         *counts.entry((flip.kind, way, snapshots.damage(peer).is_some())).or_default() += 1;
         fs::remove_dir_all(path.parent().unwrap()).unwrap();
     }
@@ -234,6 +240,7 @@ fn a_flipped_bit_in_the_log_is_an_error_and_never_another_entry_or_vote() {
     (2..=LAST).for_each(|index| bench.write(peer, append(index, index, 700)));
     let hard_state = Some(HardState { term: Term(3), vote: Some(peer), commit: Index(1) });
     bench.write(peer, Write { hard_state, ..Write::new(WriteToken(99)) });
+
     let bench = bench.reopened();
     let peers = bench.peers.clone();
     let dir = bench.closed().0;
@@ -242,6 +249,7 @@ fn a_flipped_bit_in_the_log_is_an_error_and_never_another_entry_or_vote() {
     let open = || Store::open(options.clone(), Box::new(TestSink(channel().0)));
     let file = fs::read(&path).unwrap();
     let used = UsedBytes::of(&file, "rounds");
+
     for seed in 0..flip_count() {
         fs::write(&path, &file).unwrap();
         let flip = used.choose(seed);

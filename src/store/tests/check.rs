@@ -188,6 +188,7 @@ fn a_flipped_byte_is_reported_or_changes_nothing() {
     let dir = closed_sample();
     let sound = fs::read(log_path(&dir)).unwrap();
     let expected: Vec<_> = check(&dir).peers.into_iter().map(|peer| peer.stored).collect();
+
     let mut found = 0;
     for step in 0..120 {
         let mut damaged = sound.clone();
@@ -205,6 +206,7 @@ fn a_flipped_byte_is_reported_or_changes_nothing() {
     }
     // The other bytes are in free pages.
     assert!(found > 0);
+
     for length in [0, 100, 5_000, sound.len() / 2] {
         fs::write(log_path(&dir), &sound[..length]).unwrap();
         assert!(!check(&dir).damage.is_empty(), "cut to {length} bytes");

@@ -57,6 +57,7 @@ fn a_missing_log_is_not_replaced_by_a_new_one() {
     for _ in 0..2 {
         assert!(matches!(try_open(options(&dir)), Err(StoreError::LogMissing { .. })));
     }
+
     // The directory of a peer alone is enough to detect it.
     let snapshot_dir = options(&dir).snapshot_dir;
     fs::remove_file(snapshot_dir.join("node")).unwrap();
@@ -64,6 +65,7 @@ fn a_missing_log_is_not_replaced_by_a_new_one() {
     assert!(matches!(try_open(options(&dir)), Err(StoreError::LogMissing { .. })));
     assert!(snapshot_dir.join("00000000000000ff").exists());
     fs::remove_dir(snapshot_dir.join("00000000000000ff")).unwrap();
+
     // So is each of the files beside the log.
     for left in ["log.ahead", "head"] {
         let error = try_open(options(&dir)).err().unwrap();
@@ -84,6 +86,7 @@ fn a_missing_or_truncated_file_beside_the_log_is_damage() {
     let copies: Vec<_> =
         ["log.redb", "log.ahead", "head"].map(|name| (name, fs::read(log_dir.join(name)).unwrap())).into();
     let dir = bench.closed().0;
+
     let restore = || copies.iter().for_each(|(name, bytes)| fs::write(log_dir.join(name), bytes).unwrap());
     let refused = |name: &str, reason: &str| {
         let error = try_open(options(&dir)).err().unwrap();
@@ -93,6 +96,7 @@ fn a_missing_or_truncated_file_beside_the_log_is_damage() {
         assert_eq!(checked.damage[0].error.to_string(), error.to_string());
     };
     let cut = |name: &str, bytes: u64| fs::File::options().write(true).open(log_dir.join(name)).unwrap().set_len(bytes);
+
     for (name, bytes) in [("log.ahead", 16_384), ("head", 19)] {
         restore();
         cut(name, bytes).unwrap();
@@ -100,10 +104,12 @@ fn a_missing_or_truncated_file_beside_the_log_is_damage() {
         fs::remove_file(log_dir.join(name)).unwrap();
         refused(name, "it is missing");
     }
+
     restore();
     fs::remove_file(log_dir.join("head")).unwrap();
     cut("log.ahead", 16_384).unwrap();
     refused("log.ahead", "it has 16384 bytes of");
+
     restore();
     assert_eq!(Bench::at(dir, PurgeLimits::default()).read(peer, 2, 20).unwrap(), append(2, 20, 300).entries);
 }
@@ -193,6 +199,7 @@ fn flipped_bits_in_the_file_never_change_what_is_restored() {
         (bench.closed().0, peers)
     };
     let (dir, peers) = expected;
+
     let mut refused = 0;
     for step in 0..60 {
         let mut damaged = sound.clone();

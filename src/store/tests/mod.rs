@@ -256,6 +256,7 @@ fn a_write_that_does_not_fit_stops_the_store_and_nothing_after_it_is_acknowledge
         let (dir, limits) = bench.closed();
         assert_eq!(Bench::at(dir, limits).peers.len(), 1, "what was durable before is still there");
     }
+
     let bench = Bench::new();
     bench.create(1);
     bench.store.create_peer(Incarnation(1), Bytes::new(), Write::new(WriteToken(0)));
@@ -295,6 +296,7 @@ fn writes_of_many_threads_complete_in_order_and_share_batches() {
             scope.spawn(move || (2..2 + WRITES).for_each(|index| store.write(peer, append(index, index, 20))));
         }
     });
+
     let mut next: BTreeMap<Incarnation, u64> = peers.iter().map(|peer| (*peer, 2)).collect();
     let mut batches = 0;
     while next.values().any(|next| *next < 2 + WRITES) {
@@ -333,6 +335,7 @@ fn components_are_kept_by_digest_and_checked() {
     components.put(two, b"two").unwrap();
     components.put(one, b"one").unwrap();
     assert_eq!(components.get(one).unwrap(), "one");
+
     let mut expected = vec![one, two];
     expected.sort();
     let dir = options(&bench.dir).log_dir.join("components");
@@ -341,6 +344,7 @@ fn components_are_kept_by_digest_and_checked() {
     let components = bench.store.components();
     assert!(!dir.join("x.wasm.3.tmp").exists());
     assert_eq!(components.list().unwrap(), expected);
+
     std::fs::write(dir.join(format!("{one}.wasm")), b"0ne").unwrap();
     assert!(matches!(components.get(one), Err(StoreError::Corrupt { .. })));
     components.remove(two).unwrap();

@@ -51,6 +51,7 @@ fn a_recovered_peer_has_its_whole_log_under_a_new_id_also_after_a_kill() {
     let log_of_other = bench.read(other, 1, 3).unwrap();
     let killed = copied(bench.dir.path());
     let (stopped, limits) = bench.closed();
+
     for dir in [stopped, killed] {
         offline(&dir).recover(&[recovery(former)]).unwrap();
         let bench = Bench::at(dir, limits);
@@ -64,6 +65,7 @@ fn a_recovered_peer_has_its_whole_log_under_a_new_id_also_after_a_kill() {
         assert_eq!(bench.read(other, 1, 3).unwrap(), log_of_other);
         bench.store.snapshots().open(NEW, LogPosition::new(Term(1), Index(4))).unwrap();
         assert_eq!(bench.store.recovered_peers().keys().collect::<Vec<_>>(), [&former]);
+
         // The store keeps working, and nothing of the former peer is left.
         bench.write(NEW, Write { entries: vec![entry(1 << 30, 11, vec![1])], ..Write::new(WriteToken(11)) });
         let snapshots = fs::read_dir(options(&bench.dir).snapshot_dir).unwrap().count();
@@ -97,15 +99,18 @@ fn new_addresses_are_in_the_state_of_peers_and_the_log_stays_as_it_is() {
     let (bench, peer, other) = with_two_peers();
     let log = bench.read(other, 1, 3).unwrap();
     let (dir, _) = bench.closed();
+
     let new: NodeAddr = "127.0.0.1:7401".parse().unwrap();
     let addresses = [(NODE.parse().unwrap(), new.clone())].into();
     // All configurations here name the first peer, at h1:7400.
     offline(&dir).readdress(&addresses, [(Incarnation(1), "h9:7400".parse().unwrap())].into()).unwrap();
     assert!(matches!(try_open(options(&dir)), Err(StoreError::OtherNode { .. })));
+
     let StoreOptions { log_dir, snapshot_dir, .. } = options(&dir);
     let check = StoreCheck::run(&log_dir, &snapshot_dir).unwrap();
     assert!(check.damage.is_empty(), "{:?}", check.damage);
     assert_eq!(check.log.unwrap().node, new);
+
     let moved = StoreOptions { node: new, ..options(&dir) };
     let (store, peers) = Store::open(moved, Box::new(TestSink(channel().0))).unwrap();
     for (stored, peer) in peers.iter().zip([peer, other]) {

@@ -24,6 +24,7 @@ fn a_rarely_writing_peer_pins_no_old_batches_and_keeps_its_entries() {
     bench.write(rare, append(2, 40, 1_000));
     let vote = HardState { term: Term(3), vote: Some(rare), commit: Index(1) };
     bench.write(rare, Write { hard_state: Some(vote), ..append(41, 60, 1_000) });
+
     let keeps_reading = AtomicBool::new(true);
     thread::scope(|scope| {
         // Readers do not notice that entries move.
@@ -32,6 +33,7 @@ fn a_rarely_writing_peer_pins_no_old_batches_and_keeps_its_entries() {
                 assert_eq!(bench.store.read(rare, &log_read(2, 60, usize::MAX)).unwrap().len(), 59);
             }
         });
+
         // Paced, because the size of the file depends on the size of the batches: the database allocates in powers of
         // two.
         for index in 2..=WRITES {
@@ -51,6 +53,7 @@ fn a_rarely_writing_peer_pins_no_old_batches_and_keeps_its_entries() {
         }
         keeps_reading.store(false, Ordering::Relaxed);
     });
+
     let bench = bench.reopened();
     assert!(log_bytes(&bench) < 24 << 20, "{} bytes for {}", log_bytes(&bench), WRITES * SIZE as u64);
     assert_eq!(bench.read(rare, 2, 60).unwrap(), append(2, 60, 1_000).entries);

@@ -34,6 +34,7 @@ impl Model {
         let base = self.restored.base.index.0;
         let last = self.restored.last.0;
         let mut next = last + 1;
+
         match rng.random_range(0..100) {
             0..10 => {
                 self.term += 1;
@@ -60,6 +61,7 @@ impl Model {
             }
             _ => {}
         }
+
         let count = rng.random_range(1..=6);
         write.entries = (next..next + count).map(|index| random_entry(self.term, index, rng)).collect();
         write
@@ -108,6 +110,7 @@ fn run(seed: u64, limits: PurgeLimits) {
             model.apply(&Write::bootstrap(configuration(1), 1_000));
             models.insert(peer, model);
         }
+
         // One or several writes at once, so batches hold one or several.
         let mut last = None;
         for (peer, model) in &mut models {
@@ -124,6 +127,7 @@ fn run(seed: u64, limits: PurgeLimits) {
         if let Some(last) = last {
             bench.wait(last);
         }
+
         if rng.random_ratio(1, 150) {
             let peer = *models.keys().nth(rng.random_range(0..models.len())).unwrap();
             models.remove(&peer);
@@ -134,10 +138,12 @@ fn run(seed: u64, limits: PurgeLimits) {
             bench = bench.reopened();
             check_restored(&bench, &models);
         }
+
         if step % 10 == 0 {
             check(&bench, &models);
         }
     }
+
     bench = bench.reopened();
     check_restored(&bench, &models);
     check(&bench, &models);

@@ -122,6 +122,7 @@ fn a_snapshot_is_sent_as_it_is() {
     let mut bytes = Vec::new();
     file.read_to_end(&mut bytes).unwrap();
     assert_eq!(SnapshotIdentity::of(position(9), sent.size_bytes, &bytes), Some(identity));
+
     let snapshots = to.store.snapshots();
     let receive = |identity, pieces: &[&[u8]]| -> Result<SnapshotFile, StoreError> {
         let mut receiver = snapshots.receive(PEER, identity)?;
@@ -129,11 +130,13 @@ fn a_snapshot_is_sent_as_it_is() {
         pieces.iter().try_for_each(|piece| receiver.write(piece))?;
         receiver.finish()
     };
+
     let short = SnapshotIdentity { size_bytes: identity.size_bytes - 1, ..identity };
     let wrong_size = |result| matches!(result, Err(StoreError::WrongSize { .. }));
     assert!(wrong_size(receive(identity, &[&bytes, b"x"])));
     assert!(wrong_size(receive(identity, &[&bytes[..bytes.len() - 1]])));
     assert!(wrong_size(receive(short, &[&bytes])));
+
     let wrong_content = |result| matches!(result, Err(StoreError::WrongContent { .. }));
     assert!(wrong_content(receive(identity, &[&bytes[1..]])));
     assert!(wrong_content(receive(SnapshotIdentity { position: position(8), ..identity }, &[&bytes])));
@@ -146,6 +149,7 @@ fn a_snapshot_is_sent_as_it_is() {
     assert!(wrong_content(receive(identity, &[&damaged])));
     let dir = options(&to.dir).snapshot_dir.join("00000000000000ab");
     assert_eq!(fs::read_dir(&dir).unwrap().count(), 0, "a refused file is removed");
+
     let received = receive(identity, &[&bytes[..1_000], &bytes[1_000..]]).unwrap();
     assert_eq!((received.position, received.size_bytes), (position(9), identity.size_bytes));
     assert_eq!(read_all(&snapshots, position(9)).unwrap(), pattern(700_000));
@@ -175,17 +179,20 @@ fn a_transfer_resumes_after_an_interruption_and_after_a_restart() {
     let bench = Bench::new();
     bench.create(PEER.0);
     let receive = |bench: &Bench| bench.store.snapshots().receive(PEER, identity).unwrap();
+
     let mut receiver = receive(&bench);
     receiver.write(&bytes[..2 * MAX_BLOCK_BYTES]).unwrap();
     assert_eq!(receiver.received_bytes(), 2 * MAX_BLOCK_BYTES as u64);
     drop(receiver);
     let whole = receive(&bench).received_bytes() as usize;
     assert!((MAX_BLOCK_BYTES..2 * MAX_BLOCK_BYTES).contains(&whole), "whole blocks: {whole}");
+
     let bench = bench.reopened();
     let mut receiver = receive(&bench);
     assert_eq!(receiver.received_bytes() as usize, whole);
     receiver.write(&bytes[whole..]).unwrap();
     drop(receiver);
+
     let mut receiver = receive(&bench);
     assert_eq!(receiver.received_bytes(), identity.size_bytes, "all of it");
     receiver.write(&[]).unwrap();
@@ -201,16 +208,19 @@ fn blocks_damaged_by_a_power_cut_are_received_again() {
     let mut receiver = receive();
     receiver.write(&bytes[..bytes.len() - 100]).unwrap();
     drop(receiver);
+
     let path = partial_file(&bench);
     let mut partial = fs::read(&path).unwrap();
     partial[2 * MAX_BLOCK_BYTES] ^= 1;
     fs::write(&path, &partial).unwrap();
+
     let mut receiver = receive();
     let whole = receiver.received_bytes() as usize;
     assert!((MAX_BLOCK_BYTES..2 * MAX_BLOCK_BYTES).contains(&whole), "up to the damaged block: {whole}");
     receiver.write(&bytes[whole..]).unwrap();
     receiver.finish().unwrap();
     assert_eq!(read_all(&bench.store.snapshots(), position(9)).unwrap(), pattern(3 * MAX_BLOCK_BYTES));
+
     let mut receiver = receive();
     receiver.write(&bytes[..1_000]).unwrap();
     drop(receiver);

@@ -286,6 +286,7 @@ fn a_temporary_database_waits_for_space_and_is_removed_after_its_last_reader() {
         let mut files = std::fs::read_dir(options(&bench.dir).snapshot_dir).unwrap();
         files.any(|file| file.unwrap().path().extension().is_some_and(|extension| extension == "tmp"))
     };
+
     let mut scratch = checkpoint.scratch().unwrap().unwrap();
     disk.set_full(true);
     let entries = thread::scope(|scope| {
@@ -297,9 +298,11 @@ fn a_temporary_database_waits_for_space_and_is_removed_after_its_last_reader() {
         disk.set_full(false);
         writing.join().unwrap().unwrap()
     });
+
     drop(scratch);
     assert_eq!((entries.get(b"key"), checkpoint.get(b"key")), (Ok(Some("value".into())), Ok(None)));
     assert!(has_temporary_file());
+
     drop(entries);
     let dropped = std::time::Instant::now();
     while has_temporary_file() {
@@ -343,6 +346,7 @@ fn a_commit_of_a_state_waits_for_space_while_reads_continue() {
         let first = load(&snapshots, peer, &mut state);
         let mut state = fill(state, 2);
         state.freeze();
+
         disk.set_full(true);
         let committed = thread::scope(|scope| {
             let committing =
@@ -360,6 +364,7 @@ fn a_commit_of_a_state_waits_for_space_while_reads_continue() {
             }
             committing.join().unwrap()
         });
+
         assert!(!snapshots.is_waiting_for_space(peer));
         match committed {
             Ok(next) if !is_cancelled => SnapshotReader::of_checkpoint(Arc::new(next)).verify().unwrap(),

@@ -96,6 +96,7 @@ fn a_slow_reader_does_not_make_the_file_grow_without_bound() {
     let mut state = fill(State::default(), 0);
     let mut last = load(&snapshots, PEER, &mut state);
     let reader = SnapshotReader::of_checkpoint(Arc::clone(&last));
+
     let mut sizes_bytes = Vec::new();
     for index in 2..16 {
         state = fill(state, index);
@@ -106,6 +107,7 @@ fn a_slow_reader_does_not_make_the_file_grow_without_bound() {
         state.committed(Arc::clone(&last) as Arc<dyn Base>);
         sizes_bytes.push(last.size_bytes().unwrap());
     }
+
     // 56 MiB were written.
     assert!(sizes_bytes.iter().all(|size_bytes| *size_bytes < 40 << 20), "{sizes_bytes:?}");
     reader.verify().unwrap();
@@ -133,6 +135,7 @@ fn entries_of_an_invalid_state_are_neither_sent_nor_copied() {
     snapshots.on_damage(move |peer| sender.send(peer).unwrap());
     let mut state = change(State::default(), |call| (0..3).for_each(|n| call.put(key(n), key(n)).unwrap()));
     let entries = load(&snapshots, PEER, &mut state).range(&KeyRange::default(), Order::Ascending, 9).unwrap();
+
     for (missing, reason) in [(1, "as many entries as it says"), (entries.len() - 1, "it ends too early")] {
         let mut loader = snapshots.load_state(PEER).unwrap();
         for (_, (key, value)) in entries.iter().enumerate().filter(|(index, _)| *index != missing) {
@@ -140,6 +143,7 @@ fn entries_of_an_invalid_state_are_neither_sent_nor_copied() {
         }
         let checkpoint = loader.finish(&header(snapshot_meta(1, 1))).unwrap();
         assert_eq!(snapshots.damage(PEER), None, "a new file has a new mark");
+
         let error = snapshots.open_raw(PEER, snapshot_meta(1, 1).position).unwrap_err();
         assert!(error.to_string().contains(reason), "{error}");
         assert_eq!(reported.try_iter().collect::<Vec<_>>(), [PEER]);
@@ -173,6 +177,7 @@ fn the_scrub_does_not_mistake_a_commit_for_damage() {
     };
     let mut state = fill(State::default(), 0);
     let mut last = load(&snapshots, PEER, &mut state);
+
     thread::scope(|scope| {
         let committing = scope.spawn(move || {
             for index in 2..20 {
