@@ -81,6 +81,7 @@ impl BackupLog for HeldLog {
     fn entries(&self, peer: Incarnation, read: &LogRead) -> Result<Vec<Entry>, StoreError> {
         match &mut *self.lock() {
             Source::Log { next, .. } => {
+                debug_assert_eq!((peer, read.from), (self.peer, *next), "the held entries are read once and in order");
                 let entries = self.store.read(peer, read)?;
                 *next = Index(read.from.0 + entries.len() as u64);
                 Ok(entries)

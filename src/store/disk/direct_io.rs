@@ -75,6 +75,9 @@ impl UncachedReader {
     }
 
     pub(in crate::store) fn read(&mut self, offset: u64, size_bytes: u64) -> io::Result<Vec<u8>> {
+        debug_assert!(offset.is_multiple_of(BLOCK_BYTES as u64), "a read begins at the start of a block");
+        debug_assert!(size_bytes.is_multiple_of(BLOCK_BYTES as u64), "a read covers whole blocks");
+
         if offset + size_bytes > self.size_bytes {
             // The file may have grown.
             self.size_bytes = self.cached.metadata()?.len();

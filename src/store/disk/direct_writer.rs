@@ -50,6 +50,9 @@ impl DirectWriter {
 
     fn write_buffer(&mut self) -> io::Result<()> {
         let bytes = &self.buffer[self.start..];
+        debug_assert!(bytes.as_ptr().addr().is_multiple_of(BLOCK_BYTES), "the buffer is aligned for direct I/O");
+        debug_assert!(self.written_bytes.is_multiple_of(STEP_BYTES as u64), "only the last write is short");
+
         self.file.write(self.written_bytes, bytes)?;
         self.written_bytes += bytes.len() as u64;
         self.buffer.truncate(self.start);

@@ -37,6 +37,9 @@ use queue::{Completion, Operation};
 
 /// The store without its threads; all calls block. [`Store`](crate::store::Store) runs an engine on a writer thread,
 /// and simulations call one directly.
+///
+/// A commit changes the states of the peers before its batch is durable, and the view for readers afterwards. The two
+/// agree between commits, but not after an error.
 pub struct StorageEngine {
     flusher: Flusher,
     wal: Wal,
@@ -467,6 +470,7 @@ impl StorageEngine {
 
     /// Writes the data that a purge must keep at the front of the new batch.
     fn write_moved(&self, purge: &Purge, batch: &mut CommitBatch) {
+        assert!(batch.builder.is_empty(), "moved states precede the writes of their batch");
         for (&incarnation, entries) in &purge.moved {
             let peer = &self.peers[&incarnation];
             let header = Header::moved(peer.record.clone(), peer.restored.clone());
@@ -528,7 +532,8 @@ impl CommitBatch {
         self.builder.reserve(&entries);
         let appended = entries.iter().map(|entry| self.builder.entry(entry)).collect();
         let discard = discard_through.map(|base| base.index);
-        self.changes.push(Change::Written { incarnation, discard, truncate: truncate_from, appended });
+        let last = peer.restored.last;
+        self.changes.push(Change::Written { incarnation, discard, truncate: truncate_from, appended, last });
         Ok(())
     }
 }

@@ -67,6 +67,7 @@ pub(in crate::store) struct WriteQueue {
     changed: Condvar,
 }
 
+/// Invariant: `size_bytes` is the sum of the sizes of the operations, and at most [`MAX_QUEUED_BYTES`].
 #[derive(Debug, Default)]
 struct QueueState {
     operations: VecDeque<(Operation, usize)>,
@@ -183,6 +184,7 @@ impl WriteQueue {
             state.size_bytes -= size_bytes;
             taken.push(operation);
         }
+        debug_assert_eq!(state.size_bytes == 0, state.operations.is_empty(), "only queued operations are counted");
 
         Ok((!taken.is_empty() || state.status == QueueStatus::Open).then_some(taken))
     }

@@ -102,6 +102,8 @@ fn read_meta(database: &Database, path: &Path, name: &str) -> Result<Vec<u8>, St
 }
 
 /// A flush: batches to copy from the WAL to the database, and old batches to delete.
+///
+/// Invariants: the batches have consecutive keys, and the last one is newer than all that are deleted.
 #[derive(Debug)]
 pub(in crate::store) struct Flush {
     /// The batches that follow those in the database, with their keys.
@@ -118,6 +120,12 @@ pub(in crate::store) fn apply_flush(
     flush: &Flush,
     step_bytes: u64,
 ) -> Result<BatchTable, StoreError> {
+    debug_assert!(flush.batches.is_sorted_by(|(seq, _), (next, _)| seq + 1 == *next), "a flush has no gap");
+    debug_assert!(
+        flush.batches.last().is_none_or(|(last, _)| flush.purged_through < *last),
+        "a purge keeps the newest batch"
+    );
+
     let mut remaining = &flush.batches[..];
     while !remaining.is_empty() {
         let mut size_bytes = 0;
@@ -127,6 +135,8 @@ pub(in crate::store) fn apply_flush(
             has_room
         });
         let (step, rest) = remaining.split_at(in_step.count());
+        assert!(!step.is_empty(), "each step writes a batch");
+
         // Purge only in the final step: the last batch holds the live entries of the purged batches.
         let purged_through = Some(flush.purged_through).filter(|_| rest.is_empty());
         catch_panics(path, || insert(database, step, purged_through).map_err(StoreError::database(path)))?;

@@ -14,6 +14,9 @@ use crate::types::Index;
 const BLOCK_ENTRIES: usize = 128;
 
 /// The locations of consecutive entries. New ones are appended at one end, and old ones are discarded at the other.
+///
+/// Invariants: the blocks and then the tail cover the entries after `base` without a gap, no block is empty, and `base`
+/// never decreases.
 #[derive(Debug, Default)]
 pub(in crate::store) struct EntryLocations {
     /// The index just before the first entry.
@@ -62,6 +65,8 @@ impl EntryLocations {
     /// Removes the entries up to `base`, and calls `on_removed` with the location of each. The next entry of the log
     /// then follows `base`.
     pub(in crate::store) fn discard_through(&mut self, base: Index, on_removed: impl FnMut(Location)) {
+        assert!(base >= self.base, "the base of a log never decreases");
+
         let count = usize::try_from(base.0.saturating_sub(self.base.0)).unwrap_or(usize::MAX);
         self.locations().take(count).for_each(on_removed);
 
@@ -124,6 +129,7 @@ impl EntryLocations {
         let packed_last = self.packed_last();
         let mut moved = moved.iter().peekable();
         while let Some((index, location)) = moved.next() {
+            assert!(self.base < *index && *index <= self.last(), "only entries of the log are moved");
             if *index > packed_last {
                 let slot = (index.0 - packed_last.0 - 1) as usize;
                 on_removed(std::mem::replace(&mut self.tail[slot], *location));
@@ -155,6 +161,7 @@ impl EntryLocations {
 
     /// The locations of the entries from `index` on, which must not be before the first.
     fn from(&self, index: Index) -> impl Iterator<Item = Location> + '_ {
+        debug_assert!(index > self.base, "discarded entries are not read");
         let slot = self.block_of(index);
         let begun = self.blocks.get(slot).map(|block| block.from(index)).into_iter().flatten();
         let whole = self.blocks.iter().skip(slot + 1).flat_map(|block| block.from(block.first));
@@ -182,6 +189,8 @@ struct Block {
 
 impl Block {
     fn pack(first: Index, locations: &[Location]) -> Self {
+        assert!((1..=BLOCK_ENTRIES).contains(&locations.len()), "a block is neither empty nor overfull");
+
         let mut bytes = Vec::with_capacity(3 * locations.len());
         let mut last = START;
         for location in locations {
@@ -313,6 +322,12 @@ mod tests {
         assert_eq!(truncated(&mut log, 1).len(), 5);
         assert_eq!(discarded(&mut log, 20), []);
         assert_eq!((log.first(), log.last()), (Index(21), Index(20)));
+    }
+
+    #[test]
+    #[should_panic(expected = "never decreases")]
+    fn discarded_entries_never_return() {
+        discarded(&mut EntryLocations::new(Index(5)), 4);
     }
 
     /// Generates realistic locations: runs within a batch, with an occasional older or much later batch.

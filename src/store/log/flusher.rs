@@ -27,6 +27,9 @@ use crate::store::disk::redb_file::catch_panics;
 const STEPS: u64 = 4;
 
 /// The database, and the thread that writes to it.
+///
+/// Invariant: a task starts only after the result of the previous one was collected. So batches reach the database in
+/// order, no error is missed, and a half of the WAL is reused only once its batches are durable in the database.
 pub(in crate::store) struct Flusher {
     /// The writer thread locks it only while the worker is idle.
     database: Arc<Mutex<Database>>,
@@ -87,6 +90,8 @@ impl Flusher {
 
     /// Starts a worker thread that runs all further tasks. If a task fails, the thread calls `failed` and exits.
     pub(in crate::store) fn spawn_worker(&mut self, failed: impl FnOnce() + Send + 'static) -> Result<(), StoreError> {
+        assert!(self.worker.is_none(), "there is one worker");
+
         let (tasks, waiting) = sync_channel(1);
         let (done, results) = sync_channel(1);
         let database = Arc::clone(&self.database);
@@ -122,6 +127,7 @@ impl Flusher {
 
     /// Starts a flush. The result of the previous task must have been [collected](Self::wait_for_flush).
     pub(in crate::store) fn submit(&mut self, flush: Flush) -> Result<(), StoreError> {
+        self.assert_idle();
         let Some((through, _)) = flush.batches.last() else { return Ok(()) };
         self.submitted = Some(match &self.worker {
             None => Submitted::Flush(flush),
@@ -139,12 +145,14 @@ impl Flusher {
         match (self.submitted.take(), &self.worker) {
             (Some(Submitted::Flush(flush)), _) => self.apply_flush(&flush).map(Some),
             (Some(Submitted::Through(through)), Some(worker)) => worker.result().map(|table| Some((table, through))),
-            _ => Ok(None),
+            (Some(Submitted::Through(_)), None) => unreachable!("a worker outlives its tasks"),
+            (None, _) => Ok(None),
         }
     }
 
     /// Compacts the file, whose last batch is `through`. The result of the previous task must have been collected.
     pub(in crate::store) fn compact(&mut self, view: &Arc<View>, through: u64) -> Result<(), StoreError> {
+        self.assert_idle();
         match &self.worker {
             None => compact(&self.database, &self.path, view).map(drop),
             Some(worker) => {
@@ -158,6 +166,7 @@ impl Flusher {
     /// Runs a flush on this thread. Returns the batches in the database and the number of the last one. The result of
     /// the previous task must have been collected.
     pub(in crate::store) fn apply_flush(&self, flush: &Flush) -> Result<(BatchTable, u64), StoreError> {
+        self.assert_idle();
         let table = database::apply_flush(&lock(&self.database), &self.path, flush, self.step_bytes)?;
         let last = table.last().map_err(StoreError::database(&self.path))?.map_or(0, |(seq, _)| seq.value());
         Ok((table, last))
@@ -169,6 +178,11 @@ impl Flusher {
         let Some(database) = Arc::into_inner(self.database) else { return Ok(()) };
         let database = database.into_inner().unwrap_or_else(PoisonError::into_inner);
         catch_panics(&self.path, || database.close().map_err(StoreError::database(&self.path)))
+    }
+
+    #[track_caller]
+    fn assert_idle(&self) {
+        assert!(self.submitted.is_none(), "the result of the previous task was collected");
     }
 }
 

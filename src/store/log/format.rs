@@ -116,17 +116,22 @@ struct RestoredFields {
 }
 
 /// Builds a batch.
+///
+/// Invariant: each record gets exactly as many entries as it announces. Otherwise the batch would have a valid checksum
+/// but could not be parsed.
 #[derive(Debug)]
 pub(in crate::store) struct BatchBuilder {
     seq: u64,
     bytes: Vec<u8>,
+    /// How many entries the current record still lacks.
+    missing_entries: usize,
 }
 
 impl BatchBuilder {
     pub(in crate::store) fn new(seq: u64) -> Self {
         let mut bytes = vec![0; PREFIX_BYTES];
         bytes[0] = VERSION;
-        Self { seq, bytes }
+        Self { seq, bytes, missing_entries: 0 }
     }
 
     pub(in crate::store) fn is_empty(&self) -> bool {
@@ -141,6 +146,9 @@ impl BatchBuilder {
 
     /// Begins a record with `entries` entries. Returns the size of the record without its entries, in bytes.
     pub(in crate::store) fn record(&mut self, incarnation: Incarnation, header: &Header, entries: usize) -> u32 {
+        assert_eq!(self.missing_entries, 0, "the previous record has all its entries");
+        self.missing_entries = entries;
+
         let start = self.bytes.len();
         codec::encode_into(&incarnation, &mut self.bytes);
         codec::encode_into(header, &mut self.bytes);
@@ -158,22 +166,26 @@ impl BatchBuilder {
         let checksum = crc32fast::hash(body);
         self.bytes[start..start + 4].copy_from_slice(&length.to_le_bytes());
         self.bytes[start + 4..start + ENTRY_PREFIX_BYTES].copy_from_slice(&checksum.to_le_bytes());
-        self.location_from(start)
+        self.end_entry(start)
     }
 
     /// Adds an entry that is already encoded, copied from an older batch.
     pub(in crate::store) fn moved_entry(&mut self, bytes: &[u8]) -> Location {
         let start = self.bytes.len();
         self.bytes.extend_from_slice(bytes);
-        self.location_from(start)
+        self.end_entry(start)
     }
 
-    fn location_from(&self, start: usize) -> Location {
+    /// Counts the entry that was added at `start`, and returns its location.
+    fn end_entry(&mut self, start: usize) -> Location {
+        assert!(self.missing_entries > 0, "the record has announced the entry");
+        self.missing_entries -= 1;
         Location { seq: self.seq, offset: size_u32(start), size_bytes: size_u32(self.bytes.len() - start) }
     }
 
     /// The finished batch.
     pub(in crate::store) fn finish(mut self) -> Vec<u8> {
+        assert_eq!(self.missing_entries, 0, "the last record has all its entries");
         let checksum = crc32fast::hash(&self.bytes[PREFIX_BYTES..]);
         self.bytes[1..PREFIX_BYTES].copy_from_slice(&checksum.to_le_bytes());
         self.bytes
@@ -432,6 +444,15 @@ mod tests {
         assert!(read.holds_state());
         // Versions that do not know upgrades wrote this: the fourth header variant, with the same fields.
         assert_eq!(codec::encode(&before)[0], 3);
+    }
+
+    #[test]
+    #[should_panic(expected = "has all its entries")]
+    fn a_batch_with_an_incomplete_record_is_never_finished() {
+        let mut builder = BatchBuilder::new(7);
+        builder.record(Incarnation(1), &Header::moved(Bytes::new(), PersistentState::default()), 2);
+        builder.entry(&entry(4));
+        builder.finish();
     }
 
     #[test]

@@ -243,6 +243,7 @@ impl PeerRecovery {
 impl Pieces {
     /// Adds entries from `first` on, which must not exist yet.
     fn add(&mut self, first: Index, locations: &[Location]) -> Result<(), String> {
+        debug_assert!(!locations.is_empty(), "no piece is empty");
         let last = match first.0.checked_add(locations.len() as u64) {
             Some(end) if first.0 > 0 => Index(end - 1),
             _ => return Err(format!("there can be no entry {first}")),

@@ -20,7 +20,12 @@ struct TotalUsage {
     live: u64,
 }
 
-/// The usage of all batches. Their numbers have no gaps, since a purge takes the oldest.
+/// The usage of all batches.
+///
+/// Invariants:
+/// - The numbers of the batches have no gaps, since a purge takes the oldest.
+/// - A batch has between zero and `size` live bytes, and is purged only when it has none.
+/// - `total` is the sum over all batches.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(in crate::store) struct SpaceUsage {
     first: u64,
@@ -154,16 +159,21 @@ impl SpaceUsage {
             self.total.size -= u64::from(batch.size);
             self.first += 1;
         }
+        debug_assert!(self.total.live <= self.total.size, "the remaining batches hold all live bytes");
         before_bytes - self.total.size
     }
 
     fn add_live(&mut self, seq: u64, size: u32) {
-        self.batch_mut(seq).live += size;
+        let batch = self.batch_mut(seq);
+        assert!(size <= batch.size - batch.live, "the live bytes of a batch fit in it");
+        batch.live += size;
         self.total.live += u64::from(size);
     }
 
     fn remove_live(&mut self, seq: u64, size: u32) {
-        self.batch_mut(seq).live -= size;
+        let batch = self.batch_mut(seq);
+        assert!(size <= batch.live, "only live bytes are released");
+        batch.live -= size;
         self.total.live -= u64::from(size);
     }
 
@@ -229,6 +239,14 @@ mod tests {
     #[should_panic(expected = "with live data")]
     fn live_data_is_never_purged() {
         space_usage(&[(100, 1)]).purge(5);
+    }
+
+    #[test]
+    #[should_panic(expected = "only live bytes")]
+    fn an_entry_is_released_once() {
+        let mut space_usage = space_usage(&[(100, 10)]);
+        space_usage.remove_entry(at(5, 10));
+        space_usage.remove_entry(at(5, 10));
     }
 
     #[test]

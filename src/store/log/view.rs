@@ -25,6 +25,10 @@ use crate::store::StoreError;
 use crate::types::{Incarnation, Index};
 
 /// Shared by the writer thread and all readers.
+///
+/// Invariants:
+/// - The batches that are only in the WAL are the newest ones, without a gap.
+/// - After each batch, the index has the same peers as the writer, and each log ends where the writer's state says.
 pub(in crate::store) struct View {
     path: PathBuf,
     /// Shared by threads that read the database; exclusive while it is compacted.
@@ -157,7 +161,10 @@ impl View {
         changes: &[Change],
         space_usage: &mut SpaceUsage,
     ) {
+        assert_eq!(seq + 1, space_usage.next_seq(), "the view advances to the newest batch");
+
         let mut current = self.write_lock();
+        debug_assert!(current.wal.last_key_value().is_none_or(|(last, _)| last + 1 == seq), "no batch is skipped");
         match place {
             CommittedTo::Wal(batch) => drop(current.wal.insert(seq, batch)),
             CommittedTo::Database(table) => current.apply_flush(table, seq),
@@ -207,8 +214,14 @@ pub(in crate::store) enum Change {
     State { incarnation: Incarnation, size_bytes: u32 },
     /// The batch holds these moved entries.
     Moved { incarnation: Incarnation, entries: Vec<(Index, Location)> },
-    /// A write.
-    Written { incarnation: Incarnation, discard: Option<Index>, truncate: Option<Index>, appended: Vec<Location> },
+    /// A write, after which the peer's log ends at `last`.
+    Written {
+        incarnation: Incarnation,
+        discard: Option<Index>,
+        truncate: Option<Index>,
+        appended: Vec<Location>,
+        last: Index,
+    },
     /// The peer was removed.
     Removed { incarnation: Incarnation },
 }
@@ -285,7 +298,7 @@ impl Current {
                 group.relocate(entries, |location| space_usage.remove_entry(location));
                 entries.iter().for_each(|(_, location)| space_usage.add_entry(*location));
             }
-            Change::Written { incarnation, discard, truncate, appended } => {
+            Change::Written { incarnation, discard, truncate, appended, last } => {
                 let group = self.groups.get_mut(incarnation).expect("only known peers are written");
                 if let Some(base) = *discard {
                     group.discard_through(base, |location| space_usage.remove_entry(location));
@@ -295,9 +308,10 @@ impl Current {
                 }
                 appended.iter().for_each(|location| space_usage.add_entry(*location));
                 group.append(appended);
+                assert_eq!(group.last(), *last, "the index ends where the log does");
             }
             Change::Removed { incarnation } => {
-                let group = self.groups.remove(incarnation).unwrap_or_default();
+                let group = self.groups.remove(incarnation).expect("only known peers are removed");
                 group.locations().for_each(|location| space_usage.remove_entry(location));
                 space_usage.remove_header(*incarnation);
             }

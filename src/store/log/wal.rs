@@ -43,6 +43,11 @@ const CONTINUATION: u8 = 0;
 const HEADER_BYTES: usize = 16;
 
 /// The WAL file, open for writing.
+///
+/// Invariants:
+/// - Each write covers whole blocks, from an aligned address, so that it can use direct I/O.
+/// - No write leaves the current half: the other one may hold batches that the database lacks.
+/// - The batches in a half have consecutive numbers, since reading stops at the first gap.
 #[derive(Debug)]
 pub(in crate::store) struct Wal {
     file: SpaceWaitStorage,
@@ -53,6 +58,8 @@ pub(in crate::store) struct Wal {
     half: u64,
     /// How much of that half is written, in bytes.
     written_bytes: u64,
+    /// The number of the last batch in that half, if it has one.
+    last_seq: Option<u64>,
     /// The buffer in which batches are encoded.
     memory: Vec<u8>,
 }
@@ -82,7 +89,7 @@ impl Wal {
         let storage = disk.open_direct_io(&path).map_err(StoreError::io(&path, "open"))?;
         let file = SpaceWaitStorage::new(storage, Arc::clone(space_wait));
         files::sync_dir(disk, log_dir)?;
-        Ok(Self { file, path, half_bytes, half: 0, written_bytes: 0, memory: Vec::new() })
+        Ok(Self { file, path, half_bytes, half: 0, written_bytes: 0, last_seq: None, memory: Vec::new() })
     }
 
     /// The size of the file in bytes.
@@ -114,7 +121,8 @@ impl Wal {
         let Some((half, batches)) = newest else { return Ok(None) };
 
         let written_bytes = batches.iter().map(|(_, batch)| size_bytes(batch.len())).sum();
-        let wal = Self { half: half * half_bytes, written_bytes, ..Self::open(disk, log_dir, space_wait, limits)? };
+        let opened = Self::open(disk, log_dir, space_wait, limits)?;
+        let wal = Self { half: half * half_bytes, written_bytes, last_seq: Some(last), ..opened };
         wal.file.sync_data().map_err(StoreError::io(&wal.path, "sync"))?;
         Ok(Some((wal, batches[0].0)))
     }
@@ -126,11 +134,19 @@ impl Wal {
 
     /// Writes the next batch. It is durable on return if `is_synced`.
     pub(in crate::store) fn append(&mut self, seq: u64, batch: &[u8], is_synced: bool) -> Result<(), StoreError> {
+        assert!(self.accepts(batch), "a batch fits in the current half");
+        assert!(self.last_seq.is_none_or(|last| last + 1 == seq), "the batches in a half are consecutive");
+
+        let offset = self.half + self.written_bytes;
         let blocks = encode(&mut self.memory, seq, batch);
-        let written = self.file.write(self.half + self.written_bytes, blocks);
+        assert!(offset.is_multiple_of(BLOCK_BYTES as u64), "a batch begins at the start of a block");
+        debug_assert!(blocks.as_ptr().addr().is_multiple_of(BLOCK_BYTES), "the buffer is aligned for direct I/O");
+
+        let written = self.file.write(offset, blocks);
         let synced = written.and_then(|()| if is_synced { self.file.sync_data() } else { Ok(()) });
         synced.map_err(|error| StoreError::database(&self.path)(redb::Error::Io(error)))?;
         self.written_bytes += blocks.len() as u64;
+        self.last_seq = Some(seq);
         Ok(())
     }
 
@@ -138,6 +154,7 @@ impl Wal {
     pub(in crate::store) fn switch_half(&mut self) {
         self.half = self.half_bytes - self.half;
         self.written_bytes = 0;
+        self.last_seq = None;
     }
 }
 
@@ -279,6 +296,7 @@ fn encode<'a>(memory: &'a mut Vec<u8>, seq: u64, batch: &[u8]) -> &'a [u8] {
         memory.push(CONTINUATION);
         memory.extend_from_slice(part);
     }
+    assert!(memory.len() <= start + size, "a batch fits in its blocks");
 
     // Whole blocks can be written without reading their old content.
     memory.resize(start + size, 0);
@@ -360,6 +378,26 @@ mod tests {
             wal.append(seq, &batch, true).unwrap();
         }
         assert!(wal.accepts(&batch(9, MAX_BATCH_BYTES)));
+    }
+
+    #[test]
+    #[should_panic(expected = "fits in the current half")]
+    fn a_batch_never_reaches_into_the_other_half() {
+        let dir = TempDir::new().unwrap();
+        let mut wal = open(&dir);
+        for seq in 1..=2 {
+            wal.append(seq, &batch(seq, MAX_BATCH_BYTES), false).unwrap();
+        }
+    }
+
+    #[test]
+    #[should_panic(expected = "are consecutive")]
+    fn a_half_has_no_gap() {
+        let dir = TempDir::new().unwrap();
+        let mut wal = open(&dir);
+        for seq in [1, 3] {
+            wal.append(seq, &batch(seq, 10), false).unwrap();
+        }
     }
 
     #[test]

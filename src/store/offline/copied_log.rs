@@ -58,6 +58,7 @@ impl CopiedLog {
             batch = insert(batch)?;
         }
 
+        assert!(self.last.entries.first().is_none_or(|entry| entry.index == from), "the last write continues the copy");
         self.add(&mut batch, self.last.clone());
         insert(batch).map(drop)
     }

@@ -69,6 +69,7 @@ impl SnapshotEncoder {
 
     /// The prefix of a block of data, which must have 1 to [`MAX_BLOCK_BYTES`] bytes.
     pub(in crate::store) fn block(&mut self, data: &[u8]) -> [u8; PREFIX_BYTES] {
+        assert!((1..=MAX_BLOCK_BYTES).contains(&data.len()), "a block has a length that readers accept");
         self.totals.add(data.len());
         self.prefix(data.len() as u32, data)
     }

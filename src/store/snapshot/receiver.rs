@@ -45,8 +45,11 @@ impl SnapshotReceiver {
         files::remove_files(disk.as_ref(), directory, |other| partial_position(other).is_some() && other != name)?;
         // Without this sync, a power cut could bring a removed file back beside the new one.
         files::sync_dir(disk.as_ref(), directory)?;
+
         let path = directory.join(name);
         let (checker, stored_bytes) = check_stored(disk.as_ref(), &path, &identity)?;
+        assert!(stored_bytes <= identity.size_bytes, "no more than the announced bytes are kept");
+        assert!(stored_bytes == 0 || checker.is_between_blocks(), "a transfer resumes between two blocks");
         let draft = AtomicFile::resume(disk, path, target, stored_bytes)?;
         Ok(Self { draft, identity, checker, arrived: Vec::new(), checked: 0, stored_bytes })
     }
@@ -117,6 +120,8 @@ impl SnapshotReceiver {
             self.draft.discard();
             return Err(error);
         }
+
+        assert!(self.arrived.is_empty(), "all received bytes are in the file");
         let SnapshotIdentity { position, size_bytes, .. } = self.identity;
         Ok(SnapshotFile { position, size_bytes, path: self.draft.publish()? })
     }

@@ -238,6 +238,7 @@ impl Snapshots {
         to: Incarnation,
         position: LogPosition,
     ) -> Result<(), StoreError> {
+        assert_ne!(from, to, "a snapshot is never copied onto itself");
         files::create_dir(self.disk.as_ref(), &self.dir(to))?;
         for name in [&file_name(position)[..], state::database::FILE_NAME, state::database::MARKER_NAME] {
             let source = self.dir(from).join(name);

@@ -158,6 +158,7 @@ impl OpenStates {
             waiting_request_ids: Vec::new(),
             waiting_bytes: 0,
             total_bytes: 0,
+            is_complete: false,
         })
     }
 
@@ -227,6 +228,8 @@ pub struct StateLoader {
     waiting_bytes: usize,
     /// The size of all rows.
     total_bytes: u64,
+    /// Whether the checkpoint is committed. Rows are added only before that, and the file is installed only afterwards.
+    is_complete: bool,
 }
 
 impl StateLoader {
@@ -251,6 +254,7 @@ impl StateLoader {
     }
 
     fn added(&mut self, row_bytes: usize) -> Result<(), StoreError> {
+        assert!(!self.is_complete, "rows are added before the checkpoint is committed");
         self.waiting_bytes += row_bytes;
         self.total_bytes += row_bytes as u64;
         if self.waiting_bytes < LOAD_STEP_BYTES { Ok(()) } else { self.write(None) }
@@ -280,6 +284,7 @@ impl StateLoader {
     /// Commits the inserted entries as a checkpoint with this header. It is durable but not yet installed.
     pub(in crate::store) fn complete(&mut self, header: &SnapshotHeader) -> Result<Checkpoint, StoreError> {
         self.write(Some((header, self.total_bytes)))?;
+        self.is_complete = true;
         Checkpoint::latest(&self.database)
     }
 
@@ -288,6 +293,8 @@ impl StateLoader {
     ///
     /// A crash leaves either the old database or the new one.
     pub(in crate::store) fn publish(mut self) -> Result<bool, StoreError> {
+        assert!(self.is_complete, "only a database with a checkpoint is installed");
+
         let slot = Arc::clone(&self.slot);
         let mut open = slot.lock();
         if self.original.as_ref().is_some_and(|original| !original.ptr_eq(&open.database)) {
@@ -359,6 +366,16 @@ mod tests {
         let backend = Digest::of(b"a service");
         let chain = HashChain(1);
         SnapshotHeader { cluster, meta, backend, chain, host: Bytes::new() }
+    }
+
+    #[test]
+    #[should_panic(expected = "with a checkpoint")]
+    fn an_incomplete_database_is_never_installed() {
+        let directory = tempfile::tempdir().unwrap();
+        let peer = Incarnation(1);
+        let states = OpenStates::new(Arc::new(SystemDisk), directory.path());
+        files::create_dir(&SystemDisk, &states.dir(peer)).unwrap();
+        states.load(peer, None).unwrap().publish().unwrap();
     }
 
     #[test]
