@@ -25,7 +25,8 @@ impl Machine {
         components: &mut dyn ComponentSource,
     ) -> Result<Result<Self, String>, Fault> {
         let factory = components.factory(component, self.genesis.settings.budgets)?;
-        let (at, migration) = (self.moment(), migration.unwrap_or_default());
+        let at = self.moment();
+        let migration = migration.unwrap_or_default();
         let forked = match (&self.instance, &factory) {
             (Instance::Service(previous), Factory::Service(factory)) => {
                 refusal_as_value(factory.fork(at, previous, &migration).map(Instance::from))

@@ -258,8 +258,12 @@ impl Machine {
         let Genesis { cluster, component, config, settings } = self.genesis.clone();
         let lacks_sessions = fault_injection::is_injected(Bug::SessionsNotInSnapshot);
         let sessions = if lacks_sessions { Sessions::default() } else { self.sessions.clone() };
-        let (backend_version, access, level) = (self.backend_version.clone(), (*self.access).clone(), self.level);
-        let (request_ids, extended, signatures) = (self.request_ids.clone(), self.extended, (*self.signatures).clone());
+        let backend_version = self.backend_version.clone();
+        let access = (*self.access).clone();
+        let level = self.level;
+        let request_ids = self.request_ids.clone();
+        let extended = self.extended;
+        let signatures = (*self.signatures).clone();
         let host = HostPart {
             config,
             settings,

@@ -147,7 +147,8 @@ impl RequestIds {
         reply: &CommandReply,
     ) {
         let client = self.clients.get_key_value(identity).map_or_else(|| identity.into(), |(client, _)| client.clone());
-        let (data, reply) = (XxHash3_64::oneshot(data), KeptReply::of(reply));
+        let data = XxHash3_64::oneshot(data);
+        let reply = KeptReply::of(reply);
         self.add(RememberedWrite { key: key(identity, id), index, time_ms, data, reply, client });
     }
 

@@ -42,7 +42,8 @@ impl FormerSignatures {
         for (name, function) in &old.functions {
             let signature = function.signature();
             if new.and_then(|new| new.find(name)).is_none_or(|new| new.signature() != signature) {
-                let (until, until_ms) = (Index(at.index), at.time_ms);
+                let until = Index(at.index);
+                let until_ms = at.time_ms;
                 self.0.push_back(Former { function: name.clone(), signature: signature.into(), until, until_ms });
             }
         }

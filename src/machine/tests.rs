@@ -235,7 +235,8 @@ fn different_access_lists_give_different_chains() {
         machine.apply(std::slice::from_ref(&set), &Rulings::default(), &mut NoOtherBackends).unwrap();
         machine.chain()
     };
-    let (here, there) = (chain(AccessControl::default()), chain(AccessControl { list: deny, set_at: Index(1) }));
+    let here = chain(AccessControl::default());
+    let there = chain(AccessControl { list: deny, set_at: Index(1) });
     assert_ne!(here, there, "the present access list is part of the outcome");
 }
 
@@ -291,7 +292,8 @@ fn a_backend_learns_the_feature_level_at_its_entry_and_after_a_restore() {
 }
 
 fn write_once(index: u64, data: &'static str) -> Entry {
-    let (identity, id) = ("zraft://client/ann".to_owned(), "1".to_owned());
+    let identity = "zraft://client/ann".to_owned();
+    let id = "1".to_owned();
     let command = Command::WriteOnce { identity, id, data: Bytes::from_static(data.as_bytes()) };
     Entry { payload: Payload::Data(command.encode()), ..write(index, "") }
 }

@@ -109,7 +109,8 @@ impl Service {
     }
 
     fn timer_failed(&mut self, at: Moment, timer: Timer, reason: &str, changed: &mut Changed) -> Result<(), Fault> {
-        let (index, name) = (at.index, timer.name.clone());
+        let index = at.index;
+        let name = timer.name.clone();
         if !self.retries_timers() {
             tracing::warn!(index, name, reason, "a timer has failed, and is dropped at this feature level");
             return Ok(());

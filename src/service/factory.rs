@@ -78,7 +78,8 @@ impl ServiceFactory {
     /// # Errors
     /// [`StartError`] if the migration fails.
     pub fn fork(&self, at: Moment, previous: &Service, argument: &Bytes) -> Result<Service, StartError> {
-        let (mut service, old) = (self.succeed(previous), previous.component.description.as_deref());
+        let mut service = self.succeed(previous);
+        let old = previous.component.description.as_deref();
         service.state = upgrade::switch(&service.component, old, at, argument, service.state, FailingTimers::Keep)?;
         Ok(service)
     }

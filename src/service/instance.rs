@@ -80,7 +80,8 @@ impl Service {
     /// The size of the state.
     #[must_use]
     pub fn usage(&self) -> StateUsage {
-        let (counters, failing_timers) = (self.state.counters(), self.state.summary().failing_timers);
+        let counters = self.state.counters();
+        let failing_timers = self.state.summary().failing_timers;
         StateUsage { bytes: counters.bytes, timers: counters.timers, failing_timers }
     }
 
@@ -242,7 +243,8 @@ impl Service {
 
     /// Runs an entry that commits more than once, and rolls all of it back if it fails.
     fn atomically<T>(&mut self, run: impl FnOnce(&mut Self) -> Result<T, Fault>) -> Result<T, Fault> {
-        let (before, traced) = (self.state.clone(), self.trace.as_ref().map_or(0, |trace| trace.writes.len()));
+        let before = self.state.clone();
+        let traced = self.trace.as_ref().map_or(0, |trace| trace.writes.len());
         run(self).inspect_err(|_| {
             self.state = before;
             self.trace.iter_mut().for_each(|trace| trace.writes.truncate(traced));

@@ -131,7 +131,8 @@ fn call(store: &mut Transaction, function: &str, arguments: &[Value]) -> Result<
             if free(store, event)? < 0 {
                 return Ok(refused("there are not enough seats"));
             }
-            let (id, until_ms) = (store.context().at.index, store.now_ms() + HOLD_MS);
+            let id = store.context().at.index;
+            let until_ms = store.now_ms() + HOLD_MS;
             let hold = Bytes::from([&seats.to_be_bytes(), event.as_bytes()].concat());
             store.put_for(hold_key(id), hold.clone(), Lifetime::Until(until_ms))?;
             store.set_timer(&format!("release/{id}"), until_ms, hold)?;

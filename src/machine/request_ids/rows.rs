@@ -66,7 +66,8 @@ impl RequestIds {
     pub(in crate::machine) fn from_rows(
         rows: impl Iterator<Item = Result<(Key, Bytes), String>>,
     ) -> Result<Self, String> {
-        let (mut writes, mut client) = (Vec::new(), Arc::<str>::default());
+        let mut writes = Vec::new();
+        let mut client = Arc::<str>::default();
         for row in rows {
             let (key, value) = row?;
             let write: RememberedWrite = codec::decode(&value).map_err(|error| error.to_string())?;
@@ -111,7 +112,9 @@ mod tests {
     fn a_table_follows_the_writes_whichever_client_loses_some() {
         // They sort differently as strings and as keys.
         const CLIENTS: [&str; 4] = ["ann", "b", "", "anne"];
-        let (mut ids, mut table, mut stored_at) = (RequestIds::default(), BTreeMap::new(), 0);
+        let mut ids = RequestIds::default();
+        let mut table = BTreeMap::new();
+        let mut stored_at = 0;
         for index in 1..=600 {
             remember(&mut ids, CLIENTS[(index * index / 7 % 4) as usize], index);
             match index % 50 {

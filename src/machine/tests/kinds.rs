@@ -128,8 +128,8 @@ impl Functions for Porter {
     }
 
     fn run(&self, _: Invocation<'_>, mut transaction: Transaction, _: Budget) -> Result<Completed, Fault> {
-        let (key, Caller { session, client, claims, .. }) =
-            (Key::from_static(b"calls"), transaction.context().caller.clone());
+        let key = Key::from_static(b"calls");
+        let Caller { session, client, claims, .. } = transaction.context().caller.clone();
         let count = transaction.get(&key).unwrap().map_or(0, |count| count[0]);
         let mut text = format!("{count}: {client:?}");
         text.extend(claims.values("role").iter().map(|role| format!(" as {role}")));
@@ -207,7 +207,8 @@ fn notes(name: &'static str, entries: &[Entry]) -> Vec<String> {
 
 /// The same command from every kind of sender.
 fn story(data: &Bytes) -> Vec<Entry> {
-    let (data, identity) = (|| data.clone(), "zraft://client/cid".to_owned());
+    let data = || data.clone();
+    let identity = "zraft://client/cid".to_owned();
     vec![
         entry(1, &Command::Write { data: data() }),
         entry(2, &Command::WriteBy { client: "ann".to_owned(), data: data() }),

@@ -111,7 +111,8 @@ impl Overlay {
         names: &KeyRange,
         limit: usize,
     ) -> Result<(Vec<DataItem>, Option<KeyRange>), StoreError> {
-        let (mut items, mut bytes) = (Vec::new(), 0);
+        let mut items = Vec::new();
+        let mut bytes = 0;
         for entry in self.entries(&layout::inside(TIMER, names), Order::Ascending) {
             let (key, value) = entry?;
             if items.len() >= limit || bytes >= MAX_PIECE_BYTES {

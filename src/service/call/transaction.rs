@@ -85,7 +85,8 @@ impl Transaction {
     /// Begins a read-only transaction.
     #[must_use]
     pub fn query(state: State, context: CallContext) -> Self {
-        let (overlay, reads) = (Overlay::new(state), ReadSet::default());
+        let overlay = Overlay::new(state);
+        let reads = ReadSet::default();
         Self {
             context,
             description: None,
@@ -499,7 +500,8 @@ impl Transaction {
                 let reason = "the function writes, but the service's description declares it as a query";
                 return Err(StoreError::Refused(reason.to_owned()));
             }
-            let (before_bytes, work) = (call.overlay.counters.bytes, call.overlay.work);
+            let before_bytes = call.overlay.counters.bytes;
+            let work = call.overlay.work;
             let result = run(call)?;
             if call.context.level < FeatureLevel::SETTINGS {
                 call.check_quota(before_bytes, |quota_bytes| HostRefusal::StateFull {

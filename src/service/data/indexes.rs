@@ -48,7 +48,9 @@ impl Overlay {
         let Some((Ok(table), key)) = split_name(store_key).map(|(name, key)| (str::from_utf8(name), key)) else {
             return Ok(());
         };
-        let (row, ready, pending) = (RowRef { table, key }, catalog.ready_of(table), catalog.pending.get(table));
+        let row = RowRef { table, key };
+        let ready = catalog.ready_of(table);
+        let pending = catalog.pending.get(table);
         if ready.is_empty() && pending.is_none() {
             return Ok(());
         }
@@ -122,7 +124,8 @@ impl Overlay {
             Err(error) => return unfit(error),
         };
         for index in indexes {
-            let (name, row) = (&index.layout.name, RowRef { table: &table.name, key });
+            let name = &index.layout.name;
+            let row = RowRef { table: &table.name, key };
             match self.replace_entry(index, row, old, &new, now_ms)? {
                 Ok(()) => {}
                 Err(Conflict::Duplicate(other)) => {
@@ -135,7 +138,8 @@ impl Overlay {
                     ));
                 }
                 Err(Conflict::Invalid(reason)) => {
-                    let (key, table) = (table.show_key(key), &table.name);
+                    let key = table.show_key(key);
+                    let table = &table.name;
                     return failed(format!(
                         "the row {key} of the table {table} cannot enter the index {name}: {reason}"
                     ));
@@ -201,7 +205,8 @@ impl Overlay {
     ) -> Result<Option<Key>, StoreError> {
         self.merge_deletions()?;
         let prefix = layout::index_entry(index.id, index_key, &[]);
-        let (mut found, mut visited) = (None, 1);
+        let mut found = None;
+        let mut visited = 1;
         for entry in self.entries(&layout::all(prefix.clone()), Order::Ascending).expecting(2) {
             let key = entry?.0.slice(prefix.len()..);
             visited += 1;

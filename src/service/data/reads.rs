@@ -75,7 +75,8 @@ impl<'a> DataReader<'a> {
     }
 
     fn keys(&self, range: &KeyRange, order: Order, limit: u64, sink: DataSink<'_>) -> Result<(), StoreError> {
-        let (mut items, mut bytes) = (Vec::new(), 0);
+        let mut items = Vec::new();
+        let mut bytes = 0;
         for entry in self.entries(range, order, limit) {
             let (key, value) = entry?;
             let item = DataItem::Key { lifetime: self.overlay.lifetime(&key)?, key, value };

@@ -90,7 +90,8 @@ impl Service {
     ) -> Result<(), Failure> {
         let entries = |rows: &[(Key, Bytes)]| self.component.computed_entries(&self.state, at, index, rows);
         // The former rows can be much larger than the imported ones.
-        let (mut former, mut bytes) = (Vec::new(), 0);
+        let mut former = Vec::new();
+        let mut bytes = 0;
         for (count, key) in (1..).zip(rows.keys()) {
             if let Some(value) = self.state.get(&layout::named(DATA, key))? {
                 bytes += value.len();
@@ -98,7 +99,8 @@ impl Service {
             }
             if bytes >= MAX_PIECE_BYTES || count == rows.len() {
                 entries(&former)?.map_err(refused)?.iter().flatten().try_for_each(|entry| store.delete(entry))?;
-                (former, bytes) = (Vec::new(), 0);
+                former.clear();
+                bytes = 0;
             }
         }
         let mut current = Vec::new();

@@ -64,7 +64,8 @@ impl Layer {
 
     /// Sets a key. `replaces` is whether the key already has a value, in this layer or a lower one.
     pub(in crate::service) fn put(&mut self, key: &Key, path: Path, bytes: Bytes, replaces: bool) {
-        let (key_bytes, bytes) = (key.len(), SmallBytes::from(bytes));
+        let key_bytes = key.len();
+        let bytes = SmallBytes::from(bytes);
         self.value_bytes += (key_bytes + bytes.len()) as u64;
         let value = |before: Option<&Value>| Value { bytes, hides: before.map_or(replaces, |before| before.hides) };
         if let Some(before) = self.values.update(key, path, value) {

@@ -66,8 +66,10 @@ impl<V> Map<V> {
 
     /// Returns the value of a key, and a path with which to [update](Self::update) it without a second search.
     pub(in crate::service) fn search(&self, key: &[u8]) -> (Option<&V>, Path) {
-        let (mut node, key) = (&*self.root, SearchKey::of(key));
-        let (mut path, mut shift) = (Path::default(), 0);
+        let mut node = &*self.root;
+        let key = SearchKey::of(key);
+        let mut path = Path::default();
+        let mut shift = 0;
         let mut record = |at: usize| {
             path.0 |= (at as u64).unbounded_shl(shift);
             shift += u8::BITS;
@@ -382,7 +384,8 @@ mod tests {
             runs in prop::collection::vec((any::<bool>(), 0u16..3_000, 1u16..1_500, any::<bool>()), 1..12),
             ranges in prop::collection::vec((0u16..4_600, prop::option::of(0u16..4_600)), 8),
         ) {
-            let (mut map, mut model) = (Map::default(), BTreeMap::new());
+            let mut map = Map::default();
+            let mut model = BTreeMap::new();
             let mut clones = Vec::new();
             for (round, (is_removal, first, count, is_backwards)) in runs.into_iter().enumerate() {
                 clones.push((map.clone(), model.clone()));

@@ -44,7 +44,8 @@ impl NodeKey {
     /// Compares the keys lexicographically.
     #[inline]
     pub(in crate::service) fn compare(&self, other: &SearchKey<'_>) -> Ordering {
-        let ((high, low), (other_high, other_low)) = (numbers(&self.head), numbers(&other.head));
+        let (high, low) = numbers(&self.head);
+        let (other_high, other_low) = numbers(&other.head);
         // These operators do not branch, and a branch in a search is mispredicted half of the time.
         if (high == other_high) & (low == other_low) {
             return self.deref().cmp(other.bytes);
@@ -87,7 +88,8 @@ impl<'a> SearchKey<'a> {
 /// Returns a head as numbers that have its order.
 #[inline]
 fn numbers(head: &Head) -> (u128, u64) {
-    let (high, low) = (head.first_chunk().expect("it is long enough"), head.last_chunk().expect("it is long enough"));
+    let high = head.first_chunk().expect("it is long enough");
+    let low = head.last_chunk().expect("it is long enough");
     (u128::from_be_bytes(*high), u64::from_be_bytes(*low))
 }
 

@@ -32,9 +32,9 @@ use crate::component::Key;
 use crate::service::call::overlay::Write;
 use crate::service::data::catalog::Catalog;
 use crate::service::limits::WRITE_COST;
-use crate::service::state::gaps::{Gaps};
+use crate::service::state::gaps::Gaps;
 use crate::service::state::layer::Layer;
-use crate::service::state::layout::{Counters};
+use crate::service::state::layout::Counters;
 use crate::service::state::map::Path;
 use crate::service::state::merge::{Cursor, Merge, Pages, Source};
 use crate::service::state::ranges::Span;
@@ -105,7 +105,8 @@ impl State {
             return false;
         }
         self.top.put(&layout::END, Path::default(), self.counters.encode(), true);
-        let (top, below) = (std::mem::take(&mut self.top), Arc::make_mut(&mut self.below));
+        let top = std::mem::take(&mut self.top);
+        let below = Arc::make_mut(&mut self.below);
         match below.sealed.last_mut() {
             // Failed commits must not pile up layers.
             Some(Sealed::InMemory(last)) => last.absorb(&top),
@@ -234,7 +235,8 @@ impl State {
         counters: Counters,
         mut written: impl FnMut(Key),
     ) -> Result<(), StoreError> {
-        let (mut deleted, mut is_first_deleted) = (Vec::new(), false);
+        let mut deleted = Vec::new();
+        let mut is_first_deleted = false;
         for (key, Write { value, replaces, path }) in writes {
             self.written_bytes += (key.len() + value.as_ref().map_or(0, Bytes::len) + WRITE_COST) as u64;
             is_first_deleted |= !self.summary.update(&key, value.as_ref())?;
@@ -304,8 +306,9 @@ impl State {
 
     fn find_deadlines(&mut self) -> Result<(), StoreError> {
         let first_time = |kind| self.first_key(kind)?.map(|key| Ok(layout::number_and_name(&key)?.0)).transpose();
-        (self.summary.expiry_ms, self.summary.timer_ms) =
-            (first_time(layout::EXPIRY)?, first_time(layout::TIMER_TIME)?);
+        let expiry_ms = first_time(layout::EXPIRY)?;
+        let timer_ms = first_time(layout::TIMER_TIME)?;
+        self.summary = Summary { expiry_ms, timer_ms, ..self.summary };
         Ok(())
     }
 

@@ -61,7 +61,8 @@ impl Ranges {
     ) -> Result<(), StoreError> {
         let Some(first) = keys.first() else { return Ok(()) };
         let after = |key: &Key| KeyRange { start: reads::after(key), end: Some(layout::END) };
-        let (mut below, mut keys) = (below(&after(first)).expecting(1), keys.iter().peekable());
+        let mut below = below(&after(first)).expecting(1);
+        let mut keys = keys.iter().peekable();
         let mut start = first;
         while keys.next().is_some() {
             let end = below.next().transpose()?.map_or(layout::END, |(next, _)| next);

@@ -170,7 +170,8 @@ fn next_chunk(encoded: &mut BytesMut, max_bytes: usize) -> Option<Bytes> {
 pub(in crate::service) fn restore(
     chunks: &mut dyn FnMut() -> Result<Option<Bytes>, String>,
 ) -> Result<State, StartError> {
-    let (mut state, mut counters) = (State::default(), Counters::default());
+    let mut state = State::default();
+    let mut counters = Counters::default();
     read_entries(chunks, &mut |key, value| {
         if key[0] == layout::COUNTERS {
             counters = Counters::decode(&value).map_err(|error| error.to_string())?;
@@ -202,7 +203,8 @@ pub fn read_entries(
         let key_bytes = u16::from_be_bytes([lengths[0], lengths[1]]) as usize;
         let value_bytes = u32::from_be_bytes([lengths[2], lengths[3], lengths[4], lengths[5]]) as usize;
         check_sizes(key_bytes, value_bytes).map_err(StartError::Source)?;
-        let (key, value) = (source.take(key_bytes)?, source.take(value_bytes)?);
+        let key = source.take(key_bytes)?;
+        let value = source.take(value_bytes)?;
         check.add(&key, &value).map_err(StartError::Source)?;
         sink(key, value).map_err(StartError::Source)?;
     }

@@ -88,7 +88,8 @@ fn below_level_6_only_the_timer_that_kills_the_service_is_lost() {
         fail_later(&mut service, number + 1, &format!("not {number:02}"), 10 + number);
     }
     fail_later(&mut service, 13, "overflow", 11);
-    let (mut deaths, mut entries) = (0, 0);
+    let mut deaths = 0;
+    let mut entries = 0;
     while service.next_deadline_ms().is_some() {
         entries += 1;
         let now = at(20 + entries, 100);

@@ -72,8 +72,10 @@ proptest! {
     /// Half of the steps take effect, and the others are still in the overlay when it is read.
     #[test]
     fn layers_read_as_one_map(steps in prop::collection::vec(step(), 1..120), start in 0u8..40, end in 0u8..41) {
-        let (mut state, mut base) = (State::default(), BTreeMap::new());
-        let (mut model, mut old) = (BTreeMap::new(), Vec::new());
+        let mut state = State::default();
+        let mut base = BTreeMap::new();
+        let mut model = BTreeMap::new();
+        let mut old = Vec::new();
         let (first, second) = steps.split_at(steps.len() / 2);
         let mut scratch = None;
         for step in first {
@@ -209,7 +211,8 @@ fn a_pop_reads_as_little_after_thousands_of_pops_as_at_first() {
 
     for (order, pops_per_call) in [(Order::Ascending, 1), (Order::Descending, 1), (Order::Ascending, ROWS)] {
         let base = Arc::new(CountingBase(TestBase(rows.0.clone()), AtomicUsize::new(0)));
-        let (mut state, mut scratch) = (State::of_base(base.clone()).unwrap(), None);
+        let mut state = State::of_base(base.clone()).unwrap();
+        let mut scratch = None;
         for first in (0..ROWS).step_by(pops_per_call as usize) {
             let mut call = call(&state);
             for row in first..first + pops_per_call {
@@ -236,7 +239,8 @@ fn appended_keys_rarely_search_the_base_and_are_found_in_every_layer() {
     let mut state = State::default();
     write(&mut state, 200, Some(Bytes::from("old")));
     let base = Arc::new(CountingBase(TestBase(commit(&mut state).0.clone()), AtomicUsize::new(0)));
-    let (mut state, mut scratch) = (State::of_base(base.clone()).unwrap(), None);
+    let mut state = State::of_base(base.clone()).unwrap();
+    let mut scratch = None;
     for (first, is_spilled) in [(0, false), (100, true)] {
         base.1.store(0, Ordering::Relaxed);
         (first..first + 100).for_each(|number| write(&mut state, number, Some(Bytes::new())));

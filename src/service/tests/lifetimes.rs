@@ -68,7 +68,8 @@ fn no_read_sees_an_expired_key() {
 
 #[test]
 fn an_ephemeral_call_owns_only_the_keys_that_it_creates() {
-    let (ann, bob) = (Some(Lifetime::Session(ANN)), Some(Lifetime::Session(BOB)));
+    let ann = Some(Lifetime::Session(ANN));
+    let bob = Some(Lifetime::Session(BOB));
     let names = ["permanent", "of ann", "until 100", "new"];
     assert_eq!(after_putting(command(&state(), 0, Some(BOB)), names), [None, ann, None, bob]);
     assert_eq!(after_putting(command(&state(), 100, Some(BOB)), ["until 100"]), [bob], "it had ended");

@@ -223,7 +223,9 @@ proptest! {
         prop_assert_eq!(super::query(&mut first, "here", &[]), Some(Value::List(here)));
 
         // The second one gets them in batches, and is restored, or moves its state to a base, in between.
-        let (mut second, mut base, mut done) = (new_service(), BTreeMap::new(), 0);
+        let mut second = new_service();
+        let mut base = BTreeMap::new();
+        let mut done = 0;
         for (count, batch, chunk_bytes, commits) in cuts {
             let until = entries.len().min(done + count);
             prop_assert_eq!(&run(&mut second, &entries[done..until], batch)[..], &outcomes[done..until]);

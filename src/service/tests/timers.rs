@@ -31,7 +31,8 @@ fn has_written(service: &Service) -> bool {
 #[test]
 fn a_timer_that_fails_is_retried_with_growing_pauses() {
     let mut service = with_timers(["trap"]);
-    let (mut now_ms, mut pauses_ms) = (10, Vec::new());
+    let mut now_ms = 10;
+    let mut pauses_ms = Vec::new();
     for index in 2..13 {
         service.advance_time(at(index, now_ms)).unwrap();
         let next_ms = service.next_deadline_ms().unwrap();

@@ -45,7 +45,8 @@ fn reason<T: std::fmt::Debug>(result: Result<T, StoreError>) -> String {
 
 /// All pages of a range.
 fn scan_all(call: &mut Transaction, order: Order, limit: u32) -> Vec<Key> {
-    let (mut keys, mut rest) = (Vec::new(), Some(KeyRange::default()));
+    let mut keys = Vec::new();
+    let mut rest = Some(KeyRange::default());
     while let Some(range) = rest {
         let page = call.scan(&range, order, limit).unwrap();
         assert!(!page.entries.is_empty() || page.rest.is_none());
@@ -142,7 +143,8 @@ proptest! {
         let after = call.into_state().unwrap();
         let order = if is_descending { Order::Descending } else { Order::Ascending };
         let range = KeyRange { start: key(start), end: end.map(key) };
-        let (mut old, mut new) = (query(&before), query(&after));
+        let mut old = query(&before);
+        let mut new = query(&after);
         if old.scan(&range, order, limit) != new.scan(&range, order, limit) {
             prop_assert!(old.reads().contains(&vec![1, changed].into()));
         }

@@ -22,7 +22,8 @@ pub(in crate::service) struct Group {
 /// slash. Each group takes one seek.
 pub(in crate::service) fn groups(state: &State, kind: u8) -> Result<Vec<Group>, StoreError> {
     let separator = if kind == TIMER { b'/' } else { 0 };
-    let (mut groups, mut rest) = (Vec::new(), Some(Key::new()));
+    let mut groups = Vec::new();
+    let mut rest = Some(Key::new());
     while let Some(start) = rest.take().filter(|_| groups.len() < MAX_GROUPS) {
         let range = layout::inside(kind, &KeyRange { start, end: None });
         let Some((key, value)) = state.entries(&range, Order::Ascending).expecting(1).next().transpose()? else {

@@ -86,10 +86,17 @@ impl<'a> Plan<'a> {
         old: Option<&'a Description>,
         target: Target<'a>,
     ) -> Result<Self, StoreError> {
-        let (changes, refusals, tables, cleared_keys, cleared_timers, checked_timers) = Default::default();
-        let migrations = Migrations::None;
-        let mut plan =
-            Self { old, target, changes, refusals, tables, cleared_keys, cleared_timers, checked_timers, migrations };
+        let mut plan = Self {
+            old,
+            target,
+            changes: Vec::new(),
+            refusals: Vec::new(),
+            tables: Vec::new(),
+            cleared_keys: Vec::new(),
+            cleared_timers: Vec::new(),
+            checked_timers: Vec::new(),
+            migrations: Migrations::None,
+        };
         plan.migrations = plan.compare_migrations(state);
         match (old, target.description) {
             (_, Some(new)) => plan.compare(state, new)?,
@@ -236,7 +243,8 @@ impl<'a> Plan<'a> {
     }
 
     fn compare_table(&mut self, state: &State, table: &'a Table) -> Result<(), StoreError> {
-        let (name, stored) = (&table.name, leftovers::group(state, DATA, &table.name)?);
+        let name = &table.name;
+        let stored = leftovers::group(state, DATA, &table.name)?;
         let old = self.old.and_then(|old| old.table(name));
         let is_field = |path: &&String| path.strip_prefix(name).is_some_and(|rest| rest.starts_with('.'));
         let dropped = self.target.drop.iter().filter(is_field).cloned().collect();
@@ -262,10 +270,13 @@ impl<'a> Plan<'a> {
 
     fn compare_rows(&mut self, old: &Table, new: &Table, stored: Option<Group>) -> Rows {
         let name = &new.name;
-        let (mut changes, mut problems, mut rows) = (Vec::new(), Vec::new(), Rows::Kept);
+        let mut changes = Vec::new();
+        let mut problems = Vec::new();
+        let mut rows = Rows::Kept;
         let convert =
             format!("give the table version {} with a function that converts its rows", u16::from(old.version) + 1);
-        let (from, to) = (show_key_type(&old.key), show_key_type(&new.key));
+        let from = show_key_type(&old.key);
+        let to = show_key_type(&new.key);
         if !keeps_keys(&old.key, &new.key) {
             let way_out = "move the rows to a table with another name in a migration".to_owned();
             problems.push((format!("the key of the table {name} changes from {from} to {to}"), way_out));

@@ -169,7 +169,8 @@ impl Overlay {
 
     /// Takes the first rows off the list of suspects, and returns those that still exist.
     fn take_suspects(&mut self, pending: &Pending, max_rows: usize) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
-        let (mut rows, mut bytes) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
         for (entry, value) in self.suspects(pending).take(max_rows).collect::<Result<Vec<_>, _>>()? {
             let store_key = [&prefix_of(&pending.table.name), layout::indexed_row(&entry, &value)?].concat();
             self.delete_existing(entry, value.len())?;
@@ -186,7 +187,8 @@ impl Overlay {
 
     /// Reads the first keys of the component in a range, and returns the rest of the range.
     pub(in crate::service) fn piece(&self, range: &KeyRange, max_keys: usize) -> Result<Piece, StoreError> {
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         for entry in self.entries(&layout::inside(DATA, range), Order::Ascending).expecting(max_keys + 1) {
             let (key, value) = entry?;
             let key = key.slice(1..);

@@ -92,11 +92,12 @@ impl Workspace<'_> {
                 continue;
             }
             self.clear_keys(&layout::all(prefix_of(&index.name).into()))?;
-            let (mut rest, now_ms) = (Some(rows_of(table)), self.at.time_ms);
+            let mut rest = Some(rows_of(table));
+            let now_ms = self.at.time_ms;
             while let Some(range) = rest {
-                let (piece, entries);
+                let piece;
                 (piece, rest) = self.read().piece(&range, MAX_CONVERTED_ROWS)?;
-                entries = self.component.computed_entries(&self.state, self.at, &index.name, &piece)?;
+                let entries = self.component.computed_entries(&self.state, self.at, &index.name, &piece)?;
                 let entries = entries.map_err(StartError::Refused)?;
                 self.change(|overlay| {
                     for ((key, _), entries) in piece.iter().zip(entries) {

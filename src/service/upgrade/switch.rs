@@ -37,9 +37,10 @@ pub(in crate::service) fn switch(
 ) -> Result<State, StartError> {
     let new = component.description.as_deref();
     let mut work = Workspace::new(component, at, state);
-    let UpgradeArgument { drop, migration } = match component.level >= FeatureLevel::DESCRIPTIONS {
-        true => UpgradeArgument::decode(argument),
-        false => UpgradeArgument { drop: Vec::new(), migration: Some(argument.clone()) },
+    let UpgradeArgument { drop, migration } = if component.level >= FeatureLevel::DESCRIPTIONS {
+        UpgradeArgument::decode(argument)
+    } else {
+        UpgradeArgument { drop: Vec::new(), migration: Some(argument.clone()) }
     };
     let migration = migration.unwrap_or_default();
 

@@ -31,7 +31,8 @@ impl Transaction {
         self.attempt(|call| {
             check_range(range)?;
             let limit = MAX_PAGE_ENTRIES.min(limit as usize);
-            let (mut page, mut bytes) = (Page::default(), 0);
+            let mut page = Page::default();
+            let mut bytes = 0;
             // The answer also depends on the first key that does not fit, because that key shows that there is another
             // page.
             let mut read = range.clone();
@@ -73,7 +74,8 @@ impl Transaction {
             let mut read = KeyRange { start: entry_of(&range.start), end };
             let limit = MAX_PAGE_ENTRIES.min(limit as usize);
             let mut fuel = SCAN_FUEL + if call.overlay.merge_deletions()? { SCAN_AFTER_DELETE_FUEL } else { 0 };
-            let (mut page, mut bytes) = (Page::default(), 0);
+            let mut page = Page::default();
+            let mut bytes = 0;
             for entry in call.overlay.entries(&read, order).expecting(limit + 1) {
                 let (entry, value) = entry?;
                 let store_key = [&table, layout::indexed_row(&entry, &value)?].concat();
@@ -123,9 +125,10 @@ impl Transaction {
         let mut fuel = if self.overlay.merge_deletions()? { SCAN_AFTER_DELETE_FUEL } else { 0 };
         for entry in self.overlay.entries(&layout::inside(DATA, range), order).expecting(expected) {
             let (key, value) = entry?;
-            let (used, continues) = match self.is_expired(&key[1..])? {
-                true => (EXTRA_ENTRY_FUEL + value.len() as u64, true),
-                false => each(key.slice(1..), value)?,
+            let (used, continues) = if self.is_expired(&key[1..])? {
+                (EXTRA_ENTRY_FUEL + value.len() as u64, true)
+            } else {
+                each(key.slice(1..), value)?
             };
             fuel += used;
             if !continues || self.charges_fuel() && fuel > self.fuel_limit {
@@ -137,15 +140,15 @@ impl Transaction {
 
     fn no_index(&self, name: &str) -> StoreError {
         let mut indexes = self.description.iter().flat_map(|it| &it.tables).flat_map(|table| &table.indexes);
-        match indexes.any(|index| index.name == name) {
-            true if self.context.level >= FeatureLevel::NAMED_MIGRATIONS => StoreError::Refused(format!(
+        if !indexes.any(|index| index.name == name) {
+            undeclared("index", name.as_bytes())
+        } else if self.context.level >= FeatureLevel::NAMED_MIGRATIONS {
+            StoreError::Refused(format!(
                 "the index {name} is built only after the migration, because its table has rows that must first be \
                  converted or fixed: read the table instead"
-            )),
-            true => StoreError::Refused(format!(
-                "the index {name} cannot be built until the migration has mended its table"
-            )),
-            false => undeclared("index", name.as_bytes()),
+            ))
+        } else {
+            StoreError::Refused(format!("the index {name} cannot be built until the migration has mended its table"))
         }
     }
 

@@ -32,8 +32,10 @@ const ORDERS: u32 = 30;
 
 fn filled() -> Replica {
     let order = |id: u32| {
-        let (note, status) = (id.is_multiple_of(2).then_some("n"), if id.is_multiple_of(3) { "Paid" } else { "Open" });
-        let (name, place) = (format!("N{id}"), json!({ "city": "Ulm" }));
+        let note = id.is_multiple_of(2).then_some("n");
+        let status = if id.is_multiple_of(3) { "Paid" } else { "Open" };
+        let name = format!("N{id}");
+        let place = json!({ "city": "Ulm" });
         let row = json!({ "name": name, "cents": id % 7, "note": note, "status": status, "place": place });
         json!({ "table": "orders", "key": [if id < 10 { "A" } else { "B" }, id], "row": row, "expires_ms": 9_000 + id })
     };
@@ -95,7 +97,8 @@ fn assert_indexed(replica: &mut Replica) {
 fn assert_applied(build: &Build, drop: &[&str], said: &str, expect: fn(&mut Vec<Json>)) {
     for is_prepared in [false, true] {
         let mut replica = filled();
-        let (plan, mut expected) = (replica.plan(build, drop), replica.export());
+        let plan = replica.plan(build, drop);
+        let mut expected = replica.export();
         assert!(plan.refusals.is_empty() && plan.changes.join("\n").contains(said), "{said}: {plan:?}");
         if is_prepared {
             replica.prepare(build, drop).unwrap();
@@ -122,7 +125,8 @@ fn assert_applied(build: &Build, drop: &[&str], said: &str, expect: fn(&mut Vec<
 
 fn assert_refused(build: &Build, named: &[&str]) {
     let mut replica = filled();
-    let (before, plan) = (snapshot(&mut replica.service, 1 << 20), replica.plan(build, &[]));
+    let before = snapshot(&mut replica.service, 1 << 20);
+    let plan = replica.plan(build, &[]);
     let reason = replica.upgrade(build, &[]).expect_err(named[0]);
     assert!(named.iter().all(|name| reason.contains(name)), "{named:?}: {reason}");
     assert!(plan.refusals.is_empty() == reason.contains("unique"), "only duplicates need the rows: {plan:?}");
@@ -305,7 +309,8 @@ fn a_first_description_is_checked_against_the_rows() {
         assert!(reason.contains(named), "{named}: {reason}");
     }
     // What the old component writes after its table was checked is checked too.
-    let (mut replica, build) = (undescribed(), Build::of(&first()));
+    let mut replica = undescribed();
+    let build = Build::of(&first());
     replica.prepare(&build, &[]).unwrap();
     replica.call(|store| store.put(Bytes::from_static(b"stock\0a\0\0"), Bytes::from_static(b"\x01\x05"))).unwrap();
     assert!(replica.upgrade(&build, &[]).unwrap_err().contains("the row \"a\" of the table stock"));
@@ -316,7 +321,8 @@ fn a_first_description_is_checked_against_the_rows() {
 
     // Rows of an older version, or with a field that was removed long ago.
     for (edit, drop) in [(set("ORDERS/version", json!(2)), &[][..]), (set("FIELD/2", Json::Null), &["orders.note"])] {
-        let (mut replica, build) = (undescribed(), Build::of(&edited(&[edit])));
+        let mut replica = undescribed();
+        let build = Build::of(&edited(&[edit]));
         replica.prepare(&build, drop).and_then(|()| replica.upgrade(&build, drop)).unwrap();
         let DataItem::Key { key, value, .. } = &replica.items()[0] else { panic!() };
         assert_eq!(build.description.unwrap().tables[0].check_row(&key["orders\0".len()..], value, &[]), Ok(()));

@@ -23,7 +23,8 @@ fn an_export_and_its_import_give_the_same_state() {
     items[3]["expires_ms"] = json!(5_000);
     items.push(json!({ "timer": "k/1", "at_ms": 7_000, "data": 3 }));
     items.push(json!({ "timer": "other", "at_ms": 8_000, "raw_data": "AA==" }));
-    let (mut original, mut copy) = (start(), start());
+    let mut original = start();
+    let mut copy = start();
     assert_eq!(original.import(&items), DataWritten::Done);
     assert_eq!(original.export(), items);
     for half in original.export().rchunks(30) {
@@ -56,7 +57,8 @@ fn an_import_replaces_the_entries_of_the_rows_that_it_replaces() {
 fn a_refused_import_names_its_item_and_changes_nothing() {
     let mut replica = start();
     replica.import(&[row(1, "a", 1)]);
-    let (before, build) = (replica.export(), replica.build.clone());
+    let before = replica.export();
+    let build = replica.build.clone();
     let raw = |key: &'static [u8], value: &'static [u8]| DataItem::Key {
         key: key.into(),
         value: value.into(),

@@ -152,7 +152,8 @@ proptest! {
 
     #[test]
     fn indexes_equal_their_tables_after_calls_upgrades_expiries_and_restarts(steps in prop::collection::vec(step(), 1..80)) {
-        let (mut model, mut replica) = (Model::default(), Replica::new(build(0)));
+        let mut model = Model::default();
+        let mut replica = Replica::new(build(0));
         replica.service.open_session(SESSION).unwrap();
         for step in steps {
             model.run(step, &mut replica);
@@ -191,7 +192,8 @@ fn a_query_of_an_index_depends_on_its_range_and_its_rows_only() {
     let mut query = Transaction::query(replica.service.state.clone(), context);
     assert_eq!(query.scan_index("b", &layout::all(vec![1].into()), Order::Ascending, 10).unwrap().entries.len(), 1);
     let mut affects = |key, row| {
-        let (at, import) = (replica.next(), DataWrite::Import(vec![item(key, row, None)]));
+        let at = replica.next();
+        let import = DataWrite::Import(vec![item(key, row, None)]);
         replica.service.write_data(at, &import).unwrap().1.iter().any(|key| query.reads().contains(key))
     };
     assert_eq!([affects(2, (Some(5), 2)), affects(1, (Some(5), 1)), affects(3, (None, 1))], [false, true, true]);
@@ -232,7 +234,8 @@ fn a_duplicate_that_is_resolved_before_the_next_piece_does_not_end_a_preparation
     // All rows swap their values in pairs.
     (0..12).for_each(|key| replica.put(item(key, (Some(key ^ 1), 0), None)).unwrap());
     replica.prepare(&build(1), &[]).unwrap();
-    let (mut other, entries) = (with_rows(12), entry_count(&replica));
+    let mut other = with_rows(12);
+    let entries = entry_count(&replica);
     replica.upgrade(&build(1), &[]).unwrap();
     assert_eq!((replica.index("a", Order::Ascending).unwrap().len(), entry_count(&replica)), (12, entries));
 

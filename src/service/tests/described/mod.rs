@@ -77,7 +77,8 @@ impl Build {
     }
 
     fn target(&self, drop: &[&str]) -> UpgradeTarget {
-        let (description, has_migration) = (self.description.as_ref().map(|it| it.to_json()), self.has_migration());
+        let description = self.description.as_ref().map(|it| it.to_json());
+        let has_migration = self.has_migration();
         UpgradeTarget { description, has_migration, drop: drop.iter().map(|name| (*name).to_owned()).collect() }
     }
 
@@ -266,7 +267,8 @@ impl Replica {
     /// All entries of an index of the host, read in small pages, with their rows.
     fn index(&mut self, name: &str, order: Order) -> Result<Vec<(Bytes, Bytes)>, String> {
         self.call(|store| {
-            let (mut entries, mut rest) = (Vec::new(), Some(KeyRange::default()));
+            let mut entries = Vec::new();
+            let mut rest = Some(KeyRange::default());
             while let Some(range) = rest {
                 let page = store.scan_index(name, &range, order, 3)?;
                 entries.extend(page.entries);
