@@ -11,6 +11,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use serde::Serialize;
 
 use crate::access::{self, Access, AccessControl, AccessList, AccessRefusal};
 use crate::codec;
@@ -68,11 +69,13 @@ impl Machine {
         let mut batch = Batch::of(entries.len());
         let commands: PerEntry<_> = entries.iter().map(command).collect();
         self.sessions.prefetch(commands.iter().flatten().flatten().filter_map(Command::writer));
+
         for (entry, command) in entries.iter().zip(commands) {
             let ruling = rulings.on(entry.index);
             let is_kept = ruling == Some(&Ruling::Keep);
             let mut budget = rulings.budget;
             if is_kept {
+                // A kept entry runs alone, so that no other entry gets its unlimited budget.
                 self.run(std::mem::take(&mut batch), applied)?;
                 budget = Budget::Unlimited;
                 self.instance.set_budget(budget);
@@ -81,6 +84,7 @@ impl Machine {
                 // The outcomes of earlier entries depend on the previous level and seed.
                 self.run(std::mem::take(&mut batch), applied)?;
             }
+
             let (step, cursor) = self.decide(entry, command?, ruling, &mut batch.commands)?;
             let at = Moment { index: entry.index.0, time_ms: entry.time_ms };
             if let Step::Upgrade(upgrade) = &step {
@@ -104,6 +108,7 @@ impl Machine {
                     self.instance.set_seed(self.seed);
                 }
             }
+
             if is_kept {
                 self.instance.set_budget(rulings.budget);
             }
@@ -132,67 +137,58 @@ impl Machine {
             };
             return Ok((step, None));
         };
+
         let at = Moment { index: entry.index.0, time_ms: entry.time_ms };
-        Ok(match command {
+        let step = match command {
             Command::Write { data } => {
                 let caller = caller(self.instance.reads_caller(), None, || None);
-                (decide_write(at, caller, data, skipped(), commands), None)
+                decide_write(at, caller, data, skipped(), commands)
             }
             Command::WriteBy { client, data } => match self.access.list.check_client(&client, Access::Write) {
                 Ok(()) => {
                     let caller = caller(self.instance.reads_caller(), None, || Some(&client));
-                    (decide_write(at, caller, data, skipped(), commands), None)
+                    decide_write(at, caller, data, skipped(), commands)
                 }
-                Err(denied) => (Step::Deny(denied), None),
+                Err(denied) => Step::Deny(denied),
             },
-            Command::OpenSession(terms) => {
-                let session = SessionId(entry.index.0);
-                (self.decide_open(session, terms), self.sessions.cursor(session))
-            }
-            Command::SessionWrite { session, seq, acked_up_to, is_ephemeral, data } => {
-                let write = SessionWrite { session, seq, acked_up_to, is_ephemeral, data };
-                self.decide_session_write(at, write, skipped(), commands)
-            }
-            Command::CloseSession { session } => (self.decide_end(session, SessionEnd::Closed, skipped()), None),
-            Command::ExpireSession { session } => (self.decide_end(session, SessionEnd::Expired, skipped()), None),
-            Command::SetAccess { by, expected, list } => {
-                (self.decide_access(entry.index, by.as_deref(), expected, list), None)
-            }
-            Command::RaiseLevel { level } if level.is_supported() => {
-                self.level = self.level.max(level);
-                (Step::Level(self.level), None)
-            }
-            Command::SetSeed { by, seed } => (self.decide_seed(by.as_deref(), seed), None),
-            Command::WriteOnce { identity, id, data } => {
-                (self.decide_once(at, identity, id, data, skipped(), commands), None)
-            }
-            Command::AdvanceTime if !self.extended.timers => (Step::AdvanceTime, None),
-            Command::AdvanceTime => match skipped() {
-                Some(fault) => (Step::SkipDue(fault), None),
-                None => (Step::AdvanceTime, None),
-            },
-            Command::ChangeSettings { by, changes } => {
-                (self.decide_as_admin(by.as_deref(), Step::ChangeSettings(changes), skipped()), None)
-            }
-            Command::ChangeTimer { by, name, action } => {
-                (self.decide_as_admin(by.as_deref(), Step::ChangeTimer { name, action }, skipped()), None)
-            }
-            Command::Import { by, batch } => {
-                (self.decide_as_admin(by.as_deref(), Step::Import(batch), skipped()), None)
-            }
-            Command::WriteData { by, write } => {
-                (self.decide_as_admin(by.as_deref(), Step::WriteData(write), skipped()), None)
-            }
+            Command::WriteOnce { identity, id, data } => self.decide_once(at, identity, id, data, skipped(), commands),
             Command::WithClaims { claims, write } => {
                 let position = commands.len();
                 let decided = self.decide(entry, Some(*write), ruling, commands)?;
                 if let Some(caller) = commands.get_mut(position).and_then(|command| command.caller.as_mut()) {
                     caller.claims = claims;
                 }
-                decided
+                return Ok(decided);
             }
+
+            Command::OpenSession(terms) => {
+                let session = SessionId(entry.index.0);
+                return Ok((self.decide_open(session, terms), self.sessions.cursor(session)));
+            }
+            Command::SessionWrite { session, seq, acked_up_to, is_ephemeral, data } => {
+                let write = SessionWrite { session, seq, acked_up_to, is_ephemeral, data };
+                return Ok(self.decide_session_write(at, write, skipped(), commands));
+            }
+            Command::CloseSession { session } => self.decide_end(session, SessionEnd::Closed, skipped()),
+            Command::ExpireSession { session } => self.decide_end(session, SessionEnd::Expired, skipped()),
+
+            Command::AdvanceTime if !self.extended.timers => Step::AdvanceTime,
+            Command::AdvanceTime => skipped().map_or(Step::AdvanceTime, Step::SkipDue),
+            Command::RaiseLevel { level } if level.is_supported() => self.raise_level(level),
             Command::RaiseLevel { level } => return Err(unsupported(format_args!("entry {}", entry.index), level)),
-        })
+
+            Command::SetSeed { by, seed } => self.decide_seed(by.as_deref(), seed),
+            Command::SetAccess { by, expected, list } => self.decide_access(entry.index, by.as_deref(), expected, list),
+            Command::ChangeSettings { by, changes } => {
+                self.decide_as_admin(by.as_deref(), Step::ChangeSettings(changes), skipped())
+            }
+            Command::ChangeTimer { by, name, action } => {
+                self.decide_as_admin(by.as_deref(), Step::ChangeTimer { name, action }, skipped())
+            }
+            Command::Import { by, batch } => self.decide_as_admin(by.as_deref(), Step::Import(batch), skipped()),
+            Command::WriteData { by, write } => self.decide_as_admin(by.as_deref(), Step::WriteData(write), skipped()),
+        };
+        Ok((step, None))
     }
 
     /// Runs a command of a session, unless the client has sent it before.
@@ -210,6 +206,7 @@ impl Machine {
         let Some(Admitted { admission, cursor, terms }) = admitted else {
             return (Step::Refuse(SessionRefusal::Expired), None);
         };
+
         // Most lists allow all clients to write. Avoid loading the session's identity then: the cache miss would be a
         // significant part of the host's cost per write.
         let check_access = || match &self.access.list {
@@ -291,7 +288,11 @@ impl Machine {
             return Step::NotAllowed(denied);
         }
         self.seed = Some(seed);
-        self.level = self.level.max(FeatureLevel::SECRET_SEED);
+        self.raise_level(FeatureLevel::SECRET_SEED)
+    }
+
+    fn raise_level(&mut self, level: FeatureLevel) -> Step {
+        self.level = self.level.max(level);
         Step::Level(self.level)
     }
 
@@ -320,11 +321,10 @@ impl Machine {
     /// The session stays open until this entry takes effect, because the replies of earlier entries must still be
     /// stored in it.
     fn decide_end(&self, session: SessionId, end: SessionEnd, skipped: Option<BackendFault>) -> Step {
-        match (self.sessions.contains(session), skipped) {
-            (true, None) => Step::End { session, end },
-            (true, Some(fault)) => Step::Orphan { session, end, fault },
-            (false, _) => Step::Refuse(SessionRefusal::Expired),
+        if !self.sessions.contains(session) {
+            return Step::Refuse(SessionRefusal::Expired);
         }
+        skipped.map_or(Step::End { session, end }, |fault| Step::Orphan { session, end, fault })
     }
 
     /// Calls the backend for a batch, and records the outcome of each entry.
@@ -354,15 +354,27 @@ impl Machine {
             changed = keys;
             reply.map_err(CommandError::Refused)
         };
+
         let outcome = match step {
             Step::Pass => Outcome::Nothing,
             Step::Run => Outcome::Written(next_reply()),
-            Step::RunInSession { session, seq } => self.answer_in_session(entry, cursor, session, seq, next_reply()),
             Step::Skip(fault) => Outcome::Written(Err(CommandError::Fault(fault))),
+            Step::Deny(denied) => Outcome::Written(Err(CommandError::Denied(denied))),
+            Step::RunOnce { identity, id, data, fault } => {
+                let reply = fault.map_or_else(next_reply, |fault| Err(CommandError::Fault(fault)));
+                if !leaves_id_unused(&reply, self.level) {
+                    self.request_ids.remember((&identity, &id), (entry.index, entry.time_ms), &data, &reply);
+                }
+                Outcome::Written(reply)
+            }
+            Step::RanBefore { index, reply } => Outcome::WrittenBefore { index, reply },
+            Step::RefuseId(refusal) => Outcome::Written(refused(refusal)),
+
+            Step::Open(terms) => self.open_session(at, terms)?,
+            Step::RunInSession { session, seq } => self.answer_in_session(entry, cursor, session, seq, next_reply()),
             Step::SkipInSession { session, seq, fault } => {
                 self.answer_in_session(entry, cursor, session, seq, Err(CommandError::Fault(fault)))
             }
-            Step::Deny(denied) => Outcome::Written(Err(CommandError::Denied(denied))),
             Step::DenyInSession { session, seq, denied } => {
                 self.answer_in_session(entry, cursor, session, seq, Err(CommandError::Denied(denied)))
             }
@@ -374,56 +386,43 @@ impl Machine {
                 self.forget_acknowledged(cursor);
                 Outcome::Answered { session, seq, index, reply }
             }
-            Step::RunOnce { identity, id, data, fault } => {
-                let reply = fault.map_or_else(next_reply, |fault| Err(CommandError::Fault(fault)));
-                if !leaves_id_unused(&reply, self.level) {
-                    self.request_ids.remember((&identity, &id), (entry.index, entry.time_ms), &data, &reply);
-                }
-                Outcome::Written(reply)
-            }
-            Step::RanBefore { index, reply } => Outcome::WrittenBefore { index, reply },
-            Step::RefuseId(refusal) => Outcome::Written(refused(refusal)),
             Step::Refuse(refusal) => {
                 self.forget_acknowledged(cursor);
                 Outcome::Refused(refusal)
             }
-            Step::Open(terms) => {
-                if let Instance::Service(service) = &mut self.instance {
-                    service.open_session(at.index)?;
-                }
-                Outcome::Opened(terms)
-            }
-            Step::AdvanceTime => return Ok((Outcome::Nothing, self.advance_time(at)?)),
-            Step::SkipDue(fault) => return Ok((Outcome::Written(Err(CommandError::Fault(fault))), self.skip_due(at)?)),
-            Step::ChangeTimer { name, action } => match self.change_timer(at, &name, action)? {
-                Some(changed) => return Ok((Outcome::TimerChanged, changed)),
-                None => Outcome::NoSuchTimer,
-            },
-            Step::Import(batch) => {
-                let (imported, changed) = self.instance.import(at, batch)?;
-                return Ok((Outcome::Written(Ok(codec::encode(&imported).into())), changed));
-            }
-            Step::WriteData(write) => {
-                let (written, changed) = self.instance.write_data(at, &write)?;
-                return Ok((Outcome::Written(Ok(codec::encode(&written).into())), changed));
-            }
-            Step::NotAllowed(denied) => Outcome::Denied(denied),
-            Step::Access(set) => set.map_or_else(Outcome::AccessNotSet, Outcome::AccessSet),
-            Step::Level(level) => Outcome::Level(level),
-            Step::KeepBackend(refusal) => Outcome::NotUpgraded(refusal),
-            Step::Upgrade(_) | Step::ChangeSettings(_) => unreachable!("these steps are never part of a batch"),
             Step::End { session, end } => {
                 changed = self.instance.expire_session(at, session.0)?;
                 self.sessions.end(session);
                 Outcome::Ended { session, end }
             }
             Step::Orphan { session, end, fault } => {
-                self.sessions.end(session);
                 self.sessions.orphan(session);
                 Outcome::Orphaned { session, end, fault }
             }
+
+            Step::AdvanceTime => return Ok((Outcome::Nothing, self.advance_time(at)?)),
+            Step::SkipDue(fault) => return Ok((Outcome::Written(Err(CommandError::Fault(fault))), self.skip_due(at)?)),
+            Step::ChangeTimer { name, action } => match self.change_timer(at, &name, action)? {
+                Some(changed) => return Ok((Outcome::TimerChanged, changed)),
+                None => Outcome::NoSuchTimer,
+            },
+            Step::Import(batch) => return self.instance.import(at, batch).map(with_encoded_reply),
+            Step::WriteData(write) => return self.instance.write_data(at, &write).map(with_encoded_reply),
+            Step::NotAllowed(denied) => Outcome::Denied(denied),
+            Step::Access(set) => set.map_or_else(Outcome::AccessNotSet, Outcome::AccessSet),
+            Step::Level(level) => Outcome::Level(level),
+            Step::KeepBackend(refusal) => Outcome::NotUpgraded(refusal),
+            Step::Upgrade(_) | Step::ChangeSettings(_) => unreachable!("these steps are never part of a batch"),
         };
         Ok((outcome, changed))
+    }
+
+    /// Registers a new session with a service, so that keys can end with it.
+    fn open_session(&mut self, at: Moment, terms: SessionTerms) -> Result<Outcome, Fault> {
+        if let Instance::Service(service) = &mut self.instance {
+            service.open_session(at.index)?;
+        }
+        Ok(Outcome::Opened(terms))
     }
 
     /// Remembers the reply to a session's command, and returns it as an outcome.
@@ -525,6 +524,11 @@ fn leaves_id_unused(reply: &CommandReply, level: FeatureLevel) -> bool {
         Some(refusal) => refusal.is_about_caller() && level >= FeatureLevel::DESCRIPTIONS,
         None => false,
     }
+}
+
+/// Turns the result of an administrator's change of data into the reply of a write.
+fn with_encoded_reply<T: Serialize>((result, changed): (T, Vec<Key>)) -> (Outcome, Vec<Key>) {
+    (Outcome::Written(Ok(codec::encode(&result).into())), changed)
 }
 
 /// The reply to a command that the host refuses.

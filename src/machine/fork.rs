@@ -37,6 +37,7 @@ impl Machine {
             Ok(instance) => instance,
             Err(reason) => return Ok(Err(reason)),
         };
+
         let backend_version = instance.version()?;
         instance.set_level(self.level);
         Ok(Ok(Self {

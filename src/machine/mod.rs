@@ -183,6 +183,7 @@ impl Machine {
         head: SnapshotHead,
         restore: impl FnOnce(Moment, &Origin) -> Result<Instance, StartError>,
     ) -> Result<Self, StartError> {
+        // A snapshot comes from a disk or a peer, so check what the machine later relies on.
         let last = head.meta.position.index;
         if let Some(session) = head.host.sessions.find_invalid(last) {
             let reason = format!("session {session} has a state that it cannot have at entry {last}");
@@ -201,11 +202,13 @@ impl Machine {
         if !level.is_supported() {
             return Err(command::unsupported("the snapshot", level).into());
         }
+
         let at = Moment { index: last.0, time_ms: head.meta.time_ms };
         let mut instance = restore(at, &head.origin())?;
         let backend_version = instance.version()?;
         instance.set_level(level);
         instance.set_seed(head.host.seed);
+
         Ok(Self {
             genesis: head.genesis(),
             extended: head.host.extended,
@@ -258,22 +261,17 @@ impl Machine {
         let Genesis { cluster, component, config, settings } = self.genesis.clone();
         let lacks_sessions = fault_injection::is_injected(Bug::SessionsNotInSnapshot);
         let sessions = if lacks_sessions { Sessions::default() } else { self.sessions.clone() };
-        let backend_version = self.backend_version.clone();
-        let access = (*self.access).clone();
-        let level = self.level;
-        let request_ids = self.request_ids.clone();
-        let extended = self.extended;
-        let signatures = (*self.signatures).clone();
+
         let host = HostPart {
             config,
             settings,
-            backend_version,
+            backend_version: self.backend_version.clone(),
             sessions,
-            access,
-            level,
-            request_ids,
-            extended,
-            signatures,
+            access: (*self.access).clone(),
+            level: self.level,
+            request_ids: self.request_ids.clone(),
+            extended: self.extended,
+            signatures: (*self.signatures).clone(),
             seed: self.seed,
         };
         SnapshotHead { meta, cluster, backend: component, chain: self.chain, host }

@@ -179,9 +179,11 @@ impl RequestIds {
         let Some(old) = oldest.copied().filter(is_old).and_then(|index| self.writes.remove(&index)) else {
             return false;
         };
+
         let size = old.size_bytes();
         self.by_key.remove(&old.key);
         self.bytes -= size;
+
         let of_client = self.clients.get_mut(&old.client).expect("each write has its client");
         // The oldest write of all is also the oldest of its client.
         of_client.writes.pop_front();

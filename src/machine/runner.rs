@@ -176,6 +176,7 @@ impl ReplayTarget {
                 }
             }
         }
+
         if machine.applied().index == to && machine.chain() != chain {
             return Err(RunError::Diverged(to));
         }
@@ -274,10 +275,12 @@ impl Runner {
         let Some(machine) = self.machine.as_ref().filter(|_| follows) else {
             return Ok(Attempt::Known(RunOutcome::default()));
         };
+
         // Entries can be resubmitted with other rulings.
         let ReplayTarget { at: (applied, _), rulings } = &mut self.target;
         rulings.retain(|(on, _)| on <= applied);
         rulings.extend(run.rulings.rulings.iter().cloned());
+
         let is_nearly_full = machine.memory().is_some_and(MemoryUse::is_nearly_full);
         if run.entries.len() == 1 || is_nearly_full || machine.kind() == Kind::Service {
             return self.apply_one_by_one(run, source).map(Attempt::Known);
@@ -312,6 +315,7 @@ impl Runner {
                     break;
                 }
             }
+
             if let Some((before, after)) = before.zip(self.machine().and_then(work_of)) {
                 // An upgrade resets the count, and might have changed everything.
                 work +=
@@ -338,6 +342,7 @@ impl Runner {
             }
             entries => (machine.apply(entries, &run.rulings, source), false),
         };
+
         let outcome = host_fault_as_error(applied)?;
         match &outcome {
             Ok(applied) => self.advance_target(applied),

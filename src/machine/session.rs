@@ -288,8 +288,9 @@ impl Sessions {
         }
     }
 
-    /// Records that an ended session has left ephemeral data behind.
+    /// Ends a session, and records that it has left ephemeral data behind.
     pub(super) fn orphan(&mut self, id: SessionId) {
+        self.end(id);
         self.orphaned.insert(id);
     }
 

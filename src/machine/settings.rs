@@ -41,12 +41,14 @@ impl Machine {
             Ok(settings) => settings,
             Err(error) => return Ok(Outcome::SettingsNotChanged(error.to_string())),
         };
+
         let budgets = settings.base.budgets;
         if self.memory().is_none() || only_raises_fuel(&self.genesis.settings.budgets, &budgets) {
             self.instance.set_budgets(budgets);
         } else if let Err(reason) = self.restart_backend(at, budgets, budget, components)? {
             return Ok(Outcome::SettingsNotChanged(reason));
         }
+
         self.genesis.settings = settings.base;
         self.extended = settings.extended;
         // Postponed work might succeed within the new budgets.
@@ -65,12 +67,14 @@ impl Machine {
         if let Err(error) = budgets.check_linear_memory() {
             return Ok(Err(format!("{error} for a backend, which keeps its state in linear memory")));
         }
+
         let before = self.genesis.settings.budgets;
         let factory = components.factory(self.genesis.component, budgets)?;
         // Nodes run the same check before they restore a backup.
         if let Err(reason) = refusal_as_value(factory.new_instance(&self.genesis.config))? {
             return Ok(Err(format!("the backend refuses to start with these budgets: {reason}")));
         }
+
         // The current instance writes its state with the new fuel budget, but keeps its memory budget.
         self.instance.set_budgets(Budgets { memory_bytes: before.memory_bytes.max(budgets.memory_bytes), ..budgets });
         let mut backend = match self.hand_over(at, &factory, None, budget)? {
@@ -81,6 +85,7 @@ impl Machine {
                 return Ok(Err(format!("the backend refuses to restore its own state: {reason}")));
             }
         };
+
         // Every restore makes this call, so the new fuel must be enough for it.
         backend.version()?;
         let used_bytes = backend.memory().map_or(0, |memory| memory.used_bytes);
@@ -89,6 +94,7 @@ impl Machine {
             let message = format!("its state takes {used_bytes} bytes of memory and may have {}", budgets.memory_bytes);
             return Err(Fault::Guest { kind: GuestFault::OutOfMemory, message });
         }
+
         backend.set_budget(budget);
         backend.set_level(self.level);
         self.instance = Instance::Backend(backend);

@@ -145,6 +145,8 @@ impl HostPart {
     /// [`DecodeError`] if the bytes are not a valid host part.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let (part, used) = codec::decode_prefix::<Self>(bytes)?;
+
+        // The optional parts follow in a fixed order, and the bytes can end before any of them.
         let rest = &bytes[used..];
         let (request_ids, used) = if rest.is_empty() { Default::default() } else { codec::decode_prefix(rest)? };
         let rest = &rest[used..];
@@ -154,6 +156,7 @@ impl HostPart {
         let (signatures, used) = if rest.is_empty() { Default::default() } else { codec::decode_prefix(rest)? };
         let rest = &rest[used..];
         let seed = if rest.is_empty() { None } else { Some(codec::decode(rest)?) };
+
         let mut settings = ClusterSettings::default();
         changes.into_iter().for_each(|setting| settings.set(setting));
         Ok(Self {

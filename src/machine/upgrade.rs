@@ -62,9 +62,12 @@ impl Machine {
             Ok(instance) => instance,
             Err(reason) => return Ok((Outcome::NotUpgraded(UpgradeRefusal::Refused(reason)), Vec::new())),
         };
+
         let version = instance.version()?;
         instance.set_budget(budget);
         instance.set_level(self.level);
+
+        // A service lists the open sessions in its state, and a backend's state has no such list.
         if let (Instance::Backend(_), Instance::Service(service)) = (&self.instance, &mut instance) {
             self.sessions.iter().try_for_each(|(session, _)| service.open_session(session.0))?;
         }
@@ -72,6 +75,8 @@ impl Machine {
         for session in self.sessions.orphans() {
             changed.append(&mut instance.expire_session(at, session.0)?);
         }
+
+        // Nothing fails from here on, so a fault has left a service as it was.
         self.sessions.forget_orphans();
         if let Instance::Service(old) = std::mem::replace(&mut self.instance, instance)
             && self.level >= FeatureLevel::FORMER_SIGNATURES
@@ -97,6 +102,7 @@ impl Machine {
         if let (Instance::Service(previous), Factory::Service(factory)) = (&self.instance, factory) {
             return refusal_as_value(factory.take_over(at, previous, migration.as_ref()).map(Instance::from));
         }
+
         let origin = Origin {
             version: self.backend_version.clone(),
             config: self.genesis.config.clone(),
@@ -109,6 +115,7 @@ impl Machine {
             reader.next_chunk(Self::MAX_CHUNK_BYTES).map_err(|fault| died.insert(fault).to_string())
         };
         let restored = factory.restore_instance(at, &origin, &mut chunks);
+        // The old instance's fault takes precedence over the error that it has caused in the new one.
         if let Some(fault) = died {
             return Err(fault);
         }

@@ -42,6 +42,7 @@ impl Service {
             0 => self.max_timers_per_entry(),
             _ => 1,
         };
+
         let mut fuel = 0;
         for _ in 0..limit {
             let is_due = self.state.summary().timer_ms.is_some_and(|timer_ms| timer_ms <= at.time_ms);
@@ -49,6 +50,7 @@ impl Service {
                 break;
             }
             let Some(timer) = self.change(&mut changed, |overlay| overlay.take_due_timer(at.time_ms))? else { break };
+
             self.trace_fired(&timer.name);
             let event = Invocation::Timer { name: &timer.name, data: &timer.data };
             let (used_fuel, failure) = self.notify(at, event, timer.size_bytes(), &mut changed)?;

@@ -45,6 +45,7 @@ impl Default for Seats {
             ("fail", &[("how", Type::String)], Some(result(None))),
             ("fail-later", &[("how", Type::String), ("at-ms", Type::U64)], None),
         ];
+
         let functions = functions.into_iter().map(|(name, params, result)| {
             let params = params.iter().map(|(name, ty)| ((*name).to_owned(), ty.clone())).collect();
             (name.to_owned(), Function { docs: None, params, result })
@@ -102,6 +103,7 @@ impl Functions for Seats {
         let store = &mut transaction;
         let is_costly = matches!(&invocation, Invocation::Timer { name, .. } if name.starts_with("fail/costly"));
         let fuel = if is_costly { MAX_TIMER_ENTRY_FUEL / 2 } else { 0 };
+
         let result = match invocation {
             Invocation::Call { function, arguments } => match (function, &arguments[..]) {
                 ("fail", [Value::String(how)]) => fail(store, how)?.map(Returned::Value),
@@ -148,6 +150,7 @@ fn call(store: &mut Transaction, function: &str, arguments: &[Value]) -> Result<
             add(store, "sold", &event, seats)?;
             Some(Value::Result(Ok(None)))
         }
+
         ("free", [Value::String(event)]) => Some(Value::U32(free(store, event)?.max(0) as u32)),
         ("sold", [Value::String(event)]) => Some(Value::U32(count(store, "sold", event)? as u32)),
         ("set-capacity", [Value::String(event), Value::U32(seats)]) => {
@@ -155,6 +158,7 @@ fn call(store: &mut Transaction, function: &str, arguments: &[Value]) -> Result<
             add(store, "capacity", event, i64::from(*seats) - now)?;
             None
         }
+
         ("present", [Value::String(name)]) => {
             store.put(format!("present/{name}").into(), Bytes::new())?;
             None
@@ -170,6 +174,7 @@ fn call(store: &mut Transaction, function: &str, arguments: &[Value]) -> Result<
             }
             Some(Value::List(names))
         }
+
         ("fail-later", [Value::String(how), Value::U64(at_ms)]) => {
             store.set_timer(&format!("fail/{how}"), *at_ms, Bytes::new())?;
             None

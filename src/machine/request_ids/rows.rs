@@ -78,6 +78,8 @@ impl RequestIds {
             }
             writes.push(RememberedWrite { client: Arc::clone(&client), ..write });
         }
+
+        // The rows are ordered by client, but writes are added in the order of the log.
         writes.sort_unstable_by_key(|write| write.index);
         if !writes.is_sorted_by(|left, right| left.index < right.index) {
             return Err("two request IDs are of the same entry".to_owned());

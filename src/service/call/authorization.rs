@@ -33,6 +33,7 @@ pub(in crate::service) fn check_caller(
         }
         (Callers::Admins, CallerKind::User) => false,
     };
+
     if is_allowed { Ok(()) } else { Err(HostRefusal::Forbidden { callers: &callers.to_string() }.encode()) }
 }
 

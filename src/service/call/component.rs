@@ -96,10 +96,12 @@ impl Component {
         let (function, arguments) = match decode(self.functions.interface(), request, &mut transaction) {
             Ok(call) => call,
             Err(reason) => {
+                // Another caller must not share a refusal that is about this one.
                 let caller = HostRefusal::decode(&reason).is_some_and(HostRefusal::is_about_caller);
                 return Ok(ViewAnswer { reply: Err(reason), reads: ReadSet { caller, ..ReadSet::default() } });
             }
         };
+
         let completed =
             self.functions.run(Invocation::Call { function: &function, arguments }, transaction, Budget::Configured)?;
         let reads = completed.transaction.reads().clone();
@@ -124,10 +126,12 @@ fn decode(interface: &Interface, data: &Bytes, transaction: &mut Transaction) ->
     if function.len() > MAX_FUNCTION_NAME_BYTES {
         return Err(format!("the name of a function may have {MAX_FUNCTION_NAME_BYTES} bytes"));
     }
+
     let Some(known) = interface.functions.get(&function) else {
         return Err(HostRefusal::NoSuchFunction { name: &function }.encode());
     };
     authorization::admit(interface, &function, transaction)?;
+
     if Function::digest(known) != digest {
         return Err(HostRefusal::InterfaceChanged.encode());
     }
@@ -147,6 +151,7 @@ fn answer(completed: Completed) -> Result<(BackendReply, Option<Transaction>), F
         Ok(_) => return Err(Fault::Host("a function has returned the result of another export".to_owned())),
         Err(reason) => return Ok((Err(reason), None)),
     };
+
     let mut reply = Vec::new();
     if let Some(value) = &value {
         value.encode(&mut reply);
@@ -154,6 +159,8 @@ fn answer(completed: Completed) -> Result<(BackendReply, Option<Transaction>), F
     if reply.len() > MAX_REPLY_BYTES {
         return Ok((Err(format!("the result exceeds {} MiB: return it in parts", MAX_REPLY_BYTES >> 20)), None));
     }
+
+    // An error that the function returns is a reply, but it rolls the call back.
     let is_error = matches!(value, Some(Value::Result(Err(_))));
     Ok((Ok(reply.into()), (!is_error).then_some(transaction)))
 }

@@ -47,6 +47,7 @@ impl Overlay {
             let entries = self.entries(&range, Order::Ascending);
             with_lifetime = entries.map(|entry| Ok(entry?.0.slice(1..))).collect::<Result<_, StoreError>>()?;
         }
+
         let before = self.work.entries;
         for (key, value_bytes) in keys {
             self.update_indexes(key, None)?;

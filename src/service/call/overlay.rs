@@ -129,6 +129,8 @@ impl Overlay {
         let key_bytes = key.len();
         let size = |value: &Bytes| (key_bytes + value.len()) as u64;
         let new = value.as_ref().map_or(0, size);
+
+        // Yields the size that the entry had, and its key if it must now be deleted from the state.
         let (old, deleted) = match (self.values.entry(key), value) {
             (Entry::Occupied(mut write), Some(value)) => {
                 (size(&std::mem::replace(&mut write.get_mut().0, value)), None)
@@ -142,6 +144,7 @@ impl Overlay {
                 write.insert((value, true, Path::default()));
                 (0, None)
             }
+            // The key's first change, which needs what the state has under it.
             (Entry::Vacant(write), value) => {
                 let Stored { value_bytes: stored, path } = match self.last_read.take_if(|(read, _)| read == write.key())
                 {
@@ -162,6 +165,7 @@ impl Overlay {
                 }
             }
         };
+
         if let Some(key) = deleted {
             self.unmerged.push(key.clone());
             self.deleted.insert(key);

@@ -274,6 +274,7 @@ impl Transaction {
             if call.is_read_only() {
                 reads::add_key(&mut call.reads, place.clone());
             }
+
             if call.is_expired(key)? {
                 return Ok(None);
             }
@@ -370,6 +371,7 @@ impl Transaction {
     pub fn delete_range(&mut self, range: &KeyRange) -> Result<(), StoreError> {
         self.write(|call| {
             check_range(range)?;
+
             // One more entry would exhaust the fuel, so the rest can be skipped.
             let max_entries = if call.charges_fuel() { call.fuel_limit / EXTRA_ENTRY_FUEL + 1 } else { u64::MAX };
             let mut keys = Vec::new();
@@ -382,6 +384,7 @@ impl Transaction {
                 keys.push((key, value.len()));
                 Ok((value.len() as u64, keys.len() as u64 <= max_entries))
             })?;
+
             call.pass(range)?;
             if let Some(writing) = &mut call.writing {
                 writing.written_bytes = written_bytes;
@@ -457,6 +460,7 @@ impl Transaction {
                 }
             }
         }
+
         if !self.overlay.is_open(session)? {
             let reason = format!("session {session}, to which the data of this call belongs, has ended");
             return Err(StoreError::Refused(reason));
@@ -500,9 +504,12 @@ impl Transaction {
                 let reason = "the function writes, but the service's description declares it as a query";
                 return Err(StoreError::Refused(reason.to_owned()));
             }
+
             let before_bytes = call.overlay.counters.bytes;
             let work = call.overlay.work;
             let result = run(call)?;
+
+            // Later levels check the quota once, at the end of the call.
             if call.context.level < FeatureLevel::SETTINGS {
                 call.check_quota(before_bytes, |quota_bytes| HostRefusal::StateFull {
                     quota_bytes,
@@ -515,6 +522,8 @@ impl Transaction {
                     return Err(writes_too_much());
                 }
             }
+
+            // The key that the operation names is not an extra entry.
             let extra_entries = (call.overlay.work.entries - work.entries).saturating_sub(1);
             call.use_fuel(EXTRA_ENTRY_FUEL * extra_entries + call.overlay.work.read_fuel - work.read_fuel)?;
             Ok(result)

@@ -64,6 +64,7 @@ impl Component {
         if rows.is_empty() {
             return Ok(Ok(Vec::new()));
         }
+
         let rows: Vec<_> =
             rows.iter().map(|(key, value)| (split_name(key).unwrap_or_default().1, &value[..])).collect();
         let entries = |(keys, (row_key, _)): (Vec<Bytes>, &(&[u8], _))| {
@@ -73,6 +74,7 @@ impl Component {
             };
             keys.into_iter().map(entry).collect()
         };
+
         let entries = match self.ask(state, at, index.as_bytes(), Invocation::IndexKeys { index, rows: &rows })? {
             Ok(Returned::Keys(keys)) if keys.len() == rows.len() => keys.into_iter().zip(&rows).map(entries).collect(),
             Ok(_) => Err("it returned the keys of another number of rows".to_owned()),

@@ -54,11 +54,14 @@ impl Overlay {
         if ready.is_empty() && pending.is_none() {
             return Ok(());
         }
+
+        // The call pays only for the indexes of its own component.
         let old = self.get(&layout::named(DATA, store_key))?;
         if !ready.is_empty() {
             let read_bytes = old.as_ref().map_or(0, Bytes::len) + new.map_or(0, |(value, _)| value.len());
             self.work.read_fuel += INDEXED_BYTE_FUEL * read_bytes as u64;
         }
+
         let old = old.as_ref().and_then(|old| StoredRow::decode(key, old).ok());
         match new.filter(|_| !ready.is_empty()) {
             Some((value, now_ms)) => {
@@ -106,6 +109,7 @@ impl Overlay {
         if value.first().is_some_and(|version| (1..table.version).contains(version)) {
             return Ok(Err(Progress::Outdated));
         }
+
         let failed = |reason| Ok(Err(Progress::Failed(reason)));
         let unfit = |error| {
             failed(format!(
@@ -123,6 +127,7 @@ impl Overlay {
             Ok(new) => new,
             Err(error) => return unfit(error),
         };
+
         for index in indexes {
             let name = &index.layout.name;
             let row = RowRef { table: &table.name, key };
@@ -182,6 +187,7 @@ impl Overlay {
             let reason = format!("its entry takes {bytes} bytes, and the limit is {MAX_KEY_BYTES}");
             return Ok(Err(Conflict::Invalid(reason)));
         }
+
         let is_unchanged = old.is_some_and(|old| index.layout.key_of(old).is_ok_and(|(old, _)| old == index_key));
         // Another row may have taken the key of one that has expired.
         if is_unchanged && !self.has_expired(&row.store_key(), now_ms)? {
@@ -190,6 +196,7 @@ impl Overlay {
         if is_unique && let Some(other) = self.other_row(index, &index_key, row, now_ms)? {
             return Ok(Err(Conflict::Duplicate(other)));
         }
+
         self.remove_entry(index, row, old)?;
         let entry = layout::index_entry(index.id, &index_key, row.key);
         self.set_entry(entry, Some(layout::encode_index_value(index_key.len()))).map(Ok)

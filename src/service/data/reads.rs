@@ -59,6 +59,8 @@ impl<'a> DataReader<'a> {
             let undeclared = groups.iter().filter(|group| !is_declared(&group.range.start)).take(MAX_UNDECLARED);
             all.extend(undeclared.map(|group| (group.name.clone(), group.range.clone())));
         }
+
+        // One row beyond the limit shows whether there are more.
         let measure = |(name, range)| {
             let mut size = TableSize { name, rows: 0, bytes: 0, has_more: false };
             for entry in self.entries(&range, Order::Ascending, max_rows.saturating_add(1)) {

@@ -63,6 +63,7 @@ impl Service {
     fn import_unchecked(&mut self, at: Moment, items: &[DataItem], changed: &mut Changed) -> Result<(), Failure> {
         let no_description = "only a service with a description takes imports: the host does not know its indexes";
         let description = self.component.description.clone().ok_or_else(|| refused(no_description))?;
+
         let mut transaction = self.component.command(&self.state, at, Caller::host(), None);
         let mut tables = BTreeMap::<&str, Positions>::new();
         for (position, item) in items.iter().enumerate() {
@@ -73,6 +74,7 @@ impl Service {
             }
             put(&description, item, &mut transaction).map_err(|error| error.at(position))?;
         }
+
         for table in &description.tables {
             for (index, rows) in table.computed_indexes.iter().zip(tables.get(&*table.name).into_iter().cycle()) {
                 self.update_computed(at, &index.name, rows, &mut transaction)?;
@@ -89,6 +91,7 @@ impl Service {
         store: &mut Transaction,
     ) -> Result<(), Failure> {
         let entries = |rows: &[(Key, Bytes)]| self.component.computed_entries(&self.state, at, index, rows);
+
         // The former rows can be much larger than the imported ones.
         let mut former = Vec::new();
         let mut bytes = 0;
@@ -103,6 +106,7 @@ impl Service {
                 bytes = 0;
             }
         }
+
         let mut current = Vec::new();
         for key in rows.keys() {
             current.extend(store.get(key)?.map(|value| (key.clone(), value)));
@@ -110,12 +114,14 @@ impl Service {
         let all = match entries(&current)? {
             Ok(all) => all,
             Err(reason) => {
+                // Ask again row by row, to name the one that fails.
                 for row in &current {
                     entries(std::slice::from_ref(row))?.map_err(|reason| refused(reason).at(rows[&row.0]))?;
                 }
                 return Err(refused(reason));
             }
         };
+
         for ((key, _), entries) in current.iter().zip(all) {
             let lifetime = store.lifetime_of(key)?;
             entries.into_iter().try_for_each(|entry| put_key(entry, Bytes::new(), lifetime, store))?;
@@ -132,6 +138,7 @@ impl Service {
         if !plan.refusals.is_empty() {
             return Err(refused(plan.refusals.join("; ")));
         }
+
         let mut overlay = Overlay::new(self.state.clone());
         let mut catalog = overlay.catalog();
         let needs = plan.needs(&self.state, true);
@@ -139,6 +146,8 @@ impl Service {
             return Err(refused("another upgrade is being prepared: try again a few seconds after it has ended"));
         }
         overlay.set_pending(&mut catalog, &needs)?;
+
+        // An entry advances only the first table that has work left.
         let mut written = DataWritten::Done;
         for (table, pending) in &catalog.pending {
             let was_running = matches!(overlay.progress(table)?, Progress::At { .. });
@@ -149,6 +158,7 @@ impl Service {
                 _ if was_running => (0, None),
                 _ => continue,
             };
+
             let quota_bytes = self.component.max_state_bytes;
             let is_full = !pending.indexes.is_empty() && overlay.counters.bytes > quota_bytes;
             let full =
@@ -159,6 +169,7 @@ impl Service {
             };
             break;
         }
+
         if matches!(written, DataWritten::Refused { .. }) {
             // Without this piece, which might exceed the quota.
             overlay = Overlay::new(self.state.clone());

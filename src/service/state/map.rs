@@ -75,6 +75,7 @@ impl<V> Map<V> {
             shift += u8::BITS;
             at
         };
+
         loop {
             match node {
                 Node::Inner(children) => node = &children[record(child_of(children, &key))].1,
@@ -94,6 +95,8 @@ impl<V> Map<V> {
     /// The entries of a range in order.
     pub(in crate::service) fn range(&self, range: &KeyRange, order: Order) -> Range<'_, V> {
         let mut found = Range { above: Vec::new(), leaf: [].iter(), order, range: range.clone() };
+
+        // Descend to the first leaf, and keep the siblings that follow it on each level.
         let mut node = &*self.root;
         loop {
             match (node, order) {
@@ -173,6 +176,7 @@ pub(in crate::service) struct Range<'a, V> {
 impl<'a, V> Range<'a, V> {
     /// Advances to the next leaf. Returns false if there is none.
     fn next_leaf(&mut self) -> bool {
+        // Ascend to the nearest level that has a node left.
         let next = loop {
             let Some(level) = self.above.last_mut() else { return false };
             match take(level, self.order) {
@@ -180,6 +184,8 @@ impl<'a, V> Range<'a, V> {
                 None => _ = self.above.pop(),
             }
         };
+
+        // Descend to that node's first leaf.
         let mut node = &**next;
         loop {
             match node {
@@ -287,6 +293,7 @@ fn insert<V: Clone>(
                 Err(at) => at,
             };
             entries.insert(at, (key.into(), value(None)));
+
             // Split so that ascending insertions produce full leaves.
             let half = if at + 1 == entries.len() { at } else { entries.len() / 2 };
             (None, split(entries, half).map(|(first, right)| (first, Arc::new(Node::Leaf(right)))))

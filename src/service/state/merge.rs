@@ -76,6 +76,8 @@ impl<'a> Merge<'a> {
         'entries: loop {
             self.layers.iter_mut().try_for_each(|layer| layer.read_head(self.first_page_entries))?;
             let Some((first, key)) = self.first_head() else { return Ok(None) };
+
+            // If a higher layer has deleted the key, the layers below it skip the whole tombstone.
             for upper in 0..first {
                 if let Some((start, end)) = self.layers[upper].source.deleted(key)? {
                     let rest = match self.order {
@@ -86,6 +88,7 @@ impl<'a> Merge<'a> {
                     continue 'entries;
                 }
             }
+
             let Some((key, value)) = self.layers[first].head.take() else { return Ok(None) };
             for lower in &mut self.layers[first + 1..] {
                 lower.head.take_if(|(other, _)| *other == key);

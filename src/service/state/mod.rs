@@ -104,6 +104,7 @@ impl State {
         if self.below.frozen > 0 {
             return false;
         }
+
         self.top.put(&layout::END, Path::default(), self.counters.encode(), true);
         let top = std::mem::take(&mut self.top);
         let below = Arc::make_mut(&mut self.below);
@@ -112,6 +113,7 @@ impl State {
             Some(Sealed::InMemory(last)) => last.absorb(&top),
             _ => below.sealed.push(Sealed::InMemory(top)),
         }
+
         below.frozen = below.sealed.len();
         below.gaps = Gaps::default();
         self.written_bytes = 0;
@@ -252,7 +254,9 @@ impl State {
             }
             written(key);
         }
+
         self.counters = counters;
+        // Deletions go in together, so that neighbouring keys become one range in a single pass.
         self.top.delete(deleted, |range| Merge::new(range, Order::Ascending, self.below.layers()))?;
         if is_first_deleted {
             self.find_deadlines()?;
@@ -271,6 +275,8 @@ impl State {
             *scratch = base.scratch().map_err(StoreError::Host)?;
         }
         let Some(scratch) = scratch else { return Ok(()) };
+
+        // The database already holds the previous spill, so the new layer replaces that one.
         let Below { sealed, gaps, .. } = Arc::make_mut(&mut self.below);
         *gaps = Gaps::default();
         let before = match sealed.pop_if(|_| !is_first) {

@@ -134,6 +134,7 @@ impl EntryCheck {
             return Err("its keys are not in order".to_owned());
         }
         self.last = key.clone();
+
         if key[0] == layout::COUNTERS {
             if Counters::decode(value).map_err(|error| error.to_string())? != self.found {
                 return Err("it does not have as many entries as it says".to_owned());
@@ -141,6 +142,7 @@ impl EntryCheck {
             self.is_complete = true;
             return Ok(());
         }
+
         self.found.bytes += (key.len() + value.len()) as u64;
         self.found.timers += u64::from(key[0] == layout::TIMER);
         Ok(())
@@ -197,6 +199,7 @@ pub fn read_entries(
         FORMAT => {}
         other => return Err(StartError::Source(format!("it has format {other}, and this version knows {FORMAT}"))),
     }
+
     let mut check = EntryCheck::default();
     while !check.is_complete {
         let lengths = source.take(6)?;

@@ -35,6 +35,7 @@ impl Spilled {
         before: Option<&Self>,
         layer: &Layer,
     ) -> Result<Self, StoreError> {
+        // A lookup reads only one stored range, so new ranges absorb the stored ones that they touch.
         let mut merged = Ranges::default();
         for (start, end) in layer.deleted_ranges().iter() {
             merged.add((start.clone(), end.clone()));
@@ -43,6 +44,7 @@ impl Spilled {
                 neighbour.into_iter().filter(|(_, other_end)| *other_end >= start).for_each(|range| merged.add(range));
             }
         }
+
         let ranges = merged.iter().flat_map(|(start, end)| {
             let start = layout::named(RANGE, &start);
             [Change::Delete(start.clone(), layout::named(RANGE, &end)), Change::Put(start, end)]

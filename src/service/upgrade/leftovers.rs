@@ -29,6 +29,7 @@ pub(in crate::service) fn groups(state: &State, kind: u8) -> Result<Vec<Group>, 
         let Some((key, value)) = state.entries(&range, Order::Ascending).expecting(1).next().transpose()? else {
             break;
         };
+
         let key = key.slice(1..);
         let (name, range) = match key.iter().position(|byte| *byte == separator) {
             Some(end) => (&key[..end], layout::all(key.slice(..=end))),

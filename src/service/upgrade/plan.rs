@@ -167,6 +167,7 @@ impl<'a> Plan<'a> {
         if self.target.drop.contains(name) || kind == DATA && (was_index || moves_to_host) {
             return Ok(());
         }
+
         let name = name.escape_debug();
         Err(match kind {
             DATA => format!(
@@ -249,6 +250,7 @@ impl<'a> Plan<'a> {
         let is_field = |path: &&String| path.strip_prefix(name).is_some_and(|rest| rest.starts_with('.'));
         let dropped = self.target.drop.iter().filter(is_field).cloned().collect();
         let has_rows = stored.is_some();
+
         let rows = match (old, stored) {
             (None, None) => {
                 self.changes.push(format!("the table {name} is new"));
@@ -263,6 +265,7 @@ impl<'a> Plan<'a> {
             }
             (Some(old), stored) => self.compare_rows(old, table, stored),
         };
+
         let rebuilt = self.compare_indexes(state, old, table, rows)?;
         self.tables.push(TablePlan { table, rows, dropped, rebuilt, has_rows });
         Ok(())
@@ -275,6 +278,7 @@ impl<'a> Plan<'a> {
         let mut rows = Rows::Kept;
         let convert =
             format!("give the table version {} with a function that converts its rows", u16::from(old.version) + 1);
+
         let from = show_key_type(&old.key);
         let to = show_key_type(&new.key);
         if !keeps_keys(&old.key, &new.key) {
@@ -283,6 +287,7 @@ impl<'a> Plan<'a> {
         } else if old.key != new.key {
             changes.push(format!("the key of the table {name} gains cases: {to}"));
         }
+
         let versions = format!("the table {name} goes from version {} to {}", old.version, new.version);
         match new.version.cmp(&old.version) {
             std::cmp::Ordering::Less => problems.push((versions, convert)),
@@ -307,6 +312,8 @@ impl<'a> Plan<'a> {
                 }
             }
         }
+
+        // A problem refuses the upgrade only if there are rows that the operator has not agreed to drop.
         match stored {
             None if problems.is_empty() && changes.is_empty() => return Rows::Kept,
             None => self.changes.push(format!("the table {name} changes, and has no rows")),
@@ -343,12 +350,14 @@ impl<'a> Plan<'a> {
             let wait = if rows == Rows::Converted { ", while calls wait" } else { "" };
             self.changes.push(format!("the index {} is {verb}{wait}{unique}", layout.name));
         }
+
         let names = |table: &Table| -> Vec<String> {
             let computed = table.computed_indexes.iter().map(|index| index.name.clone());
             table.indexes.iter().map(|index| index.name.clone()).chain(computed).collect()
         };
         let gone = old.into_iter().flat_map(names).filter(|name| !names(new).contains(name));
         self.changes.extend(gone.map(|name| format!("the index {name} is deleted")));
+
         let is_kept =
             |index: &&ComputedIndex| rows == Rows::Kept && old.is_some_and(|it| it.computed_indexes.contains(index));
         let rebuilt: Vec<_> = new.computed_indexes.iter().filter(|index| !is_kept(index)).collect();
@@ -375,6 +384,7 @@ impl<'a> Plan<'a> {
             }
             return Ok(());
         };
+
         let mut problems = Vec::new();
         for change in compare_rows(&old.data, &new.data, name) {
             match change {
@@ -387,6 +397,7 @@ impl<'a> Plan<'a> {
                 Change::Unsafe(text) => problems.push(text),
             }
         }
+
         if !problems.is_empty() {
             let way_out = "declare another kind of timer, and keep this one until its timers have run";
             self.lose(name, &format!("in timers that are set, {}", problems.join(", and ")), way_out);

@@ -146,11 +146,14 @@ impl Overlay {
             Progress::Done => (Vec::new(), Progress::Done),
             ended => return Ok(ended),
         };
+
+        // The table is not done while suspects remain, so its progress waits behind the last row.
         let suspects = self.take_suspects(pending, max_rows)?;
         if progress == Progress::Done && self.suspects(pending).next().is_some() {
             let end = layout::all(prefix_of(name).into()).end.expect("the prefix ends with a zero");
             progress = Progress::At { rows: suspects.len() as u64, next: end };
         }
+
         for (store_key, value) in piece.iter().chain(&suspects) {
             // An expired row is never read again, and is deleted soon.
             if !self.has_expired(store_key, now_ms)?
@@ -208,6 +211,7 @@ impl Overlay {
             self.set_pending(&mut catalog, &[])?;
         }
         self.expire_staged(&mut catalog, now_ms)?;
+
         // An entry that changes no key and keeps its deadline would be postponed, so empty indexes do not end it.
         let mut left = MAX_PIECE_ENTRIES;
         while let Some(&id) = catalog.garbage.last().filter(|_| left > 0) {

@@ -50,6 +50,7 @@ impl Workspace<'_> {
             let mut piece;
             (piece, rest) = self.read().piece(&range, MAX_CONVERTED_ROWS)?;
             piece.retain(|(store_key, row)| is_due(&store_key[table.name.len() + 1..], row));
+
             let converted =
                 self.component.convert(&self.state, self.at, table, &piece)?.map_err(StartError::Refused)?;
             if converted.iter().any(|row| row.len() > MAX_VALUE_BYTES) {
@@ -58,6 +59,7 @@ impl Workspace<'_> {
                     "a row of the table {name} grows beyond {MAX_VALUE_BYTES} bytes"
                 )));
             }
+
             self.change(|overlay| {
                 for ((key, old), row) in piece.iter().zip(converted) {
                     if overlay.has_expired(key, now_ms)? {
@@ -91,6 +93,7 @@ impl Workspace<'_> {
             if !is_migrated && !rebuilt.contains(&index) && self.agrees_on_sample(table, index)? {
                 continue;
             }
+
             self.clear_keys(&layout::all(prefix_of(&index.name).into()))?;
             let mut rest = Some(rows_of(table));
             let now_ms = self.at.time_ms;
@@ -99,6 +102,7 @@ impl Workspace<'_> {
                 (piece, rest) = self.read().piece(&range, MAX_CONVERTED_ROWS)?;
                 let entries = self.component.computed_entries(&self.state, self.at, &index.name, &piece)?;
                 let entries = entries.map_err(StartError::Refused)?;
+
                 self.change(|overlay| {
                     for ((key, _), entries) in piece.iter().zip(entries) {
                         let lifetime = overlay.lifetime(key)?;
@@ -124,11 +128,13 @@ impl Workspace<'_> {
             let entries = self.component.computed_entries(&self.state, self.at, &index.name, rows)?;
             Ok::<_, StartError>(entries.map_err(StartError::Refused)?.concat())
         };
+
         for entry in entries_of(&first(&table.name)?)? {
             if overlay.get(&layout::named(DATA, &entry))?.is_none() {
                 return Ok(false);
             }
         }
+
         for (entry, _) in first(&index.name)? {
             let Some(key) = index.row_key(&entry) else { continue };
             let key = Bytes::from([&prefix_of(&table.name), key].concat());

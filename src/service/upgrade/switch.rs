@@ -282,6 +282,7 @@ impl Workspace<'_> {
         while let Some(range) = rest {
             let timers;
             (timers, rest) = self.read().timer_items(&range, MAX_PIECE_ENTRIES)?;
+
             for timer in timers {
                 let DataItem::Timer { name, at_ms, data } = timer else { continue };
                 if kind.check_data(&data, &[]).is_ok() {

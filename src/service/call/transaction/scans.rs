@@ -30,6 +30,7 @@ impl Transaction {
     pub fn scan(&mut self, range: &KeyRange, order: Order, limit: u32) -> Result<Page, StoreError> {
         self.attempt(|call| {
             check_range(range)?;
+
             let limit = MAX_PAGE_ENTRIES.min(limit as usize);
             let mut page = Page::default();
             let mut bytes = 0;
@@ -46,6 +47,7 @@ impl Transaction {
                 read = range.up_to(&key, order);
                 Ok((value.len() as u64, false))
             })?;
+
             call.use_fuel(SCAN_FUEL)?;
             call.pass(&read)?;
             if let Some(footprint) = &mut call.footprint {
@@ -72,6 +74,7 @@ impl Transaction {
             let entry_of = |key: &Key| layout::index_entry(id, key, &[]);
             let end = range.end.as_ref().map(entry_of).or_else(|| layout::all(entry_of(&Key::new())).end);
             let mut read = KeyRange { start: entry_of(&range.start), end };
+
             let limit = MAX_PAGE_ENTRIES.min(limit as usize);
             let mut fuel = SCAN_FUEL + if call.overlay.merge_deletions()? { SCAN_AFTER_DELETE_FUEL } else { 0 };
             let mut page = Page::default();
@@ -83,6 +86,7 @@ impl Transaction {
                 if fuel > call.fuel_limit {
                     break;
                 }
+
                 let place = layout::named(DATA, &store_key);
                 // An expired row can be written again without a change to its entry.
                 if call.writing.is_none() {
@@ -92,6 +96,7 @@ impl Transaction {
                     continue;
                 }
                 let row = call.overlay.get(&place)?.ok_or_else(|| layout::damaged("an index"))?;
+
                 let key = entry.slice(layout::INDEX_PREFIX_BYTES..);
                 bytes += key.len() + row.len();
                 if page.entries.len() >= limit || bytes > MAX_PAGE_BYTES && !page.entries.is_empty() {
@@ -102,6 +107,7 @@ impl Transaction {
                 }
                 page.entries.push((key, row));
             }
+
             call.use_fuel(fuel)?;
             if let Some(footprint) = &mut call.footprint {
                 footprint.add_scan(range, &page.entries);

@@ -354,6 +354,8 @@ fn check(description: &Description, item: &DataItem) -> Result<(), Failure> {
             description.timer_kind(name).map(|kind| kind.check_data(data, &[]))
         }
     };
+
+    // Without a result, the description declares no table or kind of timer for the item.
     match checked {
         Some(checked) => checked.map_err(refused),
         None if description.raw => Ok(()),
