@@ -270,6 +270,9 @@ impl Machine {
         if let Err(error) = list.check_at(self.level) {
             return Step::Access(Err(AccessRefusal::Invalid(error)));
         }
+
+        // A client's `expected` identifies a list only if no two lists have the same index.
+        assert!(at > self.access.set_at, "an access list is replaced by a later entry");
         let access = AccessControl { list, set_at: at };
         self.access = Arc::new(access.clone());
         Step::Access(Ok(access))
@@ -329,12 +332,14 @@ impl Machine {
 
     /// Calls the backend for a batch, and records the outcome of each entry.
     fn run(&mut self, batch: Batch<'_>, applied: &mut Vec<Applied>) -> Result<(), Fault> {
+        debug_assert!(batch.is_well_formed(self.kind()), "no step of a batch depends on another");
         let mut outcomes = self.backend_outcomes(&batch.commands)?.into_iter();
         self.sessions.prefetch(batch.steps.iter().filter_map(|(_, _, cursor)| Some((*cursor)?.session)));
         for (entry, step, cursor) in batch.steps {
             let (outcome, changed) = self.complete(entry, step, cursor, &mut outcomes)?;
             self.record(entry, outcome, changed, cursor, applied);
         }
+        assert!(outcomes.next().is_none(), "each command belongs to a step");
         Ok(())
     }
 
@@ -435,6 +440,7 @@ impl Machine {
         reply: CommandReply,
     ) -> Outcome {
         let cursor = cursor.expect("a session whose command is run has a cursor");
+        debug_assert_eq!(cursor.session, session, "a reply is remembered in its own session");
         self.sessions.remember(seq, entry.index, &reply, cursor);
         Outcome::Answered { session, seq, index: entry.index, reply }
     }

@@ -57,6 +57,7 @@ impl Machine {
     /// Recovers after the component faulted on its due work, and returns the changed keys. A service marks the timer as
     /// failed. The host cannot change a backend's state, so it postpones a backend's deadline instead.
     pub(super) fn skip_due(&mut self, at: Moment) -> Result<Vec<Key>, Fault> {
+        debug_assert!(self.extended.timers, "nothing faults while the timers are off");
         let before_ms = self.instance.next_deadline_ms();
         let changed = match &mut self.instance {
             Instance::Backend(_) => Vec::new(),

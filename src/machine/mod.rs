@@ -95,6 +95,13 @@ use signatures::FormerSignatures;
 use snapshot::{HostPartRef, split};
 
 /// One replica's machine.
+///
+/// # Invariants
+/// - Entries are applied in order and without gaps, and each extends the hash chain once.
+/// - The index and the feature level never decrease.
+/// - No session, request ID or access list is from an entry after `applied`. A restore checks that of a snapshot.
+///
+/// Raft keeps terms and times in order. The machine does not assert that, since it also replays backups and archives.
 pub struct Machine {
     genesis: Genesis,
     extended: ExtendedSettings,
@@ -145,8 +152,12 @@ impl Machine {
     }
 
     /// Raises the feature level without an entry, for a machine that has no replicas. Its seed is [`Seed::FIXED`].
+    ///
+    /// # Panics
+    /// If the machine has a higher level.
     #[must_use]
     pub fn with_level(mut self, level: FeatureLevel) -> Self {
+        assert!(level >= self.level, "the feature level never decreases");
         self.level = level;
         self.seed = (level >= FeatureLevel::SECRET_SEED).then_some(Seed::FIXED);
         self.instance.set_level(level);
@@ -255,9 +266,13 @@ impl Machine {
         Ok(answer)
     }
 
-    /// The head of a snapshot of the current state. `meta` must describe the last applied entry.
+    /// The head of a snapshot of the current state.
+    ///
+    /// # Panics
+    /// If `meta` does not describe the last applied entry.
     #[must_use]
     pub fn snapshot_head(&self, meta: SnapshotMeta) -> SnapshotHead {
+        assert_eq!(meta.position, self.applied, "a snapshot is of the last applied entry");
         let Genesis { cluster, component, config, settings } = self.genesis.clone();
         let lacks_sessions = fault_injection::is_injected(Bug::SessionsNotInSnapshot);
         let sessions = if lacks_sessions { Sessions::default() } else { self.sessions.clone() };

@@ -39,6 +39,11 @@ const CLIENT_BYTES: u64 = 120;
 type Key = [u8; 16];
 
 /// The remembered writes of a cluster. Part of the machine's state.
+///
+/// # Invariants
+/// - Writes are added in the order of the log, and each client's are forgotten in that order.
+/// - `by_key` and `clients` each list every write once.
+/// - `bytes` is the sum of the clients' bytes, which count their writes and their names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct RequestIds {
     /// Keyed by the entry that ran each write, so the oldest comes first.
@@ -150,9 +155,13 @@ impl RequestIds {
         let data = XxHash3_64::oneshot(data);
         let reply = KeptReply::of(reply);
         self.add(RememberedWrite { key: key(identity, id), index, time_ms, data, reply, client });
+        assert_eq!(self.by_key.len(), self.writes.len(), "a request ID is remembered once");
     }
 
     fn add(&mut self, write: RememberedWrite) {
+        let is_newest = self.writes.last_key_value().is_none_or(|(last, _)| *last < write.index);
+        assert!(is_newest, "writes are added in the order of the log");
+
         let size = write.size_bytes();
         let of_client = self.clients.entry(Arc::clone(&write.client)).or_insert_with(|| {
             let size = client_bytes(&write.client);
@@ -185,15 +194,17 @@ impl RequestIds {
         self.bytes -= size;
 
         let of_client = self.clients.get_mut(&old.client).expect("each write has its client");
-        // The oldest write of all is also the oldest of its client.
-        of_client.writes.pop_front();
+        let first = of_client.writes.pop_front();
+        assert_eq!(first, Some(old.index), "the oldest write of all is also the oldest of its client");
         of_client.bytes -= size;
         if of_client.writes.is_empty() {
+            debug_assert_eq!(of_client.bytes, client_bytes(&old.client), "only the name is left of a client");
             self.bytes -= of_client.bytes;
             self.clients.remove(&old.client);
         } else if of_client.writes.len() < of_client.writes.capacity() / 4 {
             of_client.writes.shrink_to(2 * of_client.writes.len());
         }
+        debug_assert_eq!(self.writes.is_empty(), self.bytes == 0, "only writes and their clients take room");
         true
     }
 
@@ -320,7 +331,7 @@ mod tests {
             matches!(add("ann", 2, REQUEST_ID_MIN_KEPT_MS), Lookup::Ran(Index(2), _)),
             "no more than needed are gone"
         );
-        assert_eq!(add("ann", 1, REQUEST_ID_MIN_KEPT_MS), Lookup::New);
+        assert_eq!(ids.look_up("ann", "1", b"", REQUEST_ID_MIN_KEPT_MS, DEFAULT), Lookup::New);
     }
 
     #[test]

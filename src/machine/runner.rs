@@ -169,6 +169,7 @@ impl ReplayTarget {
         let rulings = Rulings { budget: Budget::Unlimited, rulings: self.rulings.clone() };
         while machine.applied().index < to {
             let Some(entries) = source.entries(machine.applied().index.next(), to)? else { return Ok(None) };
+            assert!(!entries.is_empty(), "a replay makes progress");
             // The outcomes of many transactions might not fit in memory.
             for entries in entries.chunks(if machine.kind() == Kind::Service { 1 } else { usize::MAX }) {
                 if let Err(fault) = host_fault_as_error(machine.apply(entries, &rulings, source))? {
@@ -186,6 +187,10 @@ impl ReplayTarget {
 }
 
 /// A peer's machine, and the state to which it is rebuilt.
+///
+/// # Invariants
+/// - Between calls, a machine has the index and the hash chain of the target, unless an error has lost it.
+/// - An unloaded runner has no machine.
 pub struct Runner {
     /// `None` while the machine is dead or unloaded.
     machine: Option<Box<Machine>>,
@@ -336,6 +341,8 @@ impl Runner {
         source: &mut P,
     ) -> Result<Result<Vec<Applied>, BackendFault>, RunError<P::Error>> {
         let Some(machine) = self.machine.as_mut() else { return Ok(Ok(Vec::new())) };
+        debug_assert_eq!((machine.applied().index, machine.chain()), self.target.at, "the machine is at its target");
+
         let (applied, survives) = match entries {
             [entry] if machine.kind() == Kind::Service => {
                 (machine.apply_transaction(entry, &run.rulings, source), true)
@@ -420,6 +427,7 @@ impl Runner {
     /// # Errors
     /// [`RunError`] if the machine is lost.
     pub fn reload<P: Rebuild>(&mut self, source: &mut P) -> Result<(), RunError<P::Error>> {
+        debug_assert!(!self.is_unloaded || self.machine.is_none(), "an unloaded runner has no machine");
         if self.is_unloaded { self.rebuild(source) } else { Ok(()) }
     }
 

@@ -40,6 +40,11 @@ impl SessionTerms {
 }
 
 /// The sessions of a cluster. Part of the machine's state.
+///
+/// # Invariants
+/// - An ID is the index of the entry that opened the session, so none is used twice.
+/// - No session is both open and orphaned.
+/// - The counts agree with the open sessions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Sessions {
     open: IdMap<SessionId, Session>,
@@ -55,9 +60,10 @@ pub(super) struct Sessions {
 
 /// One open session.
 ///
+/// # Invariants
 /// - `next` is the number of the next command; all before it have run.
 /// - Commands up to `acked_up_to`, which is less than `next`, are acknowledged. The replies of all later ones that have
-///   run are remembered.
+///   run are remembered, in order. Within a batch, the replies lag behind the numbers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Session {
     /// Boxed because writes rarely need them, so that more sessions fit in the CPU caches.
@@ -179,6 +185,7 @@ impl Session {
 
     /// Decides whether a command runs. If so, the session advances to the next number.
     fn admit(&mut self, seq: u64, acked_up_to: u64, max_unacknowledged: u64) -> Result<Admission, SessionRefusal> {
+        assert!(self.acked_up_to < self.next, "only a command that has run is acknowledged");
         self.acked_up_to = self.acked_up_to.max(acked_up_to.min(self.next - 1));
         if seq <= self.acked_up_to {
             Err(SessionRefusal::AlreadyAcknowledged)
@@ -272,6 +279,7 @@ impl Sessions {
     }
 
     pub(super) fn open(&mut self, id: SessionId, terms: SessionTerms) {
+        debug_assert!(!self.orphaned.contains(&id), "an ended session is never opened again");
         *self.count_by_identity.entry(terms.identity.clone()).or_default() += 1;
         self.anonymous_count += usize::from(terms.is_anonymous());
         let session = Session { terms: Box::new(terms), next: 1, acked_up_to: 0, replies: Replies::default() };
@@ -280,12 +288,14 @@ impl Sessions {
     }
 
     pub(super) fn end(&mut self, id: SessionId) {
-        let Some(session) = self.open.remove(id) else { return };
+        let session = self.open.remove(id).expect("only an open session ends");
         self.anonymous_count -= usize::from(session.terms.is_anonymous());
-        match self.count_by_identity.get_mut(&session.terms.identity) {
-            Some(count) if *count > 1 => *count -= 1,
-            _ => drop(self.count_by_identity.remove(&session.terms.identity)),
+        let count = self.count_by_identity.get_mut(&session.terms.identity).expect("each open session is counted");
+        *count -= 1;
+        if *count == 0 {
+            self.count_by_identity.remove(&session.terms.identity);
         }
+        debug_assert_eq!(self.open.is_empty(), self.count_by_identity.is_empty(), "only open sessions are counted");
     }
 
     /// Ends a session, and records that it has left ephemeral data behind.
@@ -334,6 +344,8 @@ impl Sessions {
     /// Undoes the admission of a command that has not run.
     pub(super) fn rewind(&mut self, to: SessionCursor) {
         if let Some(session) = self.open.get_mut(to.session) {
+            assert!(matches!(session.next.checked_sub(to.next), Some(0 | 1)), "at most one command is undone");
+            assert!(session.replies.get(to.next).is_none(), "a command that has a reply is never undone");
             session.next = to.next;
             session.acked_up_to = to.acked_up_to;
         }
@@ -349,6 +361,10 @@ impl Sessions {
     pub(super) fn remember(&mut self, seq: u64, index: Index, reply: &CommandReply, at: SessionCursor) {
         let session = self.open.get_mut(at.session).expect("a session whose command has run is open");
         session.replies.forget(at.acked_up_to);
+
+        let previous = session.replies.last.as_ref().map_or(at.acked_up_to, |last| last.seq);
+        assert_eq!(seq, previous + 1, "replies are remembered in order and without gaps");
+        debug_assert_eq!(at.next, seq + 1, "the cursor is that of the command");
         session.replies.push(Remembered { seq, index, reply: KeptReply::of(reply) });
     }
 
@@ -362,6 +378,7 @@ impl Sessions {
     /// Forgets the replies that are acknowledged at `at`.
     pub(super) fn forget(&mut self, at: SessionCursor) {
         if let Some(session) = self.open.get_mut(at.session) {
+            assert!(at.acked_up_to <= session.acked_up_to, "only acknowledged replies are forgotten");
             session.replies.forget(at.acked_up_to);
         }
     }

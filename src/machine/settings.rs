@@ -64,6 +64,7 @@ impl Machine {
         budget: Budget,
         components: &mut dyn ComponentSource,
     ) -> Result<Result<(), String>, Fault> {
+        debug_assert!(self.service().is_none(), "only a backend moves to a new instance");
         if let Err(error) = budgets.check_linear_memory() {
             return Ok(Err(format!("{error} for a backend, which keeps its state in linear memory")));
         }

@@ -30,6 +30,13 @@ impl Batch<'_> {
     pub(super) fn of(entries: usize) -> Self {
         Self { steps: PerEntry::with_capacity(entries), commands: PerEntry::with_capacity(entries) }
     }
+
+    /// Whether only the last step [ends the batch](Step::ends_batch), and a change of the level or the seed is alone.
+    pub(super) fn is_well_formed(&self, kind: Kind) -> bool {
+        let Some(((_, last, _), earlier)) = self.steps.split_last() else { return self.commands.is_empty() };
+        let may_follow = earlier.is_empty() || !matches!(last, Step::Level(_));
+        may_follow && earlier.iter().all(|(_, step, _)| !step.ends_batch(kind))
+    }
 }
 
 /// What to do for an entry.

@@ -21,6 +21,7 @@ impl Machine {
     /// [`Fault::Host`] if this node cannot read the state.
     pub fn begin_timeline(&mut self, known_ms: u64, now_ms: u64, seed: Seed) -> Result<(), Fault> {
         let index = issued_at_most(self.applied.index.0, known_ms, now_ms);
+        assert!(index >= self.applied.index.0, "the index never decreases");
         self.applied.index = Index(index);
         // With the old time, a restore of this very state would count the backup's age again.
         self.time_ms = self.time_ms.max(now_ms);

@@ -26,10 +26,13 @@ impl Machine {
             _ => None,
         };
         let before = session.and_then(|session| self.sessions.cursor(session));
-        let applied = self.apply(std::slice::from_ref(entry), rulings, components);
-        if let (Err(_), Some(before)) = (&applied, before) {
-            self.sessions.rewind(before);
-        }
-        applied
+        let position = self.applied;
+
+        self.apply(std::slice::from_ref(entry), rulings, components).inspect_err(|_| {
+            assert_eq!(self.applied, position, "an entry that faults is still the next");
+            if let Some(before) = before {
+                self.sessions.rewind(before);
+            }
+        })
     }
 }

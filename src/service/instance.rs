@@ -210,6 +210,7 @@ impl Service {
 
     /// Applies writes to the state.
     pub(super) fn commit(&mut self, writes: Writes, changed: &mut Changed) -> Result<(), Fault> {
+        assert!(writes.is_based_on(&self.state), "nothing is committed during a transaction");
         let before_bytes = self.state.written_bytes();
         if let Some(trace) = &mut self.trace {
             trace.writes.push(writes.clone());
@@ -271,6 +272,7 @@ impl Service {
         // Replies stay in memory until their batch has ended.
         self.work += reply.as_ref().map_or(0, Bytes::len) as u64;
         if let Some(writes) = writes {
+            assert!(reply.is_ok(), "a refused call writes nothing");
             self.commit(writes, &mut changed)?;
         }
         Ok(BackendOutcome { reply, changed: changed.into_keys() })

@@ -22,6 +22,11 @@ const USUAL_WRITTEN_BYTES: usize = 512;
 
 /// A state with buffered changes. Dropping it discards them; [`into_writes`](Self::into_writes) extracts them for a
 /// commit.
+///
+/// # Invariants
+/// - `state` never changes, and the writes are committed to a state with the same contents.
+/// - No key is both in `values` and in `deleted`.
+/// - `counters` are those of the state with the changes.
 pub(in crate::service) struct Overlay {
     state: State,
     /// The new values, with whether the state has each key, and where.
@@ -168,7 +173,8 @@ impl Overlay {
 
         if let Some(key) = deleted {
             self.unmerged.push(key.clone());
-            self.deleted.insert(key);
+            let is_new = self.deleted.insert(key);
+            debug_assert!(is_new, "a key is deleted once");
         }
         self.work.entries += 1;
         self.counters.bytes =
@@ -211,7 +217,8 @@ impl Overlay {
         let mut entries: SmallVec<[_; USUAL_WRITES]> = values.chain(deleted).collect();
         // The stable sort merges the two sorted runs in linear time.
         entries.sort_by(|(key, _), (other, _)| key.cmp(other));
-        Writes { entries, counters: self.counters }
+        debug_assert!(entries.is_sorted_by(|(key, _), (next, _)| key < next), "no key is both set and deleted");
+        Writes { entries, before: self.state.counters(), counters: self.counters }
     }
 
     fn changed(&self, key: &[u8]) -> Option<Option<Bytes>> {
@@ -248,10 +255,17 @@ impl fmt::Debug for Overlay {
 pub(in crate::service) struct Writes {
     /// Sorted by key.
     entries: SmallVec<[(Key, Write); USUAL_WRITES]>,
+    /// The counters of the state that the transaction has read.
+    before: Counters,
     counters: Counters,
 }
 
 impl Writes {
+    /// Whether this can be the state that the transaction has read. Any other would get wrong counters.
+    pub(in crate::service) fn is_based_on(&self, state: &State) -> bool {
+        self.before == state.counters()
+    }
+
     /// A digest of the writes, except those for indexes. It is equal on replicas that wrote the same data. `None` if
     /// there are no others.
     pub(in crate::service) fn digest(&self) -> Option<[u8; 16]> {

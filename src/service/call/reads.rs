@@ -39,6 +39,7 @@ fn limit(reads: &mut ReadSet) {
         reads.ranges.push((group[0].0.clone(), end.cloned()));
     }
     reads.keys = BTreeSet::new();
+    debug_assert!(reads.ranges.len() <= MAX_READS / 2, "the set is halved");
 }
 
 /// Returns the union of two ranges that overlap or touch.

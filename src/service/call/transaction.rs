@@ -39,7 +39,8 @@ pub struct CallContext {
     pub seed: Option<Seed>,
 }
 
-/// The reads and writes of one call. The writes are committed only if the call succeeds.
+/// The reads and writes of one call. The writes are committed only if the call succeeds. A query has none, and
+/// those of a command are within [`MAX_WRITTEN_BYTES`].
 #[derive(Debug)]
 pub struct Transaction {
     context: CallContext,
@@ -141,6 +142,7 @@ impl Transaction {
 
     /// Refuses all writes of a command.
     pub(in crate::service) fn forbid_writes(&mut self) {
+        debug_assert_eq!(self.overlay.work.entries, 0, "writes are forbidden before the call begins");
         if let Some(writing) = &mut self.writing {
             writing.puts = Puts::Forbidden;
         }
@@ -165,6 +167,11 @@ impl Transaction {
         if let Some(failure) = self.failure {
             return Err(failure);
         }
+        match &self.writing {
+            None => assert_eq!(self.overlay.work.entries, 0, "a query writes nothing"),
+            Some(writing) => debug_assert!(writing.written_bytes <= MAX_WRITTEN_BYTES, "a call over the limit fails"),
+        }
+
         // The quota applies to the call as a whole, so it can add before it deletes, even if the state exceeds a
         // lowered quota.
         if self.context.level >= FeatureLevel::SETTINGS {

@@ -13,6 +13,8 @@ use crate::description::{Description, IndexLayout, Table};
 use crate::service::StoreError;
 use crate::service::state::layout;
 
+/// The host gives each ID to one index, which is ready, pending or garbage. Nothing asserts that, since a restore
+/// accepts any catalog that decodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::service) struct Catalog {
     next_id: u32,

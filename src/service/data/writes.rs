@@ -122,6 +122,7 @@ impl Service {
             }
         };
 
+        assert_eq!(all.len(), current.len(), "each row has its entries");
         for ((key, _), entries) in current.iter().zip(all) {
             let lifetime = store.lifetime_of(key)?;
             entries.into_iter().try_for_each(|entry| put_key(entry, Bytes::new(), lifetime, store))?;

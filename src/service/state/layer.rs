@@ -14,6 +14,10 @@ use crate::service::{Change, KeyRange, Order, StoreError};
 const ENTRY_BYTES: u64 = 200;
 
 /// An in-memory layer of a state. Cloning takes constant time.
+///
+/// # Invariants
+/// - `value_bytes` is the size of the keys and values in `values`.
+/// - Each range in `deleted` stands for at least one of the `deleted_keys`.
 #[derive(Clone, Default)]
 pub(in crate::service) struct Layer {
     values: Map<Value>,
@@ -102,6 +106,7 @@ impl Layer {
         }
         self.deleted_keys += upper.deleted_keys;
         self.deleted_bytes += upper.deleted_bytes;
+        debug_assert!(self.deleted.len() as u64 <= self.deleted_keys, "each range has a deleted key");
     }
 
     pub(in crate::service) fn deleted_ranges(&self) -> &Ranges {
@@ -118,6 +123,7 @@ impl Layer {
     fn remove(&mut self, key: &[u8]) -> Option<Value> {
         let value = self.values.remove(key)?;
         self.value_bytes -= (key.len() + value.bytes.len()) as u64;
+        debug_assert!(self.values.len() > 0 || self.value_bytes == 0, "only entries count as bytes");
         Some(value)
     }
 }

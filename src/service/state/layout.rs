@@ -162,7 +162,8 @@ pub(in crate::service) fn index_entry(id: u32, index_key: &[u8], row_key: &[u8])
 }
 
 pub(in crate::service) fn encode_index_value(index_key_bytes: usize) -> Bytes {
-    Bytes::copy_from_slice(&(index_key_bytes as u16).to_be_bytes())
+    let length = u16::try_from(index_key_bytes).expect("an entry of an index is no longer than a key");
+    Bytes::copy_from_slice(&length.to_be_bytes())
 }
 
 /// The key of the row that an entry of an index points to.

@@ -3,6 +3,9 @@
 //! It is a B+ tree of reference-counted nodes. A clone shares all nodes, and a write copies the shared nodes on its
 //! path: about four with a million keys. Seeking to a range in either direction is as fast as a lookup, which the state
 //! relies on for every scan and deadline.
+//!
+//! The crate `imbl` has such a map, but its license, MPL-2.0, is not one that dependencies may have. This one also
+//! keeps the first bytes of each key in its node (`map_key`), and lets a write reuse the [`Path`] of a read.
 
 use std::cmp::Ordering;
 use std::slice::Iter;
@@ -16,8 +19,15 @@ use crate::service::{KeyRange, Order};
 const MAX_ENTRIES: usize = 32;
 /// A node with fewer entries is merged with a sibling. At least 2, so that each leaf has a sibling.
 const MIN_ENTRIES: usize = MAX_ENTRIES / 4;
+// A `Path` has one byte for each position.
+const _: () = assert!(MIN_ENTRIES >= 2 && MAX_ENTRIES <= u8::MAX as usize);
 
 /// An ordered map from keys to `V`.
+///
+/// # Invariants
+/// - All leaves are on one level, and their keys ascend strictly.
+/// - A node has at most [`MAX_ENTRIES`] entries. An inner node has at least two, and only the root can be empty.
+/// - `len` is the number of entries in all leaves.
 #[derive(Clone)]
 pub(in crate::service) struct Map<V> {
     root: Arc<Node<V>>,
@@ -160,6 +170,8 @@ impl<V: Clone> Map<V> {
             self.root = only.clone();
         }
         self.len -= 1;
+        assert!(removed.is_some(), "a removal finds the key that a search has found");
+        debug_assert_eq!(self.len == 0, self.root.len() == 0, "an empty map is an empty leaf");
         removed
     }
 }
@@ -293,6 +305,7 @@ fn insert<V: Clone>(
                 Err(at) => at,
             };
             entries.insert(at, (key.into(), value(None)));
+            debug_assert!(is_in_order_at(entries, at) && is_in_order_at(entries, at + 1), "keys ascend in a leaf");
 
             // Split so that ascending insertions produce full leaves.
             let half = if at + 1 == entries.len() { at } else { entries.len() / 2 };
@@ -309,10 +322,16 @@ fn insert<V: Clone>(
     }
 }
 
+/// Whether the key at a position is greater than the one before it, if both exist.
+fn is_in_order_at<V>(entries: &[(NodeKey, V)], at: usize) -> bool {
+    at == 0 || at >= entries.len() || *entries[at - 1].0 < *entries[at].0
+}
+
 /// Splits an overfull node at `at`. Returns the moved items with the key of the first one.
 fn split<T>(items: &mut Vec<(NodeKey, T)>, at: usize) -> Option<(NodeKey, Vec<(NodeKey, T)>)> {
     (items.len() > MAX_ENTRIES).then(|| {
         let right = items.split_off(at);
+        assert!([at, right.len()].iter().all(|len| (1..=MAX_ENTRIES).contains(len)), "both parts fit in a node");
         (right[0].0.clone(), right)
     })
 }
@@ -337,7 +356,9 @@ fn merge<V: Clone>(children: &mut Vec<(NodeKey, Arc<Node<V>>)>, at: usize) {
     let left = Arc::make_mut(&mut children[at - 1].1);
     let new = match (left, Arc::unwrap_or_clone(right)) {
         (Node::Leaf(left), Node::Leaf(right)) => {
+            let seam = left.len();
             left.extend(right);
+            debug_assert!(is_in_order_at(left, seam), "keys ascend from one leaf to the next");
             let half = left.len() / 2;
             split(left, half).map(|(first, right)| (first, Node::Leaf(right)))
         }
@@ -350,6 +371,7 @@ fn merge<V: Clone>(children: &mut Vec<(NodeKey, Arc<Node<V>>)>, at: usize) {
         }
         _ => unreachable!("all leaves are on one level"),
     };
+
     children.splice(at..at, new.map(|(first, node)| (first, Arc::new(node))));
 }
 
@@ -380,6 +402,16 @@ mod tests {
 
     fn contents(map: &Map<u32>, range: &KeyRange, order: Order) -> Vec<(Key, u32)> {
         map.range(range, order).map(|(key, value)| (key.to_key(), *value)).collect()
+    }
+
+    /// Checks the shape of a subtree, and returns its height.
+    fn checked_height(node: &Node<u32>) -> usize {
+        assert!(node.len() <= MAX_ENTRIES);
+        let Node::Inner(children) = node else { return 0 };
+        assert!(children.len() >= 2 && children.iter().all(|(_, child)| child.len() > 0));
+        let heights: Vec<_> = children.iter().map(|(_, child)| checked_height(child)).collect();
+        assert!(heights.iter().all(|height| *height == heights[0]));
+        heights[0] + 1
     }
 
     proptest! {
@@ -414,6 +446,7 @@ mod tests {
             }
             clones.push((map, model));
             for (map, model) in clones {
+                checked_height(&map.root);
                 prop_assert_eq!(map.len(), model.len());
                 prop_assert!((0..4_600).all(|number| map.get(&key(number)) == model.get(&key(number))));
                 for (start, end) in &ranges {

@@ -68,6 +68,7 @@ impl<'a> Merge<'a> {
 
     /// Skips ahead to `rest`, a later part of the range.
     pub(in crate::service) fn narrow(&mut self, rest: KeyRange) {
+        debug_assert!(rest.start >= self.range.start, "a scan never returns to what it has skipped");
         self.layers.iter_mut().for_each(|layer| layer.skip_to(&rest, self.order));
         self.range = rest;
     }

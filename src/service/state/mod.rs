@@ -43,6 +43,14 @@ use crate::service::{Base, Change, KeyRange, Order, Scratch, StoreError};
 
 /// The component's keys and values, and the host's metadata about them. Cloning takes constant time and yields a
 /// snapshot.
+///
+/// # Invariants
+/// - The frozen layers are the oldest sealed ones, and do not change until their commit ends. The last of them is in
+///   memory, and has the counters.
+/// - Only spilled layers lie above them, and no two sealed layers in memory are adjacent.
+///
+/// The counters, the summary and the catalog describe the entries. But a base can be damaged, so a disagreement with it
+/// is an error, and is never asserted.
 #[derive(Clone, Default)]
 pub struct State {
     top: Layer,
@@ -113,6 +121,7 @@ impl State {
             Some(Sealed::InMemory(last)) => last.absorb(&top),
             _ => below.sealed.push(Sealed::InMemory(top)),
         }
+        debug_assert!(below.sealed.windows(2).all(|pair| pair.iter().any(Sealed::is_spilled)), "layers do not pile up");
 
         below.frozen = below.sealed.len();
         below.gaps = Gaps::default();
@@ -152,6 +161,9 @@ impl State {
         if *frozen == 0 {
             return false;
         }
+
+        assert!(!sealed[*frozen - 1].is_spilled(), "a commit ends with the layer that has the counters");
+        debug_assert!(sealed[*frozen..].iter().all(Sealed::is_spilled), "only a spill seals a layer during a commit");
         self.below =
             Arc::new(Below { sealed: sealed[*frozen..].to_vec(), frozen: 0, base: Some(base), gaps: gaps.clone() });
         true
@@ -221,11 +233,13 @@ impl State {
 
     /// Adds an entry to a state that is being restored. [`restored`](Self::restored) must follow.
     pub(super) fn insert(&mut self, key: Key, value: Bytes) {
+        debug_assert!(self.below.layers().next().is_none(), "a restored state has only its top layer");
         self.top.put(&key, Path::default(), value, false);
     }
 
     /// Completes a state whose entries were [inserted](Self::insert).
     pub(super) fn restored(self, counters: Counters) -> Result<Self, StoreError> {
+        assert_eq!(counters.bytes, self.top.size_bytes(), "the counters were checked against the entries");
         Self { counters, ..self }.summarized()
     }
 
@@ -277,7 +291,8 @@ impl State {
         let Some(scratch) = scratch else { return Ok(()) };
 
         // The database already holds the previous spill, so the new layer replaces that one.
-        let Below { sealed, gaps, .. } = Arc::make_mut(&mut self.below);
+        let Below { sealed, frozen, gaps, .. } = Arc::make_mut(&mut self.below);
+        assert!(is_first || sealed.len() > *frozen, "a frozen layer does not change");
         *gaps = Gaps::default();
         let before = match sealed.pop_if(|_| !is_first) {
             Some(Sealed::Spilled(before)) => Some(before),
@@ -328,6 +343,12 @@ impl fmt::Debug for State {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { counters, summary, .. } = self;
         f.debug_struct("State").field("counters", counters).field("summary", summary).finish_non_exhaustive()
+    }
+}
+
+impl Sealed {
+    fn is_spilled(&self) -> bool {
+        matches!(self, Self::Spilled(_))
     }
 }
 

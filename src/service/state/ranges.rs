@@ -59,6 +59,7 @@ impl Ranges {
         keys: &[Key],
         below: impl FnOnce(&KeyRange) -> Merge<'a>,
     ) -> Result<(), StoreError> {
+        debug_assert!(keys.is_sorted_by(|key, next| key < next), "deleted keys ascend");
         let Some(first) = keys.first() else { return Ok(()) };
         let after = |key: &Key| KeyRange { start: reads::after(key), end: Some(layout::END) };
         let mut below = below(&after(first)).expecting(1);

@@ -68,6 +68,7 @@ impl Overlay {
                 catalog.pending.insert(table.name.clone(), pending);
             }
         }
+        debug_assert!(!catalog.has_other_pending(all), "no table is pending for another upgrade");
         Ok(())
     }
 
@@ -81,8 +82,8 @@ impl Overlay {
 
     /// Makes the new indexes of a table that is done readable.
     pub(in crate::service) fn promote(&mut self, catalog: &mut Catalog, table: &str) -> Result<(), StoreError> {
-        let indexes = catalog.pending.remove(table).map(|pending| pending.indexes);
-        catalog.add_ready(table, indexes.unwrap_or_default());
+        let pending = catalog.pending.remove(table).expect("only a pending table is promoted");
+        catalog.add_ready(table, pending.indexes);
         self.set(layout::progress(table), None)
     }
 

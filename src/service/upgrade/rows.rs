@@ -53,6 +53,7 @@ impl Workspace<'_> {
 
             let converted =
                 self.component.convert(&self.state, self.at, table, &piece)?.map_err(StartError::Refused)?;
+            assert_eq!(converted.len(), piece.len(), "each row is converted");
             if converted.iter().any(|row| row.len() > MAX_VALUE_BYTES) {
                 let name = &table.name;
                 return Err(StartError::Refused(format!(
@@ -102,6 +103,7 @@ impl Workspace<'_> {
                 (piece, rest) = self.read().piece(&range, MAX_CONVERTED_ROWS)?;
                 let entries = self.component.computed_entries(&self.state, self.at, &index.name, &piece)?;
                 let entries = entries.map_err(StartError::Refused)?;
+                assert_eq!(entries.len(), piece.len(), "each row has its entries");
 
                 self.change(|overlay| {
                     for ((key, _), entries) in piece.iter().zip(entries) {

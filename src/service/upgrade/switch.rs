@@ -240,6 +240,7 @@ impl Workspace<'_> {
 
         // The catalog is one value, so it is written once for all tables.
         needs.retain(|needs| !done.contains(&needs.table.name));
+        assert!(needs.is_empty() || failure.is_some(), "each table is done or has failed");
         self.change(|overlay| {
             let mut catalog = overlay.catalog();
             done.iter().try_for_each(|name| overlay.promote(&mut catalog, name))?;

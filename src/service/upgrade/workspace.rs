@@ -44,6 +44,7 @@ impl<'a> Workspace<'a> {
     }
 
     pub(super) fn apply(&mut self, writes: Writes) -> Result<(), StartError> {
+        assert!(writes.is_based_on(&self.state), "nothing is committed during a step of an upgrade");
         writes.apply(&mut self.state, drop)?;
         Ok(self.state.spill(&mut self.scratch, MAX_MEMORY_BYTES)?)
     }

@@ -308,11 +308,13 @@ fn in_pieces<T>(
         }
         let count = waiting.len().min(max_rows);
         if count == 0 {
+            assert!(waiting.is_empty() && waiting_bytes == 0, "no row is left out");
             return Ok(());
         }
 
         match ask(&waiting[..count])? {
             Ok(answers) => {
+                assert_eq!(answers.len(), count, "each row has an answer");
                 waiting_bytes -= waiting.drain(..count).map(|(_, value)| value.len()).sum::<usize>();
                 positions.drain(..count).zip(answers).try_for_each(|(position, answer)| each(position, answer))?;
             }
