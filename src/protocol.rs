@@ -53,6 +53,8 @@ pub use peer_failure::PeerFailure;
 pub(crate) use peer_failure::format_failures;
 pub use probe::ProbeResult;
 pub(crate) use refusal::HostRefusal;
+#[cfg(feature = "client")]
+pub(crate) use refusal::NodeRefusal;
 pub use refusal::{
     INTERFACE_CHANGED, NO_EPHEMERAL_CALLS, NO_SUCH_FUNCTION, NOT_A_CALL, QUERY_WRITES, REQUEST_ID_REUSED,
     REQUEST_IDS_FULL, STATE_FULL,

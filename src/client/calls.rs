@@ -17,7 +17,7 @@ use crate::client::multiplexed::{OnSilence, ReplyError, ReplyFuture};
 use crate::client::node_connection::{NodeConnection, StreamHandle};
 use crate::codec::{self, DecodeError};
 use crate::protocol::extension::{Wire, WireRequest};
-use crate::protocol::{MAX_FRAME_BYTES, Reply, Request, RequestError};
+use crate::protocol::{MAX_FRAME_BYTES, NodeRefusal, Reply, Request, RequestError};
 use crate::transport::{ConnectError, Connection, FrameError, FrameReader, FrameWriter};
 use crate::types::NodeAddr;
 
@@ -280,5 +280,6 @@ pub(super) fn explained(error: RequestError, node: impl fmt::Display, lack: &str
 
 /// Whether a node has refused a request because its version lacks it.
 pub(super) fn is_unknown_request(error: &RequestError) -> bool {
-    matches!(error, RequestError::Invalid { reason } if reason.starts_with("malformed "))
+    let RequestError::Invalid { reason } = error else { return false };
+    matches!(NodeRefusal::decode(reason), Some(NodeRefusal::Malformed { .. }))
 }

@@ -5,7 +5,7 @@
 use bytes::Bytes;
 
 use super::text::{describe_reply, first_difference, printable_fault};
-use super::{JsonAnswer, JsonCall, failure_of};
+use super::{JsonAnswer, JsonCall};
 use crate::interface::{Call, Interface};
 use crate::protocol::{BackendFault, CommandError, CommandReply};
 
@@ -71,7 +71,7 @@ impl Answer<'_> {
         match &self.reply {
             Err(CommandError::Fault(fault)) => Some(fault.clone()),
             // A backend words its own refusals.
-            Err(CommandError::Refused(reason)) if self.interface.is_some() => failure_of(reason),
+            Err(CommandError::Refused(reason)) if self.interface.is_some() => BackendFault::from_refusal(reason),
             _ => None,
         }
     }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde_json::Value as Json;
 
 use crate::interface::{Call, Function, Interface, Value, encode_arguments};
-use crate::protocol::{BackendFault, CommandError, CommandReply, GuestFault};
+use crate::protocol::{BackendFault, CommandError, CommandReply};
 
 /// A call of a function.
 pub(crate) struct JsonCall<'a> {
@@ -85,18 +85,10 @@ impl JsonAnswer {
                 Err(error) => Self::Refused(format!("its answer cannot be read: {error}")),
             },
             Err(CommandError::Refused(reason)) => {
-                failure_of(reason).map_or_else(|| Self::Refused(reason.clone()), Self::Failed)
+                BackendFault::from_refusal(reason).map_or_else(|| Self::Refused(reason.clone()), Self::Failed)
             }
             Err(CommandError::Fault(fault)) => Self::Failed(fault.clone()),
             Err(CommandError::Denied(denied)) => Self::Refused(denied.to_string()),
         }
     }
-}
-
-/// Recognizes the refusal of a service's call that was aborted, which begins with the kind of failure.
-pub(crate) fn failure_of(reason: &str) -> Option<BackendFault> {
-    use GuestFault::{BrokenContract, OutOfFuel, OutOfMemory, StackOverflow, Trap};
-    [Trap, OutOfFuel, OutOfMemory, StackOverflow, BrokenContract]
-        .into_iter()
-        .find_map(|kind| Some(BackendFault { kind, message: reason.strip_prefix(&format!("{kind}: "))?.to_owned() }))
 }

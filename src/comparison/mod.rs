@@ -30,5 +30,5 @@ pub(crate) use effect::{Change, Effect, ItemId, reply_of};
 pub(crate) use entries::{Compared, Comparison};
 pub(crate) use fork::{ComparisonError, Fork, NewBuild};
 pub(crate) use invocation::{Invocation, call_of, interface_of};
-pub(crate) use json::{JsonAnswer, JsonCall, failure_of, translate};
+pub(crate) use json::{JsonAnswer, JsonCall, translate};
 pub(crate) use lockstep::Lockstep;

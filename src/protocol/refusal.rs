@@ -8,6 +8,13 @@
 //! The encoding is unambiguous because components cannot produce it. The errors of a service are results, and its
 //! panics begin with the kind of fault. The refusals of a backend pass through [`HostRefusal::escape`] from feature
 //! level 6 on.
+//!
+//! Two more kinds of text are frozen in the same way: a `BackendFault` as the refusal of an aborted call, and the
+//! reasons of a node that have no code on the wire (`NodeRefusal`). They are not variants of [`HostRefusal`], because
+//! the replicated machine acts on those.
+
+#[cfg(feature = "server")]
+use crate::protocol::fault::{BackendFault, GuestFault};
 
 /// The refusal of a call whose function an upgrade has changed. The client should fetch the interface again.
 pub const INTERFACE_CHANGED: &str = "the interface has changed: ask for it again";
@@ -157,10 +164,74 @@ impl<'a> HostRefusal<'a> {
     }
 }
 
+#[cfg(feature = "server")]
+impl BackendFault {
+    /// Encodes the fault as the refusal of a service's call that it has aborted.
+    pub(crate) fn to_refusal(&self) -> String {
+        format!("{}{}", Self::prefix_of(self.kind), self.message)
+    }
+
+    /// The inverse of [`to_refusal`](Self::to_refusal). Only for services: a backend words its own refusals.
+    pub(crate) fn from_refusal(reason: &str) -> Option<Self> {
+        use GuestFault::{BrokenContract, OutOfFuel, OutOfMemory, StackOverflow, Trap};
+        [Trap, OutOfFuel, OutOfMemory, StackOverflow, BrokenContract]
+            .into_iter()
+            .find_map(|kind| Some(Self { kind, message: reason.strip_prefix(Self::prefix_of(kind))?.to_owned() }))
+    }
+
+    fn prefix_of(kind: GuestFault) -> &'static str {
+        match kind {
+            GuestFault::Trap => "trap: ",
+            GuestFault::OutOfFuel => "out of fuel: ",
+            GuestFault::OutOfMemory => "out of memory: ",
+            GuestFault::StackOverflow => "stack overflow: ",
+            GuestFault::BrokenContract => "broken contract: ",
+        }
+    }
+}
+
+/// A node's reason for failing a request, which clients act on. It is the text of a
+/// [`RequestError::Invalid`](super::RequestError::Invalid) or a [`PeerFailure`](super::PeerFailure).
+#[cfg(feature = "client")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum NodeRefusal<'a> {
+    /// The node cannot decode the request, as when its version does not have it.
+    Malformed { error: &'a str },
+    /// Another peer on the node has or has reserved the name. `limitation` says why that peer does not serve.
+    NameTaken { name: &'a str, limitation: Option<&'a str> },
+}
+
+#[cfg(feature = "client")]
+impl<'a> NodeRefusal<'a> {
+    const MALFORMED: &'static str = "malformed ";
+    const BEFORE_NAME: &'static str = "a peer named '";
+    const AFTER_NAME: &'static str = "' is already present on this node";
+
+    /// Returns the string that is sent for this refusal.
+    #[cfg(feature = "server")]
+    pub(crate) fn encode(self) -> String {
+        match self {
+            Self::Malformed { error } => [Self::MALFORMED, error].concat(),
+            Self::NameTaken { name, limitation: None } => [Self::BEFORE_NAME, name, Self::AFTER_NAME].concat(),
+            Self::NameTaken { name, limitation: Some(limitation) } => {
+                [Self::BEFORE_NAME, name, Self::AFTER_NAME, ": ", limitation].concat()
+            }
+        }
+    }
+
+    /// Recognizes the refusal of a node of any version. Returns `None` for any other reason.
+    pub(crate) fn decode(reason: &'a str) -> Option<Self> {
+        if let Some(error) = reason.strip_prefix(Self::MALFORMED) {
+            return Some(Self::Malformed { error });
+        }
+        let (name, rest) = reason.strip_prefix(Self::BEFORE_NAME)?.split_once(Self::AFTER_NAME)?;
+        Some(Self::NameTaken { name, limitation: rest.strip_prefix(": ") })
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::fault::{BackendFault, GuestFault};
 
     /// Every variant with the text that clients, nodes and logs already have.
     const ENCODINGS: [(HostRefusal<'static>, &str); 13] = [
@@ -210,9 +281,43 @@ mod tests {
             HostRefusal::escape(&mut of_backend);
             assert!(of_backend.ends_with(text));
             assert_eq!(HostRefusal::decode(&of_backend), None);
-            let panic = BackendFault { kind: GuestFault::Trap, message: text.to_owned() };
-            assert_eq!(HostRefusal::decode(&panic.to_string()), None);
         }
+    }
+
+    #[cfg(feature = "server")]
+    #[test]
+    fn the_encoding_of_faults_never_changes_and_is_not_that_of_the_host() {
+        for (kind, text) in [
+            (GuestFault::Trap, "trap: why"),
+            (GuestFault::OutOfFuel, "out of fuel: why"),
+            (GuestFault::OutOfMemory, "out of memory: why"),
+            (GuestFault::StackOverflow, "stack overflow: why"),
+            (GuestFault::BrokenContract, "broken contract: why"),
+        ] {
+            let fault = BackendFault { kind, message: "why".to_owned() };
+            assert_eq!(fault.to_refusal(), text);
+            assert_eq!(BackendFault::from_refusal(text), Some(fault));
+        }
+        for (_, text) in ENCODINGS {
+            assert_eq!(BackendFault::from_refusal(text), None);
+            let panic = BackendFault { kind: GuestFault::Trap, message: text.to_owned() };
+            assert_eq!(HostRefusal::decode(&panic.to_refusal()), None);
+        }
+    }
+
+    #[cfg(feature = "server")]
+    #[test]
+    fn the_encoding_of_the_refusals_of_nodes_never_changes() {
+        let taken = |limitation| NodeRefusal::NameTaken { name: "kv", limitation };
+        for (refusal, text) in [
+            (NodeRefusal::Malformed { error: "Request: why" }, "malformed Request: why"),
+            (taken(None), "a peer named 'kv' is already present on this node"),
+            (taken(Some("why")), "a peer named 'kv' is already present on this node: why"),
+        ] {
+            assert_eq!(refusal.encode(), text);
+            assert_eq!(NodeRefusal::decode(text), Some(refusal));
+        }
+        assert_eq!(NodeRefusal::decode("a peer named 'kv' has stopped"), None);
     }
 
     #[test]

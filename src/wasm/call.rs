@@ -81,6 +81,7 @@ fn cause_of_trap(guest: &mut HostState, error: &wasmtime::Error, what: &str, std
         return panic;
     }
     let is_deliberate = matches!(error.downcast_ref(), Some(Trap::UnreachableCodeReached));
+    // Wasmtime describes a trap only with this prefix.
     let what = what.strip_prefix("wasm trap: ").unwrap_or(what);
     guest.remove_stderr_tail(stderr_tail.len());
     match stderr_tail.join(" ") {

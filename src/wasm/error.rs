@@ -148,7 +148,8 @@ impl fmt::Display for OtherWasi<'_> {
     }
 }
 
-/// Formats a hint if the engine rejected a function for being asynchronous, as those of WASI 0.3 are.
+/// Formats a hint if the engine rejected a function for being asynchronous, as those of WASI 0.3 are. The engine's
+/// error has no kind, so this goes by its text. Other words would only lose the hint.
 struct Async<'a>(&'a str);
 
 impl fmt::Display for Async<'_> {

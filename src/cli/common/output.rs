@@ -11,7 +11,7 @@ use crate::cli::common::printable;
 use crate::client::{CallError, CreateError, KvError, MembershipError, ServiceError, SessionError, SessionFailure};
 use crate::history::HistoryError;
 use crate::node::{ConfigError, NodeError};
-use crate::protocol::RequestError;
+use crate::protocol::{NodeRefusal, PeerFailure, RequestError};
 use crate::service;
 use crate::transport::{TlsError, TransportError};
 
@@ -130,6 +130,7 @@ pub(in crate::cli) struct Failure {
     code: u8,
     message: String,
     is_shown: bool,
+    is_name_taken: bool,
 }
 
 impl Failure {
@@ -141,7 +142,7 @@ impl Failure {
     const DIFFERENT: u8 = 6;
 
     fn new(code: u8, message: impl Into<String>) -> Self {
-        Self { code, message: message.into(), is_shown: false }
+        Self { code, message: message.into(), is_shown: false, is_name_taken: false }
     }
 
     /// The command failed and nothing was changed.
@@ -177,6 +178,11 @@ impl Failure {
     /// Adds what to do about the failure.
     pub(in crate::cli) fn with_advice(self, advice: &str) -> Self {
         Self { message: format!("{}; {advice}", self.message), ..self }
+    }
+
+    /// Whether a cluster was not created because a node has a peer of the same name.
+    pub(in crate::cli) fn is_name_taken(&self) -> bool {
+        self.is_name_taken
     }
 
     /// Marks the failure as already printed.
@@ -248,7 +254,10 @@ impl From<CreateError> for Failure {
             CreateError::Unknown(_) => Self::UNKNOWN,
             CreateError::NoPeers => Self::USAGE,
         };
-        Self::new(code, error.to_string())
+        let is_taken =
+            |it: &PeerFailure| matches!(NodeRefusal::decode(&it.reason), Some(NodeRefusal::NameTaken { .. }));
+        let is_name_taken = matches!(&error, CreateError::Peers(failures) if failures.iter().any(is_taken));
+        Self { is_name_taken, ..Self::new(code, error.to_string()) }
     }
 }
 

@@ -19,8 +19,8 @@ use crate::node::peer::log_holds::LogHolds;
 use crate::node::peer::membership_change::MembershipChangeState;
 use crate::node::peer::usage::PeerUsage;
 use crate::node::timing::ELECTION_TICKS;
-use crate::protocol::PeerFailure;
 use crate::protocol::location::{Location, Presence};
+use crate::protocol::{NodeRefusal, PeerFailure};
 use crate::raft::{PersistentState, WriteToken};
 use crate::replica::Replica;
 use crate::sys::clock::to_ms;
@@ -274,8 +274,7 @@ impl EventLoop {
     fn describe_name_conflict(&self, name: &str) -> String {
         let holder = self.by_name.get(name).and_then(|peer| self.peers.get(peer));
         let excluded = holder.filter(|peer| peer.replica.raft().is_excluded()).and_then(HostedPeer::limitation);
-        let excluded = excluded.map_or(String::new(), |reason| format!(": {reason}"));
-        format!("a peer named '{name}' is already present on this node{excluded}")
+        NodeRefusal::NameTaken { name, limitation: excluded.as_deref() }.encode()
     }
 
     /// Releases a peer's name. If the peer was meant to replace one that is still here, that one gets the name back.

@@ -9,7 +9,7 @@ use crate::access::{Claims, SharedClaims};
 use crate::codec;
 use crate::node::messages::replies::over_budget;
 use crate::node::server::Listener;
-use crate::node::server::limits::{MAX_REQUEST_FRAME_BYTES, encode_reply, invalid, too_many_live_queries};
+use crate::node::server::limits::{MAX_REQUEST_FRAME_BYTES, encode_reply, invalid, too_many_live_queries, undecodable};
 use crate::node::server::live::LiveRequest;
 use crate::node::server::multiplexed::MultiplexedServer;
 use crate::node::server::quota::Quota;
@@ -77,7 +77,7 @@ impl Listener {
                 drop(frame);
                 return Box::pin(self.serve_extension((identity, quota), request, (reader, writer))).await;
             }
-            Err(error) => return refuse(writer, invalid(error.to_string())).await,
+            Err(error) => return refuse(writer, undecodable(&error)).await,
         };
         let (client, claims, request) = match request {
             Request::OnBehalfOf { identity, request } => (identity, Claims::default(), request),

@@ -2,7 +2,10 @@
 
 use bytes::Bytes;
 
-use crate::protocol::{HostRefusal, MAX_DATA_BYTES, MAX_FRAME_BYTES, MAX_REQUEST_ID_BYTES, Reply, RequestError};
+use crate::codec::DecodeError;
+use crate::protocol::{
+    HostRefusal, MAX_DATA_BYTES, MAX_FRAME_BYTES, MAX_REQUEST_ID_BYTES, NodeRefusal, Reply, RequestError,
+};
 
 /// Maximum size of a client's frame, in bytes: a command, or the description of a cluster with its config.
 pub(super) const MAX_REQUEST_FRAME_BYTES: usize = MAX_DATA_BYTES + (256 << 10);
@@ -49,6 +52,16 @@ pub(super) fn check_reply_size(size: usize, was_applied: bool) -> Result<(), Req
 /// The refusal of a live query that a node sends on behalf of an HTTP client.
 pub(super) fn too_many_live_queries() -> RequestError {
     invalid(HostRefusal::TooManyLiveQueries { advice: "this node forwards its maximum: use another node" }.encode())
+}
+
+/// The refusal of a request that this node cannot decode.
+pub(super) fn undecodable(error: &DecodeError) -> RequestError {
+    invalid(match error {
+        DecodeError::Malformed { what, reason } => {
+            NodeRefusal::Malformed { error: &format!("{what}: {reason}") }.encode()
+        }
+        DecodeError::TrailingBytes { .. } => error.to_string(),
+    })
 }
 
 pub(super) fn invalid(reason: String) -> RequestError {

@@ -19,7 +19,7 @@ use crate::node::messages::replies::{MAX_COPIED_BYTES, OpenRequest, Outgoing, Re
 use crate::node::messages::session_events::SessionSender;
 use crate::node::server::Listener;
 use crate::node::server::data_requests::{DataRequest, session_event};
-use crate::node::server::limits::{MAX_REQUEST_FRAME_BYTES, encode_reply, invalid};
+use crate::node::server::limits::{MAX_REQUEST_FRAME_BYTES, encode_reply, undecodable};
 use crate::node::server::quota::{Quota, RequestPermits};
 use crate::protocol::{
     MAX_FRAME_BYTES, MAX_MULTIPLEXED_REQUESTS, MultiplexedRequest, Reply, Request, RequestError, SessionStart,
@@ -154,10 +154,8 @@ impl<'a> MultiplexedServer<'a> {
             }
             // The session has ended, and the client did not know that yet.
             (Ok(MultiplexedRequest::Session(_) | MultiplexedRequest::Detach), None) => Ok(None),
-            (Err(error), Some(stream)) => {
-                Ok(Some(Event::EndSessionStream { stream, error: invalid(error.to_string()) }))
-            }
-            (Err(error), None) => Err(invalid(error.to_string())),
+            (Err(error), Some(stream)) => Ok(Some(Event::EndSessionStream { stream, error: undecodable(&error) })),
+            (Err(error), None) => Err(undecodable(&error)),
         };
         match event {
             Ok(Some(event)) => self.events.push(event),

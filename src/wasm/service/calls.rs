@@ -76,19 +76,19 @@ impl ServiceFunctions {
         recording: &mut Recording<'_>,
     ) -> Result<Completed, Fault> {
         if transaction.context().level < FeatureLevel::SERVICE_LIMITS {
-            return self.run_within(invocation, transaction, transfer::USUAL_BYTES, recording);
+            return self.run_within(invocation, transaction, transfer::USUAL_BYTES, recording).map(|it| it.completed);
         }
         if !transaction.is_read_only() {
-            return self.run_within(invocation, transaction, transfer::MAX_BYTES, recording);
+            return self.run_within(invocation, transaction, transfer::MAX_BYTES, recording).map(|it| it.completed);
         }
         // All workers answer queries concurrently, so a query with a large result is retried under a lock that admits
         // one such query at a time. A query writes nothing, so the retry reads the same data.
         let first = self.run_within(invocation.clone(), transaction, transfer::USUAL_BYTES, recording)?;
-        if !first.result.as_ref().is_err_and(|reason| *reason == transfer::too_large()) {
-            return Ok(first);
+        if !first.lacked_room {
+            return Ok(first.completed);
         }
         let _exclusive = transfer::lock_large_query();
-        self.run_within(invocation, first.transaction, transfer::MAX_BYTES, recording)
+        self.run_within(invocation, first.completed.transaction, transfer::MAX_BYTES, recording).map(|it| it.completed)
     }
 
     /// Runs a call in an instance that is fresh or was rolled back. Its result may take `transfer_bytes` of the host's
@@ -99,7 +99,7 @@ impl ServiceFunctions {
         transaction: Transaction,
         transfer_bytes: usize,
         recording: &mut Recording<'_>,
-    ) -> Result<Completed, Fault> {
+    ) -> Result<Attempt, Fault> {
         let service = &self.service.0;
         // Declared first, so that the slot is released after the instance is dropped or idle.
         let _slot = service.slots.as_ref().map(|slots| slots.take());
@@ -131,6 +131,7 @@ impl ServiceFunctions {
         });
         let left = store.get_fuel().expect("the engine counts fuel");
         self.meter.record(Usage::of(name, fuel.saturating_sub(left), store.data().limits.memory_bytes()));
+        let lacked_room = matches!(&called, Err(Failure::Call(error)) if transfer::is_exhausted(error));
         let (result, kept) = match called {
             Ok((returned, kept)) => {
                 store.data_mut().warn_if_predictable(&self.has_warned);
@@ -151,7 +152,7 @@ impl ServiceFunctions {
         if let (Some(reuse), Some((instance, baseline))) = (&service.reuse, kept) {
             reuse.put_back(Reusable { store, instance, baseline });
         }
-        Ok(Completed { transaction, result, fuel: fuel.saturating_sub(left) })
+        Ok(Attempt { completed: Completed { transaction, result, fuel: fuel.saturating_sub(left) }, lacked_room })
     }
 
     fn call(
@@ -322,6 +323,13 @@ fn random_salt(invocation: &Invocation<'_>) -> Vec<u8> {
     }
 }
 
+/// One run of a call.
+struct Attempt {
+    completed: Completed,
+    /// Whether it has failed because its result needs more of the host's memory.
+    lacked_room: bool,
+}
+
 /// Why a call returned no result.
 enum Failure {
     /// The instance did not start.
@@ -391,7 +399,7 @@ impl Failure {
             return Err(Fault::Guest { kind, message });
         }
         meter.record_service_crash();
-        Ok(BackendFault { kind, message }.to_string())
+        Ok(BackendFault { kind, message }.to_refusal())
     }
 }
 

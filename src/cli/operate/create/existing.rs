@@ -26,9 +26,6 @@ const RACE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Maximum pause between attempts, in milliseconds.
 const MAX_PAUSE_MS: u64 = 1000;
 
-/// Part of a node's reason for refusing a name that is taken or reserved. The wire has no code for it.
-const NAME_CONFLICT: &str = "is already present";
-
 /// The log entry with the access list that a cluster is created with.
 const FIRST_LIST_INDEX: Index = Index(2);
 
@@ -79,7 +76,7 @@ impl Wanted {
         can_retry: bool,
         attempt: impl Fn() -> Result<Created, Failure>,
     ) -> Result<Outcome, Failure> {
-        let is_race = |failure: &Failure| self.may_exist && failure.to_string().contains(NAME_CONFLICT);
+        let is_race = |failure: &Failure| self.may_exist && failure.is_name_taken();
         let mut result = attempt();
         let deadline = Instant::now() + RACE_TIMEOUT;
         while result.as_ref().is_err_and(is_race) && Instant::now() < deadline {

@@ -44,7 +44,7 @@ impl LiveRun {
             Err(Fault::Guest { kind, message }) => {
                 // The read set is unknown, so the fault might depend on any key, and on the caller.
                 let reads = ReadSet { ranges: vec![(Key::new(), None)], caller: true, ..ReadSet::default() };
-                Some(ViewAnswer { reply: Err(BackendFault { kind, message }.to_string()), reads })
+                Some(ViewAnswer { reply: Err(BackendFault { kind, message }.to_refusal()), reads })
             }
             Err(Fault::Host(reason)) => {
                 tracing::warn!(reason, "a live query ends, since this node cannot answer it");

@@ -1,6 +1,5 @@
 //! The rules that a component must follow, and findings of broken rules.
 
-use crate::comparison::failure_of;
 use crate::machine::{Fault, GuestFault, SnapshotError, StartError};
 use crate::protocol::BackendFault;
 
@@ -82,7 +81,7 @@ impl Finding {
     /// The finding for a service call that was aborted. The caller gets a refusal and the cluster keeps running, but
     /// the author did not intend it. Returns `None` for other refusals.
     pub(super) fn of_failed_call(what: &str, reason: &str) -> Option<Self> {
-        failure_of(reason).map(|fault| Self::died(what, &fault))
+        BackendFault::from_refusal(reason).map(|fault| Self::died(what, &fault))
     }
 
     /// A call that killed the instance.
