@@ -6,8 +6,8 @@ use zraft::client::{KvCommand, KvQuery};
 use zraft::codec;
 use zraft::machine::{Backend, BackendCommand, BackendFactory, Moment};
 use zraft::wasm::WasmFactory;
+use zraft_test_support::judge::{judge, median};
 
-use super::judge::{judge, median};
 use super::native::NativeFactory;
 
 /// The number of rounds for each side, and the duration of a round.

@@ -2,9 +2,9 @@
 
 use zraft::machine::{BackendFactory, Budget, Moment};
 use zraft::wasm::WasmFactory;
+use zraft_test_support::judge::judge;
 
 use super::calls::{commands, fill, puts};
-use super::judge::judge;
 use super::native::NativeFactory;
 
 /// The number of keys in a small state and in a 1 GB state.

@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use zraft::machine::{BackendFactory as _, Moment};
 use zraft::wasm::Wasm;
+use zraft_test_support::judge::{judge, median};
 
-use super::judge::{judge, median};
 use super::{KV, factory};
 
 const TURNS: usize = 9;

@@ -10,8 +10,6 @@
 
 mod calls;
 mod growth;
-#[path = "../common/judge.rs"]
-mod judge;
 mod loading;
 #[path = "../common/native.rs"]
 mod native;

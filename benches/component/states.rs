@@ -7,8 +7,8 @@ use zraft::client::KvCommand;
 use zraft::codec;
 use zraft::machine::{Backend, BackendCommand, BackendFactory, Moment, Origin};
 use zraft::wasm::WasmFactory;
+use zraft_test_support::judge::median;
 
-use super::judge::median;
 use super::native::NativeFactory;
 
 const TURNS: usize = 3;

@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
 use zraft::client::{Kv, LightSession, Service};
+use zraft_test_support::judge::{judge, median};
+use zraft_test_support::usage::Process;
 
 use crate::harness::{Nodes, runtime};
-use crate::judge::{judge, median};
 use crate::load::{Latencies, patient};
-use crate::usage::Process;
 
 pub const LEDGER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/components/ledger-described.wasm");
 pub const CLIENTS: u64 = 256;

@@ -4,8 +4,9 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use zraft_test_support::judge::{judge, median};
+
 use crate::harness::runtime;
-use crate::judge::{judge, median};
 use crate::large::Large;
 use crate::load::{Latencies, Puts};
 

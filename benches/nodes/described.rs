@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
 use zraft::client::{LightSession, Service};
+use zraft_test_support::judge::{judge, median};
+use zraft_test_support::usage::Process;
 
 use crate::harness::{Nodes, runtime};
-use crate::judge::{judge, median};
 use crate::load::{patient, start_with_defaults};
 use crate::service_state::LEDGER;
-use crate::usage::Process;
 
 const DESCRIBED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/components/ledger-described.wasm");
 

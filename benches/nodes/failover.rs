@@ -12,9 +12,9 @@ use tokio::time::{MissedTickBehavior, interval};
 use zraft::client::{Client, Kv, KvCommand, LightSession};
 use zraft::codec;
 use zraft::transport::{Credentials, TlsFiles};
+use zraft_test_support::judge::{judge, median};
 
 use crate::harness::{Nodes, runtime, until};
-use crate::judge::{judge, median};
 use crate::load::start_with_defaults;
 
 const NODES: usize = 3;

@@ -4,9 +4,9 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use zraft::client::Kv;
+use zraft_test_support::judge::judge;
 
 use crate::harness::runtime;
-use crate::judge::judge;
 use crate::large::{FULL_MEGABYTES, Large, VALUE_BYTES};
 use crate::load;
 

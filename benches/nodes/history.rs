@@ -5,10 +5,10 @@ use std::time::Instant;
 
 use serde_json::Value;
 use tokio::task::JoinSet;
+use zraft_test_support::judge::judge;
 
 use crate::archive::{CLIENTS, LEDGER, Writes, start};
 use crate::harness::{Nodes, runtime};
-use crate::judge::judge;
 
 const ENTRIES: u64 = 1_000_000;
 /// How many entries come before the wrong one.

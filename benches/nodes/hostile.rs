@@ -14,9 +14,9 @@ use zraft::codec;
 use zraft::protocol::{MAX_FRAME_BYTES, Request};
 use zraft::transport::{Credentials, Endpoint, FrameWriter, Protocol, TlsFiles};
 use zraft::types::NodeAddr;
+use zraft_test_support::judge::{judge, median};
 
 use crate::harness::{Nodes, runtime};
-use crate::judge::{judge, median};
 use crate::load::{self, Latencies, Puts};
 
 const NODES: usize = 3;

@@ -10,11 +10,11 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use zraft::client::{Client, NewCluster};
 use zraft::types::{NodeAddr, PeerId, RoleName};
+use zraft_test_support::judge::{judge, median};
+use zraft_test_support::usage::Process;
 
 use crate::harness::{MAX_WAIT, Nodes, runtime};
-use crate::judge::{judge, median};
 use crate::load::{self, Puts};
-use crate::usage::Process;
 
 const KV: &[u8] = include_bytes!("../../guests/dist/kv.wasm");
 

@@ -9,9 +9,9 @@ use zraft::machine::BackendFactory;
 use zraft::node::{Node, Settings};
 use zraft::types::Digest;
 use zraft::wasm::Compiler;
+use zraft_test_support::judge::{judge, median};
 
 use crate::harness::Nodes;
-use crate::judge::{judge, median};
 use crate::native::NativeFactory;
 
 /// The argument that makes this program run a node. The kind of backend and the node's command line follow it.

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use zraft::client::{Client, NewCluster};
 use zraft::protocol::PeerStatus;
 use zraft::types::PeerId;
+use zraft_test_support::usage::Process;
 
 use crate::harness::Nodes;
 use crate::load::{self, Puts};
@@ -87,7 +88,7 @@ impl Large {
             let mut now = Vec::new();
             for number in 0..NODES {
                 let status = self.status(number).await;
-                let process = crate::usage::Process(self.nodes.process_id(number));
+                let process = Process(self.nodes.process_id(number));
                 now.push((status.applied, status.snapshot, process.time_of("zraft-snapshot")));
             }
             let is_equal = now.iter().all(|(applied, ..)| *applied == now[0].0);

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use serde_json::json;
 use tokio::task::JoinSet;
 use zraft::client::{LightSession, Service, Session};
+use zraft_test_support::judge::{judge, median};
 
 use crate::harness::{MAX_WAIT, Nodes, runtime};
-use crate::judge::{judge, median};
 use crate::load::{Latencies, at_rate, patient, start_with_defaults};
 use crate::service_state::LEDGER;
 

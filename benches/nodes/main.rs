@@ -49,8 +49,6 @@ mod history;
 mod hostile;
 mod idle;
 mod in_place;
-#[path = "../common/judge.rs"]
-mod judge;
 mod large;
 mod load;
 mod long_queries;
@@ -65,8 +63,6 @@ mod start;
 mod state;
 mod streams;
 mod transfer;
-#[path = "../common/usage.rs"]
-mod usage;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

@@ -6,9 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use zraft::client::{LightSession, NewCluster};
 use zraft::settings::Settings;
+use zraft_test_support::judge::judge;
 
 use crate::harness::{Nodes, runtime};
-use crate::judge::judge;
 use crate::load::{self, Latencies, Puts};
 
 const BROKEN: &[u8] = include_bytes!("../../tests/components/broken.wasm");

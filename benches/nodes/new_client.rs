@@ -4,9 +4,9 @@ use std::path::Path;
 use std::time::Instant;
 
 use zraft::client::{Kv, LightSession};
+use zraft_test_support::judge::{judge, median};
 
 use crate::harness::{Nodes, runtime};
-use crate::judge::{judge, median};
 use crate::load::start_with_defaults;
 
 const NODES: usize = 3;

@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 use zraft::client::{LightSession, Service};
+use zraft_test_support::judge::judge;
+use zraft_test_support::usage::Process;
 
 use crate::harness::{Nodes, runtime, until};
-use crate::judge::judge;
 use crate::load::{Latencies, at_rate, start_with_defaults};
-use crate::usage::Process;
 
 pub const ROWS: u64 = 1_000_000;
 

@@ -5,9 +5,10 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use zraft_test_support::judge::{judge, median};
+
 use crate::harness::{MAX_WAIT, Nodes, runtime};
 use crate::idle::create;
-use crate::judge::{judge, median};
 
 const NODES: usize = 3;
 const CLUSTERS: usize = 1000;

@@ -6,11 +6,11 @@ use std::time::Instant;
 
 use tokio::task::JoinSet;
 use zraft::client::{LightSession, Service};
+use zraft_test_support::judge::judge;
+use zraft_test_support::usage::Process;
 
 use crate::harness::{Nodes, runtime};
-use crate::judge::judge;
 use crate::load::patient;
-use crate::usage::Process;
 
 pub const GIGABYTES: u64 = 20;
 

@@ -4,9 +4,9 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use zraft::client::{Kv, LightSession, SessionOptions};
+use zraft_test_support::judge::{judge, median};
 
 use crate::harness::runtime;
-use crate::judge::{judge, median};
 use crate::large::Large;
 use crate::load;
 

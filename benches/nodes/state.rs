@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 use zraft::client::{Client, KvQuery, LightSession};
 use zraft::codec;
 use zraft::types::PeerId;
+use zraft_test_support::judge::judge;
+use zraft_test_support::usage::Process;
 
 use crate::harness::{Nodes, runtime};
-use crate::judge::judge;
 use crate::large::{self, FULL_MEGABYTES, VALUE_BYTES};
 use crate::load::{self, Latencies, Puts};
-use crate::usage::Process;
 
 /// Sizes of the state to measure, counting keys and values.
 pub const MEGABYTES: [usize; 3] = [1, 100, FULL_MEGABYTES];

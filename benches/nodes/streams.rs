@@ -15,10 +15,10 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use zraft::transport::token::{SigningKey, TokenClaims};
+use zraft_test_support::judge::judge;
+use zraft_test_support::usage::Process;
 
 use crate::harness::{MAX_WAIT, Nodes};
-use crate::judge::judge;
-use crate::usage::Process;
 
 const NODES: usize = 3;
 const STREAMS: usize = 10_000;

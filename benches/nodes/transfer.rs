@@ -7,10 +7,11 @@ use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use zraft_test_support::judge::{judge, median};
+use zraft_test_support::usage::Process;
+
 use crate::harness::{Nodes, bulky, runtime, until};
-use crate::judge::{judge, median};
 use crate::load::{self, Puts};
-use crate::usage::Process;
 
 const NODES: usize = 3;
 /// The number of the node that receives snapshots.

@@ -3,7 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use super::judge::{judge, median};
+use zraft_test_support::judge::{judge, median};
+
 use super::subjects::{Rate, RawDisk, RowPerEntry, Shape, StoreSubject};
 
 /// How often each of the three is measured, and for how long.

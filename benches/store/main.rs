@@ -13,8 +13,6 @@
 //! The exit code is 1 when a target is missed.
 
 mod commits;
-#[path = "../common/judge.rs"]
-mod judge;
 mod reopen;
 mod subjects;
 mod verification;

@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 use zraft::raft::{LogRead, LogReadPurpose};
 use zraft::store::{Completion, DurableSink, Store, StoreError, StoreOptions};
 use zraft::types::Index;
+use zraft_test_support::judge::judge;
 
-use super::judge::judge;
 use super::subjects::{CACHE_BYTES, Shape, StoreSubject, options};
 
 /// The size of the data in the log's entries.

@@ -14,8 +14,7 @@ use zraft::raft::{Configuration, SnapshotMeta};
 use zraft::service::Base;
 use zraft::store::{PurgeLimits, SnapshotHeader, StorageEngine, StoreOptions, SystemDisk};
 use zraft::types::{ClusterId, Digest, HashChain, Incarnation, LogPosition};
-
-use crate::judge::{judge, median};
+use zraft_test_support::judge::{judge, median};
 
 const PEER: Incarnation = Incarnation(1);
 const ROWS: u64 = 400_000;

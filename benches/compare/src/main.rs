@@ -27,9 +27,6 @@ mod own;
 mod processes;
 mod services;
 mod table;
-#[path = "../../common/usage.rs"]
-#[expect(dead_code, reason = "other benchmarks use the rest")]
-mod usage;
 mod zookeeper;
 mod zraft_nodes;
 

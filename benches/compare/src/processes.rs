@@ -8,8 +8,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
-
-use crate::usage;
+use zraft_test_support::usage;
 
 /// Maximum time that a system may take to start.
 pub const MAX_WAIT: Duration = Duration::from_secs(60);

@@ -10,10 +10,11 @@ use zraft::client::{Client, KvCommand, KvQuery, LightSession, Session, SessionOp
 use zraft::load::{self, LoadClient, Measurement, Phase, Plan, Service, key_name};
 use zraft::transport::{Credentials, TlsFiles};
 use zraft::types::{PeerId, RoleName};
+use zraft_test_support::usage;
 
+use crate::CLIENTS_A_CONNECTION;
 use crate::comparison::System;
 use crate::processes::{MAX_WAIT, Process, RunDir, free_port, until_some};
-use crate::{CLIENTS_A_CONNECTION, usage};
 
 const NODES: usize = 3;
 
