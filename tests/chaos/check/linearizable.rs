@@ -7,7 +7,7 @@
 //! has returned, so the completed set is always a prefix of the history plus a few overlapping operations. The cache
 //! stores only those.
 
-#[path = "../../core/linearizable/links.rs"]
+#[path = "../../support/src/linearizable/links.rs"]
 mod links;
 
 use std::collections::{BTreeSet, HashSet};

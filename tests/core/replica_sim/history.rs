@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use zraft_test_support::linearizable::{Model, Operation, Verdict, check};
+
 use super::backend::{KeyState, RECENT};
-use crate::linearizable::{Model, Operation, Verdict, check};
 
 /// Maximum number of search steps per key. The simulation's histories need far fewer.
 const BUDGET: u64 = 500_000;

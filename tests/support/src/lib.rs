@@ -5,4 +5,5 @@
 //! either: `cargo install` fails if a feature names a dev-dependency.
 
 pub mod judge;
+pub mod linearizable;
 pub mod usage;

@@ -2,8 +2,7 @@
 
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-
-use super::*;
+use zraft_test_support::linearizable::{Model, Operation, Verdict, check};
 
 const BUDGET: u64 = 100_000;
 

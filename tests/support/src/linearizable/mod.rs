@@ -5,7 +5,6 @@
 //! An operation that never returned might have taken effect at any time after its call, or never.
 
 mod links;
-mod tests;
 
 use std::collections::HashSet;
 use std::fmt::Debug;
