@@ -6,8 +6,6 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use zraft::protocol::REQUEST_ID_KEPT_MS;
-
 use super::order::{self, Placed};
 use super::{Outcome, describe, live};
 use crate::history::{Answer, Call, Operation, Outcome as Ended, Seats};
@@ -16,6 +14,8 @@ use crate::history::{Answer, Call, Operation, Outcome as Ended, Seats};
 pub const CAPACITY: u64 = 100;
 /// How long a ticket holds its seats, in log time.
 pub const HOLD_MS: u64 = 30_000;
+/// How long the cluster remembers a request ID, in log time.
+pub const REQUEST_ID_KEPT_MS: u64 = 600_000;
 /// Once all faults are over, held seats must be released within this time after the last call. Log time can run at half
 /// speed after a clock fault.
 pub const ENDED_WITHIN_NS: u64 = 90_000_000_000;

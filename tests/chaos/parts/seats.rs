@@ -6,7 +6,7 @@ use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
-use crate::check::seats::{CAPACITY, HOLD_MS};
+use crate::check::seats::{CAPACITY, HOLD_MS, REQUEST_ID_KEPT_MS};
 use crate::check::{self, Outcome};
 use crate::history::{Answer, Call, History, Notice, Operation, Outcome as Ended, Seats, SessionNotice, Workload};
 
@@ -308,4 +308,9 @@ fn presence_lasts_as_long_as_the_session() {
         let found = presence(counts);
         assert!(matches!(&found, Outcome::Violation(found) if found.contains(why)), "{counts:?}: {found:?}");
     }
+}
+
+#[test]
+fn the_checker_knows_how_long_request_ids_are_kept() {
+    assert_eq!(REQUEST_ID_KEPT_MS, zraft::protocol::REQUEST_ID_KEPT_MS);
 }
