@@ -1,8 +1,8 @@
 //! Runs the workloads on a dedicated thread, so that blocking in the harness does not delay clients.
 
 use tokio::sync::oneshot;
+use zraft_test_support::chaos::history::{History, Recorder};
 
-use crate::history::{History, Recorder};
 use crate::work::{ClusterInfo, Target, Workloads};
 
 /// Clients that run until [`Clients::finish`].

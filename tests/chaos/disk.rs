@@ -12,8 +12,7 @@ use std::time::Duration;
 
 use rustix::fs::{FallocateFlags, StatVfs, fallocate, statvfs};
 use rustix::io::Errno;
-
-use crate::shell;
+use zraft_test_support::shell;
 
 /// The size of a node's disk. A node needs at least 64 MiB of free space.
 const DISK_BYTES: u64 = 256 << 20;

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use zraft::client::{Client, Kv, LightSession};
 use zraft::transport::Credentials;
+use zraft_test_support::chaos::rules::Effect;
 
 use crate::Options;
 use crate::admin::until_some;
-use crate::net::rules::Effect;
 use crate::run::Stage;
 
 const CLUSTER: &str = "kv";

@@ -12,25 +12,17 @@
 mod admin;
 mod archive;
 mod background;
-mod check;
 mod clients;
-mod clock;
-mod copies;
 mod disk;
 mod distance;
 mod faults;
-mod history;
 mod nemesis;
 mod net;
 mod nodes;
-mod plan;
 mod poison;
 mod program;
-mod report;
 mod run;
 mod scratch;
-mod shell;
-mod timeline;
 mod verdict;
 mod work;
 mod world;
@@ -41,8 +33,7 @@ use std::time::Duration;
 
 use clap::Parser;
 use tokio::signal::unix::{SignalKind, signal};
-
-use crate::plan::Kind;
+use zraft_test_support::chaos::plan::Kind;
 
 /// Runs nodes under faults and checks the answers that clients receive. Exits with 0 only if no guarantee was violated
 /// and every kind of fault had an effect.

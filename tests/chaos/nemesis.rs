@@ -5,10 +5,10 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use tokio::task::{JoinError, JoinSet};
+use zraft_test_support::chaos::plan::{Kind, MAX_AT_ONCE, Plan, Planned};
+use zraft_test_support::chaos::timeline::FaultRecord;
 
 use crate::faults::{self, AppliedFault, FaultResult};
-use crate::plan::{Kind, MAX_AT_ONCE, Plan, Planned};
-use crate::timeline::FaultRecord;
 use crate::world::World;
 
 /// The interval between checks of the nodes.

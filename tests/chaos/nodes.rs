@@ -12,14 +12,14 @@ use std::time::Duration;
 
 use zraft::transport::TlsFiles;
 use zraft::types::NodeAddr;
+use zraft_test_support::chaos::clock::Clock;
+use zraft_test_support::chaos::copies::{ClonedNode, FilesCopy};
+use zraft_test_support::shell;
 
 use crate::archive::target::ArchiveTarget;
-use crate::clock::Clock;
-use crate::copies::{ClonedNode, FilesCopy};
 use crate::disk::Disk;
 use crate::net::Network;
 use crate::program::Program;
-use crate::shell;
 
 /// The number of reserve nodes. They have peers only during a move, and no fault stops or damages them.
 pub const RESERVES: usize = 3;

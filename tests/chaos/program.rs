@@ -4,7 +4,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use crate::clock::Clock;
+use zraft_test_support::chaos::clock::Clock;
 
 /// How to run the program.
 pub struct Program {

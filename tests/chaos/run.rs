@@ -10,23 +10,24 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
+use zraft_test_support::chaos::check::{self, Outcome, Verdict};
+use zraft_test_support::chaos::history::{History, Recorder};
+use zraft_test_support::chaos::plan::{Kind, Plan};
+use zraft_test_support::chaos::report::{self, RunInfo};
+use zraft_test_support::shell;
 
 use crate::admin::Admin;
 use crate::archive::{self, samples};
 use crate::background::Background;
-use crate::check::{self, Outcome, Verdict};
 use crate::clients::Clients;
-use crate::history::{History, Recorder};
 use crate::nemesis::Nemesis;
 use crate::net::{self, Network};
 use crate::nodes::{Nodes, RESERVES};
-use crate::plan::{Kind, Plan};
 use crate::program::Program;
-use crate::report::{self, RunInfo};
 use crate::scratch::{self, Scratch};
 use crate::work::{ClusterInfo, Target};
 use crate::world::{Cluster, World};
-use crate::{Options, poison, shell, verdict};
+use crate::{Options, poison, verdict};
 
 /// How long clients keep running after all faults are over.
 const CALM: Duration = Duration::from_secs(10);

@@ -3,7 +3,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::{disk, shell};
+use zraft_test_support::shell;
+
+use crate::disk;
 
 /// The prefix of scratch directory names. It is followed by the process ID of the run.
 const PREFIX: &str = "zraft-chaos-";

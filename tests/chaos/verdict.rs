@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::check::{Outcome, Verdict};
-use crate::plan::Kind;
-use crate::timeline::FaultRecord;
+use zraft_test_support::chaos::check::{Outcome, Verdict};
+use zraft_test_support::chaos::plan::Kind;
+use zraft_test_support::chaos::timeline::FaultRecord;
+
 use crate::world::World;
 
 /// Reports the kinds of faults that never had an effect and therefore tested nothing.

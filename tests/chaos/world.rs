@@ -10,9 +10,9 @@ use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand_chacha::ChaCha8Rng;
 use tokio::sync::watch;
 use zraft::types::NodeAddr;
+use zraft_test_support::chaos::history::Recorder;
 
 use crate::admin::Admin;
-use crate::history::Recorder;
 use crate::net::Network;
 use crate::nodes::Nodes;
 use crate::scratch::Scratch;

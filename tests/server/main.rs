@@ -14,7 +14,6 @@ mod callers;
 mod canary;
 mod catching_up;
 mod certificates;
-#[path = "../chaos/parts/mod.rs"]
 mod chaos;
 mod commands;
 mod compile;
@@ -72,6 +71,3 @@ mod tokens;
 mod upgrade;
 mod upgrade_files;
 mod upgrade_kills;
-
-// The files of the chaos harness import each other through these paths.
-use chaos::{check, history, shell, timeline};

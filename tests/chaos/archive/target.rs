@@ -4,7 +4,9 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::{disk, shell};
+use zraft_test_support::shell;
+
+use crate::disk;
 
 /// Enough for a run of many hours. A tmpfs takes memory only for what it holds.
 const TARGET_BYTES: u64 = 4 << 30;

@@ -5,11 +5,11 @@ use std::fs;
 use std::path::Path;
 
 use zraft::protocol::PeerStatus;
+use zraft_test_support::chaos::copies::FilesCopy;
+use zraft_test_support::chaos::rules::Effect;
 
 use super::{AppliedFault, FaultContext, FaultResult};
 use crate::admin::until_some;
-use crate::copies::FilesCopy;
-use crate::net::rules::Effect;
 
 /// The last log index of each peer on a node, by cluster.
 type LastEntries = BTreeMap<String, u64>;

@@ -20,8 +20,8 @@ use std::time::Duration;
 
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
+use zraft_test_support::chaos::plan::{Kind, Planned};
 
-use crate::plan::{Kind, Planned};
 use crate::world::World;
 
 /// `Ok(None)` means that the fault could not be applied, for example because another fault is using the node. An error

@@ -7,11 +7,11 @@ use futures_util::future::try_join_all;
 use rand::Rng as _;
 use rand::seq::SliceRandom as _;
 use tokio::time::{Instant, sleep};
+use zraft_test_support::chaos::rules::Effect;
 
 use super::network::both_ways;
 use super::{AppliedFault, FaultContext, FaultResult};
 use crate::admin::MAX_WAIT;
-use crate::net::rules::Effect;
 
 /// How long the old nodes keep running after the clusters have left. Clients must learn the new members in this time.
 const LINGER: Duration = Duration::from_secs(10);

@@ -6,9 +6,9 @@ use std::time::Duration;
 use rand::Rng as _;
 use rand::seq::SliceRandom as _;
 use tokio::time::Instant;
+use zraft_test_support::chaos::rules::{Disturbance, Effect, Path, Rules};
 
 use super::{AppliedFault, FaultContext, FaultResult};
-use crate::net::rules::{Disturbance, Effect, Path, Rules};
 
 /// If an isolated leader is not replaced within this time, the fault counts as having had no effect.
 const MAX_REPLACEMENT: Duration = Duration::from_secs(15);

@@ -5,10 +5,10 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use rand::Rng as _;
 use tokio::time::Instant;
+use zraft_test_support::chaos::clock::{Clock, has_time, seconds_now};
 
 use super::{AppliedFault, FaultContext, FaultResult};
 use crate::admin::until_some;
-use crate::clock::{Clock, has_time, seconds_now};
 
 /// If a paused leader is not replaced within this time, the fault counts as having had no effect.
 const MAX_REPLACEMENT: Duration = Duration::from_secs(10);

@@ -10,12 +10,12 @@ use rand::seq::IndexedRandom as _;
 use serde_json::json;
 use tokio::time::Instant;
 use zraft::protocol::PeerStatus;
+use zraft_test_support::chaos::copies::FilesCopy;
 
 use super::damage::flip_bit;
 use super::page_format::{self, Page, PageRef};
 use super::{AppliedFault, FaultContext, FaultResult};
 use crate::admin::until_some;
-use crate::copies::FilesCopy;
 use crate::disk::Disk;
 use crate::nodes::Nodes;
 use crate::work::{MAX_LOG_COUNT, expiry};

@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use zraft_test_support::shell;
+
 use crate::scratch::Scratch;
-use crate::shell;
 
 /// How long to wait for strace to attach.
 const MAX_WAIT: Duration = Duration::from_secs(10);

@@ -1,10 +1,9 @@
 //! A virtual network: each node runs in its own namespace, and a router that can disturb packets connects them.
 //!
 //! Each *place* (a node's namespace, or the root namespace for the clients) has a TUN device whose other end belongs to
-//! the harness. Every packet between places therefore passes through [`router`], which applies the [`rules`].
+//! the harness. Every packet between places therefore passes through [`router`], which applies the [`Rules`].
 
 mod router;
-pub mod rules;
 
 use std::net::Ipv4Addr;
 use std::os::linux::net::SocketAddrExt as _;
@@ -12,12 +11,11 @@ use std::os::unix::net::{SocketAddr, UnixListener};
 use std::sync::Arc;
 
 use router::Router;
-use rules::Rules;
 use tokio::runtime::Runtime;
 use tun_rs::{AsyncDevice, DeviceBuilder};
 use zraft::types::NodeAddr;
-
-use crate::shell;
+use zraft_test_support::chaos::rules::Rules;
+use zraft_test_support::shell;
 
 /// The prefix of namespace names. It is followed by the harness's process ID and the node's number.
 const PREFIX: &str = "zraft-chaos-";

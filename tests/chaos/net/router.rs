@@ -13,8 +13,7 @@ use tokio::runtime::Runtime;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 use tun_rs::AsyncDevice;
-
-use super::rules::{Disturbance, Rules};
+use zraft_test_support::chaos::rules::{Disturbance, Rules};
 
 /// Maximum number of delayed packets. Further packets are dropped, as a real router would drop them.
 const MAX_HELD_PACKETS: usize = 20_000;

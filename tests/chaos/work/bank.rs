@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use rand::Rng as _;
 use zraft::client::{Api, Bincode, Codec as _, LightSession, Session, SessionFailure, Typed, TypedError};
+use zraft_test_support::chaos::check::bank::{ACCOUNTS, INITIAL_BALANCE};
+use zraft_test_support::chaos::history::{Answer, Call, Outcome};
 
 use super::bank_api;
 use super::bank_api::{Command, MAX_LEDGER_ENTRIES, Question, Reply};
 use super::counter::answered;
 use super::outcome::{of_read, of_write};
 use super::worker::Worker;
-use crate::check::bank::{ACCOUNTS, INITIAL_BALANCE};
-use crate::history::{Answer, Call, Outcome};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const PACE: Duration = Duration::from_millis(200);

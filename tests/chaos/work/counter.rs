@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use rand::Rng as _;
 use zraft::client::{Api, Json, LightSession, PendingWrite, Session, SessionError, SessionFailure, Typed};
+use zraft_test_support::chaos::history::{Answer, Call, Outcome};
 
 use super::outcome::{of_read, of_write};
 use super::worker::Worker;
-use crate::history::{Answer, Call, Outcome};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const PACE: Duration = Duration::from_millis(200);

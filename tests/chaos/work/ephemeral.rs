@@ -5,12 +5,12 @@ use std::time::Duration;
 use rand::Rng as _;
 use zraft::client::{Kv, KvCommand, KvError, Session, SessionFailure};
 use zraft::codec;
+use zraft_test_support::chaos::check::ephemeral::GONE_WITHIN_NS;
+use zraft_test_support::chaos::history::{Answer, Call, Notice, Outcome};
 
 use super::counter::answered;
 use super::outcome::{of_read, of_write};
 use super::worker::{Reporter, Worker};
-use crate::check::ephemeral::GONE_WITHIN_NS;
-use crate::history::{Answer, Call, Notice, Outcome};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 const PACE: Duration = Duration::from_millis(500);

@@ -7,12 +7,12 @@ use bytes::Bytes;
 use rand::Rng as _;
 use serde_json::json;
 use tokio::time::Instant;
+use zraft_test_support::chaos::check::expiry::RUN_WITHIN_NS;
+use zraft_test_support::chaos::history::{Answer, Call, Outcome};
 
 use super::outcome::{of_read, of_write};
 use super::seats::{Nodes, unless_broken};
 use super::worker::Worker;
-use crate::check::expiry::RUN_WITHIN_NS;
-use crate::history::{Answer, Call, Outcome};
 
 /// The name of the service's cluster.
 pub const CLUSTER: &str = "expiry";

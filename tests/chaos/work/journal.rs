@@ -10,10 +10,10 @@ use bytes::Bytes;
 use rand::Rng as _;
 use serde_json::{Value, json};
 use zraft::client::Service;
+use zraft_test_support::chaos::history::{Answer, Call, Outcome};
 
 use super::component;
 use super::worker::Worker;
-use crate::history::{Answer, Call, Outcome};
 
 /// The name of the service's cluster.
 pub const CLUSTER: &str = "journal";

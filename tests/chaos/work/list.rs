@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use rand::Rng as _;
 use zraft::client::{LightSession, Typed, TypedError};
+use zraft_test_support::chaos::history::{Answer, Call, Outcome};
 
 use super::bank::Bank;
 use super::bank_api::{Command, Question, Reply};
 use super::outcome::{of_read, of_write};
 use super::worker::Worker;
-use crate::history::{Answer, Call, Outcome};
 
 /// The length at which clients move on to the next list.
 const MAX_LENGTH: u64 = 200;

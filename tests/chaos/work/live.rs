@@ -5,13 +5,13 @@ use std::time::Duration;
 use serde_json::json;
 use tokio::time::Instant;
 use zraft::client::{Live, Service, ServiceError};
+use zraft_test_support::chaos::check::live::TOLD_WITHIN_NS;
+use zraft_test_support::chaos::check::seats::{CAPACITY, ENDED_WITHIN_NS};
+use zraft_test_support::chaos::history::{Answer, Call, Outcome, Seats};
 
 use super::outcome::of_read;
 use super::seats::{Nodes, count, function, name};
 use super::worker::Worker;
-use crate::check::live::TOLD_WITHIN_NS;
-use crate::check::seats::{CAPACITY, ENDED_WITHIN_NS};
-use crate::history::{Answer, Call, Outcome, Seats};
 
 const PACE: Duration = Duration::from_millis(300);
 

@@ -39,9 +39,9 @@ use zraft::client::{Client, NewCluster};
 use zraft::settings::Settings;
 use zraft::transport::{Credentials, TlsFiles};
 use zraft::types::{NodeAddr, PeerId};
+use zraft_test_support::chaos::check::bank::{ACCOUNTS, INITIAL_BALANCE};
+use zraft_test_support::chaos::history::{History, Recorder, Workload};
 
-use crate::check::bank::{ACCOUNTS, INITIAL_BALANCE};
-use crate::history::{History, Recorder, Workload};
 use worker::{Stage, WorkerContext};
 
 /// The number of nodes on which each cluster is created.

@@ -1,8 +1,7 @@
 //! Classifies errors of the client library by whether the request definitely had no effect.
 
 use zraft::client::{KvError, ServiceError, SessionError, SessionFailure, TypedError};
-
-use crate::history::{Answer, Outcome};
+use zraft_test_support::chaos::history::{Answer, Outcome};
 
 /// Converts the result of a write to an outcome.
 pub fn of_write<E: WriteError>(result: Result<Answer, E>) -> Outcome {

@@ -6,14 +6,14 @@ use rand::Rng as _;
 use serde_json::json;
 use tokio::time::Instant;
 use zraft::client::{Prepared, ServiceError, Session, SessionFailure};
+use zraft_test_support::chaos::check::ephemeral::GONE_WITHIN_NS;
+use zraft_test_support::chaos::history::{Answer, Call, Outcome};
 
 use super::counter::answered;
 use super::ephemeral;
 use super::outcome::{of_read, of_write};
 use super::seats::{Nodes, name};
 use super::worker::Worker;
-use crate::check::ephemeral::GONE_WITHIN_NS;
-use crate::history::{Answer, Call, Outcome};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 const PACE: Duration = Duration::from_millis(300);

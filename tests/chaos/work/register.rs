@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use rand::Rng as _;
 use zraft::client::{CompareAndSet, Kv, KvEntry, KvError, KvExpected};
+use zraft_test_support::chaos::history::{Answer, Call, Outcome};
 
 use super::outcome::{of_read, of_write};
 use super::worker::Worker;
-use crate::history::{Answer, Call, Outcome};
 
 const KEYS: u32 = 5;
 const PACE: Duration = Duration::from_millis(120);

@@ -9,12 +9,12 @@ use rand::seq::IndexedRandom as _;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use zraft::client::{Service, ServiceError};
+use zraft_test_support::chaos::check::seats::{CAPACITY, ENDED_WITHIN_NS};
+use zraft_test_support::chaos::history::{Answer, Call, Outcome, Seats};
 
 use super::counter::MAX_WAIT;
 use super::outcome::{of_read, of_write};
 use super::worker::Worker;
-use crate::check::seats::{CAPACITY, ENDED_WITHIN_NS};
-use crate::history::{Answer, Call, Outcome, Seats};
 
 const PACE: Duration = Duration::from_millis(300);
 /// Maximum number of seats per ticket.

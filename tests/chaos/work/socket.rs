@@ -9,11 +9,11 @@ use std::time::Duration;
 use rand::Rng as _;
 use serde_json::{Value, json};
 use tokio::time::Instant;
+use zraft_test_support::chaos::history::{Answer, Call, Outcome};
 
 use super::http::Socket;
 use super::journal::{CLUSTER, MAX_LENGTH, PACE, length_of};
 use super::worker::Worker;
-use crate::history::{Answer, Call, Outcome};
 
 /// Maximum number of calls sent without waiting for an answer.
 const MAX_BURST: usize = 4;

@@ -7,10 +7,10 @@ use rand::Rng as _;
 use tokio::sync::mpsc;
 use zraft::client::{Kv, KvQuery, KvReply, Session, SessionFailure};
 use zraft::codec;
+use zraft_test_support::chaos::history::{Answer, Call, Outcome};
 
 use super::outcome::{of_read, of_write};
 use super::worker::Worker;
-use crate::history::{Answer, Call, Outcome};
 
 /// There are enough keys that each changes only every few seconds. Otherwise the next change would mask a lost notice.
 const KEYS: u32 = 24;

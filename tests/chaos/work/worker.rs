@@ -10,10 +10,10 @@ use tokio::sync::watch;
 use zraft::client::{Client, LightSession, Notices, Session, SessionOptions};
 use zraft::transport::Credentials;
 use zraft::types::PeerId;
+use zraft_test_support::chaos::history::{Answer, Call, Notice, Operation, Outcome, Recorder, SessionNotice, Workload};
 
 use super::Target;
 use super::http::Endpoint;
-use crate::history::{Answer, Call, Notice, Operation, Outcome, Recorder, SessionNotice, Workload};
 
 /// The timeouts for a whole request and for each attempt.
 const OPTIONS: SessionOptions = SessionOptions {

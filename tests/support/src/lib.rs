@@ -4,6 +4,8 @@
 //! library twice, and the simulations would get the engine. A feature of `zraft` cannot switch parts of this crate on
 //! either: `cargo install` fails if a feature names a dev-dependency.
 
+pub mod chaos;
 pub mod judge;
 pub mod linearizable;
+pub mod shell;
 pub mod usage;

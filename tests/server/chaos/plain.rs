@@ -1,0 +1,190 @@
+//! Runs all workloads against three nodes, either undisturbed or while nodes are killed and paused.
+//!
+//! With the `planted` feature, each node has a deliberate bug that the checkers must find: `cargo test --features
+//! planted --test server planted`. Without the feature, the same disturbances must not violate any guarantee. Each test
+//! writes a report to `target/tmp`.
+
+use std::path::Path;
+use std::sync::mpsc;
+use std::time::{Duration, Instant};
+
+use tokio::sync::{oneshot, watch};
+use zraft::transport::TlsFiles;
+use zraft_test_support::chaos::check::{self, Outcome, Verdict};
+use zraft_test_support::chaos::history::{History, Outcome as Ended, Recorder, Workload};
+use zraft_test_support::chaos::report::{self, RunInfo};
+use zraft_test_support::chaos::timeline::FaultRecord;
+
+use super::work::{Target, Workloads};
+use crate::harness::{Nodes, runtime, until};
+
+const SEED: u64 = 7;
+/// The length of an undisturbed run. It is enough for each cluster to take several snapshots.
+const UNDISTURBED: Duration = Duration::from_secs(15);
+/// How long clients run before each disturbance and after the last one.
+const PAUSE: Duration = Duration::from_secs(6);
+
+/// Minimum number of successful operations per workload.
+const MIN_SUCCESSES: usize = 40;
+
+/// The name of a disturbance and a function that applies it. The function restarts any nodes that it kills.
+type Disturbance = (&'static str, fn(&mut Nodes, Start<'_>));
+type Start<'a> = &'a dyn Fn(&mut Nodes, usize);
+
+/// Starts a node that serves HTTP, under the wrapper `program` if one is given.
+fn start_under(nodes: &mut Nodes, program: &[&str], number: usize) {
+    let http = format!("http_addr = \"{}\"\nhttp_token_keys = \"certs/token.pem\"", nodes.address(number));
+    nodes.start_node_under(program, number, &http);
+}
+
+/// Starts three nodes and runs the clients through all disturbances. Returns the history and the checkers' verdicts.
+fn work(name: &str, disturbances: &[Disturbance], start: Start<'_>) -> (History, Vec<Verdict>) {
+    let nodes = &mut Nodes::prepare(3);
+    nodes.run_ok(&["cert", "token-key"]);
+    (0..3).for_each(|number| start(nodes, number));
+    let addresses: Vec<_> = (0..3).map(|number| nodes.address(number).clone()).collect();
+    let target = Target {
+        seats: Vec::new(),
+        http_nodes: watch::channel(addresses.clone()).1,
+        addresses,
+        tls: TlsFiles::in_folder(&nodes.certs(), "alice"),
+        admin: TlsFiles::in_folder(&nodes.certs(), "admin"),
+        token: nodes.run_ok(&["token", "alice"]),
+    };
+    let (started, has_started) = mpsc::channel();
+    let (end, is_over) = oneshot::channel::<()>();
+    let began = Instant::now();
+    let recorder = Recorder::new(began);
+    let progress = recorder.clone();
+    let clients = std::thread::spawn(move || {
+        runtime().block_on(async {
+            let workloads = Workloads::start(target, SEED, recorder).await.unwrap();
+            started.send(()).unwrap();
+            // An error means that the sender was dropped, which also stops the clients.
+            let _ = is_over.await;
+            workloads.finish().await
+        })
+    });
+    has_started.recv().unwrap();
+    std::thread::sleep(if disturbances.is_empty() { UNDISTURBED } else { PAUSE });
+    let mut faults = Vec::new();
+    for (kind, disturbance) in disturbances {
+        let from = began.elapsed();
+        disturbance(nodes, start);
+        let to = began.elapsed();
+        faults.push(FaultRecord { kind, nodes: vec![], from, to, proof: "it was done".to_owned() });
+        std::thread::sleep(PAUSE);
+    }
+    // A slow machine can need more time than that.
+    until("all clients have done enough", || progress.fewest_successes() >= MIN_SUCCESSES);
+    drop(end);
+    let history = clients.join().unwrap();
+    let verdicts = check::check(&history);
+    let run = RunInfo { seed: SEED, nodes: 3, took: began.elapsed(), facts: vec![], failures: vec![] };
+    let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("chaos-{name}"));
+    report::write(&dir, &run, &history, &faults, &verdicts).unwrap();
+    (history, verdicts)
+}
+
+fn count(history: &History, workload: Workload) -> (usize, usize) {
+    let is_ok = |ended: &Ended| matches!(ended, Ended::Ok(_));
+    history.of(workload).fold((0, 0), |(all, ok), operation| (all + 1, ok + usize::from(is_ok(&operation.outcome))))
+}
+
+fn kill_all(nodes: &mut Nodes, start: Start<'_>) {
+    (0..3).for_each(|number| nodes.kill(number));
+    (0..3).for_each(|number| start(nodes, number));
+}
+
+fn kill_leader(nodes: &mut Nodes, start: Start<'_>) {
+    let leader = nodes.leader("kv");
+    nodes.kill(leader);
+    std::thread::sleep(PAUSE / 2);
+    start(nodes, leader);
+}
+
+fn stop_leader(nodes: &mut Nodes, _: Start<'_>) {
+    let leader = nodes.leader("kv");
+    nodes.pause(leader);
+    std::thread::sleep(PAUSE);
+    nodes.resume(leader);
+}
+
+const KILL_ALL: Disturbance = ("all killed", kill_all);
+const KILL_LEADER: Disturbance = ("leader killed", kill_leader);
+const STOP_LEADER: Disturbance = ("leader stopped", stop_leader);
+
+mod sound {
+    use super::*;
+
+    fn start(nodes: &mut Nodes, number: usize) {
+        start_under(nodes, &[], number);
+    }
+
+    fn assert_valid(verdicts: &[Verdict]) {
+        for verdict in verdicts {
+            assert!(matches!(verdict.outcome, Outcome::Valid { .. }), "{verdict:?}");
+        }
+    }
+
+    /// Takes over 20 s, because each cluster must take several snapshots.
+    #[test]
+    fn everything_is_valid_when_nothing_fails() {
+        let (history, verdicts) = work("quiet", &[], &start);
+        for workload in Workload::ALL {
+            let (all, ok) = count(&history, workload);
+            // The journal's clients deliberately send some malformed calls.
+            assert!(
+                ok == all || workload == Workload::Journal,
+                "{}: {ok} of {all} operations succeeded",
+                workload.name()
+            );
+        }
+        assert_valid(&verdicts);
+    }
+
+    /// Takes over 20 s, because each disturbance needs an election and some load before and after it.
+    #[test]
+    fn everything_is_valid_when_nodes_are_killed_and_stopped() {
+        let disturbances = [STOP_LEADER, KILL_LEADER, KILL_ALL];
+        let (_, verdicts) = work("disturbed", &disturbances, &start);
+        assert_valid(&verdicts);
+    }
+}
+
+#[cfg(feature = "planted")]
+mod planted {
+    use super::*;
+
+    /// The number of disturbances within which the bug must be found.
+    const DISTURBANCES: usize = 5;
+
+    fn is_found(bug: &str, workload: Workload, disturbance: Disturbance) {
+        let variable = format!("ZRAFT_PLANTED={bug}");
+        let start = |nodes: &mut Nodes, number| start_under(nodes, &["env", &variable], number);
+        let (_, verdicts) = work(bug, &[disturbance; DISTURBANCES], &start);
+        verdicts.iter().for_each(|verdict| eprintln!("{bug}: {verdict:?}"));
+        let found = verdicts.iter().find(|verdict| verdict.workload == workload.name()).unwrap();
+        assert!(matches!(found.outcome, Outcome::Violation(_)), "{bug} is not seen by {}", workload.name());
+    }
+
+    #[test]
+    fn acknowledging_before_fsync_is_found() {
+        is_found("ack-before-fsync", Workload::List, KILL_ALL);
+    }
+
+    #[test]
+    fn reading_without_read_index_is_found() {
+        is_found("read-without-read-index", Workload::Register, STOP_LEADER);
+    }
+
+    #[test]
+    fn sessions_that_are_not_in_the_snapshot_are_found() {
+        is_found("sessions-not-in-snapshot", Workload::Ephemeral, KILL_ALL);
+    }
+
+    #[test]
+    fn a_trigger_lost_at_a_leader_change_is_found() {
+        is_found("trigger-lost-at-leader-change", Workload::Trigger, KILL_LEADER);
+    }
+}
