@@ -62,8 +62,10 @@ fn unknown(call: OnRegister, called: u64) -> OnRegisterOnce {
     Operation { call, called, returned: None }
 }
 
-fn verdict(operations: &[OnRegisterOnce]) -> Verdict {
-    check::<Register>(operations, BUDGET)
+fn is_linearizable<M: Model<Call = OnRegister, Return = u64>>(operations: &[OnRegisterOnce]) -> bool {
+    let verdict = check::<M>(operations, BUDGET);
+    assert_ne!(verdict, Verdict::Exhausted, "{operations:#?}");
+    verdict == Verdict::Linearizable
 }
 
 /// Brute force: tries each operation that can come next, followed by every order of the rest.
@@ -120,8 +122,7 @@ fn compare<M: Model<State = u64, Call = OnRegister, Return = u64>>() {
     for _ in 0..30_000 {
         let history = random_history(&mut rng);
         let expected = is_linearizable_by_brute_force::<M>(0, &history);
-        let expected_verdict = if expected { Verdict::Linearizable } else { Verdict::NotLinearizable };
-        assert_eq!(check::<M>(&history, BUDGET), expected_verdict, "{history:#?}");
+        assert_eq!(is_linearizable::<M>(&history), expected, "{history:#?}");
         counts[usize::from(expected)] += 1;
     }
     assert!(counts.iter().all(|count| *count > 1500), "too few histories of one kind: {counts:?}");
@@ -137,38 +138,49 @@ fn the_checker_agrees_with_brute_force() {
 fn a_stale_read_is_caught() {
     let write = [returned(OnRegister::Write(1), 1, 2, 1), returned(OnRegister::Write(2), 3, 4, 2)];
     let read = |called, answer| [&write[..], &[returned(OnRegister::Read, called, 9, answer)]].concat();
-    assert_eq!(verdict(&read(5, 2)), Verdict::Linearizable);
-    assert_eq!(verdict(&read(5, 1)), Verdict::NotLinearizable);
-    assert_eq!(verdict(&[write[0].clone(), returned(OnRegister::Read, 0, 3, 0)]), Verdict::Linearizable);
+    assert!(is_linearizable::<Register>(&read(5, 2)));
+    assert!(!is_linearizable::<Register>(&read(5, 1)));
+    assert!(is_linearizable::<Register>(&[write[0].clone(), returned(OnRegister::Read, 0, 3, 0)]));
 }
 
 #[test]
 fn a_lost_write_is_caught() {
     let counted = |called, end, answer| returned(OnRegister::Count, called, end, answer);
-    assert_eq!(verdict(&[counted(1, 2, 1), counted(3, 4, 2)]), Verdict::Linearizable);
-    assert_eq!(verdict(&[counted(1, 2, 1), counted(3, 4, 1)]), Verdict::NotLinearizable);
-    assert_eq!(verdict(&[counted(1, 3, 1), counted(2, 4, 1)]), Verdict::NotLinearizable);
+    assert!(is_linearizable::<Register>(&[counted(1, 2, 1), counted(3, 4, 2)]));
+    assert!(!is_linearizable::<Register>(&[counted(1, 2, 1), counted(3, 4, 1)]));
+    assert!(!is_linearizable::<Register>(&[counted(1, 3, 1), counted(2, 4, 1)]));
 }
 
 #[test]
 fn a_write_that_is_applied_twice_is_caught() {
     let history = |answer| [unknown(OnRegister::Count, 1), returned(OnRegister::Read, 2, 3, answer)];
-    assert_eq!(verdict(&history(0)), Verdict::Linearizable);
-    assert_eq!(verdict(&history(1)), Verdict::Linearizable);
-    assert_eq!(verdict(&history(2)), Verdict::NotLinearizable);
+    assert!(is_linearizable::<Register>(&history(0)));
+    assert!(is_linearizable::<Register>(&history(1)));
+    assert!(!is_linearizable::<Register>(&history(2)));
 }
 
 #[test]
 fn an_operation_without_answer_may_take_effect_late_but_not_be_undone() {
     let read = |called, answer| returned(OnRegister::Read, called, called + 1, answer);
     let write = unknown(OnRegister::Write(7), 1);
-    assert_eq!(verdict(&[write.clone(), read(2, 0), read(4, 7), read(6, 7)]), Verdict::Linearizable);
-    assert_eq!(verdict(&[write.clone(), read(2, 7), read(4, 0)]), Verdict::NotLinearizable);
-    assert_eq!(verdict(&[read(2, 7), unknown(OnRegister::Write(7), 4)]), Verdict::NotLinearizable);
+    assert!(is_linearizable::<Register>(&[write.clone(), read(2, 0), read(4, 7), read(6, 7)]));
+    assert!(!is_linearizable::<Register>(&[write.clone(), read(2, 7), read(4, 0)]));
+    assert!(!is_linearizable::<Register>(&[read(2, 7), unknown(OnRegister::Write(7), 4)]));
 }
 
 #[test]
 fn an_unfinished_search_reports_exhaustion() {
     let history = [returned(OnRegister::Write(1), 1, 2, 1), returned(OnRegister::Read, 3, 4, 1)];
     assert_eq!(check::<Register>(&history, 2), Verdict::Exhausted);
+}
+
+#[test]
+fn a_violation_names_the_operation_that_no_order_explains() {
+    let history = [
+        unknown(OnRegister::Write(7), 1),
+        returned(OnRegister::Write(1), 2, 3, 1),
+        returned(OnRegister::Read, 4, 5, 2),
+        returned(OnRegister::Read, 6, 7, 1),
+    ];
+    assert_eq!(check::<Register>(&history, BUDGET), Verdict::NotLinearizable { stuck_at: 2 });
 }

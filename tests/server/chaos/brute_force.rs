@@ -7,9 +7,10 @@ use rand::seq::SliceRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use zraft_test_support::chaos::check::bank::{ACCOUNTS, INITIAL_BALANCE};
-use zraft_test_support::chaos::check::linearizable::{self, Interval, Linearizable, RegisterOp};
+use zraft_test_support::chaos::check::linearizable::{self, Interval, RegisterOp};
 use zraft_test_support::chaos::check::{self, Outcome};
 use zraft_test_support::chaos::history::{Answer, Call, History, Operation, Outcome as Ended, Workload};
+use zraft_test_support::linearizable::Verdict;
 
 /// A single copy of all data.
 #[derive(Clone)]
@@ -251,8 +252,8 @@ fn long_history(count: u64, rng: &mut ChaCha8Rng) -> Vec<Interval> {
 fn a_long_history_is_searched_in_little_time() {
     let mut rng = ChaCha8Rng::seed_from_u64(1);
     let mut history = long_history(30_000, &mut rng);
-    assert_eq!(linearizable::check(&history, 2_000_000), Linearizable::Yes);
-    assert_eq!(linearizable::check(&history, 1_000), Linearizable::Exhausted);
+    assert_eq!(linearizable::check(&history, 2_000_000), Verdict::Linearizable);
+    assert_eq!(linearizable::check(&history, 1_000), Verdict::Exhausted);
     // Insert a read of a value that was overwritten long before.
     let old = history.iter().find_map(|one| match one.op {
         RegisterOp::Write(value) => Some(value),
@@ -260,7 +261,7 @@ fn a_long_history_is_searched_in_little_time() {
     });
     let late = history.len() - 100;
     history[late].op = RegisterOp::Read(old);
-    let Linearizable::No { stuck_at } = linearizable::check(&history, 10_000_000) else {
+    let Verdict::NotLinearizable { stuck_at } = linearizable::check(&history, 10_000_000) else {
         panic!("an old value was read")
     };
     assert!(stuck_at.abs_diff(late) < 10, "{stuck_at} is far from {late}");

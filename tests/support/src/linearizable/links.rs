@@ -1,5 +1,4 @@
 //! A doubly linked list of numbered positions that can be removed and then restored in reverse order ("dancing links").
-//! Both linearizability checkers use it: the one here and the one in the chaos harness.
 
 /// The positions `0..places` in order. Position `places` is the sentinel, which links the last to the first.
 pub struct Links {

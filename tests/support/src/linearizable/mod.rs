@@ -4,13 +4,18 @@
 //!
 //! An operation that never returned might have taken effect at any time after its call, or never.
 
+mod done;
 mod links;
 
 use std::collections::HashSet;
 use std::fmt::Debug;
 use std::hash::Hash;
 
+use done::{Done, DoneKey};
 use links::Links;
+
+/// Maximum number of cached states. Each takes about 100 bytes.
+const MAX_STATES: usize = 5_000_000;
 
 /// A single copy of the system under test.
 pub trait Model {
@@ -27,7 +32,7 @@ pub trait Model {
     }
 }
 
-/// A client's call and its answer. All timestamps in a history are distinct.
+/// A client's call and its answer. Operations that touch at the same instant overlap.
 #[derive(Clone, Debug)]
 pub struct Operation<C, R> {
     pub call: C,
@@ -38,8 +43,11 @@ pub struct Operation<C, R> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Linearizable,
-    NotLinearizable,
-    /// The search has used up its budget.
+    /// `stuck_at` is the index of the operation that the longest partial order could not place.
+    NotLinearizable {
+        stuck_at: usize,
+    },
+    /// Inconclusive: the search has used up its budget of steps or of memory.
     Exhausted,
 }
 
@@ -50,90 +58,118 @@ pub fn check<M: Model>(operations: &[Operation<M::Call, M::Return>], budget: u64
         if let Some(verdict) = search.step() {
             return verdict;
         }
+        if search.tried.len() > MAX_STATES {
+            break;
+        }
     }
     Verdict::Exhausted
 }
 
-#[derive(Clone, Copy)]
+/// Calls sort before returns, so that operations overlap if they touch at the same instant.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Event {
     Call(usize),
     Return(usize),
 }
 
 /// The search keeps all calls and returns in a linked list, ordered by time, so that it can remove completed operations
-/// and restore them when it backtracks.
+/// and restore them when it backtracks. It refers to operations by their *numbers*, which are positions in `order`.
 struct Search<'a, M: Model> {
     operations: &'a [Operation<M::Call, M::Return>],
+    /// Indexes into `operations`, sorted by call time. Those that never returned come last: they might never be placed,
+    /// and would then keep the prefix in `done` from growing.
+    order: Vec<usize>,
     events: Vec<Event>,
     links: Links,
     /// The positions of each operation's call and return in `events`.
     places: Vec<(usize, Option<usize>)>,
     state: M::State,
-    done: Box<[u64]>,
-    tried: HashSet<(Box<[u64]>, M::State)>,
+    done: Done,
+    tried: HashSet<(DoneKey, M::State)>,
     /// The completed operations in linearization order, each with the preceding state.
     trail: Vec<(usize, M::State)>,
     /// The number of operations that have returned but are not yet linearized.
     open: usize,
     at: usize,
+    /// The length of the longest partial order.
+    longest: usize,
+    /// The index in `operations` of the one that this order could not place.
+    stuck_at: usize,
 }
 
 impl<'a, M: Model> Search<'a, M> {
     fn new(operations: &'a [Operation<M::Call, M::Return>]) -> Self {
+        let mut order: Vec<usize> = (0..operations.len()).collect();
+        order.sort_by_key(|index| (operations[*index].returned.is_none(), operations[*index].called));
+
         let mut timed = Vec::new();
-        for (number, operation) in operations.iter().enumerate() {
-            timed.push((operation.called, number, true));
-            timed.extend(operation.returned.as_ref().map(|(returned, _)| (*returned, number, false)));
-        }
-        timed.sort_unstable();
-        let mut places = vec![(0, None); operations.len()];
-        for (place, (_, number, is_call)) in timed.iter().enumerate() {
-            match is_call {
-                true => places[*number].0 = place,
-                false => places[*number].1 = Some(place),
+        for (number, index) in order.iter().enumerate() {
+            let Operation { called, returned, .. } = &operations[*index];
+            timed.push((*called, Event::Call(number)));
+            if let Some((returned, _)) = returned {
+                timed.push((u64::max(*returned, *called), Event::Return(number)));
             }
         }
-        let event = |(_, number, is_call)| if is_call { Event::Call(number) } else { Event::Return(number) };
-        let links = Links::new(timed.len());
+        timed.sort_unstable();
+        let events: Vec<Event> = timed.into_iter().map(|(_, event)| event).collect();
+
+        let mut places = vec![(0, None); operations.len()];
+        for (place, event) in events.iter().enumerate() {
+            match *event {
+                Event::Call(number) => places[number].0 = place,
+                Event::Return(number) => places[number].1 = Some(place),
+            }
+        }
+
+        let links = Links::new(events.len());
         Self {
             operations,
-            events: timed.into_iter().map(event).collect(),
+            order,
+            events,
             links,
             places,
             state: M::State::default(),
-            done: vec![0; operations.len().div_ceil(64)].into(),
+            done: Done::default(),
             tried: HashSet::new(),
             trail: Vec::new(),
             open: operations.iter().filter(|operation| operation.returned.is_some()).count(),
             at: 0,
+            longest: 0,
+            stuck_at: 0,
         }
     }
 
-    /// Processes the next event.
+    /// Processes the next event. Returns the verdict when the search is finished.
     fn step(&mut self) -> Option<Verdict> {
         if self.open == 0 {
             return Some(Verdict::Linearizable);
         }
-        match self.events.get(self.at) {
-            Some(Event::Call(number)) => {
-                if !self.try_operation(*number) {
+
+        // The list still has a return, and `at` never passes one.
+        match self.events[self.at] {
+            Event::Call(number) => {
+                if !self.try_operation(number) {
                     self.at = self.links.behind(self.at);
                 }
-                None
             }
             // The operation returned before it could be placed, so an earlier choice was wrong. Backtrack.
-            Some(Event::Return(_)) | None => match self.trail.pop() {
-                Some((number, state)) => {
-                    self.undo(number, state);
-                    None
+            Event::Return(number) => {
+                if self.trail.len() >= self.longest {
+                    self.longest = self.trail.len();
+                    self.stuck_at = self.order[number];
                 }
-                None => Some(Verdict::NotLinearizable),
-            },
+                let Some((last, state)) = self.trail.pop() else {
+                    return Some(Verdict::NotLinearizable { stuck_at: self.stuck_at });
+                };
+                self.undo(last, state);
+            }
         }
+        None
     }
 
+    /// Places an operation next, unless its answer does not fit or the search has already tried the result.
     fn try_operation(&mut self, number: usize) -> bool {
-        let operation = &self.operations[number];
+        let operation = &self.operations[self.order[number]];
         let (after, answer) = M::apply(&self.state, &operation.call);
         if operation.returned.as_ref().is_some_and(|(_, returned)| *returned != answer) {
             return false;
@@ -141,11 +177,13 @@ impl<'a, M: Model> Search<'a, M> {
         if !self.is_promising(number, &after) {
             return false;
         }
-        self.done[number / 64] ^= 1 << (number % 64);
-        if !self.tried.insert((self.done.clone(), after.clone())) {
-            self.done[number / 64] ^= 1 << (number % 64);
+
+        self.done.insert(number);
+        if !self.tried.insert((self.done.key(), after.clone())) {
+            self.done.remove(number);
             return false;
         }
+
         self.trail.push((number, std::mem::replace(&mut self.state, after)));
         let (call, returned) = self.places[number];
         self.links.take_out(call);
@@ -164,7 +202,7 @@ impl<'a, M: Model> Search<'a, M> {
         while let Some(event) = self.events.get(at) {
             match event {
                 Event::Call(number) if *number != done => {
-                    let Operation { call, returned, .. } = &self.operations[*number];
+                    let Operation { call, returned, .. } = &self.operations[self.order[*number]];
                     if returned.as_ref().is_some_and(|(_, answer)| !M::can_return(state, call, answer)) {
                         return false;
                     }
@@ -179,7 +217,7 @@ impl<'a, M: Model> Search<'a, M> {
 
     fn undo(&mut self, number: usize, state: M::State) {
         self.state = state;
-        self.done[number / 64] ^= 1 << (number % 64);
+        self.done.remove(number);
         let (call, returned) = self.places[number];
         if let Some(returned) = returned {
             self.links.put_back(returned);

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use super::linearizable::{self, Interval, Linearizable, MAX_STEPS, RegisterOp};
+use super::linearizable::{self, Interval, MAX_STEPS, RegisterOp};
 use super::{Outcome, describe};
 use crate::chaos::history::{Answer, Call, Operation, Outcome as Ended};
+use crate::linearizable::Verdict;
 
 pub fn check(operations: &[&Operation]) -> Outcome {
     let mut by_key = BTreeMap::<u32, Vec<&Operation>>::new();
@@ -21,15 +22,15 @@ pub fn check(operations: &[&Operation]) -> Outcome {
         };
         let history: Vec<_> = intervals.iter().map(|(interval, _)| *interval).collect();
         match linearizable::check(&history, MAX_STEPS) {
-            Linearizable::Yes => {}
-            Linearizable::No { stuck_at } => {
+            Verdict::Linearizable => {}
+            Verdict::NotLinearizable { stuck_at } => {
                 let stuck = describe(intervals[stuck_at].1);
                 return Outcome::Violation(format!(
                     "key {key}: no order of its {} operations explains {stuck}",
                     history.len()
                 ));
             }
-            Linearizable::Exhausted => {
+            Verdict::Exhausted => {
                 unknown = Some(format!("key {key}: the search over {} operations reached its limit", history.len()))
             }
         }
