@@ -42,7 +42,7 @@ mod backup;
 mod described;
 mod failover;
 mod full;
-#[path = "../../tests/server/harness.rs"]
+#[path = "../../tests/support/src/nodes.rs"]
 #[expect(dead_code, reason = "the server tests use the rest")]
 mod harness;
 mod history;

@@ -10,7 +10,7 @@
 
 mod ext4;
 mod full;
-#[path = "../server/harness.rs"]
+#[path = "../support/src/nodes.rs"]
 #[expect(dead_code, reason = "only the tests of the server use all of it")]
 mod harness;
 mod io_errors;

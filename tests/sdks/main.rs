@@ -4,7 +4,7 @@
 //! the examples of `guests/sdks/python`, names their directory in `ZRAFT_PYTHON_SERVICES`, and runs them.
 
 mod engine;
-#[path = "../server/harness.rs"]
+#[path = "../support/src/nodes.rs"]
 #[expect(dead_code, reason = "only the tests of the server use all of it")]
 mod harness;
 mod imports;

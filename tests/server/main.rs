@@ -31,6 +31,7 @@ mod former_members;
 mod full_disk;
 mod gaps;
 mod graceful_shutdown;
+#[path = "../support/src/nodes.rs"]
 mod harness;
 mod hostile;
 mod hostile_clients;

@@ -31,7 +31,7 @@ const MAX_POLL: Duration = Duration::from_millis(500);
 
 /// The bundled key-value backend.
 #[allow(dead_code, reason = "tests/disk, which shares this harness, has no use for it")]
-pub const KV: &[u8] = include_bytes!("../../guests/dist/kv.wasm");
+pub const KV: &[u8] = include_bytes!("../../../guests/dist/kv.wasm");
 
 /// A set of nodes and the temporary directory that holds their files.
 pub struct Nodes {
@@ -371,7 +371,7 @@ fn compiled(component: &[u8]) -> Option<(OsString, Arc<Vec<u8>>)> {
 #[allow(dead_code, reason = "tests/disk, which shares this harness, has no use for it")]
 pub fn bulky(megabytes: usize) -> Vec<u8> {
     let chunks = (megabytes * 1_000_000).div_ceil(zraft::machine::Machine::MAX_CHUNK_BYTES as usize).to_string();
-    wat::parse_str(include_str!("../components/bulky.wat").replace("CHUNKS)", &format!("{chunks})"))).unwrap()
+    wat::parse_str(include_str!("../../components/bulky.wat").replace("CHUNKS)", &format!("{chunks})"))).unwrap()
 }
 
 /// Returns a port that is free for UDP and TCP. It is not ephemeral, so it stays free while its node is down.
