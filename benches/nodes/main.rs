@@ -42,9 +42,6 @@ mod backup;
 mod described;
 mod failover;
 mod full;
-#[path = "../../tests/support/src/nodes.rs"]
-#[expect(dead_code, reason = "the server tests use the rest")]
-mod harness;
 mod history;
 mod hostile;
 mod idle;
@@ -63,6 +60,13 @@ mod start;
 mod state;
 mod streams;
 mod transfer;
+
+mod harness {
+    pub use zraft_test_support::components::bulky;
+    pub use zraft_test_support::waiting::{MAX_WAIT, runtime, until};
+
+    zraft_test_support::define_nodes!();
+}
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

@@ -7,6 +7,7 @@ use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use zraft::machine::Machine;
 use zraft_test_support::judge::{judge, median};
 use zraft_test_support::usage::Process;
 
@@ -85,7 +86,7 @@ impl Scenario {
         nodes.keep_data_in(dir);
         (0..NODES).for_each(|number| nodes.start_node_with(number, "snapshot_bytes_per_second = 0"));
         let component = dir.join("bulky.wasm");
-        std::fs::write(&component, bulky(megabytes)).unwrap();
+        std::fs::write(&component, bulky(megabytes, Machine::MAX_CHUNK_BYTES)).unwrap();
         let every = EVERY.to_string();
         let options = ["--max-log-count", &every, "--min-log-percent", "0", "--kept-log-count", "0"];
         nodes.create(NAME, component.to_str().unwrap(), &options);

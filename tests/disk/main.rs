@@ -10,13 +10,16 @@
 
 mod ext4;
 mod full;
-#[path = "../support/src/nodes.rs"]
-#[expect(dead_code, reason = "only the tests of the server use all of it")]
-mod harness;
 mod io_errors;
 mod power;
 mod room;
 mod writers;
+
+mod harness {
+    pub use zraft_test_support::waiting::{MAX_WAIT, runtime, until};
+
+    zraft_test_support::define_nodes!();
+}
 
 use std::os::unix::fs::MetadataExt as _;
 use std::process::{Command, Stdio};

@@ -4,12 +4,15 @@
 //! the examples of `guests/sdks/python`, names their directory in `ZRAFT_PYTHON_SERVICES`, and runs them.
 
 mod engine;
-#[path = "../support/src/nodes.rs"]
-#[expect(dead_code, reason = "only the tests of the server use all of it")]
-mod harness;
 mod imports;
 mod languages;
 mod replica;
 mod unruly;
 mod upgrades;
 mod vectors;
+
+mod harness {
+    pub use zraft_test_support::waiting::{MAX_WORK, runtime, until};
+
+    zraft_test_support::define_nodes!();
+}

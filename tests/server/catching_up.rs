@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use zraft::client::{Kv, KvQuery, LightSession};
 use zraft::codec;
+use zraft::machine::Machine;
 use zraft::protocol::{NodeStatus, Reply, Request, RequestError};
 use zraft::types::PeerId;
 
@@ -24,7 +25,7 @@ fn nodes_with_a_lagging_peer() -> Nodes {
     let mut nodes = Nodes::prepare(3);
     (0..3).for_each(|number| nodes.start_node_with(number, SLOWLY));
     let component = nodes.folder().join("bulky.wasm");
-    std::fs::write(&component, bulky(MEGABYTES)).unwrap();
+    std::fs::write(&component, bulky(MEGABYTES, Machine::MAX_CHUNK_BYTES)).unwrap();
     let options = ["--min-log-percent", "0", "--kept-log-count", "0"];
     nodes.create(NAME, component.to_str().unwrap(), &options);
     // The peer that will lag must not be the leader.

@@ -31,8 +31,6 @@ mod former_members;
 mod full_disk;
 mod gaps;
 mod graceful_shutdown;
-#[path = "../support/src/nodes.rs"]
-mod harness;
 mod hostile;
 mod hostile_clients;
 mod hostile_http;
@@ -72,3 +70,11 @@ mod tokens;
 mod upgrade;
 mod upgrade_files;
 mod upgrade_kills;
+
+mod harness {
+    pub use zraft_test_support::components::{KV, bulky};
+    pub use zraft_test_support::launch::free_port;
+    pub use zraft_test_support::waiting::{MAX_WAIT, MAX_WORK, runtime, until, until_some};
+
+    zraft_test_support::define_nodes!();
+}

@@ -5,7 +5,12 @@
 //! either: `cargo install` fails if a feature names a dev-dependency.
 
 pub mod chaos;
+pub mod components;
 pub mod judge;
+pub mod launch;
 pub mod linearizable;
+pub mod nodes;
+pub mod product;
 pub mod shell;
 pub mod usage;
+pub mod waiting;

@@ -2,50 +2,31 @@
 //! `zraft cert`.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
-use std::ffi::OsString;
 use std::fs::File;
-use std::net::{TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
-use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use tempfile::TempDir;
-use zraft::client::{Client, Kv, LightSession};
-use zraft::transport::{Credentials, TlsFiles};
-use zraft::types::{Digest, NodeAddr, PeerId};
-use zraft::wasm::Wasm;
 
-/// Timeout after which tests consider an operation broken.
-pub const MAX_WAIT: Duration = Duration::from_secs(30);
-/// Timeout for whatever needs seconds of CPU time: compilations and snapshots, which yield to the other tests, and
-/// polling, which spawns processes. On a slow and busy machine, one compilation takes 20 s.
-pub const MAX_WORK: Duration = Duration::from_secs(180);
-/// The bounds of the polling interval, which grows with the wait. Most checks spawn a process, which costs 25 ms of CPU
-/// time, and so delays what the test is waiting for.
-const MIN_POLL: Duration = Duration::from_millis(50);
-const MAX_POLL: Duration = Duration::from_millis(500);
-
-/// The bundled key-value backend.
-#[allow(dead_code, reason = "tests/disk, which shares this harness, has no use for it")]
-pub const KV: &[u8] = include_bytes!("../../../guests/dist/kv.wasm");
+use crate::components::compiled;
+use crate::launch::free_port;
+use crate::product::Product;
+use crate::waiting::{until, until_some};
 
 /// A set of nodes and the temporary directory that holds their files.
-pub struct Nodes {
+pub struct Nodes<P: Product> {
     dir: TempDir,
     /// The parent of the nodes' data directories. It is the temporary directory unless it was moved.
     data_dir: PathBuf,
-    addresses: Vec<NodeAddr>,
+    addresses: Vec<P::NodeAddr>,
     /// `None` while a node is down.
     processes: Vec<Option<Child>>,
     /// Added to the environment of nodes and commands.
     variables: Vec<(&'static str, &'static str)>,
 }
 
-impl Nodes {
+impl<P: Product> Nodes<P> {
     /// Starts `count` nodes and waits until each one responds.
     pub fn start(count: usize) -> Self {
         let mut nodes = Self::prepare(count);
@@ -57,27 +38,28 @@ impl Nodes {
     pub fn prepare(count: usize) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let data_dir = dir.path().to_owned();
-        let address = |port: u16| format!("127.0.0.1:{port}").parse().unwrap();
-        let addresses: Vec<NodeAddr> = (0..count).map(|_| address(free_port())).collect();
+        let addresses = (0..count).map(|_| Self::free_address()).collect();
         let nodes =
             Self { dir, data_dir, addresses, processes: (0..count).map(|_| None).collect(), variables: Vec::new() };
         nodes.run_ok(&["cert", "ca"]);
         nodes.run_ok(&["cert", "client", "admin", "--admin"]);
         nodes.run_ok(&["cert", "client", "alice"]);
         for number in 0..count {
-            nodes.run_ok(&["cert", "node", nodes.addresses[number].as_str()]);
+            nodes.run_ok(&["cert", "node", &nodes.addresses[number].to_string()]);
         }
         nodes
     }
 
+    fn free_address() -> P::NodeAddr {
+        format!("127.0.0.1:{}", free_port()).parse().unwrap()
+    }
+
     /// Stores the nodes' data in `dir`. Call this before the first start.
-    #[allow(dead_code, reason = "it is for tests/disk, which shares this harness")]
     pub fn keep_data_in(&mut self, dir: &Path) {
         self.data_dir = dir.to_owned();
     }
 
     /// Sets environment variables for the nodes and commands that start from now on.
-    #[allow(dead_code, reason = "tests/disk, which shares this harness, has no use for it")]
     pub fn set_variables(&mut self, variables: &[(&'static str, &'static str)]) {
         self.variables = variables.to_vec();
     }
@@ -95,9 +77,9 @@ impl Nodes {
     /// Starts a node under a wrapper program. The wrapper gets the node's command line after its own arguments, and
     /// must exec it.
     pub fn start_node_under(&mut self, program: &[&str], number: usize, settings: &str) {
-        let address = self.addresses[number].clone();
+        let address = self.addresses[number].to_string();
         let certs = self.certs();
-        let stem = address.as_str().replace(':', "-");
+        let stem = address.replace(':', "-");
         let log = File::options().create(true).append(true).open(self.log_file(number)).unwrap();
         let config = self.dir.path().join(format!("node-{number}.toml"));
         let text = format!(
@@ -107,7 +89,7 @@ impl Nodes {
             guest_threads = if settings.contains("guest_threads") { "" } else { "guest_threads = 1" },
         );
         std::fs::write(&config, text).unwrap();
-        let words = [program, &[env!("CARGO_BIN_EXE_zraft"), "serve", "--config"]].concat();
+        let words = [program, &[P::BINARY, "serve", "--config"]].concat();
         let child = Command::new(words[0])
             .args(&words[1..])
             .arg(&config)
@@ -122,10 +104,9 @@ impl Nodes {
     }
 
     /// Gives a stopped node a new address and certificate. Returns the change in the format of `zraft store readdress`.
-    #[allow(dead_code, reason = "tests/disk, which shares this harness, has no use for it")]
     pub fn move_node(&mut self, number: usize) -> String {
-        let new: NodeAddr = format!("127.0.0.1:{}", free_port()).parse().unwrap();
-        self.run_ok(&["cert", "node", new.as_str()]);
+        let new = Self::free_address();
+        self.run_ok(&["cert", "node", &new.to_string()]);
         let old = std::mem::replace(&mut self.addresses[number], new);
         format!("{old}={}", self.addresses[number])
     }
@@ -138,13 +119,11 @@ impl Nodes {
     }
 
     /// Pauses a node with SIGSTOP.
-    #[allow(dead_code, reason = "tests/disk, which shares this harness, has no use for it")]
     pub fn pause(&self, number: usize) {
         self.signal(number, "-STOP");
     }
 
     /// Resumes a node with SIGCONT.
-    #[allow(dead_code, reason = "tests/disk, which shares this harness, has no use for it")]
     pub fn resume(&self, number: usize) {
         self.signal(number, "-CONT");
     }
@@ -162,7 +141,6 @@ impl Nodes {
     }
 
     /// Returns the process ID of a node.
-    #[allow(dead_code, reason = "tests/disk, which shares this harness, has no use for it")]
     pub fn process_id(&self, number: usize) -> u32 {
         self.processes[number].as_ref().unwrap().id()
     }
@@ -173,13 +151,13 @@ impl Nodes {
         until_some("the process has ended", || process.borrow_mut().try_wait().unwrap())
     }
 
-    pub fn address(&self, number: usize) -> &NodeAddr {
+    pub fn address(&self, number: usize) -> &P::NodeAddr {
         &self.addresses[number]
     }
 
     /// Returns the ID of the peer called `name` on each node.
-    pub fn peers(&self, name: &str) -> Vec<PeerId> {
-        self.addresses.iter().map(|node| PeerId::new(name, node.clone()).unwrap()).collect()
+    pub fn peers(&self, name: &str) -> Vec<P::PeerId> {
+        self.addresses.iter().map(|node| format!("{name}@{node}").parse().unwrap()).collect()
     }
 
     pub fn certs(&self) -> PathBuf {
@@ -210,7 +188,7 @@ impl Nodes {
 
     /// Prepares to run `zraft` likewise.
     pub fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_zraft"));
+        let mut command = Command::new(P::BINARY);
         command
             .args(arguments)
             .env("ZRAFT_CERTS", self.certs())
@@ -229,7 +207,7 @@ impl Nodes {
             && ["create", "upgrade"].contains(command)
             && let Some(option) = arguments.windows(2).find(|option| ["--backend", "--service"].contains(&option[0]))
         {
-            let bundled = format!("{}/guests/dist/{}.wasm", env!("CARGO_MANIFEST_DIR"), option[1]);
+            let bundled = format!("{}/../../guests/dist/{}.wasm", env!("CARGO_MANIFEST_DIR"), option[1]);
             self.provide_compiled(&std::fs::read(bundled).or_else(|_| std::fs::read(option[1])).unwrap());
         }
         let output = self.zraft(arguments);
@@ -255,14 +233,12 @@ impl Nodes {
     }
 
     /// Returns the peers called `name` on some nodes, as commands take them.
-    #[allow(dead_code, reason = "tests/disk, which shares this harness, has no use for it")]
     pub fn list(&self, name: &str, numbers: &[usize]) -> String {
         let peers: Vec<_> = numbers.iter().map(|number| format!("{name}@{}", self.addresses[*number])).collect();
         peers.join(",")
     }
 
     /// Creates a key-value cluster on some nodes, in which `key` is `value`.
-    #[allow(dead_code, reason = "tests/disk, which shares this harness, has no use for it")]
     pub fn create_kv_on(&self, name: &str, numbers: &[usize], options: &[&str]) {
         let peers = self.list(name, numbers);
         self.run_ok(&[&["create", "--backend", "kv"], options, &[&peers]].concat());
@@ -270,13 +246,11 @@ impl Nodes {
     }
 
     /// Waits until a peer has caught up. Only then does it vouch for its members to other nodes and to clients.
-    #[allow(dead_code, reason = "tests/disk, which shares this harness, has no use for it")]
     pub fn until_ready(&self, name: &str, number: usize) {
         until("the peer is ready", || self.zraft(&["health", "--ready", &self.list(name, &[number])]).status.success());
     }
 
     /// Moves the peers called `name` to other nodes.
-    #[allow(dead_code, reason = "tests/disk, which shares this harness, has no use for it")]
     pub fn move_peers(&self, name: &str, from: &[usize], to: &[usize]) {
         let from = self.list(name, from);
         self.run_ok(&["members", &from, "--from", &from, "--set", &self.list(name, to)]);
@@ -285,7 +259,7 @@ impl Nodes {
     /// Puts a precompiled component into the cache of every node that has been started. Compilation takes seconds, and
     /// few tests are about it.
     pub fn provide_compiled(&self, component: &[u8]) {
-        let Some((file, compiled)) = compiled(component) else { return };
+        let Some((file, compiled)) = compiled::<P>(component) else { return };
         let dirs = (0..self.addresses.len()).map(|number| self.data(number).join("compiled"));
         let of_replays = self.dir.path().join("compiled");
         std::fs::create_dir_all(&of_replays).unwrap();
@@ -295,7 +269,7 @@ impl Nodes {
     }
 
     /// Returns a peer's status from `zraft status --json`, or `None` if its node is down or has no such peer.
-    pub fn status(&self, peer: &PeerId) -> Option<Value> {
+    pub fn status(&self, peer: &P::PeerId) -> Option<Value> {
         let output = self.zraft(&["status", "--json", &peer.to_string()]);
         let status: Value = serde_json::from_slice(&output.stdout).ok()?;
         output.status.success().then(|| status["peers"][0].clone())
@@ -304,7 +278,7 @@ impl Nodes {
     /// Waits until a cluster has a leader, and returns the number of its node.
     pub fn leader(&self, name: &str) -> usize {
         let peers = self.peers(name);
-        let leads = |peer: &PeerId| self.status(peer).is_some_and(|status| status["role"] == "leader");
+        let leads = |peer: &P::PeerId| self.status(peer).is_some_and(|status| status["role"] == "leader");
         until_some("there is a leader", || peers.iter().position(leads))
     }
 
@@ -324,17 +298,17 @@ impl Nodes {
     }
 
     /// Creates a client with the admin certificate. Must be called within a runtime.
-    pub fn client(&self) -> Client {
-        Client::new(Credentials::load(&TlsFiles::in_folder(&self.certs(), "admin")).unwrap()).unwrap()
+    pub fn client(&self) -> P::Client {
+        P::client(&self.certs(), "admin")
     }
 
     /// Creates a key-value client with the admin certificate. Must be called within a runtime.
-    pub fn kv(&self, name: &str) -> Kv {
-        Kv::new(LightSession::new(self.client(), self.peers(name)))
+    pub fn kv(&self, name: &str) -> P::Kv {
+        P::kv(self.client(), self.peers(name))
     }
 }
 
-impl Drop for Nodes {
+impl<P: Product> Drop for Nodes<P> {
     fn drop(&mut self) {
         for mut process in self.processes.iter_mut().filter_map(Option::take) {
             let _ = process.kill();
@@ -347,66 +321,6 @@ impl Drop for Nodes {
             }
         }
     }
-}
-
-/// Returns the name and content of a component's file in a node's compilation cache, or `None` if it does not compile.
-fn compiled(component: &[u8]) -> Option<(OsString, Arc<Vec<u8>>)> {
-    type Compiled = OnceLock<Option<(OsString, Arc<Vec<u8>>)>>;
-    static COMPILED: Mutex<BTreeMap<Digest, Arc<Compiled>>> = Mutex::new(BTreeMap::new());
-    // Compilations take turns, but a test whose component is compiled does not wait for them.
-    static COMPILER: Mutex<()> = Mutex::new(());
-    let compile = || {
-        let _turn = COMPILER.lock().unwrap();
-        let dir = tempfile::tempdir().unwrap();
-        Wasm::in_process(dir.path()).unwrap().compile_component(component).ok()?;
-        let mut files = dir.path().read_dir().unwrap().map(Result::unwrap);
-        let file = files.find(|file| file.path().extension().is_some_and(|it| it == "cwasm")).unwrap();
-        Some((file.file_name(), Arc::new(std::fs::read(file.path()).unwrap())))
-    };
-    let compiled = Arc::clone(COMPILED.lock().unwrap().entry(Digest::of(component)).or_default());
-    compiled.get_or_init(compile).clone()
-}
-
-/// Builds a component whose snapshots have the given size.
-#[allow(dead_code, reason = "tests/disk, which shares this harness, has no use for it")]
-pub fn bulky(megabytes: usize) -> Vec<u8> {
-    let chunks = (megabytes * 1_000_000).div_ceil(zraft::machine::Machine::MAX_CHUNK_BYTES as usize).to_string();
-    wat::parse_str(include_str!("../../components/bulky.wat").replace("CHUNKS)", &format!("{chunks})"))).unwrap()
-}
-
-/// Returns a port that is free for UDP and TCP. It is not ephemeral, so it stays free while its node is down.
-pub fn free_port() -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    // Concurrent test processes start at different ports.
-    let begin = u16::try_from(std::process::id() % 500).unwrap() * 40;
-    loop {
-        let port = 10_000 + (begin + NEXT.fetch_add(1, Ordering::Relaxed)) % 20_000;
-        if UdpSocket::bind(("127.0.0.1", port)).is_ok() && TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return port;
-        }
-    }
-}
-
-/// Waits until a condition holds. `what` describes it in the panic message.
-pub fn until(what: &str, holds: impl Fn() -> bool) {
-    until_some(what, || holds().then_some(()));
-}
-
-/// Polls `find` until it returns a value.
-pub fn until_some<T>(what: &str, find: impl Fn() -> Option<T>) -> T {
-    let begin = Instant::now();
-    loop {
-        if let Some(found) = find() {
-            return found;
-        }
-        assert!(begin.elapsed() < MAX_WORK, "gave up waiting until {what}");
-        std::thread::sleep((begin.elapsed() / 4).clamp(MIN_POLL, MAX_POLL));
-    }
-}
-
-/// Creates a runtime for clients.
-pub fn runtime() -> tokio::runtime::Runtime {
-    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap()
 }
 
 fn text(bytes: &[u8]) -> String {
