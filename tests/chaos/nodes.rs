@@ -7,13 +7,14 @@ use std::fs;
 use std::ops::Range;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus};
+use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
 use zraft::transport::TlsFiles;
 use zraft::types::NodeAddr;
 use zraft_test_support::chaos::clock::Clock;
 use zraft_test_support::chaos::copies::{ClonedNode, FilesCopy};
+use zraft_test_support::launch::{ChildProcess, node_config};
 use zraft_test_support::shell;
 
 use crate::archive::target::ArchiveTarget;
@@ -51,7 +52,7 @@ struct Node {
 
 #[derive(Default)]
 struct State {
-    process: Option<Child>,
+    process: Option<ChildProcess>,
     /// Whether a fault is allowed to make the process exit.
     may_end: bool,
 }
@@ -116,13 +117,10 @@ impl Nodes {
     }
 
     fn write_config(&self, number: usize, to: &Path, data: &Path, more: &str) -> Result<(), String> {
-        let address = &self.nodes[number].address;
-        let stem = address.as_str().replace(':', "-");
+        let required = node_config(self.nodes[number].address.as_str(), data, Path::new("certs"));
         let text = format!(
-            "node = \"{address}\"\nlog_dir = \"{}\"\nca = \"certs/ca.pem\"\ncert = \"certs/{stem}.pem\"\n\
-             key = \"certs/{stem}-key.pem\"\nguest_threads = 1\ncompile_deadline_ms = {COMPILE_DEADLINE_MS}\n\
+            "{required}guest_threads = 1\ncompile_deadline_ms = {COMPILE_DEADLINE_MS}\n\
              archive_targets = {{ shared = \"{}\" }}\n{more}",
-            data.display(),
             self.archive_target.path().display(),
         );
         fs::write(to, text).map_err(|error| format!("a node's configuration: {error}"))
@@ -232,19 +230,19 @@ impl Nodes {
 
     /// Sends SIGKILL to a node. Fails if the node had already exited, since only planned faults may stop it.
     pub fn kill(&self, number: usize) -> Result<(), String> {
-        let process = self.state(number).process.take();
-        let mut process = process.ok_or_else(|| format!("node {number} does not run"))?;
-        let ended = process.kill().and_then(|()| process.wait());
-        let status = ended.map_err(|error| format!("node {number} cannot be killed: {error}"))?;
+        let status = self.kill_process(number)?;
         if status.signal() == Some(9) { Ok(()) } else { Err(self.unexpected(number, status)) }
     }
 
     /// Kills a node that might have already exited.
     pub fn end(&self, number: usize) -> Result<(), String> {
+        self.kill_process(number).map(drop)
+    }
+
+    fn kill_process(&self, number: usize) -> Result<ExitStatus, String> {
         let process = self.state(number).process.take();
-        let mut process = process.ok_or_else(|| format!("node {number} does not run"))?;
-        let ended = process.kill().and_then(|()| process.wait());
-        ended.map(drop).map_err(|error| format!("node {number} cannot be killed: {error}"))
+        let process = process.ok_or_else(|| format!("node {number} does not run"))?;
+        process.kill().map_err(|error| format!("node {number} cannot be killed: {error}"))
     }
 
     /// Returns the process ID of a node.
@@ -256,12 +254,18 @@ impl Nodes {
 
     /// Pauses a node with SIGSTOP.
     pub fn pause(&self, number: usize) -> Result<(), String> {
-        shell::run("kill", &["-STOP", &self.process(number)?]).map(drop)
+        self.signal(number, "-STOP")
     }
 
     /// Resumes a node with SIGCONT.
     pub fn resume(&self, number: usize) -> Result<(), String> {
-        shell::run("kill", &["-CONT", &self.process(number)?]).map(drop)
+        self.signal(number, "-CONT")
+    }
+
+    fn signal(&self, number: usize, signal: &str) -> Result<(), String> {
+        let state = self.state(number);
+        let process = state.process.as_ref().ok_or_else(|| format!("node {number} does not run"))?;
+        process.signal(signal)
     }
 
     /// Allows a node to exit because of a fault, until its next start or a call to [`Nodes::must_stay`].
@@ -366,11 +370,7 @@ impl Nodes {
     /// Kills all running nodes.
     pub fn kill_all(&self) {
         for number in 0..self.nodes.len() {
-            if let Some(mut process) = self.state(number).process.take() {
-                // The process might have already exited.
-                let _ = process.kill();
-                let _ = process.wait();
-            }
+            self.state(number).process = None;
         }
     }
 

@@ -2,9 +2,10 @@
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use zraft_test_support::chaos::clock::Clock;
+use zraft_test_support::launch::ChildProcess;
 
 /// How to run the program.
 pub struct Program {
@@ -25,13 +26,14 @@ impl Program {
     }
 
     /// Starts a node in a namespace, and appends its output to `log`.
-    pub fn serve(&self, namespace: &str, clock: &Clock, config: &Path, log: &Path) -> Result<Child, String> {
+    pub fn serve(&self, namespace: &str, clock: &Clock, config: &Path, log: &Path) -> Result<ChildProcess, String> {
         let log = File::options().create(true).append(true).open(log);
         let log = log.map_err(|error| format!("cannot write a log: {error}"))?;
         let planted = self.planted.iter().map(|name| format!("ZRAFT_PLANTED={name}"));
         // `nsenter` and `env` both exec their command, so the child process is the node itself. `ip netns exec` would
         // also create a mount namespace, which would keep the disks of other nodes mounted.
-        let child = Command::new("nsenter")
+        let mut command = Command::new("nsenter");
+        command
             .arg(format!("--net=/run/netns/{namespace}"))
             .arg("env")
             .args(clock.environment())
@@ -41,8 +43,8 @@ impl Program {
             .arg(config)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
-            .stderr(log)
-            .spawn();
+            .stderr(log);
+        let child = ChildProcess::spawn(&mut command);
         child.map_err(|error| format!("{} cannot be started: {error}", self.binary.display()))
     }
 }

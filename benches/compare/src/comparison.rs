@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use zraft::load::{Measurement, Plan};
+use zraft_test_support::launch::ChildProcess;
 
-use crate::processes::Process;
 use crate::table::Table;
 use crate::{DURATION, KEYS, VALUE_BYTES, WARM_UP};
 
@@ -26,7 +26,7 @@ pub trait System {
     /// Describes the version and any tuning.
     fn about(&self) -> String;
 
-    fn nodes(&self) -> &[Process];
+    fn nodes(&self) -> &[ChildProcess];
 
     /// Runs a load whose clients share this many connections.
     fn measure(&self, plan: &Plan, connections: usize) -> Measurement;

@@ -4,9 +4,11 @@ use std::process::Command;
 
 use etcd_client::Client;
 use zraft::load::{self, LoadClient, Measurement, Plan, Service, key_name};
+use zraft_test_support::launch::{ChildProcess, free_port};
+use zraft_test_support::waiting::{runtime, until_some};
 
 use crate::comparison::System;
-use crate::processes::{Process, RunDir, free_port, runtime, until_some};
+use crate::processes::{RunDir, spawn};
 
 pub const NAME: &str = "etcd";
 
@@ -16,7 +18,7 @@ const PROGRAM: &str = "etcd";
 const MOST_DATA_BYTES: &str = "8589934592";
 
 pub struct Etcd {
-    nodes: Vec<Process>,
+    nodes: Vec<ChildProcess>,
     endpoints: Vec<String>,
     version: String,
 }
@@ -57,7 +59,7 @@ impl Etcd {
                     &names.join(","),
                 ],
             );
-            Process::start(&mut command, &data)
+            spawn(&mut command, &data)
         });
         let etcd = Self { nodes: nodes.collect(), endpoints, version };
         until_some("an election of etcd", || runtime().block_on(etcd.leader()));
@@ -87,7 +89,7 @@ impl System for Etcd {
         format!("{}, asked at the leader", self.version)
     }
 
-    fn nodes(&self) -> &[Process] {
+    fn nodes(&self) -> &[ChildProcess] {
         &self.nodes
     }
 

@@ -17,11 +17,13 @@ use tokio::net::TcpStream;
 use zraft::client::{KvCommand, KvQuery};
 use zraft::codec;
 use zraft::load::{self, LoadClient, Measurement, Plan, key_name};
+use zraft_test_support::launch::ChildProcess;
+use zraft_test_support::waiting::{runtime, until_some};
 
 use crate::Arguments;
 use crate::comparison::{Kind, Scenario, System, Target};
 use crate::etcd::{self, Etcd};
-use crate::processes::{Process, RunDir, runtime, until_some};
+use crate::processes::RunDir;
 use crate::services::{self, SEATS};
 use crate::zraft_nodes::Zraft;
 
@@ -65,7 +67,7 @@ impl System for Cluster<'_> {
         "zraft, with a bearer token".to_owned()
     }
 
-    fn nodes(&self) -> &[Process] {
+    fn nodes(&self) -> &[ChildProcess] {
         self.zraft.nodes()
     }
 
@@ -104,7 +106,7 @@ impl System for Gateway {
         format!("{}, through its JSON gateway", self.0.about())
     }
 
-    fn nodes(&self) -> &[Process] {
+    fn nodes(&self) -> &[ChildProcess] {
         self.0.nodes()
     }
 

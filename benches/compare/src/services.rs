@@ -11,9 +11,11 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use zraft::client::{LightSession, Service};
 use zraft::load::{self, LoadClient, Measurement, Plan, key_name};
+use zraft_test_support::launch::ChildProcess;
+use zraft_test_support::waiting::{runtime, until_some};
 
 use crate::comparison::{Kind, Scenario, System, Target};
-use crate::processes::{Process, RunDir, runtime, until_some};
+use crate::processes::RunDir;
 use crate::zraft_nodes::{Zraft, connect, patient};
 use crate::{Arguments, CLIENTS_A_CONNECTION, CONNECTIONS, KEYS, etcd};
 
@@ -149,7 +151,7 @@ impl System for Hosted<'_> {
         self.about.clone()
     }
 
-    fn nodes(&self) -> &[Process] {
+    fn nodes(&self) -> &[ChildProcess] {
         self.zraft.nodes()
     }
 
@@ -214,7 +216,7 @@ impl System for Kv<'_> {
         "puts to the kv backend, on the nodes of the service".to_owned()
     }
 
-    fn nodes(&self) -> &[Process] {
+    fn nodes(&self) -> &[ChildProcess] {
         self.0.nodes()
     }
 

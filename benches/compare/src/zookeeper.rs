@@ -7,10 +7,12 @@ use std::process::Command;
 
 use zookeeper_client::{Acls, Client, CreateMode, Error};
 use zraft::load::{self, LoadClient, Measurement, Plan, Service, key_name};
+use zraft_test_support::launch::{ChildProcess, free_port};
+use zraft_test_support::waiting::{runtime, until_some};
 
 use crate::KEYS;
 use crate::comparison::System;
-use crate::processes::{Process, RunDir, free_port, runtime, until_some};
+use crate::processes::{RunDir, spawn};
 
 pub const NAME: &str = "ZooKeeper";
 
@@ -25,7 +27,7 @@ const ROOT: &str = "/compare";
 const CREATING: usize = 256;
 
 pub struct ZooKeeper {
-    nodes: Vec<Process>,
+    nodes: Vec<ChildProcess>,
     servers: Vec<String>,
 }
 
@@ -59,7 +61,7 @@ impl ZooKeeper {
                 .env("SERVER_JVMFLAGS", HEAP)
                 .env("ZOO_LOG_DIR", &data)
                 .env("ZOO_LOG4J_PROP", "ERROR,CONSOLE");
-            Process::start(&mut command, &data)
+            spawn(&mut command, &data)
         });
         let nodes = nodes.collect();
         let servers = ports.iter().map(|(client, ..)| format!("127.0.0.1:{client}")).collect();
@@ -115,7 +117,7 @@ impl System for ZooKeeper {
         format!("{version}, asked at the leader, java {HEAP}")
     }
 
-    fn nodes(&self) -> &[Process] {
+    fn nodes(&self) -> &[ChildProcess] {
         &self.nodes
     }
 

@@ -10,11 +10,13 @@ use zraft::client::{Client, KvCommand, KvQuery, LightSession, Session, SessionOp
 use zraft::load::{self, LoadClient, Measurement, Phase, Plan, Service, key_name};
 use zraft::transport::{Credentials, TlsFiles};
 use zraft::types::{PeerId, RoleName};
+use zraft_test_support::launch::{ChildProcess, free_port, node_config};
 use zraft_test_support::usage;
+use zraft_test_support::waiting::until_some;
 
 use crate::CLIENTS_A_CONNECTION;
 use crate::comparison::System;
-use crate::processes::{MAX_WAIT, Process, RunDir, free_port, until_some};
+use crate::processes::{MAX_WAIT, RunDir, spawn};
 
 const NODES: usize = 3;
 
@@ -22,7 +24,7 @@ const NODES: usize = 3;
 pub const FIRST: &str = "kv";
 
 pub struct Zraft {
-    nodes: Vec<Process>,
+    nodes: Vec<ChildProcess>,
     pub credentials: Credentials,
     /// The addresses of the nodes.
     addresses: Vec<String>,
@@ -64,20 +66,13 @@ impl Zraft {
         let addresses: Vec<_> = (0..count).map(|_| format!("127.0.0.1:{}", free_port())).collect();
         let start = |address: &String| {
             run(&binary, &certs, &["cert", "node", address]).unwrap_or_else(|error| panic!("{error}"));
-            let stem = certs.join(address.replace(':', "-"));
             let data = run_dir.make(&format!("zraft-{}", address.replace(':', "-")));
             let config = data.join("zraft.toml");
-            let text = format!(
-                "node = \"{address}\"\nlog_dir = \"{data}/data\"\nca = \"{certs}/ca.pem\"\ncert = \"{stem}.pem\"\n\
-                 key = \"{stem}-key.pem\"\n{more}\n",
-                more = settings(address, &certs),
-                data = data.display(),
-                certs = certs.display(),
-                stem = stem.display(),
-            );
+            let required = node_config(address, &data.join("data"), &certs);
+            let text = format!("{required}{}\n", settings(address, &certs));
             std::fs::write(&config, text).expect("the directory can be written");
             let mut command = Command::new(&binary);
-            Process::start(command.args(["serve", "--config"]).arg(&config), &data)
+            spawn(command.args(["serve", "--config"]).arg(&config), &data)
         };
         let nodes = addresses.iter().map(start).collect();
         let credentials = Credentials::load(&TlsFiles::in_folder(&certs, "admin")).expect("they were just made");
@@ -119,7 +114,8 @@ impl Zraft {
     /// Runs a load on these nodes. Also returns the CPU time that they and this process used during the measurement.
     pub fn time(&self, driven: &impl Service, plan: &Plan) -> (Measurement, Duration) {
         let this = usage::Process(std::process::id());
-        let taken = || self.nodes.iter().map(Process::usage).chain([this]).map(usage::Process::time).sum::<Duration>();
+        let taken =
+            || self.nodes.iter().map(ChildProcess::usage).chain([this]).map(usage::Process::time).sum::<Duration>();
         let (mut before, mut after) = (Duration::ZERO, Duration::ZERO);
         let note = |phase, _: &_| match phase {
             Phase::WarmUp => before = taken(),
@@ -175,7 +171,7 @@ impl System for Zraft {
         "the kv backend, default settings, mutual TLS, asked at the leader".to_owned()
     }
 
-    fn nodes(&self) -> &[Process] {
+    fn nodes(&self) -> &[ChildProcess] {
         &self.nodes
     }
 

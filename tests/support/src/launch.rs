@@ -1,7 +1,24 @@
-//! What all launchers of nodes have in common.
+//! What all launchers of nodes have in common: the configuration, the ports and the processes.
 
+use std::io;
 use std::net::{TcpListener, UdpSocket};
+use std::path::Path;
+use std::process::{Child, Command, ExitStatus};
 use std::sync::atomic::{AtomicU16, Ordering};
+
+use crate::{shell, usage};
+
+/// Returns the lines that every node's configuration file needs. `certs` is the directory that `zraft cert` has written
+/// to. A relative path starts at that file.
+pub fn node_config(address: &str, log_dir: &Path, certs: &Path) -> String {
+    let stem = address.replace(':', "-");
+    format!(
+        "node = \"{address}\"\nlog_dir = \"{log_dir}\"\nca = \"{certs}/ca.pem\"\ncert = \"{certs}/{stem}.pem\"\n\
+         key = \"{certs}/{stem}-key.pem\"\n",
+        log_dir = log_dir.display(),
+        certs = certs.display(),
+    )
+}
 
 /// Returns a port that is free for UDP and TCP. It is not ephemeral, so it stays free while its node is down.
 pub fn free_port() -> u16 {
@@ -13,5 +30,47 @@ pub fn free_port() -> u16 {
         if UdpSocket::bind(("127.0.0.1", port)).is_ok() && TcpListener::bind(("127.0.0.1", port)).is_ok() {
             return port;
         }
+    }
+}
+
+/// A process that is killed when this is dropped.
+pub struct ChildProcess(Child);
+
+impl ChildProcess {
+    pub fn spawn(command: &mut Command) -> io::Result<Self> {
+        command.spawn().map(Self)
+    }
+
+    pub fn id(&self) -> u32 {
+        self.0.id()
+    }
+
+    /// Returns a handle for reading the process's memory use and CPU time.
+    pub fn usage(&self) -> usage::Process {
+        usage::Process(self.id())
+    }
+
+    /// Sends a signal, given as an option of `kill`.
+    pub fn signal(&self, signal: &str) -> Result<(), String> {
+        shell::run("kill", &[signal, &self.id().to_string()]).map(drop)
+    }
+
+    /// Returns the exit status, if the process has exited.
+    pub fn try_wait(&mut self) -> io::Result<Option<ExitStatus>> {
+        self.0.try_wait()
+    }
+
+    /// Sends SIGKILL, unless the process has already exited, and returns its exit status.
+    pub fn kill(mut self) -> io::Result<ExitStatus> {
+        self.0.kill()?;
+        self.0.wait()
+    }
+}
+
+impl Drop for ChildProcess {
+    fn drop(&mut self) {
+        // The process might have already exited.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
     }
 }

@@ -1,16 +1,15 @@
 //! The test harness. It runs nodes as processes of the real binary on the loopback interface, with certificates from
 //! `zraft cert`.
 
-use std::cell::RefCell;
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Output, Stdio};
+use std::process::{Command, ExitStatus, Output, Stdio};
 
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::components::compiled;
-use crate::launch::free_port;
+use crate::launch::{ChildProcess, free_port, node_config};
 use crate::product::Product;
 use crate::waiting::{until, until_some};
 
@@ -21,7 +20,7 @@ pub struct Nodes<P: Product> {
     data_dir: PathBuf,
     addresses: Vec<P::NodeAddr>,
     /// `None` while a node is down.
-    processes: Vec<Option<Child>>,
+    processes: Vec<Option<ChildProcess>>,
     /// Added to the environment of nodes and commands.
     variables: Vec<(&'static str, &'static str)>,
 }
@@ -78,28 +77,23 @@ impl<P: Product> Nodes<P> {
     /// must exec it.
     pub fn start_node_under(&mut self, program: &[&str], number: usize, settings: &str) {
         let address = self.addresses[number].to_string();
-        let certs = self.certs();
-        let stem = address.replace(':', "-");
-        let log = File::options().create(true).append(true).open(self.log_file(number)).unwrap();
         let config = self.dir.path().join(format!("node-{number}.toml"));
-        let text = format!(
-            "node = \"{address}\"\nlog_dir = \"{data}\"\nca = \"certs/ca.pem\"\ncert = \"certs/{stem}.pem\"\n\
-             key = \"certs/{stem}-key.pem\"\n{guest_threads}\n{settings}\n",
-            data = self.data(number).display(),
-            guest_threads = if settings.contains("guest_threads") { "" } else { "guest_threads = 1" },
-        );
-        std::fs::write(&config, text).unwrap();
+        let required = node_config(&address, &self.data(number), Path::new("certs"));
+        let guest_threads = if settings.contains("guest_threads") { "" } else { "guest_threads = 1" };
+        std::fs::write(&config, format!("{required}{guest_threads}\n{settings}\n")).unwrap();
+
+        let log = File::options().create(true).append(true).open(self.log_file(number)).unwrap();
         let words = [program, &[P::BINARY, "serve", "--config"]].concat();
-        let child = Command::new(words[0])
+        let mut command = Command::new(words[0]);
+        command
             .args(&words[1..])
             .arg(&config)
-            .env("ZRAFT_CERTS", &certs)
+            .env("ZRAFT_CERTS", self.certs())
             .envs(self.variables.clone())
             .stdout(Stdio::null())
-            .stderr(log)
-            .spawn()
-            .unwrap();
-        self.processes[number] = Some(child);
+            .stderr(log);
+        self.processes[number] = Some(ChildProcess::spawn(&mut command).unwrap());
+
         until("the node answers", || self.zraft(&["status", address.as_str()]).status.success());
     }
 
@@ -113,9 +107,7 @@ impl<P: Product> Nodes<P> {
 
     /// Kills a node with SIGKILL.
     pub fn kill(&mut self, number: usize) {
-        let mut process = self.processes[number].take().unwrap();
-        process.kill().unwrap();
-        process.wait().unwrap();
+        self.processes[number].take().unwrap().kill().unwrap();
     }
 
     /// Pauses a node with SIGSTOP.
@@ -136,8 +128,7 @@ impl<P: Product> Nodes<P> {
 
     /// Sends a node a signal, given as an option of `kill`.
     pub fn signal(&self, number: usize, signal: &str) {
-        let id = self.processes[number].as_ref().unwrap().id().to_string();
-        assert!(Command::new("kill").args([signal, &id]).status().unwrap().success());
+        self.processes[number].as_ref().unwrap().signal(signal).unwrap();
     }
 
     /// Returns the process ID of a node.
@@ -147,8 +138,8 @@ impl<P: Product> Nodes<P> {
 
     /// Waits until a node exits on its own.
     pub fn wait_for_end(&mut self, number: usize) -> ExitStatus {
-        let process = RefCell::new(self.processes[number].take().unwrap());
-        until_some("the process has ended", || process.borrow_mut().try_wait().unwrap())
+        let mut process = self.processes[number].take().unwrap();
+        until_some("the process has ended", || process.try_wait().unwrap())
     }
 
     pub fn address(&self, number: usize) -> &P::NodeAddr {
@@ -310,10 +301,8 @@ impl<P: Product> Nodes<P> {
 
 impl<P: Product> Drop for Nodes<P> {
     fn drop(&mut self) {
-        for mut process in self.processes.iter_mut().filter_map(Option::take) {
-            let _ = process.kill();
-            let _ = process.wait();
-        }
+        // Kill the nodes before their logs are read and their files are removed.
+        self.processes.clear();
         if std::thread::panicking() {
             // A node that was never started has no log.
             for number in (0..self.addresses.len()).filter(|number| self.log_file(*number).exists()) {

@@ -18,7 +18,7 @@ pub fn until(what: &str, holds: impl Fn() -> bool) {
 }
 
 /// Polls `find` until it returns a value.
-pub fn until_some<T>(what: &str, find: impl Fn() -> Option<T>) -> T {
+pub fn until_some<T>(what: &str, mut find: impl FnMut() -> Option<T>) -> T {
     let begin = Instant::now();
     loop {
         if let Some(found) = find() {

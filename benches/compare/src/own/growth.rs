@@ -5,9 +5,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::task::JoinSet;
 use zraft::client::{Client, KvQuery, Notices, Session, SessionOptions};
+use zraft_test_support::waiting::runtime;
 
 use super::{Compared, compare, drive, warm_up_cluster, writes};
-use crate::processes::{MAX_WAIT, runtime};
+use crate::processes::MAX_WAIT;
 use crate::zraft_nodes::Zraft;
 
 const CLIENTS: usize = 256;

@@ -12,9 +12,11 @@ use zraft::raft::{Configuration, Entry, Payload, Write, WriteToken};
 use zraft::store::{Operation, PurgeLimits, StorageEngine, StoreOptions, SystemDisk};
 use zraft::transport::{Credentials, Endpoint, EndpointOptions, FrameReader, FrameWriter, Limits, Protocol, TlsFiles};
 use zraft::types::{Incarnation, Index, NodeAddr, Term};
+use zraft_test_support::launch::free_port;
+use zraft_test_support::waiting::runtime;
 
 use super::{us, writes};
-use crate::processes::{RunDir, free_port, runtime};
+use crate::processes::RunDir;
 use crate::table::median;
 use crate::zraft_nodes::{FIRST, Zraft};
 use crate::{DURATION, VALUE_BYTES};

@@ -2,8 +2,8 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Child;
 
+use crate::launch::ChildProcess;
 use crate::shell;
 
 /// A copy of a node's files. Removed when dropped.
@@ -43,28 +43,21 @@ fn copy_dir(from: &Path, to: &Path) -> Result<(), String> {
 
 /// A clone that runs alongside the original node, from a copy of its files. Killed when dropped.
 pub struct ClonedNode {
-    process: Child,
+    /// Declared first, so that it is killed before its files are removed.
+    _process: ChildProcess,
     log: PathBuf,
     _files: FilesCopy,
 }
 
 impl ClonedNode {
     /// Takes ownership of `process`, which is the only user of `files` and writes to `log`.
-    pub fn new(process: Child, files: FilesCopy, log: PathBuf) -> Self {
-        Self { process, log, _files: files }
+    pub fn new(process: ChildProcess, files: FilesCopy, log: PathBuf) -> Self {
+        Self { _process: process, log, _files: files }
     }
 
     /// Returns the clone's log so far.
     pub fn log(&self) -> Result<String, String> {
         let log = fs::read(&self.log).map_err(|error| format!("{}: {error}", self.log.display()))?;
         Ok(String::from_utf8_lossy(&log).into_owned())
-    }
-}
-
-impl Drop for ClonedNode {
-    fn drop(&mut self) {
-        // The process might have already exited.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }
