@@ -1,4 +1,6 @@
 //! The kv backend as native code, behind the same trait as components.
+//!
+//! It implements traits of `zraft`, so it cannot be in the support crate. Benchmarks include it by its path.
 
 use bytes::Bytes;
 use kv::Kv;
