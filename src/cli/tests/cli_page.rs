@@ -1,55 +1,140 @@
-//! Renders clap's definitions of all visible commands as Markdown.
+//! Renders clap's definitions of all visible commands as Markdown. An option that several commands have, with the same
+//! help, is printed once at the end.
 
 use clap::{Arg, Command, CommandFactory as _};
 
 use crate::cli::Arguments;
 use crate::cli::help::{EXIT_CODES, GROUPS, LONG_ABOUT};
 
+const TABLE_HEADER: &str = "\n| Argument | Description |\n|---|---|\n";
+
+/// A positional argument explains its command's usage, so it is only shared if this many commands have it.
+const MIN_COMMANDS_OF_POSITIONAL: usize = 10;
+
+/// The arguments that exactly these commands have in common.
+struct Shared {
+    commands: Vec<String>,
+    rows: Vec<String>,
+}
+
 pub(super) fn render() -> String {
     let mut program = Arguments::command().disable_help_subcommand(true);
     program.build();
     let command = |name| program.find_subcommand(name).unwrap();
+
     let mut page = format!("# Command line\n\n{LONG_ABOUT}\n\n| Group | Command | Purpose |\n|---|---|---|\n");
+    let mut all = Vec::new();
     for (heading, names) in GROUPS {
         for (position, name) in names.iter().enumerate() {
             let group = if position == 0 { heading } else { "" };
             page.push_str(&format!("| {group} | [`{name}`](#zraft-{name}) | {} |\n", about(command(name))));
+            all.extend(with_subcommands(command(name)));
         }
     }
     page.push_str(&format!(
         "\nEvery command accepts `--help`, and `--json` to print its results as JSON, one object per line. A flag takes \
          precedence over its environment variable, and an empty variable counts as unset.\n\n```text\n{EXIT_CODES}\n```\n"
     ));
+
+    let shared = find_shared(&all);
     for (heading, names) in GROUPS {
         page.push_str(&format!("\n## {heading}\n"));
         for name in names {
-            add_command(command(name), "###", &mut page);
+            add_command(command(name), "###", &shared, &mut page);
         }
+    }
+
+    page.push_str("\n## Shared options\n");
+    for group in &shared {
+        page.push_str(&format!("\nIn {}:\n{TABLE_HEADER}{}", group.commands.join(", "), group.rows.concat()));
     }
     page
 }
 
-fn add_command(command: &Command, level: &str, page: &mut String) {
+/// Returns a command and all visible commands below it.
+fn with_subcommands(command: &Command) -> Vec<&Command> {
+    let mut all = vec![command];
+    all.extend(subcommands(command).flat_map(with_subcommands));
+    all
+}
+
+fn subcommands(command: &Command) -> impl Iterator<Item = &Command> {
+    command.get_subcommands().filter(|command| !command.is_hide_set())
+}
+
+/// Finds the arguments whose rows are equal in several commands, and groups them by those commands.
+fn find_shared(all: &[&Command]) -> Vec<Shared> {
+    let mut uses = Vec::new();
+    for command in all {
+        let name = format!("`{}`", command.get_bin_name().unwrap().trim_start_matches("zraft "));
+        for arg in arguments(command) {
+            uses.push((name.clone(), arg, table_row(arg)));
+        }
+    }
+
+    let mut shared: Vec<Shared> = Vec::new();
+    for (_, arg, row) in &uses {
+        let same = uses.iter().filter(|(_, _, other)| other == row);
+        let commands: Vec<String> = same.map(|(name, _, _)| name.clone()).collect();
+        let min_commands = if arg.is_positional() { MIN_COMMANDS_OF_POSITIONAL } else { 2 };
+        if commands.len() < min_commands || is_shared(row, &shared) {
+            continue;
+        }
+        match shared.iter().position(|group| group.commands == commands) {
+            Some(position) => shared[position].rows.push(row.clone()),
+            None => shared.push(Shared { commands, rows: vec![row.clone()] }),
+        }
+    }
+    shared
+}
+
+fn is_shared(row: &str, shared: &[Shared]) -> bool {
+    shared.iter().flat_map(|group| &group.rows).any(|other| other == row)
+}
+
+fn add_command(command: &Command, level: &str, shared: &[Shared], page: &mut String) {
     let usage = command.clone().render_usage().to_string();
     let usage: Vec<_> = usage.trim_start_matches("Usage:").lines().map(str::trim).collect();
     let name = command.get_bin_name().unwrap();
     page.push_str(&format!("\n{level} {name}\n\n{}.\n\n```text\n{}\n```\n", about(command), usage.join("\n")));
-    let is_listed = |arg: &&Arg| !arg.is_hide_set() && !arg.is_global_set() && arg.get_id() != "help";
-    let mut arguments: Vec<_> = command.get_arguments().filter(is_listed).collect();
-    arguments.sort_by_key(|arg| !arg.is_positional());
-    if !arguments.is_empty() {
-        page.push_str("\n| Argument | Description |\n|---|---|\n");
+
+    let mut own_rows = String::new();
+    let mut shared_names = Vec::new();
+    for arg in arguments(command) {
+        let row = table_row(arg);
+        if is_shared(&row, shared) {
+            shared_names.push(arg.get_long().map_or_else(|| format!("`{arg}`"), |long| format!("`--{long}`")));
+        } else {
+            own_rows.push_str(&row);
+        }
     }
-    for arg in arguments {
-        let row = [spellings(arg), description(arg)].map(|cell| cell.replace('|', "\\|"));
-        page.push_str(&format!("| {} |\n", row.join(" | ")));
+    if !own_rows.is_empty() {
+        page.push_str(TABLE_HEADER);
+        page.push_str(&own_rows);
     }
+    if !shared_names.is_empty() {
+        page.push_str(&format!("\n[Shared](#shared-options): {}.\n", shared_names.join(", ")));
+    }
+
     if let Some(notes) = command.get_after_help() {
         page.push_str(&format!("\n```text\n{notes}\n```\n"));
     }
-    for subcommand in command.get_subcommands().filter(|command| !command.is_hide_set()) {
-        add_command(subcommand, "####", page);
+    for subcommand in subcommands(command) {
+        add_command(subcommand, "####", shared, page);
     }
+}
+
+/// The visible arguments of a command, with the positional ones first.
+fn arguments(command: &Command) -> Vec<&Arg> {
+    let is_listed = |arg: &&Arg| !arg.is_hide_set() && !arg.is_global_set() && arg.get_id() != "help";
+    let mut arguments: Vec<_> = command.get_arguments().filter(is_listed).collect();
+    arguments.sort_by_key(|arg| !arg.is_positional());
+    arguments
+}
+
+fn table_row(arg: &Arg) -> String {
+    let cells = [spellings(arg), description(arg)].map(|cell| cell.replace('|', "\\|"));
+    format!("| {} |\n", cells.join(" | "))
 }
 
 fn about(command: &Command) -> String {
