@@ -61,7 +61,7 @@ pub fn expand(blocks: Vec<Block>) -> Vec<Block> {
 
 /// Returns the path in a tag such as `file=src/lib.rs`, quoted for the shell.
 fn path(block: &Block, key: &str) -> Option<String> {
-    block.tags.iter().find_map(|tag| tag.strip_prefix(key)?.strip_prefix('=')).map(quote)
+    block.value(key).map(quote)
 }
 
 /// Returns the text of a hunk before (`-`) or after (`+`) the change, quoted for the shell.

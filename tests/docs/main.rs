@@ -2,14 +2,15 @@
 //!
 //! All `bash` blocks of a page run in order, in one shell, in an empty directory, with this build's `zraft`. If a
 //! command is followed by a comment that is just a number, it must print that number. A block is tagged `no-test` if a
-//! test cannot run it, and `ci` if `.ci/run` runs it.
+//! test cannot run it, and `ci` if `.ci/run` runs it. A page that shows several languages runs once for each.
 //!
 //! Some pages build components, which needs a toolchain for wasm. So this runs only by name: `cargo test --test docs`.
 //! `ZRAFT_PAGES=tutorial,recipes/lock` runs the commands of only those pages whose paths contain one of these parts, and
-//! `ZRAFT_SKIP_PAGES` leaves such pages out.
+//! `ZRAFT_SKIP_PAGES` leaves such pages out. `ZRAFT_PAGES=lock.md:ts` chooses one language of a page.
 
 mod links;
 mod programs;
+mod runs;
 
 mod examples;
 
@@ -20,6 +21,7 @@ use std::process::{Command, Stdio};
 const PAGE_TIMEOUT: &str = "600";
 
 /// A fenced block: the words after the opening fence, and the lines.
+#[derive(Clone)]
 struct Block {
     tags: Vec<String>,
     lines: Vec<String>,
@@ -28,6 +30,11 @@ struct Block {
 impl Block {
     fn has(&self, tag: &str) -> bool {
         self.tags.iter().any(|own| own == tag)
+    }
+
+    /// Returns the value in a tag such as `file=src/lib.rs`.
+    fn value(&self, key: &str) -> Option<&str> {
+        self.tags.iter().find_map(|tag| tag.strip_prefix(key)?.strip_prefix('='))
     }
 }
 
@@ -84,7 +91,7 @@ fn checked(line: &str) -> String {
     }
 }
 
-fn run(page: &Path, script: &str) {
+fn run_script(page: &Path, name: &str, script: &str) {
     let dir = tempfile::tempdir().unwrap();
     let bin_dir = Path::new(env!("CARGO_BIN_EXE_zraft")).parent().unwrap();
     let path = format!("{}:{}", bin_dir.display(), std::env::var("PATH").unwrap());
@@ -100,7 +107,7 @@ fn run(page: &Path, script: &str) {
         .stdin(Stdio::null())
         .status()
         .unwrap();
-    assert!(status.success(), "{}: a command has failed, {status}", page.display());
+    assert!(status.success(), "{name}: a command has failed, {status}");
 }
 
 #[test]
@@ -108,17 +115,21 @@ fn commands_do_what_the_pages_say() {
     let mut count = 0;
     let wanted = std::env::var("ZRAFT_PAGES").unwrap_or_default();
     let skipped = std::env::var("ZRAFT_SKIP_PAGES").unwrap_or_default();
-    let is_chosen = |page: &PathBuf| {
-        let is_in_path = |part| page.strip_prefix(root()).unwrap().to_string_lossy().contains(part);
-        wanted.split(',').any(is_in_path) && !skipped.split_terminator(',').any(is_in_path)
+    let is_chosen = |name: &str| {
+        let is_in_name = |part: &str| name.contains(part);
+        wanted.split(',').any(is_in_name) && !skipped.split_terminator(',').any(is_in_name)
     };
-    for page in pages().into_iter().filter(is_chosen) {
-        let blocks = examples::expand(blocks(&page));
-        let shell = blocks.iter().filter(|block| block.has("bash") && !block.has("no-test") && !block.has("ci"));
-        let lines: Vec<_> = shell.flat_map(|block| &block.lines).map(|line| checked(line)).collect();
-        count += lines.len();
-        if !lines.is_empty() {
-            run(&page, &lines.join("\n"));
+
+    for page in pages() {
+        let path = page.strip_prefix(root()).unwrap().to_string_lossy();
+        for run in runs::of_page(&path, &blocks(&page)).into_iter().filter(|run| is_chosen(&run.name)) {
+            let blocks = examples::expand(run.blocks);
+            let shell = blocks.iter().filter(|block| block.has("bash") && !block.has("no-test") && !block.has("ci"));
+            let lines: Vec<_> = shell.flat_map(|block| &block.lines).map(|line| checked(line)).collect();
+            count += lines.len();
+            if !lines.is_empty() {
+                run_script(&page, &run.name, &lines.join("\n"));
+            }
         }
     }
     assert!(count > if wanted.is_empty() { 30 } else { 0 }, "only {count} lines were found");
@@ -149,7 +160,10 @@ fn code_in_the_pages_is_code_that_is_tested() {
         "docs/guides/backends.md",
         &[sources(&format!("{templates}/rust/src")), sources("guests/sdks/backend/src")].concat(),
     );
-    check_code("docs/guides/services.md", &[sources("guests/bundled/seats/src"), sources("guests/sdks/rust/src")].concat());
+    check_code(
+        "docs/guides/services.md",
+        &[sources("guests/bundled/seats/src"), sources("guests/sdks/rust/src")].concat(),
+    );
 }
 
 /// The text of all files in a directory, normalized by [`plain`].
