@@ -15,12 +15,12 @@ fn prose(text: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// The targets of inline links and images, without those that have a scheme.
+/// The targets of inline links and images, without those that have a scheme. `docs/book.toml` explains `%2E`.
 fn relative_links(text: &str) -> Vec<String> {
     let prose = prose(text).collect::<Vec<_>>().join("\n");
     let without_code: String = prose.split('`').step_by(2).collect();
     let targets = without_code.split("](").skip(1).filter_map(|rest| rest.split([')', ' ']).next());
-    targets.filter(|target| !target.contains(':')).map(str::to_owned).collect()
+    targets.filter(|target| !target.contains(':')).map(|target| target.replace("%2E", ".")).collect()
 }
 
 /// The anchors of the headings, as both GitHub and mdBook derive them.
