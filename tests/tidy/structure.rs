@@ -1,7 +1,8 @@
-//! The shape of `src`: no large import cycles, and no directory that has become a heap of files.
+//! The shape of `src` and of the crates in `guests`: no large import cycles, no directory that has become a heap of
+//! files, and no module that has become too large.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::{is_test, root, rust_files};
 
@@ -10,6 +11,13 @@ const MAX_CYCLE: usize = 3;
 
 /// The most source files directly in one directory of the modules that cover several subjects.
 const MAX_LOOSE_FILES: usize = 16;
+
+/// The modules of `src` that cover several subjects. The files of the others are the parts of one thing.
+const GROUPED_MODULES: [&str; 11] =
+    ["check", "cli", "config", "data", "http", "node", "project", "service", "store", "transport", "workers"];
+
+/// The most lines of a module of `src`, without its tests.
+const MAX_MODULE_LINES: usize = 16_000;
 
 /// A path from the crate root, such as `["node", "server", "quota"]`.
 type ItemPath = Vec<String>;
@@ -23,10 +31,18 @@ struct Uses {
     names: BTreeMap<String, ItemPath>,
 }
 
-fn module_path(file: &Path) -> ItemPath {
-    let inside = file.strip_prefix(root().join("src")).unwrap().with_extension("");
+/// The source directories of the Rust crates in `guests`.
+fn guest_crates() -> Vec<PathBuf> {
+    let groups = ["bundled", "examples", "sdks", "tools"].map(|group| root().join("guests").join(group));
+    let members = groups.iter().flat_map(|group| group.read_dir().unwrap()).map(|entry| entry.unwrap().path());
+    let crates = members.chain([root().join("guests/engine")]).filter(|dir| dir.join("Cargo.toml").exists());
+    crates.map(|dir| dir.join("src")).collect()
+}
+
+fn module_path(src: &Path, file: &Path) -> ItemPath {
+    let inside = file.strip_prefix(src).unwrap().with_extension("");
     let parts = inside.iter().map(|part| part.to_str().unwrap().to_owned());
-    parts.filter(|part| part != "mod" && part != "lib").collect()
+    parts.filter(|part| !["mod", "lib"].contains(&part.as_str())).collect()
 }
 
 fn is_in_name(c: char) -> bool {
@@ -122,39 +138,86 @@ fn nested_braces_are_expanded() {
     assert_eq!(expand("a::{b, c::{self, d as e}, f,}"), ["a::b", "a::c::self", "a::c::d as e", "a::f"]);
 }
 
-#[test]
-fn few_files_import_each_other_in_a_cycle() {
-    let sources = rust_files(&root().join("src")).into_iter().filter(|file| !is_test(file));
-    let read = |file: &Path| (module_path(file), uses(&std::fs::read_to_string(file).unwrap(), &module_path(file)));
-    let files: BTreeMap<_, _> = sources.map(|file| read(&file)).collect();
-    let imported = |uses: &Uses| uses.imports.iter().map(|path| defining_file(path, &files).join("::")).collect();
-    let imports: BTreeMap<_, BTreeSet<_>> =
-        files.iter().map(|(file, uses)| (file.join("::"), imported(uses))).collect();
-    let count: usize = imports.values().map(BTreeSet::len).sum();
-    assert!(count > 1_000, "only {count} imports were found: does this test still parse the source correctly?");
+/// The files that each file of a crate imports.
+fn imports_of(src: &Path) -> BTreeMap<String, BTreeSet<String>> {
+    let read = |file: &Path| {
+        let module = module_path(src, file);
+        let uses = uses(&std::fs::read_to_string(file).unwrap(), &module);
+        (module, uses)
+    };
+    let sources = rust_files(src).into_iter().filter(|file| !is_test(file));
+    let mut files: BTreeMap<_, _> = sources.map(|file| read(&file)).collect();
+    // A program has no `lib.rs`.
+    files.entry(ItemPath::new()).or_default();
 
-    let reached: BTreeMap<_, _> = imports.keys().map(|file| (file.as_str(), reachable(file, &imports))).collect();
+    let imported = |uses: &Uses| uses.imports.iter().map(|path| defining_file(path, &files).join("::")).collect();
+    files.iter().map(|(file, uses)| (file.join("::"), imported(uses))).collect()
+}
+
+/// Describes the cycles that are too large.
+fn large_cycles(src: &Path, imports: &BTreeMap<String, BTreeSet<String>>) -> String {
+    let reached: BTreeMap<_, _> = imports.keys().map(|file| (file.as_str(), reachable(file, imports))).collect();
     let cycle_of = |file: &str| reached[file].iter().copied().filter(|other| reached[other].contains(file)).collect();
     let cycles: BTreeSet<Vec<_>> = reached.keys().map(|file| cycle_of(file)).collect();
+
     let mut report = String::new();
     for cycle in cycles.iter().filter(|cycle| cycle.len() > MAX_CYCLE) {
-        report += &format!("\n{} files import each other:\n", cycle.len());
+        report += &format!("\n{} files of {} import each other:\n", cycle.len(), src.display());
         for file in cycle {
             let others: Vec<_> =
                 cycle.iter().filter(|other| *other != file && imports[*file].contains(**other)).collect();
-            report += &format!("  {file} imports {others:?}\n");
+            report += &format!("  {file:?} imports {others:?}\n");
         }
     }
-    assert!(report.is_empty(), "{report}");
+    report
+}
+
+#[test]
+fn few_files_import_each_other_in_a_cycle() {
+    for (crates, min_imports) in [(vec![root().join("src")], 1_000), (guest_crates(), 100)] {
+        let mut count = 0;
+        let mut report = String::new();
+        for src in crates {
+            let imports = imports_of(&src);
+            count += imports.values().map(BTreeSet::len).sum::<usize>();
+            report += &large_cycles(&src, &imports);
+        }
+        assert!(count > min_imports, "only {count} imports were found: does this test still parse the source?");
+        assert!(report.is_empty(), "{report}");
+    }
 }
 
 #[test]
 fn files_are_grouped_by_subject() {
+    let modules = GROUPED_MODULES.map(|module| root().join("src").join(module));
     let mut counts = BTreeMap::<_, usize>::new();
-    for file in ["store", "node", "transport"].iter().flat_map(|module| rust_files(&root().join("src").join(module))) {
+    for file in modules.into_iter().chain(guest_crates()).flat_map(|directory| rust_files(&directory)) {
         *counts.entry(file.parent().unwrap().to_owned()).or_default() += 1;
     }
     // One subject: each file is a part of the same loop.
     counts.retain(|directory, count| *count > MAX_LOOSE_FILES && !directory.ends_with("event_loop"));
     assert!(counts.is_empty(), "these have more than {MAX_LOOSE_FILES} files: {counts:#?}");
+}
+
+#[test]
+fn guests_are_sorted_by_kind() {
+    let entries = root().join("guests").read_dir().unwrap().map(Result::unwrap);
+    // The links `sdk` and `service` are released paths.
+    let directories = entries.filter(|entry| entry.file_type().unwrap().is_dir());
+    let mut names: BTreeSet<_> = directories.map(|entry| entry.file_name().into_string().unwrap()).collect();
+    names.remove("target");
+    assert_eq!(Vec::from_iter(names), ["bundled", "dist", "engine", "examples", "sdks", "tools"]);
+}
+
+#[test]
+fn no_module_is_too_large() {
+    let src = root().join("src");
+    let mut lines = BTreeMap::<_, usize>::new();
+    for file in rust_files(&src).into_iter().filter(|file| !is_test(file)) {
+        let text = std::fs::read_to_string(&file).unwrap();
+        let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
+        *lines.entry(module_path(&src, &file).into_iter().next()).or_default() += code.lines().count();
+    }
+    lines.retain(|_, count| *count > MAX_MODULE_LINES);
+    assert!(lines.is_empty(), "these have more than {MAX_MODULE_LINES} lines: {lines:#?}");
 }
