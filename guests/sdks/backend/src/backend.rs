@@ -1,0 +1,57 @@
+//! The trait that a backend implements.
+
+use crate::{Apply, Decode, Encode, Origin, Query, Snapshot};
+
+/// A replicated state machine. The implementing type is the state.
+///
+/// Types that implement serde's `Serialize` and `Deserialize` implement [`Snapshot`] automatically. For a large state,
+/// implement [`Snapshot`] yourself instead of the serde traits.
+pub trait Backend: Snapshot {
+    /// Identifies the snapshot format. Change it whenever older snapshots would be misread.
+    const VERSION: &'static str;
+
+    /// The encoding of messages: [`Bincode`](crate::Bincode), `Json` (feature `json`), or [`Raw`](crate::Raw) for plain
+    /// bytes.
+    type Codec: Decode<Self::Command> + Decode<Self::Query> + Encode<Self::Reply>;
+    /// A command, which may change the state.
+    type Command;
+    /// A query, which reads the state.
+    type Query;
+    /// The reply to a command or a query.
+    type Reply;
+
+    /// Returns the initial state of a new cluster. `config` is the configuration that the cluster is created with.
+    ///
+    /// # Errors
+    /// Return an error if `config` is invalid. The cluster is then not created.
+    fn init(config: &[u8]) -> Result<Self, String>;
+
+    /// Applies a command. If it is ephemeral, the data that it writes belongs to the session [`Apply::session`].
+    ///
+    /// # Errors
+    /// Return an error to refuse the command. The client receives it.
+    fn apply(&mut self, command: Self::Command, at: &mut Apply) -> Result<Self::Reply, String>;
+
+    /// Answers a query.
+    ///
+    /// # Errors
+    /// Return an error to refuse the query. The client receives it.
+    fn query(&self, query: Self::Query, at: &mut Query) -> Result<Self::Reply, String>;
+
+    /// Removes the data of a session that has ended. Does nothing by default.
+    fn expire_session(&mut self, session: u64, at: &mut Apply) {
+        let _ = (session, at);
+    }
+
+    /// Checks whether this backend can restore a snapshot, before the snapshot is read. The default accepts only
+    /// snapshots with the same [`VERSION`](Self::VERSION).
+    ///
+    /// # Errors
+    /// Return an error that explains why the snapshot cannot be restored.
+    fn accept(origin: &Origin) -> Result<(), String> {
+        if origin.version == Self::VERSION {
+            return Ok(());
+        }
+        Err(format!("the snapshot's format is '{}' and this backend reads '{}'", origin.version, Self::VERSION))
+    }
+}
