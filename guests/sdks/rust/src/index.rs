@@ -8,9 +8,9 @@ use std::ops::{Bound, RangeBounds};
 
 use crate::description::Declaration;
 use crate::description::schema::{IndexKind, IndexSchema};
+use crate::keyspace::piece::Piece;
+use crate::keyspace::scan::{ReadIndex, Scan};
 use crate::page::{self, InvalidCursor, Page, page_methods};
-use crate::piece::Piece;
-use crate::scan::{ReadIndex, Scan};
 use crate::store::Order;
 use crate::table::{check_name, prefix_of, range_of};
 use crate::{Key, ToKey, ToPrefix};

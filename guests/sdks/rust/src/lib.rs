@@ -71,10 +71,9 @@ mod description;
 mod hex;
 mod index;
 mod key;
+mod keyspace;
 mod limits;
 mod page;
-mod piece;
-mod scan;
 mod table;
 #[cfg(not(target_arch = "wasm32"))]
 pub mod testing;

@@ -7,7 +7,7 @@
 use std::fmt;
 
 use crate::hex;
-use crate::scan::{Entry, Scan};
+use crate::keyspace::scan::{Entry, Scan};
 use crate::store::Order;
 
 /// Maximum number of items in a [`Page`]. A higher limit is reduced to this.

@@ -11,10 +11,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::index::IndexOf;
+use crate::keyspace::piece::Piece;
+use crate::keyspace::scan::{Entry, Scan};
 use crate::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES, check_key};
 use crate::page::{self, InvalidCursor, Page, page_methods};
-use crate::piece::Piece;
-use crate::scan::{Entry, Scan};
 use crate::store::{self, Lifetime, Order, Range};
 use crate::{Key, ToKey, ToPrefix, described};
 pub use lookup::IndexedRows;

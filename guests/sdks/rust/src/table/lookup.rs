@@ -8,8 +8,8 @@ use serde::de::DeserializeOwned;
 
 use super::Table;
 use crate::index::{IndexOf, split_entry};
+use crate::keyspace::scan::{Entry, Scan};
 use crate::page::{self, InvalidCursor, Page, page_methods};
-use crate::scan::{Entry, Scan};
 use crate::store::{self, Order};
 use crate::{Index, Key, ToKey, ToPrefix};
 

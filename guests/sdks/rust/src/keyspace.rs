@@ -1,0 +1,4 @@
+//! Ranges of the store.
+
+pub(crate) mod piece;
+pub(crate) mod scan;
