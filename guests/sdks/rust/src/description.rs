@@ -1,19 +1,22 @@
 //! What a service declares about itself with [`describe!`](crate::describe!).
 
+mod declaration;
+mod function;
 mod json;
 mod names;
 pub(crate) mod schema;
 
 use std::fmt;
 
-use crate::types::Type;
-use schema::{FunctionSchema, Schema, TableSchema};
+pub(crate) use declaration::AnyTable;
+pub use declaration::Declaration;
+#[cfg(not(target_arch = "wasm32"))]
+pub(crate) use function::Migrate;
+pub use function::{Callers, FunctionKind};
+use schema::{FunctionSchema, Schema};
 
 /// Begins the argument of a named migration. The name, a zero and the operator's data follow.
 const MIGRATION_PREFIX: &[u8] = b"\0zraft:migration\0";
-
-/// Runs one piece of a migration, like `migrate` of `zraft:service/migration`.
-pub(crate) type Migrate = fn(Vec<u8>, Option<Vec<u8>>) -> Result<Option<Vec<u8>>, String>;
 
 /// The description of a service: its tables, indexes, timers and functions. [`describe!`](crate::describe!) defines it
 /// as the constant `DESCRIPTION`, which tests pass to `testing::Cluster::of`.
@@ -21,63 +24,6 @@ pub(crate) type Migrate = fn(Vec<u8>, Option<Vec<u8>>) -> Result<Option<Vec<u8>>
 pub struct Description {
     /// The declarations of each statement of the macro.
     statements: &'static [&'static [Declaration]],
-}
-
-/// One thing that a service declares.
-#[derive(Clone, Copy)]
-pub enum Declaration {
-    /// A table and its name.
-    Table(&'static str, &'static dyn AnyTable),
-    /// The name of an index. Its table describes it.
-    Index(&'static str),
-    /// The name of a kind of timer, and a function that returns the type of its data.
-    Timer(&'static str, fn() -> Type),
-    /// A function by its Rust name.
-    Function(&'static str, FunctionKind, Callers),
-    /// A claim that the service reads.
-    Claim(&'static str),
-    /// The service writes keys outside its tables.
-    Raw,
-    /// A migration and its name.
-    Migration(&'static str, Migrate),
-}
-
-/// How a function can be called.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FunctionKind {
-    /// It only reads.
-    Query,
-    /// It may write.
-    Command,
-    /// It may write, and takes ephemeral calls.
-    EphemeralCommand,
-}
-
-/// Who may call a function.
-#[derive(Clone, Copy, Debug)]
-pub enum Callers {
-    /// Anonymous clients, users and administrators.
-    Anybody,
-    /// Users and administrators.
-    Users,
-    /// Administrators, and users who have this claim with one of these values, or with any value if there are none.
-    Claim(&'static str, &'static [&'static str]),
-    /// Administrators.
-    Admins,
-    /// No client.
-    Host,
-}
-
-/// A table without its Rust types. Keys are encoded, without the name of the table or the index.
-pub trait AnyTable {
-    /// Describes the table and its indexes.
-    fn schema(&self) -> TableSchema;
-
-    /// Returns a stored row of any version in the current version.
-    fn convert(&self, row: &[u8]) -> Vec<u8>;
-
-    /// Returns the keys of each row in a computed index, or `None` if the table has no such index.
-    fn index_keys(&self, index: &str, rows: &[(Vec<u8>, Vec<u8>)]) -> Option<Vec<Vec<Vec<u8>>>>;
 }
 
 impl fmt::Debug for Description {

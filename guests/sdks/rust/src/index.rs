@@ -10,9 +10,9 @@ use crate::description::Declaration;
 use crate::description::schema::{IndexKind, IndexSchema};
 use crate::keyspace::piece::Piece;
 use crate::keyspace::scan::{ReadIndex, Scan};
+use crate::keyspace::{check_name, prefix_of, range_of};
 use crate::page::{self, InvalidCursor, Page, page_methods};
 use crate::store::Order;
-use crate::table::{check_name, prefix_of, range_of};
 use crate::{Key, ToKey, ToPrefix};
 
 /// A secondary index, which finds the rows of a [`Table`](crate::Table) by something other than their key.

@@ -65,6 +65,8 @@
 //! iteration order of a `HashMap` is the same on all replicas but arbitrary: use a `BTreeMap` wherever the order is
 //! observable.
 
+mod bindings;
+pub mod context;
 mod describe;
 mod described;
 mod description;
@@ -74,6 +76,7 @@ mod key;
 mod keyspace;
 mod limits;
 mod page;
+pub mod store;
 mod table;
 #[cfg(not(target_arch = "wasm32"))]
 pub mod testing;
@@ -90,19 +93,6 @@ pub use timer::Timer;
 pub use types::{Field, Type};
 #[doc(hidden)]
 pub use wit_bindgen;
-
-// The SDK's copy of the contract has a higher version than the copy in a project's `wit/deps`, which might lack newer
-// functions. The linker upgrades the project's imports to the higher version, but would reject two different copies
-// with the same version.
-#[allow(missing_docs, clippy::all)]
-mod bindings {
-    wit_bindgen::generate!({
-        path: "wit",
-        world: "service",
-        runtime_path: "wit_bindgen::rt",
-        additional_derives: [PartialEq, Eq],
-    });
-}
 
 /// What the macros use.
 #[doc(hidden)]
@@ -149,54 +139,6 @@ pub mod __private {
             export_macro_name: "export_migration",
         });
     }
-}
-
-/// The cluster's state: a key-value store, ordered bytewise by key. [`Table`] is a more convenient, typed layer on top.
-///
-/// In tests this is the store of a [`testing::Cluster`].
-pub mod store {
-    pub use crate::bindings::zraft::service::store::{Key, Lifetime, Order, Page, Range, SessionId, Value};
-    #[cfg(target_arch = "wasm32")]
-    pub use crate::bindings::zraft::service::store::{
-        delete, delete_range, get, lifetime_of, put, put_for, scan, set_lifetime,
-    };
-    #[cfg(not(target_arch = "wasm32"))]
-    pub use crate::testing::host::{delete, delete_range, get, lifetime_of, put, put_for, scan, set_lifetime};
-}
-
-/// The context of the current call: its time, its caller and new IDs. It is the same on every replica.
-///
-/// The description decides who may call a function. Which rows a caller may see is up to the function:
-///
-/// ```
-/// use zraft_service::{Table, context};
-///
-/// zraft_service::describe! {
-///     const INVOICES: Table<(String, u64), String> = Table::new("invoices");
-///
-///     query invoice: claim("tenant");
-/// }
-///
-/// fn invoice(id: u64) -> Option<String> {
-///     // Administrators may call this too, and have no claims.
-///     let tenant = context::claim("tenant").into_iter().next()?;
-///     INVOICES.get((tenant, id))
-/// }
-/// # let mut cluster = zraft_service::testing::Cluster::of(DESCRIPTION);
-/// # cluster.run(|| INVOICES.put(("acme", 1), &"nails".to_owned()));
-/// # let mut as_tenant = |tenant| cluster.client().user("ann").claim("tenant", tenant).query(|| invoice(1));
-/// # assert_eq!((as_tenant("acme"), as_tenant("zenith")), (Some("nails".to_owned()), None));
-/// ```
-pub mod context {
-    pub use crate::bindings::zraft::service::context::{CallerKind, LogLevel, SessionId};
-    #[cfg(target_arch = "wasm32")]
-    pub use crate::bindings::zraft::service::context::{
-        caller, cancel_timer, claim, config, index, log, next_id, now_ms, session, set_timer, user,
-    };
-    #[cfg(not(target_arch = "wasm32"))]
-    pub use crate::testing::host::{
-        caller, cancel_timer, claim, config, index, log, next_id, now_ms, session, set_timer, user,
-    };
 }
 
 /// Writes a formatted message to the log of each node that runs the call, at the level `Debug`, `Info`, `Warn` or

@@ -13,14 +13,12 @@ use serde::de::DeserializeOwned;
 use crate::index::IndexOf;
 use crate::keyspace::piece::Piece;
 use crate::keyspace::scan::{Entry, Scan};
+use crate::keyspace::{check_name, prefix_of, range_of};
 use crate::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES, check_key};
 use crate::page::{self, InvalidCursor, Page, page_methods};
-use crate::store::{self, Lifetime, Order, Range};
+use crate::store::{self, Lifetime, Order};
 use crate::{Key, ToKey, ToPrefix, described};
 pub use lookup::IndexedRows;
-
-/// Maximum length of a table or index name, in bytes.
-const MAX_NAME_BYTES: usize = 100;
 
 /// A table that maps keys of type `K` to rows of type `V`, ordered by key.
 ///
@@ -583,58 +581,6 @@ impl<K: Key, V: Serialize + DeserializeOwned> DoubleEndedIterator for Rows<K, V>
     fn next_back(&mut self) -> Option<(K, V)> {
         self.scan.next_back().map(|entry| self.table.row_at(&entry))
     }
-}
-
-/// Panics if a name is empty, too long or contains a zero byte. A zero byte terminates the name in store keys, so the
-/// keys of different tables never overlap.
-pub(crate) const fn check_name(name: &str) {
-    let bytes = name.as_bytes();
-    assert!(!bytes.is_empty() && bytes.len() <= MAX_NAME_BYTES, "a name has 1 to 100 bytes");
-    let mut position = 0;
-    while position < bytes.len() {
-        assert!(bytes[position] != 0, "a name has no zero");
-        position += 1;
-    }
-}
-
-/// Returns the prefix shared by all keys of a table or an index.
-pub(crate) fn prefix_of(name: &str) -> Vec<u8> {
-    let mut start = Vec::with_capacity(name.len() + 32);
-    start.extend_from_slice(name.as_bytes());
-    start.push(0);
-    start
-}
-
-/// Returns the range that covers all keys of a table or an index.
-pub(crate) fn range_of(name: &str) -> Range {
-    within(prefix_of(name), Bound::Unbounded, Bound::Unbounded)
-}
-
-/// Returns the range of keys that start with `prefix` and lie between two bounds.
-pub(crate) fn within(prefix: Vec<u8>, start: Bound<Vec<u8>>, end: Bound<Vec<u8>>) -> Range {
-    let end = match end {
-        Bound::Included(key) => prefix_end(key),
-        Bound::Excluded(key) => Some(key),
-        Bound::Unbounded => prefix_end(prefix.clone()),
-    };
-    let start = match start {
-        Bound::Included(key) => key,
-        Bound::Excluded(key) => prefix_end(key).unwrap_or_default(),
-        Bound::Unbounded => prefix,
-    };
-    Range { start, end }
-}
-
-/// Returns the smallest key that is greater than all keys with this prefix. This also works for a complete key, because
-/// no key is a prefix of another key of the same table.
-pub(crate) fn prefix_end(mut prefix: Vec<u8>) -> Option<Vec<u8>> {
-    while let Some(last) = prefix.pop() {
-        if last < 0xff {
-            prefix.push(last + 1);
-            return Some(prefix);
-        }
-    }
-    None
 }
 
 #[cfg(test)]

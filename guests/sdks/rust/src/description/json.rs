@@ -1,7 +1,7 @@
 //! Writes a description in the JSON format that the host reads.
 
+use super::function::{Callers, FunctionKind};
 use super::schema::{FunctionSchema, IndexKind, IndexSchema, Schema, TableSchema};
-use super::{Callers, FunctionKind};
 use crate::hex;
 use crate::types::{Field, Type};
 

@@ -1,6 +1,6 @@
 //! Finds duplicate names while the service is compiled. Constants can use neither iterators nor `format!`.
 
-use super::Declaration;
+use super::declaration::Declaration;
 
 /// Panics if two tables or indexes, two timers or two migrations have the same name.
 pub(super) const fn check(statements: &'static [&'static [Declaration]]) {

@@ -1,6 +1,7 @@
 //! A description with its types resolved.
 
-use super::{Callers, FunctionKind, Migrate};
+use super::function::{Callers, FunctionKind, Migrate};
+use crate::keyspace::check_name;
 use crate::types::Type;
 
 #[derive(Debug, Default)]
@@ -60,7 +61,7 @@ impl Schema {
             );
         }
         for (name, _) in &self.migrations {
-            crate::table::check_name(name);
+            check_name(name);
         }
         for (name, _) in &self.timers {
             assert!(!name.contains('/'), "the timer '{name}' has a '/' in its name: rename it");

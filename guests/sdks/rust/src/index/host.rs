@@ -2,8 +2,8 @@
 
 #[cfg(target_arch = "wasm32")]
 use crate::bindings::zraft::service::indexes::scan as scan_index;
+use crate::keyspace::prefix_of;
 use crate::store::{Order, Page, Range};
-use crate::table::prefix_of;
 #[cfg(not(target_arch = "wasm32"))]
 use crate::testing::host::scan_index;
 

@@ -1,6 +1,6 @@
 //! Limits how much of a large job a single call performs.
 
-use crate::keyspace::scan::Scan;
+use super::scan::Scan;
 use crate::limits::{MAX_WRITTEN_BYTES, WRITE_COST};
 use crate::store::{self, Range};
 

@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 use std::ops::Bound;
 
+use super::{prefix_end, within};
 use crate::limits::MAX_KEY_BYTES;
 use crate::store::{self, Order, Page, Range};
-use crate::table::{prefix_end, within};
 
 /// Number of keys in the first page. It is small because most loops end early, and a live query watches everything it
 /// reads.

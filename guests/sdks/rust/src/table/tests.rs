@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::*;
 use crate::Index;
+use crate::store::Range;
 use crate::testing::Cluster;
 
 #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]

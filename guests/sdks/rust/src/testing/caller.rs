@@ -1,6 +1,6 @@
 //! The caller of a function in a test, and the rules of who may call.
 
-use crate::context::CallerKind;
+use crate::bindings::zraft::service::context::CallerKind;
 use crate::description::Callers;
 
 #[derive(Clone, Debug)]

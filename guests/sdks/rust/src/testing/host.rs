@@ -7,10 +7,10 @@ use std::ops::Bound;
 use super::caller::Caller;
 use super::runaway::Footprint;
 use super::tables::Tables;
-use crate::context::{CallerKind, LogLevel};
+use crate::bindings::zraft::service::context::{CallerKind, LogLevel};
+use crate::bindings::zraft::service::store::{Lifetime, Order, Page, Range};
 use crate::description::Callers;
 use crate::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES, MAX_WRITTEN_BYTES, WRITE_COST};
-use crate::store::{Lifetime, Order, Page, Range};
 
 /// Maximum size of a page, in bytes. This limit and the following ones match those of a node.
 const MAX_PAGE_BYTES: usize = 1 << 20;

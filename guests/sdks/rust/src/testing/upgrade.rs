@@ -9,8 +9,8 @@ use super::tables::{Tables, computed_indexes};
 use crate::Description;
 use crate::description::Migrate;
 use crate::description::schema::{Schema, TableSchema};
+use crate::keyspace::prefix_of;
 use crate::store::Lifetime;
-use crate::table::prefix_of;
 
 impl Cluster {
     /// Simulates an upgrade without a migration. Failed timers become due immediately: the next

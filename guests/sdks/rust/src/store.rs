@@ -1,0 +1,12 @@
+//! The cluster's state: a key-value store, ordered bytewise by key. [`Table`](crate::Table) is a more convenient,
+//! typed layer on top.
+//!
+//! In tests this is the store of a [`testing::Cluster`](crate::testing::Cluster).
+
+pub use crate::bindings::zraft::service::store::{Key, Lifetime, Order, Page, Range, SessionId, Value};
+#[cfg(target_arch = "wasm32")]
+pub use crate::bindings::zraft::service::store::{
+    delete, delete_range, get, lifetime_of, put, put_for, scan, set_lifetime,
+};
+#[cfg(not(target_arch = "wasm32"))]
+pub use crate::testing::host::{delete, delete_range, get, lifetime_of, put, put_for, scan, set_lifetime};
