@@ -1,4 +1,4 @@
 fn main() {
-    // `STACK_BYTES` in src/lib.rs must stay below this.
+    // `STACK_BYTES` in src/state.rs must stay below this.
     println!("cargo::rustc-link-arg=-zstack-size={}", 2 << 20);
 }

@@ -2,11 +2,10 @@
 
 use rquickjs::{Function, Object, Result};
 
-use crate::IS_LOADED;
 use crate::bindings::wasi::random::random;
 use crate::bindings::zraft::service::context;
-use crate::imports::in_call;
 use crate::native::{self, Bytes};
+use crate::state::{in_call, is_loaded};
 
 pub(crate) fn define(engine: &Object<'static>) -> Result<()> {
     // The state of QuickJS's own generator is rolled back, so each call would get the same numbers. Packages that ask
@@ -30,5 +29,5 @@ pub(crate) fn define(engine: &Object<'static>) -> Result<()> {
 #[allow(unsafe_code)]
 #[unsafe(no_mangle)]
 extern "C" fn __rquickjs_host_now_us() -> f64 {
-    if IS_LOADED.get() { context::now_ms() as f64 * 1000.0 } else { 0.0 }
+    if is_loaded() { context::now_ms() as f64 * 1000.0 } else { 0.0 }
 }

@@ -1,12 +1,13 @@
 //! The store, the indexes and the context, as functions for scripts.
 
 use rquickjs::convert::List;
-use rquickjs::{Ctx, Exception, FromJs, IntoJs, Object, Result, Value};
+use rquickjs::{Ctx, FromJs, IntoJs, Object, Result, Value};
 
 use crate::bindings::zraft::service::context::{self, CallerKind, LogLevel};
 use crate::bindings::zraft::service::indexes;
 use crate::bindings::zraft::service::store::{self, Lifetime, Order, Range};
 use crate::native::{self, Bytes, Key};
+use crate::state::in_call;
 
 /// A page's entries, and the bounds of the range that remains.
 type Page = List<(Vec<List<(Key, Bytes)>>, Option<List<(Key, Option<Key>)>>)>;
@@ -61,15 +62,6 @@ fn define_context(engine: &Object<'static>) -> Result<()> {
         context::log(level, &message.to_string_lossy()?);
         Ok(())
     })
-}
-
-/// Throws while the script is loading. The host would trap instead, and could not say where.
-pub(crate) fn in_call<R>(import: impl FnOnce() -> R) -> Result<R> {
-    if crate::IS_LOADED.get() {
-        return Ok(import());
-    }
-    let message = "this works only in a call, not while the service is loading: move it into a function";
-    Err(Exception::throw_message(&crate::context(), message))
 }
 
 fn range(Key(start): Key, end: Option<Key>) -> Range {

@@ -5,75 +5,48 @@
 //! `__zraft`, and the script registers its handlers there. `guests/sdks/typescript/src/engine.ts` has the types of both.
 //! A project's SDK can be older than the engine, so that object only ever gains members.
 
+mod bindings;
 mod codec;
 mod globals;
 mod imports;
 mod memory;
 mod native;
 mod promises;
+mod state;
 
-use std::cell::{Cell, OnceCell};
+use std::cell::OnceCell;
 
 use rquickjs::context::EvalOptions;
 use rquickjs::function::IntoArgs;
-use rquickjs::{Coerced, Context, Ctx, FromJs, Function, Object, Runtime};
+use rquickjs::{Coerced, FromJs, Function, Object, Runtime};
 
 use bindings::exports::zraft::script::interpreter::{self, Offer};
 use bindings::exports::zraft::service::{description, events, migration};
-use bindings::zraft::script::host;
 use native::{Bytes, Key};
-
-#[allow(unsafe_code, clippy::all, reason = "generated")]
-mod bindings {
-    wit_bindgen::generate!({ path: "wit", world: "quickjs", generate_all, skip: ["memory"] });
-
-    use super::Engine;
-    export!(Engine);
-}
-
-/// The part of the stack that scripts may use, in bytes. Beyond it they get a `RangeError`. The rest is for reporting
-/// that error.
-const STACK_BYTES: usize = (2 << 20) - (128 << 10);
+use state::{abort, context};
 
 /// A call collects cycles once it has allocated this many bytes. A collection visits every object, so the usual
 /// threshold could make every call copy the whole heap.
 const GARBAGE_BYTES: usize = 16 << 20;
 
 thread_local! {
-    static CONTEXT: OnceCell<Ctx<'static>> = const { OnceCell::new() };
     /// The object in which the script has registered its handlers.
     static HANDLERS: OnceCell<Object<'static>> = const { OnceCell::new() };
-    static IS_LOADED: Cell<bool> = const { Cell::new(false) };
     static RUNTIME: OnceCell<Runtime> = const { OnceCell::new() };
 }
 
 struct Engine;
 
-fn context() -> Ctx<'static> {
-    CONTEXT.with(|context| context.get().cloned()).unwrap_or_else(|| abort("no script is loaded"))
-}
-
-fn abort(cause: &str) -> ! {
-    host::abort(cause);
-    core::arch::wasm32::unreachable()
-}
-
-/// Creates the runtime, and a context that lasts as long as the instance.
-#[allow(unsafe_code)]
-fn start() -> rquickjs::Result<(Runtime, Ctx<'static>)> {
-    let runtime = Runtime::new()?;
-    runtime.set_max_stack_size(STACK_BYTES);
-    let owner = Box::leak(Box::new(Context::full(&runtime)?));
-    // SAFETY: the context is leaked, and with it its runtime. There is one thread, and no other runtime.
-    Ok((runtime, unsafe { Ctx::from_raw(owner.as_raw()) }))
-}
+#[allow(unsafe_code, clippy::all, reason = "generated")]
+const _: () = {
+    bindings::export!(Engine with_types_in bindings);
+};
 
 fn load(script: String) -> rquickjs::Result<Offer> {
-    let (runtime, context) = start()?;
+    let (runtime, context) = state::start()?;
     promises::track(&runtime);
     RUNTIME.with(|cell| drop(cell.set(runtime.clone())));
     let handlers = Object::new(context.clone())?;
-    CONTEXT.with(|cell| drop(cell.set(context.clone())));
     HANDLERS.with(|cell| drop(cell.set(handlers.clone())));
 
     let engine = Object::new(context.clone())?;
@@ -96,7 +69,7 @@ fn load(script: String) -> rquickjs::Result<Offer> {
     runtime.run_gc();
     runtime.set_gc_threshold(runtime.memory_usage().malloc_size as usize + GARBAGE_BYTES);
     memory::reserve_heap();
-    IS_LOADED.set(true);
+    state::mark_loaded();
     Ok(offer)
 }
 

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 
 use rquickjs::{Exception, Persistent, Result, Runtime, Value};
 
-use crate::context;
+use crate::state::context;
 
 type Kept = Persistent<Value<'static>>;
 

@@ -2,10 +2,13 @@
 
 use rquickjs::convert::List;
 
-use super::integer::{Integer, IntegerType};
-use super::shape::{Case, Shape};
-use super::{Error, Input, Result, Value, text, value};
+use super::error::{Error, Result};
+use super::input::{Input, text};
+use super::integer::Integer;
+use super::shape::{Case, IntegerType, Shape};
+use super::value;
 use crate::native::Bytes;
+use crate::state::Value;
 
 pub(super) fn encode(value: &Value, shape: &Shape) -> Result<Vec<u8>> {
     let mut out = Vec::with_capacity(32);

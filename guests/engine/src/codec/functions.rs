@@ -6,7 +6,9 @@ use std::rc::Rc;
 
 use rquickjs::{Error, Function, Result};
 
-use super::{Codec, Value, call};
+use super::call;
+use super::registry::Codec;
+use crate::state::Value;
 
 struct Offered {
     arguments: Rc<Codec>,

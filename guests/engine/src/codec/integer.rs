@@ -2,19 +2,13 @@
 
 use rquickjs::{BigInt, Coerced, Function};
 
+use super::error::{Error, Result};
+use super::shape::IntegerType;
 use super::value::expected;
-use super::{Error, Result, Value};
-use crate::context;
+use crate::state::{Value, context};
 
 /// The largest integer that a number tells from its neighbours.
 const MAX_SAFE: i64 = (1 << 53) - 1;
-
-#[derive(Clone, Copy)]
-pub(super) struct IntegerType {
-    pub(super) bits: u32,
-    pub(super) is_signed: bool,
-    pub(super) is_bigint: bool,
-}
 
 #[derive(Clone, Copy)]
 pub(super) enum Integer {

@@ -1,9 +1,12 @@
 //! Keys, which sort as their values do.
 
-use super::integer::{Integer, IntegerType};
-use super::shape::Shape;
-use super::{Error, Input, Result, Value, text, value};
+use super::error::{Error, Result};
+use super::input::{Input, text};
+use super::integer::Integer;
+use super::shape::{IntegerType, Shape};
+use super::value;
 use crate::native::Bytes;
+use crate::state::Value;
 
 pub(super) fn encode(value: &Value, shape: &Shape) -> Result<Vec<u8>> {
     encode_after(&[], value, shape)

@@ -3,11 +3,14 @@
 use rquickjs::Object;
 use rquickjs::object::Property;
 
+use super::error::{Error, Result};
+use super::input::{Input, text};
 use super::integer::Integer;
 use super::row_writer::tag;
 use super::shape::{Case, Field, Shape};
-use super::{Error, Input, Result, Value, text, value};
+use super::value;
 use crate::native::Bytes;
+use crate::state::{Value, context};
 
 /// Maximum nesting of a value of type `any`, as in the host.
 const MAX_DEPTH: usize = 100;
@@ -183,7 +186,7 @@ fn object_or_map(entries: Vec<(Value, Value)>) -> Result<Value> {
     if !entries.iter().all(|(key, _)| key.is_string()) {
         return value::make_map(entries);
     }
-    let object = Object::new(crate::context())?;
+    let object = Object::new(context())?;
     for (key, member) in entries {
         // An assignment to `__proto__` would change the prototype.
         object.prop(key, Property::from(member).writable().enumerable().configurable())?;

@@ -6,9 +6,11 @@ use rquickjs::convert::List;
 use rquickjs::{Object, Type};
 
 use super::call::{canonical, to_f32};
+use super::error::{Error, Result};
 use super::integer::Integer;
 use super::shape::{Case, Shape};
-use super::{Error, Result, Value, key, value};
+use super::{key, value};
+use crate::state::Value;
 
 /// The first byte of a value.
 pub(super) mod tag {

@@ -4,10 +4,11 @@ use std::rc::Rc;
 
 use rquickjs::{Function, Object, Result};
 
-use super::{Codec, Value, key, row_reader, row_writer};
+use super::registry::Codec;
+use super::{key, row_reader, row_writer};
 use crate::bindings::zraft::service::store;
-use crate::imports::in_call;
 use crate::native::{self, Key};
+use crate::state::{Value, context, in_call};
 
 /// The host's limits. The SDK explains what exceeds them.
 const MAX_KEY_BYTES: usize = 1024;
@@ -27,7 +28,7 @@ pub(super) fn accelerate(layout: Object<'static>, general: Object<'static>) -> R
     let Key(prefix) = layout.get("prefix")?;
     let (keys, rows) = (Codec::find(layout.get("keys")?)?, Codec::find(layout.get("rows")?)?);
     let reader = Rc::new(Table { prefix, keys, rows, version: layout.get("version")?, general });
-    let (writer, access) = (Rc::clone(&reader), Object::new(crate::context())?);
+    let (writer, access) = (Rc::clone(&reader), Object::new(context())?);
     native::define(&access, "get", move |key| reader.get(key))?;
     native::define(&access, "put", move |key, row| writer.put(key, row))?;
     Ok(access)
@@ -37,7 +38,7 @@ impl Table {
     fn get(&self, key: Value) -> Result<Value> {
         if let Some(encoded) = self.encode_key(&key)? {
             match in_call(|| store::get(&encoded))?.as_deref() {
-                None => return Ok(Value::new_undefined(crate::context())),
+                None => return Ok(Value::new_undefined(context())),
                 Some([version, row @ ..]) if *version == self.version => {
                     return self.rows.convert(|shape| row_reader::decode(row, shape));
                 }

@@ -4,10 +4,10 @@ use rquickjs::convert::List;
 use rquickjs::function::Constructor;
 use rquickjs::{Array, Coerced, Function, IntoJs, Object, Type};
 
+use super::error::{Error, Result};
 use super::shape::{Case, Field, Shape};
-use super::{Error, Result, Value};
-use crate::context;
 use crate::native::Bytes;
+use crate::state::{Value, context};
 
 pub(super) fn expected(what: &str, value: &Value) -> Error {
     let found = match value.type_of() {
