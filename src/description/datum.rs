@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use super::row_format::tag;
 use crate::interface::ValueError;
 
 /// Maximum nesting of a value that the host reads.
@@ -9,33 +10,6 @@ pub(super) const MAX_DEPTH: usize = 100;
 
 /// Maximum total size of the names in a value, in bytes. A reference of two bytes can repeat a long one.
 const MAX_NAME_BYTES: usize = 32 << 20;
-
-/// The first byte of a value.
-pub(super) mod tag {
-    pub const END: u8 = 0;
-    pub const UNIT: u8 = 1;
-    pub const NONE: u8 = 2;
-    pub const SOME: u8 = 3;
-    pub const FALSE: u8 = 4;
-    pub const TRUE: u8 = 5;
-    /// The tags of 2, 4, 8 and 16 bytes follow.
-    pub const U8: u8 = 6;
-    pub const U128: u8 = 10;
-    pub const I64: u8 = 11;
-    pub const I128: u8 = 12;
-    pub const F32: u8 = 13;
-    pub const F64: u8 = 14;
-    pub const CHAR: u8 = 15;
-    pub const STR: u8 = 16;
-    pub const BYTES: u8 = 17;
-    pub const SEQ: u8 = 18;
-    pub const MAP: u8 = 19;
-    pub const NEW_NAME: u8 = 20;
-    pub const NAME: u8 = 21;
-    pub const PACKED: u8 = 22;
-    /// Zero. The integers up to 127 follow.
-    pub const SMALL: u8 = 0x80;
-}
 
 /// A decoded value.
 #[derive(Clone, Debug, PartialEq)]

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::datum::{Datum, tag};
+use super::datum::Datum;
+use super::row_format::{pack, tag, write_negative, write_tagged, write_u64, write_u128, write_with_length};
 
 #[derive(Default)]
 pub(super) struct Encoder {
@@ -21,10 +22,10 @@ impl Encoder {
     pub(super) fn name(&mut self, name: &str) {
         if let Some(&number) = self.names.get(name) {
             self.tag(tag::NAME);
-            return self.unsigned(number as u128);
+            return write_u64(&mut self.bytes, number as u64);
         }
         self.names.insert(name.to_owned(), self.names.len());
-        self.with_length(tag::NEW_NAME, name.as_bytes());
+        write_with_length(&mut self.bytes, tag::NEW_NAME, name.as_bytes());
     }
 
     /// Writes a value. Its names become strings, which every reader accepts in their place.
@@ -37,19 +38,16 @@ impl Encoder {
                 self.value(inner);
             }
             Datum::Bool(value) => self.tag(if *value { tag::TRUE } else { tag::FALSE }),
-            Datum::Unsigned(number) => self.unsigned(*number),
-            Datum::Negative(number) => match i64::try_from(*number) {
-                Ok(number) => self.tagged(tag::I64, &number.to_le_bytes()),
-                Err(_) => self.tagged(tag::I128, &number.to_le_bytes()),
-            },
-            Datum::F32(number) => self.tagged(tag::F32, &number.to_le_bytes()),
-            Datum::F64(number) => self.tagged(tag::F64, &number.to_le_bytes()),
-            Datum::Char(char) => self.tagged(tag::CHAR, &u32::from(*char).to_le_bytes()),
-            Datum::Text(text) => self.with_length(tag::STR, text.as_bytes()),
-            Datum::Bytes(bytes) => self.with_length(tag::BYTES, bytes),
+            Datum::Unsigned(number) => write_u128(&mut self.bytes, *number),
+            Datum::Negative(number) => write_negative(&mut self.bytes, *number),
+            Datum::F32(number) => write_tagged(&mut self.bytes, tag::F32, &number.to_le_bytes()),
+            Datum::F64(number) => write_tagged(&mut self.bytes, tag::F64, &number.to_le_bytes()),
+            Datum::Char(char) => write_tagged(&mut self.bytes, tag::CHAR, &u32::from(*char).to_le_bytes()),
+            Datum::Text(text) => write_with_length(&mut self.bytes, tag::STR, text.as_bytes()),
+            Datum::Bytes(bytes) => write_with_length(&mut self.bytes, tag::BYTES, bytes),
             Datum::Packed(bytes) => {
                 let start = self.begin_sequence();
-                bytes.iter().for_each(|byte| self.unsigned((*byte).into()));
+                bytes.iter().for_each(|byte| write_u64(&mut self.bytes, (*byte).into()));
                 self.end_sequence(start);
             }
             Datum::Seq(items) => {
@@ -74,40 +72,6 @@ impl Encoder {
     /// Ends a sequence, and packs it if it consists of bytes and that is shorter.
     pub(super) fn end_sequence(&mut self, start: usize) {
         self.tag(tag::END);
-        let (mut items, mut bytes) = (&self.bytes[start + 1..], Vec::new());
-        loop {
-            let (byte, rest) = match items {
-                [small @ tag::SMALL..=u8::MAX, rest @ ..] => (small - tag::SMALL, rest),
-                [tag::U8, byte, rest @ ..] => (*byte, rest),
-                [tag::END] => break,
-                _ => return,
-            };
-            bytes.push(byte);
-            items = rest;
-        }
-        let mut packed = Self::default();
-        packed.with_length(tag::PACKED, &bytes);
-        if packed.bytes.len() < self.bytes.len() - start {
-            self.bytes.splice(start.., packed.bytes);
-        }
-    }
-
-    fn unsigned(&mut self, number: u128) {
-        if number < tag::SMALL.into() {
-            return self.tag(tag::SMALL | number as u8);
-        }
-        let width = (number.ilog2() / 8 + 1).next_power_of_two();
-        self.tagged(tag::U8 + width.ilog2() as u8, &number.to_le_bytes()[..width as usize]);
-    }
-
-    fn with_length(&mut self, tag: u8, bytes: &[u8]) {
-        self.tag(tag);
-        self.unsigned(bytes.len() as u128);
-        self.bytes.extend_from_slice(bytes);
-    }
-
-    fn tagged(&mut self, tag: u8, bytes: &[u8]) {
-        self.tag(tag);
-        self.bytes.extend_from_slice(bytes);
+        pack(&mut self.bytes, start);
     }
 }

@@ -4,8 +4,9 @@ use data_encoding::BASE64;
 use serde_json::{Map, Value as Json, json};
 
 use super::conform::check_range;
-use super::datum::{Datum, signed, tag};
+use super::datum::{Datum, signed};
 use super::encoder::Encoder;
+use super::row_format::tag;
 use super::{Case, DataType, Encoded, Field};
 use crate::interface::{MAX_EXACT_INTEGER, Type, Value, ValueError, listed, quoted, summary};
 

@@ -4,6 +4,8 @@
 //! - [`Description`] lists the tables, indexes, timers and functions. `validate` checks it.
 //! - `types` are the types of keys and rows, and `compare` says whether one can read the data of another.
 //! - `datum` decodes rows, `conform` checks them against their type, and `encoder` writes them. `key` encodes keys.
+//! - `row_format` has the tags of rows. The Rust SDKs and the JavaScript engine link to it. The real file is here,
+//!   because a checkout on Windows has no symlinks.
 //! - `agreement` compares the values that two builds have stored.
 //! - `index` finds the key that a row has in an index.
 //! - `json` and `items` convert stored data to JSON and back, and `lines` adds what an import must know about it.
@@ -22,6 +24,7 @@ mod items;
 mod json;
 mod key;
 mod lines;
+mod row_format;
 #[cfg(test)]
 mod tests;
 mod types;

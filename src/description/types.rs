@@ -151,7 +151,7 @@ impl DataType {
 impl Field {
     /// The encoded value that a row has if it lacks the field. `None` if the field is required.
     pub(super) fn fallback(&self) -> Option<&[u8]> {
-        let none = matches!(self.ty, DataType::Option(_)).then_some(&[super::datum::tag::NONE][..]);
+        let none = matches!(self.ty, DataType::Option(_)).then_some(&[super::row_format::tag::NONE][..]);
         self.default.as_ref().map(|default| &default.0[..]).or(none)
     }
 }

@@ -10,6 +10,7 @@ mod integer;
 mod key;
 mod parse;
 mod registry;
+mod row_format;
 mod row_reader;
 mod row_writer;
 mod shape;

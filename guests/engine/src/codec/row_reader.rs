@@ -6,7 +6,7 @@ use rquickjs::object::Property;
 use super::error::{Error, Result};
 use super::input::{Input, text};
 use super::integer::Integer;
-use super::row_writer::tag;
+use super::row_format::tag;
 use super::shape::{Case, Field, Shape};
 use super::value;
 use crate::native::Bytes;
@@ -47,12 +47,12 @@ impl<'a> Reader<'a> {
             // The field has become optional since.
             (Shape::Option(inner), _) => self.tagged(tag, inner),
             (Shape::Bytes, tag::BYTES | tag::PACKED) => value::make(Bytes(self.with_length()?.to_vec())),
-            (Shape::Bytes, tag::LIST) => {
+            (Shape::Bytes, tag::SEQ) => {
                 let byte = |this: &mut Self, tag, _| u8::try_from(this.unsigned(tag)?).map_err(|_| Error::malformed());
                 value::make(Bytes(self.until_end(byte)?))
             }
-            (Shape::List(item), tag::LIST | tag::PACKED) => value::make(self.items(tag, |_| Some(item))?),
-            (Shape::Tuple(shapes), tag::LIST | tag::PACKED) => match self.items(tag, |at| shapes.get(at))? {
+            (Shape::List(item), tag::SEQ | tag::PACKED) => value::make(self.items(tag, |_| Some(item))?),
+            (Shape::Tuple(shapes), tag::SEQ | tag::PACKED) => match self.items(tag, |at| shapes.get(at))? {
                 items if items.len() == shapes.len() => value::make(items),
                 _ => Err(Error::malformed()),
             },
@@ -122,10 +122,10 @@ impl<'a> Reader<'a> {
             tag::F32 => Ok(value::make_float(f32::from_le_bytes(self.input.array()?).into())),
             tag::F64 => Ok(value::make_float(f64::from_le_bytes(self.input.array()?))),
             tag::CHAR => value::make_char(u32::from_le_bytes(self.input.array()?)),
-            tag::STRING | tag::NEW_NAME | tag::NAME => value::make(self.text(tag)?),
+            tag::STR | tag::NEW_NAME | tag::NAME => value::make(self.text(tag)?),
             tag::BYTES => value::make(Bytes(self.with_length()?.to_vec())),
             tag::PACKED => value::make(self.with_length()?.to_vec()),
-            tag::LIST => value::make(self.until_end(|this, tag, _| this.any(tag, depth + 1))?),
+            tag::SEQ => value::make(self.until_end(|this, tag, _| this.any(tag, depth + 1))?),
             tag::MAP => object_or_map(self.until_end(|this, tag, _| Ok((this.any(tag, depth + 1)?, next(this)?)))?),
             _ => self.integer(tag).and_then(|integer| integer.to_number().map_or_else(|| integer.to_bigint(), Ok)),
         }
@@ -174,7 +174,7 @@ impl<'a> Reader<'a> {
     /// Reads a string or a name.
     fn text(&mut self, tag: u8) -> Result<&'a str> {
         match tag {
-            tag::STRING => text(self.with_length()?),
+            tag::STR => text(self.with_length()?),
             tag::NEW_NAME => text(self.with_length()?).inspect(|name| self.names.push(name)),
             tag::NAME => self.length().and_then(|at| self.names.get(at).copied().ok_or_else(Error::malformed)),
             _ => Err(Error::malformed()),

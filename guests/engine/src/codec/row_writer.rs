@@ -8,36 +8,10 @@ use rquickjs::{Object, Type};
 use super::call::{canonical, to_f32};
 use super::error::{Error, Result};
 use super::integer::Integer;
+use super::row_format::{pack, tag, write_negative, write_tagged, write_u64, write_u128, write_with_length};
 use super::shape::{Case, Shape};
 use super::{key, value};
 use crate::state::Value;
-
-/// The first byte of a value.
-pub(super) mod tag {
-    pub const END: u8 = 0;
-    pub const UNIT: u8 = 1;
-    pub const NONE: u8 = 2;
-    pub const SOME: u8 = 3;
-    pub const FALSE: u8 = 4;
-    pub const TRUE: u8 = 5;
-    /// The tags of 2, 4, 8 and 16 bytes follow.
-    pub const U8: u8 = 6;
-    pub const U128: u8 = 10;
-    pub const I64: u8 = 11;
-    pub const I128: u8 = 12;
-    pub const F32: u8 = 13;
-    pub const F64: u8 = 14;
-    pub const CHAR: u8 = 15;
-    pub const STRING: u8 = 16;
-    pub const BYTES: u8 = 17;
-    pub const LIST: u8 = 18;
-    pub const MAP: u8 = 19;
-    pub const NEW_NAME: u8 = 20;
-    pub const NAME: u8 = 21;
-    pub const PACKED: u8 = 22;
-    /// Zero. The integers up to 127 follow.
-    pub const SMALL: u8 = 0x80;
-}
 
 /// Maximum nesting of a value of type `any`. The host reads 100 levels, and types take up to 32 of them.
 const MAX_ANY_DEPTH: usize = 64;
@@ -59,10 +33,10 @@ impl<'a> Writer<'a> {
         match shape {
             Shape::Bool => self.out.push(if value::bool(value)? { tag::TRUE } else { tag::FALSE }),
             Shape::Integer(ty) => self.integer(ty.read(value)?),
-            Shape::F32 => self.tagged(tag::F32, &to_f32(value::float(value)?).to_le_bytes()),
-            Shape::F64 => self.tagged(tag::F64, &canonical(value::float(value)?).to_le_bytes()),
-            Shape::Char => self.tagged(tag::CHAR, &u32::from(value::char(value)?).to_le_bytes()),
-            Shape::String => self.with_length(tag::STRING, value::string(value)?.as_bytes()),
+            Shape::F32 => write_tagged(&mut self.out, tag::F32, &to_f32(value::float(value)?).to_le_bytes()),
+            Shape::F64 => write_tagged(&mut self.out, tag::F64, &canonical(value::float(value)?).to_le_bytes()),
+            Shape::Char => write_tagged(&mut self.out, tag::CHAR, &u32::from(value::char(value)?).to_le_bytes()),
+            Shape::String => write_with_length(&mut self.out, tag::STR, value::string(value)?.as_bytes()),
             Shape::Bytes => self.byte_list(&value::bytes(value)?),
             Shape::Unit => value::unit(value).map(|()| self.out.push(tag::UNIT))?,
             Shape::Any => self.any(value, 0)?,
@@ -129,7 +103,9 @@ impl<'a> Writer<'a> {
             }
             _ => match value.as_object().ok_or_else(unfit)? {
                 object if is_plain(object) => self.map(|this| this.properties(object, depth + 1))?,
-                object if object.is_typed_array::<u8>() => self.with_length(tag::BYTES, &value::bytes(value)?),
+                object if object.is_typed_array::<u8>() => {
+                    write_with_length(&mut self.out, tag::BYTES, &value::bytes(value)?)
+                }
                 _ if value::is_map(value)? && value::entries(value)?.iter().any(|List((key, _))| !key.is_string()) => {
                     self.map(|this| {
                         let mut entries =
@@ -148,44 +124,27 @@ impl<'a> Writer<'a> {
             let (name, member) = property?;
             if !member.is_undefined() {
                 let name = value::string(&name)?;
-                self.with_length(tag::STRING, name.as_bytes());
+                write_with_length(&mut self.out, tag::STR, name.as_bytes());
                 self.any(&member, depth).map_err(|error| error.in_field(&name))?;
             }
         }
         Ok(())
     }
 
-    fn tagged(&mut self, tag: u8, bytes: &[u8]) {
-        self.out.push(tag);
-        self.out.extend_from_slice(bytes);
-    }
-
     fn integer(&mut self, integer: Integer) {
-        let (tag, width) = match integer {
-            Integer::Unsigned(number @ ..0x80) => (tag::SMALL | number as u8, 0),
-            Integer::Unsigned(number) => {
-                let width = (number.ilog2() / 8 + 1).next_power_of_two();
-                (tag::U8 + width.ilog2() as u8, width as usize)
-            }
-            Integer::Negative(number) if i64::try_from(number).is_ok() => (tag::I64, 8),
-            Integer::Negative(_) => (tag::I128, 16),
-        };
-        self.tagged(tag, &integer.bits().to_le_bytes()[..width]);
-    }
-
-    fn with_length(&mut self, tag: u8, bytes: &[u8]) {
-        self.out.push(tag);
-        self.integer(Integer::Unsigned(bytes.len() as u128));
-        self.out.extend_from_slice(bytes);
+        match integer {
+            Integer::Unsigned(number) => write_u128(&mut self.out, number),
+            Integer::Negative(number) => write_negative(&mut self.out, number),
+        }
     }
 
     fn name(&mut self, name: &'a str) {
         if let Some(position) = self.names.iter().position(|known| *known == name) {
             self.out.push(tag::NAME);
-            self.integer(Integer::Unsigned(position as u128));
+            write_u64(&mut self.out, position as u64);
         } else {
             self.names.push(name);
-            self.with_length(tag::NEW_NAME, name.as_bytes());
+            write_with_length(&mut self.out, tag::NEW_NAME, name.as_bytes());
         }
     }
 
@@ -196,15 +155,10 @@ impl<'a> Writer<'a> {
 
     fn list(&mut self, items: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
         let start = self.out.len();
-        self.out.push(tag::LIST);
+        self.out.push(tag::SEQ);
         items(self)?;
-        match as_bytes(&self.out[start + 1..]) {
-            Some(bytes) => {
-                self.out.truncate(start);
-                self.byte_list(&bytes);
-            }
-            None => self.out.push(tag::END),
-        }
+        self.out.push(tag::END);
+        pack(&mut self.out, start);
         Ok(())
     }
 
@@ -218,9 +172,9 @@ impl<'a> Writer<'a> {
         };
         // Unpacked, each integer above 127 takes one more byte.
         if bytes.iter().filter(|byte| **byte >= tag::SMALL).nth(extra_length_bytes).is_some() {
-            return self.with_length(tag::PACKED, bytes);
+            return write_with_length(&mut self.out, tag::PACKED, bytes);
         }
-        self.out.push(tag::LIST);
+        self.out.push(tag::SEQ);
         for byte in bytes {
             if *byte >= tag::SMALL {
                 self.out.push(tag::U8);
@@ -244,21 +198,6 @@ fn sorted_entries(map: &Value, shape: &Shape) -> Result<Vec<List<(Value, Value)>
         Err(Error::new("two keys of the Map are equal"))
     } else {
         Ok(by_key.into_values().collect())
-    }
-}
-
-/// Decodes the items of a list, if all are integers below 256.
-fn as_bytes(mut items: &[u8]) -> Option<Vec<u8>> {
-    let mut bytes = Vec::new();
-    loop {
-        let (byte, rest) = match items {
-            [small @ tag::SMALL..=u8::MAX, rest @ ..] => (small - tag::SMALL, rest),
-            [tag::U8, byte, rest @ ..] => (*byte, rest),
-            [] => return Some(bytes),
-            _ => return None,
-        };
-        bytes.push(byte);
-        items = rest;
     }
 }
 

@@ -9,6 +9,7 @@
 
 mod decoder;
 mod encoder;
+mod error;
 mod format;
 
 use std::fmt;
@@ -17,8 +18,8 @@ use serde::de::{DeserializeOwned, Deserializer, Error as _, SeqAccess, Visitor};
 use serde::ser::Serializer;
 use serde::{Deserialize, Serialize};
 
+use decoder::read;
 use encoder::Encoder;
-use format::{Error, SMALL, read, tag};
 
 /// The prefix of a state in this encoding. No bincode integer starts with 255, so a state written by an earlier SDK
 /// never has this prefix.

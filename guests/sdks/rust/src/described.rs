@@ -2,14 +2,14 @@
 
 mod decoder;
 mod encoder;
+mod error;
 mod format;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use encoder::Encoder;
-pub(crate) use format::Error;
-use format::{SMALL, tag};
+pub(crate) use error::Error;
 
 /// Encodes a value, prefixed with the bytes of `start`.
 pub(crate) fn write<T: Serialize>(value: &T, start: &[u8]) -> Result<Vec<u8>, Error> {
@@ -24,7 +24,7 @@ pub(crate) fn write<T: Serialize>(value: &T, start: &[u8]) -> Result<Vec<u8>, Er
 
 /// Decodes a value.
 pub(crate) fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
-    format::read(bytes)
+    decoder::read(bytes)
 }
 
 #[cfg(test)]

@@ -2,17 +2,31 @@
 
 use serde::Deserialize;
 use serde::de::value::BorrowedStrDeserializer;
-use serde::de::{DeserializeSeed, Deserializer, EnumAccess, Error as _, MapAccess, SeqAccess, VariantAccess, Visitor};
+use serde::de::{
+    DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, Error as _, MapAccess, SeqAccess, VariantAccess,
+    Visitor,
+};
 
-use super::{Error, SMALL, tag};
+use super::error::Error;
+use super::format::tag;
 
-pub(super) struct Decoder<'de> {
-    pub(super) rest: &'de [u8],
+/// Reads a value.
+pub(super) fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
+    let mut decoder = Decoder::new(bytes);
+    let value = T::deserialize(&mut decoder)?;
+    match decoder.rest.len() {
+        0 => Ok(value),
+        left => Err(Error(format!("{left} bytes follow the value"))),
+    }
+}
+
+struct Decoder<'de> {
+    rest: &'de [u8],
     names: Vec<&'de str>,
 }
 
 impl<'de> Decoder<'de> {
-    pub(super) fn new(bytes: &'de [u8]) -> Self {
+    fn new(bytes: &'de [u8]) -> Self {
         Self { rest: bytes, names: Vec::new() }
     }
 
@@ -73,7 +87,7 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match self.take_tag()? {
-            small @ SMALL.. => visitor.visit_u64((small - SMALL).into()),
+            small @ tag::SMALL.. => visitor.visit_u64((small - tag::SMALL).into()),
             tag::UNIT => visitor.visit_unit(),
             tag::NONE => visitor.visit_none(),
             tag::SOME => visitor.visit_some(self),

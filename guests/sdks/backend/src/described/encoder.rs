@@ -8,7 +8,8 @@ use serde::ser::{
     SerializeTupleVariant, Serializer,
 };
 
-use super::{Error, SMALL, tag};
+use super::error::Error;
+use super::format::{pack, tag, write_negative, write_tagged, write_u64, write_u128, write_with_length};
 
 #[derive(Default)]
 pub(super) struct Encoder {
@@ -22,39 +23,13 @@ pub(super) struct Encoder {
 }
 
 impl Encoder {
-    fn tagged(&mut self, tag: u8, bytes: &[u8]) {
-        self.bytes.push(tag);
-        self.bytes.extend_from_slice(bytes);
-    }
-
-    /// Writes a number in its shortest form, so that a later version can read it as a different integer type.
-    fn unsigned(&mut self, number: u64) {
-        if number < 0x80 {
-            self.bytes.push(SMALL | number as u8);
-        } else if let Ok(number) = u8::try_from(number) {
-            self.tagged(tag::U8, &[number]);
-        } else if let Ok(number) = u16::try_from(number) {
-            self.tagged(tag::U16, &number.to_le_bytes());
-        } else if let Ok(number) = u32::try_from(number) {
-            self.tagged(tag::U32, &number.to_le_bytes());
-        } else {
-            self.tagged(tag::U64, &number.to_le_bytes());
-        }
-    }
-
-    fn with_length(&mut self, tag: u8, bytes: &[u8]) {
-        self.bytes.push(tag);
-        self.unsigned(bytes.len() as u64);
-        self.bytes.extend_from_slice(bytes);
-    }
-
     fn name(&mut self, name: &'static str) {
         if let Some(number) = self.names.get(name).copied() {
             self.bytes.push(tag::NAME);
-            self.unsigned(number);
+            write_u64(&mut self.bytes, number);
         } else {
             self.names.insert(name, self.names.len() as u64);
-            self.with_length(tag::NEW_NAME, name.as_bytes());
+            write_with_length(&mut self.bytes, tag::NEW_NAME, name.as_bytes());
         }
     }
 
@@ -68,30 +43,6 @@ impl Encoder {
         let start = self.bytes.len();
         self.bytes.push(tag);
         Compound { encoder: self, start }
-    }
-
-    /// Packs the last sequence, which begins at `start`, if it consists of bytes and packing shortens it. serde
-    /// presents a `Vec<u8>` as a sequence of numbers, and unpacked numbers of 128 or more take two bytes.
-    fn pack(&mut self, start: usize) {
-        let (mut items, mut packed) = (&self.bytes[start + 1..], Vec::new());
-        loop {
-            let (byte, rest) = match items {
-                [small @ SMALL..=u8::MAX, rest @ ..] => (small - SMALL, rest),
-                [tag::U8, byte, rest @ ..] => (*byte, rest),
-                [tag::END] => break,
-                _ => return,
-            };
-            packed.push(byte);
-            items = rest;
-        }
-        let mut header = Self::default();
-        header.bytes.push(tag::PACKED);
-        header.unsigned(packed.len() as u64);
-        if header.bytes.len() + packed.len() < self.bytes.len() - start {
-            self.bytes.truncate(start);
-            self.bytes.extend_from_slice(&header.bytes);
-            self.bytes.extend_from_slice(&packed);
-        }
     }
 }
 
@@ -125,30 +76,27 @@ impl<'a> Serializer for &'a mut Encoder {
 
     fn serialize_i64(self, value: i64) -> Result<(), Error> {
         match u64::try_from(value) {
-            Ok(value) => self.unsigned(value),
-            Err(_) => self.tagged(tag::I64, &value.to_le_bytes()),
+            Ok(value) => write_u64(&mut self.bytes, value),
+            Err(_) => write_negative(&mut self.bytes, value.into()),
         }
         Ok(())
     }
 
     fn serialize_i128(self, value: i128) -> Result<(), Error> {
-        match (u128::try_from(value), i64::try_from(value)) {
-            (Ok(value), _) => self.serialize_u128(value),
-            (_, Ok(value)) => self.serialize_i64(value),
-            _ => {
-                self.tagged(tag::I128, &value.to_le_bytes());
-                Ok(())
-            }
+        match u128::try_from(value) {
+            Ok(value) => write_u128(&mut self.bytes, value),
+            Err(_) => write_negative(&mut self.bytes, value),
         }
+        Ok(())
     }
 
-    // Equivalent to `unsigned`, but small enough to be inlined into the loop over a `Vec<u8>`.
+    // Equivalent to `write_u64`, but small enough to be inlined into the loop over a `Vec<u8>`.
     #[inline]
     fn serialize_u8(self, value: u8) -> Result<(), Error> {
-        if value >= SMALL {
+        if value >= tag::SMALL {
             self.bytes.push(tag::U8);
         }
-        self.bytes.push(SMALL | value);
+        self.bytes.push(tag::SMALL | value);
         Ok(())
     }
 
@@ -161,40 +109,37 @@ impl<'a> Serializer for &'a mut Encoder {
     }
 
     fn serialize_u64(self, value: u64) -> Result<(), Error> {
-        self.unsigned(value);
+        write_u64(&mut self.bytes, value);
         Ok(())
     }
 
     fn serialize_u128(self, value: u128) -> Result<(), Error> {
-        match u64::try_from(value) {
-            Ok(value) => self.unsigned(value),
-            Err(_) => self.tagged(tag::U128, &value.to_le_bytes()),
-        }
+        write_u128(&mut self.bytes, value);
         Ok(())
     }
 
     fn serialize_f32(self, value: f32) -> Result<(), Error> {
-        self.tagged(tag::F32, &value.to_le_bytes());
+        write_tagged(&mut self.bytes, tag::F32, &value.to_le_bytes());
         Ok(())
     }
 
     fn serialize_f64(self, value: f64) -> Result<(), Error> {
-        self.tagged(tag::F64, &value.to_le_bytes());
+        write_tagged(&mut self.bytes, tag::F64, &value.to_le_bytes());
         Ok(())
     }
 
     fn serialize_char(self, value: char) -> Result<(), Error> {
-        self.tagged(tag::CHAR, &u32::from(value).to_le_bytes());
+        write_tagged(&mut self.bytes, tag::CHAR, &u32::from(value).to_le_bytes());
         Ok(())
     }
 
     fn serialize_str(self, value: &str) -> Result<(), Error> {
-        self.with_length(tag::STR, value.as_bytes());
+        write_with_length(&mut self.bytes, tag::STR, value.as_bytes());
         Ok(())
     }
 
     fn serialize_bytes(self, value: &[u8]) -> Result<(), Error> {
-        self.with_length(tag::BYTES, value);
+        write_with_length(&mut self.bytes, tag::BYTES, value);
         Ok(())
     }
 
@@ -302,8 +247,9 @@ impl Compound<'_> {
 
     fn finish_sequence(self) -> Result<(), Error> {
         self.encoder.bytes.push(tag::END);
+        // serde presents a `Vec<u8>` as a sequence of numbers.
         if self.encoder.packs_bytes {
-            self.encoder.pack(self.start);
+            pack(&mut self.encoder.bytes, self.start);
         }
         Ok(())
     }

@@ -1,1 +1,1 @@
-../../../backend/src/described/format.rs
+../../../../../src/description/row_format.rs

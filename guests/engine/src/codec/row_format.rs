@@ -1,0 +1,1 @@
+../../../../src/description/row_format.rs

@@ -1,0 +1,1 @@
+../../../backend/src/described/error.rs
