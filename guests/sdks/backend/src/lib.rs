@@ -93,7 +93,7 @@
 //! log.
 //!
 //! On a zraft node, `SystemTime::now` returns the time of the entry that is being applied, and random numbers are
-//! derived from the cluster's ID and the entry's index. Output goes to the node's log. There are no files or sockets.
+//! derived from the entry and the cluster's secret seed. Output goes to the node's log. There are no files or sockets.
 //!
 //! # Memory
 //!

@@ -61,9 +61,8 @@
 //!
 //! Every replica runs the same commands and must make the same writes, so a function may depend only on its arguments,
 //! the store and the context. `SystemTime::now` returns the time of the log entry, and random numbers are derived from
-//! the entry and the cluster's secret seed. Below feature level 7 there is no seed, and they are predictable. The
-//! iteration order of a `HashMap` is the same on all replicas but arbitrary: use a `BTreeMap` wherever the order is
-//! observable.
+//! the entry and the cluster's secret seed. The iteration order of a `HashMap` is the same on all replicas but
+//! arbitrary: use a `BTreeMap` wherever the order is observable.
 
 mod bindings;
 pub mod context;

@@ -1,4 +1,7 @@
 //! The types of keys, rows and timer data, as a description states them.
+//!
+//! They are not traced with serde-reflection, because that finds no defaults of fields, needs hand-written samples of
+//! types that validate their input, and fails on those that become [`Type::Any`] here, such as untagged enums.
 
 mod explore;
 mod place;
