@@ -1,5 +1,6 @@
 //! Divides the keys of the store among tables and indexes: each has those that begin with its name and a zero.
 
+pub(crate) mod limits;
 pub(crate) mod piece;
 pub(crate) mod scan;
 
@@ -36,7 +37,7 @@ pub(crate) fn range_of(name: &str) -> Range {
 }
 
 /// Returns the range of keys that start with `prefix` and lie between two bounds.
-pub(crate) fn within(prefix: Vec<u8>, start: Bound<Vec<u8>>, end: Bound<Vec<u8>>) -> Range {
+fn within(prefix: Vec<u8>, start: Bound<Vec<u8>>, end: Bound<Vec<u8>>) -> Range {
     let end = match end {
         Bound::Included(key) => prefix_end(key),
         Bound::Excluded(key) => Some(key),
@@ -52,7 +53,7 @@ pub(crate) fn within(prefix: Vec<u8>, start: Bound<Vec<u8>>, end: Bound<Vec<u8>>
 
 /// Returns the smallest key that is greater than all keys with this prefix. This also works for a complete key, because
 /// no key is a prefix of another key of the same table.
-pub(crate) fn prefix_end(mut prefix: Vec<u8>) -> Option<Vec<u8>> {
+fn prefix_end(mut prefix: Vec<u8>) -> Option<Vec<u8>> {
     while let Some(last) = prefix.pop() {
         if last < 0xff {
             prefix.push(last + 1);

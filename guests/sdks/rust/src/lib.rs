@@ -73,7 +73,6 @@ mod hex;
 mod index;
 mod key;
 mod keyspace;
-mod limits;
 mod page;
 pub mod store;
 mod table;

@@ -1,7 +1,7 @@
 //! Limits how much of a large job a single call performs.
 
+use super::limits::{MAX_WRITTEN_BYTES, WRITE_COST};
 use super::scan::Scan;
-use crate::limits::{MAX_WRITTEN_BYTES, WRITE_COST};
 use crate::store::{self, Range};
 
 /// Maximum size of a piece, in bytes. It is a quarter of the write limit, so that one call can work on several tables.

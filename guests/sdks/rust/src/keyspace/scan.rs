@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::ops::Bound;
 
+use super::limits::MAX_KEY_BYTES;
 use super::{prefix_end, within};
-use crate::limits::MAX_KEY_BYTES;
 use crate::store::{self, Order, Page, Range};
 
 /// Number of keys in the first page. It is small because most loops end early, and a live query watches everything it

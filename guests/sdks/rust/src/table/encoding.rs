@@ -4,8 +4,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::Table;
+use crate::keyspace::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES, check_key};
 use crate::keyspace::prefix_of;
-use crate::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES, check_key};
 use crate::{Key, ToKey, described};
 
 /// A row written by an earlier version of the service.

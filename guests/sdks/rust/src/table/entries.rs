@@ -6,7 +6,7 @@ use serde::de::DeserializeOwned;
 use super::Table;
 use crate::Key;
 use crate::index::IndexOf;
-use crate::limits::{MAX_KEY_BYTES, check_key};
+use crate::keyspace::limits::{MAX_KEY_BYTES, check_key};
 use crate::store::{self, Lifetime};
 
 impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use super::*;
 use crate::Index;
+use crate::keyspace::limits::MAX_VALUE_BYTES;
 use crate::keyspace::range_of;
 use crate::keyspace::scan::Scan;
-use crate::limits::MAX_VALUE_BYTES;
 use crate::store::Range;
 use crate::testing::Cluster;
 

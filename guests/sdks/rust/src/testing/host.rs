@@ -10,7 +10,7 @@ use super::tables::Tables;
 use crate::bindings::zraft::service::context::{CallerKind, LogLevel};
 use crate::bindings::zraft::service::store::{Lifetime, Order, Page, Range};
 use crate::description::Callers;
-use crate::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES, MAX_WRITTEN_BYTES, WRITE_COST};
+use crate::keyspace::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES, MAX_WRITTEN_BYTES, WRITE_COST};
 
 /// Maximum size of a page, in bytes. This limit and the following ones match those of a node.
 const MAX_PAGE_BYTES: usize = 1 << 20;

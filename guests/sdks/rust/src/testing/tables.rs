@@ -7,8 +7,8 @@ use super::fields;
 use super::host::Stored;
 use crate::described;
 use crate::description::schema::{IndexKind, Schema, TableSchema};
+use crate::keyspace::limits::check_key;
 use crate::keyspace::prefix_of;
-use crate::limits::check_key;
 use crate::types::Value;
 
 /// Maps each entry of an index, which is its key followed by the key of the row, to the store key of the row.
