@@ -99,9 +99,14 @@ pub(super) fn pack(out: &mut Vec<u8>, start: usize) {
         items = rest;
     }
 
+    // Packing saves nothing if each item takes one byte already.
+    let unpacked_bytes = out.len() - start;
+    if unpacked_bytes == packed.len() + 2 {
+        return;
+    }
     let mut header = vec![tag::PACKED];
     write_u64(&mut header, packed.len() as u64);
-    if header.len() + packed.len() < out.len() - start {
+    if header.len() + packed.len() < unpacked_bytes {
         out.truncate(start);
         out.extend_from_slice(&header);
         out.extend_from_slice(&packed);
