@@ -2,6 +2,8 @@
 
 use std::time::{Duration, SystemTime};
 
+use chrono::{DateTime, Datelike as _, Utc};
+
 /// Formats a number of bytes in the unit that needs the fewest digits.
 pub(in crate::cli) fn size(bytes: u64) -> String {
     if bytes < 1024 {
@@ -42,38 +44,11 @@ pub(in crate::cli) fn ago(since: Duration) -> String {
 
 /// Formats milliseconds since the Unix epoch as an RFC 3339 timestamp in UTC.
 pub(in crate::cli) fn utc(unix_ms: u64) -> String {
-    const DAY_MS: u64 = 86_400_000;
-    let (mut year, month, day) = date(unix_ms / DAY_MS % DAYS_IN_400_YEARS);
-    year += unix_ms / DAY_MS / DAYS_IN_400_YEARS * 400;
-    let (second, ms) = (unix_ms % DAY_MS / 1000, unix_ms % 1000);
-    let (hour, minute, second) = (second / 3600, second / 60 % 60, second % 60);
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{ms:03}Z")
-}
-
-/// The calendar repeats after this many days.
-const DAYS_IN_400_YEARS: u64 = 400 * 365 + 97;
-
-/// The year, month and day that lie `days` days after 1970-01-01.
-fn date(mut days: u64) -> (u64, u64, u64) {
-    let mut year = 1970;
-    while days >= 365 + leap_days(year) {
-        days -= 365 + leap_days(year);
-        year += 1;
-    }
-    let lengths = [31, 28 + leap_days(year), 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
-    let mut month = 1;
-    for length in lengths {
-        if days < length {
-            break;
-        }
-        days -= length;
-        month += 1;
-    }
-    (year, month, days + 1)
-}
-
-fn leap_days(year: u64) -> u64 {
-    u64::from(year.is_multiple_of(4) && !year.is_multiple_of(100) || year.is_multiple_of(400))
+    // A timer can be due after the last year that chrono has. The calendar repeats every 400 years.
+    const CYCLE_MS: u64 = (400 * 365 + 97) * 86_400_000;
+    let time = DateTime::<Utc>::UNIX_EPOCH + Duration::from_millis(unix_ms % CYCLE_MS);
+    let year = u64::from(time.year().unsigned_abs()) + unix_ms / CYCLE_MS * 400;
+    format!("{year:04}-{}", time.format("%m-%dT%H:%M:%S%.3fZ"))
 }
 
 #[cfg(test)]
