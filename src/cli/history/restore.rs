@@ -2,14 +2,13 @@
 
 use std::path::PathBuf;
 
-use chrono::Utc;
-
 use super::moment::{Moment, state_at_end};
 use super::source::{ReadingFlags, SourceArguments};
 use super::workspace;
 use crate::cli::common::output::{Failure, complain};
 use crate::history::Point;
 use crate::machine::issued_at_most;
+use crate::sys::clock::wall_clock_ms;
 use crate::types::Index;
 
 /// The state of a new cluster.
@@ -30,12 +29,15 @@ pub(in crate::cli) fn with_moment<T: Send + 'static>(
     let (file, restored) = workspace::run(directory.path(), move |workspace| {
         let (source, span) = SourceArguments { source, snapshots: None, reading }.open_moment(workspace, at)?;
         let mut replay = state_at_end(workspace, &span)?;
-        let (moment, now_ms) = (Moment::of(&replay), Utc::now().timestamp_millis().unsigned_abs());
+        let moment = Moment::of(&replay);
         complain(format_args!("restoring {moment}"));
+
+        let now_ms = wall_clock_ms();
         let known = source.known_entries()?.into_iter();
         let unused = known.map(|(index, time_ms)| Index(issued_at_most(index.0, time_ms, now_ms)));
         let continues_after = unused.fold(moment.index, Index::max);
         replay.machine_mut().detach(continues_after);
+
         let file = workspace.directory.join("moment.backup");
         replay.save(&file, now_ms)?;
         Ok((file, Restored { moment, continues_after }))

@@ -4,7 +4,6 @@ use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use chrono::Utc;
 use clap::Args;
 
 use super::moment::note_unix_time;
@@ -16,6 +15,7 @@ use crate::cli::common::printable::in_line;
 use crate::cli::repair::store::backup::StoppedPeer;
 use crate::history::{Point, Source, Span};
 use crate::raft::PersistentState;
+use crate::sys::clock::wall_clock_ms;
 use crate::types::{Index, PeerId};
 
 /// The file by which a node's log_dir is recognized.
@@ -99,16 +99,16 @@ fn identify(archive: &Archive) -> Result<(Option<String>, Option<u64>), Failure>
 }
 
 fn warn_if_in_future(archive: &Archive, catalog: &Catalog) {
-    if let Some(problem) = time_in_future(catalog, Utc::now().timestamp_millis()) {
+    if let Some(problem) = time_in_future(catalog, wall_clock_ms()) {
         warn(&format!("{} {problem}", archive.location()));
     }
 }
 
 /// Time in a log never goes backwards. After a clock was ahead, all later entries have times that are yet to come.
-fn time_in_future(catalog: &Catalog, now_ms: i64) -> Option<String> {
+fn time_in_future(catalog: &Catalog, now_ms: u64) -> Option<String> {
     let segments = catalog.segments.iter().map(|(name, _)| name.time_ms);
     let end_ms = segments.chain(catalog.bases.iter().map(|(name, _)| name.time_ms)).max()?;
-    (end_ms > (now_ms + MAX_AHEAD_MS).unsigned_abs()).then(|| {
+    (end_ms > now_ms.saturating_add_signed(MAX_AHEAD_MS)).then(|| {
         format!(
             "ends in the future, at {}: a node's clock was ahead, or this computer's is behind. A time can therefore \
              select a state without the writes that were made by then; use an index or `latest`",

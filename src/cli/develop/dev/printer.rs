@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use tokio::sync::Notify;
 
@@ -15,6 +15,7 @@ use crate::cli::common::output::complain;
 use crate::cli::common::printable::{for_terminal, in_line};
 use crate::cli::develop::dev::replays::Replays;
 use crate::client::Client;
+use crate::sys::clock::wall_clock_ms;
 use crate::types::{ClusterId, NodeAddr};
 use crate::wasm::{OutputLine, observe_output};
 
@@ -49,8 +50,7 @@ struct Queue {
 impl Printer {
     /// Starts collecting. Call this once, before any node starts.
     pub(super) fn install() -> Self {
-        let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64);
-        let queue = Queue { replays: Replays::new(now_ms), lines: Vec::new(), dropped: 0 };
+        let queue = Queue { replays: Replays::new(wall_clock_ms()), lines: Vec::new(), dropped: 0 };
         let shared = Arc::new(Shared { queue: Mutex::new(queue), has_lines: Notify::new() });
         let observer = Arc::clone(&shared);
         observe_output(move |line| {

@@ -4,7 +4,6 @@ use std::fs::File;
 use std::io::{self, Read, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 
-use chrono::Utc;
 use clap::Args;
 use serde_json::json;
 
@@ -19,6 +18,7 @@ use crate::client::{DataWriter, MembershipError};
 use crate::description::{Description, Marks, Table};
 use crate::machine::issued_at_most;
 use crate::protocol::{Condition, DataItem, DataWrite, DataWritten, ImportItem, Imported, Lifetime, RequestError};
+use crate::sys::clock::wall_clock_ms;
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Import {
@@ -280,7 +280,7 @@ pub(super) async fn check(
     }
 
     let last_id = items.last_id();
-    let now_ms = now_ms();
+    let now_ms = wall_clock_ms();
     let far_ahead = (last_id > issued_at_most(0, now_ms, now_ms)).then(|| {
         format!(
             "the last_id {last_id} is far ahead of the clock, and the service continues above it: a cluster that is \
@@ -297,16 +297,14 @@ pub(super) async fn check(
     Ok(Checked { last_id, warnings, ..checked })
 }
 
-fn now_ms() -> u64 {
-    Utc::now().timestamp_millis().unsigned_abs()
-}
-
 impl LeftOut {
     /// Returns whether the item's lifetime has ended.
     fn count_if_ended(&mut self, item: &DataItem) -> bool {
         match item {
             DataItem::Key { lifetime: Some(Lifetime::Session(_)), .. } => self.of_sessions += 1,
-            DataItem::Key { lifetime: Some(Lifetime::Until(time_ms)), .. } if *time_ms <= now_ms() => self.expired += 1,
+            DataItem::Key { lifetime: Some(Lifetime::Until(time_ms)), .. } if *time_ms <= wall_clock_ms() => {
+                self.expired += 1
+            }
             _ => return false,
         }
         true
