@@ -7,6 +7,8 @@ pub(crate) mod id_map;
 pub(crate) mod log_rate_limit;
 #[cfg(any(feature = "client", feature = "store"))]
 pub(crate) mod permission;
+#[cfg(feature = "server")]
+pub(crate) mod temporary;
 #[cfg(feature = "client")]
 pub(crate) mod text_file;
 #[cfg(feature = "server")]

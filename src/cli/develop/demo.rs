@@ -20,6 +20,7 @@ use crate::node::LogFormat;
 use crate::protocol::PeerStatus;
 use crate::settings::Settings;
 use crate::types::{Index, PeerId};
+use crate::util::temporary;
 
 const NODES: usize = 3;
 const WRITES: usize = 1000;
@@ -49,19 +50,15 @@ pub(in crate::cli) struct Demo {
 impl Demo {
     pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
         log("off", LogFormat::Text);
-        let (dir, is_temporary) = match self.data {
-            Some(dir) if dir.exists() => {
-                return Err(Failure::usage(format!("{} exists already", dir.display())));
+        match self.data {
+            Some(dir) if dir.exists() => Err(Failure::usage(format!("{} exists already", dir.display()))),
+            Some(dir) => DemoRun::new(&dir, output)?.run(),
+            None => {
+                let dir = temporary::private_directory("zraft-demo-")
+                    .map_err(|error| Failure::failed(format!("cannot create a temporary directory: {error}")))?;
+                DemoRun::new(dir.path(), output)?.run()
             }
-            Some(dir) => (dir, false),
-            None => (std::env::temp_dir().join(format!("zraft-demo-{}", std::process::id())), true),
-        };
-        let result = DemoRun::new(&dir, output).and_then(|tour| tour.run());
-        if is_temporary {
-            // If this fails, the system eventually cleans up its temporary directory.
-            let _ = std::fs::remove_dir_all(&dir);
         }
-        result
     }
 }
 

@@ -1,7 +1,5 @@
 //! The thread and the temporary files of a command that runs components.
 
-use std::fs::Permissions;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -13,6 +11,7 @@ use crate::cli::common::runtime::block_on;
 use crate::cli::common::signals::Signals;
 use crate::cli::compile;
 use crate::history::Engine;
+use crate::util::temporary;
 use crate::wasm::GUEST_THREAD_STACK_BYTES;
 
 /// Set for the scripts of `zraft bisect`, so that the replays in them need not compile anything again.
@@ -27,8 +26,7 @@ pub(super) struct Workspace {
 
 /// Creates a directory that only this user can read, since it gets a cluster's data.
 pub(super) fn private_directory() -> Result<TempDir, Failure> {
-    let created = tempfile::Builder::new().prefix("zraft-").permissions(Permissions::from_mode(0o700)).tempdir();
-    created
+    temporary::private_directory("zraft-")
         .map_err(|error| Failure::failed(format!("cannot create a temporary directory, which TMPDIR selects: {error}")))
 }
 

@@ -8,6 +8,7 @@ use crate::node::error::NodeError;
 use crate::node::startup::start::open_wasm;
 use crate::store::check_folders;
 use crate::transport::{self, TransportError};
+use crate::util::temporary;
 use crate::wasm::WasmError;
 
 /// Runs all checks. Returns whether the node is already running, in which case its log cannot be checked.
@@ -47,12 +48,9 @@ fn check_http(config: &Config, is_running: bool) -> Result<(), NodeError> {
 
 /// Checks that components can run, using a temporary cache directory.
 fn check_engine(config: &Config) -> Result<(), WasmError> {
-    let cache = std::env::temp_dir().join(format!("zraft-check-{}", std::process::id()));
-    let opened = open_wasm(config, &cache);
-    // This only removes the directory if it is still empty.
-    let _ = std::fs::remove_dir(&cache);
-    match opened {
-        // The real node keeps its cache elsewhere.
+    // The real node keeps its cache elsewhere, so a problem with this one would not stop it.
+    let Ok(cache) = temporary::private_directory("zraft-check-") else { return Ok(()) };
+    match open_wasm(config, cache.path()) {
         Ok(_) | Err(WasmError::Cache { .. }) => Ok(()),
         Err(error) => Err(error),
     }

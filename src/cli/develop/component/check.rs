@@ -40,7 +40,7 @@ use crate::node::parse_size;
 use crate::raft::{Configuration, SnapshotMeta};
 use crate::settings::{Budgets, Settings};
 use crate::types::{ClusterId, Digest, LogPosition};
-use crate::util::text_file;
+use crate::util::{temporary, text_file};
 use crate::wasm::{
     CompileLimits, Compiler, ComponentError, GUEST_THREAD_STACK_BYTES, Meter, Usage, Wasm, WasmComponent,
 };
@@ -103,9 +103,10 @@ impl Check {
     pub(super) fn run(self, output: Output) -> Result<(), Failure> {
         let component = read_component(&self.file)?;
         let plan = self.plan()?;
-        let dir = PrivateDir::new()?;
+        let dir = temporary::private_directory("zraft-check-")
+            .map_err(|error| Failure::failed(format!("cannot create a temporary directory: {error}")))?;
         let compiler = compile::compiler()?;
-        let compiled = dir.0.clone();
+        let compiled = dir.path().to_owned();
         // Components need a large stack.
         let thread = std::thread::Builder::new().name("check".to_owned()).stack_size(GUEST_THREAD_STACK_BYTES);
         let report = std::thread::scope(|scope| {
@@ -359,26 +360,4 @@ fn run_all(
     findings.extend(queries::check(context, &first)?);
     findings.extend(snapshots::check(context, &first, seed)?);
     Ok((first, version))
-}
-
-/// A temporary directory for compiled components. No other user can write to it, because its files are run as machine
-/// code.
-struct PrivateDir(PathBuf);
-
-impl PrivateDir {
-    fn new() -> Result<Self, Failure> {
-        let failed = |error: String| Failure::failed(format!("cannot create a temporary directory: {error}"));
-        let name = getrandom::u64().map_err(|error| failed(error.to_string()))?;
-        let path = std::env::temp_dir().join(format!("zraft-check-{name:016x}"));
-        let created = std::os::unix::fs::DirBuilderExt::mode(&mut std::fs::DirBuilder::new(), 0o700).create(&path);
-        created.map_err(|error| failed(format!("{}: {error}", path.display())))?;
-        Ok(Self(path))
-    }
-}
-
-impl Drop for PrivateDir {
-    fn drop(&mut self) {
-        // If this fails, the system eventually cleans up its temporary directory.
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
 }
