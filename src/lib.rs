@@ -61,6 +61,8 @@ mod http;
 #[cfg(feature = "server")]
 pub mod node;
 #[cfg(feature = "server")]
+mod project;
+#[cfg(feature = "server")]
 mod sys;
 #[cfg(feature = "server")]
 mod telemetry;

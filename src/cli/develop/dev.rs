@@ -1,11 +1,8 @@
 //! `zraft dev`: local clusters for development.
 
-mod builder;
-mod client_file;
 mod deployment;
 mod printer;
 mod replays;
-mod sources;
 
 use std::net::{TcpListener, UdpSocket};
 use std::path::PathBuf;
@@ -20,11 +17,11 @@ use crate::cli::common::output::{Failure, Output};
 use crate::cli::common::runtime::runtime;
 use crate::cli::common::signals::Signals;
 use crate::cli::develop::component::Project;
-use crate::cli::develop::dev::builder::Builder;
-use crate::cli::develop::dev::client_file::ClientFile;
 use crate::cli::develop::dev::deployment::Deployment;
 use crate::cli::develop::dev::printer::Printer;
 use crate::node::LogFormat;
+use crate::project::builder::Builder;
+use crate::project::client_file::ClientFile;
 use crate::settings::Settings;
 use crate::types::PeerId;
 

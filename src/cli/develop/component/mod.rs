@@ -1,17 +1,15 @@
 //! `zraft component`: commands for the authors of services and backends.
 
-mod build;
 mod check;
 mod declarations;
 mod inspect;
-mod language;
 mod new;
 pub(in crate::cli) mod signatures;
-mod template;
 
 use clap::Subcommand;
 
 use crate::cli::common::output::{Failure, Output};
+use crate::project::build;
 pub(in crate::cli) use build::{FileName, Project};
 
 #[derive(Debug, Subcommand)]

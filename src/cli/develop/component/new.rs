@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use serde_json::json;
 
-use super::language::Language;
-use super::template;
 use crate::cli::common::output::{Failure, Output};
+use crate::project::language::Language;
+use crate::project::template;
 
 /// Maximum length of a project name, in bytes.
 const MAX_NAME_BYTES: usize = 64;

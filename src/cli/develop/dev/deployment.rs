@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 use tokio::sync::mpsc;
 
-use super::builder::{Build, Builder};
-use super::client_file::ClientFile;
 use crate::cli::common::local::{LocalCluster, UPGRADE_TIMEOUT};
 use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::operate::upgrade::plan;
 use crate::client::{Client, SessionError};
+use crate::project::builder::{Build, Builder};
+use crate::project::client_file::ClientFile;
 use crate::protocol::{RequestError, UpgradePlan, UpgradeTarget};
 use crate::types::{Digest, PeerId};
 

@@ -27,7 +27,7 @@ const SERVICE_FILE: &str = "service.wasm";
 
 /// How the output file is named when `--output` is not given.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cli) enum FileName {
+pub(crate) enum FileName {
     /// `service.wasm` for a service, and `backend.wasm` for a backend.
     ByKind,
     /// Always `backend.wasm`. Scripts that run `zraft backend build` rely on that name.
@@ -35,7 +35,7 @@ pub(in crate::cli) enum FileName {
 }
 
 #[derive(Debug, Args)]
-pub(in crate::cli) struct Build {
+pub(crate) struct Build {
     /// Directory of the project.
     #[arg(value_name = "DIR", default_value = ".")]
     dir: PathBuf,
@@ -45,7 +45,7 @@ pub(in crate::cli) struct Build {
 }
 
 /// The source code of a component.
-pub(in crate::cli) struct Project {
+pub(crate) struct Project {
     dir: PathBuf,
     language: Language,
     /// The module that declares a service in a scripting language.
@@ -54,7 +54,7 @@ pub(in crate::cli) struct Project {
 
 impl Project {
     /// Detects the language of the project in a directory by its main file.
-    pub(in crate::cli) fn open(dir: &Path) -> Result<Self, Failure> {
+    pub(crate) fn open(dir: &Path) -> Result<Self, Failure> {
         let languages = Language::value_variants().iter().copied();
         let backends = languages.clone().filter_map(|language| Some((language, language.main_file()?, false)));
         let services = languages.filter_map(|language| Some((language, language.service_file()?, true)));
@@ -67,18 +67,18 @@ impl Project {
         Ok(Self { dir: dir.to_owned(), language, service_file: is_service.then_some(file) })
     }
 
-    pub(in crate::cli) fn dir(&self) -> &Path {
+    pub(crate) fn dir(&self) -> &Path {
         &self.dir
     }
 
     /// The usual place of a generated client in the project's own language.
-    pub(in crate::cli) fn client_file(&self) -> Option<PathBuf> {
+    pub(crate) fn client_file(&self) -> Option<PathBuf> {
         let name = if self.language == Language::Python { "client_api.py" } else { "client-api.ts" };
         self.service_file.map(|_| inside(&self.dir, name))
     }
 
     /// Builds the component into `output`, or else into the project. Returns the file and its contents.
-    pub(in crate::cli) fn build(&self, output: Option<&Path>, name: FileName) -> Result<(PathBuf, Vec<u8>), Failure> {
+    pub(crate) fn build(&self, output: Option<&Path>, name: FileName) -> Result<(PathBuf, Vec<u8>), Failure> {
         let by_kind = output.is_none() && name == FileName::ByKind;
         // The kind of a Rust component is known only after the build. Some tools need an output path before that.
         let guess = if by_kind && self.service_file.is_some() { SERVICE_FILE } else { BACKEND_FILE };
@@ -118,7 +118,7 @@ fn read(built: PathBuf) -> Result<(Option<PathBuf>, Vec<u8>), Failure> {
 }
 
 impl Build {
-    pub(super) fn run(self, file_name: FileName, output: Output) -> Result<(), Failure> {
+    pub(crate) fn run(self, file_name: FileName, output: Output) -> Result<(), Failure> {
         let project = Project::open(&self.dir)?;
         let ((file, component), language) = (project.build(self.output.as_deref(), file_name)?, project.language);
         let (size_bytes, digest) = (component.len() as u64, Digest::of(&component));

@@ -6,7 +6,7 @@ use clap::ValueEnum;
 
 /// A language in which components can be written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(super) enum Language {
+pub(crate) enum Language {
     /// Rust, with the SDK.
     Rust,
     /// C, with bindings generated from the contract.
@@ -25,7 +25,7 @@ pub(super) enum Language {
 
 impl Language {
     /// The file that marks a project whose interface is written in WIT.
-    pub(super) fn main_file(self) -> Option<&'static str> {
+    pub(crate) fn main_file(self) -> Option<&'static str> {
         match self {
             Self::Rust => Some("Cargo.toml"),
             Self::C => Some("machine.c"),
@@ -37,7 +37,7 @@ impl Language {
     }
 
     /// The file in which a service declares its interface, if it needs no WIT.
-    pub(super) fn service_file(self) -> Option<&'static str> {
+    pub(crate) fn service_file(self) -> Option<&'static str> {
         match self {
             Self::Ts => Some("service.ts"),
             Self::Js => Some("service.js"),
@@ -47,7 +47,7 @@ impl Language {
     }
 
     /// The command to run once in the project's directory before the first build, if any.
-    pub(super) fn preparation(self) -> Option<&'static str> {
+    pub(crate) fn preparation(self) -> Option<&'static str> {
         match self {
             Self::Rust | Self::C | Self::Go => None,
             Self::Python => Some("python3 -m venv .venv && .venv/bin/pip install -r requirements.txt"),

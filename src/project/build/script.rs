@@ -7,7 +7,7 @@ use super::tools::{find, output_of};
 use crate::cli::common::output::Failure;
 use crate::wasm::with_script;
 
-const ENGINE: &[u8] = include_bytes!("../../../../../bundled/components/quickjs.wasm");
+const ENGINE: &[u8] = include_bytes!("../../../bundled/components/quickjs.wasm");
 
 /// The SDK's program, relative to the directory in which it is installed.
 const BUNDLER: &str = "node_modules/zraft-service/dist/build/main.js";

@@ -14,8 +14,8 @@ const EXTENSION: &str = "{{extension}}";
 
 static TEMPLATES: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/src/project/templates");
 
-const BACKEND_CONTRACT: &str = include_str!("../../../../wit/zraft.wit");
-const SERVICE_CONTRACT: &str = include_str!("../../../../wit/service.wit");
+const BACKEND_CONTRACT: &str = include_str!("../../wit/zraft.wit");
+const SERVICE_CONTRACT: &str = include_str!("../../wit/service.wit");
 
 static RUST_BACKEND_SDK: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/bundled/sdk");
 static RUST_SERVICE_SDK: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/bundled/service");
@@ -28,7 +28,7 @@ static WHEELS: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/bundled/componen
 type File = (PathBuf, Vec<u8>);
 
 /// Returns the files of a new project in order, or `None` if there is no such template.
-pub(super) fn files(name: &str, language: Language, is_service: bool) -> Option<Vec<File>> {
+pub(crate) fn files(name: &str, language: Language, is_service: bool) -> Option<Vec<File>> {
     let contract = |path: &str, wit: &str| vec![(PathBuf::from(path), wit.into())];
     let backend_contract = || contract("wit/zraft.wit", BACKEND_CONTRACT);
     let (template, mut files) = match (language, is_service) {

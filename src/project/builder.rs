@@ -24,14 +24,14 @@ use crate::wasm::{GUEST_THREAD_STACK_BYTES, Wasm, WasmComponent};
 const CACHE_DIR: &str = "zraft-compiled";
 
 /// A component that nodes will accept.
-pub(super) struct Build {
-    pub(super) component: Bytes,
+pub(crate) struct Build {
+    pub(crate) component: Bytes,
     /// If it is a service: its functions, and what an upgrade to it must know.
-    pub(super) service: Option<(Arc<Interface>, UpgradeTarget)>,
-    pub(super) started: Instant,
+    pub(crate) service: Option<(Arc<Interface>, UpgradeTarget)>,
+    pub(crate) started: Instant,
 }
 
-pub(super) struct Builder {
+pub(crate) struct Builder {
     project: Project,
     /// The directory of `zraft dev`, and those of its nodes.
     data: PathBuf,
@@ -39,12 +39,12 @@ pub(super) struct Builder {
 }
 
 impl Builder {
-    pub(super) fn new(project: Project, data: PathBuf, node_dirs: Vec<PathBuf>) -> Self {
+    pub(crate) fn new(project: Project, data: PathBuf, node_dirs: Vec<PathBuf>) -> Self {
         Self { project, data, node_dirs }
     }
 
     /// Builds now, and after each change. The thread ends with the process.
-    pub(super) fn start(self, clients: &[ClientFile]) -> Result<mpsc::Receiver<Result<Build, Failure>>, Failure> {
+    pub(crate) fn start(self, clients: &[ClientFile]) -> Result<mpsc::Receiver<Result<Build, Failure>>, Failure> {
         let wasm = Wasm::in_process(&self.cache()).map_err(|error| Failure::failed(error.to_string()))?;
         let written = clients.iter().map(ClientFile::path).chain([self.data.as_path()]);
         // The directory is scanned by the name that it was given, so that `.` is still found after it was moved.
