@@ -18,6 +18,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser, Subcommand};
 
+use crate::project::FileName;
 use crate::wasm::COMPILE_COMMAND;
 use common::output::Output;
 
@@ -142,8 +143,8 @@ pub fn run(arguments: Arguments) -> ExitCode {
         Command::Config(config) => config.run(output),
         Command::Cert(cert) => cert.run(output),
         Command::Token(token) => token.run(output),
-        Command::Component(component) => component.run(develop::component::FileName::ByKind, output),
-        Command::Backend(component) => component.run(develop::component::FileName::Backend, output),
+        Command::Component(component) => component.run(FileName::ByKind, output),
+        Command::Backend(component) => component.run(FileName::Backend, output),
         Command::Generate(generate) => generate.run(output),
         Command::Create(create) => create.run(output),
         Command::Backup(backup) => backup.run(output),

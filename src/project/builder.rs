@@ -10,10 +10,10 @@ use std::time::Instant;
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
+use super::build::{FileName, Project};
 use super::client_file::ClientFile;
+use super::error::ProjectError;
 use super::sources::{MAX_ENTRIES, Sources};
-use crate::cli::common::output::{Failure, complain};
-use crate::cli::develop::component::{FileName, Project};
 use crate::interface::Interface;
 use crate::protocol::UpgradeTarget;
 use crate::store::COMPILED_FOLDER;
@@ -43,17 +43,24 @@ impl Builder {
         Self { project, data, node_dirs }
     }
 
-    /// Builds now, and after each change. The thread ends with the process.
-    pub(crate) fn start(self, clients: &[ClientFile]) -> Result<mpsc::Receiver<Result<Build, Failure>>, Failure> {
-        let wasm = Wasm::in_process(&self.cache()).map_err(|error| Failure::failed(error.to_string()))?;
+    /// Builds now, and after each change. The thread ends with the process. Calls `warn` if it will miss changes.
+    pub(crate) fn start(
+        self,
+        clients: &[ClientFile],
+        warn: fn(&str),
+    ) -> Result<mpsc::Receiver<Result<Build, ProjectError>>, ProjectError> {
+        let wasm = Wasm::in_process(&self.cache()).map_err(|error| ProjectError::failed(error.to_string()))?;
+
         let written = clients.iter().map(ClientFile::path).chain([self.data.as_path()]);
         // The directory is scanned by the name that it was given, so that `.` is still found after it was moved.
-        let (dir, real) = (self.project.dir(), canonical(self.project.dir()));
+        let dir = self.project.dir();
+        let real = canonical(dir);
         let ignored = written.filter_map(|path| Some(dir.join(canonical(path).strip_prefix(&real).ok()?)));
         let mut sources = Sources::new(dir.to_owned(), ignored.collect());
         if sources.is_incomplete {
-            complain(format_args!("warning: only the first {MAX_ENTRIES} files of the project are watched"));
+            warn(&format!("only the first {MAX_ENTRIES} files of the project are watched"));
         }
+
         let (builds, receiver) = mpsc::channel(1);
         let run = move || {
             while builds.blocking_send(self.build(&wasm)).is_ok() {
@@ -61,18 +68,20 @@ impl Builder {
             }
         };
         let thread = thread::Builder::new().name("zraft-build".to_owned()).stack_size(GUEST_THREAD_STACK_BYTES);
-        thread.spawn(run).map_err(|error| Failure::failed(format!("cannot start a thread: {error}")))?;
+        thread.spawn(run).map_err(|error| ProjectError::failed(format!("cannot start a thread: {error}")))?;
         Ok(receiver)
     }
 
-    fn build(&self, wasm: &Wasm) -> Result<Build, Failure> {
+    fn build(&self, wasm: &Wasm) -> Result<Build, ProjectError> {
         let started = Instant::now();
         let (_, component) = self.project.build(None, FileName::ByKind)?;
         let compiled = wasm.compile_component(&component);
-        let compiled = compiled.map_err(|reason| Failure::failed(format!("nodes would refuse it: {reason}")))?;
+        let compiled = compiled.map_err(|reason| ProjectError::failed(format!("nodes would refuse it: {reason}")))?;
+
         // Both only save time or space.
         let _ = wasm.forget_all_but(&BTreeSet::from([Digest::of(&component)]));
         let _ = self.share_compiled_code();
+
         let service = match compiled {
             WasmComponent::Backend(_) => None,
             WasmComponent::Service(service) => {

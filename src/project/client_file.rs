@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::cli::common::output::Failure;
+use super::error::ProjectError;
 use crate::interface::{Interface, native_python, native_typescript};
 
 /// Every generated client says this near its start.
@@ -17,28 +17,30 @@ pub(crate) struct ClientFile {
 
 impl ClientFile {
     /// The extension of the file selects the language.
-    pub(crate) fn new(path: PathBuf) -> Result<Self, String> {
+    pub(crate) fn new(path: PathBuf) -> Result<Self, ProjectError> {
         let generate = match path.extension().and_then(|extension| extension.to_str()) {
             Some("ts" | "mts") => native_typescript,
             Some("py") => native_python,
-            _ => return Err("the name of a client ends with .ts or .py".to_owned()),
+            _ => return Err(ProjectError::usage("the name of a client ends with .ts or .py")),
         };
         Ok(Self { path, generate })
     }
 
-    pub(crate) fn path(&self) -> &Path {
+    pub(super) fn path(&self) -> &Path {
         &self.path
     }
 
     /// Leaves an unchanged file alone, since other tools watch it. Never replaces a file that was written by hand.
-    pub(crate) fn write(&self, interface: &Interface) -> Result<(), Failure> {
-        let (text, file) = ((self.generate)(interface), self.path.display());
+    pub(crate) fn write(&self, interface: &Interface) -> Result<(), ProjectError> {
+        let text = (self.generate)(interface);
+        let file = self.path.display();
         match fs::read(&self.path).map(|old| String::from_utf8_lossy(&old).into_owned()) {
             Ok(old) if old == text => Ok(()),
-            Ok(old) if !old.is_empty() && !old.contains(MARKER) => Err(Failure::usage(format!(
+            Ok(old) if !old.is_empty() && !old.contains(MARKER) => Err(ProjectError::usage(format!(
                 "{file} is not a generated client, so it is not replaced: move it, or choose another file with --client"
             ))),
-            _ => fs::write(&self.path, text).map_err(|error| Failure::failed(format!("cannot write {file}: {error}"))),
+            _ => fs::write(&self.path, text)
+                .map_err(|error| ProjectError::failed(format!("cannot write {file}: {error}"))),
         }
     }
 }

@@ -2,30 +2,23 @@
 
 use std::fmt;
 
-use clap::ValueEnum;
-
 /// A language in which components can be written.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Language {
-    /// Rust, with the SDK.
     Rust,
-    /// C, with bindings generated from the contract.
     C,
-    /// Python, built by componentize-py.
     Python,
-    /// JavaScript: on zraft's engine for a service, and built by componentize-js for a backend.
-    #[value(alias = "javascript")]
     Js,
-    /// Go, built by its standard toolchain.
     Go,
-    /// TypeScript, on zraft's engine. Only for services.
-    #[value(alias = "typescript")]
     Ts,
 }
 
 impl Language {
+    /// A directory with the files of several languages is a project in the first of them.
+    pub(crate) const ALL: [Self; 6] = [Self::Rust, Self::C, Self::Python, Self::Js, Self::Go, Self::Ts];
+
     /// The file that marks a project whose interface is written in WIT.
-    pub(crate) fn main_file(self) -> Option<&'static str> {
+    pub(super) fn main_file(self) -> Option<&'static str> {
         match self {
             Self::Rust => Some("Cargo.toml"),
             Self::C => Some("machine.c"),
@@ -37,7 +30,7 @@ impl Language {
     }
 
     /// The file in which a service declares its interface, if it needs no WIT.
-    pub(crate) fn service_file(self) -> Option<&'static str> {
+    pub(super) fn service_file(self) -> Option<&'static str> {
         match self {
             Self::Ts => Some("service.ts"),
             Self::Js => Some("service.js"),

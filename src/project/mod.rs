@@ -1,8 +1,23 @@
 //! The projects in which authors write components.
+//!
+//! - [`create`] writes a new project from the template of a [`Language`].
+//! - [`Project`] builds one with the tools of its language.
+//! - [`Builder`] builds it again whenever its sources change, and [`ClientFile`] keeps its generated client up to date.
+//! - [`is_service`] and [`is_described`] tell the kind of a built component without compiling it.
 
-pub(crate) mod build;
-pub(crate) mod builder;
-pub(crate) mod client_file;
-pub(crate) mod language;
+mod build;
+mod builder;
+mod client_file;
+mod error;
+mod exports;
+mod language;
 mod sources;
-pub(crate) mod template;
+mod template;
+
+pub(crate) use build::{FileName, Project};
+pub(crate) use builder::{Build, Builder};
+pub(crate) use client_file::ClientFile;
+pub(crate) use error::ProjectError;
+pub(crate) use exports::{is_described, is_service};
+pub(crate) use language::Language;
+pub(crate) use template::create;

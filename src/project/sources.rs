@@ -18,7 +18,7 @@ const MAX_PAUSE: Duration = Duration::from_millis(500);
 const PAUSE_PER_SCAN: u32 = 20;
 
 /// Maximum number of files and directories that a scan visits.
-pub(crate) const MAX_ENTRIES: usize = 20_000;
+pub(super) const MAX_ENTRIES: usize = 20_000;
 
 /// Other files, such as logs and components, do not cause a build.
 const EXTENSIONS: [&str; 18] = [
@@ -34,26 +34,26 @@ const SKIPPED_MARKERS: [&str; 2] = ["CACHEDIR.TAG", "pyvenv.cfg"];
 type Version = (Option<SystemTime>, u64, u64);
 
 /// The source files of a project, as last seen.
-pub(crate) struct Sources {
+pub(super) struct Sources {
     dir: PathBuf,
     /// Files and directories that `zraft dev` itself writes.
     ignored: Vec<PathBuf>,
     seen: BTreeMap<PathBuf, Version>,
     pause: Duration,
     /// Whether the last scan has stopped at [`MAX_ENTRIES`].
-    pub(crate) is_incomplete: bool,
+    pub(super) is_incomplete: bool,
 }
 
 impl Sources {
     /// The ignored paths must begin with `dir`.
-    pub(crate) fn new(dir: PathBuf, ignored: Vec<PathBuf>) -> Self {
+    pub(super) fn new(dir: PathBuf, ignored: Vec<PathBuf>) -> Self {
         let mut sources = Self { dir, ignored, seen: BTreeMap::new(), pause: MIN_PAUSE, is_incomplete: false };
         sources.has_changed();
         sources
     }
 
     /// Blocks until files have changed, and then stayed the same for one pause. A tool can save many in a row.
-    pub(crate) fn wait_for_change(&mut self) {
+    pub(super) fn wait_for_change(&mut self) {
         while !self.changes_within_pause() {}
         while self.changes_within_pause() {}
     }

@@ -2,10 +2,12 @@
 //!
 //! A project gets a copy of the SDK and of the contract, so that it needs no registry and fits this version of zraft.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 
 use include_dir::{Dir, include_dir};
 
+use super::error::ProjectError;
 use super::language::Language;
 
 /// The placeholders for the project's name, and for `ts` or `js`.
@@ -27,8 +29,44 @@ static WHEELS: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/bundled/componen
 /// A path inside the project, and the contents of the file.
 type File = (PathBuf, Vec<u8>);
 
+/// Creates a project in the new directory `name`. Returns the paths of its files inside that, in order.
+pub(crate) fn create(name: &str, language: Language, is_service: bool) -> Result<Vec<PathBuf>, ProjectError> {
+    let files = files(name, language, is_service).ok_or_else(|| no_template(language, is_service))?;
+
+    // Fails if the directory exists, so that nothing is overwritten.
+    let dir = Path::new(name);
+    fs::create_dir(dir).map_err(|error| cannot_write(dir, &error))?;
+    for (path, contents) in &files {
+        let path = dir.join(path);
+        let parent = path.parent().unwrap_or(dir);
+        let written = fs::create_dir_all(parent).and_then(|()| fs::write(&path, contents));
+        written.map_err(|error| cannot_write(&path, &error))?;
+    }
+    Ok(files.into_iter().map(|(path, _)| path).collect())
+}
+
+fn no_template(language: Language, is_service: bool) -> ProjectError {
+    ProjectError::usage(if is_service {
+        format!(
+            "there is no template for services in {language}: use rust, ts, js or python, or begin with the contract \
+             wit/service.wit"
+        )
+    } else {
+        format!("there is no template for backends in {language}: add --service, or use --lang js")
+    })
+}
+
+fn cannot_write(path: &Path, error: &std::io::Error) -> ProjectError {
+    match error.kind() {
+        std::io::ErrorKind::AlreadyExists => {
+            ProjectError::usage(format!("{} exists already: choose another name, or remove it", path.display()))
+        }
+        _ => ProjectError::failed(format!("cannot write {}: {error}", path.display())),
+    }
+}
+
 /// Returns the files of a new project in order, or `None` if there is no such template.
-pub(crate) fn files(name: &str, language: Language, is_service: bool) -> Option<Vec<File>> {
+fn files(name: &str, language: Language, is_service: bool) -> Option<Vec<File>> {
     let contract = |path: &str, wit: &str| vec![(PathBuf::from(path), wit.into())];
     let backend_contract = || contract("wit/zraft.wit", BACKEND_CONTRACT);
     let (template, mut files) = match (language, is_service) {

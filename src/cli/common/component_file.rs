@@ -3,12 +3,10 @@
 use std::path::Path;
 
 use bytes::Bytes;
-use wasmparser::{Parser, Payload};
 
 use crate::cli::common::output::Failure;
 use crate::cli::common::progress;
 use crate::client::Client;
-use crate::wasm::{is_description, is_machine};
 
 /// The bundled key-value backend: `--backend kv`.
 pub(in crate::cli) const BUNDLED_KV: &[u8] = include_bytes!("../../../bundled/components/kv.wasm");
@@ -52,38 +50,10 @@ pub(in crate::cli) fn read_component(path: &Path) -> Result<Bytes, Failure> {
     read.map_err(|error| Failure::usage(format!("cannot read the component {}: {error}", path.display())))
 }
 
-/// Whether a component is a service, judging by its exports: a backend exports the state machine interface. This does
-/// not validate the component, and a core module counts as a backend.
-pub(in crate::cli) fn is_service(component: &[u8]) -> bool {
-    Parser::is_component(component) && !has_export(component, is_machine)
-}
-
-/// Whether a component exports a description.
-pub(in crate::cli) fn is_described(component: &[u8]) -> bool {
-    has_export(component, is_description)
-}
-
-fn has_export(component: &[u8], is_wanted: fn(&str) -> bool) -> bool {
-    let mut depth = 0_usize;
-    for payload in Parser::new(0).parse_all(component).map_while(Result::ok) {
-        match payload {
-            Payload::Version { .. } => depth += 1,
-            Payload::End(_) => depth -= 1,
-            Payload::ComponentExportSection(exports)
-                if depth == 1
-                    && exports.clone().into_iter().map_while(Result::ok).any(|export| is_wanted(export.name.name)) =>
-            {
-                return true;
-            }
-            _ => {}
-        }
-    }
-    false
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::project::is_service;
 
     #[test]
     fn the_exports_of_a_component_determine_its_kind() {

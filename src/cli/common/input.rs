@@ -3,7 +3,6 @@
 use std::ffi::OsString;
 use std::io::Read as _;
 use std::os::unix::ffi::OsStringExt as _;
-use std::path::Path;
 
 use crate::cli::common::output::Failure;
 
@@ -16,9 +15,4 @@ pub(in crate::cli) fn bytes_of(argument: OsString) -> Result<Vec<u8>, Failure> {
     let read = std::io::stdin().read_to_end(&mut data);
     read.map_err(|error| Failure::failed(format!("cannot read standard input: {error}")))?;
     Ok(data)
-}
-
-/// Reads a file that was named on the command line.
-pub(in crate::cli) fn read_file(path: &Path) -> Result<Vec<u8>, Failure> {
-    std::fs::read(path).map_err(|error| Failure::usage(format!("cannot read {}: {error}", path.display())))
 }

@@ -11,6 +11,7 @@ use crate::cli::common::printable;
 use crate::client::{CallError, CreateError, KvError, MembershipError, ServiceError, SessionError, SessionFailure};
 use crate::history::HistoryError;
 use crate::node::{ConfigError, NodeError};
+use crate::project::ProjectError;
 use crate::protocol::{NodeRefusal, PeerFailure, RequestError};
 use crate::service;
 use crate::transport::{TlsError, TransportError};
@@ -336,6 +337,15 @@ impl From<HistoryError> for Failure {
 impl From<service::StoreError> for Failure {
     fn from(error: service::StoreError) -> Self {
         HistoryError::State(error).into()
+    }
+}
+
+impl From<ProjectError> for Failure {
+    fn from(error: ProjectError) -> Self {
+        match error {
+            ProjectError::Usage(message) => Self::usage(message),
+            ProjectError::Failed(message) => Self::failed(message),
+        }
     }
 }
 

@@ -10,18 +10,16 @@ use std::path::PathBuf;
 use clap::Args;
 use serde_json::json;
 
-use crate::cli::common::component_file::{is_service, read_component};
+use crate::cli::common::component_file::read_component;
 use crate::cli::common::local::{ADMIN, LocalCluster, LocalHttp, PEER_NAME, bind};
 use crate::cli::common::logging::log;
 use crate::cli::common::output::{Failure, Output};
 use crate::cli::common::runtime::runtime;
 use crate::cli::common::signals::Signals;
-use crate::cli::develop::component::Project;
 use crate::cli::develop::dev::deployment::Deployment;
 use crate::cli::develop::dev::printer::Printer;
 use crate::node::LogFormat;
-use crate::project::builder::Builder;
-use crate::project::client_file::ClientFile;
+use crate::project::{Builder, ClientFile, Project, is_service};
 use crate::settings::Settings;
 use crate::types::PeerId;
 

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use clap::Args;
 use serde_json::json;
 
-use crate::cli::common::component_file::{COMPILING, component_progress, is_described, read_component};
+use crate::cli::common::component_file::{COMPILING, component_progress, read_component};
 use crate::cli::common::connect::{Identity, Peers};
 use crate::cli::common::input::bytes_of;
 use crate::cli::common::output::{Failure, Output};
@@ -21,6 +21,7 @@ use crate::cli::common::units::exact_time;
 use crate::client::MembershipError;
 use crate::description::UpgradeArgument;
 use crate::node::parse_millis;
+use crate::project::is_described;
 use crate::protocol::{
     CanaryEnd, CanaryReport, MAX_CANARY_MS, MAX_MIGRATION_BYTES, RequestError, UpgradePlan, UpgradeRefusal,
 };

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::tools::{ask, find, run};
-use crate::cli::common::output::Failure;
+use crate::project::error::ProjectError;
 
 /// The C library of Debian's wasi-libc.
 const DEBIAN_LIBC: &str = "/usr/lib/wasm32-wasi/libc.a";
@@ -13,7 +13,7 @@ const DEBIAN_LIBC: &str = "/usr/lib/wasm32-wasi/libc.a";
 const FLAGS: [&str; 6] = ["-O2", "-Wall", "-Wextra", "-s", "-mexec-model=reactor", "-Wl,-z,stack-size=1048576"];
 
 /// Compiles and links all C files in a directory and in its subdirectory `bindings`. Returns the built file.
-pub(super) fn build(dir: &Path, target: &Path) -> Result<PathBuf, Failure> {
+pub(super) fn build(dir: &Path, target: &Path) -> Result<PathBuf, ProjectError> {
     let mut compiler = compiler(dir)?;
     compiler.args(FLAGS).arg("-o").arg(target);
     let mut sources = c_files(dir, Path::new(""));
@@ -32,7 +32,7 @@ fn c_files(dir: &Path, inside: &Path) -> Vec<PathBuf> {
 }
 
 /// Returns the first compiler that is installed, with the options to compile for WASI.
-fn compiler(dir: &Path) -> Result<Command, Failure> {
+fn compiler(dir: &Path) -> Result<Command, ProjectError> {
     let sdk = std::env::var_os("WASI_SDK_PATH").map(|sdk| Path::new(&sdk).join("bin/clang"));
     let debian = find("clang").filter(|_| Path::new(DEBIAN_LIBC).is_file());
     let found = if let Some(clang) = sdk.filter(|clang| clang.is_file()) {
@@ -44,7 +44,7 @@ fn compiler(dir: &Path) -> Result<Command, Failure> {
     } else if let Some(python) = python_with_zig(dir) {
         command(python, &["-m", "ziglang", "cc", "-target", "wasm32-wasi"])
     } else {
-        return Err(Failure::failed(
+        return Err(ProjectError::failed(
             "building C needs a compiler with a C library for WASI, one of: Debian's (apt-get install clang lld \
              wasi-libc libclang-rt-14-dev-wasm32), zig (pip install ziglang), or wasi-sdk (set WASI_SDK_PATH)",
         ));

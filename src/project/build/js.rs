@@ -3,21 +3,21 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::super::language::Language;
 use super::tools::{find, run};
-use crate::cli::common::output::Failure;
+use crate::project::error::ProjectError;
+use crate::project::language::Language;
 
 const TOOL: &str = "componentize-js";
 
 /// Builds `machine.js` in a directory. Returns the built file.
-pub(super) fn build(dir: &Path, target: &Path) -> Result<PathBuf, Failure> {
+pub(super) fn build(dir: &Path, target: &Path) -> Result<PathBuf, ProjectError> {
     if find("node").is_none() {
-        return Err(Failure::failed("building JavaScript needs node and npm: apt-get install nodejs npm"));
+        return Err(ProjectError::failed("building JavaScript needs node and npm: apt-get install nodejs npm"));
     }
     let tool = std::path::absolute(dir.join("node_modules/.bin").join(TOOL)).ok().filter(|tool| tool.is_file());
     let tool = tool.ok_or_else(|| {
         let command = Language::Js.preparation().unwrap_or_default();
-        Failure::failed(format!("building JavaScript needs {TOOL}; in {}: {command}", dir.display()))
+        ProjectError::failed(format!("building JavaScript needs {TOOL}; in {}: {command}", dir.display()))
     })?;
     // These features would import network interfaces, which backends do not have.
     let mut command = Command::new(tool);

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use serde_json::Value;
 
 use super::tools::{ask, find};
-use crate::cli::common::output::Failure;
+use crate::project::error::ProjectError;
 
 /// This target produces components.
 const WASIP2: &str = "wasm32-wasip2";
@@ -18,20 +18,22 @@ const UNKNOWN: &str = "wasm32-unknown-unknown";
 const DEBIAN_LINKERS: [&str; 3] = ["wasm-ld", "wasm-ld-14", "wasm-ld-19"];
 
 /// Builds the crate in a directory. Returns the built file.
-pub(super) fn build(dir: &Path) -> Result<PathBuf, Failure> {
+pub(super) fn build(dir: &Path) -> Result<PathBuf, ProjectError> {
     let mut command = cargo(dir)?;
     command.args(["build", "--release", "--message-format=json-render-diagnostics"]);
     let output = command.current_dir(dir).stdin(Stdio::null()).stderr(Stdio::inherit()).output();
-    let output = output.map_err(|error| Failure::failed(format!("cannot run cargo: {error}")))?;
+    let output = output.map_err(|error| ProjectError::failed(format!("cannot run cargo: {error}")))?;
     if !output.status.success() {
-        return Err(Failure::failed("cargo failed; see its output above"));
+        return Err(ProjectError::failed("cargo failed; see its output above"));
     }
     let manifest = std::fs::canonicalize(dir.join("Cargo.toml")).ok();
     let messages = output.stdout.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice(line).ok());
     let built = messages.filter_map(|message: Value| artifact(&message, manifest.as_deref())).next_back();
     built.ok_or_else(|| {
         let dir = dir.display();
-        Failure::failed(format!("the crate in {dir} builds no .wasm file: set crate-type = [\"cdylib\"] under [lib]"))
+        ProjectError::failed(format!(
+            "the crate in {dir} builds no .wasm file: set crate-type = [\"cdylib\"] under [lib]"
+        ))
     })
 }
 
@@ -45,7 +47,7 @@ fn artifact(message: &Value, manifest: Option<&Path>) -> Option<PathBuf> {
 }
 
 /// Returns the cargo command for an installed target, or else for Debian's toolchain.
-fn cargo(dir: &Path) -> Result<Command, Failure> {
+fn cargo(dir: &Path) -> Result<Command, ProjectError> {
     for target in [WASIP2, UNKNOWN] {
         if has_target(dir, target) {
             let mut command = Command::new("cargo");
@@ -54,7 +56,7 @@ fn cargo(dir: &Path) -> Result<Command, Failure> {
         }
     }
     debian_cargo(dir).ok_or_else(|| {
-        Failure::failed(format!(
+        ProjectError::failed(format!(
             "building Rust needs cargo and the target {WASIP2}: rustup target add {WASIP2}; or Debian's toolchain: \
              apt-get install rustc-web cargo-web rust-web-src lld"
         ))

@@ -3,28 +3,28 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::cli::common::output::Failure;
+use crate::project::error::ProjectError;
 
 /// Runs a tool in the project's directory. Its output goes to standard error, because standard output is for results.
-pub(super) fn run(dir: &Path, command: &mut Command) -> Result<(), Failure> {
+pub(super) fn run(dir: &Path, command: &mut Command) -> Result<(), ProjectError> {
     finish(dir, command.stdout(std::io::stderr())).map(drop)
 }
 
 /// Runs a tool in the project's directory, and returns its standard output.
-pub(super) fn output_of(dir: &Path, command: &mut Command) -> Result<String, Failure> {
+pub(super) fn output_of(dir: &Path, command: &mut Command) -> Result<String, ProjectError> {
     Ok(String::from_utf8_lossy(&finish(dir, command)?).into_owned())
 }
 
-fn finish(dir: &Path, command: &mut Command) -> Result<Vec<u8>, Failure> {
+fn finish(dir: &Path, command: &mut Command) -> Result<Vec<u8>, ProjectError> {
     let program = command.get_program().display().to_string();
     match command.current_dir(dir).stdin(Stdio::null()).stderr(Stdio::inherit()).output() {
         Ok(output) if output.status.success() => Ok(output.stdout),
         // Compilers exit with 1 once they have explained what is wrong.
         Ok(output) if output.status.code() == Some(1) => {
-            Err(Failure::failed("the build failed; see the messages above"))
+            Err(ProjectError::failed("the build failed; see the messages above"))
         }
-        Ok(output) => Err(Failure::failed(format!("{program} failed ({}); see its output above", output.status))),
-        Err(error) => Err(Failure::failed(format!("cannot run {program}: {error}"))),
+        Ok(output) => Err(ProjectError::failed(format!("{program} failed ({}); see its output above", output.status))),
+        Err(error) => Err(ProjectError::failed(format!("cannot run {program}: {error}"))),
     }
 }
 

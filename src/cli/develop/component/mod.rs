@@ -1,5 +1,6 @@
 //! `zraft component`: commands for the authors of services and backends.
 
+mod build;
 mod check;
 mod declarations;
 mod inspect;
@@ -9,8 +10,7 @@ pub(in crate::cli) mod signatures;
 use clap::Subcommand;
 
 use crate::cli::common::output::{Failure, Output};
-use crate::project::build;
-pub(in crate::cli) use build::{FileName, Project};
+use crate::project::FileName;
 
 #[derive(Debug, Subcommand)]
 pub(in crate::cli) enum Component {

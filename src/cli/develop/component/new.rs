@@ -1,14 +1,11 @@
 //! `zraft component new`: creates a project from a template.
 
-use std::fs;
-use std::path::{Path, PathBuf};
-
-use clap::Args;
+use clap::builder::PossibleValue;
+use clap::{Args, ValueEnum};
 use serde_json::json;
 
 use crate::cli::common::output::{Failure, Output};
-use crate::project::language::Language;
-use crate::project::template;
+use crate::project::{self, Language};
 
 /// Maximum length of a project name, in bytes.
 const MAX_NAME_BYTES: usize = 64;
@@ -27,6 +24,27 @@ pub(in crate::cli) struct New {
     service: bool,
 }
 
+impl ValueEnum for Language {
+    fn value_variants<'a>() -> &'a [Self] {
+        &Self::ALL
+    }
+
+    fn to_possible_value(&self) -> Option<PossibleValue> {
+        Some(match self {
+            Self::Rust => PossibleValue::new("rust").help("Rust, with the SDK"),
+            Self::C => PossibleValue::new("c").help("C, with bindings generated from the contract"),
+            Self::Python => PossibleValue::new("python").help("Python, built by componentize-py"),
+            Self::Js => PossibleValue::new("js")
+                .alias("javascript")
+                .help("JavaScript: on zraft's engine for a service, and built by componentize-js for a backend"),
+            Self::Go => PossibleValue::new("go").help("Go, built by its standard toolchain"),
+            Self::Ts => {
+                PossibleValue::new("ts").alias("typescript").help("TypeScript, on zraft's engine. Only for services")
+            }
+        })
+    }
+}
+
 /// Accepts the names that the package managers of all languages accept.
 fn parse_name(text: &str) -> Result<String, String> {
     let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-' || c == '_';
@@ -42,25 +60,9 @@ fn parse_name(text: &str) -> Result<String, String> {
 impl New {
     pub(super) fn run(self, output: Output) -> Result<(), Failure> {
         let language = self.language();
-        let files = template::files(&self.name, language, self.service).ok_or_else(|| {
-            Failure::usage(match self.service {
-                true => format!(
-                    "there is no template for services in {language}: use rust, ts, js or python, or begin with the \
-                     contract wit/service.wit"
-                ),
-                false => format!("there is no template for backends in {language}: add --service, or use --lang js"),
-            })
-        })?;
-        let dir = PathBuf::from(&self.name);
-        // Fails if the directory exists, so that nothing is overwritten.
-        fs::create_dir(&dir).map_err(|error| cannot_write(&dir, &error))?;
-        for (path, contents) in &files {
-            let path = dir.join(path);
-            let parent = path.parent().unwrap_or(&dir);
-            let written = fs::create_dir_all(parent).and_then(|()| fs::write(&path, contents));
-            written.map_err(|error| cannot_write(&path, &error))?;
-        }
-        let names: Vec<_> = files.iter().map(|(path, _)| path.display().to_string()).collect();
+        let files = project::create(&self.name, language, self.service)?;
+
+        let names: Vec<_> = files.iter().map(|path| path.display().to_string()).collect();
         let json = json!({ "folder": self.name, "language": language.to_string(), "files": names });
         output.result(self.next_steps(), &json);
         Ok(())
@@ -79,15 +81,6 @@ impl New {
             "Created {name}/, a {kind} in {language}. Next steps:\n\n  cd {name}\n{preparation}  zraft dev .\n\n\
              See also {name}/README.md."
         )
-    }
-}
-
-fn cannot_write(path: &Path, error: &std::io::Error) -> Failure {
-    match error.kind() {
-        std::io::ErrorKind::AlreadyExists => {
-            Failure::usage(format!("{} exists already: choose another name, or remove it", path.display()))
-        }
-        _ => Failure::failed(format!("cannot write {}: {error}", path.display())),
     }
 }
 

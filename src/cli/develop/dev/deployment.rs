@@ -9,8 +9,7 @@ use crate::cli::common::local::{LocalCluster, UPGRADE_TIMEOUT};
 use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::operate::upgrade::plan;
 use crate::client::{Client, SessionError};
-use crate::project::builder::{Build, Builder};
-use crate::project::client_file::ClientFile;
+use crate::project::{Build, Builder, ClientFile, ProjectError};
 use crate::protocol::{RequestError, UpgradePlan, UpgradeTarget};
 use crate::types::{Digest, PeerId};
 
@@ -18,7 +17,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 pub(super) struct Deployment<'a> {
     name: &'a str,
-    builds: mpsc::Receiver<Result<Build, Failure>>,
+    builds: mpsc::Receiver<Result<Build, ProjectError>>,
     clients: Vec<ClientFile>,
     /// The build that serves, unless a failure has been shown since.
     reported: Option<Digest>,
@@ -27,7 +26,8 @@ pub(super) struct Deployment<'a> {
 
 impl<'a> Deployment<'a> {
     pub(super) fn start(name: &'a str, builder: Builder, clients: Vec<ClientFile>) -> Result<Self, Failure> {
-        Ok(Self { name, builds: builder.start(&clients)?, clients, reported: None, is_service: true })
+        let builds = builder.start(&clients, |problem| complain(format_args!("warning: {problem}")))?;
+        Ok(Self { name, builds, clients, reported: None, is_service: true })
     }
 
     /// False once a build has turned out to be a backend.
@@ -48,7 +48,7 @@ impl<'a> Deployment<'a> {
                 return Ok(());
             }
             Ok(build) => self.deploy(&build, local, client, exists, output).await.map(|()| build.started.elapsed()),
-            Err(failure) => Err(failure),
+            Err(error) => Err(error.into()),
         };
         self.reported = digest.filter(|_| deployed.is_ok());
         match deployed {
