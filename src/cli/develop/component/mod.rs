@@ -1,7 +1,6 @@
 //! `zraft component`: commands for the authors of services and backends.
 
 mod build;
-mod check;
 mod declarations;
 mod inspect;
 mod new;
@@ -9,6 +8,7 @@ pub(in crate::cli) mod signatures;
 
 use clap::Subcommand;
 
+use crate::check;
 use crate::cli::common::output::{Failure, Output};
 use crate::project::FileName;
 

@@ -54,7 +54,7 @@ use upgrades::{Successor, UpgradeSummary};
 
 #[derive(Debug, Args)]
 #[command(after_help = samples::HELP)]
-pub(in crate::cli) struct Check {
+pub(crate) struct Check {
     /// The component: a file, or the name of a bundled one such as `kv`.
     file: PathBuf,
     /// Configuration string for a backend.
@@ -100,7 +100,7 @@ pub(in crate::cli) struct Check {
 }
 
 impl Check {
-    pub(super) fn run(self, output: Output) -> Result<(), Failure> {
+    pub(crate) fn run(self, output: Output) -> Result<(), Failure> {
         let component = read_component(&self.file)?;
         let plan = self.plan()?;
         let dir = temporary::private_directory("zraft-check-")

@@ -3,9 +3,9 @@
 use super::*;
 use crate::settings::Settings;
 
-const BROKEN: &[u8] = include_bytes!("../../../../../tests/components/broken.wasm");
+const BROKEN: &[u8] = include_bytes!("../../tests/components/broken.wasm");
 
-const COUNTER: &[u8] = include_bytes!("../../../../../guests/dist/counter.wasm");
+const COUNTER: &[u8] = include_bytes!("../../guests/dist/counter.wasm");
 
 /// Small budgets, so that endless calls fail soon.
 const SMALL: Budgets =
@@ -94,12 +94,12 @@ fn a_different_order_is_named_as_the_likely_cause() {
 
 #[test]
 fn an_upgrade_must_take_over_the_state() {
-    const BANK: &[u8] = include_bytes!("../../../../../tests/components/bank.wasm");
-    const BANK_2: &[u8] = include_bytes!("../../../../../tests/components/bank-2.wasm");
+    const BANK: &[u8] = include_bytes!("../../tests/components/bank.wasm");
+    const BANK_2: &[u8] = include_bytes!("../../tests/components/bank-2.wasm");
     let good = report_of_upgrade(BANK_2, Some(BANK), "3 100", None);
     assert_eq!(good.findings, []);
     assert!(good.as_text(Path::new("it")).contains("kept       upgrade"));
-    let refused = report_of_upgrade(include_bytes!("../../../../../guests/dist/kv.wasm"), Some(COUNTER), "", None);
+    let refused = report_of_upgrade(include_bytes!("../../guests/dist/kv.wasm"), Some(COUNTER), "", None);
     assert_eq!(refused.findings.len(), 1, "{:?}", refused.findings);
     assert!(refused.findings[0].message.contains("refuses the state of the earlier component at the start"));
     assert!(refused.as_text(Path::new("it")).contains("broken     upgrade"));
@@ -130,22 +130,10 @@ fn the_check_ends_early_if_many_calls_fail() {
 #[test]
 fn the_bundled_backends_pass_with_random_bytes_and_with_samples() {
     let bundled: [(&[u8], &str); 4] = [
-        (
-            include_bytes!("../../../../../guests/dist/kv.wasm"),
-            include_str!("../../../../../guests/bundled/kv/samples.txt"),
-        ),
-        (
-            include_bytes!("../../../../../guests/dist/counter.wasm"),
-            "write 1\nwrite -7\nephemeral s 3\nend s\nquery null",
-        ),
-        (
-            include_bytes!("../../../../../guests/dist/lock.wasm"),
-            include_str!("../../../../../guests/bundled/lock/samples.txt"),
-        ),
-        (
-            include_bytes!("../../../../../guests/dist/queue.wasm"),
-            include_str!("../../../../../guests/bundled/queue/samples.txt"),
-        ),
+        (include_bytes!("../../guests/dist/kv.wasm"), include_str!("../../guests/bundled/kv/samples.txt")),
+        (include_bytes!("../../guests/dist/counter.wasm"), "write 1\nwrite -7\nephemeral s 3\nend s\nquery null"),
+        (include_bytes!("../../guests/dist/lock.wasm"), include_str!("../../guests/bundled/lock/samples.txt")),
+        (include_bytes!("../../guests/dist/queue.wasm"), include_str!("../../guests/bundled/queue/samples.txt")),
     ];
     for (component, samples) in bundled {
         let with_random_bytes = report_of(component, "", None);
@@ -161,7 +149,7 @@ fn the_bundled_backends_pass_with_random_bytes_and_with_samples() {
 
 #[test]
 fn a_component_that_imports_clocks_gets_one_command_per_call() {
-    let hostile = include_bytes!("../../../../../tests/components/hostile.wasm");
+    let hostile = include_bytes!("../../tests/components/hostile.wasm");
     let report = report_of(hostile, "", Some("write look\nquery look"));
     let run = report.run.as_ref().unwrap();
     assert!(run.is_one_by_one && run.refused == 0);
@@ -191,7 +179,7 @@ fn a_report_depends_only_on_the_seed_and_includes_the_usage() {
 
 #[test]
 fn a_service_is_compared_in_rolled_back_and_in_fresh_instances() {
-    const SEATS: &[u8] = include_bytes!("../../../../../guests/dist/seats.wasm");
+    const SEATS: &[u8] = include_bytes!("../../guests/dist/seats.wasm");
     let report = report_of(SEATS, "", Some("write hold [\"concert\", 1]\nquery free [\"concert\"]"));
     assert_eq!(report.findings, []);
     assert!(report.instances.is_some_and(|used| used.rolled_back > 10 * used.fresh), "{report:?}");
@@ -201,7 +189,7 @@ fn a_service_is_compared_in_rolled_back_and_in_fresh_instances() {
 
 #[test]
 fn a_returned_error_counts_as_a_refusal() {
-    const SEATS: &[u8] = include_bytes!("../../../../../guests/dist/seats.wasm");
+    const SEATS: &[u8] = include_bytes!("../../guests/dist/seats.wasm");
     let run = report_of(SEATS, "", Some("write hold [\"concert\", 1000]")).run.unwrap();
     assert_eq!(run.refused, run.commands);
 }
@@ -209,7 +197,7 @@ fn a_returned_error_counts_as_a_refusal() {
 #[test]
 fn an_upgrade_of_a_service_is_compared_across_signatures_and_fails_on_a_new_panic() {
     let halves = |changes: &[(&str, &str)]| {
-        let source = include_str!("../../../../../tests/components/halves.wat").to_owned();
+        let source = include_str!("../../tests/components/halves.wat").to_owned();
         let source = changes.iter().fold(source, |source, (from, to)| source.replace(from, to));
         &*wat::parse_str(source).unwrap().leak()
     };
