@@ -3,12 +3,9 @@
 use crate::machine::{Fault, GuestFault, SnapshotError, StartError};
 use crate::protocol::BackendFault;
 
-/// Maximum number of findings printed for each rule. Further ones usually have the same cause.
-pub(super) const MAX_FINDINGS: usize = 5;
-
 /// A rule that a component must follow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Promise {
+pub(crate) enum Promise {
     Contract,
     Survival,
     Budgets,
@@ -27,7 +24,7 @@ impl Promise {
     pub(super) const ALL: [Self; 7] =
         [Self::Contract, Self::Survival, Self::Budgets, Self::Batches, Self::Queries, Self::Snapshots, Self::Restore];
 
-    pub(super) fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Contract => "contract",
             Self::Survival => "survival",
@@ -42,7 +39,7 @@ impl Promise {
     }
 
     /// Describes the rule.
-    pub(super) fn text(self) -> &'static str {
+    pub(crate) fn text(self) -> &'static str {
         match self {
             Self::Contract => "it has the exports and imports of the contract, starts, and answers each command once",
             Self::Survival => "no call traps or overflows the stack",
@@ -68,9 +65,9 @@ impl Promise {
 
 /// A broken rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Finding {
+pub(crate) struct Finding {
     pub(super) promise: Promise,
-    pub(super) message: String,
+    pub(crate) message: String,
 }
 
 impl Finding {

@@ -10,9 +10,9 @@ use crate::wasm::{Meter, WasmComponent, WasmService};
 
 /// How many calls of a service ran in which kind of instance.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct InstanceUse {
-    pub(super) rolled_back: u64,
-    pub(super) fresh: u64,
+pub(crate) struct InstanceUse {
+    pub(crate) rolled_back: u64,
+    pub(crate) fresh: u64,
 }
 
 /// Repeats the reference run in both ways, with the queries, and compares results, fuel and memory after each step.

@@ -8,23 +8,6 @@ use rand::Rng;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha12Rng;
 
-pub(super) const HELP: &str = "\
-The file of samples has one step per line. Empty lines and lines that begin with # are ignored.
-  write DATA               send a command
-  session NAME             open a session with this name
-  ephemeral NAME DATA      send an ephemeral command in this session; opens it if necessary
-  end NAME                 end the session
-  query DATA               send a query
-  wait MS                  let this many milliseconds pass
-DATA is the rest of the line: plain text, or bytes as hex:00ff or base64:AP8=. Each step except query and wait becomes a
-log entry, with indexes from 1. For a service, DATA is a function with its arguments as JSON: hold [\"rustconf\", 2]
-
-If a service has a description, calls must follow it, and their caller is an administrator. With --from, a sample needs
-to fit only one of the two components.
-
-Without samples, commands and queries are random bytes. A backend with typed messages refuses almost all of them, so
-such a check only shows that it survives invalid input. The functions of a service get random arguments of their types.";
-
 /// Maximum size of a random command or query, in bytes.
 const MAX_RANDOM_BYTES: usize = 64;
 
@@ -33,7 +16,7 @@ pub(super) const RANDOM_SESSIONS: u32 = 4;
 
 /// A step.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(crate) enum Step {
     Write(Bytes),
     Open(String),
     Ephemeral(String, Bytes),

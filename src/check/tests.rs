@@ -1,17 +1,17 @@
 //! Checks a component for each way to break a rule, and the bundled backends, which break none.
 
 use super::*;
-use crate::settings::Settings;
+use crate::settings::{Budgets, Settings};
 
-const BROKEN: &[u8] = include_bytes!("../../tests/components/broken.wasm");
+pub(crate) const BROKEN: &[u8] = include_bytes!("../../tests/components/broken.wasm");
 
-const COUNTER: &[u8] = include_bytes!("../../guests/dist/counter.wasm");
+pub(crate) const COUNTER: &[u8] = include_bytes!("../../guests/dist/counter.wasm");
 
 /// Small budgets, so that endless calls fail soon.
 const SMALL: Budgets =
     Budgets { apply_fuel: 20_000_000, query_fuel: 20_000_000, chunk_fuel: 20_000_000, memory_bytes: 16 << 20 };
 
-fn report_of(component: &'static [u8], config: &str, samples: Option<&str>) -> Report {
+pub(crate) fn report_of(component: &'static [u8], config: &str, samples: Option<&str>) -> Report {
     report_of_upgrade(component, None, config, samples)
 }
 
@@ -29,9 +29,7 @@ fn report_of_upgrade(
         steps: 200,
         seed: 1,
     };
-    let dir = tempfile::tempdir().unwrap();
-    let run = move || check(&Bytes::from_static(component), plan, dir.path(), Compiler::InProcess).unwrap();
-    std::thread::Builder::new().stack_size(GUEST_THREAD_STACK_BYTES).spawn(run).unwrap().join().unwrap()
+    run(&Bytes::from_static(component), &plan, Compiler::InProcess).unwrap()
 }
 
 fn broken_promises(report: &Report) -> Vec<Promise> {
@@ -98,11 +96,11 @@ fn an_upgrade_must_take_over_the_state() {
     const BANK_2: &[u8] = include_bytes!("../../tests/components/bank-2.wasm");
     let good = report_of_upgrade(BANK_2, Some(BANK), "3 100", None);
     assert_eq!(good.findings, []);
-    assert!(good.as_text(Path::new("it")).contains("kept       upgrade"));
+    assert!(good.is_tried(Promise::Upgrade) && good.rules().any(|rule| rule == Promise::Upgrade));
     let refused = report_of_upgrade(include_bytes!("../../guests/dist/kv.wasm"), Some(COUNTER), "", None);
     assert_eq!(refused.findings.len(), 1, "{:?}", refused.findings);
     assert!(refused.findings[0].message.contains("refuses the state of the earlier component at the start"));
-    assert!(refused.as_text(Path::new("it")).contains("broken     upgrade"));
+    assert_eq!((refused.broken(), refused.findings[0].promise), (1, Promise::Upgrade));
 }
 
 #[test]
@@ -117,7 +115,7 @@ fn an_incomplete_snapshot_is_found_by_later_results() {
 fn a_file_that_is_not_a_component_breaks_the_contract() {
     let report = report_of(b"hello", "", None);
     assert_eq!(broken_promises(&report), [Promise::Contract]);
-    assert!(report.as_text(Path::new("hello.wasm")).contains("not WebAssembly"));
+    assert!(report.findings[0].message.contains("not WebAssembly"));
     assert!(report.run.is_none());
 }
 
@@ -138,8 +136,8 @@ fn the_bundled_backends_pass_with_random_bytes_and_with_samples() {
     for (component, samples) in bundled {
         let with_random_bytes = report_of(component, "", None);
         assert_eq!(with_random_bytes.findings, []);
-        let text = with_random_bytes.as_text(Path::new("it"));
-        assert!(text.contains("random bytes") && text.contains("has tested little"), "{text}");
+        let run = with_random_bytes.run.unwrap();
+        assert!(run.random_messages == RandomMessages::All && run.is_mostly_refused(), "{run:?}");
         let with_samples = report_of(component, "", Some(samples));
         assert_eq!(with_samples.findings, []);
         let run = with_samples.run.unwrap();
@@ -159,31 +157,12 @@ fn a_component_that_imports_clocks_gets_one_command_per_call() {
 }
 
 #[test]
-fn a_report_depends_only_on_the_seed_and_includes_the_usage() {
-    let text = |seed| {
-        let mut report = report_of(BROKEN, "", None);
-        report.seed = seed;
-        report.as_text(Path::new("it"))
-    };
-    assert_eq!(text(1), text(1));
-    let report = report_of(BROKEN, "", None);
-    let json = report.as_json(Path::new("it"));
-    assert_eq!((&json["passed"], &json["promises"][0]["verdict"]), (&true.into(), &"kept".into()));
-    let most = |what: &str| json["run"][what]["most"].as_u64().unwrap();
-    for what in ["apply_fuel", "query_fuel", "chunk_fuel", "memory_bytes"] {
-        assert!(most(what) > 0, "{what}: {json}");
-    }
-    // A command takes a few thousand units of fuel. A higher figure would mean that a whole batch was measured.
-    assert!(most("apply_fuel") < 20_000, "{json}");
-}
-
-#[test]
 fn a_service_is_compared_in_rolled_back_and_in_fresh_instances() {
     const SEATS: &[u8] = include_bytes!("../../guests/dist/seats.wasm");
     let report = report_of(SEATS, "", Some("write hold [\"concert\", 1]\nquery free [\"concert\"]"));
     assert_eq!(report.findings, []);
     assert!(report.instances.is_some_and(|used| used.rolled_back > 10 * used.fresh), "{report:?}");
-    assert!(report.as_text(Path::new("seats")).contains("\nkept       rollback "));
+    assert!(report.is_tried(Promise::Rollback) && report.rules().any(|rule| rule == Promise::Rollback));
     assert!(report_of(COUNTER, "", None).rules().all(|rule| rule != Promise::Rollback));
 }
 

@@ -29,13 +29,13 @@ const MIN_ENTRIES: usize = 250;
 
 /// The results of the upgrades.
 #[derive(Debug, Default)]
-pub(super) struct UpgradeSummary {
+pub(crate) struct UpgradeSummary {
     /// How many calls were compared.
-    pub(super) calls: usize,
+    pub(crate) calls: usize,
     /// The answers that differ from those of the earlier component. The difference might be intended.
-    pub(super) other_answers: Vec<String>,
+    pub(crate) other_answers: Vec<String>,
     /// Likewise, the commands that have the same answer, but write something else.
-    pub(super) other_writes: Vec<String>,
+    pub(crate) other_writes: Vec<String>,
 }
 
 /// The component to which the earlier one is upgraded.

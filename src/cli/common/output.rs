@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use serde_json::{Value, json};
 
 use crate::archive::ArchiveError;
+use crate::check::CheckError;
 use crate::cli::common::printable;
 use crate::client::{CallError, CreateError, KvError, MembershipError, ServiceError, SessionError, SessionFailure};
 use crate::history::HistoryError;
@@ -345,6 +346,15 @@ impl From<ProjectError> for Failure {
         match error {
             ProjectError::Usage(message) => Self::usage(message),
             ProjectError::Failed(message) => Self::failed(message),
+        }
+    }
+}
+
+impl From<CheckError> for Failure {
+    fn from(error: CheckError) -> Self {
+        match error {
+            CheckError::Plan(message) => Self::usage(message),
+            CheckError::Failed(message) => Self::failed(message),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! `zraft component`: commands for the authors of services and backends.
 
 mod build;
+mod check;
 mod declarations;
 mod inspect;
 mod new;
@@ -8,7 +9,6 @@ pub(in crate::cli) mod signatures;
 
 use clap::Subcommand;
 
-use crate::check;
 use crate::cli::common::output::{Failure, Output};
 use crate::project::FileName;
 

@@ -1,0 +1,190 @@
+//! The report of a check, as text for people and as JSON for programs.
+
+use std::path::Path;
+
+use serde_json::{Value, json};
+
+use crate::check::{InstanceUse, Promise, RandomMessages, Report, RunSummary, UpgradeSummary};
+use crate::cli::common::units::size;
+use crate::settings::Budgets;
+use crate::wasm::Usage;
+
+/// Maximum number of findings printed for each rule. Further ones usually have the same cause.
+const MAX_FINDINGS: usize = 5;
+
+pub(super) fn as_text(report: &Report, file: &Path) -> String {
+    let mut lines = vec![format!("{}: {}, sha256 {}", file.display(), size(report.size_bytes as u64), report.digest)];
+    if let Some(run) = &report.run {
+        lines.extend(run_as_text(run, report.seed));
+    }
+
+    for promise in report.rules() {
+        lines.push(format!("{:9}  {:9}  {}", verdict(report, promise), promise.name(), promise.text()));
+        let count = report.findings_of(promise).count();
+        for finding in report.findings_of(promise).take(MAX_FINDINGS) {
+            lines.push(format!("                      - {}", finding.message));
+        }
+        if count > MAX_FINDINGS {
+            lines.push(format!("                      - and {} more", count - MAX_FINDINGS));
+        }
+    }
+
+    if let Some(InstanceUse { rolled_back, fresh }) = report.instances.filter(|used| used.fresh > used.rolled_back) {
+        lines.push(format!(
+            "note: {fresh} of {} calls needed a fresh instance, which is slower. That happens after a call that \
+             panics, prints, sleeps, grows its memory or touches much of it, and always if `zraft component inspect` \
+             or this host rules out rollback",
+            fresh + rolled_back
+        ));
+    }
+
+    if let Some(UpgradeSummary { calls, other_answers, other_writes }) = &report.upgrades {
+        let kinds = [("have another answer", other_answers), ("write something else", other_writes)];
+        for (what, differences) in kinds.into_iter().filter(|(_, differences)| !differences.is_empty()) {
+            let count = differences.len();
+            lines.push(format!("note: {count} of {calls} calls {what} after an upgrade. Is that meant?"));
+            lines.extend(differences.iter().take(MAX_FINDINGS).map(|difference| format!("  - {difference}")));
+        }
+    }
+
+    if let Some(run) = &report.run {
+        lines.extend(usage_as_text(run, &report.effective_budgets()));
+    }
+    lines.join("\n")
+}
+
+pub(super) fn as_json(report: &Report, file: &Path) -> Value {
+    let promise = |promise: Promise| {
+        let findings: Vec<_> = report.findings_of(promise).map(|finding| &finding.message).collect();
+        json!({ "promise": promise.name(), "verdict": verdict(report, promise), "findings": findings })
+    };
+    json!({
+        "file": file,
+        "size_bytes": report.size_bytes,
+        "digest": report.digest.to_string(),
+        "seed": report.seed,
+        "passed": report.findings.is_empty(),
+        "promises": report.rules().map(promise).collect::<Vec<_>>(),
+        "other_answers_after_upgrade": report.upgrades.as_ref().map(|upgrades| &upgrades.other_answers),
+        "other_writes_after_upgrade": report.upgrades.as_ref().map(|upgrades| &upgrades.other_writes),
+        "rolled_back_calls": report.instances.map(|instances| instances.rolled_back),
+        "fresh_calls": report.instances.map(|instances| instances.fresh),
+        "run": report.run.as_ref().map(|run| run_as_json(run, &report.effective_budgets())),
+    })
+}
+
+fn verdict(report: &Report, promise: Promise) -> &'static str {
+    if report.findings_of(promise).next().is_some() {
+        "broken"
+    } else if report.is_tried(promise) {
+        "kept"
+    } else {
+        "not tried"
+    }
+}
+
+fn run_as_text(run: &RunSummary, seed: u64) -> Vec<String> {
+    let RunSummary { version, entries, commands, ephemerals, ends, queries, refused, .. } = run;
+    let mut lines = vec![format!(
+        "'{version}', {entries} entries (seed {seed}): {commands} commands, {refused} refused, {ephemerals} \
+         ephemeral, {ends} ends of sessions; {queries} queries"
+    )];
+
+    if run.random_messages != RandomMessages::Nothing {
+        let random = random_name(run.random_messages);
+        lines.push(format!("note: {random} are random bytes, or random arguments for a service; --samples tests more"));
+    }
+    if run.is_mostly_refused() {
+        lines.push(format!("note: it refused {refused} of {commands} commands, so this check has tested little"));
+    }
+    if run.is_one_by_one {
+        lines.push("note: it imports clocks, randomness or its caller, so it gets one command per call".to_owned());
+    }
+    if run.is_broken_off {
+        lines.push("note: the check ended early, because too many calls failed".to_owned());
+    }
+    lines
+}
+
+fn usage_as_text(run: &RunSummary, budgets: &Budgets) -> Vec<String> {
+    let Usage { apply_fuel, query_fuel, chunk_fuel, memory_bytes } = run.usage;
+    let share = |used: u64, budget: u64| format!("{:.3}%", used as f64 * 100.0 / budget as f64);
+    let fuel = |what, used, budget| format!("{what}: {used} fuel, {} of the budget", share(used, budget));
+    let most_fuel_entry = run.most_fuel_entry.as_ref().map_or_else(String::new, |(_, what)| format!(", {what}"));
+    let state = run.state_bytes.map_or_else(String::new, |bytes| format!("; final state: {}", size(bytes as u64)));
+    vec![
+        "highest usage:".to_owned(),
+        fuel("  command", apply_fuel, budgets.apply_fuel) + &most_fuel_entry,
+        fuel("  query", query_fuel, budgets.query_fuel),
+        fuel("  start or snapshot chunk", chunk_fuel, budgets.chunk_fuel),
+        format!("  memory: {}, {} of the budget{state}", size(memory_bytes), share(memory_bytes, budgets.memory_bytes)),
+    ]
+}
+
+fn run_as_json(run: &RunSummary, budgets: &Budgets) -> Value {
+    let used = |used: u64, budget: u64| json!({ "most": used, "budget": budget });
+    json!({
+        "version": run.version,
+        "one_command_a_call": run.is_one_by_one,
+        "made_up": random_name(run.random_messages),
+        "entries": run.entries,
+        "commands": run.commands,
+        "ephemerals": run.ephemerals,
+        "session_ends": run.ends,
+        "queries": run.queries,
+        "refused": run.refused,
+        "broken_off": run.is_broken_off,
+        "state_bytes": run.state_bytes,
+        "apply_fuel": used(run.usage.apply_fuel, budgets.apply_fuel),
+        "most_apply_fuel_at": run.most_fuel_entry.as_ref().map(|(index, _)| index.0),
+        "query_fuel": used(run.usage.query_fuel, budgets.query_fuel),
+        "chunk_fuel": used(run.usage.chunk_fuel, budgets.chunk_fuel),
+        "memory_bytes": used(run.usage.memory_bytes, budgets.memory_bytes),
+    })
+}
+
+fn random_name(messages: RandomMessages) -> &'static str {
+    match messages {
+        RandomMessages::Nothing => "nothing",
+        RandomMessages::Queries => "queries",
+        RandomMessages::All => "all messages",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::check::tests::{BROKEN, COUNTER, report_of};
+
+    #[test]
+    fn the_text_has_the_verdicts_the_findings_and_what_was_not_tested() {
+        let text = as_text(&report_of(b"hello", "", None), Path::new("it"));
+        for part in ["\nbroken     contract ", "not WebAssembly", "\nnot tried  survival "] {
+            assert!(text.contains(part), "{part}: {text}");
+        }
+
+        let text = as_text(&report_of(COUNTER, "", None), Path::new("it"));
+        for part in ["\nkept       contract ", "random bytes", "has tested little"] {
+            assert!(text.contains(part), "{part}: {text}");
+        }
+    }
+
+    #[test]
+    fn a_report_depends_only_on_the_seed_and_includes_the_usage() {
+        let text = |seed| {
+            let mut report = report_of(BROKEN, "", None);
+            report.seed = seed;
+            as_text(&report, Path::new("it"))
+        };
+        assert_eq!(text(1), text(1));
+        let report = report_of(BROKEN, "", None);
+        let json = as_json(&report, Path::new("it"));
+        assert_eq!((&json["passed"], &json["promises"][0]["verdict"]), (&true.into(), &"kept".into()));
+        let most = |what: &str| json["run"][what]["most"].as_u64().unwrap();
+        for what in ["apply_fuel", "query_fuel", "chunk_fuel", "memory_bytes"] {
+            assert!(most(what) > 0, "{what}: {json}");
+        }
+        // A command takes a few thousand units of fuel. A higher figure would mean that a whole batch was measured.
+        assert!(most("apply_fuel") < 20_000, "{json}");
+    }
+}
