@@ -57,6 +57,8 @@ mod comparison;
 #[cfg(feature = "server")]
 mod config;
 #[cfg(feature = "server")]
+mod data;
+#[cfg(feature = "server")]
 mod history;
 #[cfg(feature = "server")]
 mod http;

@@ -11,7 +11,7 @@ use super::filter::{Filter, Keys};
 use super::moment::progress;
 use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::common::printable::in_line;
-use crate::cli::using::data::export::Exporter;
+use crate::data::export::Exporter;
 use crate::description::compare::{Change as TypeChange, compare_rows};
 use crate::description::{Description, split_name};
 use crate::history::{Change, Effect, ItemId, Point, Replay, Span};

@@ -10,7 +10,7 @@ use super::moment::Moment;
 use super::query;
 use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::common::progress::Progress;
-use crate::cli::using::data::export::Exporter;
+use crate::data::export::Exporter;
 use crate::history::Replay;
 use crate::machine::Kind;
 use crate::protocol::{DataPart, DataRead};

@@ -8,13 +8,13 @@ use clap::Args;
 use serde_json::json;
 
 use super::arguments::{Format, STANDARD, Source, counted, find_table};
-use super::batches::{Batches, KeyLines, Stop, Totals};
-use super::export::CSV_NEEDS_TABLE;
-use super::items::{Items, Layout, Mistake, Options};
-use super::metadata::Metadata;
 use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::common::progress::{self, Progress};
 use crate::client::{DataWriter, MembershipError};
+use crate::data::batches::{Batches, KeyLines, Stop, Totals};
+use crate::data::export::CSV_NEEDS_TABLE;
+use crate::data::items::{Items, Layout, Mistake, Options};
+use crate::data::metadata::Metadata;
 use crate::description::{Description, Marks, Table};
 use crate::machine::issued_at_most;
 use crate::protocol::{Condition, DataItem, DataWrite, DataWritten, ImportItem, Imported, Lifetime, RequestError};

@@ -1,18 +1,8 @@
 //! `zraft data`: shows, exports and imports the rows and timers of a service.
 
 pub(in crate::cli) mod arguments;
-mod batches;
-mod cells;
-mod csv;
-pub(in crate::cli) mod export;
 mod import;
-mod items;
-mod lines;
-mod metadata;
 mod read;
-#[cfg(test)]
-mod tests;
-mod writer;
 
 use clap::Subcommand;
 

@@ -7,15 +7,15 @@ use futures_util::future::OptionFuture;
 use serde_json::json;
 
 use super::arguments::{Format, STANDARD, Source, encode_key, find_table};
-use super::cells::Columns;
-use super::export::{CSV_NEEDS_TABLE, Exporter};
-use super::writer::Writer;
 use crate::cli::common::output::{Failure, Output};
 use crate::cli::common::printable::in_line;
 use crate::cli::common::progress::Progress;
 use crate::cli::common::signals::Signals;
 use crate::cli::common::units::size;
 use crate::client::{Client, DataDownload};
+use crate::data::cells::Columns;
+use crate::data::export::{CSV_NEEDS_TABLE, Exporter};
+use crate::data::writer::Writer;
 use crate::description::{DataType, Table, prefix_of};
 use crate::protocol::{DataItem, DataRead, TableSize};
 

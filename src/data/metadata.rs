@@ -12,24 +12,24 @@ use crate::description::{MAX_DESCRIPTION_BYTES, Marks};
 use crate::store::BackupFile;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Metadata {
-    pub(super) table: String,
-    pub(super) marks: Marks,
+pub(crate) struct Metadata {
+    pub(crate) table: String,
+    pub(crate) marks: Marks,
 }
 
 impl Metadata {
-    pub(super) fn path(csv: &Path) -> PathBuf {
+    pub(crate) fn path(csv: &Path) -> PathBuf {
         csv.with_added_extension("meta")
     }
 
-    pub(super) fn save(&self, csv: &Path) -> Result<(), Failure> {
+    pub(crate) fn save(&self, csv: &Path) -> Result<(), Failure> {
         let mut file = BackupFile::create_ordinary(&Self::path(csv))?;
         file.write(format!("{}\n", serde_json::json!(self)).as_bytes())?;
         file.publish()?;
         Ok(())
     }
 
-    pub(super) fn load(csv: &Path) -> Result<Option<Self>, Failure> {
+    pub(crate) fn load(csv: &Path) -> Result<Option<Self>, Failure> {
         let path = Self::path(csv);
         let read =
             |file: File| Ok(serde_json::from_reader(BufReader::new(file).take(2 * MAX_DESCRIPTION_BYTES as u64))?);

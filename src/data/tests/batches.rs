@@ -6,8 +6,8 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use serde_json::{Value, json};
 
-use crate::cli::using::data::batches::{Batches, KeyLines, Stop, Totals};
 use crate::component::{Budget, Fault, Moment};
+use crate::data::batches::{Batches, KeyLines, Stop, Totals};
 use crate::description::Description;
 use crate::feature_level::FeatureLevel;
 use crate::interface::Interface;

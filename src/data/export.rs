@@ -4,22 +4,22 @@ use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
-use super::arguments::{Format, STANDARD, counted, find_table};
 use super::cells::Columns;
 use super::metadata::Metadata;
 use super::writer::Writer;
 use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::common::progress::Progress;
+use crate::cli::using::data::arguments::{Format, STANDARD, counted, find_table};
 use crate::description::{Description, LineWriter, Marks};
 use crate::protocol::{Condition, DataItem, Lifetime};
 use crate::service::View;
 use crate::types::Index;
 
-pub(super) const CSV_NEEDS_TABLE: &str = "a CSV file holds one table: name it with --table";
+pub(crate) const CSV_NEEDS_TABLE: &str = "a CSV file holds one table: name it with --table";
 
 /// Writes items in the form that `zraft data import` reads.
-pub(in crate::cli) struct Exporter {
-    pub(super) writer: Writer,
+pub(crate) struct Exporter {
+    pub(crate) writer: Writer,
     lines: LineWriter,
     /// For a CSV file, its path and what goes beside it.
     metadata: Option<(PathBuf, Metadata)>,
@@ -29,7 +29,7 @@ pub(in crate::cli) struct Exporter {
 }
 
 impl Exporter {
-    pub(super) fn new(file: &Path, columns: Option<Columns>, last_id: u64) -> Result<Self, Failure> {
+    pub(crate) fn new(file: &Path, columns: Option<Columns>, last_id: u64) -> Result<Self, Failure> {
         let is_file = file != Path::new(STANDARD);
         let table = columns.as_ref().and_then(Columns::table).filter(|_| is_file);
         let metadata = table.map(|it| (file.to_owned(), Metadata { table: it.to_owned(), marks: Marks::default() }));
@@ -38,7 +38,7 @@ impl Exporter {
     }
 
     /// Begins an export in the format that the file's name implies. CSV needs a table of the description.
-    pub(in crate::cli) fn of_view(
+    pub(crate) fn of_view(
         file: &Path,
         view: &View,
         table: Option<&str>,
@@ -53,12 +53,12 @@ impl Exporter {
         Self::new(file, if has_conditions { columns.map(Columns::with_condition) } else { columns }, last_id)
     }
 
-    pub(in crate::cli) fn write(&mut self, description: Option<&Description>, item: &DataItem) -> Result<(), Failure> {
+    pub(crate) fn write(&mut self, description: Option<&Description>, item: &DataItem) -> Result<(), Failure> {
         self.write_if(description.unwrap_or(&Description::default()), item, Condition::Always)
     }
 
     /// Writes an item that is to be imported only on a condition.
-    pub(in crate::cli) fn write_if(
+    pub(crate) fn write_if(
         &mut self,
         description: &Description,
         item: &DataItem,
@@ -82,14 +82,14 @@ impl Exporter {
         self.writer.write(&json)
     }
 
-    pub(in crate::cli) fn show(&self, progress: &mut Progress) {
+    pub(crate) fn show(&self, progress: &mut Progress) {
         if !self.writer.is_terminal() {
             progress.show(|| format!("{} rows and timers", self.items));
         }
     }
 
     /// Completes the export, and reports it as of an entry.
-    pub(in crate::cli) fn finish(self, index: Index, output: Output) -> Result<(), Failure> {
+    pub(crate) fn finish(self, index: Index, output: Output) -> Result<(), Failure> {
         let Self { writer, metadata, items, of_sessions, .. } = self;
         let is_file = writer.is_file();
         writer.finish()?;

@@ -14,7 +14,7 @@ use crate::store::BackupFile;
 /// How much text is collected before it is written, in bytes.
 const BUFFER_BYTES: usize = 256 << 10;
 
-pub(super) struct Writer {
+pub(crate) struct Writer {
     target: Target,
     /// `None` for JSON lines.
     columns: Option<Columns>,
@@ -31,11 +31,11 @@ enum Target {
 }
 
 impl Writer {
-    pub(super) fn to_standard_output(columns: Option<Columns>) -> Self {
+    pub(crate) fn to_standard_output(columns: Option<Columns>) -> Self {
         Self::new(Target::StandardOutput, columns, ',', "")
     }
 
-    pub(super) fn to_file(path: &Path, columns: Option<Columns>) -> Result<Self, Failure> {
+    pub(crate) fn to_file(path: &Path, columns: Option<Columns>) -> Result<Self, Failure> {
         let separator = if path.extension().is_some_and(|it| it.eq_ignore_ascii_case("tsv")) { '\t' } else { ',' };
         // Keep a symbolic link, and replace the file that it points to.
         let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
@@ -55,19 +55,19 @@ impl Writer {
         Self { target, columns, separator, buffer }
     }
 
-    pub(super) fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         !matches!(self.target, Target::Closed)
     }
 
-    pub(super) fn is_file(&self) -> bool {
+    pub(crate) fn is_file(&self) -> bool {
         matches!(self.target, Target::File(_))
     }
 
-    pub(super) fn is_terminal(&self) -> bool {
+    pub(crate) fn is_terminal(&self) -> bool {
         matches!(self.target, Target::StandardOutput) && io::stdout().is_terminal()
     }
 
-    pub(super) fn write(&mut self, item: &Value) -> Result<(), Failure> {
+    pub(crate) fn write(&mut self, item: &Value) -> Result<(), Failure> {
         match &self.columns {
             Some(columns) => {
                 csv::write_record(&columns.cells(item).map_err(Failure::failed)?, self.separator, &mut self.buffer)
@@ -77,7 +77,7 @@ impl Writer {
         if self.buffer.len() >= BUFFER_BYTES { self.flush() } else { Ok(()) }
     }
 
-    pub(super) fn finish(mut self) -> Result<(), Failure> {
+    pub(crate) fn finish(mut self) -> Result<(), Failure> {
         self.flush()?;
         if let Target::File(file) = self.target {
             file.publish()?;

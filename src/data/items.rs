@@ -18,27 +18,27 @@ const MIN_ID: u64 = 1 << 40;
 
 /// The flags that say how to read a file.
 #[derive(Debug, Default, Args)]
-pub(super) struct Options {
+pub(crate) struct Options {
     /// Leave out this table or kind of timer, or a `TABLE.FIELD` that the service lacks. Can be repeated.
     #[arg(long, value_name = "NAME")]
-    pub(super) drop: Vec<String>,
+    pub(crate) drop: Vec<String>,
     /// The version of the rows that state none, as in CSV. [default: that of their table]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..))]
-    pub(super) row_version: Option<u8>,
+    pub(crate) row_version: Option<u8>,
     /// Accept items that were saved before a named migration, which does not run for them.
     #[arg(long)]
-    pub(super) ignore_migrations: bool,
+    pub(crate) ignore_migrations: bool,
     /// Read CSV as databases and programs write it: apostrophes stay, and "" is the empty string instead of none.
     #[arg(long)]
-    pub(super) verbatim: bool,
+    pub(crate) verbatim: bool,
     /// Ignore the conditions in a file of `zraft replay --deleted`, and so replace newer writes.
     #[arg(long)]
-    pub(super) overwrite: bool,
+    pub(crate) overwrite: bool,
 }
 
 /// What a file holds, and which of it is imported.
 #[derive(Clone)]
-pub(super) enum Layout<'a> {
+pub(crate) enum Layout<'a> {
     /// JSON lines.
     All,
     /// JSON lines of several tables, of which this one is imported.
@@ -51,13 +51,13 @@ pub(super) enum Layout<'a> {
 
 /// A mistake in the file.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Mistake {
-    pub(super) line: u64,
-    pub(super) reason: String,
+pub(crate) struct Mistake {
+    pub(crate) line: u64,
+    pub(crate) reason: String,
 }
 
-pub(super) struct Items<'a, R> {
-    pub(super) lines: Lines<R>,
+pub(crate) struct Items<'a, R> {
+    pub(crate) lines: Lines<R>,
     description: &'a Description,
     options: &'a Options,
     layout: Layout<'a>,
@@ -65,7 +65,7 @@ pub(super) struct Items<'a, R> {
     /// The columns and the separator of CSV.
     csv: Option<(Columns, char)>,
     /// How many items `--table` and `--drop` have left out.
-    pub(super) unselected: u64,
+    pub(crate) unselected: u64,
     /// The first line with each doubt. No text depends on a value, so there are few.
     doubts: BTreeMap<String, u64>,
     /// The highest number in a key of each table that could be an index of the log.
@@ -74,7 +74,7 @@ pub(super) struct Items<'a, R> {
 
 impl<'a> Layout<'a> {
     /// Decides what `--table` means for a file of JSON lines. It ignores mistakes, which the next pass reports.
-    pub(super) async fn of_lines(reader: impl Read, table: &'a Table) -> Result<Self, String> {
+    pub(crate) async fn of_lines(reader: impl Read, table: &'a Table) -> Result<Self, String> {
         let mut lines = Lines::new(reader)?;
         let mut others = BTreeSet::new();
         let mut has_table = false;
@@ -98,7 +98,7 @@ impl<'a> Layout<'a> {
 }
 
 impl<'a, R: Read> Items<'a, R> {
-    pub(super) fn new(
+    pub(crate) fn new(
         source: R,
         layout: Layout<'a>,
         description: &'a Description,
@@ -136,7 +136,7 @@ impl<'a, R: Read> Items<'a, R> {
     }
 
     /// Returns the next item, with the line on which it begins.
-    pub(super) fn next(&mut self) -> Result<Option<(u64, ImportItem)>, Mistake> {
+    pub(crate) fn next(&mut self) -> Result<Option<(u64, ImportItem)>, Mistake> {
         loop {
             let line = self.lines.number + 1;
             let Some(text) = self.lines.next().map_err(|reason| Mistake { line, reason })? else { return Ok(None) };
@@ -151,19 +151,19 @@ impl<'a, R: Read> Items<'a, R> {
         }
     }
 
-    pub(super) fn last_id(&self) -> u64 {
+    pub(crate) fn last_id(&self) -> u64 {
         self.reader.last_id()
     }
 
     /// Whether an item is a row that the service must convert.
-    pub(super) fn is_older_row(&self, item: &DataItem) -> bool {
+    pub(crate) fn is_older_row(&self, item: &DataItem) -> bool {
         let DataItem::Key { key, value, .. } = item else { return false };
         let table = self.description.table_of(key).map(|(table, _)| table);
         table.zip(value.first()).is_some_and(|(table, version)| *version < table.version)
     }
 
     /// What might be wrong with the lines so far, for a cluster whose log has reached `index`.
-    pub(super) fn warnings(&self, index: u64) -> Vec<String> {
+    pub(crate) fn warnings(&self, index: u64) -> Vec<String> {
         let doubts = self.doubts.iter().map(|(doubt, line)| format!("line {line}: {doubt}"));
         let ahead = self.highest_keys.iter().filter(|(_, key)| **key > index).map(|(table, key)| {
             format!(

@@ -35,28 +35,28 @@ type Line = (u64, ImportItem);
 
 /// The last lines of the first keys of a file, by their hashes.
 #[derive(Default)]
-pub(super) struct KeyLines(HashMap<u128, u64>);
+pub(crate) struct KeyLines(HashMap<u128, u64>);
 
 /// Why an import has stopped.
 #[derive(Debug)]
-pub(super) enum Stop {
+pub(crate) enum Stop {
     Refused(Mistake),
     /// The batch that begins at this line has failed, or its outcome is unknown.
     Failed(u64, Box<MembershipError>),
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Totals {
-    pub(super) imported: u64,
-    pub(super) made_permanent: u64,
-    pub(super) skipped: u64,
+pub(crate) struct Totals {
+    pub(crate) imported: u64,
+    pub(crate) made_permanent: u64,
+    pub(crate) skipped: u64,
     /// The first of the skipped items.
-    pub(super) skips: Vec<Mistake>,
+    pub(crate) skips: Vec<Mistake>,
     /// The deferred items that were not written.
-    pub(super) abandoned: usize,
+    pub(crate) abandoned: usize,
 }
 
-pub(super) struct Batches<'a, W> {
+pub(crate) struct Batches<'a, W> {
     description: &'a Description,
     keys: KeyLines,
     /// Imports items atomically.
@@ -72,7 +72,7 @@ pub(super) struct Batches<'a, W> {
 
 impl KeyLines {
     /// Returns an earlier line with the same key.
-    pub(super) fn add(&mut self, line: u64, item: &DataItem) -> Option<u64> {
+    pub(crate) fn add(&mut self, line: u64, item: &DataItem) -> Option<u64> {
         let hash = hash_of(item);
         if self.is_full() && !self.0.contains_key(&hash) { None } else { self.0.insert(hash, line) }
     }
@@ -83,7 +83,7 @@ impl KeyLines {
 }
 
 impl<'a, W: AsyncFnMut(&[ImportItem]) -> Result<Imported, MembershipError>> Batches<'a, W> {
-    pub(super) fn new(description: &'a Description, keys: KeyLines, write: W) -> Self {
+    pub(crate) fn new(description: &'a Description, keys: KeyLines, write: W) -> Self {
         Self {
             description,
             keys,
@@ -99,7 +99,7 @@ impl<'a, W: AsyncFnMut(&[ImportItem]) -> Result<Imported, MembershipError>> Batc
     }
 
     /// Imports all items, or those before the first that is refused.
-    pub(super) async fn import(
+    pub(crate) async fn import(
         mut self,
         lines: impl Iterator<Item = Result<Line, Mistake>>,
     ) -> (Totals, Result<(), Stop>) {

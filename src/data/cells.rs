@@ -19,7 +19,7 @@ const MONTHS: [&str; 12] = ["jan", "feb", "mar", "apr", "may", "jun", "jul", "au
 
 /// The columns of a file.
 #[derive(Clone)]
-pub(super) struct Columns {
+pub(crate) struct Columns {
     /// What every item has before its cells are added.
     empty: Value,
     /// `None` for a column of the file that is not imported.
@@ -50,7 +50,7 @@ struct Column {
 }
 
 impl Columns {
-    pub(super) fn of_table(table: &Table) -> Self {
+    pub(crate) fn of_table(table: &Table) -> Self {
         let column =
             |name, place, ty: &DataType, is_required| Some(Column { name, place, ty: ty.clone(), is_required });
         let (mut empty, mut columns) = (json!({ "table": table.name }), Vec::new());
@@ -82,7 +82,7 @@ impl Columns {
         Self { empty, columns, names: Vec::new(), dialect: Dialect::default() }
     }
 
-    pub(super) fn of_timers() -> Self {
+    pub(crate) fn of_timers() -> Self {
         let column = |name: &'static str, ty| {
             Some(Column { name: name.to_owned(), place: (name, None), ty, is_required: false })
         };
@@ -93,26 +93,26 @@ impl Columns {
     }
 
     /// Adds the column for the condition of each row.
-    pub(super) fn with_condition(mut self) -> Self {
+    pub(crate) fn with_condition(mut self) -> Self {
         let ty = DataType::Option(Box::new(DataType::String));
         self.columns.push(Some(Column { name: "$if".to_owned(), place: ("if", None), ty, is_required: false }));
         self
     }
 
-    pub(super) fn verbatim(mut self, is_verbatim: bool) -> Self {
+    pub(crate) fn verbatim(mut self, is_verbatim: bool) -> Self {
         self.dialect.is_verbatim = is_verbatim;
         self
     }
 
-    pub(super) fn table(&self) -> Option<&str> {
+    pub(crate) fn table(&self) -> Option<&str> {
         self.empty["table"].as_str()
     }
 
-    pub(super) fn header(&self) -> Vec<String> {
+    pub(crate) fn header(&self) -> Vec<String> {
         self.columns.iter().flatten().map(|column| guarded(&column.name)).collect()
     }
 
-    pub(super) fn cells(&self, item: &Value) -> Result<Vec<String>, String> {
+    pub(crate) fn cells(&self, item: &Value) -> Result<Vec<String>, String> {
         if item.get("raw_key").is_some() {
             return Err("a row is too large for CSV, or does not have the type of its table: use JSON lines".to_owned());
         }
@@ -130,7 +130,7 @@ impl Columns {
     }
 
     /// The columns that a header names, in its order.
-    pub(super) fn named(
+    pub(crate) fn named(
         &self,
         header: &[Cell],
         separator: char,
@@ -208,7 +208,7 @@ impl Columns {
     }
 
     /// The item of a record, as a line of JSON has it.
-    pub(super) fn item(&self, cells: &[Cell], doubts: &mut Vec<String>) -> Result<Value, String> {
+    pub(crate) fn item(&self, cells: &[Cell], doubts: &mut Vec<String>) -> Result<Value, String> {
         self.check_shape(cells, doubts)?;
         let mut item = self.empty.clone();
         for (column, cell) in self.columns.iter().zip(cells).filter_map(|(column, cell)| Some((column.as_ref()?, cell)))

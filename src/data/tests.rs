@@ -6,11 +6,11 @@ use futures_util::FutureExt as _;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-use super::arguments::Format;
 use super::cells::Columns;
 use super::csv;
-use super::import::check;
 use super::items::{Items, Layout, Mistake, Options};
+use crate::cli::using::data::arguments::Format;
+use crate::cli::using::data::import::check;
 use crate::description::{Description, Marks, prefix_of};
 
 fn description() -> Description {
