@@ -72,7 +72,7 @@ pub(crate) struct Batches<'a, W> {
 
 impl KeyLines {
     /// Returns an earlier line with the same key.
-    pub(crate) fn add(&mut self, line: u64, item: &DataItem) -> Option<u64> {
+    pub(super) fn add(&mut self, line: u64, item: &DataItem) -> Option<u64> {
         let hash = hash_of(item);
         if self.is_full() && !self.0.contains_key(&hash) { None } else { self.0.insert(hash, line) }
     }

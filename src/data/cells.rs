@@ -93,26 +93,26 @@ impl Columns {
     }
 
     /// Adds the column for the condition of each row.
-    pub(crate) fn with_condition(mut self) -> Self {
+    pub(super) fn with_condition(mut self) -> Self {
         let ty = DataType::Option(Box::new(DataType::String));
         self.columns.push(Some(Column { name: "$if".to_owned(), place: ("if", None), ty, is_required: false }));
         self
     }
 
-    pub(crate) fn verbatim(mut self, is_verbatim: bool) -> Self {
+    pub(super) fn verbatim(mut self, is_verbatim: bool) -> Self {
         self.dialect.is_verbatim = is_verbatim;
         self
     }
 
-    pub(crate) fn table(&self) -> Option<&str> {
+    pub(super) fn table(&self) -> Option<&str> {
         self.empty["table"].as_str()
     }
 
-    pub(crate) fn header(&self) -> Vec<String> {
+    pub(super) fn header(&self) -> Vec<String> {
         self.columns.iter().flatten().map(|column| guarded(&column.name)).collect()
     }
 
-    pub(crate) fn cells(&self, item: &Value) -> Result<Vec<String>, String> {
+    pub(super) fn cells(&self, item: &Value) -> Result<Vec<String>, String> {
         if item.get("raw_key").is_some() {
             return Err("a row is too large for CSV, or does not have the type of its table: use JSON lines".to_owned());
         }
@@ -130,7 +130,7 @@ impl Columns {
     }
 
     /// The columns that a header names, in its order.
-    pub(crate) fn named(
+    pub(super) fn named(
         &self,
         header: &[Cell],
         separator: char,
@@ -208,7 +208,7 @@ impl Columns {
     }
 
     /// The item of a record, as a line of JSON has it.
-    pub(crate) fn item(&self, cells: &[Cell], doubts: &mut Vec<String>) -> Result<Value, String> {
+    pub(super) fn item(&self, cells: &[Cell], doubts: &mut Vec<String>) -> Result<Value, String> {
         self.check_shape(cells, doubts)?;
         let mut item = self.empty.clone();
         for (column, cell) in self.columns.iter().zip(cells).filter_map(|(column, cell)| Some((column.as_ref()?, cell)))

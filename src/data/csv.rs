@@ -14,13 +14,13 @@ const SEPARATORS: [char; 3] = [',', ';', '\t'];
 const MAX_CELLS: usize = 16_384;
 
 #[derive(Default)]
-pub(crate) struct Cell {
-    pub(crate) text: String,
-    pub(crate) is_quoted: bool,
+pub(super) struct Cell {
+    pub(super) text: String,
+    pub(super) is_quoted: bool,
 }
 
 /// Appends a record. It also quotes what a spreadsheet with another separator would split.
-pub(crate) fn write_record(cells: &[String], separator: char, out: &mut String) {
+pub(super) fn write_record(cells: &[String], separator: char, out: &mut String) {
     for (at, cell) in cells.iter().enumerate() {
         out.extend((at > 0).then_some(separator));
         match cell.contains(SEPARATORS) || cell.contains(['"', '\r', '\n']) || cell.trim() != cell {
@@ -32,7 +32,7 @@ pub(crate) fn write_record(cells: &[String], separator: char, out: &mut String) 
 }
 
 /// Reads the header, and returns it with the separator that it uses.
-pub(crate) fn read_header(lines: &mut Lines<impl Read>) -> Result<(Vec<Cell>, char), String> {
+pub(super) fn read_header(lines: &mut Lines<impl Read>) -> Result<(Vec<Cell>, char), String> {
     let mut stated = None;
     loop {
         let line = lines.next()?.ok_or("the file is empty: it needs a header with the names of the columns")?;
@@ -47,7 +47,7 @@ pub(crate) fn read_header(lines: &mut Lines<impl Read>) -> Result<(Vec<Cell>, ch
 }
 
 /// Parses the record that begins with `line`, and continues in `lines` while a quote is open.
-pub(crate) fn read_record(
+pub(super) fn read_record(
     mut line: String,
     separator: char,
     lines: &mut Lines<impl Read>,

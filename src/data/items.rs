@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 
-use clap::Args;
 use serde_json::{Value, json};
 
 use super::cells::Columns;
@@ -16,23 +15,18 @@ use crate::protocol::{Condition, DataItem, ImportItem, MAX_DATA_WRITE_BYTES};
 /// Numbers below this cannot be IDs, which follow the time.
 const MIN_ID: u64 = 1 << 40;
 
-/// The flags that say how to read a file.
-#[derive(Debug, Default, Args)]
+/// How to read a file.
+#[derive(Debug, Default)]
 pub(crate) struct Options {
-    /// Leave out this table or kind of timer, or a `TABLE.FIELD` that the service lacks. Can be repeated.
-    #[arg(long, value_name = "NAME")]
+    /// The tables, kinds of timers and `TABLE.FIELD`s to leave out.
     pub(crate) drop: Vec<String>,
-    /// The version of the rows that state none, as in CSV. [default: that of their table]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..))]
+    /// The version of the rows that state none. By default it is that of their table.
     pub(crate) row_version: Option<u8>,
-    /// Accept items that were saved before a named migration, which does not run for them.
-    #[arg(long)]
+    /// Whether to accept items that were saved before a named migration.
     pub(crate) ignore_migrations: bool,
-    /// Read CSV as databases and programs write it: apostrophes stay, and "" is the empty string instead of none.
-    #[arg(long)]
+    /// Whether CSV comes from a program that neither guards text nor confuses the empty string with none.
     pub(crate) verbatim: bool,
-    /// Ignore the conditions in a file of `zraft replay --deleted`, and so replace newer writes.
-    #[arg(long)]
+    /// Whether to ignore the conditions of the items.
     pub(crate) overwrite: bool,
 }
 
@@ -57,7 +51,7 @@ pub(crate) struct Mistake {
 }
 
 pub(crate) struct Items<'a, R> {
-    pub(crate) lines: Lines<R>,
+    lines: Lines<R>,
     description: &'a Description,
     options: &'a Options,
     layout: Layout<'a>,
@@ -74,7 +68,7 @@ pub(crate) struct Items<'a, R> {
 
 impl<'a> Layout<'a> {
     /// Decides what `--table` means for a file of JSON lines. It ignores mistakes, which the next pass reports.
-    pub(crate) async fn of_lines(reader: impl Read, table: &'a Table) -> Result<Self, String> {
+    pub(super) async fn of_lines(reader: impl Read, table: &'a Table) -> Result<Self, String> {
         let mut lines = Lines::new(reader)?;
         let mut others = BTreeSet::new();
         let mut has_table = false;
@@ -151,19 +145,28 @@ impl<'a, R: Read> Items<'a, R> {
         }
     }
 
-    pub(crate) fn last_id(&self) -> u64 {
+    /// How much of the file was read.
+    pub(crate) fn read_bytes(&self) -> u64 {
+        self.lines.read_bytes
+    }
+
+    pub(super) fn is_csv(&self) -> bool {
+        self.csv.is_some()
+    }
+
+    pub(super) fn last_id(&self) -> u64 {
         self.reader.last_id()
     }
 
     /// Whether an item is a row that the service must convert.
-    pub(crate) fn is_older_row(&self, item: &DataItem) -> bool {
+    pub(super) fn is_older_row(&self, item: &DataItem) -> bool {
         let DataItem::Key { key, value, .. } = item else { return false };
         let table = self.description.table_of(key).map(|(table, _)| table);
         table.zip(value.first()).is_some_and(|(table, version)| *version < table.version)
     }
 
     /// What might be wrong with the lines so far, for a cluster whose log has reached `index`.
-    pub(crate) fn warnings(&self, index: u64) -> Vec<String> {
+    pub(super) fn warnings(&self, index: u64) -> Vec<String> {
         let doubts = self.doubts.iter().map(|(doubt, line)| format!("line {line}: {doubt}"));
         let ahead = self.highest_keys.iter().filter(|(_, key)| **key > index).map(|(table, key)| {
             format!(

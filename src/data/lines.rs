@@ -5,13 +5,13 @@ use std::io::{self, BufRead as _, BufReader, Chain, Cursor, Read};
 
 use crate::description::MAX_LINE_BYTES;
 
-pub(crate) struct Lines<R> {
+pub(super) struct Lines<R> {
     reader: BufReader<Chain<Cursor<Vec<u8>>, R>>,
     encoding: Encoding,
     /// The number of the line that was read last, from 1.
-    pub(crate) number: u64,
+    pub(super) number: u64,
     /// How much of the file was read, in bytes.
-    pub(crate) read_bytes: u64,
+    pub(super) read_bytes: u64,
     /// A code unit that was read ahead.
     peeked: Option<u16>,
 }
@@ -24,7 +24,7 @@ enum Encoding {
 }
 
 impl<R: Read> Lines<R> {
-    pub(crate) fn new(mut source: R) -> Result<Self, String> {
+    pub(super) fn new(mut source: R) -> Result<Self, String> {
         let mut start = Vec::new();
         source.by_ref().take(4).read_to_end(&mut start).map_err(|error| error.to_string())?;
         let encoding = match start[..] {
@@ -44,7 +44,7 @@ impl<R: Read> Lines<R> {
     }
 
     /// Returns the next line with its ending.
-    pub(crate) fn next(&mut self) -> Result<Option<String>, String> {
+    pub(super) fn next(&mut self) -> Result<Option<String>, String> {
         self.number += 1;
         let line = if self.encoding == Encoding::Utf8 { self.utf8_line() } else { self.utf16_line() };
         let mut line = line.map_err(|error| error.to_string())?;

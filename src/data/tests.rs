@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 
 use super::cells::Columns;
 use super::csv;
+use super::format::Format;
 use super::items::{Items, Layout, Mistake, Options};
-use crate::cli::using::data::arguments::Format;
-use crate::cli::using::data::import::check;
+use super::validation::check;
 use crate::description::{Description, Marks, prefix_of};
 
 fn description() -> Description {
@@ -37,7 +37,7 @@ fn read_with(file: &[u8], format: Format, options: &Options) -> Result<(Vec<Valu
         Format::Jsonl => Layout::of_lines(file, &description.tables[0]).now_or_never().unwrap().unwrap(),
     };
     let open = || Items::new(file, layout.clone(), &description, options);
-    let checked = check(open()?, format == Format::Csv, file.len() as u64, 10).now_or_never().unwrap()?;
+    let checked = check(open()?, 10, |_| {}).now_or_never().unwrap()?;
     let mut items = open()?;
     let items = std::iter::from_fn(|| items.next().unwrap()).map(|(_, it)| description.item_to_json(&it.item));
     Ok((items.collect(), checked.warnings))

@@ -10,6 +10,7 @@ use crate::archive::ArchiveError;
 use crate::check::CheckError;
 use crate::cli::common::printable;
 use crate::client::{CallError, CreateError, KvError, MembershipError, ServiceError, SessionError, SessionFailure};
+use crate::data::DataError;
 use crate::history::HistoryError;
 use crate::node::{ConfigError, NodeError};
 use crate::project::ProjectError;
@@ -91,6 +92,14 @@ fn try_print_line(text: impl Display) -> std::io::Result<()> {
         true => writeln!(out, "{}", printable::for_terminal(&text.to_string())),
         false => writeln!(out, "{text}"),
     }
+}
+
+/// Prints a part of a long output, and flushes it. On a terminal, control characters are escaped.
+pub(in crate::cli) fn print_text(text: &str) -> std::io::Result<()> {
+    let mut out = std::io::stdout().lock();
+    let text = if out.is_terminal() { printable::for_terminal(text) } else { text.into() };
+    out.write_all(text.as_bytes())?;
+    out.flush()
 }
 
 /// Prints the bytes unchanged, followed by `end`. On a terminal, control characters are escaped.
@@ -355,6 +364,18 @@ impl From<CheckError> for Failure {
         match error {
             CheckError::Plan(message) => Self::usage(message),
             CheckError::Failed(message) => Self::failed(message),
+        }
+    }
+}
+
+impl From<DataError> for Failure {
+    fn from(error: DataError) -> Self {
+        match error {
+            DataError::Usage(_) | DataError::CsvNeedsTable => Self::usage(error.to_string()),
+            DataError::Absent(message) => Self::absent(message),
+            DataError::Failed(message) => Self::failed(message),
+            DataError::Store(error) => error.into(),
+            DataError::Metadata(_) => Self::unfinished(error.to_string()),
         }
     }
 }

@@ -11,7 +11,8 @@ use super::filter::{Filter, Keys};
 use super::moment::progress;
 use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::common::printable::in_line;
-use crate::data::export::Exporter;
+use crate::cli::using::data::export;
+use crate::data::Exporter;
 use crate::description::compare::{Change as TypeChange, compare_rows};
 use crate::description::{Description, split_name};
 use crate::history::{Change, Effect, ItemId, Point, Replay, Span};
@@ -185,7 +186,7 @@ impl DeletedItems {
         output: Output,
     ) -> Result<(), Failure> {
         let view = view(latest)?;
-        let mut exporter = Exporter::of_view(file, &view, table, true)?;
+        let mut exporter = Exporter::of_view(export::destination(file), &view, table, true)?;
         let mut current = view.description().cloned().unwrap_or_default();
         let convert = |item: &DataItem| {
             let converted = view.convert(latest.machine().moment(), item).map_err(Failure::failed)?;
@@ -219,7 +220,7 @@ impl DeletedItems {
             let verb = if self.has_changed { "deleted or changed" } else { "deleted" };
             complain(format_args!("note: {count} of the {verb} items were written again, and are left out"));
         }
-        exporter.finish(latest.index(), output)
+        export::finish(exporter, latest.index(), output)
     }
 }
 

@@ -5,7 +5,7 @@ use clap::Args;
 
 use super::records::caller_kind;
 use crate::cli::common::output::Failure;
-use crate::cli::using::data::arguments::encode_key;
+use crate::data::encode_key;
 use crate::description::{Description, Table, prefix_of};
 use crate::history::{Invocation, ItemId};
 use crate::machine::Machine;
@@ -107,7 +107,9 @@ fn prefixes(description: &Description, table: Option<&str>, key: Option<&str>) -
     let of_table = |table: &Table| {
         let Some(key) = key else { return Ok((prefix_of(&table.name).into(), false)) };
         let whole = encode_key(table, key, Table::store_key).map(|key| (key, true));
-        whole.or_else(|error| encode_key(table, key, Table::store_prefix).map(|key| (key, false)).map_err(|_| error))
+        whole.or_else(|error| {
+            encode_key(table, key, Table::store_prefix).map(|key| (key, false)).map_err(|_| Failure::from(error))
+        })
     };
     match table {
         Some(name) => Ok(vec![of_table(description.known_table(name).map_err(|it| Failure::absent(it.to_string()))?)?]),

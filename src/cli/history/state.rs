@@ -9,8 +9,8 @@ use super::filter::Filter;
 use super::moment::Moment;
 use super::query;
 use crate::cli::common::output::{Failure, Output, complain};
-use crate::cli::common::progress::Progress;
-use crate::data::export::Exporter;
+use crate::cli::using::data::export;
+use crate::data::Exporter;
 use crate::history::Replay;
 use crate::machine::Kind;
 use crate::protocol::{DataPart, DataRead};
@@ -45,18 +45,18 @@ pub(super) fn export(replay: &Replay, filter: &Filter, file: &Path, output: Outp
             DataRead::Keys { end: Some([&start[..], &[0]].concat().into()), start, is_reversed: false, limit: 1 }
         }
     };
-    let mut exporter = Exporter::of_view(file, &view, filter.table.as_deref(), false)?;
-    let (mut progress, mut failure) = (Progress::begin(), None);
+    let mut exporter = Exporter::of_view(export::destination(file), &view, filter.table.as_deref(), false)?;
+    let (mut progress, mut failure) = (export::progress(), None);
     let mut sink = |part| {
         let DataPart::Items(items) = part else { return Ok(()) };
         let written = items.iter().try_for_each(|item| exporter.write(view.description(), item));
-        exporter.show(&mut progress);
-        written.map_err(|error| StoreError::Host(failure.insert(error).to_string()))
+        progress(&exporter);
+        written.map_err(|error| StoreError::Host(failure.insert(Failure::from(error)).to_string()))
     };
     let exported =
         keys.prefixes.into_iter().try_for_each(|prefix| view.read_data(machine.time_ms(), &read(prefix), &mut sink));
     exported
         .map_err(|error| failure.unwrap_or_else(|| Failure::failed(format!("the state cannot be read: {error}"))))?;
     drop(progress);
-    exporter.finish(replay.index(), output)
+    export::finish(exporter, replay.index(), output)
 }

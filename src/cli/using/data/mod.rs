@@ -1,6 +1,7 @@
 //! `zraft data`: shows, exports and imports the rows and timers of a service.
 
-pub(in crate::cli) mod arguments;
+mod arguments;
+pub(in crate::cli) mod export;
 mod import;
 mod read;
 

@@ -6,16 +6,15 @@ use clap::Args;
 use futures_util::future::OptionFuture;
 use serde_json::json;
 
-use super::arguments::{Format, STANDARD, Source, encode_key, find_table};
-use crate::cli::common::output::{Failure, Output};
+use super::arguments::{STANDARD, Source};
+use super::export;
+use crate::cli::common::output::{Failure, Output, print_text};
 use crate::cli::common::printable::in_line;
 use crate::cli::common::progress::Progress;
 use crate::cli::common::signals::Signals;
 use crate::cli::common::units::size;
 use crate::client::{Client, DataDownload};
-use crate::data::cells::Columns;
-use crate::data::export::{CSV_NEEDS_TABLE, Exporter};
-use crate::data::writer::Writer;
+use crate::data::{Columns, DataError, Exporter, Format, Writer, encode_key, find_table};
 use crate::description::{DataType, Table, prefix_of};
 use crate::protocol::{DataItem, DataRead, TableSize};
 
@@ -82,7 +81,7 @@ impl Get {
         let start = encode_key(selection.table()?, &self.key, Table::store_key)?;
         let end = Some([&start[..], &[0]].concat().into());
         let read = DataRead::Keys { start, end, is_reversed: false, limit: 1 };
-        let mut writer = Writer::to_standard_output(selection.columns(self.format)?);
+        let mut writer = Writer::to_stream(print_text, selection.columns(self.format)?);
         let copied = copy(selection.read(&self.source, &client, read).await?, &mut writer).await?;
         writer.finish()?;
         match copied {
@@ -123,15 +122,18 @@ impl Scan {
         let client = self.source.identity.client()?;
         let selection = Selection::of(&self.source, &client, &self.table).await?;
         let encode = |key: &Option<String>| {
-            key.as_ref().map(|key| encode_key(selection.table()?, key, Table::store_prefix)).transpose()
+            let Some(key) = key else { return Ok(None) };
+            encode_key(selection.table()?, key, Table::store_prefix).map(Some).map_err(Failure::from)
         };
         let prefix = encode(&self.prefix)?.unwrap_or_else(|| prefix_of(&self.table).into());
         let end = encode(&self.to)?.or_else(|| DataRead::end_of(&prefix));
-        let (start, limit) = (encode(&self.from)?.unwrap_or(prefix), self.limit.unwrap_or(u64::MAX));
+        let start = encode(&self.from)?.unwrap_or(prefix);
+        let limit = self.limit.unwrap_or(u64::MAX);
         let read = DataRead::Keys { start, end, is_reversed: self.reverse, limit };
-        let mut writer = Writer::to_standard_output(selection.columns(self.format)?);
+
+        let mut writer = Writer::to_stream(print_text, selection.columns(self.format)?);
         copy(selection.read(&self.source, &client, read).await?, &mut writer).await?;
-        writer.finish()
+        Ok(writer.finish()?)
     }
 }
 
@@ -155,9 +157,9 @@ impl Timers {
         let client = self.source.identity.client()?;
         let read = DataRead::Timers { after: self.after, limit: self.limit.unwrap_or(u64::MAX) };
         let download = self.source.read(&client, read).await?;
-        let mut writer = Writer::to_standard_output((self.format == Format::Csv).then(Columns::of_timers));
+        let mut writer = Writer::to_stream(print_text, (self.format == Format::Csv).then(Columns::of_timers));
         copy(download, &mut writer).await?;
-        writer.finish()
+        Ok(writer.finish()?)
     }
 }
 
@@ -186,18 +188,21 @@ impl Export {
                 (selection.columns(format)?, selection.read(&self.source, &client, read).await?)
             }
             (None, Format::Jsonl) => (None, self.source.read(&client, DataRead::All).await?),
-            (None, Format::Csv) => return Err(Failure::usage(CSV_NEEDS_TABLE)),
+            (None, Format::Csv) => return Err(DataError::CsvNeedsTable.into()),
         };
+
         // It is read after the state, so it covers all IDs in that.
         let last_id = self.source.peers.admin(&client).last_id(self.source.timeout()).await?;
-        let mut exporter = Exporter::new(&self.file, columns, last_id)?;
-        let (index, mut progress) = (download.index(), Progress::begin());
+        let mut exporter = Exporter::new(export::destination(&self.file), columns, last_id)?;
+        let index = download.index();
+        let mut progress = export::progress();
+
         // Returning removes the unfinished file. Standard output can block, so signals must stay able to end that.
-        let mut signals = exporter.writer.is_file().then(Signals::listen_with_hangup).transpose()?;
+        let mut signals = exporter.writer().is_file().then(Signals::listen_with_hangup).transpose()?;
         let copying = async {
-            while let Some(items) = next_items(&mut download, &exporter.writer).await? {
+            while let Some(items) = next_items(&mut download, exporter.writer()).await? {
                 items.iter().try_for_each(|item| exporter.write(download.description(), item))?;
-                exporter.show(&mut progress);
+                progress(&exporter);
             }
             Ok::<(), Failure>(())
         };
@@ -208,7 +213,7 @@ impl Export {
             }
         };
         drop(progress);
-        exporter.finish(index, output)
+        export::finish(exporter, index, output)
     }
 }
 
@@ -221,7 +226,7 @@ impl Selection {
         match &tables.description {
             Some(description) if description.table(name).is_some() => Ok(Self(description.table(name).cloned())),
             _ if tables.sizes.iter().any(|size| size.name == name) => Ok(Self(None)),
-            Some(description) => find_table(description, name).map(|_| Self(None)),
+            Some(description) => find_table(description, name).map(|_| Self(None)).map_err(Failure::from),
             None => Err(Failure::absent(format!("the service has no keys under the name {name}"))),
         }
     }
@@ -255,14 +260,13 @@ async fn next_items(download: &mut DataDownload, writer: &Writer) -> Result<Opti
 }
 
 /// Prints all items, and returns their number.
-async fn copy(mut download: DataDownload, writer: &mut Writer) -> Result<usize, Failure> {
-    let (mut count, mut progress) = (0, Progress::begin());
+async fn copy(mut download: DataDownload, writer: &mut Writer) -> Result<u64, Failure> {
+    let mut count = 0;
+    let mut progress = Progress::begin();
     while let Some(items) = next_items(&mut download, writer).await? {
         items.iter().try_for_each(|item| writer.write(&download.to_json(item)))?;
-        count += items.len();
-        if !writer.is_terminal() {
-            progress.show(|| format!("{count} rows and timers"));
-        }
+        count += items.len() as u64;
+        export::show_count(&mut progress, writer, count);
     }
     Ok(count)
 }
