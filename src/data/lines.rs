@@ -4,6 +4,7 @@
 use std::io::{self, BufRead as _, BufReader, Chain, Cursor, Read};
 
 use crate::description::MAX_LINE_BYTES;
+use crate::util::text_file::Encoding;
 
 pub(super) struct Lines<R> {
     reader: BufReader<Chain<Cursor<Vec<u8>>, R>>,
@@ -13,14 +14,7 @@ pub(super) struct Lines<R> {
     /// How much of the file was read, in bytes.
     pub(super) read_bytes: u64,
     /// A code unit that was read ahead.
-    peeked: Option<u16>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Encoding {
-    Utf8,
-    Utf16Le,
-    Utf16Be,
+    peeked: Option<[u8; 2]>,
 }
 
 impl<R: Read> Lines<R> {
@@ -30,9 +24,7 @@ impl<R: Read> Lines<R> {
         let encoding = match start[..] {
             [b'P', b'K', 3, 4] | [0xd0, 0xcf, 0x11, 0xe0] => return Err("it is a workbook: save it as CSV".to_owned()),
             [0x1f, 0x8b, ..] => return Err("it is compressed: unpack it, or pipe it to `-`".to_owned()),
-            [0xff, 0xfe, ..] | [1..=u8::MAX, 0, ..] => Encoding::Utf16Le,
-            [0xfe, 0xff, ..] | [0, 1..=u8::MAX, ..] => Encoding::Utf16Be,
-            _ => Encoding::Utf8,
+            _ => Encoding::detect(&start),
         };
         Ok(Self {
             reader: BufReader::new(Cursor::new(start).chain(source)),
@@ -46,18 +38,26 @@ impl<R: Read> Lines<R> {
     /// Returns the next line with its ending.
     pub(super) fn next(&mut self) -> Result<Option<String>, String> {
         self.number += 1;
-        let line = if self.encoding == Encoding::Utf8 { self.utf8_line() } else { self.utf16_line() };
-        let mut line = line.map_err(|error| error.to_string())?;
-        if line.is_empty() {
+        let bytes = if self.encoding == Encoding::Utf8 { self.utf8_line() } else { self.utf16_line() };
+        let bytes = bytes.map_err(|error| error.to_string())?;
+        if bytes.is_empty() {
             return Ok(None);
         }
+        self.read_bytes += bytes.len() as u64;
+
+        let mut line = self.encoding.decode(bytes).ok_or(match self.encoding {
+            Encoding::Utf8 => {
+                "it is not UTF-8 text; if it is Windows-1252, save the file as \"CSV UTF-8\", or convert it"
+            }
+            Encoding::Utf16Le | Encoding::Utf16Be => "it is not valid UTF-16",
+        })?;
         if self.number == 1 && line.starts_with('\u{feff}') {
             line.remove(0);
         }
         Ok(Some(line))
     }
 
-    fn utf8_line(&mut self) -> io::Result<String> {
+    fn utf8_line(&mut self) -> io::Result<Vec<u8>> {
         let mut line = Vec::new();
         loop {
             let available = self.reader.fill_buf()?;
@@ -69,10 +69,7 @@ impl<R: Read> Lines<R> {
                 }
             };
             if length == 0 {
-                self.read_bytes += line.len() as u64;
-                let other =
-                    "it is not UTF-8 text; if it is Windows-1252, save the file as \"CSV UTF-8\", or convert it";
-                return String::from_utf8(line).map_err(|_| io::Error::other(other));
+                return Ok(line);
             }
             line.extend_from_slice(&available[..length]);
             self.reader.consume(length);
@@ -80,8 +77,9 @@ impl<R: Read> Lines<R> {
         }
     }
 
-    fn utf16_line(&mut self) -> io::Result<String> {
-        let [lf, cr] = [b'\n', b'\r'].map(u16::from);
+    fn utf16_line(&mut self) -> io::Result<Vec<u8>> {
+        let unit_of = if self.encoding == Encoding::Utf16Le { u16::to_le_bytes } else { u16::to_be_bytes };
+        let [lf, cr] = [b'\n', b'\r'].map(u16::from).map(unit_of);
         let mut line = Vec::new();
         while line.last() != Some(&lf)
             && let Some(unit) = self.unit()?
@@ -93,17 +91,16 @@ impl<R: Read> Lines<R> {
             line.push(unit);
             check_length(line.len())?;
         }
-        self.read_bytes += 2 * line.len() as u64;
-        String::from_utf16(&line).map_err(|_| io::Error::other("it is not valid UTF-16"))
+        Ok(line.into_flattened())
     }
 
-    fn unit(&mut self) -> io::Result<Option<u16>> {
+    fn unit(&mut self) -> io::Result<Option<[u8; 2]>> {
         if self.peeked.is_some() || self.reader.fill_buf()?.is_empty() {
             return Ok(self.peeked.take());
         }
         let mut bytes = [0; 2];
         self.reader.read_exact(&mut bytes).map_err(|_| io::Error::other("it ends within a character of UTF-16"))?;
-        Ok(Some(if self.encoding == Encoding::Utf16Le { u16::from_le_bytes(bytes) } else { u16::from_be_bytes(bytes) }))
+        Ok(Some(bytes))
     }
 }
 

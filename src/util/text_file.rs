@@ -1,25 +1,47 @@
 //! Decodes text files as editors save them: in UTF-8 or UTF-16, with or without a byte order mark, and with any line
 //! endings.
 
+/// The encoding of a text file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Encoding {
+    Utf8,
+    Utf16Le,
+    Utf16Be,
+}
+
+impl Encoding {
+    /// Recognizes the encoding by the first two bytes. Without a byte order mark, it relies on the first character,
+    /// which is ASCII in all files that zraft reads.
+    pub(crate) fn detect(start: &[u8]) -> Self {
+        match start {
+            [0xff, 0xfe, ..] | [1..=u8::MAX, 0, ..] => Self::Utf16Le,
+            [0xfe, 0xff, ..] | [0, 1..=u8::MAX, ..] => Self::Utf16Be,
+            _ => Self::Utf8,
+        }
+    }
+
+    /// Returns `None` if the bytes are invalid in this encoding. Keeps byte order marks.
+    pub(crate) fn decode(self, bytes: Vec<u8>) -> Option<String> {
+        let unit: fn([u8; 2]) -> u16 = match self {
+            Self::Utf8 => return String::from_utf8(bytes).ok(),
+            Self::Utf16Le => u16::from_le_bytes,
+            Self::Utf16Be => u16::from_be_bytes,
+        };
+        let (pairs, []) = bytes.as_chunks::<2>() else { return None };
+        char::decode_utf16(pairs.iter().copied().map(unit)).map(Result::ok).collect()
+    }
+}
+
 /// Converts the content of a text file to UTF-8 with line feeds and without byte order marks.
 ///
 /// # Errors
 /// A description of the problem, to be printed after the file's name.
 pub(crate) fn decode(bytes: &[u8]) -> Result<String, &'static str> {
-    let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        // Without a byte order mark, infer the encoding from the first character, which is ASCII in all files that
-        // zraft reads.
-        [1..=u8::MAX, 0, ..] => utf16(bytes, u16::from_le_bytes),
-        [0, 1..=u8::MAX, ..] => utf16(bytes, u16::from_be_bytes),
-        _ => String::from_utf8(bytes.to_vec()).ok(),
-    };
+    let text = Encoding::detect(bytes).decode(bytes.to_vec());
     let text = text.ok_or("it is neither UTF-8 nor UTF-16: save it as UTF-8")?;
     let lines = text.replace("\r\n", "\n").replace('\r', "\n");
     // Concatenated files have byte order marks in the middle.
-    let lines = lines.strip_prefix('\u{feff}').unwrap_or(&lines);
-    Ok(lines.replace("\n\u{feff}", "\n"))
+    Ok(lines.trim_start_matches('\u{feff}').replace("\n\u{feff}", "\n"))
 }
 
 /// Decodes a PEM file like [`decode`], and repairs it. RFC 7468 requires lines without surrounding spaces, and five
@@ -38,12 +60,6 @@ pub(crate) fn decode_pem(bytes: &[u8]) -> Result<String, &'static str> {
         label.map_or_else(|| line.to_owned(), |label| format!("-----{label}-----")) + "\n"
     };
     Ok(decode(bytes)?.lines().map(line).collect())
-}
-
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
-    let (pairs, rest) = bytes.as_chunks();
-    let units: Vec<_> = pairs.iter().copied().map(unit).collect();
-    rest.is_empty().then(|| String::from_utf16(&units).ok())?
 }
 
 #[cfg(test)]
