@@ -11,11 +11,14 @@
 
 mod bisect;
 mod candidate;
+pub(crate) mod deleted;
 mod engine;
 mod error;
+pub(crate) mod filter;
 mod lookahead;
 mod point;
 mod replay;
+pub(crate) mod script;
 mod source;
 mod step;
 mod upgrades;

@@ -6,7 +6,6 @@ use clap::{ArgGroup, Args};
 use serde_json::{Value, json};
 
 use super::moment::{Moment, Start, progress, state_at_start};
-use super::script::Script;
 use super::source::SourceArguments;
 use super::text::{call_as_text, effect_as_text, shown};
 use super::times::{parse_moment, range_end};
@@ -14,6 +13,7 @@ use super::workspace::{self, Workspace};
 use super::{query, records};
 use crate::cli::common::output::{Failure, Output};
 use crate::cli::common::units::utc;
+use crate::history::script::Script;
 use crate::history::{Bisection, Point, Replay, bisect};
 
 #[derive(Debug, Args)]

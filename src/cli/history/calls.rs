@@ -2,10 +2,10 @@
 
 use std::io::{IsTerminal as _, stdout};
 
-use super::filter::{Filter, Keys};
 use super::moment::progress;
 use super::records;
 use crate::cli::common::output::{Failure, complain, print_next};
+use crate::history::filter::{Filter, Keys};
 use crate::history::{Replay, Span, Step};
 use crate::types::Index;
 

@@ -7,8 +7,6 @@ use bytes::Bytes;
 use clap::{ArgGroup, Args};
 use wasmparser::Parser;
 
-use super::deleted::DeletedItems;
-use super::filter::Filter;
 use super::moment::{Moment, Start, state_at_end, state_at_start};
 use super::source::{SourceArguments, latest_span};
 use super::times::{parse_moment, range_end};
@@ -18,6 +16,8 @@ use crate::cli::common::component_file::read_component;
 use crate::cli::common::input::bytes_of;
 use crate::cli::common::output::{Failure, Output, complain};
 use crate::description::UpgradeArgument;
+use crate::history::deleted::DeletedItems;
+use crate::history::filter::Filter;
 use crate::history::{Candidate, HistoryError, Point};
 
 #[derive(Debug, Args)]

@@ -5,13 +5,13 @@ use std::path::Path;
 use bytes::Bytes;
 use serde_json::Value;
 
-use super::filter::Filter;
 use super::moment::Moment;
 use super::query;
 use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::using::data::export;
 use crate::data::Exporter;
 use crate::history::Replay;
+use crate::history::filter::Filter;
 use crate::machine::Kind;
 use crate::protocol::{DataPart, DataRead};
 use crate::service::StoreError;

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use clap::Args;
 
-use super::records::caller_kind;
 use crate::cli::common::output::Failure;
+use crate::cli::history::records::caller_kind;
 use crate::data::encode_key;
 use crate::description::{Description, Table, prefix_of};
 use crate::history::{Invocation, ItemId};
@@ -13,7 +13,7 @@ use crate::types::Digest;
 
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Filters")]
-pub(super) struct Filter {
+pub(crate) struct Filter {
     /// Only calls of this function, or of `timers`, `session-end`, `import`, `upgrade`, `settings` or `access`. Can be
     /// repeated.
     #[arg(long, value_name = "NAME", conflicts_with_all = ["at", "with"])]
@@ -23,7 +23,7 @@ pub(super) struct Filter {
     caller: Vec<String>,
     /// Only rows of this table, and calls that change one.
     #[arg(long, conflicts_with_all = ["with", "query", "save"])]
-    pub(super) table: Option<String>,
+    pub(crate) table: Option<String>,
     /// Only the row with this key in JSON, or the rows whose keys begin with these parts of a tuple, and calls that change
     /// one. A string needs no quotes. For a backend, a key that it reports as changed.
     #[arg(long, allow_hyphen_values = true, conflicts_with_all = ["with", "query", "save"])]
@@ -31,28 +31,28 @@ pub(super) struct Filter {
 }
 
 /// The keys that a filter selects in one version of a component.
-pub(super) struct Keys {
+pub(crate) struct Keys {
     component: Digest,
     /// Each with whether it is a whole key, as opposed to the beginning of keys.
-    pub(super) prefixes: Vec<(Bytes, bool)>,
+    pub(crate) prefixes: Vec<(Bytes, bool)>,
     /// Why there are none.
-    pub(super) objection: Option<Failure>,
+    pub(crate) objection: Option<Failure>,
 }
 
 impl Filter {
-    pub(super) fn selects(&self, Invocation { function, caller, .. }: &Invocation) -> bool {
+    pub(crate) fn selects(&self, Invocation { function, caller, .. }: &Invocation) -> bool {
         let is_function = |name: &String| name == function || host_name(name) == host_name(function);
         let is_caller = |name: &String| caller.user().unwrap_or(caller_kind(caller)) == name;
         (self.function.is_empty() || self.function.iter().any(is_function))
             && (self.caller.is_empty() || self.caller.iter().any(is_caller))
     }
 
-    pub(super) fn is_by_key(&self) -> bool {
+    pub(crate) fn is_by_key(&self) -> bool {
         self.table.is_some() || self.key.is_some()
     }
 
     /// Advice for a filter that has selected nothing.
-    pub(super) fn hint(&self) -> &'static str {
+    pub(crate) fn hint(&self) -> &'static str {
         match (&self.key, self.caller.is_empty()) {
             (Some(key), _) if key.contains([',', '[']) => r#": a key of several parts is written as '["ann",7]'"#,
             (_, false) => ": without --caller, each call shows its caller's name",
@@ -61,7 +61,7 @@ impl Filter {
     }
 
     /// The functions that the filter names, but that neither the machine's service nor the host has.
-    pub(super) fn unknown_functions(&self, machine: &Machine) -> Vec<&str> {
+    pub(crate) fn unknown_functions(&self, machine: &Machine) -> Vec<&str> {
         const OF_HOST: [&str; 8] =
             ["command", "timers", "session-end", "import", "upgrade", "settings", "access", "change-timer"];
         let is_known = |name: &str| {
@@ -71,7 +71,7 @@ impl Filter {
         self.function.iter().map(String::as_str).filter(|name| !is_known(name)).collect()
     }
 
-    pub(super) fn keys(&self, machine: &Machine) -> Keys {
+    pub(crate) fn keys(&self, machine: &Machine) -> Keys {
         let view = machine.service().map(|service| service.view());
         let prefixes = match (&view, &self.table, &self.key) {
             (_, None, None) => Ok(vec![(Bytes::new(), false)]),
@@ -90,7 +90,7 @@ impl Filter {
     }
 
     /// Encodes the keys again if an upgrade has changed the component.
-    pub(super) fn refresh(&self, keys: &mut Keys, machine: &Machine) {
+    pub(crate) fn refresh(&self, keys: &mut Keys, machine: &Machine) {
         if keys.component != machine.component() {
             *keys = self.keys(machine);
         }
@@ -122,7 +122,7 @@ fn prefixes(description: &Description, table: Option<&str>, key: Option<&str>) -
 
 impl Keys {
     /// Timers are only selected along with all keys.
-    pub(super) fn contains(&self, id: &ItemId) -> bool {
+    pub(crate) fn contains(&self, id: &ItemId) -> bool {
         self.prefixes.iter().any(|(prefix, is_whole)| match id {
             ItemId::Key(key) if *is_whole => key == prefix,
             ItemId::Key(key) => key.starts_with(prefix),

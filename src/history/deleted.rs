@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use super::calls::explain_absence;
 use super::filter::{Filter, Keys};
-use super::moment::progress;
 use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::common::printable::in_line;
+use crate::cli::history::calls::explain_absence;
+use crate::cli::history::moment::progress;
 use crate::cli::using::data::export;
 use crate::data::Exporter;
 use crate::description::compare::{Change as TypeChange, compare_rows};
@@ -26,7 +26,7 @@ const MAX_DELETED_BYTES: usize = 2 << 30;
 const MAX_UNSAVED_ITEMS: usize = 1_000_000;
 
 #[derive(Default)]
-pub(super) struct DeletedItems {
+pub(crate) struct DeletedItems {
     /// Whether changed items are saved too.
     has_changed: bool,
     items: BTreeMap<ItemId, Saved>,
@@ -53,7 +53,7 @@ enum Unsaved {
 
 impl DeletedItems {
     /// Collects what the selected calls up to `to` have deleted, and follows those items to the end of the span.
-    pub(super) fn collect(
+    pub(crate) fn collect(
         replay: &mut Replay,
         (span, to): (&Span, Point),
         filter: &Filter,
@@ -179,7 +179,7 @@ impl DeletedItems {
     }
 
     /// Exports the items that are in the `latest` state as the calls have left them, converted to its tables.
-    pub(super) fn export(
+    pub(crate) fn export(
         mut self,
         latest: &Replay,
         (file, table): (&Path, Option<&str>),

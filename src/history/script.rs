@@ -9,17 +9,17 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use serde_json::Value;
 
-use super::moment::Moment;
-use super::workspace::{COMPILED_VARIABLE, Workspace};
 use crate::cli::common::output::Failure;
 use crate::cli::common::units::utc;
+use crate::cli::history::moment::Moment;
+use crate::cli::history::workspace::{COMPILED_VARIABLE, Workspace};
 use crate::history::Replay;
 
 /// Shells exit with this code or a higher one if a command cannot be run or was killed.
 const FIRST_FATAL_CODE: i32 = 126;
 
 /// A shell command that one thread runs, and another can cancel.
-pub(super) struct Script {
+pub(crate) struct Script {
     text: String,
     /// Whether it gets its own process group. On a terminal it does not, so that it can ask questions.
     has_group: bool,
@@ -33,12 +33,12 @@ enum State {
 }
 
 impl Script {
-    pub(super) fn new(text: String) -> Self {
+    pub(crate) fn new(text: String) -> Self {
         Self { text, has_group: File::open("/dev/tty").is_err(), state: Mutex::new(State::Idle) }
     }
 
     /// Runs the script for a state. An answer other than a result fails without it.
-    pub(super) fn passes(
+    pub(crate) fn passes(
         &self,
         workspace: &Workspace,
         replay: &mut Replay,
@@ -73,7 +73,7 @@ impl Script {
     }
 
     /// Sends the script SIGTERM if it runs, and starts no other.
-    pub(super) fn cancel(&self) {
+    pub(crate) fn cancel(&self) {
         if let State::Running(shell) = std::mem::replace(&mut *self.state(), State::Cancelled) {
             // It might have just ended.
             let _ = if self.has_group {
