@@ -1,23 +1,17 @@
-//! `zraft replay --deleted`: the rows and timers that calls have deleted or changed, for an import that undoes that.
+//! The rows and timers that calls have deleted or changed, for an import that undoes that.
 //!
 //! Those that were written again are left out. The others get a condition, because the archive lags behind the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::sync::Arc;
 
-use super::filter::{Filter, Keys};
-use crate::cli::common::output::{Failure, Output, complain};
-use crate::cli::common::printable::in_line;
-use crate::cli::history::calls::explain_absence;
-use crate::cli::history::moment::progress;
-use crate::cli::using::data::export;
-use crate::data::Exporter;
+use super::{Change, Effect, Filter, HistoryError, ItemId, Keys, Point, Replay};
+use crate::data::{Destination, Exporter};
 use crate::description::compare::{Change as TypeChange, compare_rows};
 use crate::description::{Description, split_name};
-use crate::history::{Change, Effect, ItemId, Point, Replay, Span};
 use crate::protocol::{Condition, DataItem};
 use crate::service::View;
+use crate::types::Index;
 
 /// Maximum size of the collected items, which are kept in memory, in bytes.
 const MAX_DELETED_BYTES: usize = 2 << 30;
@@ -44,55 +38,78 @@ struct Saved {
     description: Arc<Description>,
 }
 
+/// A write of the selected calls that an import of the saved items does not undo.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Unsaved {
+pub(crate) enum Unsaved {
     Changed,
     Created,
+    /// The filter does not select its key.
     Filtered,
+}
+
+/// The items that are counted together.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum ItemGroup<'a> {
+    /// The keys outside of all tables.
+    Keys,
+    /// The rows of the table with this name.
+    Rows(&'a [u8]),
+    Timers,
+}
+
+/// What an export of deleted items has left out.
+pub(crate) struct Omissions {
+    /// The paths of the fields that the service no longer has.
+    pub(crate) fields: BTreeSet<String>,
+    /// The number of items that were written again.
+    pub(crate) written_again: usize,
 }
 
 impl DeletedItems {
     /// Collects what the selected calls up to `to` have deleted, and follows those items to the end of the span.
+    /// `keys` are those of the filter, and follow the upgrades.
     pub(crate) fn collect(
         replay: &mut Replay,
-        (span, to): (&Span, Point),
+        to: Point,
         filter: &Filter,
+        keys: &mut Keys,
         has_changed: bool,
-    ) -> Result<Self, Failure> {
+        mut progress: impl FnMut(Index),
+    ) -> Result<Self, HistoryError> {
         let describe = |replay: &Replay| view(replay).map(|it| Arc::new(it.description().cloned().unwrap_or_default()));
         let mut deleted = Self { has_changed, ..Self::default() };
         let mut description = describe(replay)?;
-        let first = replay.index().next();
-        let mut keys = filter.keys(replay.machine());
-        let mut progress = progress(span);
 
         while let Some(invocation) = replay.upcoming()? {
             let is_selected =
                 invocation.as_ref().is_some_and(|it| to.covers(it.index, it.time_ms) && filter.selects(it));
             let component = replay.machine().component();
             match replay.step(invocation.filter(|_| is_selected || !deleted.items.is_empty()))? {
-                Some(step) if is_selected => deleted.add_call(&step.effect, &keys, &description)?,
+                Some(step) if is_selected => deleted.add_call(&step.effect, keys, &description)?,
                 // Even a write of the same value is a newer decision.
                 Some(step) => step.effect.written().for_each(|id| deleted.supersede(&id)),
                 None => {}
             }
             if component != replay.machine().component() {
                 description = describe(replay)?;
-                filter.refresh(&mut keys, replay.machine());
+                filter.refresh(keys, replay.machine());
             }
             progress(replay.index());
-        }
-        drop(progress);
-
-        deleted.report_unsaved();
-        if deleted.items.is_empty() && deleted.written_again == 0 {
-            let reason = explain_absence(replay, first, filter, keys)?;
-            return Err(Failure::absent(format!("no deleted row was found; {reason}")));
         }
         Ok(deleted)
     }
 
-    fn add_call(&mut self, effect: &Effect, keys: &Keys, description: &Arc<Description>) -> Result<(), Failure> {
+    /// Whether the calls have deleted nothing at all, not even what was written again.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.items.is_empty() && self.written_again == 0
+    }
+
+    /// Whether changed items are saved too.
+    pub(crate) fn has_changed(&self) -> bool {
+        self.has_changed
+    }
+
+    fn add_call(&mut self, effect: &Effect, keys: &Keys, description: &Arc<Description>) -> Result<(), HistoryError> {
         if !effect.written().any(|id| keys.contains(&id)) {
             return Ok(());
         }
@@ -114,7 +131,7 @@ impl DeletedItems {
             return Ok(());
         }
         let limit = MAX_DELETED_BYTES >> 30;
-        Err(Failure::failed(format!(
+        Err(HistoryError::Deleted(format!(
             "more than {limit} GiB of rows were deleted: narrow the filters, or use --at with --export"
         )))
     }
@@ -153,57 +170,51 @@ impl DeletedItems {
         }
     }
 
-    fn report_unsaved(&self) {
+    /// Counts the other writes of the selected calls.
+    pub(crate) fn count_unsaved(&self) -> BTreeMap<(Unsaved, ItemGroup<'_>), u64> {
         let mut counts = BTreeMap::<_, u64>::new();
         for (id, write) in &self.unsaved {
             let group = match id {
-                ItemId::Key(key) => split_name(key).map_or(("key", None), |(table, _)| ("row", Some(table))),
-                ItemId::Timer(_) => ("timer", None),
+                ItemId::Key(key) => split_name(key).map_or(ItemGroup::Keys, |(table, _)| ItemGroup::Rows(table)),
+                ItemId::Timer(_) => ItemGroup::Timers,
             };
             *counts.entry((*write, group)).or_default() += 1;
         }
-
-        let at_least = if self.unsaved.len() < MAX_UNSAVED_ITEMS { "" } else { "at least " };
-        for ((write, (noun, table)), count) in counts {
-            let (verb, consequence) = match write {
-                Unsaved::Changed => ("changed", "add --changed to save the earlier values too"),
-                Unsaved::Created => ("created", "an import does not undo that"),
-                Unsaved::Filtered => ("wrote", "--table or --key leaves that out"),
-            };
-            let plural = if count == 1 { "" } else { "s" };
-            let table = table.map(|table| format!(" of {}", in_line(table))).unwrap_or_default();
-            complain(format_args!(
-                "note: these calls also {verb} {at_least}{count} {noun}{plural}{table}: {consequence}"
-            ));
-        }
+        counts
     }
 
-    /// Exports the items that are in the `latest` state as the calls have left them, converted to its tables.
+    /// Whether there may have been more such writes than were counted.
+    pub(crate) fn has_uncounted(&self) -> bool {
+        self.unsaved.len() >= MAX_UNSAVED_ITEMS
+    }
+
+    /// Exports the items that are in the `latest` state as the calls have left them, converted to its tables. The
+    /// caller finishes the export.
     pub(crate) fn export(
-        mut self,
+        self,
         latest: &Replay,
-        (file, table): (&Path, Option<&str>),
-        output: Output,
-    ) -> Result<(), Failure> {
+        destination: Destination<'_>,
+        table: Option<&str>,
+    ) -> Result<(Exporter, Omissions), HistoryError> {
         let view = view(latest)?;
-        let mut exporter = Exporter::of_view(export::destination(file), &view, table, true)?;
+        let mut exporter = Exporter::of_view(destination, &view, table, true)?;
         let mut current = view.description().cloned().unwrap_or_default();
         let convert = |item: &DataItem| {
-            let converted = view.convert(latest.machine().moment(), item).map_err(Failure::failed)?;
-            Ok::<_, Failure>(converted.unwrap_or_else(|| item.clone()))
+            let converted = view.convert(latest.machine().moment(), item).map_err(HistoryError::Deleted)?;
+            Ok::<_, HistoryError>(converted.unwrap_or_else(|| item.clone()))
         };
 
-        let mut lost = BTreeSet::new();
+        let mut omissions = Omissions { fields: BTreeSet::new(), written_again: self.written_again };
         for (id, Saved { before, after, description }) in &self.items {
             // An upgrade can have changed the bytes of a row, and a migration or a call in a gap its value.
             let stored = id.read(&view)?;
             let after = after.as_ref().map(convert).transpose()?;
             if stored.as_ref().map(|it| current.item_to_json(it)) != after.map(|it| current.item_to_json(&it)) {
-                self.written_again += 1;
+                omissions.written_again += 1;
                 continue;
             }
 
-            lost.extend(removed_fields(id, description, &current));
+            omissions.fields.extend(removed_fields(id, description, &current));
             // Later migrations have not seen the item.
             current.migrations.clone_from(&description.migrations);
             let converted = convert(before)?;
@@ -212,15 +223,7 @@ impl DeletedItems {
             let (description, item) = if is_declared { (&current, &converted) } else { (&**description, before) };
             exporter.write_if(description, item, Condition::of(stored.as_ref()))?;
         }
-        for path in lost {
-            complain(format_args!("note: the service no longer has the field {path}, so its values are left out"));
-        }
-        if self.written_again > 0 {
-            let count = self.written_again;
-            let verb = if self.has_changed { "deleted or changed" } else { "deleted" };
-            complain(format_args!("note: {count} of the {verb} items were written again, and are left out"));
-        }
-        export::finish(exporter, latest.index(), output)
+        Ok((exporter, omissions))
     }
 }
 
@@ -248,7 +251,7 @@ fn removed_fields(id: &ItemId, old: &Description, new: &Description) -> impl Ite
         .filter_map(|it| if let TypeChange::Removed { path, .. } = it { Some(path) } else { None })
 }
 
-fn view(replay: &Replay) -> Result<View, Failure> {
+fn view(replay: &Replay) -> Result<View, HistoryError> {
     let service = replay.machine().service();
-    Ok(service.ok_or_else(|| Failure::usage("the cluster runs a backend, which has no rows"))?.view())
+    Ok(service.ok_or(HistoryError::NoRows("the cluster runs a backend, which has no rows"))?.view())
 }

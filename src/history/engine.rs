@@ -37,7 +37,7 @@ pub(super) struct Components {
 
 impl Engine {
     /// Starts an engine that keeps compiled code in the directory `compiled`, and states in `scratch`.
-    pub(crate) fn start(compiler: Compiler, compiled: &Path, scratch: &Path) -> Result<Arc<Self>, HistoryError> {
+    pub(super) fn start(compiler: Compiler, compiled: &Path, scratch: &Path) -> Result<Arc<Self>, HistoryError> {
         let wasm = Wasm::new(compiled, compiler, CompileLimits::default());
         let wasm = wasm.map_err(|error| HistoryError::Engine(error.to_string()))?;
         Ok(Arc::new(Self { wasm, scratch: scratch.to_owned(), loaded: Mutex::default() }))

@@ -1,6 +1,7 @@
 //! Why the past cannot be run.
 
 use crate::archive::ArchiveError;
+use crate::data::DataError;
 use crate::machine::{Fault, StartError};
 use crate::service;
 use crate::store::{BackupError, StoreError};
@@ -32,6 +33,17 @@ pub(crate) enum HistoryError {
     State(#[from] service::StoreError),
     #[error("the state cannot be kept in the temporary directory, which TMPDIR selects: {0}")]
     Store(#[from] StoreError),
+    /// Rows were requested of a backend.
+    #[error("{0}")]
+    NoRows(&'static str),
+    #[error(transparent)]
+    Export(#[from] DataError),
+    /// The deleted items cannot be collected or converted.
+    #[error("{0}")]
+    Deleted(String),
+    /// A script has given no result.
+    #[error("{0}")]
+    Script(String),
 }
 
 /// The caller fills in the [name](Self::in_backup).

@@ -9,11 +9,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use serde_json::Value;
 
-use crate::cli::common::output::Failure;
-use crate::cli::common::units::utc;
-use crate::cli::history::moment::Moment;
-use crate::cli::history::workspace::{COMPILED_VARIABLE, Workspace};
-use crate::history::Replay;
+use super::workspace::{COMPILED_VARIABLE, Workspace};
+use super::{HistoryError, Point, Replay};
 
 /// Shells exit with this code or a higher one if a command cannot be run or was killed.
 const FIRST_FATAL_CODE: i32 = 126;
@@ -43,12 +40,14 @@ impl Script {
         workspace: &Workspace,
         replay: &mut Replay,
         answer: Option<Value>,
-    ) -> Result<bool, Failure> {
-        let Moment { index, time_ms, .. } = Moment::of(replay);
-        let cannot_run = |error| Failure::failed(format!("the script cannot be run: {error}"));
+    ) -> Result<bool, HistoryError> {
+        let index = replay.index();
+        let time_ms = replay.machine().time_ms();
+        let cannot_run = |error| HistoryError::Script(format!("the script cannot be run: {error}"));
+
         let mut command = Command::new("sh");
         command.arg("-c").arg(&self.text).env(COMPILED_VARIABLE, &workspace.compiled);
-        command.env("ZRAFT_INDEX", index.to_string()).env("ZRAFT_TIME", utc(time_ms));
+        command.env("ZRAFT_INDEX", index.to_string()).env("ZRAFT_TIME", Point::Time(time_ms).to_string());
         match answer.as_ref().map(|answer| answer.get("result")) {
             Some(None) => return Ok(false),
             Some(Some(result)) => {
@@ -62,13 +61,14 @@ impl Script {
                 command.env("ZRAFT_STATE", file).stdin(Stdio::null());
             }
         }
+
         // Standard output is for the result.
         let status = self.run(command.stdout(io::stderr())).map_err(cannot_run)?;
         match status.code() {
             Some(code) if code < FIRST_FATAL_CODE => Ok(code == 0),
-            _ => {
-                Err(Failure::failed(format!("at entry {index}, the script could not be run or was killed ({status})")))
-            }
+            _ => Err(HistoryError::Script(format!(
+                "at entry {index}, the script could not be run or was killed ({status})"
+            ))),
         }
     }
 

@@ -327,6 +327,8 @@ impl From<HistoryError> for Failure {
     fn from(error: HistoryError) -> Self {
         match error {
             HistoryError::NotCovered(reason) => Self::absent(reason),
+            HistoryError::NoRows(reason) => Self::usage(reason),
+            HistoryError::Export(error) => error.into(),
             HistoryError::Archive(error) => {
                 Self::failed(error.to_string()).with_advice("`zraft archive verify` checks the whole archive")
             }

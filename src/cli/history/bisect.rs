@@ -9,12 +9,10 @@ use super::moment::{Moment, Start, progress, state_at_start};
 use super::source::SourceArguments;
 use super::text::{call_as_text, effect_as_text, shown};
 use super::times::{parse_moment, range_end};
-use super::workspace::{self, Workspace};
-use super::{query, records};
+use super::{query, records, workspace};
 use crate::cli::common::output::{Failure, Output};
 use crate::cli::common::units::utc;
-use crate::history::script::Script;
-use crate::history::{Bisection, Point, Replay, bisect};
+use crate::history::{Bisection, Point, Replay, Script, Workspace, bisect};
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("test").args(["query", "run"]).required(true).multiple(true))]
@@ -55,7 +53,7 @@ impl Bisect {
         let mut is_good = |replay: &mut Replay| {
             let answer = self.ask(replay)?;
             let is_as_at_first = *first_answer.get_or_insert_with(|| answer.clone()) == answer;
-            script.map_or(Ok(is_as_at_first), |script| script.passes(workspace, replay, answer))
+            script.map_or(Ok(is_as_at_first), |script| script.passes(workspace, replay, answer).map_err(Failure::from))
         };
         let from = self.from.map_or(Ok(None), |from| from.resolve(workspace, &span))?;
         let from = state_at_start(workspace, &span, from)?;

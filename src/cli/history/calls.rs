@@ -5,8 +5,7 @@ use std::io::{IsTerminal as _, stdout};
 use super::moment::progress;
 use super::records;
 use crate::cli::common::output::{Failure, complain, print_next};
-use crate::history::filter::{Filter, Keys};
-use crate::history::{Replay, Span, Step};
+use crate::history::{Filter, Keys, Replay, Span, Step};
 use crate::types::Index;
 
 /// Prints a line of JSON for each selected call.
@@ -36,7 +35,7 @@ pub(super) fn list(mut replay: Replay, span: &Span, filter: &Filter) -> Result<(
 /// Says that nothing is selected. A name that the service never had is more likely a typo than a question, so it fails.
 pub(super) fn explain_absence(replay: &Replay, first: Index, filter: &Filter, keys: Keys) -> Result<String, Failure> {
     if let Some(objection) = keys.objection {
-        return Err(objection);
+        return Err(objection.into());
     }
     if let Some(name) = filter.unknown_functions(replay.machine()).first() {
         let known = replay.machine().service().into_iter().flat_map(|it| it.interface().functions.keys().cloned());
@@ -46,7 +45,18 @@ pub(super) fn explain_absence(replay: &Replay, first: Index, filter: &Filter, ke
         )));
     }
     Ok(match first <= replay.index() {
-        true => format!("nothing is selected among entries {first} to {}{}", replay.index(), filter.hint()),
+        true => format!("nothing is selected among entries {first} to {}{}", replay.index(), hint(filter)),
         false => format!("the range has no entries: it would begin with entry {first}"),
     })
+}
+
+/// Advice for a filter that has selected nothing.
+fn hint(filter: &Filter) -> &'static str {
+    if filter.key.as_ref().is_some_and(|key| key.contains([',', '['])) {
+        r#": a key of several parts is written as '["ann",7]'"#
+    } else if !filter.callers.is_empty() {
+        ": without --caller, each call shows its caller's name"
+    } else {
+        ""
+    }
 }

@@ -1,6 +1,6 @@
 //! The commands that run a cluster's past: `zraft replay`, `zraft bisect` and `zraft create --at`.
 //!
-//! - `source` opens what the user has named, and `workspace` has the thread and the temporary files.
+//! - `source` opens what the user has named, and `workspace` runs the command on a thread of its own.
 //! - `times` parses moments, and `moment` reports the entry that was chosen.
 //! - `replay` has the flags. `calls`, `deleted`, `state` and `compare` are its uses, and `records` and `text` format their
 //!   output.
@@ -9,6 +9,7 @@ pub(super) mod archive;
 mod bisect;
 mod calls;
 mod compare;
+mod deleted;
 mod moment;
 mod query;
 mod records;

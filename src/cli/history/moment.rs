@@ -5,11 +5,10 @@ use std::fmt;
 use serde_json::{Value, json};
 
 use super::times::parse_moment;
-use super::workspace::Workspace;
 use crate::cli::common::output::{Failure, complain};
 use crate::cli::common::progress::Progress;
 use crate::cli::common::units::utc;
-use crate::history::{Point, Replay, Span, last_upgrade};
+use crate::history::{Point, Replay, Span, Workspace, last_upgrade};
 use crate::types::{HashChain, Index};
 
 /// The last entry that a state has.

@@ -6,8 +6,8 @@ use crate::cli::common::output::{Failure, bytes_as_json};
 use crate::cli::common::units::utc;
 use crate::comparison::{JsonAnswer, reply_of};
 use crate::description::guess_json;
-use crate::history::{Change, Effect, Invocation, ItemId, Step};
-use crate::machine::{Caller, CallerKind, Outcome};
+use crate::history::{Change, Effect, Invocation, ItemId, Step, caller_kind};
+use crate::machine::Outcome;
 use crate::protocol::{CommandError, DataItem, LogCaller, LogRecord};
 use crate::service::View;
 
@@ -45,15 +45,6 @@ pub(super) fn line(record: &Value) -> String {
             format!("{{{}}}", fields.into_iter().map(field).collect::<Vec<_>>().join(","))
         }
         other => other.to_string(),
-    }
-}
-
-pub(super) fn caller_kind(caller: &Caller) -> &'static str {
-    match caller.kind() {
-        CallerKind::Anonymous => "anonymous",
-        CallerKind::User => "user",
-        CallerKind::Administrator => "administrator",
-        CallerKind::Host => "host",
     }
 }
 

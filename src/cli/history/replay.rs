@@ -10,15 +10,12 @@ use wasmparser::Parser;
 use super::moment::{Moment, Start, state_at_end, state_at_start};
 use super::source::{SourceArguments, latest_span};
 use super::times::{parse_moment, range_end};
-use super::workspace::{self, Workspace};
-use super::{calls, compare, state};
+use super::{calls, compare, deleted, state, workspace};
 use crate::cli::common::component_file::read_component;
 use crate::cli::common::input::bytes_of;
 use crate::cli::common::output::{Failure, Output, complain};
 use crate::description::UpgradeArgument;
-use crate::history::deleted::DeletedItems;
-use crate::history::filter::Filter;
-use crate::history::{Candidate, HistoryError, Point};
+use crate::history::{Candidate, Filter, HistoryError, Point, Workspace};
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("of_moment").args(["query", "export", "save"]).conflicts_with_all(["from", "to", "with", "deleted", "function", "caller"]))]
@@ -71,7 +68,37 @@ pub(in crate::cli) struct ReplayCommand {
     max_differences: u64,
 
     #[command(flatten)]
-    filter: Filter,
+    filter: FilterFlags,
+}
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Filters")]
+struct FilterFlags {
+    /// Only calls of this function, or of `timers`, `session-end`, `import`, `upgrade`, `settings` or `access`. Can be
+    /// repeated.
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["at", "with"])]
+    function: Vec<String>,
+    /// Only calls of this client, or of `anonymous`, `administrator` or `host`. Can be repeated.
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["at", "with"])]
+    caller: Vec<String>,
+    /// Only rows of this table, and calls that change one.
+    #[arg(long, conflicts_with_all = ["with", "query", "save"])]
+    table: Option<String>,
+    /// Only the row with this key in JSON, or the rows whose keys begin with these parts of a tuple, and calls that change
+    /// one. A string needs no quotes. For a backend, a key that it reports as changed.
+    #[arg(long, allow_hyphen_values = true, conflicts_with_all = ["with", "query", "save"])]
+    key: Option<String>,
+}
+
+impl FilterFlags {
+    fn to_filter(&self) -> Filter {
+        Filter {
+            functions: self.function.clone(),
+            callers: self.caller.clone(),
+            table: self.table.clone(),
+            key: self.key.clone(),
+        }
+    }
 }
 
 impl ReplayCommand {
@@ -87,7 +114,8 @@ impl ReplayCommand {
     }
 
     fn use_state(self, workspace: &Workspace, output: Output) -> Result<(), Failure> {
-        if self.filter.is_by_key() && self.export.is_none() {
+        let filter = self.filter.to_filter();
+        if filter.is_by_key() && self.export.is_none() {
             return Err(Failure::usage("with --at, --table and --key select the rows for --export: add `--export -`"));
         }
         if self.save.as_ref().is_some_and(|file| file.as_os_str() == "-" || file.exists() && !file.is_file()) {
@@ -99,7 +127,7 @@ impl ReplayCommand {
             return state::print_answer(replay, words, output);
         }
         if let Some(file) = &self.export {
-            return state::export(&replay, &self.filter, file, output);
+            return state::export(&replay, &filter, file, output);
         }
         let moment = Moment::of(&replay);
         if let Some(file) = &self.save {
@@ -127,23 +155,27 @@ impl ReplayCommand {
         if component.as_ref().is_some_and(|bytes| !Parser::is_component(bytes)) {
             return Err(Failure::usage("--with needs a WebAssembly component, such as `zraft component build` writes"));
         }
+
+        let filter = self.filter.to_filter();
         let to = range_end(self.from.and_then(Start::point), self.to)?;
         let (source, mut span) = self.source.open(workspace, to)?;
         let before = self.from.map_or(Ok(None), |from| from.resolve(workspace, &span))?.map(Point::before);
+
         if let Some(file) = &self.deleted {
             span.to = Point::Latest;
             let mut replay = state_at_start(workspace, &span, before)?;
-            let deleted = DeletedItems::collect(&mut replay, (&span, to), &self.filter, self.changed)?;
+            let items = deleted::collect(&mut replay, &span, to, &filter, self.changed)?;
             if span.cut_off().is_some() {
                 complain("note: a gap or a recovery follows, after which only the latest state can be checked");
                 // Two states might not fit in memory.
                 drop(replay);
                 replay = state_at_end(workspace, &latest_span(&source)?)?;
             }
-            return deleted.export(&replay, (file, self.filter.table.as_deref()), output);
+            return deleted::save(items, &replay, file, filter.table.as_deref(), output);
         }
+
         let replay = state_at_start(workspace, &span, before)?;
-        let Some(component) = component else { return calls::list(replay, &span, &self.filter) };
+        let Some(component) = component else { return calls::list(replay, &span, &filter) };
         let migration = self.migrate.map(bytes_of).transpose()?.map(Bytes::from);
         let migration = UpgradeArgument { drop: self.drop, migration }.encode();
         let candidate = Candidate::new(&replay, component, migration);

@@ -8,12 +8,11 @@ use clap::Args;
 
 use super::moment::note_unix_time;
 use super::times::MAX_AHEAD_MS;
-use super::workspace::Workspace;
 use crate::archive::{Archive, ArchiveError, Catalog, Location, Place};
 use crate::cli::common::output::{Failure, complain};
 use crate::cli::common::printable::in_line;
 use crate::cli::repair::store::backup::StoppedPeer;
-use crate::history::{Point, Source, Span};
+use crate::history::{Point, Source, Span, Workspace};
 use crate::raft::PersistentState;
 use crate::sys::clock::wall_clock_ms;
 use crate::types::{Index, PeerId};

@@ -1,7 +1,6 @@
-//! The thread and the temporary files of a command that runs components.
+//! Runs a command that replays on a thread of its own, so that a signal can end it and its temporary files are removed.
 
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::path::Path;
 
 use tempfile::TempDir;
 use tokio::sync::oneshot;
@@ -10,19 +9,9 @@ use crate::cli::common::output::Failure;
 use crate::cli::common::runtime::block_on;
 use crate::cli::common::signals::Signals;
 use crate::cli::compile;
-use crate::history::Engine;
+use crate::history::Workspace;
 use crate::util::temporary;
 use crate::wasm::GUEST_THREAD_STACK_BYTES;
-
-/// Set for the scripts of `zraft bisect`, so that the replays in them need not compile anything again.
-pub(super) const COMPILED_VARIABLE: &str = "ZRAFT_BISECT_COMPILED";
-
-/// An engine, and a directory that is removed when the command ends.
-pub(super) struct Workspace {
-    pub(super) engine: Arc<Engine>,
-    pub(super) directory: PathBuf,
-    pub(super) compiled: PathBuf,
-}
 
 /// Creates a directory that only this user can read, since it gets a cluster's data.
 pub(super) fn private_directory() -> Result<TempDir, Failure> {
@@ -36,11 +25,7 @@ pub(super) fn run<T: Send + 'static>(
     work: impl FnOnce(&Workspace) -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, Failure> {
     let directory = directory.to_owned();
-    let in_workspace = move || {
-        let compiled = std::env::var_os(COMPILED_VARIABLE).map_or_else(|| directory.join("compiled"), PathBuf::from);
-        let engine = Engine::start(compile::compiler()?, &compiled, &directory)?;
-        work(&Workspace { engine, directory, compiled })
-    };
+    let in_workspace = move || work(&Workspace::open(directory, compile::compiler()?)?);
     until_signal(in_workspace, Failure::failed("interrupted"))
 }
 
