@@ -48,6 +48,8 @@ pub mod store;
 #[doc(hidden)]
 pub mod archive;
 #[cfg(feature = "server")]
+mod cert_dir;
+#[cfg(feature = "server")]
 mod check;
 #[cfg(feature = "server")]
 #[doc(hidden)]

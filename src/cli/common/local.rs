@@ -8,10 +8,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::task::JoinSet;
 
+use crate::cert_dir::{self, OverwritePolicy};
 use crate::cli::common::component_file::BUNDLED_KV;
 use crate::cli::common::output::Failure;
 use crate::cli::compile;
-use crate::cli::operate::node::cert::{self, OverwritePolicy};
 use crate::client::{Client, NewCluster};
 use crate::node::{
     ArchiveLocation, Config, HttpConfig, HttpTls, Listen, Node, NodeOptions, TargetLocations, Tuning,
@@ -126,26 +126,26 @@ impl LocalCluster {
 
     /// Returns the files of the token key pair, creating them if they are missing.
     fn token_files(&self) -> Result<TlsFiles, Failure> {
-        let files = TlsFiles::in_folder(&self.certs(), cert::TOKEN);
+        let files = TlsFiles::in_folder(&self.certs(), cert_dir::TOKEN);
         if !files.cert.exists() {
             let pair = SigningKey::create().map_err(Failure::failed)?;
-            cert::store(&self.certs(), cert::TOKEN, &pair, OverwritePolicy::Replace)?;
+            cert_dir::store(&self.certs(), cert_dir::TOKEN, &pair, OverwritePolicy::Replace)?;
         }
         Ok(files)
     }
 
     /// Signs a token for calls over HTTP.
     pub(in crate::cli) fn token(&self, client: &str) -> Result<String, Failure> {
-        let key = SigningKey::from_pem(&cert::read_pem(&self.token_files()?.key)?).map_err(Failure::failed)?;
+        let key = SigningKey::from_pem(&cert_dir::read_pem(&self.token_files()?.key)?).map_err(Failure::failed)?;
         key.sign(&TokenClaims::new(client, DAYS)).map_err(Failure::failed)
     }
 
     fn certificate(&self, node: &NodeAddr) -> Result<TlsFiles, Failure> {
-        let (certs, name) = (self.certs(), cert::file_name(node));
+        let (certs, name) = (self.certs(), cert_dir::file_name(node));
         let files = TlsFiles::in_folder(&certs, &name);
         if !files.cert.exists() {
             let issued = authority(&certs)?.issue_node(node, &[], DAYS);
-            cert::store(
+            cert_dir::store(
                 &certs,
                 &name,
                 &issued.map_err(|error| Failure::failed(error.to_string()))?,
@@ -196,7 +196,7 @@ impl LocalCluster {
         let files = TlsFiles::in_folder(&certs, ADMIN);
         if !files.cert.exists() {
             let issued = authority(&certs)?.issue_admin(ADMIN, DAYS);
-            cert::store(
+            cert_dir::store(
                 &certs,
                 ADMIN,
                 &issued.map_err(|error| Failure::failed(error.to_string()))?,
@@ -243,7 +243,7 @@ async fn stop_all(nodes: impl IntoIterator<Item = Node>) -> Result<(), Failure> 
 
 /// Loads the CA in a directory, or creates it.
 fn authority(certs: &Path) -> Result<CertificateAuthority, Failure> {
-    let files = TlsFiles::in_folder(certs, "ca");
+    let files = TlsFiles::in_folder(certs, cert_dir::CA);
     let failed = |error: String| Failure::failed(format!("the CA in {}: {error}", certs.display()));
     if files.cert.exists() {
         let read = |path: &Path| std::fs::read_to_string(path).map_err(|error| failed(error.to_string()));
@@ -251,7 +251,7 @@ fn authority(certs: &Path) -> Result<CertificateAuthority, Failure> {
             .map_err(|error| failed(error.to_string()));
     }
     let authority = CertificateAuthority::create("zraft CA", 10 * DAYS).map_err(|error| failed(error.to_string()))?;
-    cert::store(certs, "ca", authority.pem(), OverwritePolicy::Replace)?;
+    cert_dir::store(certs, cert_dir::CA, authority.pem(), OverwritePolicy::Replace)?;
     Ok(authority)
 }
 

@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use serde_json::{Value, json};
 
 use crate::archive::ArchiveError;
+use crate::cert_dir::CertDirError;
 use crate::check::CheckError;
 use crate::cli::common::printable;
 use crate::client::{CallError, CreateError, KvError, MembershipError, ServiceError, SessionError, SessionFailure};
@@ -384,6 +385,12 @@ impl From<DataError> for Failure {
 
 impl From<ConfigError> for Failure {
     fn from(error: ConfigError) -> Self {
+        Self::usage(error.to_string())
+    }
+}
+
+impl From<CertDirError> for Failure {
+    fn from(error: CertDirError) -> Self {
         Self::usage(error.to_string())
     }
 }

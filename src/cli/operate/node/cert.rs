@@ -1,32 +1,22 @@
 //! `zraft cert`: creates a certificate authority (CA) and certificates for nodes and clients, as PEM files in one
 //! directory.
-//!
-//! `NAME.pem` is a certificate and `NAME-key.pem` its private key. `ca.pem` and `ca-key.pem` belong to the CA, and
-//! `crl.pem` is its revocation list. `token.pem` is the public key that belongs to `token-key.pem`, which signs tokens.
 
 mod previous;
 
-use std::fs::OpenOptions;
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use serde_json::json;
 
+use crate::cert_dir::{CA, OverwritePolicy, TOKEN, file_name, read_pem, store, write};
 use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::operate::node::cert::previous::Previous;
 use crate::node::path_parser;
 use crate::token::SigningKey;
 use crate::transport::TlsFiles;
-use crate::transport::issue::{CertificateAuthority, Issued};
+use crate::transport::issue::CertificateAuthority;
 use crate::types::NodeAddr;
-use crate::util::permission;
-use crate::util::text_file;
 
-/// The name of the CA's files.
-const CA: &str = "ca";
-/// The name of the files that hold the token key pair.
-pub(in crate::cli) const TOKEN: &str = "token";
 /// The CA's revocation list.
 const CRL_FILE: &str = "crl.pem";
 
@@ -89,15 +79,6 @@ pub(in crate::cli) enum Cert {
         #[command(flatten)]
         dir: CertDir,
     },
-}
-
-/// What to do with existing files.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cli) enum OverwritePolicy {
-    /// Keep them and fail.
-    Keep,
-    /// Replace each one atomically.
-    Replace,
 }
 
 #[derive(Debug, Args)]
@@ -206,12 +187,6 @@ impl CertDir {
     }
 }
 
-pub(in crate::cli) fn read_pem(path: &Path) -> Result<String, Failure> {
-    let unusable = |reason: String| Failure::usage(format!("cannot read {}: {reason}", path.display()));
-    let bytes = std::fs::read(path).map_err(|error| unusable(permission::explain(path, error).to_string()))?;
-    text_file::decode_pem(&bytes).map_err(|reason| unusable(reason.to_owned()))
-}
-
 /// Generates a unique name for a CA. Many programs look up a CA, or its revocation list, by name alone.
 fn new_ca_name() -> Result<String, Failure> {
     let random =
@@ -221,56 +196,4 @@ fn new_ca_name() -> Result<String, Failure> {
 
 fn refused(error: crate::transport::issue::IssueError) -> Failure {
     Failure::usage(error.to_string())
-}
-
-/// The name of a node's files: its address, with special characters replaced by `-`.
-pub(in crate::cli) fn file_name(node: &NodeAddr) -> String {
-    node.as_str().chars().map(|c| if c.is_ascii_alphanumeric() || c == '.' { c } else { '-' }).collect()
-}
-
-/// Writes a certificate and its key. Only the owner can read the key.
-pub(in crate::cli) fn store(
-    dir: &Path,
-    name: &str,
-    issued: &Issued,
-    overwrite: OverwritePolicy,
-) -> Result<TlsFiles, Failure> {
-    let files = TlsFiles::in_folder(dir, name);
-    std::fs::create_dir_all(dir)
-        .map_err(|error| Failure::usage(format!("cannot create the directory {}: {error}", dir.display())))?;
-    write(&files.key, &issued.key_pem, 0o600, overwrite)?;
-    write(&files.cert, &issued.cert_pem, 0o644, overwrite).inspect_err(|_| {
-        // A new key without its certificate would only be in the way of the next attempt.
-        if matches!(overwrite, OverwritePolicy::Keep) {
-            let _ = std::fs::remove_file(&files.key);
-        }
-    })?;
-    Ok(files)
-}
-
-fn write(path: &Path, text: &str, mode: u32, overwrite: OverwritePolicy) -> Result<(), Failure> {
-    use std::os::unix::fs::OpenOptionsExt as _;
-    let written = match overwrite {
-        OverwritePolicy::Keep => path.to_owned(),
-        OverwritePolicy::Replace => path.with_extension("pem.new"),
-    };
-    let mut options = OpenOptions::new();
-    options.write(true).mode(mode);
-    match overwrite {
-        OverwritePolicy::Keep => options.create_new(true),
-        OverwritePolicy::Replace => options.create(true).truncate(true),
-    };
-    let result = options
-        .open(&written)
-        .and_then(|mut file| {
-            let synced = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
-            synced.inspect_err(|_| drop(std::fs::remove_file(&written)))
-        })
-        .and_then(|()| if written == path { Ok(()) } else { std::fs::rename(&written, path) });
-    result.map_err(|error| match error.kind() {
-        std::io::ErrorKind::AlreadyExists => {
-            Failure::usage(format!("{} exists already; use --replace to replace a certificate", path.display()))
-        }
-        _ => Failure::usage(format!("cannot write {}: {error}", path.display())),
-    })
 }

@@ -5,9 +5,10 @@ use std::path::PathBuf;
 use clap::Args;
 use serde_json::{Value, json};
 
+use crate::cert_dir::{TOKEN, read_pem};
 use crate::cli::common::claims;
 use crate::cli::common::output::{Failure, Output};
-use crate::cli::operate::node::cert::{CertDir, TOKEN, read_pem};
+use crate::cli::operate::node::cert::CertDir;
 use crate::node::path_parser;
 use crate::token::{SigningKey, TokenClaims};
 use crate::transport::TlsFiles;

@@ -9,8 +9,8 @@ use rustls::pki_types::pem::PemObject as _;
 use x509_parser::extensions::GeneralName;
 
 use crate::access::ADMIN_PREFIX;
+use crate::cert_dir::read_pem;
 use crate::cli::common::output::{Failure, complain};
-use crate::cli::operate::node::cert::read_pem;
 use crate::types::NodeAddr;
 
 /// The contents of a certificate that is about to be replaced. It may have expired, or be from another CA.
@@ -26,7 +26,7 @@ impl Previous {
     pub(super) fn read(path: &Path) -> Result<Self, Failure> {
         let file = path.display();
         let malformed = || Failure::usage(format!("{file} is not a certificate"));
-        match read_pem(path).and_then(|pem| Self::parse(&pem).ok_or_else(malformed)) {
+        match read_pem(path).map_err(Failure::from).and_then(|pem| Self::parse(&pem).ok_or_else(malformed)) {
             Ok(Self { is_ca: true, .. }) => Err(Failure::usage(format!("{file} belongs to a CA: choose another name"))),
             Ok(previous) => Ok(previous),
             Err(error) => {

@@ -1,0 +1,97 @@
+//! A directory of certificates and keys, as PEM files.
+//!
+//! `NAME.pem` is a certificate and `NAME-key.pem` its private key. `ca.pem` and `ca-key.pem` belong to the CA, and
+//! `crl.pem` is its revocation list. `token.pem` is the public key that belongs to `token-key.pem`, which signs tokens.
+
+use std::fs::OpenOptions;
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+
+use crate::transport::TlsFiles;
+use crate::transport::issue::Issued;
+use crate::types::NodeAddr;
+use crate::util::{permission, text_file};
+
+/// The name of the CA's files.
+pub(crate) const CA: &str = "ca";
+/// The name of the files that hold the token key pair.
+pub(crate) const TOKEN: &str = "token";
+
+/// What to do with existing files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum OverwritePolicy {
+    /// Keep them and fail.
+    Keep,
+    /// Replace each one atomically.
+    Replace,
+}
+
+/// Why a file of the directory cannot be read or written.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CertDirError {
+    #[error("cannot read {path}: {reason}")]
+    Read { path: PathBuf, reason: String },
+    #[error("cannot create the directory {path}: {source}")]
+    Directory { path: PathBuf, source: io::Error },
+    #[error("{path} exists already; use --replace to replace a certificate")]
+    Exists { path: PathBuf },
+    #[error("cannot write {path}: {source}")]
+    Write { path: PathBuf, source: io::Error },
+}
+
+/// Reads a PEM file, as editors may have saved it.
+pub(crate) fn read_pem(path: &Path) -> Result<String, CertDirError> {
+    let unusable = |reason: String| CertDirError::Read { path: path.to_owned(), reason };
+    let bytes = std::fs::read(path).map_err(|error| unusable(permission::explain(path, error).to_string()))?;
+    text_file::decode_pem(&bytes).map_err(|reason| unusable(reason.to_owned()))
+}
+
+/// The name of a node's files: its address, with special characters replaced by `-`.
+pub(crate) fn file_name(node: &NodeAddr) -> String {
+    node.as_str().chars().map(|c| if c.is_ascii_alphanumeric() || c == '.' { c } else { '-' }).collect()
+}
+
+/// Writes a certificate and its key. Only the owner can read the key.
+pub(crate) fn store(
+    dir: &Path,
+    name: &str,
+    issued: &Issued,
+    overwrite: OverwritePolicy,
+) -> Result<TlsFiles, CertDirError> {
+    let files = TlsFiles::in_folder(dir, name);
+    std::fs::create_dir_all(dir).map_err(|source| CertDirError::Directory { path: dir.to_owned(), source })?;
+    write(&files.key, &issued.key_pem, 0o600, overwrite)?;
+    write(&files.cert, &issued.cert_pem, 0o644, overwrite).inspect_err(|_| {
+        // A new key without its certificate would only be in the way of the next attempt.
+        if matches!(overwrite, OverwritePolicy::Keep) {
+            let _ = std::fs::remove_file(&files.key);
+        }
+    })?;
+    Ok(files)
+}
+
+/// Writes a file with these permissions, and syncs it.
+pub(crate) fn write(path: &Path, text: &str, mode: u32, overwrite: OverwritePolicy) -> Result<(), CertDirError> {
+    use std::os::unix::fs::OpenOptionsExt as _;
+    let written = match overwrite {
+        OverwritePolicy::Keep => path.to_owned(),
+        OverwritePolicy::Replace => path.with_extension("pem.new"),
+    };
+    let mut options = OpenOptions::new();
+    options.write(true).mode(mode);
+    match overwrite {
+        OverwritePolicy::Keep => options.create_new(true),
+        OverwritePolicy::Replace => options.create(true).truncate(true),
+    };
+    let result = options
+        .open(&written)
+        .and_then(|mut file| {
+            let synced = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
+            synced.inspect_err(|_| drop(std::fs::remove_file(&written)))
+        })
+        .and_then(|()| if written == path { Ok(()) } else { std::fs::rename(&written, path) });
+    result.map_err(|source| match source.kind() {
+        io::ErrorKind::AlreadyExists => CertDirError::Exists { path: path.to_owned() },
+        _ => CertDirError::Write { path: path.to_owned(), source },
+    })
+}
