@@ -65,6 +65,8 @@ mod history;
 #[cfg(feature = "server")]
 mod http;
 #[cfg(feature = "server")]
+mod local;
+#[cfg(feature = "server")]
 pub mod node;
 #[cfg(feature = "server")]
 mod project;

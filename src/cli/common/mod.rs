@@ -4,7 +4,6 @@ pub(super) mod claims;
 pub(super) mod component_file;
 pub(super) mod connect;
 pub(super) mod input;
-pub(super) mod local;
 pub(super) mod logging;
 pub(super) mod output;
 pub(super) mod printable;

@@ -11,11 +11,11 @@ use clap::Args;
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use crate::cli::common::local::{LocalCluster, LocalHttp, bind_any};
 use crate::cli::common::logging::log;
 use crate::cli::common::output::{Failure, Output};
 use crate::cli::common::runtime::runtime;
 use crate::client::{Client, Kv, KvError, LightSession, SessionError, SessionOptions};
+use crate::local::cluster::{LocalCluster, LocalHttp, bind_any};
 use crate::node::LogFormat;
 use crate::protocol::PeerStatus;
 use crate::settings::Settings;

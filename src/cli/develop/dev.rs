@@ -2,7 +2,6 @@
 
 mod deployment;
 mod printer;
-mod replays;
 
 use std::net::{TcpListener, UdpSocket};
 use std::path::PathBuf;
@@ -11,13 +10,13 @@ use clap::Args;
 use serde_json::json;
 
 use crate::cli::common::component_file::read_component;
-use crate::cli::common::local::{ADMIN, LocalCluster, LocalHttp, PEER_NAME, bind};
 use crate::cli::common::logging::log;
 use crate::cli::common::output::{Failure, Output};
 use crate::cli::common::runtime::runtime;
 use crate::cli::common::signals::Signals;
 use crate::cli::develop::dev::deployment::Deployment;
 use crate::cli::develop::dev::printer::Printer;
+use crate::local::cluster::{ADMIN, LocalCluster, LocalHttp, PEER_NAME, bind};
 use crate::node::LogFormat;
 use crate::project::{Builder, ClientFile, Project, is_service};
 use crate::settings::Settings;

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 use tokio::sync::mpsc;
 
-use crate::cli::common::local::{LocalCluster, UPGRADE_TIMEOUT};
 use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::operate::upgrade::plan;
 use crate::client::{Client, SessionError};
+use crate::local::cluster::{LocalCluster, UPGRADE_TIMEOUT};
 use crate::project::{Build, Builder, ClientFile, ProjectError};
 use crate::protocol::{RequestError, UpgradePlan, UpgradeTarget};
 use crate::types::{Digest, PeerId};

@@ -19,7 +19,7 @@ const MAX_LINES: usize = 1024;
 const MAX_INSTANCES: usize = 32;
 
 /// The recent output of all clusters.
-pub(super) struct Replays {
+pub(crate) struct Replays {
     /// Entries from before this time were already shown by an earlier process. Milliseconds since the Unix epoch.
     started_ms: u64,
     hasher: RandomState,
@@ -38,12 +38,12 @@ struct SeenLine {
 }
 
 impl Replays {
-    pub(super) fn new(started_ms: u64) -> Self {
+    pub(crate) fn new(started_ms: u64) -> Self {
         Self { started_ms, hasher: RandomState::new(), recent: VecDeque::new(), evicted_through: BTreeMap::new() }
     }
 
     /// Records a line, and returns whether this is its first occurrence.
-    pub(super) fn is_new(&mut self, line: &OutputLine<'_>) -> bool {
+    pub(crate) fn is_new(&mut self, line: &OutputLine<'_>) -> bool {
         // A query runs on one replica and is never replayed.
         if line.call == "query" {
             return true;

@@ -24,16 +24,16 @@ use crate::transport::{self, Credentials, TlsFiles};
 use crate::types::{ClusterId, NodeAddr, PeerId};
 
 /// The name of the admin's certificate.
-pub(in crate::cli) const ADMIN: &str = "admin";
+pub(crate) const ADMIN: &str = "admin";
 /// The name of the peers of the first cluster.
-pub(in crate::cli) const PEER_NAME: &str = "kv";
+pub(crate) const PEER_NAME: &str = "kv";
 const DAYS: u32 = 365;
 /// Timeout of an upgrade, which includes compiling the component on all nodes.
-pub(in crate::cli) const UPGRADE_TIMEOUT: Duration = Duration::from_secs(300);
+pub(crate) const UPGRADE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// What each node serves over HTTP. Its TCP port has the same number as its UDP port.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::cli) enum LocalHttp {
+pub(crate) enum LocalHttp {
     Off,
     /// The API, monitoring and the console, plus the files of `page` at `/app/`. That page may call all nodes.
     On {
@@ -42,7 +42,7 @@ pub(in crate::cli) enum LocalHttp {
 }
 
 /// The nodes of a local cluster.
-pub(in crate::cli) struct LocalCluster {
+pub(crate) struct LocalCluster {
     dir: PathBuf,
     addresses: Vec<NodeAddr>,
     /// `None` for stopped nodes.
@@ -52,7 +52,7 @@ pub(in crate::cli) struct LocalCluster {
 
 impl LocalCluster {
     /// Starts a node on each socket, with files in `dir`. Creates missing certificates.
-    pub(in crate::cli) fn start(dir: &Path, sockets: Vec<UdpSocket>, http: LocalHttp) -> Result<Self, Failure> {
+    pub(crate) fn start(dir: &Path, sockets: Vec<UdpSocket>, http: LocalHttp) -> Result<Self, Failure> {
         let address = |socket: &UdpSocket| {
             let address = socket.local_addr().map_err(|error| Failure::failed(format!("a socket failed: {error}")))?;
             Ok::<NodeAddr, Failure>(address.to_string().parse().expect("a bound socket's address is host:port"))
@@ -67,7 +67,7 @@ impl LocalCluster {
     }
 
     /// Starts a stopped node.
-    pub(in crate::cli) fn start_node(&mut self, number: usize) -> Result<(), Failure> {
+    pub(crate) fn start_node(&mut self, number: usize) -> Result<(), Failure> {
         self.start_node_on(number, Listen::Address(self.socket_address(number)))
     }
 
@@ -135,7 +135,7 @@ impl LocalCluster {
     }
 
     /// Signs a token for calls over HTTP.
-    pub(in crate::cli) fn token(&self, client: &str) -> Result<String, Failure> {
+    pub(crate) fn token(&self, client: &str) -> Result<String, Failure> {
         let key = SigningKey::from_pem(&cert_dir::read_pem(&self.token_files()?.key)?).map_err(Failure::failed)?;
         key.sign(&TokenClaims::new(client, DAYS)).map_err(Failure::failed)
     }
@@ -156,42 +156,42 @@ impl LocalCluster {
     }
 
     /// Stops a node and waits until it has stopped.
-    pub(in crate::cli) async fn stop_node(&mut self, number: usize) -> Result<(), Failure> {
+    pub(crate) async fn stop_node(&mut self, number: usize) -> Result<(), Failure> {
         stop_all(self.nodes[number].take()).await
     }
 
     /// Stops all nodes.
-    pub(in crate::cli) async fn stop(self) -> Result<(), Failure> {
+    pub(crate) async fn stop(self) -> Result<(), Failure> {
         stop_all(self.nodes.into_iter().flatten()).await
     }
 
     /// The directory with all certificates.
-    pub(in crate::cli) fn certs(&self) -> PathBuf {
+    pub(crate) fn certs(&self) -> PathBuf {
         self.dir.join("certs")
     }
 
     /// The directory of a node's files.
-    pub(in crate::cli) fn node_dir(&self, number: usize) -> PathBuf {
+    pub(crate) fn node_dir(&self, number: usize) -> PathBuf {
         self.dir.join(format!("node-{}", number + 1))
     }
 
-    pub(in crate::cli) fn addresses(&self) -> &[NodeAddr] {
+    pub(crate) fn addresses(&self) -> &[NodeAddr] {
         &self.addresses
     }
 
     /// A peer of the kv cluster on each node.
-    pub(in crate::cli) fn peers(&self) -> Vec<PeerId> {
+    pub(crate) fn peers(&self) -> Vec<PeerId> {
         self.peers_named(PEER_NAME)
     }
 
     /// A peer with this name on each node.
-    pub(in crate::cli) fn peers_named(&self, name: &str) -> Vec<PeerId> {
+    pub(crate) fn peers_named(&self, name: &str) -> Vec<PeerId> {
         let peer = |node: &NodeAddr| PeerId::new(name, node.clone()).expect("the name was checked");
         self.addresses.iter().map(peer).collect()
     }
 
     /// Creates a client with an admin certificate. Must be called within a runtime.
-    pub(in crate::cli) fn admin(&self) -> Result<Client, Failure> {
+    pub(crate) fn admin(&self) -> Result<Client, Failure> {
         let certs = self.certs();
         let files = TlsFiles::in_folder(&certs, ADMIN);
         if !files.cert.exists() {
@@ -207,13 +207,7 @@ impl LocalCluster {
     }
 
     /// Creates a cluster of a component on all nodes, or upgrades it if it `exists`.
-    pub(in crate::cli) async fn run(
-        &self,
-        client: &Client,
-        name: &str,
-        component: Bytes,
-        exists: bool,
-    ) -> Result<(), Failure> {
+    pub(crate) async fn run(&self, client: &Client, name: &str, component: Bytes, exists: bool) -> Result<(), Failure> {
         let peers = self.peers_named(name);
         if exists {
             let advice = "`zraft upgrade` has more options";
@@ -226,7 +220,7 @@ impl LocalCluster {
     }
 
     /// Creates the kv cluster.
-    pub(in crate::cli) async fn create_kv(&self, client: &Client, settings: Settings) -> Result<ClusterId, Failure> {
+    pub(crate) async fn create_kv(&self, client: &Client, settings: Settings) -> Result<ClusterId, Failure> {
         let (peers, component) = (self.peers(), Bytes::from_static(BUNDLED_KV));
         Ok(client.create(NewCluster { settings, ..NewCluster::new(peers, component) }).await?.cluster)
     }
@@ -256,13 +250,13 @@ fn authority(certs: &Path) -> Result<CertificateAuthority, Failure> {
 }
 
 /// Binds a UDP socket to a port of the loopback interface.
-pub(in crate::cli) fn bind(port: u16) -> Result<UdpSocket, Failure> {
+pub(crate) fn bind(port: u16) -> Result<UdpSocket, Failure> {
     Ok(transport::bind(([127, 0, 0, 1], port).into())?)
 }
 
 /// Binds a UDP socket to a free loopback port below the ephemeral range. The system could hand an ephemeral port to
 /// another program while the node is stopped.
-pub(in crate::cli) fn bind_any() -> Result<UdpSocket, Failure> {
+pub(crate) fn bind_any() -> Result<UdpSocket, Failure> {
     const PORTS: std::ops::Range<u32> = 20_000..30_000;
     const ATTEMPTS: usize = 100;
     let mut last = Failure::failed("no port was tried");

@@ -1,0 +1,4 @@
+//! Nodes in this process.
+
+pub(crate) mod cluster;
+pub(crate) mod replays;
