@@ -1,35 +1,30 @@
-//! A local cluster for `zraft demo` and `zraft dev`: real nodes with certificates and files, in one process.
+//! Real nodes with certificates and files, in one process.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use bytes::Bytes;
 use tokio::task::JoinSet;
 
+use super::error::LocalError;
 use crate::cert_dir::{self, OverwritePolicy};
-use crate::cli::common::component_file::BUNDLED_KV;
-use crate::cli::common::output::Failure;
-use crate::cli::compile;
-use crate::client::{Client, NewCluster};
+use crate::client::Client;
 use crate::node::{
     ArchiveLocation, Config, HttpConfig, HttpTls, Listen, Node, NodeOptions, TargetLocations, Tuning,
     possible_connections,
 };
-use crate::settings::Settings;
 use crate::token::{SigningKey, TokenClaims, TokenKeys, TokenRules};
 use crate::transport::issue::CertificateAuthority;
-use crate::transport::{self, Credentials, TlsFiles};
-use crate::types::{ClusterId, NodeAddr, PeerId};
+use crate::transport::{Credentials, TlsFiles};
+use crate::types::{NodeAddr, PeerId};
+use crate::wasm::Compiler;
 
 /// The name of the admin's certificate.
 pub(crate) const ADMIN: &str = "admin";
 /// The name of the peers of the first cluster.
 pub(crate) const PEER_NAME: &str = "kv";
 const DAYS: u32 = 365;
-/// Timeout of an upgrade, which includes compiling the component on all nodes.
-pub(crate) const UPGRADE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// What each node serves over HTTP. Its TCP port has the same number as its UDP port.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,18 +43,26 @@ pub(crate) struct LocalCluster {
     /// `None` for stopped nodes.
     nodes: Vec<Option<Node>>,
     http: LocalHttp,
+    compiler: Compiler,
 }
 
 impl LocalCluster {
     /// Starts a node on each socket, with files in `dir`. Creates missing certificates.
-    pub(crate) fn start(dir: &Path, sockets: Vec<UdpSocket>, http: LocalHttp) -> Result<Self, Failure> {
+    pub(crate) fn start(
+        dir: &Path,
+        sockets: Vec<UdpSocket>,
+        http: LocalHttp,
+        compiler: Compiler,
+    ) -> Result<Self, LocalError> {
         let address = |socket: &UdpSocket| {
-            let address = socket.local_addr().map_err(|error| Failure::failed(format!("a socket failed: {error}")))?;
-            Ok::<NodeAddr, Failure>(address.to_string().parse().expect("a bound socket's address is host:port"))
+            let address =
+                socket.local_addr().map_err(|error| LocalError::Setup(format!("a socket failed: {error}")))?;
+            Ok::<NodeAddr, LocalError>(address.to_string().parse().expect("a bound socket's address is host:port"))
         };
         let addresses = sockets.iter().map(address).collect::<Result<_, _>>()?;
         let nodes = sockets.iter().map(|_| None).collect();
-        let mut local = Self { dir: dir.to_owned(), addresses, nodes, http };
+        let mut local = Self { dir: dir.to_owned(), addresses, nodes, http, compiler };
+
         for (number, socket) in sockets.into_iter().enumerate() {
             local.start_node_on(number, Listen::Socket(socket))?;
         }
@@ -67,7 +70,7 @@ impl LocalCluster {
     }
 
     /// Starts a stopped node.
-    pub(crate) fn start_node(&mut self, number: usize) -> Result<(), Failure> {
+    pub(crate) fn start_node(&mut self, number: usize) -> Result<(), LocalError> {
         self.start_node_on(number, Listen::Address(self.socket_address(number)))
     }
 
@@ -75,7 +78,7 @@ impl LocalCluster {
         self.addresses[number].as_str().parse().expect("nodes on this machine have IP addresses")
     }
 
-    fn start_node_on(&mut self, number: usize, listen: Listen) -> Result<(), Failure> {
+    fn start_node_on(&mut self, number: usize, listen: Listen) -> Result<(), LocalError> {
         let node = self.addresses[number].clone();
         let data = self.node_dir(number);
         let config = Config {
@@ -95,7 +98,7 @@ impl LocalCluster {
                 http_max_connections: possible_connections(Tuning::default().http_max_connections),
                 ..Tuning::default()
             },
-            compiler: compile::compiler()?,
+            compiler: self.compiler.clone(),
             native: BTreeMap::new(),
         };
         // No rollout waits for these nodes.
@@ -105,18 +108,18 @@ impl LocalCluster {
     }
 
     /// One target, which all nodes share.
-    fn archive_targets(&self) -> Result<TargetLocations, Failure> {
+    fn archive_targets(&self) -> Result<TargetLocations, LocalError> {
         let dir = self.dir.join("archive");
         let created = std::fs::create_dir_all(&dir).and_then(|()| std::path::absolute(&dir));
-        let dir = created.map_err(|error| Failure::failed(format!("cannot create {}: {error}", dir.display())))?;
+        let dir = created.map_err(|error| LocalError::Setup(format!("cannot create {}: {error}", dir.display())))?;
         Ok([("local".parse().expect("the name is valid"), ArchiveLocation::Directory(dir))].into())
     }
 
-    fn http_config(&self, number: usize) -> Result<Option<HttpConfig>, Failure> {
+    fn http_config(&self, number: usize) -> Result<Option<HttpConfig>, LocalError> {
         let LocalHttp::On { page } = &self.http else { return Ok(None) };
         let keys = self.token_files()?.cert;
         let tokens = TokenKeys::load(TokenRules { keys, ..TokenRules::default() });
-        let tokens = Some(tokens.map_err(|error| Failure::failed(error.to_string()))?);
+        let tokens = Some(tokens.map_err(|error| LocalError::Setup(error.to_string()))?);
         // One node serves the page, which fails over to the others.
         let hosts = self.addresses.iter().flat_map(|node| [node.to_string(), format!("localhost:{}", node.port())]);
         let origins = if page.is_some() { hosts.map(|host| format!("http://{host}")).collect() } else { Vec::new() };
@@ -125,43 +128,40 @@ impl LocalCluster {
     }
 
     /// Returns the files of the token key pair, creating them if they are missing.
-    fn token_files(&self) -> Result<TlsFiles, Failure> {
+    fn token_files(&self) -> Result<TlsFiles, LocalError> {
         let files = TlsFiles::in_folder(&self.certs(), cert_dir::TOKEN);
         if !files.cert.exists() {
-            let pair = SigningKey::create().map_err(Failure::failed)?;
+            let pair = SigningKey::create().map_err(LocalError::Setup)?;
             cert_dir::store(&self.certs(), cert_dir::TOKEN, &pair, OverwritePolicy::Replace)?;
         }
         Ok(files)
     }
 
     /// Signs a token for calls over HTTP.
-    pub(crate) fn token(&self, client: &str) -> Result<String, Failure> {
-        let key = SigningKey::from_pem(&cert_dir::read_pem(&self.token_files()?.key)?).map_err(Failure::failed)?;
-        key.sign(&TokenClaims::new(client, DAYS)).map_err(Failure::failed)
+    pub(crate) fn token(&self, client: &str) -> Result<String, LocalError> {
+        let key = SigningKey::from_pem(&cert_dir::read_pem(&self.token_files()?.key)?).map_err(LocalError::Setup)?;
+        key.sign(&TokenClaims::new(client, DAYS)).map_err(LocalError::Setup)
     }
 
-    fn certificate(&self, node: &NodeAddr) -> Result<TlsFiles, Failure> {
-        let (certs, name) = (self.certs(), cert_dir::file_name(node));
+    fn certificate(&self, node: &NodeAddr) -> Result<TlsFiles, LocalError> {
+        let certs = self.certs();
+        let name = cert_dir::file_name(node);
         let files = TlsFiles::in_folder(&certs, &name);
         if !files.cert.exists() {
             let issued = authority(&certs)?.issue_node(node, &[], DAYS);
-            cert_dir::store(
-                &certs,
-                &name,
-                &issued.map_err(|error| Failure::failed(error.to_string()))?,
-                OverwritePolicy::Replace,
-            )?;
+            let issued = issued.map_err(|error| LocalError::Setup(error.to_string()))?;
+            cert_dir::store(&certs, &name, &issued, OverwritePolicy::Replace)?;
         }
         Ok(files)
     }
 
     /// Stops a node and waits until it has stopped.
-    pub(crate) async fn stop_node(&mut self, number: usize) -> Result<(), Failure> {
+    pub(crate) async fn stop_node(&mut self, number: usize) -> Result<(), LocalError> {
         stop_all(self.nodes[number].take()).await
     }
 
     /// Stops all nodes.
-    pub(crate) async fn stop(self) -> Result<(), Failure> {
+    pub(crate) async fn stop(self) -> Result<(), LocalError> {
         stop_all(self.nodes.into_iter().flatten()).await
     }
 
@@ -191,43 +191,20 @@ impl LocalCluster {
     }
 
     /// Creates a client with an admin certificate. Must be called within a runtime.
-    pub(crate) fn admin(&self) -> Result<Client, Failure> {
+    pub(crate) fn admin(&self) -> Result<Client, LocalError> {
         let certs = self.certs();
         let files = TlsFiles::in_folder(&certs, ADMIN);
         if !files.cert.exists() {
             let issued = authority(&certs)?.issue_admin(ADMIN, DAYS);
-            cert_dir::store(
-                &certs,
-                ADMIN,
-                &issued.map_err(|error| Failure::failed(error.to_string()))?,
-                OverwritePolicy::Replace,
-            )?;
+            let issued = issued.map_err(|error| LocalError::Setup(error.to_string()))?;
+            cert_dir::store(&certs, ADMIN, &issued, OverwritePolicy::Replace)?;
         }
         Ok(Client::new(Credentials::load(&files)?)?)
-    }
-
-    /// Creates a cluster of a component on all nodes, or upgrades it if it `exists`.
-    pub(crate) async fn run(&self, client: &Client, name: &str, component: Bytes, exists: bool) -> Result<(), Failure> {
-        let peers = self.peers_named(name);
-        if exists {
-            let advice = "`zraft upgrade` has more options";
-            let upgraded = client.upgrade(&peers[0], component, None, UPGRADE_TIMEOUT).await;
-            upgraded.map_err(|error| Failure::from(error).with_advice(advice))?;
-        } else {
-            client.create(NewCluster::new(peers, component)).await?;
-        }
-        Ok(())
-    }
-
-    /// Creates the kv cluster.
-    pub(crate) async fn create_kv(&self, client: &Client, settings: Settings) -> Result<ClusterId, Failure> {
-        let (peers, component) = (self.peers(), Bytes::from_static(BUNDLED_KV));
-        Ok(client.create(NewCluster { settings, ..NewCluster::new(peers, component) }).await?.cluster)
     }
 }
 
 /// Stops nodes without a graceful shutdown, and waits until all have stopped.
-async fn stop_all(nodes: impl IntoIterator<Item = Node>) -> Result<(), Failure> {
+async fn stop_all(nodes: impl IntoIterator<Item = Node>) -> Result<(), LocalError> {
     let mut stops = JoinSet::new();
     for node in nodes {
         stops.spawn_blocking(move || node.stop_now());
@@ -236,9 +213,9 @@ async fn stop_all(nodes: impl IntoIterator<Item = Node>) -> Result<(), Failure> 
 }
 
 /// Loads the CA in a directory, or creates it.
-fn authority(certs: &Path) -> Result<CertificateAuthority, Failure> {
+fn authority(certs: &Path) -> Result<CertificateAuthority, LocalError> {
     let files = TlsFiles::in_folder(certs, cert_dir::CA);
-    let failed = |error: String| Failure::failed(format!("the CA in {}: {error}", certs.display()));
+    let failed = |error: String| LocalError::Setup(format!("the CA in {}: {error}", certs.display()));
     if files.cert.exists() {
         let read = |path: &Path| std::fs::read_to_string(path).map_err(|error| failed(error.to_string()));
         return CertificateAuthority::load(&read(&files.cert)?, &read(&files.key)?)
@@ -247,26 +224,4 @@ fn authority(certs: &Path) -> Result<CertificateAuthority, Failure> {
     let authority = CertificateAuthority::create("zraft CA", 10 * DAYS).map_err(|error| failed(error.to_string()))?;
     cert_dir::store(certs, cert_dir::CA, authority.pem(), OverwritePolicy::Replace)?;
     Ok(authority)
-}
-
-/// Binds a UDP socket to a port of the loopback interface.
-pub(crate) fn bind(port: u16) -> Result<UdpSocket, Failure> {
-    Ok(transport::bind(([127, 0, 0, 1], port).into())?)
-}
-
-/// Binds a UDP socket to a free loopback port below the ephemeral range. The system could hand an ephemeral port to
-/// another program while the node is stopped.
-pub(crate) fn bind_any() -> Result<UdpSocket, Failure> {
-    const PORTS: std::ops::Range<u32> = 20_000..30_000;
-    const ATTEMPTS: usize = 100;
-    let mut last = Failure::failed("no port was tried");
-    for _ in 0..ATTEMPTS {
-        let random = getrandom::u32().map_err(|error| Failure::failed(format!("no randomness: {error}")))?;
-        let port = PORTS.start + random % (PORTS.end - PORTS.start);
-        match bind(u16::try_from(port).expect("the range contains only ports")) {
-            Ok(socket) => return Ok(socket),
-            Err(failure) => last = failure,
-        }
-    }
-    Err(last)
 }

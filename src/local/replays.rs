@@ -5,6 +5,9 @@
 //! entry, however: backends apply commands in batches, and the batches differ between replicas. A line is therefore a
 //! replay if another instance printed the same text in a call that shares an entry with this one. Each earlier line
 //! accounts for at most one line of each instance, so a component that prints the same text twice is shown twice.
+//!
+//! `zraft dev` cannot follow the peers' logs as a client instead. They lack the output of a component that fails to
+//! start, do not tell printed lines from logged ones, and end with the nodes, before their last lines are fetched.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{BuildHasher as _, RandomState};

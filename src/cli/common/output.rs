@@ -13,6 +13,7 @@ use crate::cli::common::printable;
 use crate::client::{CallError, CreateError, KvError, MembershipError, ServiceError, SessionError, SessionFailure};
 use crate::data::DataError;
 use crate::history::HistoryError;
+use crate::local::LocalError;
 use crate::node::{ConfigError, NodeError};
 use crate::project::ProjectError;
 use crate::protocol::{NodeRefusal, PeerFailure, RequestError};
@@ -379,6 +380,18 @@ impl From<DataError> for Failure {
             DataError::Failed(message) => Self::failed(message),
             DataError::Store(error) => error.into(),
             DataError::Metadata(_) => Self::unfinished(error.to_string()),
+        }
+    }
+}
+
+impl From<LocalError> for Failure {
+    fn from(error: LocalError) -> Self {
+        match error {
+            LocalError::CertDir(error) => error.into(),
+            LocalError::Tls(error) => error.into(),
+            LocalError::Transport(error) => error.into(),
+            LocalError::Node(error) => error.into(),
+            LocalError::Setup(message) => Self::failed(message),
         }
     }
 }

@@ -7,15 +7,18 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use clap::Args;
 use serde_json::json;
 use tokio::task::JoinSet;
 
+use crate::cli::common::component_file::BUNDLED_KV;
 use crate::cli::common::logging::log;
 use crate::cli::common::output::{Failure, Output};
 use crate::cli::common::runtime::runtime;
-use crate::client::{Client, Kv, KvError, LightSession, SessionError, SessionOptions};
-use crate::local::cluster::{LocalCluster, LocalHttp, bind_any};
+use crate::cli::compile;
+use crate::client::{Client, Kv, KvError, LightSession, NewCluster, SessionError, SessionOptions};
+use crate::local::{LocalCluster, LocalHttp, bind_any};
 use crate::node::LogFormat;
 use crate::protocol::PeerStatus;
 use crate::settings::Settings;
@@ -73,7 +76,8 @@ impl DemoRun {
     fn new(dir: &std::path::Path, output: Output) -> Result<Self, Failure> {
         let started = Instant::now();
         let sockets = (0..NODES).map(|_| bind_any()).collect::<Result<_, _>>()?;
-        Ok(Self { output, local: LocalCluster::start(dir, sockets, LocalHttp::Off)?, started })
+        let local = LocalCluster::start(dir, sockets, LocalHttp::Off, compile::compiler()?)?;
+        Ok(Self { output, local, started })
     }
 
     fn run(mut self) -> Result<(), Failure> {
@@ -119,7 +123,8 @@ impl DemoRun {
     async fn create(&self, client: &Client) -> Result<(), Failure> {
         let started = Instant::now();
         let settings = Settings { max_log_count: SNAPSHOT_AFTER, kept_log_count: KEPT_ENTRIES, ..Settings::default() };
-        let cluster = self.local.create_kv(client, settings).await?;
+        let kv = NewCluster { settings, ..NewCluster::new(self.local.peers(), Bytes::from_static(BUNDLED_KV)) };
+        let cluster = client.create(kv).await?.cluster;
         self.step(format_args!(
             "The kv component was uploaded and compiled on all three nodes, and cluster {cluster} was created ({}).",
             in_ms(started.elapsed()),

@@ -6,20 +6,22 @@ mod printer;
 use std::net::{TcpListener, UdpSocket};
 use std::path::PathBuf;
 
+use bytes::Bytes;
 use clap::Args;
 use serde_json::json;
 
-use crate::cli::common::component_file::read_component;
+use crate::cli::common::component_file::{BUNDLED_KV, read_component};
 use crate::cli::common::logging::log;
 use crate::cli::common::output::{Failure, Output};
 use crate::cli::common::runtime::runtime;
 use crate::cli::common::signals::Signals;
-use crate::cli::develop::dev::deployment::Deployment;
+use crate::cli::compile;
+use crate::cli::develop::dev::deployment::{Deployment, create_or_upgrade};
 use crate::cli::develop::dev::printer::Printer;
-use crate::local::cluster::{ADMIN, LocalCluster, LocalHttp, PEER_NAME, bind};
+use crate::client::NewCluster;
+use crate::local::{ADMIN, LocalCluster, LocalHttp, PEER_NAME, bind};
 use crate::node::LogFormat;
 use crate::project::{Builder, ClientFile, Project, is_service};
-use crate::settings::Settings;
 use crate::types::PeerId;
 
 /// Maximum number of local nodes.
@@ -105,26 +107,13 @@ impl Dev {
         let components: Vec<_> = components.collect::<Result<_, Failure>>()?;
         let project = self.project.as_ref().map(|named| Project::open(&named.file).map(|it| (named.name.as_str(), it)));
         let project = project.transpose()?;
-        let ports = (0..self.nodes).map(|number| self.port.checked_add(number));
-        let sockets = ports.map(|port| bind(port.ok_or_else(|| Failure::usage("the highest port is 65535"))?));
-        let sockets = sockets.collect::<Result<Vec<UdpSocket>, _>>();
-        let sockets = sockets.map_err(|failure| failure.with_advice("choose other ports with --port"))?;
-        // Another program might be using the TCP ports. The cluster also works without HTTP.
-        let is_free = |socket: &UdpSocket| socket.local_addr().is_ok_and(|address| TcpListener::bind(address).is_ok());
-        let has_http = sockets.iter().all(is_free);
-        if let Some(page) = &self.page {
-            if !has_http {
-                return Err(Failure::usage(
-                    "another program has the TCP ports, so no page can be served: choose others with --port",
-                ));
-            }
-            if !page.join("index.html").is_file() {
-                return Err(Failure::usage(format!("there is no index.html in {}", page.display())));
-            }
-        }
-        let http = if has_http { LocalHttp::On { page: self.page.clone() } } else { LocalHttp::Off };
+
+        let sockets = self.bind().map_err(|failure| failure.with_advice("choose other ports with --port"))?;
+        let http = self.http(&sockets)?;
+        let has_http = http != LocalHttp::Off;
         let mut printer = Printer::install();
-        let local = LocalCluster::start(&self.data, sockets, http)?;
+        let local = LocalCluster::start(&self.data, sockets, http, compile::compiler()?)?;
+
         let runtime = runtime()?;
         let served = runtime.block_on(async {
             // Handle signals before the nodes answer, since a script may then stop this process.
@@ -133,12 +122,13 @@ impl Dev {
             let serve = async {
                 let first = client.status(&local.addresses()[0]).await?;
                 if first.peers.is_empty() {
-                    local.create_kv(&client, Settings::default()).await?;
+                    client.create(NewCluster::new(local.peers(), Bytes::from_static(BUNDLED_KV))).await?;
                 }
                 for (name, component) in &components {
                     let exists = first.peers.iter().any(|peer| peer.peer.name() == *name);
-                    local.run(&client, name, component.clone(), exists).await?;
+                    create_or_upgrade(&local, &client, name, component.clone(), exists).await?;
                 }
+
                 let token = if has_http { Some(local.token(CLIENT)?) } else { None };
                 let mut kinds: Vec<_> = components.iter().map(|(name, bytes)| (*name, is_service(bytes))).collect();
                 let Some((name, project)) = project else {
@@ -165,11 +155,41 @@ impl Dev {
                 never = printer.run(&client, local.addresses()) => never,
             }
         });
+
         // If a component failed to start, its last lines are likely to say why.
         printer.flush();
         served?;
         output.say("\nstopping; the data stays");
-        runtime.block_on(local.stop())
+        Ok(runtime.block_on(local.stop())?)
+    }
+
+    /// Binds the UDP port of each node.
+    fn bind(&self) -> Result<Vec<UdpSocket>, Failure> {
+        let mut sockets = Vec::new();
+        for number in 0..self.nodes {
+            let port = self.port.checked_add(number).ok_or_else(|| Failure::usage("the highest port is 65535"))?;
+            sockets.push(bind(port)?);
+        }
+        Ok(sockets)
+    }
+
+    /// Decides what the nodes with these sockets serve over HTTP.
+    fn http(&self, sockets: &[UdpSocket]) -> Result<LocalHttp, Failure> {
+        // Another program might be using the TCP ports. The cluster also works without HTTP.
+        let is_free = |socket: &UdpSocket| socket.local_addr().is_ok_and(|address| TcpListener::bind(address).is_ok());
+        let has_http = sockets.iter().all(is_free);
+
+        if let Some(page) = &self.page {
+            if !has_http {
+                return Err(Failure::usage(
+                    "another program has the TCP ports, so no page can be served: choose others with --port",
+                ));
+            }
+            if !page.join("index.html").is_file() {
+                return Err(Failure::usage(format!("there is no index.html in {}", page.display())));
+            }
+        }
+        Ok(if has_http { LocalHttp::On { page: self.page.clone() } } else { LocalHttp::Off })
     }
 
     fn deployment<'a>(&self, name: &'a str, project: Project, local: &LocalCluster) -> Result<Deployment<'a>, Failure> {

@@ -39,7 +39,7 @@ impl DemoRun {
             "The session was closed, which removed its ephemeral key ({}).",
             in_ms(started.elapsed())
         ));
-        self.local.start_node(stopped)
+        Ok(self.local.start_node(stopped)?)
     }
 
     async fn open(&self, client: &Client) -> Result<(KvSession, Notices), Failure> {

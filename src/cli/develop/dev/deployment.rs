@@ -2,16 +2,20 @@
 
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use serde_json::json;
 use tokio::sync::mpsc;
 
 use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::operate::upgrade::plan;
-use crate::client::{Client, SessionError};
-use crate::local::cluster::{LocalCluster, UPGRADE_TIMEOUT};
+use crate::client::{Client, NewCluster, SessionError};
+use crate::local::LocalCluster;
 use crate::project::{Build, Builder, ClientFile, ProjectError};
 use crate::protocol::{RequestError, UpgradePlan, UpgradeTarget};
 use crate::types::{Digest, PeerId};
+
+/// Timeout of an upgrade, which includes compiling the component on all nodes.
+const UPGRADE_TIMEOUT: Duration = Duration::from_secs(300);
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -81,7 +85,7 @@ impl<'a> Deployment<'a> {
                 Failure::failed(format!("{refused}\n{upgrade}, and `zraft delete {peer}` deletes all its data"))
             })?;
         }
-        local.run(client, self.name, build.component.clone(), exists).await?;
+        create_or_upgrade(local, client, self.name, build.component.clone(), exists).await?;
         self.write_clients(build);
         Ok(())
     }
@@ -91,6 +95,24 @@ impl<'a> Deployment<'a> {
         let failures = self.clients.iter().filter_map(|file| file.write(interface).err());
         failures.for_each(|failure| complain(format_args!("warning: {failure}")));
     }
+}
+
+/// Creates a cluster of a component on all nodes, or upgrades it if it `exists`.
+pub(super) async fn create_or_upgrade(
+    local: &LocalCluster,
+    client: &Client,
+    name: &str,
+    component: Bytes,
+    exists: bool,
+) -> Result<(), Failure> {
+    let peers = local.peers_named(name);
+    if exists {
+        let upgraded = client.upgrade(&peers[0], component, None, UPGRADE_TIMEOUT).await;
+        upgraded.map_err(|error| Failure::from(error).with_advice("`zraft upgrade` has more options"))?;
+    } else {
+        client.create(NewCluster::new(peers, component)).await?;
+    }
+    Ok(())
 }
 
 /// The first build can be ready while the peers are still applying their logs.

@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 use crate::cli::common::output::complain;
 use crate::cli::common::printable::{for_terminal, in_line};
 use crate::client::Client;
-use crate::local::replays::Replays;
+use crate::local::Replays;
 use crate::sys::clock::wall_clock_ms;
 use crate::types::{ClusterId, NodeAddr};
 use crate::wasm::{OutputLine, observe_output};

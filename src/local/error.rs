@@ -1,0 +1,20 @@
+//! Why local nodes cannot be started, stopped or reached.
+
+use crate::cert_dir::CertDirError;
+use crate::node::NodeError;
+use crate::transport::{TlsError, TransportError};
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LocalError {
+    #[error(transparent)]
+    CertDir(#[from] CertDirError),
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+    #[error(transparent)]
+    Transport(#[from] TransportError),
+    #[error(transparent)]
+    Node(#[from] NodeError),
+    /// A socket, a directory, a key or a certificate cannot be created.
+    #[error("{0}")]
+    Setup(String),
+}
