@@ -10,6 +10,8 @@
 //! - `encoding` defines the binary form of values in calls and answers, and `json` their JSON form.
 //! - `signature` encodes a function's type. A call carries its digest to identify the type that the caller expects.
 
+#[cfg(feature = "server")]
+pub(crate) mod breaking;
 mod call;
 mod encoding;
 mod error;

@@ -1,6 +1,5 @@
 //! `zraft upgrade`: upgrades a cluster to another component, or tests the upgrade with a canary.
 
-mod breaking;
 pub(in crate::cli) mod plan;
 
 use std::ffi::OsString;
@@ -20,6 +19,7 @@ use crate::cli::common::runtime::block_on;
 use crate::cli::common::units::exact_time;
 use crate::client::MembershipError;
 use crate::description::UpgradeArgument;
+use crate::interface::breaking;
 use crate::node::parse_millis;
 use crate::project::is_described;
 use crate::protocol::{

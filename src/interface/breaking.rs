@@ -9,7 +9,7 @@ use crate::cli::develop::component::signatures::text;
 use crate::interface::{Function, Interface, Type};
 
 /// Returns a sentence for each breaking change.
-pub(super) fn changes(old: &Interface, new: &Interface) -> Vec<String> {
+pub(crate) fn changes(old: &Interface, new: &Interface) -> Vec<String> {
     let mut all = Vec::new();
     for (name, function) in old.functions.iter().filter(|(name, _)| *callers(old.rule(name)) != Callers::Host) {
         let Some(successor) = new.find(name) else {
