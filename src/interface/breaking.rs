@@ -5,8 +5,7 @@
 use std::ops::RangeInclusive;
 
 use crate::access::{Callers, FunctionKind, FunctionRule};
-use crate::cli::develop::component::signatures::text;
-use crate::interface::{Function, Interface, Type};
+use crate::interface::{Function, Interface, Type, type_text};
 
 /// Returns a sentence for each breaking change.
 pub(crate) fn changes(old: &Interface, new: &Interface) -> Vec<String> {
@@ -118,7 +117,7 @@ impl Sender {
                 self.cases(old, new, path)
             }
             _ if self == Self::Client && fits(old, new) || self == Self::Service && fits(new, old) => Vec::new(),
-            _ => vec![format!("{path} changes from {} to {}", text(old), text(new))],
+            _ => vec![format!("{path} changes from {} to {}", type_text(old), type_text(new))],
         }
     }
 

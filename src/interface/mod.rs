@@ -9,6 +9,7 @@
 //! - [`Call`] is the payload of a service's command or query.
 //! - `encoding` defines the binary form of values in calls and answers, and `json` their JSON form.
 //! - `signature` encodes a function's type. A call carries its digest to identify the type that the caller expects.
+//! - `breaking` finds the changes of an interface that break its clients.
 
 #[cfg(feature = "server")]
 pub(crate) mod breaking;
@@ -22,6 +23,8 @@ mod parse;
 mod signature;
 #[cfg(test)]
 mod tests;
+#[cfg(feature = "server")]
+mod wit;
 
 use std::collections::BTreeMap;
 
@@ -40,6 +43,8 @@ pub use error::ValueError;
 pub(crate) use json::QueryStyle;
 pub(crate) use json::{MAX_EXACT_INTEGER, listed, quoted, summary};
 pub use matching::MAX_TYPE_DEPTH;
+#[cfg(feature = "server")]
+pub(crate) use wit::type_text;
 
 /// The functions of a service that can be called from outside.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,7 +5,7 @@ mod check;
 mod declarations;
 mod inspect;
 mod new;
-pub(in crate::cli) mod signatures;
+mod signatures;
 
 use clap::Subcommand;
 

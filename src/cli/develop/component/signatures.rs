@@ -1,10 +1,8 @@
 //! Formats the functions of a service in WIT syntax.
 
-use std::fmt::Write;
-
 use crate::access::FunctionRule;
 use crate::cli::common::printable::in_line;
-use crate::interface::{Function, Interface, Type};
+use crate::interface::{Function, Interface, Type, type_text};
 
 /// Formats the named types and the functions, one per line. A comment after a function has its rule.
 pub(super) fn lines(interface: &Interface) -> Vec<String> {
@@ -26,8 +24,8 @@ pub(super) fn lines(interface: &Interface) -> Vec<String> {
 
 /// The function as `name: func(a: string) -> u32`.
 pub(super) fn signature(name: &str, function: &Function) -> String {
-    let params: Vec<_> = function.params.iter().map(|(name, ty)| format!("{name}: {}", text(ty))).collect();
-    let result = function.result.as_ref().map_or_else(String::new, |ty| format!(" -> {}", text(ty)));
+    let params: Vec<_> = function.params.iter().map(|(name, ty)| format!("{name}: {}", type_text(ty))).collect();
+    let result = function.result.as_ref().map_or_else(String::new, |ty| format!(" -> {}", type_text(ty)));
     format!("{name}: func({}){result}", params.join(", "))
 }
 
@@ -41,13 +39,13 @@ fn define(ty: &Type, definitions: &mut Vec<String>) {
         Type::Tuple(items) => return items.iter().for_each(|ty| define(ty, definitions)),
         Type::Record { name, fields } => {
             fields.iter().for_each(|(_, ty)| define(ty, definitions));
-            let fields = fields.iter().map(|(name, ty)| format!("{name}: {}", text(ty)));
+            let fields = fields.iter().map(|(name, ty)| format!("{name}: {}", type_text(ty)));
             ("record", name, fields.collect::<Vec<_>>())
         }
         Type::Variant { name, cases } => {
             cases.iter().filter_map(|(_, ty)| ty.as_ref()).for_each(|ty| define(ty, definitions));
             let case = |(name, ty): &(String, Option<Type>)| {
-                ty.as_ref().map_or_else(|| name.clone(), |ty| format!("{name}({})", text(ty)))
+                ty.as_ref().map_or_else(|| name.clone(), |ty| format!("{name}({})", type_text(ty)))
             };
             ("variant", name, cases.iter().map(case).collect())
         }
@@ -59,40 +57,6 @@ fn define(ty: &Type, definitions: &mut Vec<String>) {
     if !definitions.contains(&definition) {
         definitions.push(definition);
     }
-}
-
-/// Formats a reference to a type.
-pub(in crate::cli) fn text(ty: &Type) -> String {
-    let simple = match ty {
-        Type::Bool => "bool",
-        Type::S8 => "s8",
-        Type::U8 => "u8",
-        Type::S16 => "s16",
-        Type::U16 => "u16",
-        Type::S32 => "s32",
-        Type::U32 => "u32",
-        Type::S64 => "s64",
-        Type::U64 => "u64",
-        Type::F32 => "f32",
-        Type::F64 => "f64",
-        Type::Char => "char",
-        Type::String => "string",
-        Type::List(inner) => return format!("list<{}>", text(inner)),
-        Type::Option(inner) => return format!("option<{}>", text(inner)),
-        Type::Tuple(items) => return format!("tuple<{}>", items.iter().map(text).collect::<Vec<_>>().join(", ")),
-        Type::Result { ok: None, err: None } => "result",
-        Type::Result { ok, err } => {
-            let mut result = format!("result<{}", ok.as_ref().map_or_else(|| "_".to_owned(), |ty| text(ty)));
-            if let Some(err) = err {
-                write!(result, ", {}", text(err)).expect("writing to a string cannot fail");
-            }
-            return result + ">";
-        }
-        Type::Record { name, .. } | Type::Variant { name, .. } | Type::Enum { name, .. } | Type::Flags { name, .. } => {
-            name.as_deref().unwrap_or("unnamed")
-        }
-    };
-    simple.to_owned()
 }
 
 #[cfg(test)]
