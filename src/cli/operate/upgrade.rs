@@ -17,15 +17,16 @@ use crate::cli::common::output::{Failure, Output};
 use crate::cli::common::progress;
 use crate::cli::common::runtime::block_on;
 use crate::cli::common::units::exact_time;
-use crate::client::MembershipError;
+use crate::client::{Client, ClusterAdmin, MembershipError};
 use crate::description::UpgradeArgument;
-use crate::interface::breaking;
+use crate::interface::{Interface, breaking};
 use crate::node::parse_millis;
 use crate::project::is_described;
 use crate::protocol::{
     CanaryEnd, CanaryReport, MAX_CANARY_MS, MAX_MIGRATION_BYTES, RequestError, UpgradePlan, UpgradeRefusal,
+    UpgradeTarget,
 };
-use crate::types::{Digest, PeerId};
+use crate::types::{Digest, Index, PeerId};
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Upgrade {
@@ -73,93 +74,136 @@ fn parse_canary_time(text: &str) -> Result<u64, String> {
     }
 }
 
+/// What an upgrade is expected to change. It is empty if no plan was needed.
+#[derive(Default)]
+struct Preview {
+    /// The component from which the plan starts.
+    from: Option<Digest>,
+    plan: UpgradePlan,
+    /// The changes that break deployed clients.
+    breaking: Vec<String>,
+}
+
 impl Upgrade {
     pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
         let component = read_component(&self.backend)?;
-        let migration = self.migrate.map(bytes_of).transpose()?.map(Bytes::from);
+        let migration = self.migration()?;
+        if self.canary {
+            let (peer, report) = block_on(self.run_canary(component, migration))?;
+            return show(&report, &peer, output);
+        }
+
+        // Without a new description there is nothing to prepare, and the upgrade itself refuses what it must.
+        let has_plan = self.dry_run || self.deny_breaking || !self.drop.is_empty() || is_described(&component);
+        let described = has_plan.then(|| plan::target(&component, self.drop.clone())).transpose()?;
+        let digest = Digest::of(&component);
+        block_on(async {
+            let client = self.identity.client()?;
+            let admin = self.peers.admin(&client);
+            let preview = match &described {
+                Some((target, interface)) => self.preview(&admin, target, interface).await?,
+                None => Preview::default(),
+            };
+            plan::show(&preview.plan, output)?;
+            plan::show_breaking(&preview.breaking, self.deny_breaking, output)?;
+            if self.dry_run {
+                report_dry_run(digest, &preview, output);
+                return Ok(());
+            }
+
+            if let Some((target, _)) = described.filter(|_| preview.plan.needs_preparation) {
+                plan::prepare(&admin, target, self.timeout()).await?;
+            }
+            let index = self.upgrade(&client, &admin, &preview, component, migration).await?;
+            self.report(digest, index, &preview, output);
+            Ok(())
+        })
+    }
+
+    fn timeout(&self) -> Duration {
+        Duration::from_millis(self.timeout_ms)
+    }
+
+    /// Encodes `--migrate` and `--drop` as the argument of the upgrade.
+    fn migration(&self) -> Result<Option<Bytes>, Failure> {
+        let migration = self.migrate.clone().map(bytes_of).transpose()?.map(Bytes::from);
         let migration = UpgradeArgument { drop: self.drop.clone(), migration }.encode();
         if migration.as_ref().is_some_and(|migration| migration.len() > MAX_MIGRATION_BYTES) {
             return Err(Failure::usage(format!("--migrate takes at most {MAX_MIGRATION_BYTES} bytes")));
         }
-        let (peers, digest, timeout) = (self.peers, Digest::of(&component), Duration::from_millis(self.timeout_ms));
-        let size_bytes = component.len() as u64;
-        if self.canary {
-            let max_time = Duration::from_millis(self.canary_ms);
-            let (peer, report) = block_on(async {
-                let client = self.identity.client()?;
-                let admin = peers.admin(&client);
-                let running = admin.canary(component, migration, self.commands, max_time);
-                Ok(progress::during(running, async || component_progress(&client, size_bytes, "the canary runs"))
-                    .await?)
-            })?;
-            return show(&report, &peer, output);
-        }
-        // Without a new description there is nothing to prepare, and the upgrade itself refuses what it must.
-        let has_plan = self.dry_run || self.deny_breaking || !self.drop.is_empty() || is_described(&component);
-        let target = has_plan.then(|| plan::target(&component, self.drop)).transpose()?;
-        block_on(async {
-            let client = self.identity.client()?;
-            let admin = peers.admin(&client);
-            let (from, plan, breaking) = match &target {
-                Some((target, interface)) => {
-                    // This comes first, so that any upgrade that outdates the plan also changes it.
-                    let (from, current) = admin.current_service(timeout).await?;
-                    (
-                        Some(from),
-                        admin.plan_upgrade(target.clone(), timeout).await?,
-                        breaking::changes(&current, interface),
-                    )
-                }
-                None => (None, UpgradePlan::default(), Vec::new()),
-            };
-            plan::show(&plan, output)?;
-            plan::show_breaking(&breaking, self.deny_breaking, output)?;
-            if self.dry_run {
-                let text = match plan.needs_preparation {
-                    true => "dry run: the descriptions allow this upgrade, which will also check the rows",
-                    false => "dry run: the descriptions allow this upgrade",
-                };
-                output.result(
-                    text,
-                    &json!({ "backend": digest.to_string(), "changes": plan.changes, "breaking": breaking }),
-                );
-                return Ok(());
-            }
-
-            if let Some((target, _)) = target.filter(|_| plan.needs_preparation) {
-                plan::prepare(&admin, target, timeout).await?;
-            }
-            let upgrading = async {
-                match from {
-                    Some(from) => admin.upgrade_from(from, component, migration, timeout).await,
-                    None => admin.upgrade(component, migration, timeout).await,
-                }
-            };
-            let upgraded =
-                progress::during(upgrading, async || component_progress(&client, size_bytes, COMPILING)).await;
-            if plan.needs_preparation
-                && let Err(MembershipError::Failed(RequestError::NotUpgraded(UpgradeRefusal::Changed { .. }))) =
-                    upgraded
-            {
-                // If this fails, the preparation expires by itself.
-                let _ = plan::abandon(&admin, timeout).await;
-            }
-
-            let index = upgraded?;
-            let text = match index {
-                Some(index) => format!("the cluster of {peers} runs {digest} from entry {index} on"),
-                None => format!("the cluster of {peers} already runs {digest}"),
-            };
-            output.result(
-                text,
-                &json!({
-                    "backend": digest.to_string(), "index": index.map(|index| index.0), "changes": plan.changes,
-                    "breaking": breaking,
-                }),
-            );
-            Ok(())
-        })
+        Ok(migration)
     }
+
+    async fn run_canary(&self, component: Bytes, migration: Option<Bytes>) -> Result<(PeerId, CanaryReport), Failure> {
+        let client = self.identity.client()?;
+        let admin = self.peers.admin(&client);
+        let size_bytes = component.len() as u64;
+        let running = admin.canary(component, migration, self.commands, Duration::from_millis(self.canary_ms));
+        Ok(progress::during(running, async || component_progress(&client, size_bytes, "the canary runs")).await?)
+    }
+
+    async fn preview(
+        &self,
+        admin: &ClusterAdmin,
+        target: &UpgradeTarget,
+        interface: &Interface,
+    ) -> Result<Preview, Failure> {
+        // This comes first, so that any upgrade that outdates the plan also changes it.
+        let (from, current) = admin.current_service(self.timeout()).await?;
+        let plan = admin.plan_upgrade(target.clone(), self.timeout()).await?;
+        Ok(Preview { from: Some(from), plan, breaking: breaking::changes(&current, interface) })
+    }
+
+    /// Returns the entry from which the cluster runs the component, or `None` if it did so already.
+    async fn upgrade(
+        &self,
+        client: &Client,
+        admin: &ClusterAdmin,
+        preview: &Preview,
+        component: Bytes,
+        migration: Option<Bytes>,
+    ) -> Result<Option<Index>, Failure> {
+        let size_bytes = component.len() as u64;
+        let upgrading = async {
+            match preview.from {
+                Some(from) => admin.upgrade_from(from, component, migration, self.timeout()).await,
+                None => admin.upgrade(component, migration, self.timeout()).await,
+            }
+        };
+        let upgraded = progress::during(upgrading, async || component_progress(client, size_bytes, COMPILING)).await;
+
+        if preview.plan.needs_preparation
+            && let Err(MembershipError::Failed(RequestError::NotUpgraded(UpgradeRefusal::Changed { .. }))) = upgraded
+        {
+            // If this fails, the preparation expires by itself.
+            let _ = plan::abandon(admin, self.timeout()).await;
+        }
+        Ok(upgraded?)
+    }
+
+    fn report(&self, digest: Digest, index: Option<Index>, preview: &Preview, output: Output) {
+        let peers = &self.peers;
+        let text = match index {
+            Some(index) => format!("the cluster of {peers} runs {digest} from entry {index} on"),
+            None => format!("the cluster of {peers} already runs {digest}"),
+        };
+        output.result(
+            text,
+            &json!({
+                "backend": digest.to_string(), "index": index.map(|index| index.0), "changes": preview.plan.changes,
+                "breaking": preview.breaking,
+            }),
+        );
+    }
+}
+
+fn report_dry_run(digest: Digest, Preview { plan, breaking, .. }: &Preview, output: Output) {
+    let text = if plan.needs_preparation {
+        "dry run: the descriptions allow this upgrade, which will also check the rows"
+    } else {
+        "dry run: the descriptions allow this upgrade"
+    };
+    output.result(text, &json!({ "backend": digest.to_string(), "changes": plan.changes, "breaking": breaking }));
 }
 
 /// Prints a canary's report. Succeeds only if the canary has run commands and all results were equal.
