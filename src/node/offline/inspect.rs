@@ -3,9 +3,8 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use crate::config::default_snapshot_dir;
 use crate::node::discovery::hints::Hints;
 use crate::node::messages::wire::PeerRecord;
 use crate::store::{CheckedSnapshot, Components, HintFile, ReadOnlyLog, StoreCheck, StoreError, StoredPeer};
@@ -113,10 +112,13 @@ pub(in crate::node) fn read_record(log: &Path, peer: &StoredPeer) -> Result<Peer
 
 #[cfg(test)]
 mod tests {
+    use std::path::PathBuf;
+
     use bytes::Bytes;
     use tempfile::TempDir;
 
     use super::*;
+    use crate::config::default_snapshot_dir;
     use crate::machine::Genesis;
     use crate::raft::{Configuration, SnapshotMeta, Write, WriteToken};
     use crate::settings::Settings;
