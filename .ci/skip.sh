@@ -1,0 +1,31 @@
+# shellcheck shell=bash
+# How a check reports what it cannot run on this machine. It appends the reason to the file that CI_SKIPS names, which
+# .ci/run shows in its table, and it exits with 77 instead of 0, as in Automake's test harness.
+
+SKIPPED=77
+# The exit code for a script that reaches its end.
+exit_code=0
+
+# skip_part REASON: reports a part, and continues. The script must end with `exit "$exit_code"`.
+skip_part() {
+    echo "SKIPPED: $*" >&2
+    [[ -z ${CI_SKIPS:-} ]] || echo "$*" >>"$CI_SKIPS"
+    exit_code=$SKIPPED
+}
+
+# skip REASON: ends the script.
+skip() {
+    skip_part "$@"
+    exit "$SKIPPED"
+}
+
+can_install() {
+    [[ $(id -u) == 0 ]] && command -v apt-get >/dev/null
+}
+
+# install_or_skip PACKAGE…: installs Debian packages.
+install_or_skip() {
+    can_install || skip "installing $* needs root and apt-get"
+    apt-get update -qq
+    apt-get install -y -qq "$@" >/dev/null
+}
