@@ -4,6 +4,7 @@ use std::path::Path;
 
 use zraft::wasm::with_script;
 
+/// The committed JavaScript engine.
 pub const QUICKJS: &[u8] = include_bytes!("../../guests/dist/quickjs.wasm");
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,12 +18,21 @@ impl Language {
     pub fn component(self, name: &str) -> Vec<u8> {
         match self {
             Self::Rust => read(&format!("tests/components/{name}.wasm")),
-            Self::TypeScript => with_script(QUICKJS, &script(name)),
+            Self::TypeScript => with_script(&engine(), &script(name)),
             Self::Python => {
                 let dir = std::env::var("ZRAFT_PYTHON_SERVICES").expect("tests/languages/run sets this");
                 read(&format!("{dir}/{name}.wasm"))
             }
         }
+    }
+}
+
+/// The engine for the examples in TypeScript. `ZRAFT_COMPONENTS` names a directory with another build of it, such as
+/// the output of `guests/build --check`.
+fn engine() -> Vec<u8> {
+    match std::env::var("ZRAFT_COMPONENTS") {
+        Ok(dir) => read(&format!("{dir}/quickjs.wasm")),
+        Err(_) => QUICKJS.to_vec(),
     }
 }
 

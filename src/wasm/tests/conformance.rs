@@ -1,26 +1,26 @@
 //! Checks that every component in `guests/dist` conforms to its contract. `ZRAFT_COMPONENTS` names another directory to
-//! check, such as the output of `guests/build --check`.
+//! check, such as the output of `guests/build --check`. The JavaScript engine is left to `tests/sdks`, because it takes
+//! long to compile, and does nothing without a script.
 
 use std::fs;
 use std::path::PathBuf;
 
 use super::*;
-use crate::wasm::{WasmComponent, with_script};
-
-const SCRIPT: &str = include_str!("../../../tests/components/ledger.js");
+use crate::wasm::WasmComponent;
 
 #[test]
 fn every_component_starts_writes_its_state_and_reads_it_back() {
     let dir = std::env::var_os("ZRAFT_COMPONENTS")
         .map_or_else(|| PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/guests/dist")), PathBuf::from);
     let files = fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().path());
-    let components: Vec<PathBuf> = files.filter(|path| path.extension().is_some_and(|ext| ext == "wasm")).collect();
+    let components: Vec<PathBuf> = files
+        .filter(|path| path.extension().is_some_and(|ext| ext == "wasm") && !path.ends_with("quickjs.wasm"))
+        .collect();
     assert!(!components.is_empty(), "no components in {}", dir.display());
+
     for path in components {
-        let (name, mut bytes) = (path.display().to_string(), fs::read(&path).unwrap());
-        if path.ends_with("quickjs.wasm") {
-            bytes = with_script(&bytes, SCRIPT);
-        }
+        let name = path.display().to_string();
+        let bytes = fs::read(&path).unwrap();
         match WASM.1.compile_component(&bytes).unwrap_or_else(|error| panic!("{name}: {error}")) {
             WasmComponent::Backend(_) => conforms(&name, &bytes),
             // The host writes and reads the state of a service.
