@@ -4,7 +4,7 @@
 //! This prevents a damaged or hostile peer from stopping others by a panic or an overflow. It does not make Raft safe
 //! against lies: the transport decides who may send messages at all.
 
-use crate::raft::{Entry, Envelope, Message, Payload, SnapshotMeta};
+use crate::raft::{Entry, Envelope, HardState, Message, Payload, SnapshotMeta};
 use crate::types::{Incarnation, Index, LogPosition, Term};
 
 /// The largest accepted term or index. No cluster reaches it, and arithmetic below it cannot overflow.
@@ -15,6 +15,8 @@ const MAX_COUNTER: u64 = u64::MAX / 2;
 pub(super) enum InvalidMessage {
     #[error("a term or index that no cluster reaches")]
     TooLarge,
+    #[error("a sender's ID that no peer has")]
+    MarkerAsSender,
     #[error("entries with gaps, or with terms or times that go back")]
     Unordered,
     #[error("entries or a snapshot of a later term than the message")]
@@ -38,6 +40,10 @@ pub(super) fn check(envelope: &Envelope) -> Result<(), InvalidMessage> {
     let term = envelope.term;
     let fits = |value: u64| if value <= MAX_COUNTER { Ok(()) } else { Err(InvalidMessage::TooLarge) };
     fits(term.0)?;
+    // A vote for such a sender would be stored as one of the markers.
+    if envelope.from >= HardState::FORKED {
+        return Err(InvalidMessage::MarkerAsSender);
+    }
 
     match &envelope.message {
         Message::PreVote { last } | Message::Vote { last, .. } | Message::Quiesce { last, .. } => {
@@ -112,5 +118,14 @@ mod tests {
         let heartbeat = |index| Message::Heartbeat { commit: Index(index), round: 1 };
         assert_eq!(check(1, heartbeat(MAX_COUNTER)), Ok(()));
         assert_eq!(check(1, heartbeat(MAX_COUNTER + 1)), Err(InvalidMessage::TooLarge));
+    }
+
+    #[test]
+    fn no_marker_can_ask_for_a_vote() {
+        for from in [HardState::ROLLED_BACK, HardState::CONTRADICTED, HardState::EXCLUDED, HardState::FORKED] {
+            let message = Message::Vote { last: LogPosition::new(Term(1), Index(1)), appointed: true };
+            let envelope = Envelope { from, to: Incarnation(2), term: Term(2), message };
+            assert_eq!(check(&envelope), Err(InvalidMessage::MarkerAsSender));
+        }
     }
 }
