@@ -156,9 +156,10 @@ impl Overlay {
         }
 
         for (store_key, value) in piece.iter().chain(&suspects) {
+            let key = store_key.get(name.len() + 1..).ok_or_else(|| layout::damaged("the progress of an index"))?;
             // An expired row is never read again, and is deleted soon.
             if !self.has_expired(store_key, now_ms)?
-                && let Err(ended) = self.prepare_row(pending, &store_key[name.len() + 1..], None, value, now_ms)?
+                && let Err(ended) = self.prepare_row(pending, key, None, value, now_ms)?
             {
                 progress = ended;
                 break;

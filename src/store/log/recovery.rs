@@ -136,6 +136,10 @@ impl Recovery {
     /// # Errors
     /// The reason why the batch is damaged or cannot follow the ones before it.
     pub(in crate::store) fn batch(&mut self, seq: u64, batch: &[u8]) -> Result<(), Damage> {
+        // The number of the first batch comes from the file alone.
+        if !(1..=u64::MAX / 2).contains(&seq) {
+            return Err("no store gives a batch this number".to_owned().into());
+        }
         if seq != self.space_usage.next_seq() {
             return Err(format!("batch {} before it is missing", self.space_usage.next_seq()).into());
         }
