@@ -4,6 +4,7 @@
 //! nodes start from a copy of the binary. Each run first removes the leftovers of killed runs.
 
 use std::fs;
+use std::io::Write as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -66,7 +67,7 @@ pub async fn run(options: &Options, seed: u64) -> Result<bool, String> {
     let mut kinds = if options.only.is_empty() { Kind::ALL.to_vec() } else { options.only.clone() };
     let Stage { nodes, network, admin, scratch, dir } = Stage::prepare(options, seed)?;
     if (0..nodes.count()).any(|node| !nodes.disk(node).is_device()) {
-        println!("{} and {} are left out: they need loop devices", Kind::PowerCut.name(), Kind::ThinDisk.name());
+        report_skipped(&format!("{} and {} need loop devices", Kind::PowerCut.name(), Kind::ThinDisk.name()))?;
         kinds.retain(|kind| !matches!(kind, Kind::PowerCut | Kind::ThinDisk));
     }
     let mut facts = facts(options, &nodes)?;
@@ -240,4 +241,12 @@ fn show_verdict(Verdict { workload, outcome }: &Verdict) {
         Outcome::Violation(what) => println!("{workload:10} VIOLATION: {what}"),
         Outcome::Unknown(why) => println!("{workload:10} UNKNOWN: {why}"),
     }
+}
+
+/// Reports what cannot run on this machine, as `.ci/skip.sh` does.
+fn report_skipped(reason: &str) -> Result<(), String> {
+    println!("SKIPPED: {reason}");
+    let Some(path) = std::env::var_os("CI_SKIPS") else { return Ok(()) };
+    let file = fs::OpenOptions::new().append(true).open(path);
+    file.and_then(|mut file| writeln!(file, "{reason}")).map_err(|error| error.to_string())
 }
