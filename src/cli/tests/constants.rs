@@ -31,7 +31,7 @@ impl Constants {
         Self { files }
     }
 
-    /// The value of the only constant with this name in `module`, a path such as `node/http`, or in its submodules. A
+    /// The value of the only constant with this name in `module`, a path such as `http/api`, or in its submodules. A
     /// `Duration` is returned in milliseconds.
     pub(super) fn value(&self, module: &str, name: &str) -> u64 {
         match self.definitions(Path::new(module), name)[..] {
