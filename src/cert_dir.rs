@@ -10,7 +10,8 @@ use std::path::{Path, PathBuf};
 use crate::transport::TlsFiles;
 use crate::transport::issue::Issued;
 use crate::types::NodeAddr;
-use crate::util::{permission, text_file};
+use crate::util::permission;
+use crate::util::text_file;
 
 /// The name of the CA's files.
 pub(crate) const CA: &str = "ca";

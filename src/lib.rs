@@ -7,6 +7,7 @@
 pub mod access;
 #[doc(hidden)]
 pub mod codec;
+#[cfg(feature = "client")]
 mod codegen;
 mod component;
 pub mod description;

@@ -7,7 +7,7 @@ use serde_json::Value as Json;
 use super::{JsonAnswer, JsonCall};
 use crate::component::Key;
 use crate::description::{Description, guess_json};
-use crate::interface::is_misleading;
+use crate::codegen::escape::is_misleading;
 use crate::protocol::{BackendFault, CommandError, CommandReply, DataItem};
 
 /// Maximum size of the arguments of a call, of a value, or of a refusal, in bytes.

@@ -32,8 +32,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::Rules;
 
-#[cfg(feature = "server")]
-pub(crate) use crate::codegen::escape::is_misleading;
 #[cfg(feature = "client")]
 pub use crate::codegen::{native_python, native_typescript, openapi, openapi_of_cluster, python, typescript};
 pub use call::{Call, MAX_FUNCTION_NAME_BYTES};

@@ -11,44 +11,36 @@ fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// The modules of `src` and `src/util`, and the layer of each. A module depends on lower layers only.
-const MODULES: [(&str, u32); 31] = [
-    ("types", 0),
-    ("histogram", 0),
-    ("log_rate_limit", 0),
-    ("feature_level", 0),
-    ("fault_injection", 0),
-    ("text_file", 0),
-    ("units", 0),
-    ("access", 1),
-    ("codec", 1),
-    ("settings", 1),
-    ("interface", 2),
-    ("protocol", 2),
-    ("id_map", 2),
-    ("raft", 3),
-    ("component", 3),
-    ("description", 3),
-    ("service", 4),
-    ("machine", 5),
-    ("replica", 6),
-    ("comparison", 6),
-    ("permission", 7),
-    ("store", 8),
-    ("wasm", 8),
-    ("transport", 8),
-    ("load", 9),
-    ("archive", 9),
-    ("client", 9),
-    // Its HTTP listener is a client of the cluster.
-    ("node", 10),
-    ("history", 11),
-    ("cli", 12),
-    ("main", 13),
+/// The modules of `src` and `src/util`, from the lowest layer up. A module depends on lower layers only.
+const LAYERS: [&[&str]; 16] = [
+    &["types", "histogram", "log_rate_limit", "feature_level", "fault_injection", "text_file", "units"],
+    &["access", "codec", "settings"],
+    &["interface", "protocol", "id_map"],
+    &["raft", "component", "description", "codegen"],
+    &["service"],
+    &["machine"],
+    &["replica", "comparison"],
+    &["sys"],
+    &["permission", "temporary"],
+    &["store", "wasm", "transport"],
+    &["load", "archive", "client", "token", "cert_dir", "project", "check"],
+    &["config", "telemetry", "data"],
+    // The HTTP listener is a client of the cluster.
+    &["workers", "http"],
+    &["node", "history"],
+    &["local"],
+    &["cli"],
 ];
 
-fn layer(module: &str) -> Option<u32> {
-    MODULES.iter().find(|(name, _)| *name == module).map(|(_, layer)| *layer)
+/// The highest layer that does no I/O.
+const LAST_PURE_LAYER: usize = 6;
+
+/// Released paths of modules that have moved up: each is a file, and what it re-exports.
+const RELEASED_PATHS: [(&str, &str); 2] =
+    [("src/interface/mod.rs", "pub use crate::codegen::"), ("src/transport/mod.rs", "pub use crate::token::")];
+
+fn layer(module: &str) -> Option<usize> {
+    LAYERS.iter().position(|layer| layer.contains(&module))
 }
 
 fn rust_files(folder: &Path) -> Vec<PathBuf> {
@@ -93,7 +85,11 @@ fn modules_depend_on_lower_layers_only() {
             continue;
         }
         let here = layer(&module).unwrap_or_else(|| panic!("{} belongs to no known module", file.display()));
-        let text = std::fs::read_to_string(&file).unwrap();
+        let mut text = std::fs::read_to_string(&file).unwrap();
+        for (_, reexport) in RELEASED_PATHS.iter().filter(|(path, _)| file.ends_with(path)) {
+            text = text.replace(reexport, "");
+        }
+
         for other in modules_named_in(&text) {
             seen += 1;
             let Some(other_layer) = layer(other) else {
@@ -129,7 +125,7 @@ fn the_lower_layers_do_no_io() {
     ];
     let mut wrong = Vec::new();
     for file in rust_files(&root().join("src")) {
-        if layer(&module_of(&file)).is_none_or(|layer| layer > 6) || is_test(&file) {
+        if layer(&module_of(&file)).is_none_or(|layer| layer > LAST_PURE_LAYER) || is_test(&file) {
             continue;
         }
         let text = std::fs::read_to_string(&file).unwrap();
