@@ -7,6 +7,7 @@ use std::fs::OpenOptions;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
+use crate::sys::permissions::open_with_mode;
 use crate::transport::TlsFiles;
 use crate::transport::issue::Issued;
 use crate::types::NodeAddr;
@@ -73,19 +74,17 @@ pub(crate) fn store(
 
 /// Writes a file with these permissions, and syncs it.
 pub(crate) fn write(path: &Path, text: &str, mode: u32, overwrite: OverwritePolicy) -> Result<(), CertDirError> {
-    use std::os::unix::fs::OpenOptionsExt as _;
     let written = match overwrite {
         OverwritePolicy::Keep => path.to_owned(),
         OverwritePolicy::Replace => path.with_extension("pem.new"),
     };
     let mut options = OpenOptions::new();
-    options.write(true).mode(mode);
+    options.write(true);
     match overwrite {
         OverwritePolicy::Keep => options.create_new(true),
         OverwritePolicy::Replace => options.create(true).truncate(true),
     };
-    let result = options
-        .open(&written)
+    let result = open_with_mode(&written, &mut options, mode)
         .and_then(|mut file| {
             let synced = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
             synced.inspect_err(|_| drop(std::fs::remove_file(&written)))

@@ -33,6 +33,9 @@ pub use util::histogram;
 #[doc(hidden)]
 pub use util::{fault_injection, fault_injection as planted};
 
+#[cfg(any(feature = "client", feature = "store"))]
+mod sys;
+
 #[cfg(feature = "client")]
 pub mod client;
 #[cfg(feature = "load")]
@@ -71,8 +74,6 @@ mod local;
 pub mod node;
 #[cfg(feature = "server")]
 mod project;
-#[cfg(feature = "server")]
-mod sys;
 #[cfg(feature = "server")]
 mod telemetry;
 #[cfg(feature = "server")]

@@ -1,6 +1,7 @@
 //! The command line: it parses arguments, calls the other modules, and prints. The commands are in the groups of the
 //! help, with a file for each family. `common` has what they share.
 
+mod allocator;
 mod command_line;
 mod common;
 mod compile;
@@ -21,6 +22,8 @@ use clap::{CommandFactory as _, Parser, Subcommand};
 use crate::project::FileName;
 use crate::wasm::COMPILE_COMMAND;
 use common::output::Output;
+
+pub use allocator::allocate_for_nodes;
 
 /// The parsed command line.
 #[derive(Debug, Parser)]

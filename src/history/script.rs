@@ -1,16 +1,14 @@
 //! The script of `zraft bisect --run`.
 
-use std::fs::File;
 use std::io::{self, Seek as _, Write as _};
-use std::os::unix::process::CommandExt as _;
 use std::process::{Command, ExitStatus, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use serde_json::Value;
 
 use super::workspace::{COMPILED_VARIABLE, Workspace};
 use super::{HistoryError, Point, Replay};
+use crate::sys::process::{Terminator, has_terminal};
 
 /// Shells exit with this code or a higher one if a command cannot be run or was killed.
 const FIRST_FATAL_CODE: i32 = 126;
@@ -25,13 +23,13 @@ pub(crate) struct Script {
 
 enum State {
     Idle,
-    Running(Pid),
+    Running(Terminator),
     Cancelled,
 }
 
 impl Script {
     pub(crate) fn new(text: String) -> Self {
-        Self { text, has_group: File::open("/dev/tty").is_err(), state: Mutex::new(State::Idle) }
+        Self { text, has_group: !has_terminal(), state: Mutex::new(State::Idle) }
     }
 
     /// Runs the script for a state. An answer other than a result fails without it.
@@ -76,22 +74,15 @@ impl Script {
     pub(crate) fn cancel(&self) {
         if let State::Running(shell) = std::mem::replace(&mut *self.state(), State::Cancelled) {
             // It might have just ended.
-            let _ = if self.has_group {
-                kill_process_group(shell, Signal::TERM)
-            } else {
-                kill_process(shell, Signal::TERM)
-            };
+            let _ = shell.terminate();
         }
     }
 
     fn run(&self, command: &mut Command) -> io::Result<ExitStatus> {
         let mut state = self.state();
         let State::Idle = *state else { return Err(io::ErrorKind::Interrupted.into()) };
-        if self.has_group {
-            command.process_group(0);
-        }
-        let mut shell = command.spawn()?;
-        *state = State::Running(Pid::from_child(&shell));
+        let (mut shell, terminator) = Terminator::spawn(command, self.has_group)?;
+        *state = State::Running(terminator);
         drop(state);
         let status = shell.wait();
         if let state @ State::Running(_) = &mut *self.state() {

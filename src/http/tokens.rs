@@ -6,12 +6,13 @@ mod sources;
 use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use crate::sys::clock::since_epoch;
 use crate::token::{KeyRef, KeySource, LEEWAY_S, TokenError, TokenKeys, Verified};
 use crate::transport::Role;
 use crate::types::Digest;
@@ -184,10 +185,6 @@ impl ValidToken {
 
 fn now_s() -> u64 {
     since_epoch().as_secs()
-}
-
-fn since_epoch() -> Duration {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
 #[cfg(test)]

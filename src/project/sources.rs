@@ -5,10 +5,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, Metadata};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
+
+use crate::sys::files::inode;
 
 /// The shortest and the longest pause between two scans.
 const MIN_PAUSE: Duration = Duration::from_millis(40);
@@ -98,7 +99,7 @@ fn is_source(file: &Path) -> bool {
 }
 
 fn version(metadata: &Metadata) -> Version {
-    (metadata.modified().ok(), metadata.len(), metadata.ino())
+    (metadata.modified().ok(), metadata.len(), inode(metadata))
 }
 
 #[cfg(test)]

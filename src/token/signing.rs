@@ -1,7 +1,5 @@
 //! Signs tokens, for deployments without an identity provider.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use ring::signature::Ed25519KeyPair;
 use rustls::pki_types::PrivatePkcs8KeyDer;
@@ -11,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::{MAX_TOKEN_BYTES, TokenError, ring_provider};
 use crate::access::is_subject;
+use crate::sys::clock::since_epoch;
 use crate::transport::issue::Issued;
 
 /// The bytes that precede a 32-byte Ed25519 key in PKCS #8 version 1 (RFC 8410, section 7). ring writes version 2,
@@ -44,7 +43,7 @@ impl TokenClaims {
     /// Creates the claims for a client's token that is valid for `days` from now.
     #[must_use]
     pub fn new(client: &str, days: u32) -> Self {
-        let now_s = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
+        let now_s = since_epoch().as_secs();
         let expires_s = now_s + u64::from(days) * 24 * 3600;
         Self { client: client.to_owned(), issued_s: now_s, expires_s, issuer: None, audience: None }
     }

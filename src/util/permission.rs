@@ -1,19 +1,19 @@
 //! Explains permission errors, which usually mean that another user created the file.
 
 use std::io;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-/// Adds the file's owner and mode, and the user of this process, to a permission error. Other errors are returned
-/// unchanged.
+use crate::sys::user;
+
+/// Adds the file's owner and mode, and the user of this process, to a permission error, if the system has them. Other
+/// errors are returned unchanged.
 pub(crate) fn explain(path: &Path, error: io::Error) -> io::Error {
     if error.kind() != io::ErrorKind::PermissionDenied {
         return error;
     }
     let found = path.ancestors().find_map(|path| Some((path, std::fs::metadata(path).ok()?)));
-    // A process's directory in `/proc` is owned by the process's user.
-    let (Some((path, metadata)), Ok(process)) = (found, std::fs::metadata("/proc/self")) else { return error };
-    let (owner, mode, user) = (metadata.uid(), metadata.mode() & 0o7777, process.uid());
+    let Some((path, metadata)) = found else { return error };
+    let (Some((owner, mode)), Some(user)) = (user::owner_and_mode(&metadata), user::id()) else { return error };
     let path = path.display();
     let reason = format!("{error}: {path} belongs to user {owner}, with mode {mode:o}, and this is user {user}");
     io::Error::new(error.kind(), reason)
@@ -21,6 +21,8 @@ pub(crate) fn explain(path: &Path, error: io::Error) -> io::Error {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::MetadataExt as _;
+
     use super::*;
 
     #[test]

@@ -1,14 +1,14 @@
 //! Temporary directories that other users cannot enter. They hold a cluster's data, keys, or compiled code that is run.
 
-use std::fs::Permissions;
 use std::io;
-use std::os::unix::fs::PermissionsExt as _;
 
 use tempfile::TempDir;
 
+use crate::sys::permissions;
+
 /// Creates a directory in `TMPDIR` whose name begins with `prefix`. Dropping it removes it with all its files.
 pub(crate) fn private_directory(prefix: &str) -> io::Result<TempDir> {
-    tempfile::Builder::new().prefix(prefix).permissions(Permissions::from_mode(0o700)).tempdir()
+    tempfile::Builder::new().prefix(prefix).permissions(permissions::of_mode(0o700)).tempdir()
 }
 
 #[cfg(test)]
@@ -18,6 +18,6 @@ mod tests {
     #[test]
     fn only_its_owner_can_enter_the_directory() {
         let directory = private_directory("zraft-").unwrap();
-        assert_eq!(directory.path().metadata().unwrap().permissions().mode() & 0o777, 0o700);
+        assert_eq!(permissions::mode_of(&directory.path().metadata().unwrap()) & 0o777, 0o700);
     }
 }

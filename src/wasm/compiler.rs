@@ -3,25 +3,25 @@
 //! An uploaded component can take any amount of time and memory to compile, so a node compiles it in a child process
 //! (`child`): at low priority, on one thread, and with a limited address space. The node kills the child at its
 //! deadline or at shutdown. If the node dies, the child's standard input closes and the child exits. The child is given
-//! only the component: it returns the result through a pipe, and the node writes the files.
+//! only the component: it returns the result through a pipe, and the node writes the files. Where the system refuses a
+//! limit, as macOS does that of the address space, the child compiles without it.
 
 mod child;
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
-use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command, ExitStatus, Stdio};
+use std::process::{Child, ChildStderr, ChildStdin, ChildStdout, ExitStatus, Stdio};
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, Once, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use rustix::process::Signal;
 use wasmtime::Engine;
 
 use super::error::ComponentError;
 use super::limits::MAX_COMPONENT_BYTES;
+use crate::sys::process;
 
 pub use child::compile_for_parent;
 
@@ -58,9 +58,7 @@ impl Compiler {
     /// # Errors
     /// Fails if the path of the program cannot be determined.
     pub fn this_program() -> io::Result<Self> {
-        // This link refers to the running executable even if an upgrade has since installed one with another engine.
-        let started = Path::new("/proc/self/exe");
-        Ok(Self::Child(if started.exists() { started.to_owned() } else { std::env::current_exe()? }))
+        process::this_program().map(Self::Child)
     }
 }
 
@@ -193,8 +191,7 @@ impl CompileService {
         if children.is_stopping {
             return Err(ComponentError::Stopping);
         }
-        let spawned = Command::new(program)
-            .arg0("zraft")
+        let spawned = process::command_named(program, "zraft")
             .args([COMPILE_COMMAND, MEMORY_FLAG, &limits.memory_bytes.to_string()])
             .env_clear()
             // Stops the child's allocator from reserving address space that it does not need.
@@ -256,7 +253,7 @@ fn interpret_exit(
     if answer.len() > 1 + MAX_COMPILED_BYTES {
         return Err(ComponentError::CompiledSize(MAX_COMPILED_BYTES));
     }
-    if status.signal() == Some(Signal::ABORT.as_raw()) {
+    if process::has_aborted(status) {
         if stderr.contains(NO_MEMORY) {
             return Err(ComponentError::CompileMemory(limits.memory_bytes));
         }
@@ -268,6 +265,11 @@ fn interpret_exit(
     if !status.success() {
         let stderr = if stderr.is_empty() { String::new() } else { format!(": {stderr}") };
         return Err(ComponentError::Compiler(format!("ended by {status}{stderr}")));
+    }
+
+    if stderr.starts_with(child::REFUSED_LIMITS) {
+        static WARNED: Once = Once::new();
+        WARNED.call_once(|| tracing::warn!("{stderr}"));
     }
     child::read_answer(answer)
 }

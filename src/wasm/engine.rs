@@ -1,10 +1,9 @@
 //! Loads components: compiles them, caches the compiled code, and checks them against their contract.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File, Permissions};
+use std::fs::{self, File};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
@@ -27,6 +26,7 @@ use super::service::rollback::{INSTRUMENTATION_VERSION, Rollback};
 use super::service::{Instances, WasmService, split_script};
 use super::watchdog::{TICK, Watchdog};
 use super::world::World;
+use crate::sys::{files, permissions};
 use crate::types::Digest;
 
 /// The size of the checksum at the start of a cached file.
@@ -210,7 +210,7 @@ impl Wasm {
     pub fn forget_all_but(&self, keep: &BTreeSet<Digest>) -> io::Result<()> {
         let kept: BTreeSet<PathBuf> =
             keep.iter().flat_map(|digest| [self.cached_path(*digest), self.link_path(*digest)]).collect();
-        let inode = |path: &PathBuf| fs::metadata(path).ok().map(|metadata| metadata.ino());
+        let inode = |path: &PathBuf| fs::metadata(path).ok().map(|metadata| files::inode(&metadata));
         let linked: BTreeSet<u64> = kept.iter().filter_map(inode).collect();
         let entries = match fs::read_dir(&self.cache) {
             // The directory was deleted. It is recreated when the next component is cached.
@@ -267,10 +267,10 @@ impl std::fmt::Debug for Wasm {
 fn create_private(dir: &Path) -> io::Result<()> {
     fs::create_dir_all(dir)?;
     let metadata = fs::metadata(dir)?;
-    if metadata.permissions().mode() & 0o777 == 0o700 {
+    if permissions::mode_of(&metadata) & 0o777 == 0o700 {
         return Ok(());
     }
-    fs::set_permissions(dir, Permissions::from_mode(0o700)).or_else(|error| {
+    fs::set_permissions(dir, permissions::of_mode(0o700)).or_else(|error| {
         // Some file systems have no permissions, and a directory that an operator prepared can have another owner.
         tracing::warn!(path = %dir.display(), %error, "cannot deny other users access to the compiled components");
         Ok(())

@@ -8,13 +8,13 @@ pub(super) mod panic;
 use std::num::NonZeroU64;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use wasmtime::component::{ComponentType, Lift};
 
 use super::meter::CallLog;
 use crate::machine::{GuestFault, Moment};
 use crate::protocol::{self, LogCaller, LogRecord, LogScope};
+use crate::sys::clock::wall_clock_ms;
 use crate::types::{ClusterId, Index};
 use node_log::Origin;
 
@@ -90,7 +90,7 @@ impl CallOutput {
     pub(super) fn time_ms(&self) -> u64 {
         match self.scope() {
             LogScope::Replicated if self.first.time_ms > 0 => self.first.time_ms,
-            _ => SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64),
+            _ => wall_clock_ms(),
         }
     }
 

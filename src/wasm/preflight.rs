@@ -4,10 +4,10 @@
 //! (`ulimit -v`, systemd's `MemoryDenyWriteExecute`), and would otherwise go unnoticed until the first component starts
 //! or the first query arrives.
 
-use rustix::process::{Resource, getrlimit};
 use wasmtime::{Engine, Instance, Module, Store};
 
 use super::error::WasmError;
+use crate::sys::limits::address_space_bytes;
 
 /// A module with one page of memory and a function `f` that does nothing.
 const MODULE: &[u8] =
@@ -39,7 +39,7 @@ pub(super) fn run(engine: &Engine, instances: u32) -> Result<(), WasmError> {
 
 fn no_room(instances: u32, reason: String) -> WasmError {
     let least_kib = (NODE_BYTES + u64::from(instances) * INSTANCE_BYTES) >> 10;
-    let limit = getrlimit(Resource::As).current;
+    let limit = address_space_bytes();
     let limit = limit.map_or_else(|| "not limited".to_owned(), |bytes| format!("limited to {} KiB", bytes >> 10));
     WasmError::AddressSpace { limit, least_kib, reason }
 }

@@ -4,7 +4,6 @@
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::ops::Range;
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -12,6 +11,8 @@ use bytes::Bytes;
 use tempfile::NamedTempFile;
 
 use super::store::{Chunks, Failure, ObjectWriter, Store};
+use crate::sys::files::drop_cached_pages;
+use crate::sys::permissions::{self, group_of, mode_of};
 use crate::util::permission;
 
 /// The beginning of the name of an unfinished file.
@@ -56,11 +57,11 @@ impl Directory {
 
     /// Creates the directories between the root and a file.
     fn create_parents(&self, key: &str, root: &Metadata) -> io::Result<()> {
-        let mode = 0o700 | (root.mode() & INHERITED_BY_DIRECTORIES);
+        let mode = 0o700 | (mode_of(root) & INHERITED_BY_DIRECTORIES);
         let mut parent = self.root.clone();
         for name in Path::new(key).parent().into_iter().flatten() {
             let path = parent.join(name);
-            match fs::DirBuilder::new().mode(mode & !SET_GROUP_ID).create(&path) {
+            match permissions::create_dir_with_mode(&path, mode & !SET_GROUP_ID) {
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
                 Err(error) => return Err(error),
                 Ok(()) => {
@@ -81,7 +82,7 @@ impl Directory {
         // Unfinished files are at the top of their archive, where it is cheap to look for abandoned ones.
         let top = self.root.join(key.split_once('/').map_or("", |(top, _)| top));
         let file = tempfile::Builder::new().prefix(UNFINISHED).tempfile_in(top)?;
-        share(file.as_file(), &root, 0o600 | (root.mode() & INHERITED_BY_FILES));
+        share(file.as_file(), &root, 0o600 | (mode_of(&root) & INHERITED_BY_FILES));
         Ok(FileWriter { file, path, unsynced_bytes: 0 })
     }
 
@@ -158,8 +159,7 @@ impl FileWriter {
         self.file.as_file().sync_data().map_err(other)?;
         self.unsynced_bytes = 0;
         // The node will not read it again, so it should not displace the log in the page cache. This is only advice.
-        #[cfg(target_os = "linux")]
-        let _ = rustix::fs::fadvise(self.file.as_file(), 0, None, rustix::fs::Advice::DontNeed);
+        let _ = drop_cached_pages(self.file.as_file());
         Ok(())
     }
 }
@@ -182,13 +182,13 @@ impl ObjectWriter for FileWriter {
 /// `zraft archive on` finds out whether all nodes have access.
 fn share(file: &File, root: &Metadata, mode: u32) {
     let Ok(found) = file.metadata() else { return };
-    if found.mode() & 0o7777 != mode {
-        let set_mode = |mode| file.set_permissions(fs::Permissions::from_mode(mode));
+    if mode_of(&found) != mode {
+        let set_mode = |mode| file.set_permissions(permissions::of_mode(mode));
         // Under systemd's RestrictSUIDSGID a directory loses that bit, so its files do not get the group by themselves.
         let _ = set_mode(mode).or_else(|_| set_mode(mode & !SET_GROUP_ID));
     }
-    if root.mode() & SET_GROUP_ID != 0 && found.gid() != root.gid() {
-        let _ = fchown(file, None, Some(root.gid()));
+    if mode_of(root) & SET_GROUP_ID != 0 && group_of(&found) != group_of(root) {
+        let _ = permissions::set_group(file, group_of(root));
     }
 }
 

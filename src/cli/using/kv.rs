@@ -1,7 +1,6 @@
 //! `zraft kv`: reads and writes keys of the bundled key-value backend.
 
 use std::ffi::OsString;
-use std::os::unix::ffi::OsStringExt as _;
 
 use clap::Subcommand;
 use serde_json::{Value, json};
@@ -12,6 +11,7 @@ use crate::cli::common::output::{Failure, Output, bytes_as_json, complain};
 use crate::cli::common::printable;
 use crate::cli::common::runtime::block_on;
 use crate::client::{self, KvEntry, KvPage};
+use crate::sys::process::argument_bytes;
 
 #[derive(Debug, Subcommand)]
 pub(in crate::cli) enum Kv {
@@ -62,23 +62,23 @@ impl Kv {
             match self {
                 Self::Put { cluster, key, value } => {
                     let value = bytes_of(value)?;
-                    let index = kv(&cluster)?.put(key.into_vec(), value).await?;
+                    let index = kv(&cluster)?.put(argument_bytes(key), value).await?;
                     output.result(format_args!("written at index {index}"), &json!({ "index": index.0 }));
                 }
                 Self::Get { cluster, key } => {
-                    let key = key.into_vec();
+                    let key = argument_bytes(key);
                     let entry = kv(&cluster)?.get(key.clone()).await?.ok_or_else(|| absent(&key))?;
                     output.bytes(&entry.value, &entry_as_json(&entry))?;
                 }
                 Self::Del { cluster, key } => {
-                    let key = key.into_vec();
+                    let key = argument_bytes(key);
                     if !kv(&cluster)?.delete(key.clone()).await? {
                         return Err(absent(&key));
                     }
                     output.result("deleted", &json!({ "deleted": true }));
                 }
                 Self::List { cluster, prefix, limit } => {
-                    list(&kv(&cluster)?, &prefix.into_vec(), limit.unwrap_or(usize::MAX), output).await?;
+                    list(&kv(&cluster)?, &argument_bytes(prefix), limit.unwrap_or(usize::MAX), output).await?;
                 }
             }
             Ok(())

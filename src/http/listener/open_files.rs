@@ -1,16 +1,13 @@
 //! Derives the maximum number of connections from the process's open file limit.
 
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use crate::sys::limits::raise_max_open_files;
 
 /// Upper bound on the file descriptors reserved for the rest of the node: logs, snapshots, and a database per service.
 const MAX_RESERVED_FILES: u64 = 4_096;
 
-/// The soft limit to request if there is no hard limit. This is the default of Linux's `fs.nr_open`.
-const UNLIMITED_FILES: u64 = 1 << 20;
-
 /// Raises the soft open file limit to the hard limit, and returns how many of the `wanted` connections fit.
 pub(in crate::http) fn allowed_connections(wanted: usize) -> usize {
-    let Some(max_files) = raise_limit() else { return wanted };
+    let Some(max_files) = raise_max_open_files() else { return wanted };
     let allowed = connections_within(max_files);
     if allowed < wanted {
         tracing::warn!(
@@ -26,16 +23,7 @@ pub(in crate::http) fn allowed_connections(wanted: usize) -> usize {
 
 /// Like [`allowed_connections`], without a warning.
 pub(crate) fn possible_connections(wanted: usize) -> usize {
-    raise_limit().map_or(wanted, connections_within).min(wanted)
-}
-
-/// Returns the resulting soft limit, or `None` if it is unlimited.
-fn raise_limit() -> Option<u64> {
-    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    let (current, highest) = (current?, maximum.unwrap_or(UNLIMITED_FILES));
-    let is_raised =
-        highest > current && setrlimit(Resource::Nofile, Rlimit { current: Some(highest), maximum }).is_ok();
-    Some(if is_raised { highest } else { current })
+    raise_max_open_files().map_or(wanted, connections_within).min(wanted)
 }
 
 fn connections_within(max_files: u64) -> usize {

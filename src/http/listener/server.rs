@@ -38,6 +38,7 @@ use crate::http::listener::counted::Counted;
 use crate::http::node::NodeHandle;
 use crate::http::state::{HttpState, NodeParts};
 use crate::sys::clock::to_ms;
+use crate::sys::socket::limit_unsent_bytes;
 use crate::telemetry::latencies::Latencies;
 use crate::transport::{Credentials, TransportError, identity_of};
 use crate::util::log_rate_limit::LogRateLimit;
@@ -260,8 +261,7 @@ async fn serve_connection(
 ) {
     // Disable Nagle's algorithm, which can delay small responses until the previous packet is acknowledged.
     let _ = stream.set_nodelay(true);
-    #[cfg(target_os = "linux")]
-    let _ = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(MAX_UNSENT_BYTES);
+    let _ = limit_unsent_bytes(&stream, MAX_UNSENT_BYTES);
     let address = stream.peer_addr().ok().map(|address| address.ip());
     let mut stream = TimeoutStream::new(Counted { stream, connection: connection.clone() });
     stream.set_write_timeout(Some(WRITE_TIMEOUT));

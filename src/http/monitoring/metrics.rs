@@ -15,10 +15,11 @@ use axum::routing::get;
 
 use crate::http::monitoring::exposition::{CONTENT_TYPE, Exposition, Family, counter, gauge, histogram};
 use crate::http::monitoring::functions::write_functions;
-use crate::http::monitoring::process::{DiskSize, ProcessUsage};
+use crate::http::monitoring::process::ProcessUsage;
 use crate::http::problem::Problem;
 use crate::http::state::HttpState;
 use crate::protocol::NodeReport;
+use crate::sys::files::DiskSize;
 use crate::telemetry::latencies::LatencyCounts;
 use crate::telemetry::metrics::{ClusterMetrics, NodeMetrics};
 use crate::wasm;

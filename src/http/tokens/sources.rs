@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use rustix::io::Errno;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use crate::sys::files::is_link_cycle;
 use crate::token::{KeySet, RemoteKeys, TokenKeys, TokenKeysError, read_key_file};
 
 /// How often a key file is read.
@@ -125,7 +125,7 @@ impl KeyFile {
 fn is_about_file(error: &std::io::Error) -> bool {
     use ErrorKind::{InvalidInput, IsADirectory, NotADirectory, NotFound, PermissionDenied};
     matches!(error.kind(), NotFound | PermissionDenied | IsADirectory | NotADirectory | InvalidInput)
-        || Errno::from_io_error(error) == Some(Errno::LOOP)
+        || is_link_cycle(error)
 }
 
 /// Fetches the keys that an issuer publishes, both periodically and on demand.

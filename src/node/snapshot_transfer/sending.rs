@@ -2,7 +2,6 @@
 
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -21,6 +20,7 @@ use crate::node::snapshot_transfer::receiving::has_room;
 use crate::protocol::SnapshotProgress;
 use crate::raft::Message;
 use crate::store::SnapshotIdentity;
+use crate::sys::files::read_exact_at;
 use crate::transport::{BulkError, CloseCode, ConnectError, Protocol, Upload, UploadResponse, start_upload};
 use crate::types::NodeAddr;
 
@@ -217,7 +217,7 @@ fn read_ahead(file: Arc<File>, from: u64, size_bytes: u64) -> mpsc::Receiver<io:
         let mut offset = from;
         while offset < size_bytes {
             let mut chunk = vec![0; usize::try_from(size_bytes - offset).unwrap_or(usize::MAX).min(CHUNK_BYTES)];
-            let read = file.read_exact_at(&mut chunk, offset).map(|()| Bytes::from(chunk));
+            let read = read_exact_at(&file, offset, &mut chunk).map(|()| Bytes::from(chunk));
             let has_failed = read.is_err();
             offset += CHUNK_BYTES as u64;
             // Sending fails once the transfer was interrupted.

@@ -1,7 +1,6 @@
 //! The file of a backup, which appears under its name only once it is complete and durable.
 
 use std::fs::{self, OpenOptions};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -9,6 +8,7 @@ use crate::store::StoreError;
 use crate::store::disk::direct_writer::DirectWriter;
 use crate::store::disk::file_system::{Disk, SystemDisk};
 use crate::store::disk::files::{self, AtomicFile};
+use crate::sys::permissions::{mode_of, open_with_mode};
 
 /// A backup that is being written. Dropping it removes the unfinished file.
 #[derive(Debug)]
@@ -42,8 +42,8 @@ impl BackupFile {
         let temporary = PathBuf::from(temporary);
 
         // A later change of the permissions would not stop a reader that has already opened the file.
-        let mode = fs::metadata(target).map_or(mode, |replaced| replaced.mode() & 0o666 | 0o600);
-        let created = OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(&temporary);
+        let mode = fs::metadata(target).map_or(mode, |replaced| mode_of(&replaced) & 0o666 | 0o600);
+        let created = open_with_mode(&temporary, OpenOptions::new().write(true).create(true).truncate(true), mode);
         created.map_err(StoreError::io(&temporary, "open"))?;
 
         let mut file = AtomicFile::resume(&disk, temporary.clone(), target.to_owned(), 0)?;

@@ -9,6 +9,8 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use crate::sys::files::has_name;
+
 /// The size of a chunk, and the pause after each chunk that leaves the disk free for other I/O.
 const STEP_BYTES: u64 = 8 << 20;
 const PAUSE: Duration = Duration::from_millis(10);
@@ -59,18 +61,6 @@ fn truncate_in_steps(file: &File) -> io::Result<()> {
         std::thread::sleep(PAUSE);
     }
     Ok(())
-}
-
-#[cfg(unix)]
-fn has_name(file: &File) -> io::Result<bool> {
-    use std::os::unix::fs::MetadataExt as _;
-    Ok(file.metadata()?.nlink() > 0)
-}
-
-/// Other systems do not truncate: an open file keeps its name there.
-#[cfg(not(unix))]
-fn has_name(_file: &File) -> io::Result<bool> {
-    Ok(true)
 }
 
 #[cfg(test)]

@@ -16,6 +16,7 @@ use redb::StorageBackend;
 use redb::backends::FileBackend;
 
 use super::forward::forward_locks;
+use crate::sys::files::{open_direct, write_all_at};
 
 /// Writes bypass the cache if their offset, length and memory address are multiples of this.
 pub(in crate::store) const BLOCK_BYTES: usize = 4096;
@@ -115,28 +116,6 @@ pub(super) fn read_first(path: &Path, out: &mut [u8]) -> io::Result<usize> {
     let count = file.read(&mut memory[start..start + MAX_ALIGNMENT_BYTES])?.min(out.len());
     out[..count].copy_from_slice(&memory[start..start + count]);
     Ok(count)
-}
-
-#[cfg(target_os = "linux")]
-fn open_direct(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
-    use std::os::unix::fs::OpenOptionsExt as _;
-
-    options.custom_flags(rustix::fs::OFlags::DIRECT.bits().cast_signed()).open(path)
-}
-
-#[cfg(not(target_os = "linux"))]
-fn open_direct(_: &Path, _: &mut OpenOptions) -> io::Result<File> {
-    Err(io::ErrorKind::Unsupported.into())
-}
-
-#[cfg(unix)]
-fn write_all_at(file: &File, offset: u64, data: &[u8]) -> io::Result<()> {
-    std::os::unix::fs::FileExt::write_all_at(file, data, offset)
-}
-
-#[cfg(not(unix))]
-fn write_all_at(_: &File, _: u64, _: &[u8]) -> io::Result<()> {
-    Err(io::ErrorKind::InvalidInput.into())
 }
 
 impl StorageBackend for DirectIoFile {

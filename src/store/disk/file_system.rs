@@ -5,10 +5,10 @@
 
 use std::ffi::OsString;
 use std::fmt::Debug;
-use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek as _, SeekFrom, Write};
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
+use std::sync::Once;
 
 use redb::StorageBackend;
 use redb::backends::FileBackend;
@@ -16,6 +16,8 @@ use redb::backends::FileBackend;
 use super::chunked_delete;
 use super::direct_io::{self, DirectIoFile};
 use super::preallocation::Preallocated;
+use crate::sys::files::{disk_size, drop_cached_pages};
+use crate::sys::permissions::create_dir_with_mode;
 
 /// Smaller files are not read ahead.
 const READ_AHEAD_FROM_BYTES: u64 = 16 << 20;
@@ -216,7 +218,7 @@ impl Disk for SystemDisk {
 
     fn create_dir(&self, dir: &Path) -> io::Result<()> {
         // The files of a node contain the data and the seeds of its clusters.
-        DirBuilder::new().mode(0o770).create(dir)
+        create_dir_with_mode(dir, 0o770)
     }
 
     fn remove_dir(&self, dir: &Path) -> io::Result<()> {
@@ -246,13 +248,19 @@ impl Disk for SystemDisk {
 
     fn drop_cache(&self, path: &Path) -> io::Result<()> {
         let file = File::open(path)?;
-        // The kernel reports an earlier writeback failure only once. Drop the pages that the failure left in the cache;
-        // the second sync shows whether the disk accepts the rest.
-        let written_back = file.sync_all();
-        drop_pages(&file)?;
-        if written_back.is_err() {
+        if file.sync_all().is_err() {
+            // The kernel reports an earlier writeback failure only once. Drop the pages that the failure left in the
+            // cache; the second sync shows whether the disk accepts the rest.
+            drop_cached_pages(&file)?;
             file.sync_all()?;
-            drop_pages(&file)?;
+            return drop_cached_pages(&file);
+        }
+
+        // No failure is known, so a sandbox that refuses the call must not keep the node from starting.
+        if let Err(error) = drop_cached_pages(&file) {
+            static WARNED: Once = Once::new();
+            let advice = "after a disk error, reboot before you start the node again";
+            WARNED.call_once(|| tracing::warn!(%error, "cannot drop files from the page cache; {advice}"));
         }
         Ok(())
     }
@@ -262,12 +270,9 @@ impl Disk for SystemDisk {
     }
 
     fn free_bytes(&self, dir: &Path) -> io::Result<u64> {
-        let stats = rustix::fs::statvfs(dir)?;
+        let disk = disk_size(dir)?;
         // Some file systems report no size, such as a tmpfs without a limit.
-        if stats.f_blocks == 0 {
-            return Ok(u64::MAX);
-        }
-        Ok(stats.f_bavail.saturating_mul(stats.f_frsize))
+        Ok(if disk.size_bytes == 0 { u64::MAX } else { disk.free_bytes })
     }
 }
 
@@ -285,18 +290,6 @@ impl DiskFile for File {
 pub(in crate::store) fn open_file(path: &Path) -> io::Result<FileBackend> {
     let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
     FileBackend::new(file).map_err(io::Error::other)
-}
-
-/// Drops the clean pages of a file from the page cache.
-#[cfg(target_os = "linux")]
-fn drop_pages(file: &File) -> io::Result<()> {
-    Ok(rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed)?)
-}
-
-/// Other systems keep pages dirty until they are written.
-#[cfg(not(target_os = "linux"))]
-fn drop_pages(_: &File) -> io::Result<()> {
-    Ok(())
 }
 
 /// Prefetches a file into the page cache on a background thread. Opening a database reads and verifies the whole file,

@@ -4,14 +4,13 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use rustix::fs::{Access, access};
-
 use crate::store::disk::file_system::SystemDisk;
 use crate::store::disk::files;
 use crate::store::log::{database, high_water_mark, manifest, wal};
 use crate::store::snapshot::archive;
 use crate::store::snapshot_dir::owner::{self, has_snapshots};
 use crate::store::{ReadOnlyLog, StoreError, components, peer_dir, rollback_detection};
+use crate::sys::permissions::{self, Access};
 use crate::types::NodeAddr;
 
 /// The directory in `log_dir` where a node caches the machine code of components.
@@ -60,18 +59,17 @@ fn check_access(dir: &Path) -> Result<(), StoreError> {
         let here = Path::new(".");
         let mut above = dir.ancestors().skip(1).map(|above| if above.as_os_str().is_empty() { here } else { above });
         let nearest = above.find(|above| above.exists()).unwrap_or(here);
-        return may_use(nearest, Access::WRITE_OK | Access::EXEC_OK).map_err(StoreError::io(dir, "create"));
+        return may_use(nearest, Access::AddEntries).map_err(StoreError::io(dir, "create"));
     }
 
-    may_use(dir, Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK).map_err(StoreError::io(dir, "write to"))?;
+    may_use(dir, Access::ManageEntries).map_err(StoreError::io(dir, "write to"))?;
     for entry in fs::read_dir(dir).map_err(StoreError::io(dir, "read"))? {
         let entry = entry.map_err(StoreError::io(dir, "read"))?;
         if !entry.file_name().to_str().is_some_and(is_own) {
             continue;
         }
         let path = entry.path();
-        let is_allowed = access(&path, Access::READ_OK | Access::WRITE_OK).map_err(io::Error::from);
-        is_allowed.map_err(StoreError::io(&path, "write to"))?;
+        permissions::check_access(&path, Access::ReadAndWrite).map_err(StoreError::io(&path, "write to"))?;
     }
     Ok(())
 }
@@ -81,11 +79,11 @@ fn is_own(name: &str) -> bool {
     OWN_NAMES.contains(&name) || files::is_temporary(name) || peer_dir::parse_name(name).is_some()
 }
 
-fn may_use(dir: &Path, rights: Access) -> io::Result<()> {
+fn may_use(dir: &Path, access: Access) -> io::Result<()> {
     if !dir.is_dir() {
         return Err(io::Error::new(io::ErrorKind::NotADirectory, format!("{} is not a directory", dir.display())));
     }
-    Ok(access(dir, rights)?)
+    permissions::check_access(dir, access)
 }
 
 #[cfg(test)]

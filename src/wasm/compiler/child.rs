@@ -1,15 +1,16 @@
 //! The compiler's child process. It sets its own limits, reads one component, compiles it and writes the result.
 //!
 //! The input is the component's length in 8 bytes, little-endian, and the component. The output is one byte,
-//! [`COMPILED`] or [`REFUSED`], and the corresponding data. The exit code is 0 in both cases.
+//! [`COMPILED`] or [`REFUSED`], and the corresponding data. The exit code is 0 in both cases. Limits that the system
+//! has refused are listed on standard error.
 
 use std::io::{self, Read, Write};
 use std::{process, thread};
 
-use rustix::process::{Resource, Rlimit, getrlimit, nice, setrlimit};
 use wasmtime::{Engine, OutOfMemory};
 
 use crate::codec;
+use crate::sys::{self, limits};
 use crate::types::Digest;
 use crate::wasm::config::{GUEST_THREAD_STACK_BYTES, single_threaded_engine};
 use crate::wasm::core_module::componentize;
@@ -30,14 +31,17 @@ const COMPILED: u8 = 0;
 /// Precedes an encoded [`ComponentError`].
 const REFUSED: u8 = 1;
 
+/// Precedes the list of limits that the system has refused.
+pub(super) const REFUSED_LIMITS: &str = "components are compiled without some limits, which this system refuses";
+
 /// The main function of the child process. Compiles the component on standard input, within an address space of
 /// `memory_bytes`, and writes the result to standard output. If standard input ends before that, the parent has died,
 /// and the process exits with code 1.
 ///
 /// # Errors
-/// Fails if the limits cannot be set, the component cannot be read or the result cannot be written.
+/// Fails if the component cannot be read or the result cannot be written.
 pub fn compile_for_parent(memory_bytes: u64) -> io::Result<()> {
-    restrict(memory_bytes)?;
+    restrict(memory_bytes);
     let component = read_component(&mut io::stdin().lock())?;
     thread::Builder::new().spawn(|| {
         // The parent sends nothing more, so this returns when the parent has died.
@@ -64,20 +68,19 @@ pub fn compile_for_parent(memory_bytes: u64) -> io::Result<()> {
     output.flush()
 }
 
-fn restrict(memory_bytes: u64) -> io::Result<()> {
-    let limits = [
-        (Resource::As, memory_bytes),
-        // The child writes neither core dumps nor files.
-        (Resource::Core, 0),
-        (Resource::Fsize, 0),
+/// Sets the limits that the system accepts. Without the others, the parent's deadline still holds.
+fn restrict(memory_bytes: u64) {
+    let results = [
+        ("`compile_memory_bytes`", limits::limit_address_space(memory_bytes)),
+        ("no files", limits::forbid_writing_files()),
+        ("a low priority", sys::process::lower_priority(NICE_INCREMENT)),
     ];
-    for (resource, limit) in limits {
-        // Never raise a limit that the operator has set.
-        let limit = getrlimit(resource).maximum.map_or(limit, |allowed| allowed.min(limit));
-        setrlimit(resource, Rlimit { current: Some(limit), maximum: Some(limit) })?;
+    let refused: Vec<_> =
+        results.into_iter().filter_map(|(limit, result)| Some(format!("{limit}: {}", result.err()?))).collect();
+    if !refused.is_empty() {
+        // This fails only if the parent has died.
+        let _ = writeln!(io::stderr(), "{REFUSED_LIMITS}: {}", refused.join("; "));
     }
-    nice(NICE_INCREMENT)?;
-    Ok(())
 }
 
 fn read_component(input: &mut impl Read) -> io::Result<Vec<u8>> {
@@ -102,7 +105,7 @@ pub(super) fn compile(engine: &Engine, bytes: &[u8]) -> Result<Vec<u8>, Componen
     {
         return Ok(compiled);
     }
-    engine.precompile_component(component).map_err(|error| match getrlimit(Resource::As).current {
+    engine.precompile_component(component).map_err(|error| match limits::address_space_bytes() {
         Some(memory_bytes) if error.is::<OutOfMemory>() => ComponentError::CompileMemory(memory_bytes),
         None if error.is::<OutOfMemory>() => ComponentError::Host(error.to_string()),
         _ => ComponentError::Malformed(format!("{error:#}")),

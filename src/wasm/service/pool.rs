@@ -5,12 +5,12 @@
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 
-use rustix::process::{Resource, getrlimit};
 use wasmtime::component::Component;
 use wasmtime::{Enabled, Engine, InstanceAllocationStrategy, PoolingAllocationConfig};
 
 #[cfg(doc)]
 use crate::feature_level::FeatureLevel;
+use crate::sys::limits::address_space_bytes;
 use crate::wasm::config::config;
 use crate::wasm::limits::MAX_TABLE_ELEMENTS;
 use crate::wasm::service::rollback::MAX_IDLE_INSTANCES;
@@ -51,7 +51,7 @@ pub(in crate::wasm) struct Pool {
 impl Pool {
     /// False if this process has a limited address space, because the pool would leave too little for backends.
     pub(in crate::wasm) fn is_possible() -> bool {
-        getrlimit(Resource::As).current.is_none()
+        address_space_bytes().is_none()
     }
 
     /// Returns `None` if there is no room for the pool. Instances then get fresh mappings, which is slower.

@@ -15,7 +15,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::machine::{Fault, Machine, Runner, SnapshotError};
 use crate::raft::{Configuration, SnapshotMeta};
 use crate::store::SnapshotHeader;
-use crate::workers::cpu_time::cpu_time;
+use crate::sys::clock::thread_cpu_time;
 use crate::workers::rebuild::{HostError, RebuildSource, snapshot_header};
 
 /// A state that took more CPU time than this to read is not captured again. The limit is generous: contended caches can
@@ -125,9 +125,9 @@ impl Capturer {
             return Ok(None);
         }
         let Ok(slot) = Arc::clone(&self.budget.0).try_acquire_owned() else { return Ok(None) };
-        let start = cpu_time();
+        let start = thread_cpu_time();
         let captured = read_state(machine, meta, slot);
-        let read_time = cpu_time().saturating_sub(start);
+        let read_time = thread_cpu_time().saturating_sub(start);
         tracing::debug!(at = %meta.position, took = ?read_time, "captured the state");
         self.read_time = matches!(captured, Ok(Some(_))).then_some(read_time);
         captured

@@ -8,9 +8,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use crate::replica::{Query, QueryAnswer, SessionStreamId};
+use crate::sys::clock::thread_cpu_time;
 use crate::types::{HashChain, Index};
 use crate::workers::backend::query_machine::QueryMachine;
-use crate::workers::cpu_time::cpu_time;
 use crate::workers::job::{MachineEvent, MachineJob, ReadResult, StateMark};
 use crate::workers::rebuild::RebuildSource;
 
@@ -61,7 +61,7 @@ impl QueryBatch {
 
     /// Answers queries until none is left or the machine dies. Returns a lower bound on the CPU time of the slowest.
     fn answer_with(&self, machine: &mut QueryMachine) -> Duration {
-        let (begun, cpu_before) = (Instant::now(), cpu_time());
+        let (begun, cpu_before) = (Instant::now(), thread_cpu_time());
         let (mut last, mut longest) = (begun, Duration::ZERO);
         let mut next = machine.exists().then(|| self.lock().left.pop_front()).flatten();
         while let Some(query) = next {
@@ -73,7 +73,7 @@ impl QueryBatch {
             next = progress.left.pop_front_if(|_| machine.exists());
         }
         // Wall time includes preemption, and reading the CPU time for each query would cost a system call.
-        cpu_time().saturating_sub(cpu_before).saturating_sub(last - begun - longest)
+        thread_cpu_time().saturating_sub(cpu_before).saturating_sub(last - begun - longest)
     }
 
     fn lock(&self) -> MutexGuard<'_, Progress> {

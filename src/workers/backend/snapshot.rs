@@ -13,8 +13,8 @@ use std::time::Duration;
 use crate::machine::{Fault, Machine, ReplayTarget, SnapshotError, StartError};
 use crate::raft::SnapshotMeta;
 use crate::store::{SnapshotWriter, StoreError};
+use crate::sys::clock::thread_cpu_time;
 use crate::workers::backend::capture::CapturedState;
-use crate::workers::cpu_time::cpu_time;
 use crate::workers::rebuild::{RebuildError, RebuildSource, snapshot_header};
 
 /// A snapshot file to write in the background.
@@ -74,9 +74,9 @@ impl WriteTask {
         let machine = target.replay(&mut self.source).map_err(|error| error.to_string())?;
         let mut machine = machine.ok_or("another snapshot has replaced the log")?;
         self.check_none_exists()?;
-        let start = cpu_time();
+        let start = thread_cpu_time();
         let size_bytes = self.source.write_snapshot(&mut machine, &self.meta).map_err(|failure| failure.to_string())?;
-        let read_time = self.source.snapshot.is_some().then(|| cpu_time().saturating_sub(start));
+        let read_time = self.source.snapshot.is_some().then(|| thread_cpu_time().saturating_sub(start));
         Ok(WrittenSnapshot { size_bytes, read_time })
     }
 

@@ -2,8 +2,8 @@
 
 use crate::machine::{Machine, Run};
 use crate::replica::Query;
+use crate::sys::clock::thread_cpu_time;
 use crate::workers::common::Common;
-use crate::workers::cpu_time::cpu_time;
 use crate::workers::job::MachineEvent;
 use crate::workers::rebuild::HostError;
 use crate::workers::service::checkpoints::Checkpoints;
@@ -23,9 +23,9 @@ pub(in crate::workers) struct ServiceHost {
 impl ServiceHost {
     pub(in crate::workers) fn apply(&mut self, common: &mut Common, run: &Run) -> Result<(), HostError> {
         let Some(runner) = &mut common.runner else { return Ok(()) };
-        let before = cpu_time();
+        let before = thread_cpu_time();
         let outcome = runner.apply(run, &mut common.source)?;
-        self.checkpoints.replay_time += cpu_time().saturating_sub(before);
+        self.checkpoints.replay_time += thread_cpu_time().saturating_sub(before);
 
         self.live_queries.applied(&outcome.applied);
         if let Some(last) = run.entries[..outcome.applied.len()].last() {

@@ -11,7 +11,7 @@ use std::cell::Cell;
 use std::io;
 
 use super::image::Image;
-use super::system::{self, PageMap};
+use crate::sys::memory::{PageMap, forbid_huge_pages, page_faults_of_thread};
 
 /// The pages of one memory that might differ from its image.
 pub(super) struct WrittenPages {
@@ -24,7 +24,7 @@ impl WrittenPages {
     pub(super) fn track(memory: &[u8]) -> io::Result<Self> {
         // The kernel can merge pages into a huge page at any time. The other pages in it are then writable without a
         // fault.
-        system::forbid_huge_pages(memory)?;
+        forbid_huge_pages(memory)?;
         Ok(Self { numbers: None })
     }
 
@@ -48,7 +48,7 @@ fn has_faulted() -> io::Result<bool> {
     thread_local! {
         static FAULTS: Cell<Option<u64>> = const { Cell::new(None) };
     }
-    let faults = Some(system::page_faults_of_thread()?);
+    let faults = Some(page_faults_of_thread()?);
     Ok(FAULTS.replace(faults) != faults)
 }
 

@@ -18,13 +18,13 @@
 //! Every instance begins as a fresh one. So a call that traps, prints or grows its memory costs the next
 //! call little more than every call costs without rollback.
 
+mod guest_bytes;
 mod idle;
 mod image;
 mod instrument;
 mod memory;
 mod self_test;
 mod shared_memory;
-mod system;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -32,12 +32,12 @@ use std::sync::{Arc, OnceLock};
 use wasmtime::component::{Component, ComponentExportIndex, Instance, TypedFunc, WasmList};
 use wasmtime::{Engine, Store};
 
+use crate::sys::memory::PageMap;
 use crate::types::Digest;
 use crate::wasm::host_state::HostState;
 use idle::{IdleInstances, Owner};
 use image::Image;
 use memory::WrittenPages;
-use system::PageMap;
 
 pub(in crate::wasm) use idle::MAX_IDLE_INSTANCES;
 pub(in crate::wasm) use instrument::{INSTRUMENTATION_VERSION, Obstacle, instrument};
@@ -171,7 +171,7 @@ impl Reuse {
             return Ok(false);
         }
         let memory = call_hook(store, baseline.restore)?;
-        let memory = system::as_mut_slice(&memory, store);
+        let memory = guest_bytes::as_mut_slice(&memory, store);
         let written_bytes = baseline.written.update(memory, &self.rollback.page_map)?;
         let least_bytes = self.least_written_bytes.fetch_min(written_bytes, Ordering::Relaxed);
         baseline.extra_copied_bytes += written_bytes.saturating_sub(least_bytes);

@@ -7,7 +7,7 @@ use wasmtime::{Engine, Instance, Memory, Module, Store, ensure, format_err};
 use super::WASM_PAGE_BYTES;
 use super::image::Image;
 use super::memory::WrittenPages;
-use super::system::PageMap;
+use crate::sys::memory::PageMap;
 
 /// The memory has four pages of WebAssembly, and data in this one.
 const DATA_PAGE: usize = 2;

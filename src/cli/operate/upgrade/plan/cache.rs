@@ -2,16 +2,15 @@
 //!
 //! The first byte of a component's digest selects its file, which bounds the cache at 256 files without any eviction.
 
-use std::env;
-use std::fs::{self, DirBuilder};
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
+use std::{env, fs};
 
 use tempfile::NamedTempFile;
 
 use crate::cli::common::output::Failure;
 use crate::interface::Interface;
 use crate::protocol::UpgradeTarget;
+use crate::sys::{permissions, user};
 use crate::types::Digest;
 
 /// What a plan needs to know about a service.
@@ -27,10 +26,10 @@ impl TargetCache {
         let path = |variable| env::var_os(variable).map(PathBuf::from).filter(|path| path.is_absolute());
         let caches = path("XDG_CACHE_HOME").or_else(|| Some(path("HOME")?.join(".cache")))?;
         let dir = caches.join("zraft/descriptions");
-        DirBuilder::new().recursive(true).mode(0o700).create(&dir).ok()?;
+        permissions::create_private_dir(&dir).ok()?;
 
-        let metadata = fs::metadata(&dir).ok()?;
-        let is_private = metadata.uid() == rustix::process::geteuid().as_raw() && metadata.mode() & 0o777 == 0o700;
+        let (owner, mode) = user::owner_and_mode(&fs::metadata(&dir).ok()?)?;
+        let is_private = owner == user::id()? && mode & 0o777 == 0o700;
         is_private.then_some(Self { dir })
     }
 

@@ -1,12 +1,10 @@
-//! What rollback needs from the kernel and from the engine's memory. This is its only unsafe code.
+//! The pages of this process: which of them were written, and copy-on-write mappings. Only Linux reports the former.
 #![allow(unsafe_code)]
 
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
-
-use wasmtime::Store;
-use wasmtime::component::WasmList;
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::FileExt as _;
 
 /// The flags of an entry of the page map. See `Documentation/admin-guide/mm/pagemap.rst` in Linux.
 const PRESENT: u64 = 1 << 63;
@@ -18,25 +16,25 @@ const ENTRIES_PER_READ: usize = 512;
 
 /// The kernel's table of this process's pages. Unlike the request `PAGEMAP_SCAN`, which needs Linux 6.7, reading it
 /// works on every kernel.
-pub(super) struct PageMap {
+pub(crate) struct PageMap {
     file: File,
     page_bytes: usize,
 }
 
 impl PageMap {
-    pub(super) const PATH: &str = "/proc/self/pagemap";
+    pub(crate) const PATH: &str = "/proc/self/pagemap";
 
-    pub(super) fn open() -> io::Result<Self> {
+    pub(crate) fn open() -> io::Result<Self> {
         Ok(Self { file: File::open(Self::PATH)?, page_bytes: rustix::param::page_size() })
     }
 
-    pub(super) fn page_bytes(&self) -> usize {
+    pub(crate) fn page_bytes(&self) -> usize {
         self.page_bytes
     }
 
     /// Returns the numbers of the pages that are mapped and are not those of a file, whether they are in memory or in
     /// swap. That includes pages of zeros that were only read.
-    pub(super) fn private_pages(&self, memory: &[u8]) -> io::Result<Vec<usize>> {
+    pub(crate) fn private_pages(&self, memory: &[u8]) -> io::Result<Vec<usize>> {
         let address = memory.as_ptr().addr();
         if !address.is_multiple_of(self.page_bytes) || !memory.len().is_multiple_of(self.page_bytes) {
             return Err(io::Error::other("the memory does not consist of whole pages"));
@@ -58,21 +56,9 @@ fn is_private(entry: u64) -> bool {
     entry & (PRESENT | SWAPPED) != 0 && entry & OF_FILE == 0
 }
 
-/// Returns the bytes of a list in a guest's memory, for writing. Wasmtime lends the memory of a component only for
-/// reading.
-pub(super) fn as_mut_slice<'a, T: 'static>(list: &WasmList<u8>, store: &'a mut Store<T>) -> &'a mut [u8] {
-    let bytes = list.as_le_slice(&*store);
-    let (address, length) = (bytes.as_ptr().expose_provenance(), bytes.len());
-    // SAFETY: wasmtime has checked that the list belongs to this store and lies within its memory, which is a readable
-    // and writable mapping. That memory is reachable only through the store, since the engine allows no shared
-    // memories. The result borrows the store exclusively, so no guest runs, no other reference to the bytes exists, and
-    // the mapping stays. `Memory::data_mut` rests on the same argument.
-    unsafe { std::slice::from_raw_parts_mut(std::ptr::with_exposed_provenance_mut(address), length) }
-}
-
 /// The number of page faults that this thread has had.
 #[cfg(target_os = "linux")]
-pub(super) fn page_faults_of_thread() -> io::Result<u64> {
+pub(crate) fn page_faults_of_thread() -> io::Result<u64> {
     let mut usage = std::mem::MaybeUninit::<libc::rusage>::zeroed();
     // SAFETY: the pointer is valid for a `rusage`, and the kernel writes nothing else.
     if unsafe { libc::getrusage(libc::RUSAGE_THREAD, usage.as_mut_ptr()) } != 0 {
@@ -85,7 +71,7 @@ pub(super) fn page_faults_of_thread() -> io::Result<u64> {
 
 /// Keeps the kernel from backing a memory with transparent huge pages. The memory must begin at a page.
 #[cfg(target_os = "linux")]
-pub(super) fn forbid_huge_pages(memory: &[u8]) -> io::Result<()> {
+pub(crate) fn forbid_huge_pages(memory: &[u8]) -> io::Result<()> {
     // SAFETY: this advice changes neither the contents nor the protection of any page.
     if unsafe { libc::madvise(memory.as_ptr().cast_mut().cast(), memory.len(), libc::MADV_NOHUGEPAGE) } == 0 {
         return Ok(());
@@ -95,57 +81,63 @@ pub(super) fn forbid_huge_pages(memory: &[u8]) -> io::Result<()> {
     if error.raw_os_error() == Some(libc::EINVAL) { Ok(()) } else { Err(error) }
 }
 
-/// Whole pages in a file without a name, which many memories can map.
-#[cfg(target_os = "linux")]
-pub(super) struct SharedPages {
-    file: File,
-    length: usize,
+/// Whole pages, with which many memories can start.
+pub(crate) enum SharedPages {
+    /// In a file without a name, which the memories map.
+    Mapped { file: File, length: usize },
+    /// Where the system has no such files, each memory gets a copy.
+    Copied(Vec<u8>),
 }
 
-#[cfg(target_os = "linux")]
 impl SharedPages {
-    pub(super) fn new(bytes: &[u8]) -> io::Result<Self> {
-        let file = File::from(rustix::fs::memfd_create("zraft-script", rustix::fs::MemfdFlags::CLOEXEC)?);
-        file.write_all_at(bytes, 0).map(|()| Self { file, length: bytes.len() })
+    pub(crate) fn new(bytes: &[u8]) -> io::Result<Self> {
+        let Ok(file) = create_memory_file() else { return Ok(Self::Copied(bytes.to_vec())) };
+        file.write_all_at(bytes, 0)?;
+        Ok(Self::Mapped { file, length: bytes.len() })
     }
 
-    /// Replaces the start of a guest's memory with a copy-on-write mapping of these pages.
-    pub(super) fn map_over(&self, memory: &mut [u8]) -> io::Result<()> {
-        use std::os::fd::AsRawFd;
-
-        let start = memory.get_mut(..self.length).ok_or(io::ErrorKind::InvalidInput)?.as_mut_ptr();
-        let (protection, flags) = (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_PRIVATE | libc::MAP_FIXED);
-        // SAFETY: the range is borrowed exclusively, and stays readable and writable, so this acts like a write. The
-        // kernel refuses an address that is not that of a page. The file never changes, and is as long as the range.
-        // Outside the pool, wasmtime unmaps a memory when it drops it, and this mapping with it.
-        let mapped = unsafe { libc::mmap(start.cast(), self.length, protection, flags, self.file.as_raw_fd(), 0) };
-        if mapped == libc::MAP_FAILED { Err(io::Error::last_os_error()) } else { Ok(()) }
-    }
-}
-
-/// Other systems copy the pages.
-#[cfg(not(target_os = "linux"))]
-pub(super) struct SharedPages(Vec<u8>);
-
-#[cfg(not(target_os = "linux"))]
-impl SharedPages {
-    pub(super) fn new(bytes: &[u8]) -> io::Result<Self> {
-        Ok(Self(bytes.to_vec()))
-    }
-
-    pub(super) fn map_over(&self, memory: &mut [u8]) -> io::Result<()> {
-        memory.get_mut(..self.0.len()).ok_or(io::ErrorKind::InvalidInput)?.copy_from_slice(&self.0);
-        Ok(())
+    /// Replaces the start of a memory with a copy-on-write mapping of these pages, or with a copy. The memory must be a
+    /// mapping that its owner unmaps after use, as wasmtime does outside its pool.
+    pub(crate) fn map_over(&self, memory: &mut [u8]) -> io::Result<()> {
+        match self {
+            Self::Mapped { file, length } => {
+                map_privately(file, memory.get_mut(..*length).ok_or(io::ErrorKind::InvalidInput)?)
+            }
+            Self::Copied(bytes) => {
+                memory.get_mut(..bytes.len()).ok_or(io::ErrorKind::InvalidInput)?.copy_from_slice(bytes);
+                Ok(())
+            }
+        }
     }
 }
 
+fn map_privately(file: &File, range: &mut [u8]) -> io::Result<()> {
+    let protection = libc::PROT_READ | libc::PROT_WRITE;
+    let flags = libc::MAP_PRIVATE | libc::MAP_FIXED;
+    // SAFETY: the range is borrowed exclusively, and stays readable and writable, so this acts like a write. The kernel
+    // refuses an address that is not that of a page. The file never changes, and is as long as the range. The owner of
+    // the memory unmaps it after use, and this mapping with it.
+    let mapped = unsafe { libc::mmap(range.as_mut_ptr().cast(), range.len(), protection, flags, file.as_raw_fd(), 0) };
+    if mapped == libc::MAP_FAILED { Err(io::Error::last_os_error()) } else { Ok(()) }
+}
+
+#[cfg(target_os = "linux")]
+fn create_memory_file() -> io::Result<File> {
+    Ok(rustix::fs::memfd_create("zraft-script", rustix::fs::MemfdFlags::CLOEXEC)?.into())
+}
+
 #[cfg(not(target_os = "linux"))]
-pub(super) fn page_faults_of_thread() -> io::Result<u64> {
+fn create_memory_file() -> io::Result<File> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
 #[cfg(not(target_os = "linux"))]
-pub(super) fn forbid_huge_pages(_memory: &[u8]) -> io::Result<()> {
+pub(crate) fn page_faults_of_thread() -> io::Result<u64> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn forbid_huge_pages(_memory: &[u8]) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
 

@@ -1,0 +1,21 @@
+//! The options of mimalloc, the allocator of the `zraft` program.
+
+use crate::sys::process::restart_with_variables;
+
+const OPTIONS: [(&str, &str); 2] = [("MIMALLOC_PURGE_DELAY", "10000"), ("MIMALLOC_ALLOW_THP", "2")];
+
+/// Configures the allocator to return free memory to the kernel after ten seconds instead of one, and only in whole
+/// huge pages.
+///
+/// A busy node soon needs freed memory again. Memory that was returned must be cleared by the kernel first, and comes
+/// back as small pages, which are slower to access.
+///
+/// The allocator reads its options from the environment at startup, and the calls that set them later are unsafe. This
+/// function therefore re-executes the program with the options in its environment. If that fails, or the options are
+/// already set, the program continues unchanged.
+pub fn allocate_for_nodes() {
+    let unset: Vec<_> = OPTIONS.into_iter().filter(|(name, _)| std::env::var_os(name).is_none()).collect();
+    if !unset.is_empty() {
+        restart_with_variables(&unset);
+    }
+}
