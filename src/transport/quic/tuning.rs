@@ -243,15 +243,21 @@ fn bind_socket(addr: SocketAddr) -> Result<Socket, TransportError> {
         if addr.is_ipv6() {
             socket.set_only_v6(false)?;
         }
-        for result in
-            [socket.set_recv_buffer_size(SOCKET_BUFFER_BYTES), socket.set_send_buffer_size(SOCKET_BUFFER_BYTES)]
-        {
-            result.unwrap_or_else(|error| tracing::debug!(%error, "cannot enlarge the socket buffers"));
-        }
+        enlarge_buffer(|bytes| socket.set_recv_buffer_size(bytes));
+        enlarge_buffer(|bytes| socket.set_send_buffer_size(bytes));
         socket.bind(&addr.into())?;
         Ok(socket)
     };
     bound().map_err(|source| TransportError::Bind { addr, source })
+}
+
+/// Sets the size of a socket's buffer. macOS refuses a size beyond its limit instead of capping it, so smaller ones are
+/// tried as well.
+fn enlarge_buffer(set_size: impl Fn(usize) -> std::io::Result<()>) {
+    let attempt = |divisor: usize| set_size(SOCKET_BUFFER_BYTES / divisor);
+    if let Err(error) = attempt(1).or_else(|_| attempt(2)).or_else(|_| attempt(4)) {
+        tracing::debug!(%error, "cannot enlarge the socket buffers");
+    }
 }
 
 /// Binds a socket for dialing only, for IPv4 and, where available, IPv6.
@@ -274,6 +280,19 @@ mod tests {
         assert_eq!(Digest(signature).to_string(), expected);
         assert!(ResetKey(key).verify(b"what do ya want for nothing?", &signature).is_ok());
         assert!(ResetKey(key).verify(b"other", &signature).is_err());
+    }
+
+    #[test]
+    fn a_buffer_is_halved_until_the_system_accepts_it() {
+        let granted = std::cell::Cell::new(0);
+        enlarge_buffer(|bytes| {
+            if bytes >= SOCKET_BUFFER_BYTES {
+                return Err(std::io::ErrorKind::OutOfMemory.into());
+            }
+            granted.set(bytes);
+            Ok(())
+        });
+        assert_eq!(granted.get(), SOCKET_BUFFER_BYTES / 2);
     }
 
     #[test]
