@@ -3,6 +3,7 @@
 
 mod packed_crate;
 mod structure;
+mod system_calls;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
