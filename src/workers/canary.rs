@@ -19,7 +19,7 @@ use crate::protocol::{CanaryDifference, CanaryEnd, CanaryReport, MAX_CANARY_DIFF
 use crate::raft::{Entry, Payload};
 use crate::types::{Digest, Index};
 use crate::wasm;
-use crate::workers::cpu_time::lower_priority;
+use crate::workers::priority::lower_priority;
 use crate::workers::rebuild::{RebuildError, RebuildSource};
 
 /// Maximum size of a canary's backlog of entries, in bytes. It grows while a large state is restored.

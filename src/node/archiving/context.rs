@@ -14,7 +14,7 @@ use crate::node::messages::plan::{ArchivePlan, ArchiveProgress};
 use crate::settings::TargetName;
 use crate::store::Store;
 use crate::types::{ClusterId, Incarnation, PeerId, Term};
-use crate::workers::cpu_time::lower_priority;
+use crate::workers::priority::lower_priority;
 
 /// How many threads work with one target at a time, for segments, for jobs and for requests. Each can hold segments or
 /// a part of a base in memory. A target that hangs blocks no more than these, and delays no other target.

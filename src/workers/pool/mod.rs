@@ -23,10 +23,10 @@ use crate::types::Incarnation;
 use crate::util::histogram::Histogram;
 use crate::wasm;
 use crate::workers::backend::build::{BuildTask, FirstQueryMachine};
-use crate::workers::cpu_time::lower_priority;
 use crate::workers::host::MachineHost;
 use crate::workers::job::{MachineEvent, MachineJob, ReadResult};
 use crate::workers::pool::scheduler::{ReadTasks, Turn, Turns};
+use crate::workers::priority::lower_priority;
 use crate::workers::task::{ReadTask, SnapshotTask, Tasks};
 
 /// A job that has run for longer than this no longer counts against the limit of the pool.
