@@ -47,6 +47,8 @@ mod mock_store;
 mod moves;
 mod names;
 mod object_store;
+#[cfg(target_os = "linux")]
+mod other_systems;
 mod poison;
 mod probes;
 mod quiescence;
