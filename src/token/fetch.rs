@@ -15,15 +15,16 @@ use std::time::Duration;
 use hyper::body::{Body as _, Incoming};
 use hyper::{Request, StatusCode, Uri, header};
 use hyper_util::rt::TokioIo;
+use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::keys::{KeySet, MAX_KEY_SET_BYTES};
+use crate::util::https;
 use crate::util::permission;
 use crate::util::text_file;
 
@@ -119,9 +120,7 @@ impl RemoteKeys {
         // Read each time, so that a new CA needs no restart.
         let ca = self.ca.clone();
         let roots = tokio::task::spawn_blocking(move || roots(ca.as_deref())).await.map_err(describe)??;
-        let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
-        let config = config.with_safe_default_protocol_versions().map_err(describe)?;
-        let connector = TlsConnector::from(Arc::new(config.with_root_certificates(roots).with_no_client_auth()));
+        let connector = TlsConnector::from(Arc::new(https::client_config(roots)));
         let name = ServerName::try_from(url.host().to_owned()).map_err(describe)?;
         let stream = connector.connect(name, connect(url).await?).await;
         exchange(stream.map_err(|error| format!("TLS failed: {error}; a private CA needs the setting `ca`"))?, url)
@@ -204,15 +203,15 @@ impl fmt::Display for KeyUrl {
 
 /// The CAs in a file, or else those of the system. Blocks on the file system.
 fn roots(ca: Option<&Path>) -> Result<RootCertStore, String> {
-    let mut roots = RootCertStore::empty();
     let Some(path) = ca else {
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        let (roots, _) = https::system_roots();
         let none = "this system has no root certificates: install them (ca-certificates), or set the issuer's `ca`";
         return if roots.is_empty() { Err(none.to_owned()) } else { Ok(roots) };
     };
     let unusable = |reason: &str| format!("the CA file {} cannot be used: {reason}", path.display());
     let bytes = std::fs::read(path).map_err(|error| unusable(&permission::explain(path, error).to_string()))?;
     let pem = text_file::decode_pem(&bytes).map_err(unusable)?;
+    let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem.as_bytes()).map_while(Result::ok));
     if roots.is_empty() { Err(unusable("it has no certificate in PEM")) } else { Ok(roots) }
 }

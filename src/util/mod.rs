@@ -3,6 +3,8 @@
 pub mod fault_injection;
 #[cfg(feature = "store")]
 pub mod histogram;
+#[cfg(feature = "server")]
+pub(crate) mod https;
 pub(crate) mod id_map;
 pub(crate) mod log_rate_limit;
 #[cfg(any(feature = "client", feature = "store"))]

@@ -16,10 +16,10 @@ use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse, HttpService,
 };
-use rustls::RootCertStore;
 use tokio::sync::Notify;
 
 use crate::archive::segment::MAX_SEGMENT_BYTES;
+use crate::util::https::{client_config, system_roots};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -60,22 +60,18 @@ struct WatchedBody {
 impl Connector {
     /// Trusts the system's root certificates, or those in `SSL_CERT_FILE`.
     pub(super) fn new(needs_roots: bool) -> Result<Self, String> {
-        let (mut roots, found) = (RootCertStore::empty(), rustls_native_certs::load_native_certs());
-        roots.add_parsable_certificates(found.certs);
+        let (roots, error) = system_roots();
         if needs_roots && roots.is_empty() {
-            let reason = found.errors.first().map(|error| format!(" ({error})")).unwrap_or_default();
+            let reason = error.map(|error| format!(" ({error})")).unwrap_or_default();
             return Err(format!(
                 "there are no root certificates{reason}: install them, or name a PEM file in SSL_CERT_FILE"
             ));
         }
-        let tls = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
-        let tls = tls.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
         let mut tcp = legacy::connect::HttpConnector::new();
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
         tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
-        let https =
-            HttpsConnectorBuilder::new().with_tls_config(tls.with_root_certificates(roots).with_no_client_auth());
+        let https = HttpsConnectorBuilder::new().with_tls_config(client_config(roots));
         let mut client = Client::builder(TokioExecutor::new());
         client.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_TIMEOUT);
         Ok(Self(client.build(https.https_or_http().enable_http1().wrap_connector(tcp))))
