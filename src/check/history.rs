@@ -12,6 +12,7 @@ use crate::machine::{Command, SessionTerms};
 use crate::protocol::{CommandError, CommandReply};
 use crate::raft::{Entry, Payload};
 use crate::types::{Digest, Index, SessionId, Term};
+use crate::util;
 
 /// The time of the first entry: a day in 2026.
 const START_MS: u64 = 1_780_000_000_000;
@@ -180,8 +181,8 @@ pub(super) fn shorten(data: &[u8]) -> String {
     const MAX_CHARS: usize = 40;
     let (text, rest) = match std::str::from_utf8(data) {
         Ok(text) if !text.contains(char::is_control) => {
-            let end = text.floor_char_boundary(MAX_CHARS);
-            (text[..end].to_owned(), text.len() - end)
+            let shown = util::text::shorten(text, MAX_CHARS);
+            (shown.to_owned(), text.len() - shown.len())
         }
         _ => {
             let shown = &data[..data.len().min(MAX_CHARS / 2)];

@@ -27,6 +27,7 @@ use crate::machine::{
 };
 use crate::protocol::UpgradeRefusal;
 use crate::raft::Upgrade;
+use crate::util::text::shorten;
 
 /// Maximum size of a component's reason for refusing the state, in bytes. It is sent to the waiting client and shown in
 /// the status.
@@ -128,13 +129,8 @@ impl Machine {
 pub(super) fn refusal_as_value(started: Result<Instance, StartError>) -> Result<Result<Instance, String>, Fault> {
     match started {
         Ok(instance) => Ok(Ok(instance)),
-        Err(StartError::Refused(reason)) => Ok(Err(shorten(reason))),
+        Err(StartError::Refused(reason)) => Ok(Err(shorten(&reason, MAX_REASON_BYTES).to_owned())),
         Err(StartError::Fault(fault)) => Err(fault),
         Err(StartError::Source(reason)) => Err(Fault::Host(reason)),
     }
-}
-
-fn shorten(mut reason: String) -> String {
-    reason.truncate(reason.floor_char_boundary(MAX_REASON_BYTES));
-    reason
 }

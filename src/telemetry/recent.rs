@@ -9,6 +9,7 @@ use tokio::time::MissedTickBehavior;
 
 use crate::sys::clock::wall_clock_ms;
 use crate::telemetry::latencies::{Latencies, LatencyCounts};
+use crate::util::text::shorten;
 
 /// The interval that a [`LoadSample`] covers.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
@@ -80,8 +81,8 @@ impl Recent {
 
     /// Records an event of the node, or of its peer in `cluster`.
     pub(crate) fn add(&self, severity: Severity, cluster: Option<&str>, text: impl Into<String>) {
-        let mut text = text.into();
-        text.truncate(text.floor_char_boundary(MAX_TEXT_BYTES));
+        let text: String = text.into();
+        let text = shorten(&text, MAX_TEXT_BYTES).to_owned();
         let event = RecentEvent { at_ms: wall_clock_ms(), severity, cluster: cluster.map(str::to_owned), text };
         push(&mut lock(&self.0.events), event, MAX_EVENTS);
     }

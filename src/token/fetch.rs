@@ -26,6 +26,7 @@ use tokio_rustls::TlsConnector;
 use super::keys::{KeySet, MAX_KEY_SET_BYTES};
 use crate::util::https;
 use crate::util::permission;
+use crate::util::text::shorten;
 use crate::util::text_file;
 
 /// Timeout for one fetch, including discovery and redirects.
@@ -278,7 +279,7 @@ fn describe(error: impl std::error::Error) -> String {
 
 /// Makes another server's text safe for a log line.
 fn printable(text: &str) -> impl fmt::Display {
-    text[..text.floor_char_boundary(MAX_URL_BYTES)].escape_debug()
+    shorten(text, MAX_URL_BYTES).escape_debug()
 }
 
 #[cfg(test)]

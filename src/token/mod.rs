@@ -25,6 +25,7 @@ use serde_json::Value;
 use crate::access::MAX_SUBJECT_BYTES;
 use crate::types::Digest;
 use crate::util::permission;
+use crate::util::text::shorten;
 pub(crate) use fetch::{KeyUrl, RemoteKeys};
 pub(crate) use issuer::{DEFAULT_CLIENT_CLAIM, DEFAULT_ISSUER, Issuer, KeySource};
 pub(crate) use keys::KeySet;
@@ -143,7 +144,7 @@ pub enum TokenError {
 
 impl TokenError {
     fn subject(subject: &str) -> Self {
-        Self::Subject(subject[..subject.floor_char_boundary(MAX_SUBJECT_BYTES)].to_owned())
+        Self::Subject(shorten(subject, MAX_SUBJECT_BYTES).to_owned())
     }
 }
 

@@ -11,6 +11,7 @@ pub(crate) mod log_rate_limit;
 pub(crate) mod permission;
 #[cfg(feature = "server")]
 pub(crate) mod temporary;
+pub(crate) mod text;
 #[cfg(feature = "client")]
 pub(crate) mod text_file;
 #[cfg(feature = "server")]

@@ -6,6 +6,7 @@ use super::host_state::HostState;
 use super::limits::GrowthDenied;
 use super::wasi::Forbidden;
 use crate::machine::{Fault, GuestFault, Moment};
+use crate::util::text::shorten;
 
 /// Maximum length of a fault message, in bytes. The message is written to the log and sent to a client.
 pub(super) const MAX_FAULT_MESSAGE_BYTES: usize = 1024;
@@ -38,19 +39,19 @@ pub(super) fn fault_and_cause(
     let stderr_tail = guest.take_stderr_tail();
     let (fault, stderr_tail) = match classify(guest, error) {
         Some(fault) => (fault, stderr_tail),
-        None => (otherwise(shorten(format!("{error:#}"))), Vec::new()),
+        None => (otherwise(bounded(&format!("{error:#}"))), Vec::new()),
     };
     let Fault::Guest { kind, message: what } = fault else {
         guest.end();
         return (fault, None);
     };
-    let cause = shorten(match kind {
+    let cause = bounded(&match kind {
         GuestFault::Trap => cause_of_trap(guest, error, &what, &stderr_tail),
         GuestFault::OutOfFuel => lack_of_fuel(guest),
         _ => what.clone(),
     });
     guest.fail(kind, cause.clone());
-    (Fault::Guest { kind, message: shorten(explain(what, &stderr_tail)) }, Some(cause))
+    (Fault::Guest { kind, message: bounded(&explain(what, &stderr_tail)) }, Some(cause))
 }
 
 /// Returns the fault for a trap or a denied growth.
@@ -102,7 +103,7 @@ fn lack_of_fuel(guest: &HostState) -> String {
 }
 
 pub(super) fn broken(message: String) -> Fault {
-    Fault::Guest { kind: GuestFault::BrokenContract, message: shorten(message) }
+    Fault::Guest { kind: GuestFault::BrokenContract, message: bounded(&message) }
 }
 
 /// Appends the guest's standard error, because a panic message says more than the trap that follows it.
@@ -110,9 +111,6 @@ fn explain(what: String, stderr_tail: &[String]) -> String {
     if stderr_tail.is_empty() { what } else { format!("{what}: {}", stderr_tail.join(" ")) }
 }
 
-fn shorten(mut message: String) -> String {
-    if message.len() > MAX_FAULT_MESSAGE_BYTES {
-        message.truncate(message.floor_char_boundary(MAX_FAULT_MESSAGE_BYTES));
-    }
-    message
+fn bounded(message: &str) -> String {
+    shorten(message, MAX_FAULT_MESSAGE_BYTES).to_owned()
 }

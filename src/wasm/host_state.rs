@@ -18,6 +18,7 @@ use crate::machine::{Caller, GuestFault, Moment, Seed};
 use crate::protocol::LogScope;
 use crate::service::Transaction;
 use crate::types::ClusterId;
+use crate::util::text::shorten;
 
 /// Maximum number of lines that one call can log. Later lines are dropped.
 const MAX_LINES_PER_CALL: usize = 100;
@@ -331,7 +332,7 @@ impl HostState {
     /// Logs a message of the contract's function `log`, line by line.
     pub(super) fn log(&mut self, level: LogLevel, message: &str) {
         for line in message.lines().take(MAX_LINES_PER_CALL.saturating_sub(self.call.logged_lines)) {
-            self.log_line(Source::Log(level), &line[..line.floor_char_boundary(MAX_LINE_BYTES)]);
+            self.log_line(Source::Log(level), shorten(line, MAX_LINE_BYTES));
         }
     }
 

@@ -10,6 +10,7 @@ use crate::service::limits::{
 };
 use crate::service::state::layout::{self, FAILING_TIMERS, LONE_TIMERS, TIMER, TIMER_FAILURE, TIMER_TIME};
 use crate::service::{KeyRange, Order, StoreError};
+use crate::util::text::shorten;
 
 /// A timer that was removed.
 pub(in crate::service) struct Timer {
@@ -71,7 +72,7 @@ impl Overlay {
         reason: &str,
     ) -> Result<u64, StoreError> {
         let (before, since_ms) = timer.failure.map_or((0, now_ms), |failure| (failure.attempts, failure.since_ms));
-        let reason = reason[..reason.floor_char_boundary(MAX_TIMER_REASON_BYTES)].to_owned();
+        let reason = shorten(reason, MAX_TIMER_REASON_BYTES).to_owned();
         timer.failure = Some(TimerFailure { attempts: before + 1, since_ms, reason });
         let pause_ms = FIRST_TIMER_RETRY_MS.saturating_mul(1 << before.min(32)).min(MAX_TIMER_RETRY_MS);
         self.put_back(timer, now_ms.saturating_add(pause_ms))?;

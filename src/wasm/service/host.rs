@@ -10,6 +10,7 @@ use wasmtime::component::{ComponentType, Lift, LinkerInstance, Lower};
 
 use crate::machine::CallerKind;
 use crate::service::{KeyRange, Lifetime, Order, Page, StoreError, Transaction};
+use crate::util::text::shorten;
 use crate::wasm::call::MAX_FAULT_MESSAGE_BYTES;
 use crate::wasm::host_state::HostState;
 use crate::wasm::output::LogLevel;
@@ -65,8 +66,7 @@ pub(in crate::wasm) fn define(
 fn define_abort(linker: &mut LinkerInstance<'_, HostState>, function: &str) -> wasmtime::Result<bool> {
     let abort = |_: Context<'_>, (cause,): (String,)| -> wasmtime::Result<()> {
         // A cause is one line of a log.
-        let lines: Vec<_> =
-            cause[..cause.floor_char_boundary(MAX_FAULT_MESSAGE_BYTES)].lines().map(str::trim).collect();
+        let lines: Vec<_> = shorten(&cause, MAX_FAULT_MESSAGE_BYTES).lines().map(str::trim).collect();
         Err(Forbidden(lines.join(" ")).into())
     };
     if function == "abort" { linker.func_wrap(function, abort).map(|()| true) } else { Ok(false) }

@@ -13,6 +13,7 @@ use crate::http::api::error::ApiError;
 use crate::http::api::socket::session::parse_ticket;
 use crate::interface::MAX_FUNCTION_NAME_BYTES;
 use crate::types::Index;
+use crate::util::text::shorten;
 
 /// Maximum size of a message's ID, in bytes of JSON.
 const MAX_ID_BYTES: usize = 128;
@@ -104,9 +105,7 @@ impl ClientMessage {
     pub(super) fn parse(text: &str) -> Self {
         let fields = serde_json::from_str::<Fields>(text).map_err(|error| error.to_string());
         let parsed = fields.and_then(|fields| Ok(Self { id: id_text(&fields.id)?, request: fields.request()? }));
-        parsed.unwrap_or_else(|reason| {
-            Self::salvage(text, reason[..reason.floor_char_boundary(MAX_REASON_BYTES)].to_owned())
-        })
+        parsed.unwrap_or_else(|reason| Self::salvage(text, shorten(&reason, MAX_REASON_BYTES).to_owned()))
     }
 
     /// Extracts from an invalid message what is needed to answer it and to number calls. Each member is parsed

@@ -3,6 +3,7 @@
 use axum::extract::ws::{CloseFrame, close_code};
 
 use crate::http::api::body::MAX_JSON_BYTES;
+use crate::util::text::shorten;
 
 /// Maximum number of unanswered calls and queries. The socket is not read while the limit is reached.
 pub(super) const MAX_OPEN: usize = 256;
@@ -62,6 +63,6 @@ impl End {
             }
             Self::ByNode(code, reason) => (*code, reason.clone()),
         };
-        Some(CloseFrame { code, reason: reason[..reason.floor_char_boundary(MAX_REASON_BYTES)].into() })
+        Some(CloseFrame { code, reason: shorten(&reason, MAX_REASON_BYTES).into() })
     }
 }
