@@ -1,7 +1,7 @@
 //! Bounds the size of strings.
 
-/// Returns the longest prefix of at most `max_bytes` that ends at a character boundary. Replicated outcomes contain such
-/// prefixes, so the result must not change.
+/// Returns the longest prefix of at most `max_bytes` that ends at a character boundary. Replicated outcomes contain
+/// such prefixes, so the result must not change.
 pub(crate) fn shorten(text: &str, max_bytes: usize) -> &str {
     &text[..text.floor_char_boundary(max_bytes)]
 }

@@ -2,8 +2,8 @@
 
 use crate::sys::process::lower_thread_priority;
 
-/// The thread gets a quarter of a contended CPU. At the lowest priority it would get 1%, so that a busy node would finish
-/// no snapshot, and its log would keep growing.
+/// The thread gets a quarter of a contended CPU. At the lowest priority it would get 1%, so that a busy node would
+/// finish no snapshot, and its log would keep growing.
 const NICE_INCREMENT: i32 = 5;
 
 /// Lowers the priority of the calling thread, on systems that can. Snapshots, canaries and uploads can occupy a CPU for
