@@ -14,7 +14,7 @@ fn root() -> &'static Path {
 
 /// The modules of `src` and `src/util`, from the lowest layer up. A module depends on lower layers only.
 const LAYERS: [&[&str]; 16] = [
-    &["types", "histogram", "log_rate_limit", "feature_level", "fault_injection", "text_file", "units"],
+    &["types", "histogram", "log_rate_limit", "feature_level", "fault_injection", "text", "text_file", "units"],
     &["access", "codec", "settings"],
     &["interface", "protocol", "id_map"],
     &["raft", "component", "description", "codegen"],
@@ -22,7 +22,7 @@ const LAYERS: [&[&str]; 16] = [
     &["machine"],
     &["replica", "comparison"],
     &["sys"],
-    &["permission", "temporary"],
+    &["permission", "temporary", "https"],
     &["store", "wasm", "transport"],
     &["load", "archive", "client", "token", "cert_dir", "project", "check"],
     &["config", "telemetry", "data"],
