@@ -1,8 +1,10 @@
 //! zraft replicates any WebAssembly component.
 //!
 //! Programs talk to a cluster through [`client`]. Its interface uses types of [`transport`] (certificates),
-//! [`protocol`], [`access`], [`settings`] and [`types`]. [`node`] runs a node inside another program. The other modules
-//! are public only for the tests and benchmarks of this package.
+//! [`protocol`], [`access`], [`settings`] and [`types`]. [`interface`] has the functions and values of a service, and
+//! [`description`] its tables. [`node`] runs a node inside another program.
+//!
+//! Modules that are hidden from this documentation are public only for the tests and benchmarks of this package.
 
 pub mod access;
 #[doc(hidden)]

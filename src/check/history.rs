@@ -12,7 +12,6 @@ use crate::machine::{Command, SessionTerms};
 use crate::protocol::{CommandError, CommandReply};
 use crate::raft::{Entry, Payload};
 use crate::types::{Digest, Index, SessionId, Term};
-use crate::util;
 
 /// The time of the first entry: a day in 2026.
 const START_MS: u64 = 1_780_000_000_000;
@@ -181,7 +180,7 @@ pub(super) fn shorten(data: &[u8]) -> String {
     const MAX_CHARS: usize = 40;
     let (text, rest) = match std::str::from_utf8(data) {
         Ok(text) if !text.contains(char::is_control) => {
-            let shown = util::text::shorten(text, MAX_CHARS);
+            let shown = crate::util::text::shorten(text, MAX_CHARS);
             (shown.to_owned(), text.len() - shown.len())
         }
         _ => {

@@ -5,9 +5,9 @@ use std::fmt::{self, Write as _};
 use serde_json::Value as Json;
 
 use super::{JsonAnswer, JsonCall};
+use crate::codegen::escape::is_misleading;
 use crate::component::Key;
 use crate::description::{Description, guess_json};
-use crate::codegen::escape::is_misleading;
 use crate::protocol::{BackendFault, CommandError, CommandReply, DataItem};
 
 /// Maximum size of the arguments of a call, of a value, or of a refusal, in bytes.

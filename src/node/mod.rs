@@ -24,10 +24,10 @@
 //! | thread | task |
 //! |---|---|
 //! | `zraft-prepare` | compiles an uploaded component in a child process, and test-starts it (`coordinator`) |
-//! | `zraft-restore` | restores a new cluster's state from an uploaded backup (`restoration`) |
+//! | `zraft-restore` | restores a new cluster's state from an uploaded backup (`workers::restoration`) |
 //! | `zraft-canary` | runs a canary (`workers::canary`) |
 //! | `zraft-read` | reads ahead in a large snapshot while a backend restores it (`workers::backend::read_ahead`) |
-//! | `zraft-free` | frees a large service state that is no longer needed (`service_state`) |
+//! | `zraft-free` | frees a large service state that is no longer needed (`workers::service_state`) |
 //!
 //! The threads communicate through bounded queues. The store and the workers can block on the event loop, but it never
 //! blocks on them, so they cannot deadlock. No lock is held across an await.
@@ -44,19 +44,19 @@
 //!
 //! | directory | subject |
 //! |---|---|
-//! | `config`, `startup` | the settings, and starting a node |
-//! | `server`, `http` | incoming connections, over QUIC and over HTTP |
+//! | `startup` | starting a node |
+//! | `server` | incoming connections, and the requests of the HTTP listener |
 //! | `messages` | what the parts of a node send to each other and to other nodes |
 //! | `event_loop`, `peer` | the event loop, with one file per subject, and its state for each peer |
-//! | `workers` | the machines of backends and services, and the threads that run them |
 //! | `coordinator` | operations that span nodes: creating, restoring, changing, upgrading and deleting clusters |
 //! | `discovery` | the clusters that count on a lost peer here, and where those of former peers are |
-//! | `backup`, `restoration` | a backup from the files of a running peer, and a machine from a backup |
+//! | `backup` | a backup from the files of a running peer |
 //! | `archiving` | the tasks with which leaders upload to the archives of their clusters |
 //! | `snapshot_transfer` | sending snapshots to other nodes |
 //! | `safety` | guards against wrong clocks, full disks, rolled-back files and damaged data |
-//! | `telemetry` | latencies, recent events and traces |
 //! | `offline` | inspecting and repairing the files of a stopped node |
+//!
+//! The crate's modules `config`, `http`, `telemetry` and `workers` serve a node, and know nothing of its event loop.
 //!
 //! A subject that spans directories usually has a file of the same name in each: an upgrade, for example, is in
 //! `coordinator::upgrade` and `event_loop::upgrade`.

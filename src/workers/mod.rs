@@ -8,6 +8,9 @@
 //! machine can be rebuilt from its latest snapshot and the log ([`rebuild`]), which is also the basis of a [`canary`]
 //! and of a [`backup`].
 //!
+//! [`components`] has the compiled components of a node, [`service_state`] connects a service to its database, and
+//! [`restoration`] builds a machine from a backup.
+//!
 //! Workers report through the event loop's queue and may block on it. The event loop never blocks on a worker.
 //!
 //! Threads are not pinned to CPUs. Pinning helps on a dedicated host, but a node cannot know what else runs there.

@@ -119,7 +119,7 @@ impl Cluster {
         Snapshot { head: self.head(), chunks }
     }
 
-    /// Returns the keys of the state, except the ballast and the host's permanent ones (see `service/layout.rs`).
+    /// Returns the keys of the state, except the ballast and the host's permanent ones (see `service/state/layout.rs`).
     pub fn leftovers(&mut self) -> Vec<Bytes> {
         let permanent: [&[u8]; 4] = [&[&[1], BALLAST].concat(), &[8, 2], &[8, 9], &[9]];
         let mut chunks = self.snapshot().chunks.into_iter();
