@@ -260,6 +260,8 @@ impl Replica {
         self.divergence.chains.reset();
         self.divergence.is_replacing = true;
         self.divergence.missing_component = None;
+        // The old state can have been reported as lost since Raft accepted the snapshot.
+        self.raft.end_quarantine();
         if self.divergence.quarantine.take().is_some() {
             self.snapshots.invalidate();
             tracing::info!(me = %self.raft.id(), "out of quarantine: a snapshot from the leader replaces the state");

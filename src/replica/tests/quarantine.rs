@@ -332,6 +332,19 @@ fn a_replica_that_has_lost_its_state_votes_but_does_not_lead_until_it_has_the_le
 }
 
 #[test]
+fn a_replica_that_loses_its_state_while_a_snapshot_arrives_can_lead_again() {
+    let mut harness = Harness::follower();
+    harness.receive_unsettled(TWO, 2, Message::Snapshot { meta: meta(2, 6) });
+    harness.replica.state_lost();
+    harness.settle();
+    harness.run_jobs();
+    assert_eq!(harness.replica.quarantine(), None);
+
+    harness.receive(TWO, 2, Message::TimeoutNow);
+    assert_eq!(harness.term(), 3, "it campaigns");
+}
+
+#[test]
 fn a_leader_that_has_lost_its_state_steps_down() {
     let mut harness = Harness::settled_leader();
     harness.replica.state_lost();
