@@ -14,8 +14,7 @@ fn typescript_refuses_keys_and_timers_that_do_not_fit_its_numbers() {
         let mut import = |lines: &[Json]| {
             let description = service.description().unwrap();
             let item = |line| ImportItem::new(description.item_from_json(line).unwrap(), Condition::Always);
-            let mut batch = ImportBatch::default();
-            batch.items = lines.iter().map(item).collect();
+            let batch = ImportBatch { items: lines.iter().map(item).collect(), ..ImportBatch::default() };
             let at = replica.next_entry();
             replica.service.import(at, batch).unwrap().0
         };
