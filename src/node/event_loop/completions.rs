@@ -97,6 +97,7 @@ impl EventLoop {
                 peer.replica.restored(&meta, size_bytes, chain, sessions, access, level);
                 peer.replica.settings_restored(*settings);
                 self.delete_old_snapshots(incarnation);
+                self.delete_duplicate_snapshot(incarnation, meta.position);
                 self.startup_progress.done(incarnation, Instant::now());
             }
             MachineEvent::SnapshotTaken(meta, size_bytes) => {
@@ -172,6 +173,23 @@ impl EventLoop {
             }
             if let Err(error) = snapshots.remove_before(incarnation, position) {
                 tracing::warn!(peer = %incarnation, %error, "could not delete old snapshots");
+            }
+        });
+    }
+
+    /// Deletes a received snapshot that a service has already imported. A leader sends it again if the first one was
+    /// not confirmed in time, and the copy would take the size of the state until the next checkpoint.
+    pub(super) fn delete_duplicate_snapshot(&self, incarnation: Incarnation, position: LogPosition) {
+        let Some(HostedPeer { replica, .. }) = self.peers.get(&incarnation) else { return };
+        let is_current = replica.raft().snapshot().is_some_and(|own| own.position == position);
+        if !is_current || !replica.is_past(position.index) {
+            return;
+        }
+
+        let snapshots = self.parts.store.snapshots();
+        tokio::task::spawn_blocking(move || {
+            if let Err(error) = snapshots.remove_export(incarnation, position) {
+                tracing::warn!(peer = %incarnation, %error, "could not delete a duplicate snapshot");
             }
         });
     }

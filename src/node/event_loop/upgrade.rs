@@ -26,6 +26,9 @@ impl EventLoop {
                 if let Some(peer) = self.peers.get_mut(&frame.message.envelope.to) {
                     peer.used_components.insert(component);
                 }
+                if let Some(position) = frame.snapshot() {
+                    self.delete_duplicate_snapshot(frame.message.envelope.to, position);
+                }
                 self.deliver_message(&from, frame);
             }
         }
