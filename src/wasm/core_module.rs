@@ -26,9 +26,9 @@ const METADATA: &str = "component-type";
 /// how deeply types nest, and this limits their number.
 const MAX_METADATA_BYTES: usize = 64 << 10;
 
-/// Stack size for parsing these sections, in bytes. The deepest nesting that fits, 21,800 instance types, takes 88 MiB.
-/// Only the part that is used takes memory.
-const STACK_BYTES: usize = 128 << 20;
+/// Stack size for parsing these sections, in bytes. The deepest nesting that fits, 21,800 instance types, takes 88 MiB,
+/// and about twice that without optimization. Only the part that is used takes memory.
+const STACK_BYTES: usize = if cfg!(debug_assertions) { 384 << 20 } else { 128 << 20 };
 
 /// Converts a core module to a component. A component is returned unchanged.
 ///
