@@ -170,7 +170,11 @@ fn check_table_of_scripts(folder: &Path) {
 #[test]
 fn the_sdks_have_their_contracts() {
     let read = |path: &str| std::fs::read_to_string(root().join(path)).unwrap();
-    assert_eq!(read("wit/zraft.wit"), read("guests/sdks/backend/wit/zraft.wit"), "copy wit/zraft.wit to guests/sdks/backend/wit");
+    assert_eq!(
+        read("wit/zraft.wit"),
+        read("guests/sdks/backend/wit/zraft.wit"),
+        "copy wit/zraft.wit to guests/sdks/backend/wit"
+    );
     // guests/sdks/rust/src/lib.rs has the reason for the later version.
     let later = read("wit/service.wit").replace("package zraft:service@0.1.0;", "package zraft:service@0.1.1;");
     assert_eq!(later, read("guests/sdks/rust/wit/service.wit"), "copy it to guests/sdks/rust/wit, as version 0.1.1");
