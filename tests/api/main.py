@@ -18,7 +18,9 @@ ROOT = HERE.parent.parent
 # Each function takes the released listing, and returns the current one.
 APIS: dict[str, Callable[[set[Fact]], set[Fact]]] = {
     "rust-crate": lambda released: list_crate(ROOT, "zraft", released),
-    "rust-backend-sdk": lambda released: list_crate(ROOT / "guests/sdks/backend", "zraft_backend", released, "--all-features"),
+    "rust-backend-sdk": lambda released: list_crate(
+        ROOT / "guests/sdks/backend", "zraft_backend", released, "--all-features"
+    ),
     "rust-service-sdk": lambda released: list_crate(ROOT / "guests/sdks/rust", "zraft_service", released),
     "python-client": lambda _: python_api.list_api(ROOT / "clients/python/src/zraft_client"),
     "python-sdk": lambda _: python_api.list_api(ROOT / "guests/sdks/python/src/zraft_service"),

@@ -1,4 +1,4 @@
-"""Uses every part of the SDK. It is a port of `tests/guests/sampler`, whose README explains the vectors that test it."""
+"""Uses every part of the SDK. It is a port of `tests/guests/sampler`, whose README explains its test vectors."""
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass

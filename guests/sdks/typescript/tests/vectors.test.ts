@@ -5,7 +5,8 @@ import { Failure } from "zraft-service";
 import { Cluster, Refusal } from "zraft-service/testing";
 import * as sampler from "../examples/sampler/service.js";
 
-const read = (path: string) => readFileSync(new URL(`../../../../tests/guests/sampler/${path}`, import.meta.url), "utf8");
+const read = (path: string) =>
+  readFileSync(new URL(`../../../../tests/guests/sampler/${path}`, import.meta.url), "utf8");
 const vectors = JSON.parse(read("vectors.json"));
 
 const camelCase = (name: string) => name.replace(/-(.)/g, (_, letter) => letter.toUpperCase());
