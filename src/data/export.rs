@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use serde_json::Value;
+
 use super::cells::Columns;
 use super::error::DataError;
 use super::format::Format;
@@ -25,6 +27,8 @@ pub(crate) struct Exporter {
     lines: LineWriter,
     /// For a CSV file, its path and what goes beside it.
     metadata: Option<(PathBuf, Metadata)>,
+    /// The latest line of JSON. It is held back, because the last one states the number of items.
+    held: Option<Value>,
     exported: Exported,
 }
 
@@ -49,7 +53,7 @@ impl Exporter {
             }
             Destination::Stream(print) => Writer::to_stream(print, columns),
         };
-        Ok(Self { writer, lines: LineWriter::new(last_id), metadata, exported: Exported::default() })
+        Ok(Self { writer, lines: LineWriter::new(last_id), metadata, held: None, exported: Exported::default() })
     }
 
     /// Begins an export in the format that the file's name implies. CSV needs a table of the description.
@@ -110,13 +114,21 @@ impl Exporter {
             _ => {}
         }
         self.exported.items += 1;
-        self.writer.write(&json)
+        let ready = if self.writer.is_csv() { Some(json) } else { self.held.replace(json) };
+        ready.map_or(Ok(()), |line| self.writer.write(&line))
     }
 
     /// Completes the export. Only then does a file appear under its name.
-    pub(crate) fn finish(self) -> Result<Exported, DataError> {
+    pub(crate) fn finish(mut self) -> Result<Exported, DataError> {
+        let items = Some(self.exported.items);
+        if let Some(mut last) = self.held {
+            Marks { items, ..Marks::default() }.add_to(&mut last);
+            self.writer.write(&last)?;
+        }
         self.writer.finish()?;
-        if let Some((csv, metadata)) = self.metadata {
+
+        if let Some((csv, mut metadata)) = self.metadata {
+            metadata.marks.items = items;
             metadata.save(&csv).map_err(DataError::Metadata)?;
         }
         Ok(self.exported)

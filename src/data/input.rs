@@ -100,7 +100,7 @@ impl Input {
             (Some(version), given) if given.is_none_or(|given| given == version) => {
                 Ok(Marks { ty: marks.ty.filter(|_| version != table.version), ..marks })
             }
-            _ => Ok(Marks { last_id: marks.last_id, ..Marks::default() }),
+            _ => Ok(Marks { last_id: marks.last_id, items: marks.items, ..Marks::default() }),
         }
     }
 }

@@ -6,6 +6,7 @@ use std::io::Read;
 use serde_json::{Value, json};
 
 use super::cells::Columns;
+use super::completeness::Completeness;
 use super::csv;
 use super::lines::Lines;
 use crate::description::{DataType, Description, LineReader, Marks, Table, check_complexity, table_name};
@@ -64,6 +65,7 @@ pub(crate) struct Items<'a, R> {
     doubts: BTreeMap<String, u64>,
     /// The highest number in a key of each table that could be an index of the log.
     highest_keys: BTreeMap<&'a str, u64>,
+    completeness: Completeness,
 }
 
 impl<'a> Layout<'a> {
@@ -101,7 +103,9 @@ impl<'a, R: Read> Items<'a, R> {
         let mut lines = Lines::new(source).map_err(|reason| Mistake { line: 1, reason })?;
         let mut doubts = Vec::new();
         let mut csv = None;
+        let mut completeness = Completeness::default();
         if let Layout::Csv(table, marks) = &layout {
+            completeness = Completeness::expecting(marks.items.unwrap_or(0));
             let mut table = Table::clone(table);
             table.row = marks.ty.clone().unwrap_or(table.row);
             let read = csv::read_header(&mut lines).and_then(|(header, separator)| {
@@ -126,6 +130,7 @@ impl<'a, R: Read> Items<'a, R> {
             unselected: 0,
             doubts,
             highest_keys: BTreeMap::new(),
+            completeness,
         })
     }
 
@@ -174,7 +179,8 @@ impl<'a, R: Read> Items<'a, R> {
                  keys from the context's index, new rows will replace imported ones, so have it take the next ID instead"
             )
         });
-        doubts.chain(self.reader.warnings().cloned()).chain(ahead).collect()
+        let assumptions = self.reader.warnings().cloned();
+        self.completeness.warning().into_iter().chain(doubts).chain(assumptions).chain(ahead).collect()
     }
 
     /// Returns `None` for a line that is blank or left out.
@@ -187,6 +193,7 @@ impl<'a, R: Read> Items<'a, R> {
             None if text.trim().is_empty() => return Ok(None),
             None => parse_json(&text)?,
         };
+        self.completeness.add(&json);
         if !self.select(&mut json, doubts)? {
             self.unselected += 1;
             return Ok(None);

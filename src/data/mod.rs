@@ -7,6 +7,7 @@
 
 mod batches;
 mod cells;
+mod completeness;
 mod csv;
 mod error;
 mod export;

@@ -8,7 +8,9 @@ use serde_json::{Value, json};
 
 use super::cells::Columns;
 use super::csv;
+use super::export::{Destination, Exporter};
 use super::format::Format;
+use super::input::Input;
 use super::items::{Items, Layout, Mistake, Options};
 use super::validation::check;
 use crate::description::{Description, Marks, prefix_of};
@@ -229,6 +231,36 @@ fn a_last_id_that_a_restore_could_not_exceed_causes_a_warning() {
     };
     assert_eq!(warnings(1_000_000), [""; 0]);
     assert!(matches!(&warnings(1 << 52)[..], [warning] if warning.contains("far ahead of the clock")));
+}
+
+#[test]
+fn an_export_that_has_lost_whole_lines_causes_a_warning() {
+    let (description, options, dir) = (description(), Options::default(), tempfile::tempdir().unwrap());
+    let table = &description.tables[0];
+    for (name, columns) in [("t.jsonl", None), ("t.csv", Some(Columns::of_table(table)))] {
+        let path = dir.path().join(name);
+        let mut exporter = Exporter::new(Destination::File(&path), columns, 0).unwrap();
+        for key in ["a", "b", "c"] {
+            let row = description.item_from_json(&item((key, 1), "x", None, 0.0)).unwrap();
+            exporter.write(Some(&description), &row).unwrap();
+        }
+        exporter.finish().unwrap();
+
+        let exported = std::fs::read_to_string(&path).unwrap();
+        let lines: Vec<_> = exported.split_inclusive('\n').collect();
+        let warnings = |lines: &[&str]| {
+            std::fs::write(&path, lines.concat()).unwrap();
+            let input = Input::open(&path).unwrap();
+            let layout = input.layout(Format::of_file(&path), Some(table), &options, |it| panic!("{it}"));
+            let layout = layout.now_or_never().unwrap().unwrap();
+            let items = Items::new(input.rewound().unwrap(), layout, &description, &options).unwrap();
+            check(items, 10, |_| {}).now_or_never().unwrap().unwrap().warnings.concat()
+        };
+
+        assert_eq!(warnings(&lines), "");
+        assert!((1..lines.len()).all(|end| warnings(&lines[..end]).contains("cut off")), "{name}");
+        assert!(warnings(&[&lines[..1], &lines[2..]].concat()).contains("only 2 of the 3 items"), "{name}");
+    }
 }
 
 #[test]

@@ -65,6 +65,10 @@ impl Writer {
         matches!(self.target, Target::File(_))
     }
 
+    pub(super) fn is_csv(&self) -> bool {
+        self.columns.is_some()
+    }
+
     pub(crate) fn write(&mut self, item: &Value) -> Result<(), DataError> {
         match &self.columns {
             Some(columns) => {

@@ -1,7 +1,7 @@
 //! The lines of an export: the JSON of items, with the marks that an import needs to read them right.
 //!
 //! Every line is an item, so there is no header. The marks that prevent a wrong import are on each line, and survive
-//! `grep` and `split`. The others are on the first line of each table and kind of timer.
+//! `grep` and `split`. The others are on the first line of each table and kind of timer, or on the last line.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -47,6 +47,9 @@ pub struct Marks {
     /// `absent`, or the digest of the item that this one may replace.
     #[serde(rename = "if", skip_serializing_if = "Option::is_none")]
     pub condition: Option<String>,
+    /// The number of items in the export that ends with this line.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub items: Option<u64>,
 }
 
 /// The items that share a type.
@@ -82,7 +85,7 @@ pub struct LineReader<'a> {
 }
 
 impl Marks {
-    pub(super) const NAMES: [&str; 5] = ["version", "migration", "type", "last_id", "if"];
+    pub(super) const NAMES: [&str; 6] = ["version", "migration", "type", "last_id", "if", "items"];
 
     /// Adds the marks to an item.
     pub fn add_to(&self, item: &mut Json) {
@@ -154,6 +157,7 @@ impl LineWriter {
                 Condition::Absent => Some("absent".to_owned()),
                 Condition::Unchanged(digest) => Some(Encoded(digest.to_vec()).into()),
             },
+            items: None,
         };
         (json, marks)
     }
