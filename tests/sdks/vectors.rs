@@ -26,8 +26,6 @@ fn vectors() -> Json {
 }
 
 fn sorted(mut description: Description) -> Description {
-    // It depends on the language.
-    description.checks_imports = false;
     description.tables.sort_by(|a, b| a.name.cmp(&b.name));
     description.tables.iter_mut().for_each(|table| table.indexes.sort_by(|a, b| a.name.cmp(&b.name)));
     description.timers.sort_by(|a, b| a.name.cmp(&b.name));

@@ -29,7 +29,7 @@ from zraft_service import (
     context,
     store,
 )
-from zraft_service._description import describe
+from zraft_service._description import convert, describe
 from zraft_service.testing import Aborted, Cluster, Forbidden, ReadOnly, UpgradeRefused
 
 
@@ -276,3 +276,21 @@ def test_rows_are_read_and_indexed_as_they_were_stored() -> None:
     with Cluster(service).transaction():
         prices.put("tea", Price(0.7, 0))
         assert [price.cents for _, price in percent.matching(69)] == [10]
+
+
+def test_an_import_has_keys_and_timers_read() -> None:
+    service = Service()
+    Table[str, int](service, "names")
+
+    @service.timer("retry")
+    def retry(id: str, data: str) -> None: ...
+
+    schema = service._schema
+    assert convert(schema, "\0zraft:keys\0names", [b"a\0\0"]) == []
+    with pytest.raises(InvalidValue):
+        convert(schema, "\0zraft:keys\0names", [b"\xff\0\0"])
+
+    data = schema.timers["retry"].data.encode("text")
+    assert convert(schema, "\0zraft:timers\0retry", [data]) == []
+    with pytest.raises(InvalidValue):
+        convert(schema, "\0zraft:timers\0retry", [data[:-1]])

@@ -18,6 +18,10 @@ use schema::{FunctionSchema, Schema};
 /// Begins the argument of a named migration. The name, a zero and the operator's data follow.
 const MIGRATION_PREFIX: &[u8] = b"\0zraft:migration\0";
 
+/// Begin the name of a table whose keys an import wants read, and that of a kind of timer whose data it wants read.
+const KEYS_PREFIX: &str = "\0zraft:keys\0";
+const TIMERS_PREFIX: &str = "\0zraft:timers\0";
+
 /// The description of a service: its tables, indexes, timers and functions. [`describe!`](crate::describe!) defines it
 /// as the constant `DESCRIPTION`, which tests pass to `testing::Cluster::of`.
 #[derive(Clone, Copy)]
@@ -53,10 +57,29 @@ impl Description {
     /// Implements `convert` of `zraft:service/description`.
     #[doc(hidden)]
     #[must_use]
-    pub fn convert(&self, table: &str, rows: &[Vec<u8>]) -> Vec<Vec<u8>> {
-        let found = self.tables().find(|(name, _)| *name == table);
-        let (_, table) = found.unwrap_or_else(|| panic!("the description has no table '{table}'"));
-        rows.iter().map(|row| table.convert(row)).collect()
+    pub fn convert(&self, name: &str, values: &[Vec<u8>]) -> Vec<Vec<u8>> {
+        if let Some(table) = name.strip_prefix(KEYS_PREFIX) {
+            let table = self.table(table);
+            values.iter().for_each(|key| table.check_key(key));
+            Vec::new()
+        } else if let Some(kind) = name.strip_prefix(TIMERS_PREFIX) {
+            self.check_timers(kind, values);
+            Vec::new()
+        } else {
+            let table = self.table(name);
+            values.iter().map(|row| table.convert(row)).collect()
+        }
+    }
+
+    fn check_timers(&self, kind: &str, values: &[Vec<u8>]) {
+        let read = self.declarations().find_map(|declaration| match declaration {
+            Declaration::Timer(name, _, read) if name == kind => Some(read),
+            _ => None,
+        });
+        let read = read.unwrap_or_else(|| panic!("the description has no timer '{kind}'"));
+        if let Err(error) = values.iter().try_for_each(|data| read(data)) {
+            panic!("the data of a timer '{kind}' cannot be read: {error}");
+        }
     }
 
     /// Implements `index-keys` of `zraft:service/description`.
@@ -85,7 +108,7 @@ impl Description {
             match declaration {
                 Declaration::Table(_, table) => schema.tables.push(table.schema()),
                 Declaration::Index(name) => indexes.push(name),
-                Declaration::Timer(name, data) => schema.timers.push((name, data())),
+                Declaration::Timer(name, data, _) => schema.timers.push((name, data())),
                 Declaration::Function(name, kind, callers) => {
                     schema.functions.push(FunctionSchema { name: schema::wit_name(name), kind, callers });
                 }
@@ -100,6 +123,11 @@ impl Description {
 
     fn declarations(&self) -> impl Iterator<Item = Declaration> {
         self.statements.iter().copied().flatten().copied()
+    }
+
+    fn table(&self, name: &str) -> &'static dyn AnyTable {
+        let found = self.tables().find(|(own, _)| *own == name);
+        found.unwrap_or_else(|| panic!("the description has no table '{name}'")).1
     }
 
     fn tables(&self) -> impl Iterator<Item = (&'static str, &'static dyn AnyTable)> {

@@ -98,7 +98,9 @@ impl<T: Serialize + DeserializeOwned> Timer<T> {
     #[doc(hidden)]
     #[must_use]
     pub const fn declaration(&self) -> Declaration {
-        Declaration::Timer(self.name, type_of::<T>)
+        Declaration::Timer(self.name, type_of::<T>, |data| {
+            described::read::<T>(data).map(drop).map_err(|it| it.to_string())
+        })
     }
 
     fn named(&self, id: impl Display) -> String {

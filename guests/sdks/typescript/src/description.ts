@@ -22,7 +22,7 @@ export function describe(functions: ExportedFunction[]): object {
     }),
     claims: [...declarations.claims].filter((name) => !inRules.includes(name)),
     raw: declarations.isRaw,
-    // Older nodes refuse this key.
+    "checks-imports": true,
     migrations: declarations.migrations.size > 0 ? [...declarations.migrations.keys()] : undefined,
   };
 }

@@ -9,6 +9,10 @@ from ._types.model import Scalar, Type
 from ._types.names import wit_name
 from .callers import Callers
 
+# Begin the name of a table whose keys an import wants read, and that of a kind of timer whose data it wants read.
+_KEYS_PREFIX = "\0zraft:keys\0"
+_TIMERS_PREFIX = "\0zraft:timers\0"
+
 
 def describe(schema: Schema) -> str:
     """Returns the description in JSON."""
@@ -18,17 +22,27 @@ def describe(schema: Schema) -> str:
         "functions": [_function(function) for function in schema.functions],
         "claims": schema.claims,
         "raw": schema.is_raw,
+        "checks-imports": True,
     }
-    # Older nodes refuse this key.
     if schema.migrations:
         description["migrations"] = list(schema.migrations)
     return json.dumps(description, separators=(",", ":"))
 
 
-def convert(schema: Schema, name: str, rows: list[bytes]) -> list[bytes]:
-    """Returns stored rows of any version as their table writes them now."""
-    (table,) = (table for table in schema.tables if table.name == name)
-    return [table.encode(table.decode(row)) for row in rows]
+def convert(schema: Schema, name: str, values: list[bytes]) -> list[bytes]:
+    """Returns stored rows of any version as their table writes them now. Keys and timers are only read."""
+    if name.startswith(_TIMERS_PREFIX):
+        timer = schema.timers[name.removeprefix(_TIMERS_PREFIX)]
+        for data in values:
+            timer.data.decode(data)
+        return []
+
+    (table,) = (table for table in schema.tables if table.name == name.removeprefix(_KEYS_PREFIX))
+    if name.startswith(_KEYS_PREFIX):
+        for key in values:
+            table.keys.decode(key, 0)
+        return []
+    return [table.encode(table.decode(row)) for row in values]
 
 
 def index_keys(schema: Schema, name: str, rows: list[tuple[bytes, bytes]]) -> list[list[bytes]]:

@@ -11,8 +11,8 @@ pub enum Declaration {
     Table(&'static str, &'static dyn AnyTable),
     /// The name of an index. Its table describes it.
     Index(&'static str),
-    /// The name of a kind of timer, and a function that returns the type of its data.
-    Timer(&'static str, fn() -> Type),
+    /// The name of a kind of timer, a function that returns the type of its data, and one that tries to read such data.
+    Timer(&'static str, fn() -> Type, fn(&[u8]) -> Result<(), String>),
     /// A function by its Rust name.
     Function(&'static str, FunctionKind, Callers),
     /// A claim that the service reads.
@@ -30,6 +30,9 @@ pub trait AnyTable {
 
     /// Returns a stored row of any version in the current version.
     fn convert(&self, row: &[u8]) -> Vec<u8>;
+
+    /// Panics unless the bytes are a key of the table.
+    fn check_key(&self, key: &[u8]);
 
     /// Returns the keys of each row in a computed index, or `None` if the table has no such index.
     fn index_keys(&self, index: &str, rows: &[(Vec<u8>, Vec<u8>)]) -> Option<Vec<Vec<Vec<u8>>>>;

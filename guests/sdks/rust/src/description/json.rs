@@ -8,13 +8,13 @@ use crate::types::{Field, Type};
 pub(super) fn write(schema: &Schema) -> String {
     let timer = |(name, data): &(&str, Type)| object([("name", string(name)), ("data", ty(data))]);
     let mut members = vec![
+        ("checks-imports", true.to_string()),
         ("tables", array(schema.tables.iter().map(table))),
         ("timers", array(schema.timers.iter().map(timer))),
         ("functions", array(schema.functions.iter().map(function))),
         ("claims", strings(&schema.claims)),
         ("raw", schema.is_raw.to_string()),
     ];
-    // Older nodes refuse this key.
     if !schema.migrations.is_empty() {
         members.push(("migrations", array(schema.migrations.iter().map(|(name, _)| string(name)))));
     }

@@ -35,7 +35,7 @@ impl Names {
                         Declaration::Table(name, _) | Declaration::Index(name) => {
                             return Some(("tables or indexes", name));
                         }
-                        Declaration::Timer(name, _) => return Some(("timers", name)),
+                        Declaration::Timer(name, ..) => return Some(("timers", name)),
                         Declaration::Migration(name, _) => return Some(("migrations", name)),
                         _ => {}
                     }

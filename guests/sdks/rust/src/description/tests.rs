@@ -48,6 +48,7 @@ crate::describe! {
 #[test]
 fn the_description_has_the_documented_format() {
     let expected = r#"{
+        "checks-imports": true,
         "tables": [{
             "name": "orders", "version": 2,
             "key": {"tuple": ["string", "u64"]},
@@ -109,6 +110,20 @@ fn keys_describe_themselves() {
     ]}, "any"]}"#;
     let json = DESCRIPTION.to_json();
     assert!(json.contains(&key.split_whitespace().collect::<String>()), "{json}");
+}
+
+#[test]
+fn an_import_has_keys_and_timers_read() {
+    crate::describe! {
+        const NAMES: Table<char, ()> = Table::new("names");
+        const RETRY: Timer<std::num::NonZeroU8> = Timer::new("retry");
+    }
+    let can_read = |name, value: Vec<u8>| std::panic::catch_unwind(|| DESCRIPTION.convert(name, &[value])).is_ok();
+
+    let timers = [1_u8, 0].map(|data| can_read("\0zraft:timers\0retry", described::write(&data, &[]).unwrap()));
+    assert_eq!(timers, [true, false]);
+    let keys = [0x41_u32, 0xd800].map(|key| can_read("\0zraft:keys\0names", key.to_be_bytes().to_vec()));
+    assert_eq!(keys, [true, false]);
 }
 
 #[test]

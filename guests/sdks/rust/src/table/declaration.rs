@@ -27,6 +27,10 @@ impl<K: Key, V: Serialize + DeserializeOwned> AnyTable for Table<K, V> {
         self.encode(&self.decode(row))
     }
 
+    fn check_key(&self, key: &[u8]) {
+        self.key_at(&[&self.start(), key].concat());
+    }
+
     fn index_keys(&self, index: &str, rows: &[(Vec<u8>, Vec<u8>)]) -> Option<Vec<Vec<Vec<u8>>>> {
         let index = self.computed_indexes().find(|own| own.name() == index)?;
         let keys = |(key, row): &(Vec<u8>, Vec<u8>)| {

@@ -35,7 +35,7 @@ export function serve(module: object): void {
   const handlers: Partial<Handlers> = {
     functions: () => JSON.stringify({ package: `my:${name}`, functions: interfaceOf(module, functions, docs) }),
     // The description cannot say which integers must fit a number.
-    describe: () => JSON.stringify({ ...describe(functions), "checks-imports": true }),
+    describe: () => JSON.stringify(describe(functions)),
     convert,
     indexKeys,
   };
