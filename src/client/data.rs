@@ -341,3 +341,20 @@ fn drops_before_migration(target: &UpgradeTarget) -> Vec<String> {
     };
     target.drop.iter().filter(is_field).map(refusal).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_older_node_may_not_drop_a_field_before_a_migration() {
+        let description = r#"{"tables": [{"name": "bookings", "key": "u64", "row": "unit"}]}"#;
+        let refusals = |has_migration| {
+            let drop = ["bookings.charge_id", "former", "reminder.text"].map(str::to_owned).to_vec();
+            drops_before_migration(&UpgradeTarget { description: Some(description.to_owned()), has_migration, drop })
+        };
+
+        assert!(matches!(&refusals(true)[..], [refusal] if refusal.contains("drops bookings.charge_id before")));
+        assert_eq!(refusals(false), [""; 0]);
+    }
+}

@@ -92,6 +92,19 @@ fn index(answer: &Answer) -> u64 {
 }
 
 #[test]
+fn every_node_admits_anonymous_callers_as_soon_as_a_cluster_is_created() {
+    let mut api = Api::start(3, "");
+    api.nodes.create("kv", "kv", &["--anonymous", "read"]);
+
+    let get = Bincode::encode(&KvQuery::Get { key: b"a".to_vec() }).unwrap();
+    for number in 0..3 {
+        api.asked = number;
+        let answer = api.send_as("", "POST /v1/kv/query", "", &get);
+        assert_eq!(answer.status, 200, "{}", answer.body);
+    }
+}
+
+#[test]
 fn backends_take_bytes_from_whoever_the_access_list_lets_in() {
     let api = Api::start(1, "");
     api.nodes.create("kv", "kv", &[]);

@@ -1,9 +1,11 @@
 //! What the commands about archives promise, also on stores that refuse and lose objects.
 
-use std::fs;
+use std::fs::{self, File};
+use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 use serde_json::Value;
+use zraft_test_support::chaos::clock::Clock;
 
 use crate::archive::{json, objects, start_with_target, target_setting};
 use crate::harness::{MAX_WAIT, Nodes, runtime, until};
@@ -112,14 +114,20 @@ fn an_archive_continues_across_feature_level_7() {
     }
 }
 
-#[test]
-fn a_shorter_retention_says_what_it_will_delete() {
+/// Starts a node with a counter whose archive reaches back a day. Returns its peer too.
+fn with_a_day_of_history() -> (Nodes, String) {
     let (nodes, _) = start_with_target(1);
     let (peer, status) = archived_counter(&nodes);
     // Moments are known by the names of their bases.
     let old_ms = (SystemTime::UNIX_EPOCH.elapsed().unwrap() - Duration::from_secs(86_400)).as_millis();
     let old_base = format!("{}/bases/0001-{:019}-{old_ms}-0.backup", status["location"].as_str().unwrap(), 1);
     fs::write(old_base, "").unwrap();
+    (nodes, peer)
+}
+
+#[test]
+fn a_shorter_retention_says_what_it_will_delete() {
+    let (nodes, peer) = with_a_day_of_history();
     let warnings = |retention| {
         let output = nodes.zraft(&["archive", "on", &peer, "--retention", retention]);
         assert!(output.status.success());
@@ -134,6 +142,56 @@ fn a_shorter_retention_says_what_it_will_delete() {
     assert!(said.contains("means minutes") && said.contains("will delete the archived moments from"), "{said}");
     assert!(does_node_warn);
     assert_eq!(warnings("30d"), (String::new(), false));
+}
+
+#[test]
+#[ignore = "needs `script` of util-linux"]
+fn a_shorter_retention_needs_consent_on_a_terminal() {
+    let (nodes, peer) = with_a_day_of_history();
+    let answer = |answer: &str| {
+        let typed = nodes.folder().join("typed");
+        fs::write(&typed, answer).unwrap();
+        let line = format!("{} archive on {peer} --retention 30min", env!("CARGO_BIN_EXE_zraft"));
+        let mut terminal = Command::new("script");
+        terminal.args(["--quiet", "--return", "--command", &line, "/dev/null"]).env("ZRAFT_CERTS", nodes.certs());
+
+        let output = terminal.stdin(File::open(typed).unwrap()).output().unwrap();
+        assert!(String::from_utf8_lossy(&output.stdout).contains("Delete them? [y/N]"), "{output:?}");
+        (output.status.code(), nodes.run_ok(&["settings", &peer]).contains("30min"))
+    };
+
+    assert_eq!(answer("\n"), (Some(1), false));
+    assert_eq!(answer("y\n"), (Some(0), true));
+}
+
+#[test]
+#[ignore = "needs libfaketime"]
+fn a_start_with_a_clock_far_ahead_deletes_no_history_and_is_reported() {
+    let (mut nodes, target) = start_with_target(1);
+    let (peer, _) = archived_counter(&nodes);
+    let first_count = archive_a_write(&nodes, &peer);
+    let first_index = nodes.until_equal("count")[0]["applied"].to_string();
+    nodes.run_ok(&["archive", "on", &peer, "--retention", "7d"]);
+    archive_a_write(&nodes, &peer);
+    nodes.run_ok(&["archive", "base", &peer]);
+    assert!(!nodes.run_ok(&["status", &peer]).contains("in the future"));
+
+    let clock = Clock::new(nodes.folder(), 0).unwrap();
+    clock.set(30 * 86_400).unwrap();
+    let variables = clock.environment();
+    let with_clock: Vec<_> = ["env"].into_iter().chain(variables.iter().map(String::as_str)).collect();
+    nodes.kill(0);
+    nodes.start_node_under(&with_clock, 0, &target_setting(&target));
+    archive_a_write(&nodes, &peer);
+    nodes.run_ok(&["archive", "base", &peer]);
+
+    nodes.kill(0);
+    nodes.start_node_with(0, &target_setting(&target));
+    archive_a_write(&nodes, &peer);
+    assert!(nodes.run_ok(&["status", &peer]).contains("in the future"));
+    let replay = nodes.zraft(&["replay", &target, "--at", &first_index, "--query", "null"]);
+    assert_eq!(String::from_utf8_lossy(&replay.stdout).trim_end(), first_count, "{replay:?}");
+    assert!(String::from_utf8_lossy(&replay.stderr).contains("in the future"), "{replay:?}");
 }
 
 #[test]
