@@ -57,7 +57,7 @@ pub(crate) async fn check(
     // A deletion leaves no trace in the state, so only the history can show it.
     let redeleted = checked.has_conditions.then(|| {
         "the conditions of this file compare values, so it also restores a row that was written and deleted again after \
-         the entry of its export: `zraft replay --from ENTRY --deleted -` lists the rows that were deleted since"
+         the entry of its export: `zraft replay ARCHIVE --from ENTRY --deleted -` lists those"
             .to_owned()
     });
     let warnings = duplicate.into_iter().chain(items.warnings(index)).chain(far_ahead).chain(redeleted).collect();

@@ -50,7 +50,7 @@ pub(in crate::cli) struct Create {
     /// settings or access list differ from those given.
     #[arg(long)]
     if_absent: bool,
-    /// Configuration string for a backend.
+    /// Configuration string for the component.
     #[arg(long, default_value = "", allow_hyphen_values = true)]
     config: String,
     /// Grant a client access: NAME=read, NAME=write or NAME=admin. NAME is the name in its certificate, or

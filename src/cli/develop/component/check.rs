@@ -39,7 +39,7 @@ such a check only shows that it survives invalid input. The functions of a servi
 pub(in crate::cli) struct Check {
     /// The component: a file, or the name of a bundled one such as `kv`.
     file: PathBuf,
-    /// Configuration string for a backend.
+    /// Configuration string for the component.
     #[arg(long, default_value = "", allow_hyphen_values = true)]
     config: String,
     /// File with sample messages that the component understands. Its format is described below.

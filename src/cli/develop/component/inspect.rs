@@ -20,7 +20,7 @@ pub(in crate::cli) struct Inspect {
     /// File with a component or a core module, or the name of a bundled component such as `kv`.
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// Configuration string for a backend.
+    /// Configuration string for the component.
     #[arg(long, default_value = "")]
     config: String,
 }

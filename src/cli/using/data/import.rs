@@ -90,8 +90,9 @@ impl Import {
         let checked = check(read()?, tables.index.0, progress_of("checking", input.size_bytes)).await.map_err(unfit)?;
         checked.warnings.iter().for_each(|warning| warn(warning));
         if self.dry_run {
-            let text = format!("checked the types of {}, and found no mistake", counted(checked.count));
-            output.result(text, &json!({ "items": checked.count }));
+            let count = counted(checked.count);
+            let text = format!("checked the types of {count}; the cluster checks the rest during the import");
+            output.result(text, &json!({ "items": checked.count, "warnings": checked.warnings }));
             return Ok(());
         }
 
@@ -124,7 +125,7 @@ impl Import {
             ));
         }
         result.map_err(|stop| self.failure(stop, &totals))?;
-        report(&totals, &LeftOut { unselected: items.unselected, ..left_out }, output);
+        report(&totals, &LeftOut { unselected: items.unselected, ..left_out }, &checked.warnings, output);
         Ok(())
     }
 
@@ -218,9 +219,9 @@ impl LeftOut {
     }
 }
 
-fn report(totals: &Totals, left_out: &LeftOut, output: Output) {
+fn report(totals: &Totals, left_out: &LeftOut, warnings: &[String], output: Output) {
     let mut text = format!("imported {}", counted(totals.imported));
-    let mut json = json!({ "items": totals.imported, "made_permanent": totals.made_permanent });
+    let mut json = json!({ "items": totals.imported, "made_permanent": totals.made_permanent, "warnings": warnings });
     for (key, count, why) in [
         ("of_sessions", left_out.of_sessions, "that belonged to a session"),
         ("expired", left_out.expired, "whose expires_ms has passed"),

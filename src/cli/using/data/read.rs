@@ -173,7 +173,7 @@ pub(in crate::cli) struct Export {
     /// Export only this table. CSV needs it.
     #[arg(long)]
     table: Option<String>,
-    /// The format of the file. [default: csv if its name ends so, and otherwise jsonl]
+    /// The format of the file. [default: csv if its name ends in .csv or .tsv, and otherwise jsonl]
     #[arg(long)]
     format: Option<Format>,
 }
