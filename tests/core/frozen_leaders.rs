@@ -10,8 +10,11 @@ use zraft::raft::{ConfigValues, Envelope, MemStorage, Message, Write};
 use zraft::types::Incarnation;
 
 use crate::peer::{Peer, configuration};
+use crate::sample::is_whole;
 
-const SEEDS: u64 = 100;
+fn seeds() -> u64 {
+    if is_whole() { 100 } else { 30 }
+}
 /// The number of ticks that followers need to measure their leader's heartbeats.
 const MEASURED_TICKS: u32 = 1500;
 
@@ -106,7 +109,7 @@ impl Cluster {
 #[test]
 fn a_frozen_leader_is_replaced_within_an_election_timeout() {
     let election = ConfigValues::default().election_ticks;
-    let mut all: Vec<u32> = (0..SEEDS).map(|seed| Cluster::start(seed).ticks_until_next_leader()).collect();
+    let mut all: Vec<u32> = (0..seeds()).map(|seed| Cluster::start(seed).ticks_until_next_leader()).collect();
     all.sort_unstable();
     let (median, worst) = (all[all.len() / 2], all[all.len() - 1]);
     assert!(median < election && worst <= election + 2, "median {median}, worst {worst}: {all:?}");
@@ -127,7 +130,7 @@ fn a_leader_that_comes_back_follows_the_next_one() {
 /// Processes on busy nodes stall for 100 to 200 ms, which is up to four ticks.
 #[test]
 fn a_short_pause_of_the_leader_causes_no_election() {
-    for seed in 0..SEEDS {
+    for seed in 0..seeds() {
         let mut cluster = Cluster::start(seed);
         for ticks in [1, 2, 3, 4, 4, 4] {
             cluster.pause_leader(ticks);

@@ -14,6 +14,8 @@ use crate::harness::{MAX_WAIT, MAX_WORK, Nodes, runtime, until};
 
 const WRITERS: usize = 8;
 const READERS: usize = 4;
+/// The pause between the requests of one client. Without it, they would take all the CPU time that other tests leave.
+const PACE: Duration = Duration::from_millis(50);
 
 /// The state shared by the clients of a load.
 #[derive(Clone, Default)]
@@ -81,6 +83,7 @@ impl Load {
             if self.is_over.load(Ordering::Relaxed) {
                 return (count, longest);
             }
+            tokio::time::sleep(PACE).await;
         }
         unreachable!("a count does not end")
     }

@@ -39,16 +39,26 @@ enum Order {
 }
 
 #[test]
+fn clients_follow_a_backend_and_a_service_through_three_moves() {
+    move_clusters(&[(KV, Order::First), (LEDGER, Order::WithFollowers)]);
+}
+
+#[test]
+#[ignore = "long: eight clusters move at once"]
 fn clients_follow_backends_and_services_through_three_moves_in_every_order() {
+    let orders = [Order::First, Order::Second, Order::Last, Order::WithFollowers];
+    move_clusters(orders.map(|order| [(KV, order), (LEDGER, order)]).as_flattened());
+}
+
+fn move_clusters(clusters: &[(&'static [u8], Order)]) {
     let nodes = start(PEERS * (MOVES + 1));
     nodes.provide_compiled(KV);
     nodes.provide_compiled(LEDGER);
-    let orders = [Order::First, Order::Second, Order::Last, Order::WithFollowers];
-    let barrier = Barrier::new(2 * orders.len());
+    let barrier = Barrier::new(clusters.len());
 
     // On a busy machine, one thread for all clients would be too slow for their handshakes.
     std::thread::scope(|scope| {
-        for (component, order) in orders.into_iter().flat_map(|order| [(KV, order), (LEDGER, order)]) {
+        for &(component, order) in clusters {
             let (nodes, barrier) = (&nodes, &barrier);
             scope.spawn(move || runtime().block_on(move_three_times(nodes, component, order, barrier)));
         }

@@ -119,6 +119,7 @@ fn a_backend_has_no_functions() {
 fn every_peer_knows_the_new_functions_once_an_upgrade_has_returned() {
     let nodes = Nodes::start(3);
     nodes.create("seats", "seats", &[]);
+    nodes.provide_compiled(SEATS_2);
     runtime().block_on(async {
         let (client, peers) = (nodes.client(), nodes.peers("seats"));
         let options = SessionOptions { request_timeout: MAX_WAIT, ..SessionOptions::default() };
@@ -138,6 +139,7 @@ fn every_peer_knows_the_new_functions_once_an_upgrade_has_returned() {
 fn calls_go_on_during_an_upgrade() {
     let nodes = Nodes::start(3);
     nodes.create("seats", "seats", &[]);
+    nodes.provide_compiled(SEATS_2);
     runtime().block_on(async {
         let service = seats(&nodes).await;
         service.call("set-capacity", &json!(["concert", 1_000_000]), None).await.unwrap();
@@ -155,7 +157,6 @@ fn calls_go_on_during_an_upgrade() {
         };
         let upgrade = async {
             let (client, peer) = (nodes.client(), &nodes.peers("seats")[0]);
-            // Compilation runs at low priority, and the calls keep the CPUs busy.
             client.upgrade(peer, SEATS_2.into(), None, MAX_WORK).await.unwrap();
             // The function is new, and this client has cached the old interface.
             let is_there = service.query("held", &json!(["concert"])).await;

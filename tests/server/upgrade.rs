@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use zraft::client::{KvCommand, KvExpected, KvReply, MembershipError, Session, SessionOptions};
 use zraft::codec;
@@ -22,6 +22,9 @@ pub fn kv_with(note: u8) -> Vec<u8> {
     // A custom section consists of its ID, its size, its length-prefixed name, and its content.
     [KV, &[0, 3, 1, b'n', note]].concat()
 }
+
+/// The pause between the writes of a [`Count`]. Without it, they would take all the CPU time that other tests leave.
+const PACE: Duration = Duration::from_millis(10);
 
 /// A session that increments a counter. Each write succeeds only if every earlier one ran exactly once. It also records
 /// the latency of the slowest write.
@@ -60,6 +63,7 @@ impl Count {
                     assert!(matches!(codec::decode(&reply).unwrap(), KvReply::Written { .. }), "write {count}");
                     count += 1;
                     counted.store(count, Ordering::Relaxed);
+                    tokio::time::sleep(PACE).await;
                 }
                 session.close().await.unwrap();
                 count

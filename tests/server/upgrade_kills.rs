@@ -22,8 +22,6 @@ enum Moment {
 }
 
 impl Moment {
-    const ALL: [Self; 4] = [Self::LeaderHasIt, Self::AnotherHasIt, Self::Proposed, Self::Applied];
-
     fn has_come(self, nodes: &Nodes, leader: usize, other: usize, component: Digest) -> bool {
         match self {
             Self::LeaderHasIt => has_component(nodes, leader, component),
@@ -73,15 +71,24 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// Takes over 20 s, because it kills a leader at each of four points and compiles a new component each time.
 #[test]
 fn an_upgrade_whose_leader_is_killed_reports_what_is_known_and_can_be_repeated() {
+    kill_the_leader_at([Moment::LeaderHasIt, Moment::Proposed]);
+}
+
+#[test]
+#[ignore = "long: the nodes compile a component for each moment"]
+fn the_leader_of_an_upgrade_can_be_killed_at_the_other_moments() {
+    kill_the_leader_at([Moment::AnotherHasIt, Moment::Applied]);
+}
+
+fn kill_the_leader_at(moments: [Moment; 2]) {
     let mut nodes = Nodes::start(3);
     nodes.create("kv", "kv", &["--max-log-count", "200"]);
     let peers = nodes.peers("kv");
     let count = Count::start(&nodes, &peers);
     let mut ended = Vec::new();
-    for (moment, note) in Moment::ALL.into_iter().zip(2..) {
+    for (moment, note) in moments.into_iter().zip(2..) {
         count.more(50);
         let component = kv_with(note);
         let (file, digest) = (write_component(&nodes, &format!("{note}.wasm"), &component), Digest::of(&component));
@@ -104,7 +111,7 @@ fn an_upgrade_whose_leader_is_killed_reports_what_is_known_and_can_be_repeated()
     count.more(50);
     println!("longest wait for a write: {} ms", count.take_longest());
     let counted = count.end();
-    until_on(&nodes, &peers, Digest::of(&kv_with(5)));
+    until_on(&nodes, &peers, Digest::of(&kv_with(3)));
     for peer in &peers {
         assert_eq!(nodes.run_ok(&["kv", "get", &peer.to_string(), "count"]), counted.to_string());
     }

@@ -168,7 +168,11 @@ impl Workloads {
     }
 }
 
-fn clusters(target: &Target) -> Result<Vec<ClusterInfo>, String> {
+/// Describes the clusters that the clients use.
+///
+/// # Errors
+/// Fails if a component cannot be read.
+pub fn clusters(target: &Target) -> Result<Vec<ClusterInfo>, String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let read_file =
         |path: &Path| std::fs::read(path).map(Bytes::from).map_err(|error| format!("{}: {error}", path.display()));

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use zraft::store::{StorageEngine, StoreError};
 
 use super::node::{LOG_DIR, Node, options};
+use crate::sample::is_whole;
 use crate::sim::faults::Counts;
 
 /// Returns a node that ran for a while and then either closed its store or was killed. There is no power cut, because
@@ -43,6 +44,11 @@ enum Damage {
     Zeros { sector: usize },
 }
 
+/// One in this many kinds of damage is tried.
+fn stride() -> usize {
+    if is_whole() { 1 } else { 5 }
+}
+
 impl Damage {
     /// Lists the damage to try: at each of the first bytes of a file, and at every `step`th byte after that.
     fn of(size: usize, step: usize) -> Vec<Self> {
@@ -50,7 +56,7 @@ impl Damage {
         let flips = bytes.clone().map(|byte| Self::Flip { byte, bit: (byte % 8) as u8 });
         let cuts = bytes.step_by(5).map(|size| Self::Cut { size });
         let zeros = (0..size / 512).step_by(step.div_ceil(256)).map(|sector| Self::Zeros { sector });
-        flips.chain(cuts).chain(zeros).collect()
+        flips.chain(cuts).chain(zeros).step_by(stride()).collect()
     }
 
     fn apply(self, original: &[u8]) -> Vec<u8> {
@@ -96,7 +102,8 @@ fn a_damaged_log_is_reported_or_loses_nothing() {
             }
         }
         println!("{}\n{counts}", path.display());
-        assert!(counts.of("refused") > 100 && counts.of("no consequence") > 100, "{counts}");
+        let least = 100 / stride() as u64;
+        assert!(counts.of("refused") > least && counts.of("no consequence") > least, "{counts}");
     }
 }
 

@@ -66,7 +66,7 @@ use streams::Stream;
 /// The number of seeds in a full run.
 const SEEDS: u64 = 1000;
 /// The number of seeds in a sampled run.
-const SAMPLED_SEEDS: u64 = 40;
+const SAMPLED_SEEDS: u64 = 20;
 const STEPS: u64 = 2000;
 /// A full run, or a longer one, must include every event in [`MUST_OCCUR`] at least once per this many seeds. Some events
 /// come in bursts, so a shorter run can miss that by chance.

@@ -15,7 +15,7 @@ use zraft_test_support::chaos::history::{History, Outcome as Ended, Recorder, Wo
 use zraft_test_support::chaos::report::{self, RunInfo};
 use zraft_test_support::chaos::timeline::FaultRecord;
 
-use super::work::{Target, Workloads};
+use super::work::{Target, Workloads, clusters};
 use crate::harness::{Nodes, runtime, until};
 
 const SEED: u64 = 7;
@@ -51,6 +51,7 @@ fn work(name: &str, disturbances: &[Disturbance], start: Start<'_>) -> (History,
         admin: TlsFiles::in_folder(&nodes.certs(), "admin"),
         token: nodes.run_ok(&["token", "alice"]),
     };
+    clusters(&target).unwrap().iter().for_each(|cluster| nodes.provide_compiled(&cluster.backend));
     let (started, has_started) = mpsc::channel();
     let (end, is_over) = oneshot::channel::<()>();
     let began = Instant::now();
@@ -127,8 +128,8 @@ mod sound {
         }
     }
 
-    /// Takes over 20 s, because each cluster must take several snapshots.
     #[test]
+    #[ignore = "long: each cluster must take several snapshots"]
     fn everything_is_valid_when_nothing_fails() {
         let (history, verdicts) = work("quiet", &[], &start);
         for workload in Workload::ALL {

@@ -13,6 +13,9 @@ use crate::launch::{ChildProcess, free_port, node_config};
 use crate::product::Product;
 use crate::waiting::{until, until_some};
 
+/// The kernel clears two megabytes for each huge page, which is a third of what a short process costs.
+const SMALL_PAGES: (&str, &str) = ("MIMALLOC_ALLOW_THP", "0");
+
 /// A set of nodes and the temporary directory that holds their files.
 pub struct Nodes<P: Product> {
     dir: TempDir,
@@ -187,6 +190,7 @@ impl<P: Product> Nodes<P> {
             .env("XDG_CACHE_HOME", self.dir.path().join("cache"))
             // Replays then compile each component only once, as they do in the scripts of `zraft bisect`.
             .env("ZRAFT_BISECT_COMPILED", self.dir.path().join("compiled"))
+            .envs([SMALL_PAGES])
             .envs(self.variables.clone());
         command
     }
