@@ -5,8 +5,8 @@
 //! test cannot run it, and `ci` if `.ci/run` runs it. A page that shows several languages runs once for each.
 //!
 //! Some pages build components, which needs a toolchain for wasm. So this runs only by name: `cargo test --test docs`.
-//! `ZRAFT_PAGES=tutorial,recipes/lock` runs the commands of only those pages whose paths contain one of these parts, and
-//! `ZRAFT_SKIP_PAGES` leaves such pages out. `ZRAFT_PAGES=lock.md:ts` chooses one language of a page.
+//! `ZRAFT_PAGES=tutorial,recipes/lock` runs the commands of only those pages whose paths contain one of these parts.
+//! `ZRAFT_PAGES=lock.md:ts` chooses one language of a page.
 
 mod links;
 mod programs;
@@ -114,11 +114,7 @@ fn run_script(page: &Path, name: &str, script: &str) {
 fn commands_do_what_the_pages_say() {
     let mut count = 0;
     let wanted = std::env::var("ZRAFT_PAGES").unwrap_or_default();
-    let skipped = std::env::var("ZRAFT_SKIP_PAGES").unwrap_or_default();
-    let is_chosen = |name: &str| {
-        let is_in_name = |part: &str| name.contains(part);
-        wanted.split(',').any(is_in_name) && !skipped.split_terminator(',').any(is_in_name)
-    };
+    let is_chosen = |name: &str| wanted.split(',').any(|part| name.contains(part));
 
     for page in pages() {
         let path = page.strip_prefix(root()).unwrap().to_string_lossy();
