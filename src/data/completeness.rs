@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-/// Compares the items of a file with the number that its export states. The file can be several exports in a row.
+/// Compares the items of a file with the number that its export states.
 #[derive(Default)]
 pub(super) struct Completeness {
     stated: u64,

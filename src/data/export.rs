@@ -10,7 +10,7 @@ use super::format::Format;
 use super::metadata::Metadata;
 use super::tables::find_table;
 use super::writer::{Print, Writer};
-use crate::description::{Description, LineWriter, Marks};
+use crate::description::{DataType, Description, LineWriter, Marks};
 use crate::protocol::{Condition, DataItem, Lifetime};
 use crate::service::View;
 
@@ -103,7 +103,11 @@ impl Exporter {
             return Ok(());
         }
 
-        let (mut json, marks) = self.lines.parts(description, item, condition);
+        let (mut json, mut marks) = self.lines.parts(description, item, condition);
+        if self.exported.items == 0 {
+            // An import recognizes the beginning of an export by this mark, which raw items lack.
+            marks.ty.get_or_insert(DataType::Any);
+        }
         marks.add_to(&mut json);
         match &mut self.metadata {
             Some((_, metadata)) if self.exported.items == 0 => metadata.marks = Marks { condition: None, ..marks },

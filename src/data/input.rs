@@ -52,16 +52,10 @@ impl Input {
         format: Format,
         table: Option<&'a Table>,
         options: &Options,
-        warn: fn(&str),
     ) -> Result<Layout<'a>, DataError> {
         match (format, table) {
             (Format::Csv, None) => Err(DataError::CsvNeedsTable),
-            (Format::Csv, Some(table)) => {
-                if self.might_be_cut_off() {
-                    warn("unlike the export, the file does not end with a line break, so it might be cut off");
-                }
-                Ok(Layout::Csv(table, self.marks_of_csv(table, options.row_version)?))
-            }
+            (Format::Csv, Some(table)) => Ok(Layout::Csv(table, self.marks_of_csv(table, options.row_version)?)),
             (Format::Jsonl, None) => Ok(Layout::All),
             (Format::Jsonl, Some(table)) => Layout::of_lines(self.rewound()?, table).await.map_err(|reason| {
                 DataError::Failed(format!("{}: {reason}; nothing was imported", self.path.display()))
@@ -70,12 +64,14 @@ impl Input {
     }
 
     /// A line of CSV can still be valid without its end, and then has another value in its last cell.
-    fn might_be_cut_off(&self) -> bool {
+    pub(crate) fn warning_of_cut_line(&self, format: Format) -> Option<String> {
         let mut file = &self.file;
         let mut last = [0];
         let read = file.seek(SeekFrom::End(-1)).and_then(|_| file.read_exact(&mut last));
         // Zero is the second byte of a line break in UTF-16.
-        read.is_ok() && !b"\n\r\0".contains(&last[0]) && Metadata::path(&self.path).exists()
+        let is_unended = read.is_ok() && !b"\n\r\0".contains(&last[0]);
+        (format == Format::Csv && is_unended && Metadata::path(&self.path).exists())
+            .then(|| "unlike the export, the file does not end with a line break, so it might be cut off".to_owned())
     }
 
     fn marks_of_csv(&self, table: &Table, row_version: Option<u8>) -> Result<Marks, DataError> {

@@ -14,6 +14,7 @@ use super::input::Input;
 use super::items::{Items, Layout, Mistake, Options};
 use super::validation::check;
 use crate::description::{Description, Marks, prefix_of};
+use crate::protocol::DataItem;
 
 fn description() -> Description {
     let fields = json!([
@@ -235,15 +236,16 @@ fn a_last_id_that_a_restore_could_not_exceed_causes_a_warning() {
 
 #[test]
 fn an_export_that_has_lost_whole_lines_causes_a_warning() {
-    let (description, options, dir) = (description(), Options::default(), tempfile::tempdir().unwrap());
+    let (description, options, dir) =
+        (Description { raw: true, ..description() }, Options::default(), tempfile::tempdir().unwrap());
     let table = &description.tables[0];
-    for (name, columns) in [("t.jsonl", None), ("t.csv", Some(Columns::of_table(table)))] {
+    let rows = ["a", "b", "c"].map(|key| description.item_from_json(&item((key, 1), "x", None, 0.0)).unwrap());
+    let raw = ["a", "b", "c"].map(|key| DataItem::Key { key: key.into(), value: "x".into(), lifetime: None });
+    let csv = Some(Columns::of_table(table));
+    for (name, columns, items) in [("t.jsonl", None, &rows), ("t.csv", csv, &rows), ("raw.jsonl", None, &raw)] {
         let path = dir.path().join(name);
         let mut exporter = Exporter::new(Destination::File(&path), columns, 0).unwrap();
-        for key in ["a", "b", "c"] {
-            let row = description.item_from_json(&item((key, 1), "x", None, 0.0)).unwrap();
-            exporter.write(Some(&description), &row).unwrap();
-        }
+        items.iter().for_each(|item| exporter.write(Some(&description), item).unwrap());
         exporter.finish().unwrap();
 
         let exported = std::fs::read_to_string(&path).unwrap();
@@ -251,7 +253,8 @@ fn an_export_that_has_lost_whole_lines_causes_a_warning() {
         let warnings = |lines: &[&str]| {
             std::fs::write(&path, lines.concat()).unwrap();
             let input = Input::open(&path).unwrap();
-            let layout = input.layout(Format::of_file(&path), Some(table), &options, |it| panic!("{it}"));
+            let format = Format::of_file(&path);
+            let layout = input.layout(format, (format == Format::Csv).then_some(table), &options);
             let layout = layout.now_or_never().unwrap().unwrap();
             let items = Items::new(input.rewound().unwrap(), layout, &description, &options).unwrap();
             check(items, 10, |_| {}).now_or_never().unwrap().unwrap().warnings.concat()

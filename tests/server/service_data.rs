@@ -133,8 +133,9 @@ fn old_exports_and_undos_are_converted_and_keep_newer_writes() {
     assert_eq!(deposits(), ["300", "400"]);
 
     std::fs::write(&cells, std::fs::read_to_string(&cells).unwrap().trim_end_matches(['\r', '\n'])).unwrap();
-    let checked = nodes.zraft(&[&import[..], &["--row-version", "1", "--dry-run"]].concat());
-    assert!(String::from_utf8_lossy(&checked.stderr).contains("might be cut off"), "{checked:?}");
+    let checked = nodes.zraft(&[&import[..], &["--row-version", "1", "--dry-run", "--json"]].concat());
+    let says_so = |output: &[u8]| String::from_utf8_lossy(output).contains("might be cut off");
+    assert!(says_so(&checked.stderr) && says_so(&checked.stdout), "{checked:?}");
 
     std::fs::remove_file(format!("{cells}.meta")).unwrap();
     assert!(nodes.run_err(1, &[&import[..], &["--row-version", "1"]].concat()).contains("deposits.tsv.meta"));

@@ -83,11 +83,13 @@ impl Import {
         let table = self.table.as_ref().map(|name| find_table(&description, name)).transpose()?;
         let format = self.format.unwrap_or_else(|| Format::of_file(&self.file));
         let options = self.flags.options();
-        let layout = input.layout(format, table, &options, warn).await?;
+        let layout = input.layout(format, table, &options).await?;
 
         let unfit = |mistake| self.failure(Stop::Refused(mistake), &Totals::default());
         let read = || Items::new(input.rewound()?, layout.clone(), &description, &options).map_err(unfit);
-        let checked = check(read()?, tables.index.0, progress_of("checking", input.size_bytes)).await.map_err(unfit)?;
+        let mut checked =
+            check(read()?, tables.index.0, progress_of("checking", input.size_bytes)).await.map_err(unfit)?;
+        checked.warnings.extend(input.warning_of_cut_line(format));
         checked.warnings.iter().for_each(|warning| warn(warning));
         if self.dry_run {
             let count = counted(checked.count);
@@ -98,7 +100,7 @@ impl Import {
 
         let mut writer = admin.data_writer().await?;
         writer.expect_migrations(&description);
-        let is_current = self.begin(&mut writer, &checked).await?;
+        let is_current = self.begin(&mut writer, &mut checked).await?;
         let write = async |items: &[ImportItem]| {
             if is_current {
                 writer.import(items, 0, self.source.timeout()).await
@@ -134,7 +136,7 @@ impl Import {
     }
 
     /// Raises the service's IDs before any row arrives. Returns false if the cluster has only the import of version 0.2.0.
-    async fn begin(&self, writer: &mut DataWriter, checked: &Checked) -> Result<bool, Failure> {
+    async fn begin(&self, writer: &mut DataWriter, checked: &mut Checked) -> Result<bool, Failure> {
         match writer.import(&[], checked.last_id, self.source.timeout()).await {
             Ok(Imported::Refused { reason, .. }) => Err(Failure::failed(format!("{reason}; nothing was imported"))),
             Ok(_) => Ok(true),
@@ -149,7 +151,9 @@ impl Import {
                 )))
             }
             Err(MembershipError::Failed(RequestError::Invalid { reason })) => {
-                complain(format_args!("warning: the service neither reads nor converts the rows first ({reason})"));
+                let warning = format!("the service neither reads nor converts the rows first ({reason})");
+                warn(&warning);
+                checked.warnings.push(warning);
                 Ok(false)
             }
             Err(error) => Err(error.into()),
