@@ -104,7 +104,7 @@ impl Store for Directory {
 
     fn upload(&self, key: &str, _size_hint_bytes: u64) -> Result<Box<dyn ObjectWriter>, Failure> {
         let writer = self.create(key).map_err(|error| self.failure(&self.root.join(key), error))?;
-        remove_abandoned(writer.file.path().parent().unwrap_or(&self.root));
+        remove_abandoned(writer.file.path());
         Ok(Box::new(writer))
     }
 
@@ -196,10 +196,14 @@ fn sync(directory: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all()
 }
 
-/// Errors do not matter: the next upload tries again.
-fn remove_abandoned(directory: &Path) {
+/// Removes the abandoned files beside a new one. That gives the time, because the file system can have another clock
+/// than this node. Errors do not matter: the next upload tries again.
+fn remove_abandoned(new: &Path) {
+    let modified = |path: &Path| fs::metadata(path).ok()?.modified().ok();
+    let Some((directory, now)) = new.parent().zip(modified(new)) else { return };
+
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
-        let age = || entry.metadata().ok()?.modified().ok()?.elapsed().ok();
+        let age = || now.duration_since(modified(&entry.path())?).ok();
         if entry.file_name().to_string_lossy().starts_with(UNFINISHED) && age() > Some(ABANDONED_AFTER) {
             let _ = fs::remove_file(entry.path());
         }
@@ -208,4 +212,25 @@ fn remove_abandoned(directory: &Path) {
 
 fn other(error: io::Error) -> Failure {
     Failure::Other(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::SystemTime;
+
+    use super::*;
+
+    #[test]
+    fn files_are_abandoned_by_the_clock_of_their_file_system() {
+        let dir = tempfile::tempdir().unwrap();
+        let [old, recent, new] = [0, 90, 120].map(|minute| {
+            let path = dir.path().join(format!("{UNFINISHED}{minute}"));
+            let time = SystemTime::UNIX_EPOCH + Duration::from_secs(60 * minute);
+            File::create(&path).unwrap().set_modified(time).unwrap();
+            path
+        });
+
+        remove_abandoned(&new);
+        assert_eq!([old, recent, new].map(|path| path.exists()), [false, true, true]);
+    }
 }
