@@ -13,7 +13,7 @@ use crate::launch::{ChildProcess, free_port, node_config};
 use crate::product::Product;
 use crate::waiting::{until, until_some};
 
-/// The kernel clears two megabytes for each huge page, which is a third of what a short process costs.
+/// The kernel clears two megabytes for each huge page, of which a short command uses little.
 const SMALL_PAGES: (&str, &str) = ("MIMALLOC_ALLOW_THP", "0");
 
 /// A set of nodes and the temporary directory that holds their files.
