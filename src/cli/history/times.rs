@@ -117,7 +117,11 @@ fn split_zone(text: &str) -> Result<(&str, Option<FixedOffset>), String> {
             "in a URL, this + stands for a space: write a space instead, or a time before the offset".to_owned()
         );
     }
-    let (rest, digits) = (text[..sign].trim_end(), text[sign + 1..].replace(':', ""));
+    let (rest, offset) = (text[..sign].trim_end(), &text[sign + 1..]);
+    if offset.split_once(':').is_some_and(|(hours, minutes)| hours.is_empty() || minutes.len() != 2) {
+        return Err(format!("{} is not an offset: write hours and minutes, such as +01:00", &text[sign..]));
+    }
+    let digits = offset.replace(':', "");
     let number: u16 = digits.parse().map_err(|_| FORMS)?;
     let (hours, minutes) = if digits.len() <= 2 { (number, 0) } else { (number / 100, number % 100) };
     let seconds = (i32::from(hours) * 60 + i32::from(minutes)) * if text[sign..].starts_with('-') { -60 } else { 60 };
@@ -198,6 +202,9 @@ mod tests {
         }
         for text in ["2026-02-01 14:30-15:00", "2026-02-01 9:00-9:10", "2026-02-01 10:00 +14:30"] {
             assert!(parsed(text).unwrap_err().starts_with("no time zone"), "{text}");
+        }
+        for text in ["2026-02-01 10:00 +1:0", "2026-02-01 10:00 +00:00:30", "2026-02-01 10:00 +:10"] {
+            assert!(parsed(text).unwrap_err().contains("not an offset"), "{text}");
         }
         assert_eq!(parsed("2026-02-01 +05:45").unwrap(), "2026-01-31T18:15:00.000Z");
         assert!(["<+02>-2", "IST-5:30"].into_iter().all(is_known_zone));
