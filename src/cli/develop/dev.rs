@@ -16,7 +16,7 @@ use crate::cli::common::output::{Failure, Output};
 use crate::cli::common::runtime::runtime;
 use crate::cli::common::signals::Signals;
 use crate::cli::compile;
-use crate::cli::develop::dev::deployment::{Deployment, create_or_upgrade};
+use crate::cli::develop::dev::deployment::{Deployment, cluster_names, create_or_upgrade};
 use crate::cli::develop::dev::printer::Printer;
 use crate::client::NewCluster;
 use crate::local::{ADMIN, LocalCluster, LocalHttp, PEER_NAME, bind};
@@ -120,37 +120,32 @@ impl Dev {
             let mut signals = Signals::listen()?;
             let client = local.admin()?;
             let serve = async {
-                let first = client.status(&local.addresses()[0]).await?;
-                if first.peers.is_empty() {
+                let existing = cluster_names(&local, &client).await?;
+                if existing.is_empty() {
                     client.create(NewCluster::new(local.peers(), Bytes::from_static(BUNDLED_KV))).await?;
                 }
                 for (name, component) in &components {
-                    let exists = first.peers.iter().any(|peer| peer.peer.name() == *name);
-                    create_or_upgrade(&local, &client, name, component.clone(), exists).await?;
+                    create_or_upgrade(&local, &client, name, component.clone(), existing.contains(*name)).await?;
                 }
 
                 let token = if has_http { Some(local.token(CLIENT)?) } else { None };
                 let mut kinds: Vec<_> = components.iter().map(|(name, bytes)| (*name, is_service(bytes))).collect();
                 let Some((name, project)) = project else {
                     self.explain(&local, &kinds, token.as_deref(), output);
-                    signals.received().await;
-                    return Ok::<_, Failure>(());
+                    return std::future::pending::<Result<(), Failure>>().await;
                 };
-                let follow = async {
-                    let mut deployment = self.deployment(name, project, &local)?;
+                let mut deployment = self.deployment(name, project, &local)?;
+                deployment.next(&local, &client, output).await?;
+                kinds.push((name, deployment.is_service()));
+                self.explain(&local, &kinds, token.as_deref(), output);
+                loop {
                     deployment.next(&local, &client, output).await?;
-                    kinds.push((name, deployment.is_service()));
-                    self.explain(&local, &kinds, token.as_deref(), output);
-                    loop {
-                        deployment.next(&local, &client, output).await?;
-                    }
-                };
-                tokio::select! {
-                    failed = follow => failed,
-                    () = signals.received() => Ok(()),
                 }
             };
             tokio::select! {
+                // Ctrl-C also ends a running compiler, which is no failure.
+                biased;
+                () = signals.received() => Ok(()),
                 served = serve => served,
                 never = printer.run(&client, local.addresses()) => never,
             }

@@ -1,5 +1,6 @@
 //! Deploys each build of a project to its local cluster, and reports the outcome.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -8,14 +9,17 @@ use tokio::sync::mpsc;
 
 use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::operate::upgrade::plan;
-use crate::client::{Client, NewCluster, SessionError};
+use crate::client::{Client, MembershipError, NewCluster, SessionError};
 use crate::local::LocalCluster;
 use crate::project::{Build, Builder, ClientFile, ProjectError};
-use crate::protocol::{RequestError, UpgradePlan, UpgradeTarget};
+use crate::protocol::{RequestError, UpgradePlan, UpgradeRefusal, UpgradeTarget};
 use crate::types::{Digest, PeerId};
 
 /// Timeout of an upgrade, which includes compiling the component on all nodes.
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// How long a leader may take to replace a lost peer.
+const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(20);
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -45,7 +49,7 @@ impl<'a> Deployment<'a> {
         let name = self.name;
         self.is_service = build.as_ref().map_or(self.is_service, |build| build.service.is_some());
         let digest = build.as_ref().ok().map(|build| Digest::of(&build.component));
-        let exists = client.status(&local.addresses()[0]).await?.peers.iter().any(|peer| peer.peer.name() == name);
+        let exists = cluster_names(local, client).await?.contains(name);
         let deployed = match build {
             Ok(build) if exists && digest == self.reported => {
                 self.write_clients(&build);
@@ -97,6 +101,15 @@ impl<'a> Deployment<'a> {
     }
 }
 
+/// The clusters of all nodes. One of them might have lost its files.
+pub(super) async fn cluster_names(local: &LocalCluster, client: &Client) -> Result<BTreeSet<String>, Failure> {
+    let mut names = BTreeSet::new();
+    for node in local.addresses() {
+        names.extend(client.status(node).await?.peers.iter().map(|peer| peer.peer.name().to_owned()));
+    }
+    Ok(names)
+}
+
 /// Creates a cluster of a component on all nodes, or upgrades it if it `exists`.
 pub(super) async fn create_or_upgrade(
     local: &LocalCluster,
@@ -107,12 +120,27 @@ pub(super) async fn create_or_upgrade(
 ) -> Result<(), Failure> {
     let peers = local.peers_named(name);
     if exists {
-        let upgraded = client.upgrade(&peers[0], component, None, UPGRADE_TIMEOUT).await;
+        let upgraded = upgrade_once_complete(client, peers, component).await;
         upgraded.map_err(|error| Failure::from(error).with_advice("`zraft upgrade` has more options"))?;
     } else {
         client.create(NewCluster::new(peers, component)).await?;
     }
     Ok(())
+}
+
+/// A cluster that was interrupted while it was being created can lack a peer, until its leader has replaced that.
+async fn upgrade_once_complete(client: &Client, peers: Vec<PeerId>, component: Bytes) -> Result<(), MembershipError> {
+    let (cluster, deadline) = (client.admin(peers), Instant::now() + REPLACEMENT_TIMEOUT);
+    loop {
+        match cluster.upgrade(component.clone(), None, UPGRADE_TIMEOUT).await {
+            Err(MembershipError::Failed(RequestError::NotUpgraded(UpgradeRefusal::NotYet { .. })))
+                if Instant::now() < deadline =>
+            {
+                tokio::time::sleep(RETRY_PAUSE).await
+            }
+            upgraded => return upgraded.map(drop),
+        }
+    }
 }
 
 /// The first build can be ready while the peers are still applying their logs.
