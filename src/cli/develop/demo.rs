@@ -16,12 +16,14 @@ use crate::cli::common::component_file::BUNDLED_KV;
 use crate::cli::common::logging::log;
 use crate::cli::common::output::{Failure, Output};
 use crate::cli::common::runtime::runtime;
+use crate::cli::common::signals::Signals;
 use crate::cli::compile;
 use crate::client::{Client, Kv, KvError, LightSession, NewCluster, SessionError, SessionOptions};
 use crate::local::{LocalCluster, LocalHttp, bind_any};
 use crate::node::LogFormat;
 use crate::protocol::PeerStatus;
 use crate::settings::Settings;
+use crate::sys::files::disk_size;
 use crate::types::{Index, PeerId};
 use crate::util::temporary;
 
@@ -41,6 +43,9 @@ const KEPT_ENTRIES: u64 = 50;
 const MAX_WAIT: Duration = Duration::from_secs(15);
 /// The pause between two checks of a condition.
 const POLL: Duration = Duration::from_millis(5);
+
+/// The free space that the nodes need. Without it they would wait, and the demo hides their logs.
+const MIN_FREE_BYTES: u64 = 256 << 20;
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Demo {
@@ -74,6 +79,12 @@ struct DemoRun {
 
 impl DemoRun {
     fn new(dir: &std::path::Path, output: Output) -> Result<Self, Failure> {
+        let disk = std::path::absolute(dir).ok().and_then(|dir| dir.ancestors().find_map(|dir| disk_size(dir).ok()));
+        if disk.is_some_and(|disk| disk.size_bytes > 0 && disk.free_bytes < MIN_FREE_BYTES) {
+            let problem = format!("the disk of {} has less than {} MiB free", dir.display(), MIN_FREE_BYTES >> 20);
+            return Err(Failure::failed(problem).with_advice("free some space, or choose another disk with --data"));
+        }
+
         let started = Instant::now();
         let sockets = (0..NODES).map(|_| bind_any()).collect::<Result<_, _>>()?;
         let local = LocalCluster::start(dir, sockets, LocalHttp::Off, compile::compiler()?)?;
@@ -82,7 +93,15 @@ impl DemoRun {
 
     fn run(mut self) -> Result<(), Failure> {
         let runtime = runtime()?;
-        let summary = runtime.block_on(self.show());
+        let summary = runtime.block_on(async {
+            // A signal that ended the process would leave the temporary directory behind.
+            let mut signals = Signals::listen_with_hangup()?;
+            tokio::select! {
+                biased;
+                () = signals.received() => Err(Failure::failed("the demo was interrupted")),
+                summary = self.show() => summary,
+            }
+        });
         runtime.block_on(self.local.stop())?;
         let seconds = self.started.elapsed().as_secs_f64();
         let summary = summary?;
