@@ -10,6 +10,7 @@ use crate::access::Claims;
 use crate::client::CallError;
 use crate::client::local::LocalNode;
 use crate::client::members::Directory;
+use crate::client::node_activity::NodeActivity;
 use crate::client::node_connection::{NodeConnection, StreamHandle};
 use crate::client::pool::{self, Pool};
 use crate::client::principal::Principal;
@@ -208,11 +209,20 @@ impl Client {
         let failure = self.inner.pool.recent_failure(preferred.node());
         let connected = || others.iter().position(|other| self.is_connected(other.node()));
         let detour = async {
+            let (activity, mut since) = (NodeActivity::of(preferred.node()), Instant::now());
             for delay in [DETOUR_DELAY, PARALLEL_DIAL_DELAY - DETOUR_DELAY] {
                 sleep(delay).await;
-                if let Some(position) = connected() {
+                if let Some(position) = connected().filter(|_| !activity.was_heard_since(since)) {
                     return position;
                 }
+            }
+
+            // A node that answers other clients of this process is slow, and more handshakes would not help.
+            let mut pause = PARALLEL_DIAL_DELAY;
+            while activity.was_heard_since(since) {
+                since = Instant::now();
+                sleep(pause).await;
+                pause *= 2;
             }
             self.inner.pool.connect_any(others.iter().map(PeerId::node).collect()).await
         };

@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::client::node_activity::NodeActivity;
 use crate::transport::Connection;
 
 /// Whether a connection takes new requests. Pending requests continue in any case.
@@ -17,13 +18,13 @@ use crate::transport::Connection;
 #[derive(Clone)]
 pub(super) struct DrainState(Arc<Shared>);
 
-#[derive(Default)]
 struct Shared {
     is_draining: AtomicBool,
     silence: Mutex<Option<Silence>>,
     changed: Notify,
     /// How often any of the client's connections has become unavailable.
     losses: Arc<AtomicU64>,
+    node: Arc<NodeActivity>,
 }
 
 /// When a connection was suspended, and how many datagrams had arrived by then.
@@ -34,8 +35,14 @@ pub(super) struct Silence {
 }
 
 impl DrainState {
-    pub(super) fn new(losses: Arc<AtomicU64>) -> Self {
-        Self(Arc::new(Shared { losses, ..Shared::default() }))
+    pub(super) fn new(losses: Arc<AtomicU64>, node: Arc<NodeActivity>) -> Self {
+        let (is_draining, silence, changed) = Default::default();
+        Self(Arc::new(Shared { is_draining, silence, changed, losses, node }))
+    }
+
+    /// What this process hears from the node, on all its connections.
+    pub(super) fn node(&self) -> &NodeActivity {
+        &self.0.node
     }
 
     pub(super) fn is_available(&self) -> bool {
@@ -102,6 +109,9 @@ impl DrainState {
 /// they take longer. This is half an election timeout, so no request waits for a dead leader once there is a new one.
 pub(super) const MIN_SILENCE_TIMEOUT: Duration = Duration::from_millis(250);
 const SILENCE_TIMEOUT_RTTS: u32 = 3;
+
+/// The minimum instead, while the node answers on other connections. This one is then more likely slow than broken.
+pub(super) const BUSY_SILENCE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a connection may take to deliver anything after something was sent.
 pub(super) fn silence_timeout(connection: &Connection) -> Duration {

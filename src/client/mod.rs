@@ -154,6 +154,7 @@ mod may_stop;
 mod members;
 mod membership;
 mod multiplexed;
+mod node_activity;
 mod node_connection;
 mod peers;
 mod planned_upgrade;

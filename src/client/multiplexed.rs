@@ -19,9 +19,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, Sleep, sleep_until, timeout_at};
+use tokio::time::{Instant, Sleep, sleep, sleep_until, timeout_at};
 
-use crate::client::drain::{DrainState, silence_timeout};
+use crate::client::drain::{BUSY_SILENCE_TIMEOUT, DrainState, MIN_SILENCE_TIMEOUT, silence_timeout};
 use crate::client::multiplexed::state::{PendingRequest, SendStamp, StreamState};
 use crate::client::principal::Principal;
 use crate::codec::{self, DecodeError};
@@ -36,6 +36,9 @@ use crate::transport::{
 
 /// Sessions stop sending while this many bytes wait to be written.
 const MAX_QUEUED_BYTES: usize = 256 << 10;
+
+/// How long a node may take to acknowledge a packet (RFC 9000, section 18.2).
+const MAX_ACK_DELAY: Duration = Duration::from_millis(25);
 
 /// Why a request was not answered.
 #[derive(Debug)]
@@ -340,6 +343,9 @@ impl StreamInner {
                 frame = reader.next() => frame.and_then(|frame| frame.ok_or(FrameError::Finished)).map(Some),
                 error = poll_fn(|context| self.poll_work(context, timer.as_mut())) => return error.into(),
             };
+            if matches!(next_frame, Ok(Some(_))) {
+                self.drain.node().note_answer();
+            }
             // Frames that arrived together are handled without waiting in between.
             loop {
                 match next_frame {
@@ -375,14 +381,25 @@ impl StreamInner {
         }
     }
 
-    /// Waits until the node's process has ended. Probes only while something is waiting for the node.
+    /// Waits until the node's process has ended. Probes only while something waits for a node that is silent, and once
+    /// at the start, which shows whether probes mean anything on this network.
     async fn process_ended(&self) {
         let mut process = ProcessWatch::new(&self.connection);
+        self.asked.notified().await;
+        let (mut received, mut since) = (self.connection.received_datagrams(), Instant::now());
         loop {
-            self.asked.notified().await;
-            if process.has_ended(|| self.state().is_waiting()).await {
+            let is_heard =
+                || self.connection.received_datagrams() != received || self.drain.node().was_heard_since(since);
+            let is_silent = || self.state().is_waiting() && !is_heard();
+            if process.has_ended(is_silent).await {
                 return;
             }
+
+            while !self.state().is_waiting() {
+                self.asked.notified().await;
+            }
+            (received, since) = (self.connection.received_datagrams(), Instant::now());
+            sleep(MAX_ACK_DELAY + 2 * self.connection.rtt()).await;
         }
     }
 
@@ -404,6 +421,19 @@ impl StreamInner {
         }
     }
 
+    /// Returns the silence timeout if the node has exceeded it.
+    fn handle_timeout(&self, state: &mut StreamState) -> Option<Duration> {
+        let (now, usual) = (Instant::now(), silence_timeout(&self.connection));
+        let is_active = now.checked_sub(usual).is_some_and(|since| self.drain.node().was_heard_since(since));
+        let timeout = if is_active { usual.max(BUSY_SILENCE_TIMEOUT) } else { usual };
+        let is_silent = state.handle_timeout(now, self.connection.received_datagrams(), timeout);
+        if is_active && state.is_waiting() {
+            // The node can fall silent for all of them at any moment.
+            state.schedule_timeout(now + MIN_SILENCE_TIMEOUT / 2);
+        }
+        is_silent.then_some(timeout)
+    }
+
     /// Writes what is queued and handles timeouts. Ready only if writing fails.
     fn poll_work(&self, context: &mut Context<'_>, mut timer: Pin<&mut Sleep>) -> Poll<FrameError> {
         let mut state = self.state();
@@ -415,10 +445,7 @@ impl StreamInner {
             if timer.as_mut().poll(context).is_pending() {
                 break;
             }
-            let silence_timeout = silence_timeout(&self.connection);
-            if state.handle_timeout(Instant::now(), self.connection.received_datagrams(), silence_timeout) {
-                silent_for = Some(silence_timeout);
-            }
+            silent_for = self.handle_timeout(&mut state).or(silent_for);
         }
         // A timeout may have queued a probe.
         if !state.writer.is_flushed() {

@@ -14,8 +14,10 @@ use crate::client::principal::Principal;
 use crate::transport::{Connection, FrameError};
 use crate::types::NodeAddr;
 
-/// How often a suspended connection is checked for a sign of life.
+/// How often a suspended connection is checked for a sign of life at first. Later, the interval is a share of the time
+/// for which it has been suspended.
 const RESUME_INTERVAL: Duration = Duration::from_millis(10);
+const SHARE_OF_SUSPENSION: u32 = 4;
 
 /// How often a suspended connection is probed. QUIC's own retransmissions back off exponentially.
 const SUSPENDED_PROBE_INTERVAL: Duration = Duration::from_millis(200);
@@ -64,7 +66,7 @@ impl NodeConnection {
         let heard = || async {
             // The datagram might be the one that ends the connection.
             while self.connection.received_datagrams() == silence.received || self.connection.is_closed() {
-                sleep(RESUME_INTERVAL).await;
+                sleep(RESUME_INTERVAL.max(silence.since.elapsed() / SHARE_OF_SUSPENSION)).await;
             }
         };
         while timeout(SUSPENDED_PROBE_INTERVAL, heard()).await.is_err() {

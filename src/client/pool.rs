@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::client::drain::DrainState;
+use crate::client::node_activity::NodeActivity;
 use crate::client::node_connection::NodeConnection;
 use crate::transport::{CloseCode, ConnectError, Endpoint, FrameError, Protocol};
 use crate::types::NodeAddr;
@@ -193,10 +194,17 @@ impl Dialer {
     }
 
     async fn dial(&self, node: &NodeAddr) -> Result<Arc<NodeConnection>, ConnectError> {
-        let connected = self.endpoint.connect_unless_silent(node, Protocol::Client, SILENCE_TIMEOUT).await;
+        let activity = NodeActivity::of(node);
+        let connected = match activity.turn_to_dial(SILENCE_TIMEOUT).await {
+            Some(_turn) => self.endpoint.connect_unless_silent(node, Protocol::Client, SILENCE_TIMEOUT).await,
+            None => Err(ConnectError::Timeout { node: node.clone(), after: SILENCE_TIMEOUT }),
+        };
         self.record(node, connected.as_ref().err());
+        let connection = connected?;
+        activity.note_answer();
 
-        let opened = NodeConnection::open(node.clone(), connected?, DrainState::new(Arc::clone(&self.losses))).await;
+        let drain = DrainState::new(Arc::clone(&self.losses), activity);
+        let opened = NodeConnection::open(node.clone(), connection, drain).await;
         let unreachable =
             |error: FrameError| ConnectError::Unreachable { node: node.clone(), reason: error.to_string() };
         opened.map(Arc::new).map_err(unreachable)

@@ -84,6 +84,8 @@ impl ProcessWatch {
                 received = self.connection.received_datagrams();
             }
         }
+        // A program with thousands of connections should not need twice as many files.
+        self.socket = None;
         false
     }
 

@@ -21,7 +21,10 @@ thread_local! {
 
 pub(super) fn register(endpoint: &Endpoint) {
     OPENED.with_borrow_mut(|opened| {
-        opened.retain(|(_, inner)| inner.strong_count() > 0);
+        // Only before the list would grow, so that opening thousands does not take quadratic time.
+        if opened.len() == opened.capacity() {
+            opened.retain(|(_, inner)| inner.strong_count() > 0);
+        }
         opened.push((Handle::current().id(), Arc::downgrade(&endpoint.inner)));
     });
 }
