@@ -93,7 +93,7 @@ impl Claims {
 
 /// The claims of a caller on their way through a node. Cheap to clone, and free for callers that have none.
 #[doc(hidden)]
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SharedClaims(Option<Arc<Claims>>);
 
 impl SharedClaims {

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, timeout_at};
@@ -17,8 +18,11 @@ use crate::transport::Connection;
 /// The receiving node admits slightly more, because it notices closed streams later.
 const MAX_CLIENTS: usize = 24_000;
 
-/// Roughly how many idle streams are kept for reuse. Beyond that, the older half is closed.
-const MAX_IDLE: usize = 512;
+/// A stream that has been idle for this long is closed at the next scan. Scans are as far apart.
+const MAX_IDLE_TIME: Duration = Duration::from_secs(5);
+
+/// At the limit, this many of the idle streams make room, so that not every new client needs a scan.
+const CLOSED_AT_LIMIT: usize = 256;
 
 /// The streams of one connection, by the identity and the claims of the client.
 #[derive(Default)]
@@ -29,8 +33,7 @@ pub(super) struct ClientStreams {
 #[derive(Default)]
 struct Streams {
     by_client: BTreeMap<Arc<Principal>, ClientStream>,
-    /// The number of streams at which the idle ones are next counted, which requires a full scan.
-    count_idle_at: usize,
+    scanned_at: Option<Instant>,
 }
 
 struct ClientStream {
@@ -49,25 +52,28 @@ impl ClientStreams {
         (connection, drain): (&Connection, &DrainState),
         deadline: Instant,
     ) -> Result<Opening, ReplyError> {
-        let stream = self.reserve(client).ok_or(ReplyError::Refused(RequestError::Overloaded))?;
+        let stream = self.reserve(client, Instant::now()).ok_or(ReplyError::Refused(RequestError::Overloaded))?;
         let opening = stream.get_or_try_init(|| MultiplexedStream::open(connection, drain.clone(), Some(client)));
         timeout_at(deadline, opening).await.map_err(|_| ReplyError::Timeout)??;
         Ok(stream)
     }
 
     /// Returns the slot of a client's stream, or `None` if all slots are in use.
-    fn reserve(&self, client: &Arc<Principal>) -> Option<Opening> {
+    fn reserve(&self, client: &Arc<Principal>, used_at: Instant) -> Option<Opening> {
         let mut streams = self.streams.lock().unwrap_or_else(PoisonError::into_inner);
-        let used_at = Instant::now();
+        if streams.scanned_at.is_none_or(|at| used_at >= at + MAX_IDLE_TIME) {
+            streams.close_idle(used_at, 0);
+        }
         if let Some(known) = streams.by_client.get_mut(client)
             && !known.stream.get().is_some_and(MultiplexedStream::has_ended)
         {
             known.used_at = used_at;
             return Some(Arc::clone(&known.stream));
         }
+
         streams.by_client.remove(client);
-        if streams.by_client.len() >= streams.count_idle_at {
-            streams.end_idle();
+        if streams.by_client.len() >= MAX_CLIENTS {
+            streams.close_idle(used_at, CLOSED_AT_LIMIT);
         }
         if streams.by_client.len() >= MAX_CLIENTS {
             return None;
@@ -79,15 +85,15 @@ impl ClientStreams {
 }
 
 impl Streams {
-    /// Closes the least recently used idle streams, to make room for others.
-    fn end_idle(&mut self) {
+    /// Closes the streams that have been idle for too long, and at least the `count` that were idle for longest.
+    fn close_idle(&mut self, now: Instant, count: usize) {
         // An idle stream stays idle meanwhile, because acquiring one needs the lock.
         let idle = self.by_client.iter().filter(|(_, known)| Arc::strong_count(&known.stream) == 1);
         let mut idle: Vec<_> = idle.map(|(client, known)| (known.used_at, Arc::clone(client))).collect();
-        idle.sort_unstable();
-        let kept = if self.by_client.len() >= MAX_CLIENTS { 0 } else { MAX_IDLE / 2 };
-        idle.iter().rev().skip(kept).for_each(|(_, client)| drop(self.by_client.remove(client)));
-        self.count_idle_at = MAX_CLIENTS.min(self.by_client.len() + MAX_IDLE / 2);
+        idle.sort_by_key(|(used_at, _)| *used_at);
+        let expired = idle.partition_point(|(used_at, _)| now >= *used_at + MAX_IDLE_TIME);
+        idle.iter().take(expired.max(count)).for_each(|(_, client)| drop(self.by_client.remove(client)));
+        self.scanned_at = Some(now);
     }
 }
 
@@ -100,22 +106,24 @@ mod tests {
     }
 
     #[test]
-    fn the_streams_that_were_idle_for_longest_make_room() {
-        let streams = ClientStreams::default();
-        let first = streams.reserve(&client(0)).unwrap();
-        (1..=2 * MAX_IDLE).for_each(|number| drop(streams.reserve(&client(number)).unwrap()));
-        assert!(Arc::ptr_eq(&first, &streams.reserve(&client(0)).unwrap()), "it is in use");
-        let kept = &streams.streams.lock().unwrap().by_client;
-        assert!(!kept.contains_key(&client(1)) && kept.contains_key(&client(2 * MAX_IDLE - 1)));
-        assert!(kept.len() <= 1 + MAX_IDLE);
+    fn streams_stay_open_for_as_long_as_they_are_used() {
+        let (streams, start) = (ClientStreams::default(), Instant::now());
+        let open = || streams.streams.lock().unwrap().by_client.len();
+        let first = streams.reserve(&client(0), start).unwrap();
+        (1..5_000).for_each(|number| drop(streams.reserve(&client(number), start).unwrap()));
+        streams.reserve(&client(1), start + MAX_IDLE_TIME / 2);
+        assert_eq!(open(), 5_000);
+
+        assert!(Arc::ptr_eq(&first, &streams.reserve(&client(0), start + MAX_IDLE_TIME).unwrap()), "it is in use");
+        assert_eq!(open(), 2);
     }
 
     #[test]
     fn thousands_of_clients_use_their_streams_at_a_time() {
         let streams = ClientStreams::default();
-        let mut busy: Vec<_> = (0..).map_while(|number| streams.reserve(&client(number))).collect();
+        let mut busy: Vec<_> = (0..).map_while(|number| streams.reserve(&client(number), Instant::now())).collect();
         assert!(busy.len() > 20_000);
         busy.pop();
-        assert!(streams.reserve(&client(MAX_CLIENTS)).is_some());
+        assert!(streams.reserve(&client(MAX_CLIENTS), Instant::now()).is_some());
     }
 }

@@ -32,12 +32,13 @@ pub(super) async fn guard(State(http): State<HttpState>, request: Request, next:
     if let Err(problem) = allowed.and_then(|()| check_origin(&request, http.origins())) {
         return problem.into_response();
     }
-    let (method, path) = (request.method().clone(), request.uri().path().to_owned());
+    let (method, uri) = (request.method().clone(), request.uri().clone());
     let response = next.run(request).await;
     if response.status() != StatusCode::METHOD_NOT_ALLOWED {
         return response;
     }
     // The router's 405 response has no body. It adds the `Allow` header after this middleware has run.
+    let path = uri.path();
     let detail = format!("{path} does not accept {method}; the Allow header lists the methods that it accepts");
     Problem::new(StatusCode::METHOD_NOT_ALLOWED, detail).into_response()
 }

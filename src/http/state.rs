@@ -37,6 +37,11 @@ const LIVENESS_TTL: Duration = Duration::from_secs(1);
 /// How often the disks are measured.
 const DISK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The caches of tokens and of routes may each take this many bytes for each connection that the settings allow, and at
+/// least the minimum, since a proxy needs few connections for many users.
+const CACHE_BYTES_PER_CONNECTION: usize = 8 << 10;
+const MIN_CACHE_BYTES: usize = 128 << 20;
+
 /// A handler's access to the node. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct HttpState(Arc<Shared>);
@@ -47,6 +52,7 @@ struct Shared {
     is_for_development: bool,
     min_free_bytes: u64,
     started_ms: u64,
+    cache_bytes: usize,
     connections: Connections,
     status_counts: StatusCounts,
     /// When the event loop last answered a liveness probe.
@@ -81,16 +87,19 @@ impl HttpState {
     /// `is_plain_on_loopback` says whether the listener serves plain HTTP to the local host only.
     pub(super) fn new(config: &Config, http: &HttpConfig, is_plain_on_loopback: bool) -> Self {
         let dirs = [("log_dir", config.log_dir.clone()), ("snapshot_dir", config.snapshot_dir.clone())];
+        let cache_bytes =
+            config.tuning.http_max_connections.saturating_mul(CACHE_BYTES_PER_CONNECTION).max(MIN_CACHE_BYTES);
         Self(Arc::new(Shared {
             node: config.node.clone(),
             is_plain_on_loopback,
             is_for_development: http.is_for_development && is_plain_on_loopback,
             min_free_bytes: config.tuning.min_free_bytes,
             started_ms: wall_clock_ms(),
+            cache_bytes,
             connections: Connections::new(allowed_connections(config.tuning.http_max_connections)),
             status_counts: StatusCounts::default(),
             alive_at: Mutex::default(),
-            tokens: Tokens::new(http.tokens.clone()),
+            tokens: Tokens::new(http.tokens.clone(), cache_bytes),
             origins: http.origins.clone(),
             credentials: watch::Sender::new(config.credentials.clone()),
             dirs,
@@ -247,6 +256,11 @@ impl HttpState {
     /// The open connections of this listener.
     pub(super) fn connections(&self) -> &Connections {
         &self.0.connections
+    }
+
+    /// The maximum size of a cache that has an entry for each caller.
+    pub(super) fn cache_bytes(&self) -> usize {
+        self.0.cache_bytes
     }
 
     /// The verifier of bearer tokens.

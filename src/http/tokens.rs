@@ -3,10 +3,9 @@
 
 mod sources;
 
-use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use tokio::sync::watch;
@@ -15,12 +14,12 @@ use tokio::task::JoinSet;
 use crate::sys::clock::since_epoch;
 use crate::token::{KeyRef, KeySource, LEEWAY_S, TokenError, TokenKeys, Verified};
 use crate::transport::Role;
-use crate::types::Digest;
+use crate::util::cache::Cache;
 use sources::{Fetcher, IssuerKeys};
 
-/// Capacity of the cache of verified tokens. Verifying a signature costs more than everything else that the listener
-/// does for a request.
-const MAX_CACHED_TOKENS: usize = 4_096;
+/// The memory of a cached token: a fixed part, and for each byte of its text, that byte and its parsed claims.
+const CACHED_TOKEN_BYTES: usize = 1 << 10;
+const CACHED_BYTES_PER_BYTE: usize = 5;
 
 /// Verifies tokens. Cheap to clone.
 #[derive(Clone)]
@@ -30,8 +29,8 @@ struct Shared {
     keys: watch::Sender<TokenKeys>,
     /// One for each issuer, in the order of `keys`.
     sources: Vec<Source>,
-    /// Keyed by digest, since tokens can be long.
-    cache: Mutex<HashMap<Digest, ValidToken>>,
+    /// Verifying a signature costs more than everything else that the listener does for a request.
+    cache: Mutex<Cache<Box<str>, ValidToken>>,
 }
 
 enum Source {
@@ -77,7 +76,7 @@ pub(super) enum Refusal {
 
 impl Tokens {
     /// Without keys no token is accepted.
-    pub(super) fn new(keys: Option<TokenKeys>) -> Self {
+    pub(super) fn new(keys: Option<TokenKeys>, cache_bytes: usize) -> Self {
         Self(keys.map(|initial| {
             let keys = watch::Sender::new(initial.clone());
             let sources = initial.issuers().enumerate().map(|(position, issuer)| {
@@ -87,7 +86,7 @@ impl Tokens {
                     KeySource::Remote(remote) => Source::Remote(Arc::new(Fetcher::new(remote.clone(), keys))),
                 }
             });
-            Arc::new(Shared { sources: sources.collect(), keys, cache: Mutex::default() })
+            Arc::new(Shared { sources: sources.collect(), keys, cache: Mutex::new(Cache::new(cache_bytes)) })
         }))
     }
 
@@ -120,10 +119,12 @@ impl Tokens {
 
 impl Shared {
     fn check(&self, token: &str, now_s: u64) -> Result<ValidToken, TokenError> {
-        let (digest, keys) = (Digest::of(token.as_bytes()), self.keys.borrow());
-        if let Some(cached) = self.cache().get(&digest).filter(|cached| now_s < cached.ends_s && keys.has(cached.key)) {
-            return Ok(cached.clone());
+        let keys = self.keys.borrow();
+        let cached = self.cache().get(token, Instant::now()).cloned();
+        if let Some(cached) = cached.filter(|cached| now_s < cached.ends_s && keys.has(cached.key)) {
+            return Ok(cached);
         }
+
         let Verified { owner, key, payload } = keys.verify(token)?;
         drop(keys);
         let ends_s = owner.expires_s.saturating_add(LEEWAY_S + 1);
@@ -137,12 +138,8 @@ impl Shared {
             key,
             keys: self.keys.subscribe(),
         };
-        let mut cache = self.cache();
-        if cache.len() >= MAX_CACHED_TOKENS {
-            // This is rare, and tokens that are still in use are cached again on their next request.
-            cache.clear();
-        }
-        cache.insert(digest, valid.clone());
+        let bytes = CACHED_TOKEN_BYTES + CACHED_BYTES_PER_BYTE * token.len();
+        self.cache().insert(token.into(), valid.clone(), bytes, Instant::now());
         Ok(valid)
     }
 
@@ -167,7 +164,7 @@ impl Shared {
         }
     }
 
-    fn cache(&self) -> MutexGuard<'_, HashMap<Digest, ValidToken>> {
+    fn cache(&self) -> MutexGuard<'_, Cache<Box<str>, ValidToken>> {
         self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

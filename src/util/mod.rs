@@ -1,5 +1,7 @@
 //! Small general-purpose helpers. `tests/tidy` assigns each to its own layer.
 
+#[cfg(feature = "server")]
+pub(crate) mod cache;
 pub mod fault_injection;
 #[cfg(feature = "store")]
 pub mod histogram;

@@ -5,7 +5,7 @@
 //! so most requests need neither this node's status nor an extra round trip. The cluster is looked up again after a
 //! second, because it might have been deleted and its name reused.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -28,6 +28,7 @@ use crate::interface::Interface;
 use crate::protocol::{PeerStatus, RequestError};
 use crate::transport::Role;
 use crate::types::{ClusterId, Digest, PeerId};
+use crate::util::cache;
 
 /// Cached metadata of this age is refreshed in the background.
 const CHECK_AFTER: Duration = Duration::from_secs(1);
@@ -35,12 +36,8 @@ const CHECK_AFTER: Duration = Duration::from_secs(1);
 /// Cached metadata of this age is no longer used: requests wait for the refresh.
 const MAX_AGE: Duration = Duration::from_secs(5);
 
-/// Maximum number of cached routes, over all clusters and callers. Open streams and sockets survive the eviction of
-/// theirs.
-const MAX_ROUTES: usize = 16_384;
-
-/// How many of the least recently used routes are evicted at that limit. Finding them requires a full scan.
-const EVICTED_ROUTES: usize = MAX_ROUTES / 16;
+/// The memory of a cached route, without its claims.
+const ROUTE_BYTES: usize = 4 << 10;
 
 /// How long a live query looks for another peer after losing one. This node might be the partitioned one, so its client
 /// should soon try another node instead of showing a stale answer.
@@ -61,7 +58,6 @@ struct Shared {
 /// A caller with the claims that it has in one cluster. Tokens of one client share a route only if these are equal.
 pub(super) type RouteKey = (Arc<Role>, SharedClaims);
 
-#[derive(Default)]
 struct Cache {
     /// Opened by the first request, since it belongs to the runtime that serves it.
     client: Option<Client>,
@@ -69,9 +65,12 @@ struct Cache {
     clusters: HashMap<String, Cluster>,
     /// The limits of each caller, over all clusters. They outlive the caller's routes while anything counts against
     /// them.
-    limits: BTreeMap<Arc<Role>, Limits>,
-    /// A logical clock for finding the least recently used routes.
-    uses: u64,
+    limits: HashMap<Arc<Role>, Limits>,
+    /// The number of limits at which the unused ones are next removed, which visits all of them.
+    prune_at: usize,
+    /// By the [generation](Cluster::generation) of the cluster. Open streams and sockets survive the eviction of theirs.
+    routes: cache::Cache<(u64, RouteKey), Arc<Route>>,
+    generations: u64,
 }
 
 struct Cluster {
@@ -80,7 +79,8 @@ struct Cluster {
     checked_at: Instant,
     is_being_checked: bool,
     interface: SharedInterface,
-    routes: BTreeMap<RouteKey, (u64, Arc<Route>)>,
+    /// Other metadata gets a new number, so that the routes of the old one are no longer found.
+    generation: u64,
 }
 
 /// The functions of a cluster's service as last fetched, so that thousands of callers share one copy of them.
@@ -111,8 +111,8 @@ pub(super) struct Route {
 impl Gateway {
     pub(super) fn new(http: HttpState) -> Self {
         Self(Arc::new(Shared {
+            cache: Mutex::new(Cache::new(http.cache_bytes())),
             http,
-            cache: Mutex::default(),
             admissions: OnceCell::new(),
             visitors: Visitors::default(),
         }))
@@ -175,9 +175,9 @@ impl Gateway {
 
     /// Returns `None` if the cluster must be looked up first.
     fn cached_route(&self, name: &str, key @ (role, claims): &RouteKey) -> Result<Option<Arc<Route>>, ApiError> {
-        let mut cache = self.cache();
+        let (now, mut cache) = (Instant::now(), self.cache());
         let Some(cluster) = cache.clusters.get_mut(name) else { return Ok(None) };
-        let age = cluster.checked_at.elapsed();
+        let age = now - cluster.checked_at;
         if age >= MAX_AGE || cluster.check_level(role).is_err() {
             return Ok(None);
         }
@@ -186,13 +186,13 @@ impl Gateway {
             // If this fails, requests eventually wait for a lookup and get its error.
             tokio::spawn(async move { drop(this.check(&name).await) });
         }
-        if let Some(route) = cache.find(name, key) {
+        if let Some(route) = cache.find(name, key, now) {
             return Ok(Some(route));
         }
         let http = &self.0.http;
         let local = Arc::clone(&http.parts()?.node).local_caller(http.node().clone(), Arc::clone(role), claims.clone());
         let client = self.client(&mut cache)?.acting_as(role, claims.to_claims()).with_local(local);
-        Ok(cache.add(name, key, client))
+        Ok(cache.add(name, key, client, now))
     }
 
     /// Refreshes the cached metadata of a cluster.
@@ -253,6 +253,11 @@ impl Metadata {
 }
 
 impl Cache {
+    fn new(max_bytes: usize) -> Self {
+        let routes = cache::Cache::new(max_bytes);
+        Self { client: None, clusters: HashMap::new(), limits: HashMap::new(), prune_at: 0, routes, generations: 0 }
+    }
+
     /// Stores the result of a lookup. `found` is `None` if the peer no longer exists.
     fn update(&mut self, name: &str, found: Option<(Metadata, FeatureLevel)>, now: Instant) {
         let Some((metadata, level)) = found else {
@@ -266,41 +271,34 @@ impl Cache {
                 cluster.is_being_checked = false;
             }
             _ => {
-                let (interface, routes) = Default::default();
-                let cluster = Cluster { metadata, level, checked_at: now, is_being_checked: false, interface, routes };
+                self.generations += 1;
+                let (interface, generation) = (SharedInterface::default(), self.generations);
+                let cluster =
+                    Cluster { metadata, level, checked_at: now, is_being_checked: false, interface, generation };
                 self.clusters.insert(name.to_owned(), cluster);
             }
         }
     }
 
-    fn find(&mut self, name: &str, key: &RouteKey) -> Option<Arc<Route>> {
-        self.uses += 1;
-        let (used, route) = self.clusters.get_mut(name)?.routes.get_mut(key)?;
-        *used = self.uses;
-        Some(Arc::clone(route))
+    fn find(&mut self, name: &str, key: &RouteKey, now: Instant) -> Option<Arc<Route>> {
+        let generation = self.clusters.get(name)?.generation;
+        self.routes.get(&(generation, key.clone()), now.into_std()).cloned()
     }
 
     /// Adds a route for a caller. The caller's limits are shared by all its routes.
-    fn add(&mut self, name: &str, key @ (role, claims): &RouteKey, client: Client) -> Option<Arc<Route>> {
-        if self.clusters.values().map(|cluster| cluster.routes.len()).sum::<usize>() >= MAX_ROUTES {
-            self.evict_oldest();
-        }
-        // Prune only occasionally, since this visits all callers.
-        if self.limits.len().is_multiple_of(EVICTED_ROUTES) {
+    fn add(&mut self, name: &str, key @ (role, claims): &RouteKey, client: Client, now: Instant) -> Option<Arc<Route>> {
+        if self.limits.len() >= self.prune_at {
             self.limits.retain(|_, limits| !limits.are_unused());
+            self.prune_at = 2 * self.limits.len();
         }
-        let cluster = self.clusters.get_mut(name)?;
+
+        let cluster = self.clusters.get(name)?;
         let limits = self.limits.entry(Arc::clone(role)).or_insert_with(|| Limits::of(role)).clone();
         let route = Arc::new(Route::new(client, cluster, limits, claims.clone()));
-        cluster.routes.insert(key.clone(), (self.uses, Arc::clone(&route)));
+        // The route and its client have a copy each.
+        let bytes = ROUTE_BYTES + 2 * claims.to_claims().size_bytes();
+        self.routes.insert((cluster.generation, key.clone()), Arc::clone(&route), bytes, now.into_std());
         Some(route)
-    }
-
-    fn evict_oldest(&mut self) {
-        let routes = self.clusters.values().flat_map(|cluster| cluster.routes.values());
-        let mut uses: Vec<u64> = routes.map(|(used, _)| *used).collect();
-        let (_, &mut oldest_kept, _) = uses.select_nth_unstable(EVICTED_ROUTES);
-        self.clusters.values_mut().for_each(|cluster| cluster.routes.retain(|_, (used, _)| *used >= oldest_kept));
     }
 }
 
@@ -372,24 +370,25 @@ mod tests {
 
     #[tokio::test]
     async fn a_callers_limits_outlive_its_route_while_it_has_streams() {
+        const ROUTES: usize = 100;
         let authority = CertificateAuthority::create("test CA", 1).unwrap();
         let (ca, issued) = (authority.pem().cert_pem.as_bytes(), authority.issue_client("ann", 1).unwrap());
         let credentials = Credentials::from_pem(ca, issued.cert_pem.as_bytes(), issued.key_pem.as_bytes());
         let client = Client::new(credentials.unwrap()).unwrap();
         let peers = vec!["seats@127.0.0.1:7400".parse().unwrap()];
-        let mut cache = Cache::default();
+        let (mut cache, now) = (Cache::new(ROUTES * ROUTE_BYTES), Instant::now());
         let metadata = Metadata { cluster: ClusterId(1), component: Digest::of(b""), peers };
-        cache.update("seats", Some((metadata, FeatureLevel::NEWEST)), Instant::now());
+        cache.update("seats", Some((metadata, FeatureLevel::NEWEST)), now);
         let role = |number: usize| (Arc::new(Role::Client(number.to_string())), SharedClaims::default());
         let mut route = |number| {
             let role = role(number);
-            cache.find("seats", &role).or_else(|| cache.add("seats", &role, client.clone())).unwrap()
+            cache.find("seats", &role, now).or_else(|| cache.add("seats", &role, client.clone(), now)).unwrap()
         };
         let _streams: Vec<_> = std::iter::from_fn(|| route(0).limits.stream().ok()).collect();
         let evicted = Arc::downgrade(&route(0));
-        (1..=MAX_ROUTES).for_each(|number| drop(route(number)));
+        (1..=10 * ROUTES).for_each(|number| drop(route(number)));
         assert!(evicted.upgrade().is_none());
         assert!(route(0).limits.stream().is_err());
-        assert!(cache.limits.len() < MAX_ROUTES && cache.clusters["seats"].routes.len() < MAX_ROUTES);
+        assert!(cache.limits.len() <= 3 * ROUTES);
     }
 }

@@ -15,7 +15,7 @@ fn tokens(source: KeySource) -> Tokens {
     let (name, client_claim) = ("login".to_owned(), "sub".to_owned());
     let issuer =
         Issuer { name, iss: Vec::new(), source, audiences: Vec::new(), client_claim, required_claims: [].into() };
-    Tokens::new(TokenKeys::of_issuers(None, vec![issuer]))
+    Tokens::new(TokenKeys::of_issuers(None, vec![issuer]), usize::MAX)
 }
 
 /// Returns a verifier with these keys, and its key file, whose reads the test simulates.
@@ -67,7 +67,7 @@ async fn requests_and_streams_end_together_after_the_leeway() {
 
     let endless = tokens.check(&key.sign(json!({ "sub": "ann", "exp": u64::MAX }))).await.unwrap();
     assert_eq!(endless.expiry().now_or_never(), None);
-    assert_eq!(Tokens::new(None).check(&token).await.unwrap_err(), Refusal::NoIssuers);
+    assert_eq!(Tokens::new(None, 0).check(&token).await.unwrap_err(), Refusal::NoIssuers);
 }
 
 #[tokio::test]
@@ -148,7 +148,7 @@ async fn a_mistaken_issuer_is_named_although_another_takes_all_tokens() {
     let mut keys = TokenKeys::of_issuers(None, vec![any, named]).unwrap();
     let own = TestKey::new("own");
     keys.replace_keys(0, KeySet::from_file(key_set(&[&own]).as_bytes()).unwrap());
-    let tokens = Tokens::new(Some(keys));
+    let tokens = Tokens::new(Some(keys), usize::MAX);
 
     let claims = json!({ "sub": "ann", "iss": "https://a.example" });
     assert!(tokens.check(&own.sign(claims.clone())).await.is_ok());

@@ -16,13 +16,17 @@ const MAX_REQUESTS: usize = 16_384;
 /// Maximum total size of one identity's requests and replies, in bytes.
 const MAX_BYTES: usize = 128 << 20;
 
-/// Unused quotas are removed whenever the number of entries reaches a multiple of this.
-const PRUNE_INTERVAL: usize = 256;
-
 /// The quotas of all connected identities. Cheap to clone.
 #[derive(Clone, Default)]
 pub(super) struct Quotas {
-    by_identity: Arc<Mutex<BTreeMap<Role, Weak<Quota>>>>,
+    shared: Arc<Mutex<ByIdentity>>,
+}
+
+#[derive(Default)]
+struct ByIdentity {
+    quotas: BTreeMap<Role, Weak<Quota>>,
+    /// The number of quotas at which those that have ended are next removed, which visits all of them.
+    prune_at: usize,
 }
 
 /// The quota of one identity.
@@ -40,13 +44,13 @@ pub(super) struct RequestPermits {
 impl Quotas {
     /// Returns the quota of an identity, which its connections share.
     pub(super) fn of(&self, identity: &Role) -> Arc<Quota> {
-        let mut quotas = self.by_identity.lock().unwrap_or_else(PoisonError::into_inner);
+        let ByIdentity { quotas, prune_at } = &mut *self.shared.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(quota) = quotas.get(identity).and_then(Weak::upgrade) {
             return quota;
         }
-        // Prune only occasionally: this visits all identities, and a node that serves browsers has thousands.
-        if quotas.len().is_multiple_of(PRUNE_INTERVAL) {
+        if quotas.len() >= *prune_at {
             quotas.retain(|_, quota| quota.strong_count() > 0);
+            *prune_at = 2 * quotas.len();
         }
         let quota = Arc::new(Quota { requests: AtomicUsize::new(0), bytes: MemoryBudget::new(MAX_BYTES) });
         quotas.insert(identity.clone(), Arc::downgrade(&quota));
