@@ -2,13 +2,12 @@
 
 use crate::sys::process::restart_with_variables;
 
-const OPTIONS: [(&str, &str); 2] = [("MIMALLOC_PURGE_DELAY", "10000"), ("MIMALLOC_ALLOW_THP", "2")];
+const OPTIONS: [(&str, &str); 2] = [("MIMALLOC_PURGE_DELAY", "10000"), ("MIMALLOC_ALLOW_THP", "0")];
 
-/// Configures the allocator to return free memory to the kernel after ten seconds instead of one, and only in whole
-/// huge pages.
+/// Configures the allocator to use no huge pages, and to return free memory to the kernel after ten seconds instead of one.
 ///
-/// A busy node soon needs freed memory again. Memory that was returned must be cleared by the kernel first, and comes
-/// back as small pages, which are slower to access.
+/// Huge pages would make a node a few percent faster, and three quarters larger. A busy node soon needs freed memory again,
+/// which the kernel must clear first if it was returned.
 ///
 /// The allocator reads its options from the environment at startup, and the calls that set them later are unsafe. This
 /// function therefore re-executes the program with the options in its environment. If that fails, or the options are

@@ -326,7 +326,7 @@ impl Default for Tuning {
             drop_idle_after_ms: 600_000,
             busy_poll: true,
             rollback: true,
-            cache_bytes: 64 << 20,
+            cache_bytes: 16 << 20,
             max_segment_size: StoreOptions::DEFAULT_MAX_SEGMENT_BYTES,
             min_free_bytes: 64 << 20,
             snapshot_bytes_per_second: 32 << 20,

@@ -161,7 +161,7 @@ pub struct Settings {
     #[arg(long, env = "ZRAFT_FEATURE_LEVEL", value_name = "LEVEL", value_parser = written::number::<u16>)]
     #[serde(deserialize_with = "in_file::number")]
     pub feature_level: Option<u16>,
-    /// Size of the database cache, in bytes [default: 67108864].
+    /// Size of the database cache, in bytes [default: 16777216].
     #[arg(long, env = "ZRAFT_CACHE_BYTES", value_name = "BYTES", value_parser = written::size::<usize>)]
     #[serde(deserialize_with = "in_file::size")]
     pub cache_bytes: Option<usize>,
