@@ -30,6 +30,8 @@ mod fork;
 mod genesis;
 mod instance;
 mod outcome;
+#[cfg(feature = "server")]
+mod prefetch;
 mod request_ids;
 mod ruling;
 mod runner;
@@ -56,6 +58,8 @@ pub use command::Command;
 pub use genesis::Genesis;
 pub use instance::{Chunks, ComponentSource, Factory, Instance, Instantiate, Kind, NoOtherBackends};
 pub use outcome::{Applied, Outcome};
+#[cfg(feature = "server")]
+pub(crate) use prefetch::TrialCalls;
 pub use request_ids::RequestIdChanges;
 pub use ruling::{Ruling, Rulings};
 pub use runner::{ApplyFailure, Attempt, Rebuild, ReplayTarget, Run, RunError, RunOutcome, Runner};

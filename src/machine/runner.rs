@@ -310,6 +310,8 @@ impl Runner {
         let mut outcome = RunOutcome::default();
         let work_of = |machine: &Machine| machine.service().map(Service::work);
         let mut work = 0;
+        let service = self.machine().and_then(Machine::service).filter(|_| run.entries.len() > 1);
+        let _batch = service.and_then(Service::begin_batch);
         for entry in &run.entries {
             // Without a machine, the other entries are part of a snapshot that a later job restores.
             let Some(before) = self.machine().map(work_of) else { break };

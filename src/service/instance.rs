@@ -125,6 +125,11 @@ impl Service {
         self.trace.take().unwrap_or_default()
     }
 
+    /// See [`Functions::begin_batch`](crate::service::Functions::begin_batch).
+    pub(crate) fn begin_batch(&self) -> Option<Box<dyn Send>> {
+        self.component.functions.begin_batch()
+    }
+
     /// Runs committed commands in order, and returns one outcome for each.
     ///
     /// # Errors

@@ -54,6 +54,21 @@ impl View {
         self.component.query(&self.state, at, caller.clone(), request, Some(nonce))
     }
 
+    /// Returns the view for [`try_command`](Self::try_command), or `None` if its functions allow no trials.
+    #[cfg(feature = "server")]
+    pub(crate) fn for_trials(mut self) -> Option<Self> {
+        self.component.functions = self.component.functions.for_trials()?;
+        Some(self)
+    }
+
+    /// Runs a command only for its reads. Its reply, its writes and any failure are discarded.
+    #[cfg(feature = "server")]
+    pub(crate) fn try_command(&self, command: &crate::component::BackendCommand) {
+        let caller = command.caller.as_deref().cloned().unwrap_or_default();
+        let transaction = self.component.command(&self.state, command.at, caller, command.session);
+        drop(self.component.call(&command.data, transaction, crate::component::Budget::Configured));
+    }
+
     /// Checks whether a caller may call the function of a query, so that it may get an answer that another caller's run
     /// has produced.
     ///

@@ -59,14 +59,25 @@ fn is_private(entry: u64) -> bool {
 /// The number of page faults that this thread has had.
 #[cfg(target_os = "linux")]
 pub(crate) fn page_faults_of_thread() -> io::Result<u64> {
+    usage_of_thread().map(|usage| (usage.ru_minflt as u64).wrapping_add(usage.ru_majflt as u64))
+}
+
+/// The number of bytes that this thread has read from disks, because the page cache lacked them.
+#[cfg(target_os = "linux")]
+pub(crate) fn bytes_read_by_thread() -> io::Result<u64> {
+    const BLOCK_BYTES: u64 = 512;
+    usage_of_thread().map(|usage| usage.ru_inblock as u64 * BLOCK_BYTES)
+}
+
+#[cfg(target_os = "linux")]
+fn usage_of_thread() -> io::Result<libc::rusage> {
     let mut usage = std::mem::MaybeUninit::<libc::rusage>::zeroed();
     // SAFETY: the pointer is valid for a `rusage`, and the kernel writes nothing else.
     if unsafe { libc::getrusage(libc::RUSAGE_THREAD, usage.as_mut_ptr()) } != 0 {
         return Err(io::Error::last_os_error());
     }
     // SAFETY: a `rusage` consists of integers, and all of them were zeroed or written.
-    let usage = unsafe { usage.assume_init() };
-    Ok((usage.ru_minflt as u64).wrapping_add(usage.ru_majflt as u64))
+    Ok(unsafe { usage.assume_init() })
 }
 
 /// Keeps the kernel from backing a memory with transparent huge pages. The memory must begin at a page.
@@ -133,6 +144,11 @@ fn create_memory_file() -> io::Result<File> {
 
 #[cfg(not(target_os = "linux"))]
 pub(crate) fn page_faults_of_thread() -> io::Result<u64> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn bytes_read_by_thread() -> io::Result<u64> {
     Err(io::ErrorKind::Unsupported.into())
 }
 

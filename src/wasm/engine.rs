@@ -22,7 +22,7 @@ use super::error::{ComponentError, WasmError};
 use super::kind::Kind;
 use super::preflight;
 use super::service::pool::Pool;
-use super::service::rollback::{INSTRUMENTATION_VERSION, Rollback};
+use super::service::rollback::{DEFAULT_INSTANCE_CACHE_BYTES, INSTRUMENTATION_VERSION, Rollback, max_idle_instances};
 use super::service::{Instances, WasmService, split_script};
 use super::watchdog::{TICK, Watchdog};
 use super::world::World;
@@ -42,6 +42,7 @@ pub struct Wasm {
     pool: OnceLock<Option<Pool>>,
     /// Rolls back the instances of services, or says why this node does not. Tested on first use.
     rollback: OnceLock<Result<Arc<Rollback>, String>>,
+    instance_cache_bytes: usize,
     compiling: CompileService,
     limits: CompileLimits,
     cache: PathBuf,
@@ -64,13 +65,28 @@ impl Wasm {
         let ticker = Ticker::start(watchdog.clone()).map_err(|error| WasmError::Engine(error.to_string()))?;
         let compiling = CompileService::new(compiler);
         let (pool, rollback) = (OnceLock::new(), OnceLock::new());
-        Ok(Self { engine, pool, rollback, compiling, limits, cache: cache.to_owned(), watchdog, _ticker: ticker })
+        Ok(Self {
+            engine,
+            pool,
+            rollback,
+            instance_cache_bytes: DEFAULT_INSTANCE_CACHE_BYTES,
+            compiling,
+            limits,
+            cache: cache.to_owned(),
+            watchdog,
+            _ticker: ticker,
+        })
     }
 
     /// Gives every call of a service a fresh instance, instead of rolling one back. The results are the same.
     #[must_use]
     pub fn without_rollback(self) -> Self {
         Self { rollback: OnceLock::from(Err("the setting `rollback` is off".to_owned())), ..self }
+    }
+
+    /// Sets the memory for idle instances. It has no effect once rollback was checked or a service was loaded.
+    pub(crate) fn with_instance_cache_bytes(self, instance_cache_bytes: usize) -> Self {
+        Self { instance_cache_bytes, ..self }
     }
 
     /// Checks whether the instances of services are rolled back after each call. The first check tests the system.
@@ -84,7 +100,10 @@ impl Wasm {
     }
 
     fn rollback(&self) -> Result<&Arc<Rollback>, &str> {
-        self.rollback.get_or_init(|| Rollback::new(&self.engine).map(Arc::new)).as_ref().map_err(String::as_str)
+        self.rollback
+            .get_or_init(|| Rollback::new(&self.engine, self.instance_cache_bytes).map(Arc::new))
+            .as_ref()
+            .map_err(String::as_str)
     }
 
     /// Checks that this process can run `instances` component instances at a time.
@@ -176,11 +195,19 @@ impl Wasm {
 
     /// Loads a service into the engine of the pool, if it fits.
     fn in_pool(&self, digest: Digest, compiled: &[u8]) -> Option<(&Engine, Component, Instances)> {
-        let Pool { engine, slots } = self.pool.get_or_init(Pool::new).as_ref()?;
+        let Pool { engine, slots, .. } = self.pool.get_or_init(|| self.new_pool()).as_ref()?;
         let component = load_compiled(engine, compiled)
             .inspect_err(|error| tracing::info!(%digest, "a service starts slower, outside of the pool: {error:#}"))
             .ok()?;
         Some((engine, component, Instances { slots: Some(Arc::clone(slots)), rollback: self.rollback().ok().cloned() }))
+    }
+
+    fn new_pool(&self) -> Option<Pool> {
+        let pool = Pool::new(max_idle_instances(self.instance_cache_bytes))?;
+        if let Ok(rollback) = self.rollback() {
+            rollback.limit_idle_instances(pool.idle_instances);
+        }
+        Some(pool)
     }
 
     /// Scripts run outside the pool, because they replace the mapping of their memory. Idle instances need as much

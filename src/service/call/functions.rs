@@ -31,6 +31,18 @@ pub trait Functions: Send + Sync {
         None
     }
 
+    /// Announces that commands follow each other until the result is dropped, so that they can share their fixed costs.
+    /// No result depends on that.
+    fn begin_batch(&self) -> Option<Box<dyn Send>> {
+        None
+    }
+
+    /// Returns a copy for calls whose results are discarded, so that nothing may record them. It may stop long calls
+    /// early. `None` if there is no such copy.
+    fn for_trials(&self) -> Option<Arc<dyn Functions>> {
+        None
+    }
+
     /// Calls the component in a fresh instance, within this transaction. `budget` applies to commands; a read-only
     /// transaction gets the budget of a query.
     ///

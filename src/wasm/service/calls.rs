@@ -1,5 +1,6 @@
 //! Calls a service's functions, and classifies their failures.
 
+mod batch;
 mod recording;
 
 use std::sync::Arc;
@@ -10,6 +11,7 @@ use twox_hash::XxHash3_128;
 use wasmtime::component::{ComponentExportIndex, Instance, Val};
 use wasmtime::{OutOfMemory, Store};
 
+use super::pool::Slots;
 use super::rollback::{Baseline, Obstacle, Reusable};
 use super::values::{from_engine, to_engine};
 use super::{Exports, Service, WasmService, transfer};
@@ -26,10 +28,14 @@ use crate::wasm::host_state::HostState;
 use crate::wasm::limits::{CALL_MEMORY_BYTES, InstanceLimits};
 use crate::wasm::meter::{CallUse, Meter, Usage};
 use crate::wasm::output::InstanceId;
+use batch::BatchCell;
 use recording::Recording;
 
 /// What a caller who is not an administrator learns of a crash. It is replicated, so rewording it needs a feature level.
 const FUNCTION_FAILED: &str = "the function failed; operators find the details with `zraft logs`";
+
+/// A batch waits for its last trial, which might take a longer path than the real call. This is about a millisecond.
+const MAX_TRIAL_FUEL: u64 = 5_000_000;
 
 /// The return type of `migration.migrate`.
 pub(super) type MigrationResult = Result<Option<Vec<u8>>, String>;
@@ -44,11 +50,23 @@ pub(super) struct ServiceFunctions {
     runner: InstanceId,
     /// Whether a call has warned of predictable random numbers.
     has_warned: AtomicBool,
+    /// Whether the calls are only [trials](Functions::for_trials).
+    is_silent: bool,
+    batch: BatchCell,
 }
 
 impl ServiceFunctions {
     pub(super) fn new(service: WasmService, cluster: ClusterId, budgets: Budgets, meter: Arc<Meter>) -> Self {
-        Self { service, cluster, budgets, meter, runner: InstanceId::unique(), has_warned: AtomicBool::new(false) }
+        Self {
+            service,
+            cluster,
+            budgets,
+            meter,
+            runner: InstanceId::unique(),
+            has_warned: AtomicBool::new(false),
+            is_silent: false,
+            batch: BatchCell::default(),
+        }
     }
 
     fn exports(&self) -> &Exports {
@@ -101,12 +119,17 @@ impl ServiceFunctions {
         recording: &mut Recording<'_>,
     ) -> Result<Attempt, Fault> {
         let service = &self.service.0;
-        // Declared first, so that the slot is released after the instance is dropped or idle.
-        let _slot = service.slots.as_ref().map(|slots| slots.take());
+        let mut batch = if transaction.is_read_only() { None } else { self.batch.current() };
+        let mut batch = batch.as_deref_mut().and_then(Option::as_mut);
+        // Declared before the instance, so that the slot is released after that is dropped or idle.
+        let _slot = service.slots.as_ref().filter(|_| batch.is_none()).map(Slots::take);
         let (at, level) = (transaction.context().at, transaction.context().level);
         let (name, fuel) = self.kind(&invocation, transaction.is_read_only());
         let salt = random_salt(&invocation);
-        let idle = service.reuse.as_ref().and_then(|reuse| reuse.take(fuel));
+        let idle = match &mut batch {
+            Some(batch) => batch.take(fuel),
+            None => service.reuse.as_ref().and_then(|reuse| reuse.take(fuel)),
+        };
         self.meter.record_service_call(idle.is_some());
         let (mut store, started) = match idle {
             Some(Reusable { mut store, instance, baseline }) => {
@@ -149,8 +172,13 @@ impl ServiceFunctions {
             Err(refusal) => Err(refusal?),
         };
         let transaction = store.data_mut().transaction.take().expect("nothing else takes it out");
-        if let (Some(reuse), Some((instance, baseline))) = (&service.reuse, kept) {
-            reuse.put_back(Reusable { store, instance, baseline });
+        if let (Some(reuse), Some((instance, baseline))) = (&service.reuse, kept)
+            && let Some(reusable) = reuse.roll_back(Reusable { store, instance, baseline })
+        {
+            match batch {
+                Some(batch) => batch.instance = Some(reusable),
+                None => reuse.put_back(reusable),
+            }
         }
         Ok(Attempt { completed: Completed { transaction, result, fuel: fuel.saturating_sub(left) }, lacked_room })
     }
@@ -266,12 +294,26 @@ impl Functions for ServiceFunctions {
         Some(self.service.functions(self.cluster, budgets, Arc::clone(&self.meter)))
     }
 
+    fn begin_batch(&self) -> Option<Box<dyn Send>> {
+        Some(Box::new(self.batch.begin(&self.service)?))
+    }
+
+    fn for_trials(&self) -> Option<Arc<dyn Functions>> {
+        let budgets = Budgets { apply_fuel: self.budgets.apply_fuel.min(MAX_TRIAL_FUEL), ..self.budgets };
+        Some(Arc::new(Self {
+            is_silent: true,
+            ..Self::new(self.service.clone(), self.cluster, budgets, Arc::default())
+        }))
+    }
+
     /// Always uses the configured budget. Exceeding it is a replicated outcome, so it must not depend on which replica
     /// applies the entry, or when.
     fn run(&self, invocation: Invocation<'_>, transaction: Transaction, _budget: Budget) -> Result<Completed, Fault> {
         let mut recording = Recording::begin(&invocation, &transaction);
         let result = self.run_with_room(invocation, transaction, &mut recording);
-        recording.finish(&result, &self.meter, self.runner);
+        if !self.is_silent {
+            recording.finish(&result, &self.meter, self.runner);
+        }
         result
     }
 }

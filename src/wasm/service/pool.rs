@@ -13,11 +13,16 @@ use crate::feature_level::FeatureLevel;
 use crate::sys::limits::address_space_bytes;
 use crate::wasm::config::config;
 use crate::wasm::limits::MAX_TABLE_ELEMENTS;
-use crate::wasm::service::rollback::MAX_IDLE_INSTANCES;
 
-/// Minimum and maximum number of slots for running calls. The pool has [`MAX_IDLE_INSTANCES`] more. Each takes 4 GiB of
+/// Minimum and maximum number of slots for running calls. The pool has more for idle instances. Each takes 4 GiB of
 /// address space, and no memory while it is unused.
 const SLOTS: std::ops::RangeInclusive<u32> = 8..=64;
+
+/// Maximum number of trial calls at a time. They mostly wait for the disk, so they have slots of their own.
+pub(crate) const MAX_TRIAL_CALLS: usize = 16;
+
+/// A pool that does not fit into the address space is tried with fewer idle instances, down to this number.
+const MIN_IDLE_INSTANCES: u32 = 32;
 
 /// Slots that no instance takes. Wasmtime briefly needs a free one when a component is dropped.
 const SPARE_SLOTS: u32 = 4;
@@ -46,6 +51,8 @@ const MAX_METADATA_BYTES: usize = 16 << 20;
 pub(in crate::wasm) struct Pool {
     pub(in crate::wasm) engine: Engine,
     pub(in crate::wasm) slots: Arc<Slots>,
+    /// How many idle instances it has slots for.
+    pub(in crate::wasm) idle_instances: u32,
 }
 
 impl Pool {
@@ -55,16 +62,18 @@ impl Pool {
     }
 
     /// Returns `None` if there is no room for the pool. Instances then get fresh mappings, which is slower.
-    pub(in crate::wasm) fn new() -> Option<Self> {
+    pub(in crate::wasm) fn new(idle_instances: u32) -> Option<Self> {
         if !Self::is_possible() {
             tracing::info!("services start slower here, because the address space of this process is limited");
             return None;
         }
         let cpus = thread::available_parallelism().map_or(1, |count| u32::try_from(count.get()).unwrap_or(u32::MAX));
-        let slots = cpus.saturating_mul(2).clamp(*SLOTS.start(), *SLOTS.end());
-        let strategy = InstanceAllocationStrategy::Pooling(pooling(slots + MAX_IDLE_INSTANCES + SPARE_SLOTS));
+        let slots = cpus.saturating_mul(2).clamp(*SLOTS.start(), *SLOTS.end()) + MAX_TRIAL_CALLS as u32;
+        let strategy = InstanceAllocationStrategy::Pooling(pooling(slots + idle_instances + SPARE_SLOTS));
         match Engine::new(config().allocation_strategy(strategy)) {
-            Ok(engine) => Some(Self { engine, slots: Arc::new(Slots::new(slots)) }),
+            Ok(engine) => Some(Self { engine, slots: Arc::new(Slots::new(slots)), idle_instances }),
+            // Some kernels for ARM have only 512 GiB of address space, of which backends need their share.
+            Err(_) if idle_instances > MIN_IDLE_INSTANCES => Self::new(MIN_IDLE_INSTANCES.max(idle_instances / 8)),
             Err(error) => {
                 tracing::warn!(
                     "services start slower here, because there is no room for a pool of instances: {error:#}"
@@ -120,25 +129,35 @@ pub(in crate::wasm) struct Slots {
 #[derive(Debug)]
 struct SlotCounts {
     free: u32,
+    total: u32,
     /// The number of threads that wait for a slot. Notifying costs a system call even if there are none.
     waiting: u32,
 }
 
 /// A reserved slot. It must be held until the instance is dropped or idle.
-pub(super) struct Slot<'a>(&'a Slots);
+pub(super) struct Slot(Arc<Slots>);
 
 impl Slots {
     fn new(count: u32) -> Self {
-        Self { counts: Mutex::new(SlotCounts { free: count, waiting: 0 }), returned: Condvar::new() }
+        Self { counts: Mutex::new(SlotCounts { free: count, total: count, waiting: 0 }), returned: Condvar::new() }
     }
 
-    pub(super) fn take(&self) -> Slot<'_> {
+    pub(super) fn take(self: &Arc<Self>) -> Slot {
         let mut counts = self.lock();
         counts.waiting += 1;
         counts = self.returned.wait_while(counts, |counts| counts.free == 0).unwrap_or_else(PoisonError::into_inner);
         counts.waiting -= 1;
         counts.free -= 1;
-        Slot(self)
+        Slot(Arc::clone(self))
+    }
+
+    /// Takes a slot if more than half of them are free. Its holder can then wait for another without a deadlock.
+    pub(super) fn take_spare(self: &Arc<Self>) -> Option<Slot> {
+        let mut counts = self.lock();
+        (counts.free > counts.total / 2).then(|| {
+            counts.free -= 1;
+            Slot(Arc::clone(self))
+        })
     }
 
     fn lock(&self) -> MutexGuard<'_, SlotCounts> {
@@ -147,7 +166,7 @@ impl Slots {
     }
 }
 
-impl Drop for Slot<'_> {
+impl Drop for Slot {
     fn drop(&mut self) {
         let mut counts = self.0.lock();
         counts.free += 1;
@@ -167,6 +186,12 @@ mod tests {
     #[test]
     fn memories_are_reset_without_asking_which_pages_were_written() {
         assert_eq!(pooling(1).get_pagemap_scan(), Enabled::No);
+    }
+
+    #[test]
+    fn half_of_the_slots_are_never_spare() {
+        let slots = Arc::new(Slots::new(8));
+        assert_eq!(std::iter::from_fn(|| slots.take_spare()).collect::<Vec<_>>().len(), 4);
     }
 
     #[test]

@@ -8,6 +8,7 @@ use crate::workers::job::MachineEvent;
 use crate::workers::rebuild::HostError;
 use crate::workers::service::checkpoints::Checkpoints;
 use crate::workers::service::live_queries::LiveQueries;
+use crate::workers::service::prefetch::Prefetcher;
 use crate::workers::service::query::QueryTask;
 use crate::workers::task::ReadTask;
 
@@ -16,6 +17,7 @@ use crate::workers::task::ReadTask;
 pub(in crate::workers) struct ServiceHost {
     pub(in crate::workers) live_queries: LiveQueries,
     pub(in crate::workers) checkpoints: Checkpoints,
+    pub(in crate::workers) prefetcher: Prefetcher,
     /// Whether the replica knows that it runs a service.
     is_reported: bool,
 }
@@ -24,7 +26,9 @@ impl ServiceHost {
     pub(in crate::workers) fn apply(&mut self, common: &mut Common, run: &Run) -> Result<(), HostError> {
         let Some(runner) = &mut common.runner else { return Ok(()) };
         let before = thread_cpu_time();
-        let outcome = runner.apply(run, &mut common.source)?;
+        let cold = runner.machine().filter(|_| self.prefetcher.is_useful(run.entries.len()));
+        let calls = cold.and_then(|machine| machine.trial_calls(&run.entries));
+        let outcome = self.prefetcher.run(run.entries.len(), calls, || runner.apply(run, &mut common.source))?;
         self.checkpoints.replay_time += thread_cpu_time().saturating_sub(before);
 
         self.live_queries.applied(&outcome.applied);

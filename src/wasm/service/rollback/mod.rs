@@ -39,7 +39,8 @@ use idle::{IdleInstances, Owner};
 use image::Image;
 use memory::WrittenPages;
 
-pub(in crate::wasm) use idle::MAX_IDLE_INSTANCES;
+pub(crate) use idle::DEFAULT_INSTANCE_CACHE_BYTES;
+pub(in crate::wasm) use idle::max_idle_instances;
 pub(in crate::wasm) use instrument::{INSTRUMENTATION_VERSION, Obstacle, instrument};
 pub(super) use shared_memory::SharedMemory;
 
@@ -86,25 +87,38 @@ pub(super) struct Reusable {
     pub(super) baseline: Baseline,
 }
 
+impl Reusable {
+    /// A call that cannot pay for the start must fail in it, so it needs a fresh instance.
+    pub(super) fn suits(&self, fuel: u64) -> bool {
+        self.baseline.start_fuel < fuel
+    }
+}
+
 /// What it takes to return an instance to the moment after its start.
 pub(super) struct Baseline {
     /// The fuel that the start has used.
     pub(super) start_fuel: u64,
     restore: Hook,
     written: WrittenPages,
+    written_bytes: usize,
     extra_copied_bytes: usize,
 }
 
 impl Rollback {
-    /// Checks that this system reports which pages were written.
+    /// Checks that this system reports which pages were written. Idle instances may take `cache_bytes` of memory.
     ///
     /// # Errors
     /// Returns the reason why instances cannot be rolled back here.
-    pub(in crate::wasm) fn new(engine: &Engine) -> Result<Self, String> {
+    pub(in crate::wasm) fn new(engine: &Engine, cache_bytes: usize) -> Result<Self, String> {
         let page_map = PageMap::open().map_err(|error| format!("{} cannot be opened: {error}", PageMap::PATH))?;
         self_test::run(engine, &page_map)
             .map_err(|error| format!("the self-test of rollback has failed: {error:#}"))?;
-        Ok(Self { page_map, idle: IdleInstances::default() })
+        Ok(Self { page_map, idle: IdleInstances::new(cache_bytes) })
+    }
+
+    /// Keeps no more instances idle than the pool has slots for.
+    pub(in crate::wasm) fn limit_idle_instances(&self, count: u32) {
+        self.idle.limit_count(count);
     }
 }
 
@@ -118,10 +132,9 @@ impl Reuse {
         Some(Self { rollback, owner: Owner::unique(), save, restore, image: OnceLock::new(), least_written_bytes })
     }
 
-    /// Takes an idle instance for a call with this much fuel. A call that cannot pay for the start must fail in it, so
-    /// it gets none.
+    /// Takes an idle instance for a call with this much fuel.
     pub(super) fn take(&self, fuel: u64) -> Option<Reusable> {
-        self.rollback.idle.take(self.owner, |idle| idle.baseline.start_fuel < fuel)
+        self.rollback.idle.take(self.owner, |idle| idle.suits(fuel))
     }
 
     /// Prepares an instance that has just started, with `fuel`, for being rolled back. Returns `None` if it must be
@@ -151,20 +164,24 @@ impl Reuse {
             self.image.get_or_init(|| is_small.then(|| Image::of(memory, page_map.page_bytes())));
             return Ok(None);
         }
-        Ok(Some(Baseline { start_fuel: fuel - left, restore, written, extra_copied_bytes: 0 }))
+        Ok(Some(Baseline { start_fuel: fuel - left, restore, written, written_bytes: 0, extra_copied_bytes: 0 }))
     }
 
-    /// Rolls back an instance whose call has returned, and keeps it for another call. Drops it if that is not possible.
-    /// Must run on the thread that made the call, before that thread makes another one.
-    pub(super) fn put_back(&self, mut reusable: Reusable) {
-        match self.roll_back(&mut reusable) {
-            Ok(true) => self.rollback.idle.put(self.owner, reusable),
-            Ok(false) => {}
-            Err(error) => tracing::debug!("cannot roll back an instance: {error:#}"),
-        }
+    /// Rolls back an instance whose call has returned. Drops it if that is not possible. Must run on the thread that made
+    /// the call, before that thread makes another one.
+    pub(super) fn roll_back(&self, mut reusable: Reusable) -> Option<Reusable> {
+        let restored = self.restore(&mut reusable);
+        let restored = restored.inspect_err(|error| tracing::debug!("cannot roll back an instance: {error:#}"));
+        restored.unwrap_or(false).then_some(reusable)
     }
 
-    fn roll_back(&self, Reusable { store, baseline, .. }: &mut Reusable) -> wasmtime::Result<bool> {
+    /// Keeps an instance that was rolled back for another call.
+    pub(super) fn put_back(&self, reusable: Reusable) {
+        let written_bytes = reusable.baseline.written_bytes;
+        self.rollback.idle.put(self.owner, reusable, written_bytes);
+    }
+
+    fn restore(&self, Reusable { store, baseline, .. }: &mut Reusable) -> wasmtime::Result<bool> {
         let Some(Some(image)) = self.image.get() else { return Ok(false) };
         let has_grown = store.data().limits.memory_bytes() != image.size_bytes() as u64;
         if has_grown || store.data().has_handles {
@@ -179,6 +196,7 @@ impl Reuse {
             return Ok(false);
         }
         baseline.written.restore(memory, image);
+        baseline.written_bytes = written_bytes;
         Ok(true)
     }
 }

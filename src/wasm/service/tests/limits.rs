@@ -48,7 +48,7 @@ const PRESENT: FeatureLevel = FeatureLevel::SERVICE_LIMITS;
 
 /// Loads the service with these table limits, once outside the pool and once in it. `None` if this host has no pool.
 fn in_both_engines(table: &str) -> Option<[WasmService; 2]> {
-    let (bytes, pool) = (component(WIT, &CODE.replace("TABLE", table)), Pool::new()?);
+    let (bytes, pool) = (component(WIT, &CODE.replace("TABLE", table)), Pool::new(0)?);
     let pooled = Instances { slots: Some(pool.slots), rollback: None };
     Some([(new_engine().unwrap(), Instances::default()), (pool.engine, pooled)].map(|(engine, instances)| {
         let component = wasmtime::component::Component::new(&engine, &bytes).unwrap();

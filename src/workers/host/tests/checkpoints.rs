@@ -52,7 +52,7 @@ impl TestPeer {
     }
 }
 
-fn service(host: &mut MachineHost) -> &mut ServiceHost {
+pub(super) fn service(host: &mut MachineHost) -> &mut ServiceHost {
     let Runtime::Service(service) = &mut host.runtime else { panic!("it runs a backend") };
     service
 }

@@ -9,6 +9,7 @@ mod lending;
 mod live_queries;
 mod missing_component;
 mod notes;
+mod prefetch;
 mod query_machine;
 mod snapshot;
 mod spares;

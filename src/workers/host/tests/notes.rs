@@ -9,6 +9,7 @@
 //! | `now` | reads the clock |
 //! | `whose` | reads the caller's name if the note `private` is set, and otherwise the note `a` |
 //! | `wait` | blocks until the [`Gate`] opens |
+//! | `open` | opens the gate |
 
 use std::sync::{Condvar, Mutex};
 
@@ -17,6 +18,7 @@ use crate::interface::{Call, Function, Interface, Type, Value, encode_arguments}
 use crate::machine::{Fault, Key};
 use crate::service::{self, Completed, Invocation, KeyRange, Order, Returned, Transaction};
 
+#[derive(Clone)]
 struct Notes {
     interface: Arc<Interface>,
     gate: Arc<Gate>,
@@ -73,11 +75,17 @@ impl Functions for Notes {
         false
     }
 
+    fn for_trials(&self) -> Option<Arc<dyn Functions>> {
+        Some(Arc::new(self.clone()))
+    }
+
     fn run(&self, invocation: Invocation<'_>, mut transaction: Transaction, _: Budget) -> Result<Completed, Fault> {
         let Invocation::Call { arguments, .. } = invocation else { panic!("{invocation:?}") };
         let [Value::String(word)] = &arguments[..] else { panic!("{arguments:?}") };
-        if word == "wait" {
-            self.gate.pass();
+        match word.as_str() {
+            "wait" => self.gate.pass(),
+            "open" => self.gate.open(),
+            _ => {}
         }
         let result = Ok(Returned::Value(Some(Value::String(run(&mut transaction, word).unwrap()))));
         Ok(Completed { transaction, result, fuel: 0 })

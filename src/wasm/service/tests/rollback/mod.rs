@@ -21,7 +21,7 @@ use crate::types::{ClusterId, Digest};
 use crate::wasm::Meter;
 use crate::wasm::config::new_engine;
 use crate::wasm::service::Instances;
-use crate::wasm::service::rollback::{MAX_IDLE_INSTANCES, Obstacle, instrument};
+use crate::wasm::service::rollback::{Obstacle, instrument, max_idle_instances};
 use crate::wasm::watchdog::Watchdog;
 
 static LEAKY: LazyLock<Vec<u8>> = LazyLock::new(|| component(include_str!("leaky.wit"), include_str!("leaky.wat")));
@@ -313,13 +313,14 @@ fn an_instance_is_dropped_when_it_has_many_written_pages_or_was_copied_often() {
 
 #[test]
 fn idle_instances_of_many_services_never_exhaust_the_pool() {
+    const CACHE_BYTES: usize = 16 << 20;
     let cache = tempfile::tempdir().unwrap();
-    let wasm = Wasm::in_process(cache.path()).unwrap();
+    let wasm = Wasm::in_process(cache.path()).unwrap().with_instance_cache_bytes(CACHE_BYTES);
     let load = |_| match wasm.compile_component(&LEAKY) {
         Ok(WasmComponent::Service(service)) => service,
         other => panic!("{other:?}"),
     };
-    let services: Vec<_> = (0..MAX_IDLE_INSTANCES + 8).map(load).collect();
+    let services: Vec<_> = (0..max_idle_instances(CACHE_BYTES) + 8).map(load).collect();
     let (meter, step) = (Arc::default(), invocation("step", &[0, 64, 64]));
     let expected = on_guest_thread({
         let (service, step) = (services[0].without_rollback(), step.clone());
@@ -344,13 +345,57 @@ fn idle_instances_of_many_services_never_exhaust_the_pool() {
 fn the_services_of_the_rust_sdk_are_rolled_back() {
     const SEATS: &[u8] = include_bytes!("../../../../../guests/dist/seats.wasm");
     const LEDGER: &[u8] = include_bytes!("../../../../../tests/components/ledger.wasm");
+    const WITHOUT_WASI: &[u8] = include_bytes!("../../../../../tests/components/ledger-unknown.wasm");
     on_guest_thread(|| {
-        for (bytes, function, number) in [(SEATS, "hold", Value::U32(2)), (LEDGER, "book", Value::S64(2))] {
+        let book = |bytes| (bytes, "book", Value::S64(2));
+        for (bytes, function, number) in [(SEATS, "hold", Value::U32(2)), book(LEDGER), book(WITHOUT_WASI)] {
             let mut pair = Pair::of(bytes);
             let call = Invocation::Call { function, arguments: vec![Value::String("name".to_owned()), number] };
             assert!((0..20).all(|_| pair.call(&call, false, FUEL).result.is_ok()));
             assert_eq!(pair.meter.rolled_back_calls(), 18, "{function}");
         }
+    });
+}
+
+#[test]
+fn a_batch_changes_neither_results_nor_fuel_and_returns_its_instance() {
+    // Each call sees what an earlier one has left, and one in five traps or grows the memory.
+    let body = "(if (i32.eq (local.get $number) (i32.const 3)) (then unreachable))
+        (if (i32.eq (local.get $number) (i32.const 7)) (then (drop (memory.grow (i32.const 1)))))
+        (i64.store (i32.const 8) (i64.add (i64.load (i32.const 8)) (i64.extend_i32_u (memory.size))))
+        (i64.load (i32.const 8))";
+    let bytes = runner(r#"(memory (export "memory") 1)"#, body);
+    on_guest_thread(move || {
+        let (service, meter) = (Pair::of(&bytes).rolled_back, Arc::<Meter>::default());
+        let run = |functions: &dyn crate::service::Functions, number| {
+            let transaction = Transaction::command(State::default(), CallContext::default(), None, u64::MAX);
+            let completed = functions.run(invocation("run", &[number]), transaction, Budget::Configured).unwrap();
+            (completed.result, completed.fuel)
+        };
+        let fresh = service.without_rollback().functions(ClusterId(1), Budgets::default(), Arc::default());
+        let [batched, other] = [(); 2].map(|()| service.functions(ClusterId(1), Budgets::default(), meter.clone()));
+
+        let batch = batched.begin_batch().unwrap();
+        (0..10).for_each(|number| assert_eq!(run(&*batched, number), run(&*fresh, number), "call {number}"));
+        assert_eq!(meter.fresh_calls(), 4, "for the image, at first, after the trap and after growing");
+        drop(batch);
+        drop(run(&*other, 0));
+        assert_eq!(meter.fresh_calls(), 4);
+    });
+}
+
+#[test]
+fn a_trial_is_not_recorded_and_stops_early() {
+    let bytes = runner(r#"(memory (export "memory") 1)"#, "(loop $again (br $again)) (i64.const 0)");
+    on_guest_thread(move || {
+        let (service, meter) = (Pair::of(&bytes).rolled_back, Arc::<Meter>::default());
+        let trials = service.functions(ClusterId(1), Budgets::default(), Arc::clone(&meter)).for_trials().unwrap();
+        let transaction = Transaction::command(State::default(), CallContext::default(), None, u64::MAX);
+        let completed = trials.run(invocation("run", &[0]), transaction, Budget::Configured).unwrap();
+
+        assert!(completed.result.is_err() && completed.fuel < Budgets::default().apply_fuel / 100);
+        assert_eq!((meter.total_fuel(), meter.service_crashes(), meter.functions().count()), (0, 0, 0));
+        assert!(meter.failed_since(0).is_empty());
     });
 }
 
