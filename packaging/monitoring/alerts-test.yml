@@ -85,6 +85,25 @@ tests:
           - exp_labels: { severity: warning, folder: log_dir, instance: b }
             exp_annotations: { summary: "The disk of log_dir on b is nearly full" }
 
+  - name: one thread and one cluster are busy, and the others are not
+    interval: 1m
+    input_series:
+      - { series: 'zraft_thread_busy_seconds_total{thread="event_loop",instance="a"}', values: '0+54x20' }
+      - { series: 'zraft_thread_busy_seconds_total{thread="io",instance="a"}', values: '0+48x20' }
+      - { series: 'zraft_cluster_apply_seconds_total{cluster="shop",instance="a"}', values: '0+57x20' }
+      - { series: 'zraft_cluster_apply_seconds_total{cluster="kv",instance="a"}', values: '0+6x20' }
+    alert_rule_test:
+      - alertname: ZraftThreadBusy
+        eval_time: 18m
+        exp_alerts:
+          - exp_labels: { severity: warning, thread: event_loop, instance: a }
+            exp_annotations: { summary: "The thread event_loop of a is 90% busy" }
+      - alertname: ZraftApplyBusy
+        eval_time: 18m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: shop, instance: a }
+            exp_annotations: { summary: "Cluster shop applies entries 95% of the time on a" }
+
   - name: a certificate near its end
     interval: 15s
     input_series:

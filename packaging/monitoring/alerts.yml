@@ -114,6 +114,22 @@ groups:
         annotations:
           summary: "Syncs take up to {{ $value | humanizeDuration }} on {{ $labels.instance }}"
 
+      - alert: ZraftThreadBusy
+        expr: rate(zraft_thread_busy_seconds_total[5m]) > 0.85
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The thread {{ $labels.thread }} of {{ $labels.instance }} is {{ $value | humanizePercentage }} busy"
+
+      - alert: ZraftApplyBusy
+        expr: rate(zraft_cluster_apply_seconds_total[5m]) > 0.85
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Cluster {{ or $labels.exported_cluster $labels.cluster }} applies entries {{ $value | humanizePercentage }} of the time on {{ $labels.instance }}"
+
       - alert: ZraftCertificateExpires
         expr: zraft_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
         labels:

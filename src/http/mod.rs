@@ -1,4 +1,4 @@
-//! HTTP for service clients, monitoring systems and browsers. There is one TCP listener with its own thread, so neither
+//! HTTP for service clients, monitoring systems and browsers. There is one TCP listener on the I/O threads, so neither
 //! a slow client nor a large response delays the event loop.
 //!
 //! `listener` accepts connections, with or without TLS, and `guard` rejects requests from foreign pages. `api` calls
@@ -52,6 +52,7 @@ use axum::http::{StatusCode, Uri};
 use axum::middleware::from_fn_with_state;
 use axum::response::Redirect;
 use axum::routing::get;
+use tokio::runtime::Handle;
 use tower_http::timeout::RequestBodyTimeoutLayer;
 
 use crate::config::{Config, HttpTls};
@@ -66,8 +67,8 @@ const MAX_BODY_BYTES: usize = 4 << 10;
 /// How long a client may pause while it sends the body of a request.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Starts the HTTP listener, if one is configured.
-pub(crate) fn start(config: &Config) -> Result<Option<HttpServer>, StartError> {
+/// Starts the HTTP listener on a runtime, if one is configured.
+pub(crate) fn start(config: &Config, runtime: &Handle) -> Result<Option<HttpServer>, StartError> {
     let Some(http) = &config.http else { return Ok(None) };
     let is_plain_on_loopback = !http.has_tls() && http.tls != HttpTls::Proxy;
     let state = HttpState::new(config, http, is_plain_on_loopback);
@@ -75,11 +76,14 @@ pub(crate) fn start(config: &Config) -> Result<Option<HttpServer>, StartError> {
     // A page under development is only served on loopback.
     let dir = http.page.clone().filter(|_| http.listen.ip().is_loopback());
     let page = dir.map_or_else(Router::new, |dir| page::routes(dir, &http.origins));
-    HttpServer::start(http.listen, credentials, state.clone(), router(state, page)).map(Some)
+    HttpServer::start(http.listen, credentials, state.clone(), router(state, page), runtime).map(Some)
 }
 
 /// All routes.
 fn router(state: HttpState, page: Router<HttpState>) -> Router {
+    // Each call of `layer` would cost every request several allocations.
+    let guard = from_fn_with_state(state.clone(), guard::guard);
+    let layers = (guard, RequestBodyTimeoutLayer::new(BODY_TIMEOUT), DefaultBodyLimit::max(MAX_BODY_BYTES));
     Router::new()
         .route("/", get(|| async { Redirect::temporary("/console") }))
         .merge(monitoring::health::routes())
@@ -88,9 +92,7 @@ fn router(state: HttpState, page: Router<HttpState>) -> Router {
         .merge(api::routes(&state))
         .merge(page)
         .fallback(not_found)
-        .layer(from_fn_with_state(state.clone(), guard::guard))
-        .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
-        .layer(RequestBodyTimeoutLayer::new(BODY_TIMEOUT))
+        .layer(layers)
         .with_state(state)
 }
 

@@ -63,7 +63,7 @@ impl NodeError {
         match error {
             StartError::Bind { address, source } => Self::Http { address, source },
             StartError::Tls(error) => Self::Transport(error),
-            StartError::Thread(error) => Self::Thread(error),
+            StartError::Socket(error) => Self::Thread(error),
         }
     }
 }

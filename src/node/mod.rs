@@ -8,8 +8,8 @@
 //!
 //! | thread | job |
 //! |---|---|
-//! | `zraft-node` | runs the event loop, and the QUIC connections of clients and other nodes (`server`, `network`) |
-//! | `zraft-http` | serves service calls over HTTP and WebSockets, probes, metrics and the console (`http`) |
+//! | `zraft-node` | runs the event loop, and on a small machine the established QUIC connections too |
+//! | `zraft-http`, or `zraft-io` and `zraft-network` | serve the connections of QUIC and HTTP (`io_threads`) |
 //! | `zraft-transfer` | sends and receives snapshots on a separate QUIC endpoint (`snapshot_transfer`) |
 //! | `store-writer` | writes and syncs the write-ahead log (`crate::store`) |
 //! | `store-database` | moves entries from the write-ahead log into the database (`crate::store`) |
@@ -27,6 +27,7 @@
 //! | `zraft-restore` | restores a new cluster's state from an uploaded backup (`workers::restoration`) |
 //! | `zraft-canary` | runs a canary (`workers::canary`) |
 //! | `zraft-read` | reads ahead in a large snapshot while a backend restores it (`workers::backend::read_ahead`) |
+//! | `zraft-prefetch` | loads the cold pages that a batch of a service will read (`workers::service::prefetch`) |
 //! | `zraft-free` | frees a large service state that is no longer needed (`workers::service_state`) |
 //!
 //! The threads communicate through bounded queues. The store and the workers can block on the event loop, but it never
@@ -67,6 +68,7 @@ mod coordinator;
 mod discovery;
 mod error;
 mod event_loop;
+mod io_threads;
 mod messages;
 mod network;
 mod offline;
@@ -99,6 +101,7 @@ pub use offline::inspect::{NodeCheck, NodeLog};
 pub use offline::{LostPeers, Readdressed, Recovery, RecoveryError, StoppedNode, WrongAddresses};
 pub(crate) use snapshot_transfer::rate_limit::RateLimiter;
 
+use crate::node::io_threads::IoThreads;
 use crate::node::messages::event::{Event, MAX_EVENTS};
 use crate::node::startup::start::run;
 use crate::transport::Role;
@@ -152,7 +155,10 @@ impl Node {
         let sender = events.clone();
         let thread = std::thread::Builder::new().name("zraft-node".to_owned()).spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-            let result = runtime.block_on(run(config, options, sender, inbox, ready));
+            let io_threads = IoThreads::start(options.io_threads)?;
+            let runtimes = io_threads.runtimes(runtime.handle());
+            let result = runtime.block_on(run(config, options, runtimes, sender, inbox, ready));
+            io_threads.stop();
             // A component call that never returns must not prevent the node from exiting.
             runtime.shutdown_background();
             result

@@ -11,6 +11,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 use crate::codec;
@@ -27,6 +28,8 @@ const KEEP_BROKEN: Duration = Duration::from_secs(60);
 /// The links to other nodes, each created on first use.
 pub(super) struct Network {
     endpoint: Endpoint,
+    /// Drives the links.
+    runtime: Handle,
     /// The history of this node's store, sent first on each link: see `safety::store_histories`.
     greeting: Bytes,
     links: HashMap<NodeAddr, PeerLink>,
@@ -34,8 +37,8 @@ pub(super) struct Network {
 }
 
 impl Network {
-    pub(super) fn new(endpoint: Endpoint, greeting: Vec<u8>, events: mpsc::Sender<Event>) -> Self {
-        Self { endpoint, greeting: greeting.into(), links: HashMap::new(), events }
+    pub(super) fn new(endpoint: Endpoint, runtime: Handle, greeting: Vec<u8>, events: mpsc::Sender<Event>) -> Self {
+        Self { endpoint, runtime, greeting: greeting.into(), links: HashMap::new(), events }
     }
 
     /// Changes the greeting, and reconnects to all nodes with it.
@@ -70,6 +73,7 @@ impl Network {
             let (ended, events) = (node.clone(), self.events.clone());
             // If the queue is full, the election timeout still detects the loss.
             let on_process_end = Box::new(move || drop(events.try_send(Event::ProcessEnded { node: ended.clone() })));
+            let _on_runtime = self.runtime.enter();
             PeerLink::with_greeting(self.endpoint.clone(), node.clone(), self.greeting.clone(), on_process_end)
         };
         self.links.entry(node.clone()).or_insert_with(begin)

@@ -109,6 +109,8 @@ pub use snapshot_dir::reader::SnapshotReader;
 pub use snapshot_dir::snapshots::Snapshots;
 pub use snapshot_header::SnapshotHeader;
 pub use state::checkpoint::Checkpoint;
+#[cfg(feature = "server")]
+pub(crate) use state::database::DEFAULT_STATE_CACHE_BYTES;
 pub use state::open::StateLoader;
 pub use state::scrub::Scrub;
 

@@ -27,4 +27,6 @@ pub(crate) mod process;
 pub(crate) mod signals;
 #[cfg(all(unix, feature = "server"))]
 pub(crate) mod socket;
+#[cfg(feature = "client")]
+pub(crate) mod udp;
 pub(crate) mod user;

@@ -1,6 +1,8 @@
 //! A snapshot of the metrics of a node and its clusters. The event loop only copies the numbers; the caller formats
 //! them on its own thread.
 
+use std::time::Duration;
+
 use crate::protocol::{ProbeResult, ServiceUsage};
 use crate::types::PeerId;
 
@@ -15,6 +17,8 @@ pub(crate) struct NodeMetrics {
     pub(crate) is_disk_full: bool,
     /// Number of peers whose machine is still being built after startup.
     pub(crate) starting: u64,
+    /// How long each thread has been busy, by its label.
+    pub(crate) busy_threads: Vec<(&'static str, Duration)>,
     /// Number of QUIC connections from clients.
     pub(crate) client_connections: usize,
     /// How far the node's clock is ahead of the majority, in milliseconds; `None` if too few nodes have reported their
@@ -47,6 +51,7 @@ pub(crate) struct ClusterMetrics {
     pub(crate) queries: u64,
     pub(crate) faults: u64,
     pub(crate) fuel: u64,
+    pub(crate) apply_time: Duration,
     /// Calls of a service that needed a fresh instance.
     pub(crate) fresh_calls: u64,
     /// Calls of a service that ran in a rolled back instance.

@@ -8,3 +8,4 @@ pub(crate) mod recent;
 pub(crate) mod refusals;
 pub(crate) mod request_trace;
 pub(crate) mod startup_progress;
+pub(crate) mod threads;

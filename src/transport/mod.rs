@@ -15,7 +15,7 @@
 //!   [`send_bulk`] and [`accept_bulk`] for components, and the resumable [`start_upload`] and [`accept_upload`] for
 //!   snapshots.
 //!
-//! Everything runs on a current-thread tokio runtime. One runtime per endpoint is the fastest setup.
+//! An endpoint runs on the tokio runtime that opens it. That of a node spreads its work over several.
 
 mod close_code;
 mod error;
@@ -48,6 +48,8 @@ pub use quic::endpoint::{Endpoint, EndpointOptions};
 pub use quic::limits::Limits;
 pub use quic::peer::{LinkState, LinkStatus, MAX_PEER_FRAME_BYTES, PeerLink, PeerReceiver};
 pub use quic::process_watch::ProcessWatch;
+#[cfg(feature = "server")]
+pub(crate) use quic::runtimes::Runtimes;
 pub use quic::tuning::bind;
 pub use streams::budget::{Charge, MemoryBudget};
 pub use streams::bulk::{BulkBody, BulkError, BulkReply, BulkRequest, MAX_BULK_HEADER_BYTES, accept_bulk, send_bulk};

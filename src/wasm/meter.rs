@@ -7,6 +7,7 @@ mod log;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 
 use super::output::InstanceId;
 use crate::protocol::LogScope;
@@ -23,6 +24,7 @@ pub struct Meter {
     /// The totals of fuel.
     apply_fuel: AtomicU64,
     other_fuel: AtomicU64,
+    apply_time_ns: AtomicU64,
     service_crashes: AtomicU64,
     fresh_calls: AtomicU64,
     rolled_back_calls: AtomicU64,
@@ -100,6 +102,15 @@ impl Meter {
     /// Returns the part of it that was used for entries, as opposed to queries, snapshots and migrations.
     pub fn apply_fuel(&self) -> u64 {
         self.apply_fuel.load(Ordering::Relaxed)
+    }
+
+    /// Returns how long the peer has spent on applying entries, which it does one at a time.
+    pub(crate) fn apply_time(&self) -> Duration {
+        Duration::from_nanos(self.apply_time_ns.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn record_apply_time(&self, time: Duration) {
+        self.apply_time_ns.fetch_add(u64::try_from(time.as_nanos()).unwrap_or(0), Ordering::Relaxed);
     }
 
     /// Returns the number of a service's calls that have crashed so far. Their outcome is an ordinary refusal, so the

@@ -104,7 +104,8 @@ impl Nodes {
 
     /// Adds settings to the configuration of every node. Call this before starting them.
     ///
-    /// Every second node gives each call of a service a fresh instance, so that hash chains compare the two ways.
+    /// Every second node gives each call of a service a fresh instance, so that hash chains compare the two ways. Two
+    /// in three have several I/O threads.
     pub fn set(&self, settings: &str) -> Result<(), String> {
         let seeds: Vec<_> = self.nodes[..self.count()].iter().map(|node| node.address.as_str()).collect();
         let settings = format!("seed_nodes = {seeds:?}\n{settings}");
@@ -112,7 +113,9 @@ impl Nodes {
             let http =
                 format!("http_addr = \"{address}\"\nhttp_tls = \"proxy\"\nhttp_token_keys = \"certs/token.pem\"\n");
             let rollback = if number % 2 == 1 { "rollback = false\n" } else { "" };
-            self.write_config(number, &self.config(number), &self.data(number), &(http + rollback + &settings))
+            let threads = format!("io_threads = {}\n", [4, 2, 1][number % 3]);
+            let settings = http + rollback + &threads + &settings;
+            self.write_config(number, &self.config(number), &self.data(number), &settings)
         })
     }
 

@@ -38,6 +38,7 @@ mod hostile_peers;
 mod hostile_snapshots;
 mod http;
 mod idle;
+mod io_threads;
 mod lifecycle;
 mod load;
 mod logs;

@@ -28,7 +28,7 @@ const POLL_INTERVAL: Duration = STATUS_INTERVAL;
 const MIN_PAUSE: Duration = Duration::from_millis(50);
 
 /// The node is probed if nothing has arrived for this long. Keepalives are more frequent, so a live node never is.
-const PROBE_INTERVAL: Duration = Duration::from_millis(2500);
+const PROBE_INTERVAL: Duration = Duration::from_millis(3500);
 
 struct Watcher {
     client: Client,

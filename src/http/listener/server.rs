@@ -1,4 +1,4 @@
-//! The HTTP listener: accepts connections on its own thread, and closes those that are idle or stalled.
+//! The HTTP listener: accepts connections on the I/O threads, and closes those that are idle or stalled.
 //!
 //! A connection is closed after a timeout if the client sends no request, does not read the response, or stalls while
 //! sending a body. When the certificates are replaced, connections close after their open requests, so that new ones
@@ -10,7 +10,6 @@ use std::io::{self, Write as _};
 use std::net::{SocketAddr, TcpListener};
 use std::pin::pin;
 use std::sync::Arc;
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use axum::Router;
@@ -26,6 +25,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
+use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tokio_io_timeout::TimeoutStream;
 use tokio_rustls::TlsAcceptor;
@@ -74,11 +74,11 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause after `accept` fails, which usually means that too many files are open.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The thread that serves HTTP. Dropping this stops it.
+/// The task that serves HTTP. Dropping this stops it.
 pub(crate) struct HttpServer {
     state: HttpState,
     control: HttpControl,
-    thread: Option<JoinHandle<()>>,
+    task: Option<JoinHandle<()>>,
 }
 
 /// Why the listener could not start.
@@ -89,7 +89,7 @@ pub(crate) enum StartError {
     #[error(transparent)]
     Tls(#[from] TransportError),
     #[error(transparent)]
-    Thread(#[from] io::Error),
+    Socket(#[from] io::Error),
 }
 
 /// Reconfigures the running listener. Cheap to clone.
@@ -120,6 +120,7 @@ impl HttpServer {
         credentials: Option<&Credentials>,
         state: HttpState,
         router: Router,
+        runtime: &Handle,
     ) -> Result<Self, StartError> {
         let listener = bind(listen)?;
         let tls = credentials.map(tls_config).transpose()?;
@@ -127,16 +128,11 @@ impl HttpServer {
         tracing::info!(%address, tls = tls.is_some(), max_connections = state.connections().max(), "serving HTTP");
         let mode = Arc::new(watch::Sender::new(Mode { tls, is_stopping: false }));
         let control = HttpControl { mode, state: state.clone() };
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let (mode, serving) = (control.mode.subscribe(), state.clone());
-        let thread = std::thread::Builder::new().name("zraft-http".to_owned()).spawn(move || {
-            if let Err(error) = runtime.block_on(serve(listener, router, serving, mode)) {
-                tracing::error!(%address, %error, "the HTTP listener has failed");
-            }
-            // A hung disk must not prevent the node from exiting.
-            runtime.shutdown_background();
-        })?;
-        Ok(Self { state, control, thread: Some(thread) })
+
+        let _on_runtime = runtime.enter();
+        let listener = tokio::net::TcpListener::from_std(listener)?;
+        let task = tokio::spawn(serve(listener, router, state.clone(), control.mode.subscribe()));
+        Ok(Self { state, control, task: Some(task) })
     }
 
     /// Marks the node as started. Until then, requests get a response saying that it is starting. Must be called on the
@@ -152,10 +148,11 @@ impl HttpServer {
 
     /// Completes the open requests, and stops the listener.
     pub(crate) async fn stop(mut self) {
-        let thread = self.thread.take();
+        let task = self.task.take();
         drop(self);
-        let joined = tokio::task::spawn_blocking(move || thread.map(JoinHandle::join)).await;
-        if !matches!(joined, Ok(Some(Ok(())))) {
+        if let Some(task) = task
+            && task.await.is_err()
+        {
             tracing::error!("the HTTP listener panicked");
         }
     }
@@ -197,8 +194,7 @@ pub(crate) fn bind(address: SocketAddr) -> Result<TcpListener, StartError> {
     listen().map_err(|source| StartError::Bind { address, source })
 }
 
-async fn serve(listener: TcpListener, router: Router, state: HttpState, mode: watch::Receiver<Mode>) -> io::Result<()> {
-    let listener = tokio::net::TcpListener::from_std(listener)?;
+async fn serve(listener: tokio::net::TcpListener, router: Router, state: HttpState, mode: watch::Receiver<Mode>) {
     tokio::spawn(state.clone().watch_disks());
     tokio::spawn(state.clone().watch_token_keys());
     let routes = Routes { router, state: state.clone() };
@@ -237,7 +233,6 @@ async fn serve(listener: TcpListener, router: Router, state: HttpState, mode: wa
     }
     // Connections that are still open after this are dropped with the runtime.
     let _ = timeout(STOP_TIMEOUT, state.connections().all_ended()).await;
-    Ok(())
 }
 
 /// Sends a 503 on a plaintext connection that exceeds the limit, without waiting for its request.

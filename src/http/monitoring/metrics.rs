@@ -64,6 +64,10 @@ const DISK_MIN: Family = gauge("zraft_disk_min_free_bytes", "Free space for the 
 const DISK_FULL: Family = gauge("zraft_disk_full", "1 while the node refuses writes because its disk is full.");
 const MEMORY: Family = gauge("process_resident_memory_bytes", "Resident memory of the process.");
 const CPU: Family = counter("process_cpu_seconds_total", "CPU time of the process.");
+const THREADS: Family = counter(
+    "zraft_thread_busy_seconds_total",
+    "Time that a `thread` has worked; for `io`, the mean of the I/O threads.",
+);
 const FILES: Family = gauge("process_open_fds", "Open files and sockets of the process.");
 const MAX_FILES: Family = gauge("process_max_fds", "Maximum number of open files and sockets.");
 const FSYNC: Family = histogram("zraft_fsync_duration_seconds", "Time to write a commit batch of the log and sync it.");
@@ -84,7 +88,7 @@ const INSTANCES: Family = counter(
 type ClusterValue = fn(&ClusterMetrics) -> Option<f64>;
 
 /// The per-cluster metrics and their getters. Those that only the leader knows are absent on other nodes.
-const BY_CLUSTER: [(Family, ClusterValue); 23] = [
+const BY_CLUSTER: [(Family, ClusterValue); 24] = [
     (gauge("zraft_cluster_ready", "1 if this node serves the cluster, as in `/readyz`."), |cluster| {
         Some(flag(cluster.not_ready.is_none()))
     }),
@@ -129,6 +133,13 @@ const BY_CLUSTER: [(Family, ClusterValue); 23] = [
     (counter("zraft_cluster_fuel_total", "Total fuel that the component has used on this node."), |cluster| {
         number(cluster.fuel)
     }),
+    (
+        counter(
+            "zraft_cluster_apply_seconds_total",
+            "Time spent applying entries, which a cluster does one at a time.",
+        ),
+        |cluster| Some(cluster.apply_time.as_secs_f64()),
+    ),
     (gauge("zraft_cluster_state_bytes", "Services only: size of the keys and values."), |cluster| {
         number(cluster.service?.state_bytes)
     }),
@@ -147,7 +158,7 @@ const BY_CLUSTER: [(Family, ClusterValue); 23] = [
 ];
 
 /// Initial buffer capacity for each cluster's metrics, and for the node's.
-const CLUSTER_BYTES: usize = 1750;
+const CLUSTER_BYTES: usize = 1850;
 const NODE_BYTES: usize = 16 << 10;
 
 pub(in crate::http) fn routes() -> Router<HttpState> {
@@ -218,6 +229,10 @@ fn write_node(text: &mut Exposition, scrape: &Scrape) {
     text.begin(&CONNECTIONS);
     text.sample(CONNECTIONS.name, &[("kind", "client")], node.client_connections as f64);
     text.sample(CONNECTIONS.name, &[("kind", "http")], scrape.http_connections as f64);
+    text.begin(&THREADS);
+    for (thread, time) in &node.busy_threads {
+        text.sample(THREADS.name, &[("thread", thread)], time.as_secs_f64());
+    }
     text.single(&REFUSED, scrape.refused_connections as f64);
     text.single(&HTTP_MAX_CONNECTIONS, scrape.http_max_connections as f64);
     text.begin(&HTTP_REQUESTS);
@@ -288,7 +303,7 @@ fn seconds(ms: u64) -> f64 {
 #[cfg(test)]
 pub(in crate::http) mod tests {
     use std::collections::BTreeSet;
-    use std::time::Instant;
+    use std::time::{Duration, Instant};
 
     use super::*;
     use crate::protocol::{FunctionUsage, ServiceUsage};
@@ -296,7 +311,7 @@ pub(in crate::http) mod tests {
     use crate::types::PeerId;
 
     /// Maximum size of a scrape with a thousand clusters.
-    const MAX_BYTES: usize = 2_800_000;
+    const MAX_BYTES: usize = 2_950_000;
 
     /// A healthy cluster that has a value for every metric.
     pub(in crate::http) fn cluster(name: &str) -> ClusterMetrics {
@@ -318,6 +333,7 @@ pub(in crate::http) mod tests {
             queries: 987_654_321,
             faults: 3,
             fuel: 123_456_789_012_345,
+            apply_time: Duration::from_millis(123_456_789),
             fresh_calls: 12,
             rolled_back_calls: 98_765_420,
             archive_lag_ms: Some(1_250),
@@ -332,7 +348,8 @@ pub(in crate::http) mod tests {
 
     fn scrape(clusters: Vec<ClusterMetrics>) -> Scrape {
         let disk = Some(DiskSize { size_bytes: 1 << 40, free_bytes: 1 << 39 });
-        let node = NodeMetrics { clusters, clock_ahead_ms: Some(-3), ..NodeMetrics::default() };
+        let busy_threads = vec![("event_loop", Duration::from_secs(1))];
+        let node = NodeMetrics { clusters, busy_threads, clock_ahead_ms: Some(-3), ..NodeMetrics::default() };
         let disks = [("log_dir", disk), ("snapshot_dir", disk)];
         let function = FunctionUsage {
             function: "hold".to_owned(),

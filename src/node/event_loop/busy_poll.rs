@@ -26,11 +26,17 @@ const PAUSE_AFTER_BATCH: Duration = Duration::from_millis(20);
 pub(in crate::node) struct BusyPoll {
     next_pause: Duration,
     resumes_at: Instant,
+    polled: Duration,
 }
 
 impl BusyPoll {
     pub(in crate::node) fn new(now: Instant) -> Self {
-        Self { next_pause: MIN_PAUSE, resumes_at: now }
+        Self { next_pause: MIN_PAUSE, resumes_at: now, polled: Duration::ZERO }
+    }
+
+    /// The total time of all polls, during which the thread has used the CPU without being busy.
+    pub(in crate::node) fn polled(&self) -> Duration {
+        self.polled
     }
 
     /// Returns when an event arrives or the window has passed, or immediately during a pause. The thread's other tasks
@@ -63,6 +69,8 @@ impl BusyPoll {
     /// Records the result of a poll. It was useless if it saw no event within the window, even if the thread was
     /// preempted.
     fn end(&mut self, started_at: Instant, now: Instant) {
+        // A longer poll was preempted.
+        self.polled += WINDOW.min(now - started_at);
         if now - started_at >= WINDOW {
             self.resumes_at = now + self.next_pause;
             self.next_pause = MAX_PAUSE.min(2 * self.next_pause);

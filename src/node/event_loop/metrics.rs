@@ -26,6 +26,7 @@ impl EventLoop {
             is_stopping: self.shutdown.is_some(),
             is_disk_full: self.full_disks.contains(&self.parts.node),
             starting: self.startup_progress.waiting(),
+            busy_threads: self.parts.threads.busy_times(),
             client_connections: self.parts.drain.client_count(),
             clock_ahead_ms: self.clocks.compared.ahead_of_majority_ms(self.now().monotonic_ms),
         }

@@ -70,7 +70,7 @@ use crate::node::messages::event::Event;
 use crate::protocol::RequestError;
 use crate::replica::{Job, Now, Wanted};
 use crate::store::StoreError;
-use crate::sys::clock::{to_ms, wall_clock_ms};
+use crate::sys::clock::{thread_cpu_time, to_ms, wall_clock_ms};
 use crate::workers::job::MachineJob;
 
 /// How long a stopping node waits for its workers.
@@ -105,6 +105,8 @@ impl EventLoop {
             self.read_clocks();
             if is_tick {
                 self.tick();
+                let polled = busy_poll.as_ref().map(BusyPoll::polled).unwrap_or_default();
+                self.parts.threads.event_loop.raise_to(thread_cpu_time().saturating_sub(polled));
             }
             if let Some(ended) = round.drain(..).find_map(|event| self.handle(event)) {
                 break ended;

@@ -38,6 +38,7 @@ use crate::telemetry::recent::Recent;
 use crate::telemetry::refusals::RefusalLog;
 use crate::telemetry::request_trace::RequestTraces;
 use crate::telemetry::startup_progress::StartupProgress;
+use crate::telemetry::threads::Threads;
 use crate::types::{Digest, Incarnation, Index, NodeAddr};
 use crate::util::id_map::IdHasher;
 use crate::workers::backend::capture::CaptureBudget;
@@ -65,6 +66,7 @@ pub(in crate::node) struct Parts {
     pub(in crate::node) capture_budget: CaptureBudget,
     pub(in crate::node) feature_level: FeatureLevel,
     pub(in crate::node) network: Network,
+    pub(in crate::node) threads: Threads,
     pub(in crate::node) discovery: Discovery,
     pub(in crate::node) store_histories: StoreHistories,
     pub(in crate::node) snapshot_transfers: SnapshotTransfers,

@@ -36,6 +36,7 @@ impl HostedPeer {
             queries: usage.queries,
             faults: usage.faults + usage.meter.service_crashes(),
             fuel: usage.meter.total_fuel(),
+            apply_time: usage.meter.apply_time(),
             fresh_calls: usage.meter.fresh_calls(),
             rolled_back_calls: usage.meter.rolled_back_calls(),
             service: self.service_usage(),

@@ -25,7 +25,7 @@ const STREAMS_PER_TURN: usize = 8;
 impl Listener {
     pub(super) async fn serve_client(self, identity: &Role, connection: &Connection) {
         let (_drain_guard, quota) = (self.drain.client(), self.quotas.of(identity));
-        let mut stream_limit = StreamLimit::of(identity);
+        let mut stream_limit = StreamLimit::new();
         let mut closing = pin!(self.drain.closing());
         let mut was_sent_away = false;
         let mut rounds = 0;

@@ -1,4 +1,4 @@
-//! Serves the requests of this node's own HTTP listener, on that listener's thread and without QUIC. They have the
+//! Serves the requests of this node's own HTTP listener, on that listener's threads and without QUIC. They have the
 //! rights and the quota of their caller, like those that other nodes forward.
 
 use std::sync::Arc;

@@ -42,7 +42,7 @@ use crate::protocol::{ProbeResult, RequestError};
 use crate::replica::SessionStreamId;
 use crate::telemetry::recent::Recent;
 use crate::telemetry::refusals::RefusalLog;
-use crate::transport::{CloseCode, Incoming, Protocol, Role};
+use crate::transport::{CloseCode, Incoming, Protocol, Role, Runtimes};
 use crate::types::NodeAddr;
 
 /// Maximum number of components in memory for each purpose: uploads from clients, uploads from other nodes, and
@@ -114,11 +114,11 @@ impl Listener {
         Ok(self.coordinator.client.may_stop_with(&status).await)
     }
 
-    /// Serves connections until the endpoint is closed.
-    pub(super) async fn run(self) {
+    /// Serves each connection on the runtime that drives it, until the endpoint is closed.
+    pub(super) async fn run(self, runtimes: Runtimes) {
         while let Some(incoming) = self.coordinator.endpoint.accept().await {
             let listener = self.clone();
-            tokio::spawn(async move { listener.serve(incoming).await });
+            runtimes.of(incoming.protocol).spawn(async move { listener.serve(incoming).await });
         }
     }
 

@@ -95,7 +95,7 @@ impl<'a> MultiplexedServer<'a> {
 
     async fn run(&mut self, reader: FrameReader) -> Result<(), FrameError> {
         let mut reader = MultiplexedReader::over(reader, MAX_REQUEST_FRAME_BYTES).charged_to(self.charge.budget());
-        let mut batch = Vec::with_capacity(MAX_OUTGOING_AT_ONCE);
+        let mut batch = Vec::new();
         let mut is_finished = false;
         while !is_finished || self.open_requests > 0 || !self.writer.is_flushed() {
             let has_room = self.writer.queued_bytes() < MAX_QUEUED_BYTES;

@@ -1,14 +1,14 @@
 //! Limits the long-lived streams of a client's connection, so that short requests always find a stream.
 //!
-//! A node forwards the requests of all its HTTP clients over one connection. That can take tens of thousands of
-//! streams, so the connection's QUIC limit grows with the streams in use.
+//! Each stream that QUIC allows takes memory, so a connection's limit grows with the streams in use. That of another node
+//! can reach tens of thousands, since it forwards the requests of all its HTTP clients over one connection.
 
 use std::sync::Arc;
 
 use tokio::sync::Semaphore;
 
 use crate::protocol::MAX_MULTIPLEXED_STREAMS;
-use crate::transport::{Connection, Role};
+use crate::transport::Connection;
 
 /// Maximum number of multiplexed streams on another node's connection. It opens one per client whose requests it
 /// forwards.
@@ -32,26 +32,30 @@ pub(super) struct StreamSlots {
 /// The streams of one connection.
 pub(super) struct StreamLimit {
     slots: Arc<StreamSlots>,
-    /// The connection's current limit on streams, or `None` if the limit is fixed.
-    allowed: Option<usize>,
+    /// The highest limit on streams that was needed so far.
+    allowed: usize,
 }
 
 impl StreamLimit {
-    pub(super) fn of(identity: &Role) -> Self {
+    pub(super) fn new() -> Self {
         let slots = StreamSlots {
             multiplexed: Semaphore::new(MAX_MULTIPLEXED_STREAMS),
             passed_on: Semaphore::new(MAX_MULTIPLEXED_OF_NODE),
             live: Semaphore::new(MAX_LIVE),
         };
-        Self { slots: Arc::new(slots), allowed: identity.is_node().then_some(0) }
+        Self { slots: Arc::new(slots), allowed: 0 }
     }
 
     /// Counts a stream that the connection has opened, until the result is dropped.
     pub(super) fn accepted(&mut self, connection: &Connection) -> Arc<StreamSlots> {
         let needed = (2 * Arc::strong_count(&self.slots)).next_power_of_two().min(MAX_STREAMS_OF_NODE);
-        if let Some(allowed) = self.allowed.as_mut().filter(|allowed| **allowed < needed) {
-            *allowed = needed;
-            connection.allow_bi_streams(needed as u32);
+        if self.allowed < needed {
+            self.allowed = needed;
+            if connection.identity().is_node() {
+                connection.allow_bi_streams(needed as u32);
+            } else {
+                connection.limit_bi_streams(needed as u32);
+            }
         }
         Arc::clone(&self.slots)
     }

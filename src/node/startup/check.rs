@@ -9,7 +9,7 @@ use crate::node::startup::start::open_wasm;
 use crate::store::check_folders;
 use crate::transport::{self, TransportError};
 use crate::util::temporary;
-use crate::wasm::WasmError;
+use crate::wasm::{DEFAULT_INSTANCE_CACHE_BYTES, WasmError};
 
 /// Runs all checks. Returns whether the node is already running, in which case its log cannot be checked.
 pub(in crate::node) fn run(config: &Config) -> Result<bool, NodeError> {
@@ -50,7 +50,7 @@ fn check_http(config: &Config, is_running: bool) -> Result<(), NodeError> {
 fn check_engine(config: &Config) -> Result<(), WasmError> {
     // The real node keeps its cache elsewhere, so a problem with this one would not stop it.
     let Ok(cache) = temporary::private_directory("zraft-check-") else { return Ok(()) };
-    match open_wasm(config, cache.path()) {
+    match open_wasm(config, cache.path(), DEFAULT_INSTANCE_CACHE_BYTES) {
         Ok(_) | Err(WasmError::Cache { .. }) => Ok(()),
         Err(error) => Err(error),
     }

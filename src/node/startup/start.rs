@@ -35,16 +35,16 @@ use crate::node::safety::store_histories::{StoreHistories, seeds};
 use crate::node::server::Listener;
 use crate::node::snapshot_transfer::{SnapshotTransferParts, SnapshotTransferThread, SnapshotTransfers};
 use crate::node::startup::certificates;
+use crate::node::startup::store_events::StoreEvents;
 use crate::node::timing::{ELECTION_TICKS, HEARTBEAT_TICKS, QUIESCE_TICKS};
 use crate::raft;
-use crate::store::{
-    COMPILED_FOLDER, Completion, DurableSink, HintFile, RollbackDetector, Store, StoreError, StoreOptions, StoredPeer,
-};
+use crate::store::{COMPILED_FOLDER, HintFile, RollbackDetector, Store, StoreError, StoreOptions, StoredPeer};
 use crate::telemetry::latencies::Latencies;
 use crate::telemetry::recent::Recent;
 use crate::telemetry::refusals::RefusalLog;
+use crate::telemetry::threads::{BusyTime, Threads};
 use crate::transport;
-use crate::transport::{Endpoint, Limits, TransportError};
+use crate::transport::{Endpoint, Limits, Runtimes, TransportError};
 use crate::types::NodeAddr;
 use crate::wasm::{CompileLimits, Wasm, WasmError};
 use crate::workers::backend::capture::CaptureBudget;
@@ -58,21 +58,26 @@ const DISK_FULL_RETRY: Duration = Duration::from_secs(1);
 pub(in crate::node) async fn run(
     mut config: Config,
     options: NodeOptions,
+    runtimes: Runtimes,
     events: mpsc::Sender<Event>,
     inbox: mpsc::Receiver<Event>,
     ready: SyncSender<()>,
 ) -> Result<(), NodeError> {
     config.listen = Listen::Socket(bind(config.listen)?);
     config.snapshot_listener = Listen::Socket(bind(config.snapshot_listener)?);
-    let http = http::start(&config).map_err(NodeError::of_http)?;
-    let (store, peers) = open_store_with_retry(&config, &events).await?;
+    let http = http::start(&config, &runtimes.handshakes).map_err(NodeError::of_http)?;
+    let threads =
+        Threads { runtimes: runtimes.clone(), event_loop: BusyTime::default(), log_writer: BusyTime::default() };
+    let (store, peers) =
+        open_store_with_retry(&config, &options, StoreEvents::new(events.clone(), threads.log_writer.clone())).await?;
     let (node, credentials) = (config.node.clone(), config.credentials.clone());
     let min_free_bytes = config.tuning.min_free_bytes;
     warn_of_targets(options.clone());
     let discovery = Discovery::new(&node, &options, hints::open(HintFile::in_dir(&config.log_dir), !peers.is_empty()));
-    let archiving = Archiving::new(options.archive_targets, store.clone(), min_free_bytes, events.clone());
+    let archiving = Archiving::new(options.archive_targets.clone(), store.clone(), min_free_bytes, events.clone());
     let watching_disk = disk_space::watch(store.clone(), min_free_bytes, Arc::clone(&archiving), events.clone());
-    let (parts, endpoint, transfer_thread) = start_parts(config, store, &peers, archiving, discovery, events.clone())?;
+    let (parts, endpoint, transfer_thread) =
+        start_parts((config, &options), store, &peers, archiving, discovery, threads, events.clone())?;
     let listener = Listener::new(
         parts.coordinator.clone(),
         transfer_thread.address.clone(),
@@ -90,7 +95,7 @@ pub(in crate::node) async fn run(
     let endpoints = [endpoint.clone(), transfer_thread.endpoint.clone()];
     let http_control = http.as_ref().map(HttpServer::control);
     let tasks = [
-        tokio::spawn(listener.run()),
+        tokio::spawn(listener.run(runtimes)),
         tokio::spawn(watching_disk),
         tokio::spawn(scrubbing),
         tokio::spawn(certificates::watch(endpoints, http_control, credentials, events)),
@@ -111,14 +116,15 @@ pub(in crate::node) async fn run(
 
 /// Starts everything that the event loop uses: the QUIC endpoints, the WebAssembly engine, and their threads.
 fn start_parts(
-    config: Config,
+    (config, options): (Config, &NodeOptions),
     store: Store,
     peers: &[RestoredPeer],
     archiving: Arc<Archiving>,
     discovery: Discovery,
+    threads: Threads,
     events: mpsc::Sender<Event>,
 ) -> Result<(Parts, Endpoint, SnapshotTransferThread), NodeError> {
-    let wasm = open_wasm(&config, &config.log_dir.join(COMPILED_FOLDER))?;
+    let wasm = open_wasm(&config, &config.log_dir.join(COMPILED_FOLDER), options.instance_cache_bytes)?;
     let rollback_detector = RollbackDetector::open(&config.log_dir, !peers.is_empty(), seeds()?)?;
     let store_histories = StoreHistories::new(config.node.clone(), rollback_detector);
     let Config { node, listen, snapshot_listener, snapshot_advertised_addr, credentials, tuning, native, .. } = config;
@@ -127,7 +133,7 @@ fn start_parts(
 
     let limits =
         Limits { clients: tuning.max_connections, per_client: tuning.max_connections_per_client, ..Limits::default() };
-    let endpoint = Endpoint::server_on(bind(listen)?, credentials.clone(), limits)?;
+    let endpoint = Endpoint::for_node(bind(listen)?, credentials.clone(), limits, threads.runtimes.clone())?;
     let refusal_log = RefusalLog::new();
     let (snapshot_transfers, transfer_thread) = SnapshotTransfers::start(SnapshotTransferParts {
         node: node.clone(),
@@ -167,7 +173,13 @@ fn start_parts(
         isolation: tuning.isolation,
         capture_budget: CaptureBudget::new(),
         feature_level: tuning.feature_level,
-        network: Network::new(endpoint.clone(), store_histories.greeting(), events.clone()),
+        network: Network::new(
+            endpoint.clone(),
+            threads.runtimes.network.clone(),
+            store_histories.greeting(),
+            events.clone(),
+        ),
+        threads,
         discovery,
         store_histories,
         snapshot_transfers,
@@ -210,10 +222,14 @@ fn bind(listen: Listen) -> Result<UdpSocket, TransportError> {
 }
 
 /// Starts the engine, which caches compiled code in the directory `cache`, and checks that components can run here.
-pub(in crate::node) fn open_wasm(config: &Config, cache: &Path) -> Result<Wasm, WasmError> {
+pub(in crate::node) fn open_wasm(
+    config: &Config,
+    cache: &Path,
+    instance_cache_bytes: usize,
+) -> Result<Wasm, WasmError> {
     let tuning = &config.tuning;
     let limits = CompileLimits { memory_bytes: tuning.compile_memory_bytes, deadline_ms: tuning.compile_deadline_ms };
-    let wasm = Wasm::new(cache, config.compiler.clone(), limits)?;
+    let wasm = Wasm::new(cache, config.compiler.clone(), limits)?.with_instance_cache_bytes(instance_cache_bytes);
     wasm.preflight(match tuning.isolation {
         // One instance applies entries, one answers queries, one writes snapshots.
         Isolation::Separate => 3,
@@ -229,11 +245,12 @@ pub(in crate::node) fn open_wasm(config: &Config, cache: &Path) -> Result<Wasm, 
 /// Opens the store. Retries while the disk is full, since there might be no supervisor to restart the node.
 async fn open_store_with_retry(
     config: &Config,
-    events: &mpsc::Sender<Event>,
+    options: &NodeOptions,
+    sink: StoreEvents,
 ) -> Result<(Store, Vec<RestoredPeer>), NodeError> {
     let mut is_logged = false;
     loop {
-        match open_store(config, StoreEvents(events.clone())) {
+        match open_store(config, options.state_cache_bytes, sink.clone()) {
             Err(NodeError::Store(error @ StoreError::DiskFull { .. })) => {
                 if !is_logged {
                     tracing::error!(%error, "the node cannot start on a full disk, and waits until there is room");
@@ -247,7 +264,11 @@ async fn open_store_with_retry(
 }
 
 /// Opens the store, and reads the peers in it.
-fn open_store(config: &Config, sink: StoreEvents) -> Result<(Store, Vec<RestoredPeer>), NodeError> {
+fn open_store(
+    config: &Config,
+    state_cache_bytes: usize,
+    sink: StoreEvents,
+) -> Result<(Store, Vec<RestoredPeer>), NodeError> {
     let Config { node, log_dir, snapshot_dir, tuning, .. } = config;
     let options = StoreOptions {
         log_dir: log_dir.clone(),
@@ -258,6 +279,7 @@ fn open_store(config: &Config, sink: StoreEvents) -> Result<(Store, Vec<Restored
         snapshot_backup_count: if tuning.snapshot_backup { tuning.snapshot_backup_count } else { 0 },
     };
     let (store, stored) = Store::open(options, Box::new(sink))?;
+    store.snapshots().set_state_cache_bytes(state_cache_bytes);
     let read = |stored: StoredPeer| {
         let unreadable =
             |source| NodeError::Record { incarnation: stored.incarnation, log_dir: log_dir.clone(), source };
@@ -317,20 +339,6 @@ fn map_in_parallel<T: Send, R: Send>(items: Vec<T>, map: impl Fn(T) -> R + Sync)
         let done = running.into_iter().map(|thread| thread.join());
         done.flat_map(|part| part.unwrap_or_else(|panic| std::panic::resume_unwind(panic))).collect()
     })
-}
-
-/// Forwards the store's reports to the event loop. Called on the store's writer thread.
-struct StoreEvents(mpsc::Sender<Event>);
-
-impl DurableSink for StoreEvents {
-    fn durable(&mut self, completions: Vec<Completion>) {
-        // The event loop takes events until the store is closed; later reports are not needed.
-        let _ = self.0.blocking_send(Event::Durable(completions));
-    }
-
-    fn failed(&mut self, error: StoreError) {
-        let _ = self.0.blocking_send(Event::StoreFailed(error));
-    }
 }
 
 /// Looks at the archive targets on a thread of its own, since an unreachable network file system blocks.

@@ -76,6 +76,12 @@ impl Snapshots {
         Ok(snapshots)
     }
 
+    /// Sets the size of the page cache of each service's state that is opened from now on.
+    #[cfg(feature = "server")]
+    pub(crate) fn set_state_cache_bytes(&self, bytes: usize) {
+        self.states.cache_bytes.store(bytes, std::sync::atomic::Ordering::Relaxed);
+    }
+
     /// Opens an empty directory that belongs to no node, for states that are only needed for a while.
     ///
     /// # Errors

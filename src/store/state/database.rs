@@ -62,9 +62,9 @@ const META_PEAK_BYTES: &str = "peak_bytes";
 const FIRST_VERSION: u32 = 1;
 const VERSION: u32 = 2;
 
-/// Size of each open database's page cache, in bytes. The OS page cache adds to it if memory allows. Unit tests use a
+/// The default size of each open database's page cache, in bytes. The OS page cache adds to it if memory allows. Unit tests use a
 /// tiny cache so that their reads reach the file.
-const CACHE_BYTES: usize = if cfg!(test) { 64 << 10 } else { 32 << 20 };
+pub(crate) const DEFAULT_STATE_CACHE_BYTES: usize = if cfg!(test) { 64 << 10 } else { 32 << 20 };
 
 /// The file is synced after every this many written bytes. Syncing a whole commit in one go would delay the log's
 /// syncs.
@@ -93,9 +93,10 @@ impl StateDatabase {
         disk: &Arc<dyn Disk>,
         present: &Path,
         path: &Path,
+        cache_bytes: usize,
         closing: Closing,
     ) -> Result<Self, StoreError> {
-        Self::open_with(disk, present, path, Arc::default(), closing)
+        Self::open_with(disk, present, path, cache_bytes, Arc::default(), closing)
     }
 
     /// Creates an empty database on the same disk, which is removed when it is closed. It shares this database's space
@@ -103,13 +104,15 @@ impl StateDatabase {
     pub(super) fn create_temporary(&self) -> Result<Self, StoreError> {
         let path = files::temporary_name(self.path.parent().unwrap_or(&self.path));
         let closing = Closing::removing(&self.disk, path.clone());
-        Ok(Self::open_with(&self.disk, &path, &path, Arc::clone(&self.space_wait), closing)?.with_mark(&self.damage))
+        Ok(Self::open_with(&self.disk, &path, &path, DEFAULT_STATE_CACHE_BYTES, Arc::clone(&self.space_wait), closing)?
+            .with_mark(&self.damage))
     }
 
     fn open_with(
         disk: &Arc<dyn Disk>,
         present: &Path,
         path: &Path,
+        cache_bytes: usize,
         space_wait: Arc<SpaceWait>,
         closing: Closing,
     ) -> Result<Self, StoreError> {
@@ -118,7 +121,7 @@ impl StateDatabase {
             let storage = disk.open_large_storage(present).map_err(StoreError::io(present, "open"))?;
             let storage = Box::new(SpaceWaitStorage::new(storage, Arc::clone(&space_wait)));
             let storage = SyncedInSteps { storage, unsynced_bytes: AtomicU64::new(0) };
-            verified_storage::open(storage, CACHE_BYTES).map_err(StoreError::database(path))
+            verified_storage::open(storage, cache_bytes).map_err(StoreError::database(path))
         })?;
         Ok(Self::new(database, Arc::clone(disk), path, space_wait, closing))
     }
@@ -257,7 +260,7 @@ pub(in crate::store) fn read_header(disk: &dyn Disk, path: &Path) -> Result<Snap
         let storage = disk.open_large_storage(path).map_err(StoreError::io(path, "open"))?;
         let storage = SyncedInSteps { storage, unsynced_bytes: AtomicU64::new(0) };
         let overlay = CopyOnWriteFile::new(storage).map_err(StoreError::io(path, "measure"))?;
-        let database = verified_storage::open(overlay, CACHE_BYTES);
+        let database = verified_storage::open(overlay, DEFAULT_STATE_CACHE_BYTES);
         read(&database.map_err(StoreError::database(path))?, path).map(|rows| rows.header)
     })
 }

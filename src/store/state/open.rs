@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use bytes::Bytes;
@@ -12,7 +13,7 @@ use bytes::Bytes;
 use super::checkpoint::Checkpoint;
 use super::closing::{Closing, Gate, remove_once_closed};
 use super::damage::{DamageListener, DamageMark};
-use super::database::{FILE_NAME, MARKER_NAME, StateDatabase};
+use super::database::{DEFAULT_STATE_CACHE_BYTES, FILE_NAME, MARKER_NAME, StateDatabase};
 use crate::machine::Key;
 use crate::service::{Change, State};
 use crate::store::disk::file_system::Disk;
@@ -31,6 +32,8 @@ pub(in crate::store) struct OpenStates {
     /// The snapshot directory.
     root: Arc<Path>,
     slots: Mutex<BTreeMap<Incarnation, Arc<Slot>>>,
+    /// The size of the page cache of each database that is opened from now on.
+    pub(in crate::store) cache_bytes: AtomicUsize,
     pub(in crate::store) damage_listener: Arc<DamageListener>,
 }
 
@@ -49,7 +52,13 @@ struct CurrentFile {
 
 impl OpenStates {
     pub(in crate::store) fn new(disk: Arc<dyn Disk>, root: &Path) -> Self {
-        Self { disk, root: root.into(), slots: Mutex::default(), damage_listener: Arc::default() }
+        Self {
+            disk,
+            root: root.into(),
+            slots: Mutex::default(),
+            cache_bytes: AtomicUsize::new(DEFAULT_STATE_CACHE_BYTES),
+            damage_listener: Arc::default(),
+        }
     }
 
     /// The path of a peer's database.
@@ -98,7 +107,8 @@ impl OpenStates {
 
         let closing = Closing::new();
         let gate = closing.gate();
-        let database = open.damage.note(StateDatabase::open(disk, &path, &path, closing))?;
+        let cache_bytes = self.cache_bytes.load(Ordering::Relaxed);
+        let database = open.damage.note(StateDatabase::open(disk, &path, &path, cache_bytes, closing))?;
         let database = Arc::new(database.with_mark(&open.damage));
         open.database = Arc::downgrade(&database);
         open.gate = gate;
@@ -142,8 +152,9 @@ impl OpenStates {
         let closing = Closing::new();
         let gate = closing.gate();
         let damage = DamageMark::new(&self.damage_listener, peer);
-        let database =
-            Arc::new(StateDatabase::open(disk, &temporary, &dir.join(FILE_NAME), closing)?.with_mark(&damage));
+        let cache_bytes = self.cache_bytes.load(Ordering::Relaxed);
+        let database = StateDatabase::open(disk, &temporary, &dir.join(FILE_NAME), cache_bytes, closing)?;
+        let database = Arc::new(database.with_mark(&damage));
 
         Ok(StateLoader {
             disk: Arc::clone(disk),

@@ -85,6 +85,13 @@ impl Connection {
         self.quic.set_max_concurrent_bi_streams(count.max(super::tuning::MAX_BIDI_STREAMS_OF_NODE).into());
     }
 
+    /// Like [`Connection::allow_bi_streams`], for a client: the limit stays between its initial one and its maximum.
+    #[cfg(feature = "server")]
+    pub(crate) fn limit_bi_streams(&self, count: u32) {
+        let count = count.clamp(super::tuning::FEW_BIDI_STREAMS, super::tuning::MAX_BIDI_STREAMS);
+        self.quic.set_max_concurrent_bi_streams(count.into());
+    }
+
     /// Opens a bidirectional stream. Waits while the other side's limit on streams is reached. The other side sees the
     /// stream once it receives the first bytes on it.
     ///

@@ -11,11 +11,13 @@ use std::time::Duration;
 use tokio::sync::{Mutex, mpsc};
 
 use super::connection::{Connection, Incoming, canonical};
-use super::handshake::Acceptor;
+use super::handshake::{Acceptor, Serving};
 use super::keyring::Keyring;
 use super::limits::Limits;
 use super::resolve::Resolver;
+use super::runtimes::{QuicRuntime, Runtimes};
 use super::{dial, tuning};
+use crate::sys::udp::Sending;
 use crate::transport::error::{ConnectError, TransportError};
 use crate::transport::pki::identity::Role;
 use crate::transport::pki::tls::Credentials;
@@ -24,6 +26,9 @@ use crate::types::{Digest, NodeAddr};
 
 /// How long closing waits for the other sides to acknowledge it.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// What the main port of a node speaks.
+const PROTOCOLS: &[Protocol] = &[Protocol::Peer, Protocol::PeerV1, Protocol::Client, Protocol::Bulk];
 
 /// Options of a node's endpoint.
 #[derive(Clone, Debug)]
@@ -65,7 +70,20 @@ impl Endpoint {
     /// # Errors
     /// [`TransportError`].
     pub fn server_on(socket: UdpSocket, credentials: Credentials, limits: Limits) -> Result<Self, TransportError> {
-        Self::open(socket, credentials, limits, &[Protocol::Peer, Protocol::PeerV1, Protocol::Client, Protocol::Bulk])
+        Self::open(socket, credentials, limits, Serving::here(PROTOCOLS))
+    }
+
+    /// Like [`Endpoint::server_on`], on these runtimes. A client starts with few streams, and the caller must
+    /// [allow more](Connection::limit_bi_streams) as it uses them.
+    #[cfg(feature = "server")]
+    pub(crate) fn for_node(
+        socket: UdpSocket,
+        credentials: Credentials,
+        limits: Limits,
+        runtimes: Runtimes,
+    ) -> Result<Self, TransportError> {
+        let serving = Serving { protocols: PROTOCOLS, runtimes, client_streams: tuning::FEW_BIDI_STREAMS };
+        Self::open(socket, credentials, limits, serving)
     }
 
     /// Like [`Endpoint::server_on`], for snapshots only; connections for other protocols are refused. Snapshots have a
@@ -74,21 +92,25 @@ impl Endpoint {
     /// # Errors
     /// [`TransportError`].
     pub fn for_snapshots(socket: UdpSocket, credentials: Credentials, limits: Limits) -> Result<Self, TransportError> {
-        Self::open(socket, credentials, limits, &[Protocol::Snapshot])
+        Self::open(socket, credentials, limits, Serving::here(&[Protocol::Snapshot]))
     }
 
     fn open(
         socket: UdpSocket,
         credentials: Credentials,
         limits: Limits,
-        protocols: &'static [Protocol],
+        serving: Serving,
     ) -> Result<Self, TransportError> {
-        let config = tuning::endpoint(credentials.reset_key().map(|key| reset_key_for(key, protocols)));
+        let config = tuning::endpoint(credentials.reset_key().map(|key| reset_key_for(key, serving.protocols)));
+        let Runtimes { network, handshakes, clients } = serving.runtimes.clone();
         let keyring = Arc::new(Keyring::new(credentials));
-        let acceptor = Arc::new(Acceptor::new(Arc::clone(&keyring), limits, protocols)?);
-        let quic = open(config, Some(acceptor.default_config()?), socket)?;
+        let acceptor = Arc::new(Acceptor::new(Arc::clone(&keyring), limits, serving)?);
+
+        let _on_network = network.enter();
+        let sending = if clients.id() == network.id() { Sending::InBatches } else { Sending::Immediately };
+        let quic = open(config, Some(acceptor.default_config()?), socket, sending)?;
         let (sender, accepted) = mpsc::channel(tuning::ACCEPT_BACKLOG);
-        tokio::spawn(Arc::clone(&acceptor).serve(quic.clone(), sender));
+        handshakes.spawn(Arc::clone(&acceptor).serve(quic.clone(), sender));
         Ok(Self::assemble(quic, keyring, Some(acceptor), accepted))
     }
 
@@ -97,7 +119,7 @@ impl Endpoint {
     /// # Errors
     /// [`TransportError`] when no socket can be opened.
     pub fn client(credentials: Credentials) -> Result<Self, TransportError> {
-        let quic = open(tuning::endpoint(None), None, tuning::bind_any()?)?;
+        let quic = open(tuning::endpoint(None), None, tuning::bind_any()?, Sending::Immediately)?;
         let (_, accepted) = mpsc::channel(1);
         let endpoint = Self::assemble(quic, Arc::new(Keyring::new(credentials)), None, accepted);
         #[cfg(feature = "load")]
@@ -248,8 +270,9 @@ fn open(
     config: quinn::EndpointConfig,
     server: Option<quinn::ServerConfig>,
     socket: UdpSocket,
+    sending: Sending,
 ) -> Result<quinn::Endpoint, TransportError> {
-    Ok(quinn::Endpoint::new(config, server, socket, Arc::new(quinn::TokioRuntime))?)
+    Ok(quinn::Endpoint::new(config, server, socket, Arc::new(QuicRuntime(sending)))?)
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use super::connection::{Connection, Incoming, canonical};
 use super::keyring::{Keyring, Keys};
 use super::limits::{ConnectionLimiter, ConnectionPermit, LimitReached, Limits, Slot};
+use super::runtimes::{Mover, Runtimes};
 use super::tuning;
 use crate::transport::error::{ConnectionLost, TransportError, alert_of};
 use crate::transport::pki::identity::Role;
@@ -22,13 +23,36 @@ use crate::util::log_rate_limit::LogRateLimit;
 /// The byte that a server sends on its first stream when it has accepted the client.
 pub(in crate::transport) const WELCOME: u8 = 1;
 
+/// What an endpoint serves, and how.
+pub(super) struct Serving {
+    pub(super) protocols: &'static [Protocol],
+    pub(super) runtimes: Runtimes,
+    /// The number of bidirectional streams that a client may open at first.
+    pub(super) client_streams: u32,
+}
+
+impl Serving {
+    /// Serves these protocols on the current runtime.
+    pub(super) fn here(protocols: &'static [Protocol]) -> Self {
+        Self { protocols, runtimes: Runtimes::current(), client_streams: tuning::MAX_BIDI_STREAMS }
+    }
+
+    fn bidi_streams(&self, protocol: Protocol, identity: &Role) -> u32 {
+        match protocol {
+            Protocol::Client if identity.is_node() => tuning::MAX_BIDI_STREAMS_OF_NODE,
+            Protocol::Client => self.client_streams,
+            _ => tuning::MAX_BIDI_STREAMS,
+        }
+    }
+}
+
 /// Accepts or refuses connections, and counts refusals.
 pub(super) struct Acceptor {
     keyring: Arc<Keyring>,
     limiter: Arc<ConnectionLimiter>,
     handshakes: Arc<Semaphore>,
     timeout: Duration,
-    protocols: &'static [Protocol],
+    serving: Serving,
     refused: AtomicU64,
     /// Limits the log lines about refusals, by address and identity.
     logged: Mutex<LogRateLimit<(IpAddr, String)>>,
@@ -51,11 +75,7 @@ enum Failure {
 }
 
 impl Acceptor {
-    pub(super) fn new(
-        keyring: Arc<Keyring>,
-        limits: Limits,
-        protocols: &'static [Protocol],
-    ) -> Result<Self, TransportError> {
+    pub(super) fn new(keyring: Arc<Keyring>, limits: Limits, serving: Serving) -> Result<Self, TransportError> {
         let keys = keyring.keys();
         let credentials = &keys.credentials;
         if !credentials.identity().is_some_and(Role::is_node) {
@@ -66,7 +86,7 @@ impl Acceptor {
         let limiter = ConnectionLimiter::new(limits);
         let (timeout, refused) = (limits.handshake, AtomicU64::new(0));
         let (logged, epoch) = (Mutex::default(), Instant::now());
-        Ok(Self { keyring, limiter, handshakes, timeout, protocols, refused, logged, epoch })
+        Ok(Self { keyring, limiter, handshakes, timeout, serving, refused, logged, epoch })
     }
 
     /// The endpoint's default configuration. Each connection then gets its own.
@@ -144,7 +164,8 @@ impl Acceptor {
         let keys = self.keyring.keys();
         let mut config = config(&keys, Arc::clone(seen)).map_err(|error| broken(error.to_string()))?;
         config.transport_config(Arc::new(tuning::accepting(remote)));
-        let connecting = incoming.accept_with(Arc::new(config)).map_err(|error| explain_first_packet(error, seen))?;
+        let (mover, connecting) = Mover::of(|| incoming.accept_with(Arc::new(config)));
+        let connecting = connecting.map_err(|error| explain_first_packet(error, seen))?;
         let quic = Arc::new(connecting.await.map_err(|error| explain(error, seen))?);
         let Some(identity) = proven_role(seen) else {
             return Err(broken("the handshake ended without a certificate".to_owned()));
@@ -162,16 +183,15 @@ impl Acceptor {
                 format!("only nodes may use {protocol}, and this is {identity}"),
             ));
         }
-        if !self.protocols.contains(&protocol) {
+        if !self.serving.protocols.contains(&protocol) {
             return Err(refuse(CloseCode::NOT_ALLOWED, format!("{protocol} is not spoken on this port")));
         }
         let slot = Slot { role: identity.clone(), protocol, quic: Arc::downgrade(&quic) };
         let admitted = self.admit(&slot, handshake_permit).await;
         let permit = admitted.map_err(|limit| refuse(CloseCode::LIMIT, limit.to_string()))?;
         quic.set_receive_window(tuning::window(protocol).into());
-        if identity.is_node() && protocol == Protocol::Client {
-            quic.set_max_concurrent_bi_streams(tuning::MAX_BIDI_STREAMS_OF_NODE.into());
-        }
+        quic.set_max_concurrent_bi_streams(self.serving.bidi_streams(protocol, &identity).into());
+        mover.move_to(self.serving.runtimes.of(protocol));
         welcome(&quic).await.map_err(Failure::Abandoned)?;
         self.keyring.watch(&quic, &keys);
         let connection = Connection::new(quic, identity.clone(), protocol, Some(permit));

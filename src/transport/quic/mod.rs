@@ -10,4 +10,5 @@ pub(super) mod peer;
 pub(super) mod probe;
 pub(super) mod process_watch;
 pub(super) mod resolve;
+pub(super) mod runtimes;
 pub(super) mod tuning;

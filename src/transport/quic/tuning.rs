@@ -10,6 +10,7 @@ use quinn::{AckFrequencyConfig, EndpointConfig, IdleTimeout, MtuDiscoveryConfig,
 use quinn_proto::HashedConnectionIdGenerator;
 use socket2::{Domain, Socket, Type};
 
+use crate::sys::udp::MAX_PACKET_BYTES;
 use crate::transport::Protocol;
 use crate::transport::error::TransportError;
 use crate::types::Digest;
@@ -41,9 +42,13 @@ const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 const SMALL_BUFFERS: &str = "the system grants small UDP buffers only, so packets are lost under load; allow larger ones: \
      sysctl -w net.core.rmem_max=4194304 net.core.wmem_max=4194304";
 
-/// Maximum number of open bidirectional streams per side. The default of 100 halves the throughput of 512 concurrent
-/// requests.
-const MAX_BIDI_STREAMS: u32 = 1024;
+/// Maximum number of bidirectional streams that the dialing side has open. The default of 100 halves the throughput of 512
+/// concurrent requests.
+pub(super) const MAX_BIDI_STREAMS: u32 = 1024;
+
+/// The limit with which a connection starts. Each allowed stream takes memory and a part of the handshake's time, and
+/// most clients never open more than a few.
+pub(super) const FEW_BIDI_STREAMS: u32 = 64;
 
 /// Initial limit on bidirectional streams for a node that connects as a client; it is raised on demand. Each live query
 /// that the node forwards for its own clients takes a stream.
@@ -72,7 +77,7 @@ const PEER_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The interval of keepalives. Only the dialing side sends them, so the accepting side drops connections to silent
 /// processes.
-const KEEP_ALIVE: Duration = Duration::from_secs(2);
+const KEEP_ALIVE: Duration = Duration::from_secs(3);
 const PEER_KEEP_ALIVE: Duration = Duration::from_secs(1);
 
 /// The round-trip time that is assumed before the first measurement. A lost first packet is resent after three times
@@ -81,7 +86,10 @@ const INITIAL_RTT: Duration = Duration::from_millis(100);
 
 /// The largest packet on loopback, in bytes. It more than doubles the speed of large transfers. Ten packets must stay
 /// below 64 KiB: segmentation offload sends up to ten at once, and stalls otherwise.
-const LOOPBACK_MTU: u16 = 6000;
+const LOOPBACK_MTU: u16 = MAX_PACKET_BYTES;
+
+/// The size of packets with which every connection begins (RFC 9000, section 14).
+const MIN_MTU: u16 = 1200;
 
 /// A node acknowledges immediately after this many packets, and otherwise after QUIC's ACK delay. It must be below the
 /// initial congestion window. A peer link sends in one direction only, so each acknowledgement is a separate packet.
@@ -127,7 +135,7 @@ pub(super) fn window(protocol: Protocol) -> u32 {
 /// The common settings. Congestion control is left at its default, since Cubic, NewReno and BBR perform alike.
 fn common(remote: SocketAddr, idle: Duration) -> TransportConfig {
     let mut transport = TransportConfig::default();
-    transport.max_concurrent_bidi_streams(MAX_BIDI_STREAMS.into());
+    transport.max_concurrent_bidi_streams(FEW_BIDI_STREAMS.into());
     transport.max_concurrent_uni_streams(MAX_UNI_STREAMS.into());
     transport.stream_receive_window(STREAM_WINDOW_BYTES.into());
     transport.send_window(SEND_WINDOW_BYTES);
@@ -139,7 +147,8 @@ fn common(remote: SocketAddr, idle: Duration) -> TransportConfig {
     transport.datagram_receive_buffer_size(None);
     if remote.ip().to_canonical().is_loopback() {
         let mut discovery = MtuDiscoveryConfig::default();
-        discovery.upper_bound(LOOPBACK_MTU);
+        // One probe instead of a binary search, whose padding would cost more than the handshake.
+        discovery.upper_bound(LOOPBACK_MTU).minimum_change(LOOPBACK_MTU - MIN_MTU);
         transport.mtu_discovery_config(Some(discovery));
     }
     transport

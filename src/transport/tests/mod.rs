@@ -4,6 +4,7 @@ mod admission;
 mod departures;
 mod links;
 mod offers;
+mod runtimes;
 mod streams;
 mod trust;
 

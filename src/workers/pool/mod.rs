@@ -360,7 +360,9 @@ impl PoolShared {
         match catch_unwind(AssertUnwindSafe(|| host.run(job))) {
             Ok(events) => {
                 if applies {
-                    self.apply_latencies.observe(began.elapsed());
+                    let time = began.elapsed();
+                    self.apply_latencies.observe(time);
+                    host.meter().record_apply_time(time);
                 }
                 events.into_iter().for_each(|event| (self.sink)(incarnation, event));
             }

@@ -50,15 +50,18 @@ impl ConfigCommand {
                 let Config { node, http, log_dir, snapshot_dir, tuning, .. } = config;
                 let target = |(name, location)| format!("archive_targets.{name} = \"{location}\"\n");
                 let targets: String = options.archive_targets.into_iter().map(target).collect();
-                let readiness = format!(
-                    "seed_nodes = {}\nready_grace_ms = {}\n",
+                let added = format!(
+                    "seed_nodes = {}\nready_grace_ms = {}\nio_threads = {}\ninstance_cache_bytes = {}\nstate_cache_bytes = {}\n",
                     json!(options.seed_nodes),
-                    options.ready_grace.as_millis()
+                    options.ready_grace.as_millis(),
+                    options.io_threads,
+                    options.instance_cache_bytes,
+                    options.state_cache_bytes,
                 );
                 let running = if is_running { "\nthe node runs now, so its log was not checked" } else { "" };
                 let http = http.map(|http| format!("{http}\n")).unwrap_or_default();
                 let text = format!(
-                    "{} is valid for node {node}{running}\nlog_dir = \"{}\"\nsnapshot_dir = \"{}\"\n{readiness}{targets}{http}{tuning}",
+                    "{} is valid for node {node}{running}\nlog_dir = \"{}\"\nsnapshot_dir = \"{}\"\n{added}{targets}{http}{tuning}",
                     path.display(),
                     log_dir.display(),
                     snapshot_dir.display(),

@@ -1,0 +1,53 @@
+//! The threads that serve connections.
+//!
+//! Each change of threads costs a request a wake-up, which pays only if there are cores to spare. So there are two
+//! layouts:
+//!
+//! | work | one I/O thread | several |
+//! |---|---|---|
+//! | reading the UDP socket, and the links between nodes | the event loop's thread | `zraft-network` |
+//! | established QUIC connections of clients | the event loop's thread | `zraft-io` |
+//! | QUIC handshakes, and HTTP | `zraft-http` | `zraft-io` |
+
+use std::io;
+use std::num::NonZeroUsize;
+use std::time::Duration;
+
+use tokio::runtime::{Builder, Handle, Runtime};
+
+use crate::transport::Runtimes;
+
+/// How long a stopping node waits for a runtime to drop its tasks, which frees the ports. Work on a hung disk must not
+/// prevent the node from exiting.
+const STOP_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(super) struct IoThreads {
+    pool: Runtime,
+    network: Option<Runtime>,
+}
+
+impl IoThreads {
+    pub(super) fn start(count: NonZeroUsize) -> io::Result<Self> {
+        let start =
+            |name, count| Builder::new_multi_thread().thread_name(name).worker_threads(count).enable_all().build();
+        Ok(match count.get() {
+            1 => Self { pool: start("zraft-http", 1)?, network: None },
+            count => Self { pool: start("zraft-io", count)?, network: Some(start("zraft-network", 1)?) },
+        })
+    }
+
+    pub(super) fn runtimes(&self, event_loop: &Handle) -> Runtimes {
+        let pool = self.pool.handle();
+        let (network, clients) = self.network.as_ref().map_or((event_loop, event_loop), |it| (it.handle(), pool));
+        Runtimes { network: network.clone(), handshakes: pool.clone(), clients: clients.clone() }
+    }
+
+    /// Call it after the event loop has ended, and before its runtime is dropped.
+    pub(super) fn stop(self) {
+        // A link can still have a timer of the pool, which would panic if it were polled without its runtime.
+        if let Some(network) = self.network {
+            network.shutdown_timeout(STOP_TIMEOUT);
+        }
+        self.pool.shutdown_timeout(STOP_TIMEOUT);
+    }
+}
