@@ -1,4 +1,4 @@
-//! Draws throughput against the number of clients: one panel for writes, one for reads, and a line for each system.
+//! Draws throughput against the number of clients on shared connections: one panel for writes, one for reads, and a line for each system.
 
 use std::error::Error;
 use std::path::Path;
@@ -36,7 +36,8 @@ fn draw_panel(
     table: &Table,
     kind: Kind,
 ) -> Result<(), Box<dyn Error>> {
-    let rows: Vec<_> = table.rows().iter().filter(|row| row.scenario.kind == kind).collect();
+    let rows: Vec<_> =
+        table.rows().iter().filter(|row| row.scenario.kind == kind && !row.scenario.is_separate).collect();
     let highest = rows.iter().flat_map(|row| &row.throughputs).copied().fold(1.0, f64::max);
     let mut chart = ChartBuilder::on(area)
         .caption(title, ("sans-serif", 20))

@@ -58,6 +58,10 @@ impl Target {
     pub const fn new(to: &'static str, least: f64) -> Self {
         Self { to, least, at_lower_p99: false }
     }
+
+    pub const fn at_lower_p99(self) -> Self {
+        Self { at_lower_p99: true, ..self }
+    }
 }
 
 /// One row of a table.
@@ -65,16 +69,31 @@ impl Target {
 pub struct Scenario {
     pub kind: Kind,
     pub clients: usize,
+    /// Whether each client has a connection of its own. Otherwise each system shares as many as suit it best.
+    pub is_separate: bool,
     pub targets: Vec<Target>,
 }
 
 impl Scenario {
+    pub fn shared(kind: Kind, clients: usize, targets: Vec<Target>) -> Self {
+        Self { kind, clients, is_separate: false, targets }
+    }
+
+    pub fn separate(kind: Kind, clients: usize, targets: Vec<Target>) -> Self {
+        Self { kind, clients, is_separate: true, targets }
+    }
+
     pub fn name(&self) -> String {
         let kind = match self.kind {
             Kind::Writes => "writes",
             Kind::Reads => "reads",
         };
-        format!("{kind}, {} {}", self.clients, if self.clients == 1 { "client" } else { "clients" })
+        let clients = match self {
+            Self { is_separate: true, .. } => "separate clients",
+            Self { clients: 1, .. } => "client",
+            Self { .. } => "clients",
+        };
+        format!("{kind}, {} {clients}", self.clients)
     }
 
     fn plan(&self, is_quick: bool) -> Plan {
@@ -116,21 +135,26 @@ impl Comparison<'_> {
         println!("\n{}", table.head());
         for scenario in scenarios.iter().filter(|scenario| scenario.name().contains(self.only)) {
             let plan = scenario.plan(self.is_quick);
-            let connections: Vec<_> = self.systems.iter().map(|system| self.best_connections(*system, &plan)).collect();
+            let connections_of = |system: &&dyn System| match scenario.is_separate {
+                true => scenario.clients,
+                false => self.best_connections(*system, &plan),
+            };
+            let connections: Vec<_> = self.systems.iter().map(connections_of).collect();
             let mut measured: Vec<Vec<Measurement>> = self.systems.iter().map(|_| Vec::new()).collect();
             for _ in 0..if self.is_quick { 1 } else { self.runs } {
                 for ((system, connections), measured) in self.systems.iter().zip(&connections).zip(&mut measured) {
                     measured.push(system.measure(&plan, *connections));
                 }
             }
-            println!("{}", table.add(scenario, &connections, &measured));
+            let memory: Vec<_> = self.systems.iter().map(|system| system.memory_bytes()).collect();
+            println!("{}", table.add(scenario, (&connections, &memory), &measured));
         }
         println!();
         table
     }
 
     fn use_before(&self, system: &dyn System) {
-        let scenario = Scenario { kind: Kind::Writes, clients: CLIENTS_BEFORE, targets: Vec::new() };
+        let scenario = Scenario::shared(Kind::Writes, CLIENTS_BEFORE, Vec::new());
         let duration = if self.is_quick { QUICK_DURATION } else { USE_BEFORE };
         let plan = Plan { duration, reads_percent: 50, ..scenario.plan(self.is_quick) };
         let used = system.measure(&plan, self.connections.last().copied().unwrap_or(1).min(CLIENTS_BEFORE));

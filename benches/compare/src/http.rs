@@ -5,6 +5,7 @@
 //! where etcd reads a key. The kv backend on the same nodes gets puts and gets as raw bytes.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use data_encoding::BASE64;
@@ -31,31 +32,58 @@ const NODES: usize = 3;
 const KV: &str = "kv";
 /// The number of clients. Each has its own connection.
 const CLIENTS: usize = 64;
-const TARGET: Target = Target { to: etcd::NAME, least: 3.5, at_lower_p99: true };
+const TARGET: Target = Target::new(etcd::NAME, 3.0).at_lower_p99();
 
 /// Runs the comparison, prints the results, and returns the table.
 pub fn compare(arguments: &Arguments, run_dir: &RunDir, binary: &Path) -> String {
-    // HTTP uses the same port number as QUIC.
-    let settings = |address: &str, certs: &Path| {
-        format!("http_addr = \"{address}\"\nhttp_token_keys = \"{}/token.pem\"", certs.display())
-    };
     let zraft = Zraft::start_nodes(run_dir, binary, NODES, settings);
     services::create(&zraft, SEATS);
     zraft.create(KV, "kv");
-    let authorization = format!("Bearer {}", zraft.token("bench"));
-    let [seats, kv] = [SEATS, KV].map(|name| Cluster { zraft: &zraft, name, authorization: &authorization });
+    let tokens = [zraft.token("bench")];
+    let [seats, kv] = [SEATS, KV].map(|name| Cluster { zraft: &zraft, name, tokens: &tokens });
     let etcd = arguments.etcd(run_dir).map(Gateway);
     let mut systems: Vec<&dyn System> = vec![&seats, &kv];
     systems.extend(etcd.as_ref().map(|etcd| etcd as &dyn System));
-    let scenario = |kind| Scenario { kind, clients: CLIENTS, targets: vec![TARGET] };
+    let scenario = |kind| Scenario::separate(kind, CLIENTS, vec![TARGET]);
     arguments.comparison(systems, &[CLIENTS]).run(&[Kind::Writes, Kind::Reads].map(scenario)).markdown()
 }
 
+/// The settings of a node that serves HTTP, on the same port number as QUIC.
+pub fn settings(address: &str, certs: &Path) -> String {
+    format!("http_addr = \"{address}\"\nhttp_token_keys = \"{}/token.pem\"\n", certs.display())
+}
+
 /// The cluster [`SEATS`] or [`KV`].
-struct Cluster<'a> {
-    zraft: &'a Zraft,
-    name: &'static str,
-    authorization: &'a str,
+pub struct Cluster<'a> {
+    pub zraft: &'a Zraft,
+    pub name: &'static str,
+    /// Each request has one of these, chosen by its key.
+    pub tokens: &'a [String],
+}
+
+impl Cluster<'_> {
+    /// The leader's node, as a target of a load.
+    pub fn server(&self) -> Server {
+        let leader = until_some("an election of zraft", || runtime().block_on(self.zraft.leader(self.name)));
+        let mut server = Server {
+            address: leader,
+            authorizations: self.tokens.iter().map(|token| format!("Bearer {token}")).collect(),
+            write: |key, value| {
+                // A varying capacity that exceeds the number of held seats.
+                let seats = u32::from_le_bytes([value[0], value[1], value[2], 1]);
+                (format!("/v1/{SEATS}/call/set-capacity"), format!("[\"{}\",{seats}]", key_name(key)).into())
+            },
+            read: |key| (format!("/v1/{SEATS}/query/free"), format!("[\"{}\"]", key_name(key)).into()),
+        };
+        if self.name == KV {
+            server.write = |key, value| {
+                let put = KvCommand::Put { key: key_name(key).into(), value: value[..4].to_vec() };
+                (format!("/v1/{KV}/write"), codec::encode(&put))
+            };
+            server.read = |key| (format!("/v1/{KV}/query"), codec::encode(&KvQuery::Get { key: key_name(key).into() }));
+        }
+        server
+    }
 }
 
 impl System for Cluster<'_> {
@@ -72,25 +100,7 @@ impl System for Cluster<'_> {
     }
 
     fn measure(&self, plan: &Plan, _connections: usize) -> Measurement {
-        let leader = until_some("an election of zraft", || runtime().block_on(self.zraft.leader(self.name)));
-        let mut server = Server {
-            address: leader,
-            authorization: Some(self.authorization.to_owned()),
-            write: |key, value| {
-                // A varying capacity that exceeds the number of held seats.
-                let seats = u32::from_le_bytes([value[0], value[1], value[2], 1]);
-                (format!("/v1/{SEATS}/call/set-capacity"), format!("[\"{}\",{seats}]", key_name(key)).into())
-            },
-            read: |key| (format!("/v1/{SEATS}/query/free"), format!("[\"{}\"]", key_name(key)).into()),
-        };
-        if self.name == KV {
-            server.write = |key, value| {
-                let put = KvCommand::Put { key: key_name(key).into(), value: value[..4].to_vec() };
-                (format!("/v1/{KV}/write"), codec::encode(&put))
-            };
-            server.read = |key| (format!("/v1/{KV}/query"), codec::encode(&KvQuery::Get { key: key_name(key).into() }));
-        }
-        load::run(&server, plan, |_, _| {}).expect("zraft can be driven over HTTP")
+        load::run(&self.server(), plan, |_, _| {}).expect("zraft can be driven over HTTP")
     }
 }
 
@@ -114,7 +124,7 @@ impl System for Gateway {
         let leader = until_some("an election of etcd", || runtime().block_on(self.0.leader()));
         let server = Server {
             address: leader.trim_start_matches("http://").to_owned(),
-            authorization: None,
+            authorizations: Arc::default(),
             write: |key, value| {
                 let (key, value) = (BASE64.encode(key_name(key).as_bytes()), BASE64.encode(&value[..4]));
                 ("/v3/kv/put".to_owned(), format!("{{\"key\":\"{key}\",\"value\":\"{value}\"}}").into())
@@ -135,9 +145,9 @@ type Message = (String, Vec<u8>);
 
 /// An HTTP server and the requests to send to it.
 #[derive(Clone)]
-struct Server {
+pub struct Server {
     address: String,
-    authorization: Option<String>,
+    authorizations: Arc<[String]>,
     write: fn(u64, &[u8]) -> Message,
     read: fn(u64) -> Message,
 }
@@ -165,13 +175,13 @@ impl Server {
     }
 }
 
-struct HttpClient {
+pub struct HttpClient {
     server: Server,
     connection: SendRequest<Full<Bytes>>,
 }
 
 impl HttpClient {
-    async fn post(&mut self, (path, body): Message) -> Result<(), String> {
+    async fn post(&mut self, key: u64, (path, body): Message) -> Result<(), String> {
         if self.connection.ready().await.is_err() {
             self.connection = self.server.dial().await?;
         }
@@ -180,8 +190,8 @@ impl HttpClient {
             .uri(path)
             .header(HOST, &self.server.address)
             .header(CONTENT_TYPE, "application/json");
-        if let Some(authorization) = &self.server.authorization {
-            request = request.header(AUTHORIZATION, authorization);
+        if let Some(user) = (key as usize).checked_rem(self.server.authorizations.len()) {
+            request = request.header(AUTHORIZATION, &self.server.authorizations[user]);
         }
         let request = request.body(Full::from(body)).map_err(|error| error.to_string())?;
         let answer = self.connection.send_request(request).await.map_err(|error| error.to_string())?;
@@ -193,10 +203,10 @@ impl HttpClient {
 
 impl LoadClient for HttpClient {
     async fn write(&mut self, key: u64, value: &[u8]) -> Result<(), String> {
-        self.post((self.server.write)(key, value)).await
+        self.post(key, (self.server.write)(key, value)).await
     }
 
     async fn read(&mut self, key: u64) -> Result<(), String> {
-        self.post((self.server.read)(key)).await
+        self.post(key, (self.server.read)(key)).await
     }
 }

@@ -25,7 +25,7 @@ pub fn compare(arguments: &Arguments, run_dir: &RunDir, binary: &Path) -> String
         let ledger = Hosted::ledger(&zraft, cluster, language, about, &component);
         let mut systems: Vec<&dyn System> = vec![&ledger, &rust];
         systems.extend(etcd.as_ref().map(|etcd| etcd as &dyn System));
-        let scenario = Scenario { kind: Kind::Writes, clients: CLIENTS, targets: vec![Target::new(etcd::NAME, least)] };
+        let scenario = Scenario::shared(Kind::Writes, CLIENTS, vec![Target::new(etcd::NAME, least)]);
         arguments.comparison(systems, &CONNECTIONS).run(&[scenario]).markdown()
     };
     LANGUAGES.map(compare).join("\n")

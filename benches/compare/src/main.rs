@@ -9,10 +9,11 @@
 //! cargo run --release --manifest-path benches/compare/Cargo.toml -- http      # HTTP and etcd's gateway; 3 minutes
 //! cargo run --release --manifest-path benches/compare/Cargo.toml -- --quick   # one short run of each
 //! cargo run --release --manifest-path benches/compare/Cargo.toml -- --own sessions,lone,clusters,growth,memory
+//! cargo run --release --manifest-path benches/compare/Cargo.toml -- --own threads,connections,users,cold
 //! ```
 //!
-//! Each system is driven in the way that suits it best: at its leader, after a warm-up, and through the number of
-//! connections that a trial found fastest. etcd must be in `PATH`, and ZooKeeper must be where Debian's `zookeeper`
+//! Each system is driven in the way that suits it best: at its leader, after a warm-up, and where clients share
+//! connections, through the number that a trial found fastest. etcd must be in `PATH`, and ZooKeeper must be where Debian's `zookeeper`
 //! package installs it. Missing systems are skipped. Building the etcd client requires `protoc` and its include files.
 //!
 //! Data goes to a new directory under `target/`, which must be on a real disk. Other load on the machine distorts the
@@ -53,6 +54,10 @@ const CLIENTS_A_CONNECTION: usize = 64;
 
 /// The candidate numbers of connections. Each system uses the one that suits it best.
 const CONNECTIONS: [usize; 3] = [1, 8, 16];
+
+/// The targets with a connection for each client.
+const SEPARATE_TARGETS: [Target; 2] =
+    [Target::new(etcd::NAME, 4.0).at_lower_p99(), Target::new(zookeeper::NAME, 1.7).at_lower_p99()];
 
 /// Compares zraft with etcd and ZooKeeper.
 #[derive(Parser)]
@@ -103,18 +108,17 @@ enum Subject {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    let run_dir = RunDir::new();
     let binary = arguments.zraft.clone().unwrap_or_else(zraft_nodes::build);
+    if !arguments.own.is_empty() {
+        let (beside, out) = (arguments.beside.as_deref(), arguments.out.as_deref());
+        arguments.own.iter().for_each(|section| section.measure(&binary, beside, out));
+        return ExitCode::SUCCESS;
+    }
     if let Some(other) = &arguments.beside {
-        let other_run_dir = RunDir::new();
+        let (run_dir, other_run_dir) = (RunDir::new(), RunDir::new());
         let builds =
             [(&other_run_dir, other), (&run_dir, &binary)].map(|(run_dir, binary)| Zraft::start(run_dir, binary));
         own::builds::measure(builds.each_ref(), &arguments.only);
-        return ExitCode::SUCCESS;
-    }
-    if !arguments.own.is_empty() {
-        let zraft = Zraft::start(&run_dir, &binary);
-        arguments.own.iter().for_each(|section| section.measure(&zraft, &run_dir, arguments.out.as_deref()));
         return ExitCode::SUCCESS;
     }
     // Each subject starts its own nodes, and deletes their files before the next one begins.
@@ -144,9 +148,6 @@ impl Arguments {
         systems.extend(zookeeper.as_ref().map(|zookeeper| zookeeper as &dyn System));
         let comparison = self.comparison(systems, &CONNECTIONS);
         let table = comparison.run(&scenarios());
-        for system in comparison.systems {
-            println!("{}: {} MiB of memory at the end", system.name(), system.memory_bytes() >> 20);
-        }
         if let Some(path) = &self.chart
             && let Err(error) = chart::draw(path, &table)
         {
@@ -168,10 +169,12 @@ impl Arguments {
     }
 }
 
-/// Returns write and read scenarios with increasing numbers of clients.
+/// Returns write and read scenarios: with shared connections, and then with one for each client.
 fn scenarios() -> Vec<Scenario> {
-    let of = |kind| [1, 16, 64, 256, 1024].map(|clients| Scenario { kind, clients, targets: targets(kind, clients) });
-    [Kind::Writes, Kind::Reads].into_iter().flat_map(of).collect()
+    let kinds = [Kind::Writes, Kind::Reads];
+    let separate = |kind| [256, 2000].map(|clients| Scenario::separate(kind, clients, SEPARATE_TARGETS.to_vec()));
+    let shared = |kind| [1, 16, 64, 256, 1024].map(|clients| Scenario::shared(kind, clients, targets(kind, clients)));
+    kinds.into_iter().flat_map(shared).chain(kinds.into_iter().flat_map(separate)).collect()
 }
 
 fn targets(kind: Kind, clients: usize) -> Vec<Target> {

@@ -22,6 +22,10 @@ impl RunDir {
         Self(TempDir::with_prefix_in("compare-", above).expect("a directory can be made in target/"))
     }
 
+    pub fn path(&self) -> &Path {
+        self.0.path()
+    }
+
     /// Creates a subdirectory.
     pub fn make(&self, name: &str) -> PathBuf {
         let path = self.0.path().join(name);

@@ -22,7 +22,7 @@ use crate::{Arguments, CLIENTS_A_CONNECTION, CONNECTIONS, KEYS, etcd};
 /// The cluster names of the services.
 pub const SEATS: &str = "seats";
 pub const LEDGER: &str = "ledger";
-const LEDGER_FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/components/ledger.wasm");
+pub const LEDGER_FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/components/ledger.wasm");
 
 /// The number of rows that a ledger query reads. It is large enough that the queries, not the load generator, use the
 /// CPUs.
@@ -34,7 +34,7 @@ const ASKING: usize = 256;
 
 /// The target: a number of clients, and the multiple of etcd's write throughput that the service should reach with
 /// them.
-const TARGET: (usize, f64) = (256, 3.0);
+const TARGET: (usize, f64) = (256, 3.5);
 
 /// More seats than a benchmark sells.
 const CAPACITY: u32 = u32::MAX;
@@ -57,7 +57,7 @@ fn commands(arguments: &Arguments, run_dir: &RunDir, binary: &Path) -> String {
     systems.extend(etcd.as_ref().map(|etcd| etcd as &dyn System));
     let scenario = |clients| {
         let target = (clients == TARGET.0).then(|| Target::new(etcd::NAME, TARGET.1));
-        Scenario { kind: Kind::Writes, clients, targets: target.into_iter().collect() }
+        Scenario::shared(Kind::Writes, clients, target.into_iter().collect())
     };
     arguments.comparison(systems, &CONNECTIONS).run(&CLIENTS.map(scenario)).markdown()
 }
@@ -73,7 +73,7 @@ fn queries(arguments: &Arguments, binary: &Path) -> String {
     let about = format!("one node with {cpus} threads for queries");
     let all = Hosted::create(&all, LEDGER, "all CPUs", &about);
     let one = Hosted::create(&one, LEDGER, "one CPU", "one node with one thread for queries");
-    let scenario = Scenario { kind: Kind::Reads, clients: ASKING, targets: Vec::new() };
+    let scenario = Scenario::shared(Kind::Reads, ASKING, Vec::new());
     arguments.comparison(vec![&all, &one], &CONNECTIONS).run(&[scenario]).markdown()
 }
 
@@ -132,7 +132,7 @@ pub fn drive_and_time(zraft: &Zraft, cluster: &'static str, plan: &Plan) -> (Mea
 }
 
 /// Creates service clients that share `connections` connections.
-async fn services(zraft: &Zraft, cluster: &str, connections: usize, count: usize) -> Result<Vec<Service>, String> {
+pub async fn services(zraft: &Zraft, cluster: &str, connections: usize, count: usize) -> Result<Vec<Service>, String> {
     let clients = connect(&zraft.credentials, connections)?;
     let session = |number: usize| {
         LightSession::with_options(clients[number % clients.len()].clone(), zraft.peers(cluster), patient())

@@ -34,12 +34,17 @@ impl Table {
     pub fn head(&self) -> String {
         let first = self.systems.first().copied().unwrap_or_default();
         format!(
-            "| per second (p99 in ms) | {first} | compared with | ratio (target) | connections |\n|---|---|---|---|---|"
+            "| per second (p99 in ms) | {first} | compared with | ratio (target) | connections | MiB of all nodes |\n|---|---|---|---|---|---|"
         )
     }
 
     /// Adds a scenario's row, computed from several measurements of each system, and returns it.
-    pub fn add(&mut self, scenario: &Scenario, connections: &[usize], measured: &[Vec<Measurement>]) -> String {
+    pub fn add(
+        &mut self,
+        scenario: &Scenario,
+        (connections, memory_bytes): (&[usize], &[u64]),
+        measured: &[Vec<Measurement>],
+    ) -> String {
         let medians: Vec<Medians> = measured.iter().map(|runs| Medians::of(runs)).collect();
         let Some((first, others)) = medians.split_first() else { return String::new() };
         let others: Vec<_> = self.systems.iter().skip(1).zip(others).collect();
@@ -49,8 +54,9 @@ impl Table {
             .map(|(name, other)| ratio(first, other, scenario.targets.iter().find(|target| target.to == **name)))
             .collect();
         let connections: Vec<_> = connections.iter().map(ToString::to_string).collect();
-        let columns = [scenario.name(), first.figures(), figures.join(", "), ratios.join(", "), connections.join(", ")];
-        let row = format!("| {} |", columns.join(" | "));
+        let memory: Vec<_> = memory_bytes.iter().map(|bytes| (bytes >> 20).to_string()).collect();
+        let lists = [figures, ratios, connections, memory].map(|list| list.join(", "));
+        let row = format!("| {} | {} | {} |", scenario.name(), first.figures(), lists.join(" | "));
         let throughputs = medians.iter().map(|medians| medians.throughput).collect();
         self.rows.push(Row { scenario: scenario.clone(), throughputs, markdown: row.clone() });
         row

@@ -12,7 +12,7 @@ use zraft::transport::{Credentials, TlsFiles};
 use zraft::types::{PeerId, RoleName};
 use zraft_test_support::launch::{ChildProcess, free_port, node_config};
 use zraft_test_support::usage;
-use zraft_test_support::waiting::until_some;
+use zraft_test_support::waiting::{runtime, until_some};
 
 use crate::CLIENTS_A_CONNECTION;
 use crate::comparison::System;
@@ -81,9 +81,13 @@ impl Zraft {
 
     /// Creates a cluster that runs a backend or service, given by its bundled name or its path.
     pub fn create(&self, name: &str, backend: &str) {
-        let peers = self.peers(name).into_iter().map(|peer| peer.to_string());
-        let arguments: Vec<_> = ["create", "--backend", backend].map(str::to_owned).into_iter().chain(peers).collect();
-        let arguments: Vec<_> = arguments.iter().map(String::as_str).collect();
+        self.create_with(name, backend, &[]);
+    }
+
+    pub fn create_with(&self, name: &str, backend: &str, options: &[&str]) {
+        let peers: Vec<_> = self.peers(name).iter().map(ToString::to_string).collect();
+        let peers: Vec<_> = peers.iter().map(String::as_str).collect();
+        let arguments = [&["create", "--backend", backend], options, &peers].concat();
         // This fails until all nodes have started.
         until_some("creating a cluster of zraft", || run(&self.binary, &self.certs, &arguments).ok());
     }
@@ -91,6 +95,12 @@ impl Zraft {
     /// Returns the peers of a cluster.
     pub fn peers(&self, name: &str) -> Vec<PeerId> {
         self.addresses.iter().map(|address| format!("{name}@{address}").parse().expect("a peer")).collect()
+    }
+
+    /// The cluster [`FIRST`] as the target of a load, through this many connections.
+    pub fn first_cluster(&self, connections: usize) -> impl Service + use<> {
+        let (credentials, clusters) = (self.credentials.clone(), vec![self.peers(FIRST)]);
+        Clusters { credentials, clusters, has_sessions: false, connections }
     }
 
     /// Runs a load on clusters, given by their peers, through sessions or light sessions.
@@ -137,6 +147,12 @@ impl Zraft {
         None
     }
 
+    /// Returns the process that leads a cluster.
+    pub fn leading_node(&self, name: &str) -> &ChildProcess {
+        let leader = until_some("an election of zraft", || runtime().block_on(self.leader(name)));
+        &self.nodes[self.addresses.iter().position(|address| *address == leader).expect("it is one of the nodes")]
+    }
+
     /// Issues an HTTP bearer token for `client`.
     pub fn token(&self, client: &str) -> String {
         run(&self.binary, &self.certs, &["token", client]).unwrap_or_else(|error| panic!("{error}"))
@@ -176,9 +192,7 @@ impl System for Zraft {
     }
 
     fn measure(&self, plan: &Plan, connections: usize) -> Measurement {
-        let (credentials, clusters) = (self.credentials.clone(), vec![self.peers(FIRST)]);
-        let driven = Clusters { credentials, clusters, has_sessions: false, connections };
-        load::run(&driven, plan, |_, _| {}).expect("zraft can be driven")
+        load::run(&self.first_cluster(connections), plan, |_, _| {}).expect("zraft can be driven")
     }
 }
 
@@ -206,7 +220,12 @@ impl Service for Clusters {
                 let connected = Session::connect_with(client, peers, MAX_WAIT, options).await;
                 ZraftClient::Session(connected.map_err(|error| error.to_string())?.0)
             } else {
-                ZraftClient::Light(Box::new(LightSession::with_options(client, peers, options)))
+                let mut light = ZraftClient::Light(Box::new(LightSession::with_options(client, peers, options)));
+                // Like the clients of the other systems, it is connected to the leader before the load begins.
+                if number < connections.len() {
+                    light.write(0, b"").await?;
+                }
+                light
             });
         }
         Ok(clients)

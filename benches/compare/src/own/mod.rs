@@ -2,10 +2,14 @@
 
 pub mod builds;
 mod clusters;
+mod cold;
+mod connections;
 mod growth;
 mod lone;
 mod memory;
 mod sessions;
+mod threads;
+mod users;
 
 use std::path::Path;
 use std::time::Duration;
@@ -41,16 +45,30 @@ pub enum Section {
     Growth,
     /// Memory under full load, for ten minutes.
     Memory,
+    /// The CPU time of a request on each thread of the leader, with eight I/O threads. Takes `--beside`.
+    Threads,
+    /// 10,000 sessions with a connection each: their cost when idle, and a killed leader. Needs `ulimit -n 20000`.
+    Connections,
+    /// Queries over HTTP by 20,000 users, compared with 1,000.
+    Users,
+    /// Random updates of 4 million rows that are not in the page cache. Takes `--beside`.
+    Cold,
 }
 
 impl Section {
-    pub fn measure(self, zraft: &Zraft, run_dir: &RunDir, out: Option<&Path>) {
+    pub fn measure(self, binary: &Path, beside: Option<&Path>, out: Option<&Path>) {
+        let run_dir = RunDir::new();
+        let start = || Zraft::start(&run_dir, binary);
         match self {
-            Self::Sessions => sessions::measure(zraft),
-            Self::Lone => lone::measure(zraft, run_dir),
-            Self::Clusters => clusters::measure(zraft),
-            Self::Growth => growth::measure(zraft),
-            Self::Memory => memory::measure(zraft, out),
+            Self::Sessions => sessions::measure(&start()),
+            Self::Lone => lone::measure(&start(), &run_dir),
+            Self::Clusters => clusters::measure(&start()),
+            Self::Growth => growth::measure(&start()),
+            Self::Memory => memory::measure(&start(), out),
+            Self::Threads => threads::measure(binary, beside),
+            Self::Connections => connections::measure(binary),
+            Self::Users => users::measure(binary),
+            Self::Cold => cold::measure(binary, beside),
         }
     }
 }
