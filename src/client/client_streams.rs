@@ -18,6 +18,9 @@ use crate::transport::Connection;
 /// The receiving node admits slightly more, because it notices closed streams later.
 const MAX_CLIENTS: usize = 24_000;
 
+/// Anyone but a node may open only 1,024 streams, and needs some for other requests. From this many on, idle ones make room.
+const MAX_KEPT_BY_ADMIN: usize = 512;
+
 /// A stream that has been idle for this long is closed at the next scan. Scans are as far apart.
 const MAX_IDLE_TIME: Duration = Duration::from_secs(5);
 
@@ -25,9 +28,9 @@ const MAX_IDLE_TIME: Duration = Duration::from_secs(5);
 const CLOSED_AT_LIMIT: usize = 256;
 
 /// The streams of one connection, by the identity and the claims of the client.
-#[derive(Default)]
 pub(super) struct ClientStreams {
     streams: Mutex<Streams>,
+    max_kept: usize,
 }
 
 #[derive(Default)]
@@ -45,6 +48,11 @@ struct ClientStream {
 pub(super) type Opening = Arc<OnceCell<MultiplexedStream>>;
 
 impl ClientStreams {
+    /// `is_node` is whether this side of the connection is a node.
+    pub(super) fn new(is_node: bool) -> Self {
+        Self { streams: Mutex::default(), max_kept: if is_node { MAX_CLIENTS } else { MAX_KEPT_BY_ADMIN } }
+    }
+
     /// Returns the stream of a client, and opens it if there is none.
     pub(super) async fn of(
         &self,
@@ -72,7 +80,7 @@ impl ClientStreams {
         }
 
         streams.by_client.remove(client);
-        if streams.by_client.len() >= MAX_CLIENTS {
+        if streams.by_client.len() >= self.max_kept {
             streams.close_idle(used_at, CLOSED_AT_LIMIT);
         }
         if streams.by_client.len() >= MAX_CLIENTS {
@@ -107,7 +115,7 @@ mod tests {
 
     #[test]
     fn streams_stay_open_for_as_long_as_they_are_used() {
-        let (streams, start) = (ClientStreams::default(), Instant::now());
+        let (streams, start) = (ClientStreams::new(true), Instant::now());
         let open = || streams.streams.lock().unwrap().by_client.len();
         let first = streams.reserve(&client(0), start).unwrap();
         (1..5_000).for_each(|number| drop(streams.reserve(&client(number), start).unwrap()));
@@ -119,8 +127,15 @@ mod tests {
     }
 
     #[test]
+    fn an_administrator_keeps_fewer_streams_than_it_may_open() {
+        let (streams, now) = (ClientStreams::new(false), Instant::now());
+        (0..2_000).for_each(|number| drop(streams.reserve(&client(number), now).unwrap()));
+        assert!(streams.streams.lock().unwrap().by_client.len() <= MAX_KEPT_BY_ADMIN);
+    }
+
+    #[test]
     fn thousands_of_clients_use_their_streams_at_a_time() {
-        let streams = ClientStreams::default();
+        let streams = ClientStreams::new(true);
         let mut busy: Vec<_> = (0..).map_while(|number| streams.reserve(&client(number), Instant::now())).collect();
         assert!(busy.len() > 20_000);
         busy.pop();

@@ -41,7 +41,13 @@ pub(super) struct StreamHandle {
 }
 
 impl NodeConnection {
-    pub(super) async fn open(node: NodeAddr, connection: Connection, drain: DrainState) -> Result<Self, FrameError> {
+    /// `is_node` is whether this side is a node too.
+    pub(super) async fn open(
+        node: NodeAddr,
+        connection: Connection,
+        drain: DrainState,
+        is_node: bool,
+    ) -> Result<Self, FrameError> {
         let multiplexed = MultiplexedStream::open(&connection, drain.clone(), None).await?;
         let mut shutdown_listener = JoinSet::new();
         let (shutting_down, draining) = (connection.clone(), drain.clone());
@@ -56,7 +62,7 @@ impl NodeConnection {
             multiplexed,
             drain,
             polled_status: PolledStatus::default(),
-            client_streams: ClientStreams::default(),
+            client_streams: ClientStreams::new(is_node),
             _shutdown_listener: shutdown_listener,
         })
     }

@@ -204,7 +204,8 @@ impl Dialer {
         activity.note_answer();
 
         let drain = DrainState::new(Arc::clone(&self.losses), activity);
-        let opened = NodeConnection::open(node.clone(), connection, drain).await;
+        let is_node = self.endpoint.identity().is_some_and(|identity| identity.is_node());
+        let opened = NodeConnection::open(node.clone(), connection, drain, is_node).await;
         let unreachable =
             |error: FrameError| ConnectError::Unreachable { node: node.clone(), reason: error.to_string() };
         opened.map(Arc::new).map_err(unreachable)
