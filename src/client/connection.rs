@@ -172,8 +172,8 @@ impl Client {
         codec::encode(&client.wrap(request.clone()))
     }
 
-    /// Returns the connection to a node, once there is one. A request with a timeout shorter than
-    /// [`SILENCE_TIMEOUT`](Self::SILENCE_TIMEOUT) waits no longer than that.
+    /// Returns the connection to a node, once there is one. A handshake has its own time limits, so `timeout` applies only
+    /// if it is shorter than [`SILENCE_TIMEOUT`](Self::SILENCE_TIMEOUT), or if clients are queuing to dial the node.
     pub(super) async fn node_connection(
         &self,
         node: &NodeAddr,
@@ -182,14 +182,13 @@ impl Client {
         if let Some(connection) = self.inner.pool.available(node) {
             return Ok(connection);
         }
-        let opened = self.inner.pool.connect(node);
-        let opened = if timeout < Self::SILENCE_TIMEOUT {
-            let timed_out = || Err(ConnectError::Timeout { node: node.clone(), after: timeout });
-            Box::pin(tokio::time::timeout(timeout, opened)).await.unwrap_or_else(|_| timed_out())
-        } else {
-            Box::pin(opened).await
-        };
-        Ok(opened?)
+
+        let mut opened = Box::pin(self.inner.pool.connect(node));
+        Ok(match Box::pin(tokio::time::timeout(timeout, &mut opened)).await {
+            Ok(opened) => opened?,
+            Err(_) if timeout >= Self::SILENCE_TIMEOUT && !NodeActivity::of(node).is_crowded() => opened.await?,
+            Err(_) => return Err(ConnectError::Timeout { node: node.clone(), after: timeout }.into()),
+        })
     }
 
     /// Connects to the preferred peer's node. Returns one of the others instead if that takes long: the preferred peer

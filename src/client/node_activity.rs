@@ -19,7 +19,7 @@ use crate::types::NodeAddr;
 const MAX_DIALS: usize = 32;
 
 /// How long a client waits for its turn to dial a node that answers others.
-const MAX_WAIT_FOR_TURN: Duration = Duration::from_secs(30);
+pub(super) const MAX_WAIT_FOR_TURN: Duration = Duration::from_secs(30);
 
 static NODES: Mutex<BTreeMap<NodeAddr, Weak<NodeActivity>>> = Mutex::new(BTreeMap::new());
 
@@ -48,9 +48,18 @@ impl NodeActivity {
         self.heard_us.store(now_us.max(1), Ordering::Relaxed);
     }
 
-    pub(super) fn was_heard_since(&self, time: Instant) -> bool {
+    pub(super) fn heard_at(&self) -> Option<Instant> {
         let heard_us = self.heard_us.load(Ordering::Relaxed);
-        heard_us > 0 && self.created_at + Duration::from_micros(heard_us) > time
+        (heard_us > 0).then(|| self.created_at + Duration::from_micros(heard_us))
+    }
+
+    pub(super) fn was_heard_since(&self, time: Instant) -> bool {
+        self.heard_at().is_some_and(|heard_at| heard_at > time)
+    }
+
+    /// Whether a new attempt to dial would have to wait for its turn.
+    pub(super) fn is_crowded(&self) -> bool {
+        self.dials.available_permits() == 0
     }
 
     /// Waits for a turn to dial. Returns `None` if the node has answered nobody for `silence_timeout`.

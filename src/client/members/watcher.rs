@@ -13,6 +13,7 @@ use tokio::time::sleep;
 use crate::client::attempts::pause_after;
 use crate::client::members::view::{ClusterView, MAX_KNOWN_PEERS};
 use crate::client::members::{Directory, Members};
+use crate::client::node_activity::MAX_WAIT_FOR_TURN;
 use crate::client::polled_status::STATUS_INTERVAL;
 use crate::client::{CallError, Client};
 use crate::protocol::location::Location;
@@ -105,7 +106,7 @@ impl Watcher {
             candidates.retain(|peer| !asked.contains(peer));
             candidates.sort_by_key(|peer| (!self.client.is_connected(peer.node()), *peer != self.first));
             let Some((preferred, others)) = candidates.split_first() else { break };
-            let connected = self.client.connect_or_detour(preferred, others.to_vec(), Client::SILENCE_TIMEOUT).await;
+            let connected = self.client.connect_or_detour(preferred, others.to_vec(), MAX_WAIT_FOR_TURN).await;
             let Ok(detour) = connected else {
                 asked.insert(preferred.clone());
                 has_all_answers = false;

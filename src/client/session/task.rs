@@ -9,6 +9,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::client::attempts::{pause_after, reason_of};
+use crate::client::node_activity::MAX_WAIT_FOR_TURN;
 use crate::client::peers::PeerSelector;
 use crate::client::session::attachment::{AttachError, DetachReason, DetachedStream};
 use crate::client::session::link::Connected;
@@ -239,7 +240,7 @@ impl Task {
             tokio::time::sleep(pause).await;
             let began = Instant::now();
             // Connecting has its own timeouts, which allow for high-latency links.
-            let peer = match client.connect_or_detour(&peer, others, Client::SILENCE_TIMEOUT).await {
+            let peer = match client.connect_or_detour(&peer, others, MAX_WAIT_FOR_TURN).await {
                 Ok(detour) => detour.unwrap_or(peer),
                 Err(error) => return (peer, began, Err(AttachError::Call(error))),
             };
