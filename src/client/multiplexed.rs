@@ -19,9 +19,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, Sleep, sleep, sleep_until, timeout_at};
+use tokio::time::{Instant, Sleep, sleep_until, timeout_at};
 
-use crate::client::drain::{BUSY_SILENCE_TIMEOUT, DrainState, MIN_SILENCE_TIMEOUT, silence_timeout};
+use crate::client::drain::{BUSY_SILENCE_TIMEOUT, DrainState, silence_timeout};
 use crate::client::multiplexed::state::{PendingRequest, SendStamp, StreamState};
 use crate::client::principal::Principal;
 use crate::codec::{self, DecodeError};
@@ -39,6 +39,9 @@ const MAX_QUEUED_BYTES: usize = 256 << 10;
 
 /// How long a node may take to acknowledge a packet (RFC 9000, section 18.2).
 const MAX_ACK_DELAY: Duration = Duration::from_millis(25);
+
+/// Makes sure that the first probe is sent, however short the round trip is.
+const MIN_TRIAL: Duration = Duration::from_millis(10);
 
 /// Why a request was not answered.
 #[derive(Debug)]
@@ -381,25 +384,30 @@ impl StreamInner {
         }
     }
 
-    /// Waits until the node's process has ended. Probes only while something waits for a node that is silent, and once
-    /// at the start, which shows whether probes mean anything on this network.
+    /// Waits until the node's process has ended. Probes only while something waits for a node that is silent, and for a
+    /// round trip at the start, which shows whether probes mean anything on this network.
     async fn process_ended(&self) {
         let mut process = ProcessWatch::new(&self.connection);
         self.asked.notified().await;
-        let (mut received, mut since) = (self.connection.received_datagrams(), Instant::now());
-        loop {
-            let is_heard =
-                || self.connection.received_datagrams() != received || self.drain.node().was_heard_since(since);
-            let is_silent = || self.state().is_waiting() && !is_heard();
-            if process.has_ended(is_silent).await {
-                return;
-            }
+        let trial_ends = Instant::now() + 2 * self.connection.rtt() + MIN_TRIAL;
+        if process.has_ended(|| Instant::now() < trial_ends).await {
+            return;
+        }
 
+        let mut since = Instant::now();
+        loop {
             while !self.state().is_waiting() {
                 self.asked.notified().await;
+                since = Instant::now();
             }
-            (received, since) = (self.connection.received_datagrams(), Instant::now());
-            sleep(MAX_ACK_DELAY + 2 * self.connection.rtt()).await;
+            let (node, received) = (self.drain.node(), self.connection.received_datagrams());
+            sleep_until(since + MAX_ACK_DELAY + 2 * self.connection.rtt()).await;
+
+            let is_heard = || self.connection.received_datagrams() != received || node.was_heard_since(since);
+            if process.has_ended(|| self.state().is_waiting() && !is_heard()).await {
+                return;
+            }
+            since = node.heard_at().filter(|heard_at| *heard_at > since).unwrap_or_else(Instant::now);
         }
     }
 
@@ -424,12 +432,11 @@ impl StreamInner {
     /// Returns the silence timeout if the node has exceeded it.
     fn handle_timeout(&self, state: &mut StreamState) -> Option<Duration> {
         let (now, usual) = (Instant::now(), silence_timeout(&self.connection));
-        let is_active = now.checked_sub(usual).is_some_and(|since| self.drain.node().was_heard_since(since));
-        let timeout = if is_active { usual.max(BUSY_SILENCE_TIMEOUT) } else { usual };
+        let active_until = self.drain.node().heard_at().map(|at| at + usual).filter(|until| *until > now);
+        let timeout = if active_until.is_some() { usual.max(BUSY_SILENCE_TIMEOUT) } else { usual };
         let is_silent = state.handle_timeout(now, self.connection.received_datagrams(), timeout);
-        if is_active && state.is_waiting() {
-            // The node can fall silent for all of them at any moment.
-            state.schedule_timeout(now + MIN_SILENCE_TIMEOUT / 2);
+        if let Some(until) = active_until.filter(|_| state.is_waiting()) {
+            state.schedule_timeout(until);
         }
         is_silent.then_some(timeout)
     }
