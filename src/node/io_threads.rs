@@ -21,18 +21,23 @@ use crate::transport::Runtimes;
 /// prevent the node from exiting.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Drop it after the event loop has ended, and before that loop's runtime.
 pub(super) struct IoThreads {
-    pool: Runtime,
-    network: Option<Runtime>,
+    /// Stops first: a link can still have a timer of the pool, which would panic if it were polled without its runtime.
+    network: Option<Threads>,
+    pool: Threads,
 }
+
+/// A runtime whose drop does not wait for ever. It is `None` only then.
+struct Threads(Option<Runtime>);
 
 impl IoThreads {
     pub(super) fn start(count: NonZeroUsize) -> io::Result<Self> {
-        let start =
-            |name, count| Builder::new_multi_thread().thread_name(name).worker_threads(count).enable_all().build();
         Ok(match count.get() {
-            1 => Self { pool: start("zraft-http", 1)?, network: None },
-            count => Self { pool: start("zraft-io", count)?, network: Some(start("zraft-network", 1)?) },
+            1 => Self { network: None, pool: Threads::start("zraft-http", 1)? },
+            count => {
+                Self { network: Some(Threads::start("zraft-network", 1)?), pool: Threads::start("zraft-io", count)? }
+            }
         })
     }
 
@@ -41,13 +46,22 @@ impl IoThreads {
         let (network, clients) = self.network.as_ref().map_or((event_loop, event_loop), |it| (it.handle(), pool));
         Runtimes { network: network.clone(), handshakes: pool.clone(), clients: clients.clone() }
     }
+}
 
-    /// Call it after the event loop has ended, and before its runtime is dropped.
-    pub(super) fn stop(self) {
-        // A link can still have a timer of the pool, which would panic if it were polled without its runtime.
-        if let Some(network) = self.network {
-            network.shutdown_timeout(STOP_TIMEOUT);
+impl Threads {
+    fn start(name: &str, count: usize) -> io::Result<Self> {
+        Ok(Self(Some(Builder::new_multi_thread().thread_name(name).worker_threads(count).enable_all().build()?)))
+    }
+
+    fn handle(&self) -> &Handle {
+        self.0.as_ref().expect("it is there until the drop").handle()
+    }
+}
+
+impl Drop for Threads {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.0.take() {
+            runtime.shutdown_timeout(STOP_TIMEOUT);
         }
-        self.pool.shutdown_timeout(STOP_TIMEOUT);
     }
 }

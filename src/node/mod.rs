@@ -158,7 +158,7 @@ impl Node {
             let io_threads = IoThreads::start(options.io_threads)?;
             let runtimes = io_threads.runtimes(runtime.handle());
             let result = runtime.block_on(run(config, options, runtimes, sender, inbox, ready));
-            io_threads.stop();
+            drop(io_threads);
             // A component call that never returns must not prevent the node from exiting.
             runtime.shutdown_background();
             result
