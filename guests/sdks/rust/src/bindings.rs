@@ -11,3 +11,6 @@ wit_bindgen::generate!({
     runtime_path: "wit_bindgen::rt",
     additional_derives: [PartialEq, Eq],
 });
+
+#[cfg(all(target_arch = "wasm32", target_os = "unknown"))]
+mod heap;

@@ -69,8 +69,6 @@ pub mod context;
 mod describe;
 mod described;
 mod description;
-#[cfg(all(target_arch = "wasm32", target_os = "unknown"))]
-mod heap;
 mod hex;
 mod index;
 mod key;
