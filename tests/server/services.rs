@@ -158,8 +158,16 @@ fn calls_go_on_during_an_upgrade() {
         let upgrade = async {
             let (client, peer) = (nodes.client(), &nodes.peers("seats")[0]);
             client.upgrade(peer, SEATS_2.into(), None, MAX_WORK).await.unwrap();
-            // The function is new, and this client has cached the old interface.
-            let is_there = service.query("held", &json!(["concert"])).await;
+            // The function is new, and this client has cached the old interface, which it trusts for a second.
+            let deadline = std::time::Instant::now() + MAX_WAIT;
+            let is_there = loop {
+                match service.query("held", &json!(["concert"])).await {
+                    Err(ServiceError::NoSuchFunction { .. }) if std::time::Instant::now() < deadline => {
+                        tokio::task::yield_now().await;
+                    }
+                    answer => break answer,
+                }
+            };
             is_over.store(true, Ordering::Relaxed);
             is_there.unwrap()
         };
