@@ -1,5 +1,6 @@
 //! Secondary indexes. The host maintains those on fields, and a table maintains its computed ones.
 
+pub(crate) mod fields;
 mod host;
 
 use std::fmt;

@@ -10,7 +10,6 @@ mod trace;
 mod value;
 
 pub(crate) use trace::type_of;
-#[cfg(not(target_arch = "wasm32"))]
 pub(crate) use value::Value;
 
 /// The type of a key or a row. The SDK derives it, except for a hand-written [`Key`](crate::Key).

@@ -7,6 +7,7 @@ use super::fields;
 use super::host::Stored;
 use crate::described;
 use crate::description::schema::{IndexKind, Schema, TableSchema};
+use crate::index::fields::{columns, index_key, is_exempt};
 use crate::keyspace::limits::check_key;
 use crate::keyspace::prefix_of;
 use crate::types::Value;
@@ -38,7 +39,7 @@ impl Tables {
         for table in &schema.tables {
             for index in &table.indexes {
                 if let IndexKind::Host { fields, .. } = index.kind {
-                    fields::typed(table, index.name, fields, &index.key);
+                    fields::check(table, index.name, fields, &index.key);
                     indexes.insert(index.name, Entries::new());
                 }
             }
@@ -156,10 +157,11 @@ impl Tables {
         let Some((table, row_key)) = self.table_of(store_key) else { return Vec::new() };
         let keys = table.indexes.iter().filter(|index| self.indexes.contains_key(index.name)).filter_map(|index| {
             let IndexKind::Host { fields, is_unique } = index.kind else { return None };
-            let fields = fields::typed(table, index.name, fields, &index.key);
-            let (key, has_none) = fields::index_key(table, &fields, row_key, &decode(table, value));
+            let columns = columns(index.name, fields, &index.key);
+            let key = index_key(index.name, &columns, (&table.key, row_key), (|| &table.row, &decode(table, value)));
+            let is_unique = is_unique && !is_exempt(&columns, &key);
             let entry = [&key, row_key].concat();
-            Some(IndexKey { index: index.name, key, entry, is_unique: is_unique && !has_none })
+            Some(IndexKey { index: index.name, key, entry, is_unique })
         });
         keys.collect()
     }
