@@ -115,7 +115,7 @@ impl<I, K, V> Index<I, K, V> {
     }
 
     /// Makes an index on fields unique: the host aborts a call that gives two rows the same key. Rows with `None` in
-    /// one of the fields are exempt.
+    /// one of the fields are exempt, and [`find`](crate::Table::find) does not return them.
     ///
     /// ```
     /// # use zraft_service::{Index, Table};
@@ -211,6 +211,12 @@ impl<I: Key, K: Key, V> Index<I, K, V> {
 
     pub(crate) fn scan_key(&self, key: &impl ToKey<I>) -> Scan {
         self.scan(self.store_key(|bytes| key.write(bytes)), Bound::Unbounded, Bound::Unbounded)
+    }
+
+    /// Returns whether the index is unique, but not for the key that a scan looks for.
+    pub(crate) fn is_exempt(&self, scan: &Scan) -> bool {
+        let Keys::Fields { fields, is_unique: true, .. } = self.keys else { return false };
+        fields::is_exempt(&fields::columns(self.name, fields, &I::key_type()), &scan.prefix()[self.name.len() + 1..])
     }
 
     pub(crate) fn scan_prefix(&self, prefix: &impl ToPrefix<I>) -> Scan {

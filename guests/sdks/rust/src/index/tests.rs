@@ -107,6 +107,16 @@ fn a_unique_index_aborts_a_call_with_a_duplicate() {
 }
 
 #[test]
+fn a_missing_value_finds_no_row_in_a_unique_index() {
+    Cluster::of(DESCRIPTION).run(|| {
+        USERS.put(Id { tenant: 1, number: 1 }, &user(None));
+        assert_eq!(USERS.find(&BY_EMAIL, (1, None::<&str>)), None);
+        assert_eq!(USERS.by(&BY_EMAIL, (1, None::<&str>)).count(), 1);
+        assert!(USERS.find(&ON_FIELDS, (1, Plan::Free, 0, b"", None::<&str>)).is_some(), "this index is not unique");
+    });
+}
+
+#[test]
 fn ranges_end_at_the_largest_key() {
     use std::ops::Bound::{Excluded, Unbounded};
     let mut cluster = Cluster::of(DESCRIPTION);

@@ -20,9 +20,15 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     }
 
     /// Returns the row that has the given key in a unique index. In any other index it returns the first such row.
+    ///
+    /// In a unique index, a key with `None` for one of the fields identifies no row. [`by`](Self::by) lists such rows.
     #[must_use]
     pub fn find<I: Key>(&self, index: &Index<I, K, V>, key: impl ToKey<I>) -> Option<(K, V)> {
-        self.through(index, index.scan_key(&key).expecting(1)).next()
+        let scan = index.scan_key(&key).expecting(1);
+        if index.is_exempt(&scan) {
+            return None;
+        }
+        self.through(index, scan).next()
     }
 
     /// Returns the rows whose keys in `index` start with `prefix`, in the order of the index.
