@@ -1,7 +1,7 @@
 //! Secondary indexes. The host maintains those on fields, and a table maintains its computed ones.
 
 pub(crate) mod fields;
-mod host;
+pub(crate) mod host;
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -116,9 +116,10 @@ impl<I, K, V> Index<I, K, V> {
 
     /// Makes an index on fields unique: the host aborts a call that gives two rows the same key. Rows with `None` in
     /// one of the fields are exempt, and [`find`](crate::Table::find) does not return them.
+    /// [`try_put`](crate::Table::try_put) returns a duplicate as an error instead.
     ///
     /// ```
-    /// # use zraft_service::{Index, Table};
+    /// # use zraft_service::{Index, Table, context};
     /// # #[derive(serde::Serialize, serde::Deserialize)]
     /// # struct User {
     /// #     email: String,
@@ -127,15 +128,23 @@ impl<I, K, V> Index<I, K, V> {
     ///     const USERS: Table<u64, User> = Table::new("users").indexed(&[&BY_EMAIL]);
     ///     const BY_EMAIL: Index<String, u64, User> = Index::on("users.email", &["email"]).unique();
     ///
+    ///     command sign_up: anybody;
     ///     query user_id: admins;
+    /// }
+    ///
+    /// fn sign_up(email: String) -> Result<u64, String> {
+    ///     let id = context::next_id();
+    ///     USERS.try_put(id, &User { email }).map_err(|_| "this address already has an account")?;
+    ///     Ok(id)
     /// }
     ///
     /// fn user_id(email: String) -> Option<u64> {
     ///     USERS.find(&BY_EMAIL, &email).map(|(id, _)| id)
     /// }
     /// # let mut cluster = zraft_service::testing::Cluster::of(DESCRIPTION);
-    /// # cluster.run(|| USERS.put(7, &User { email: "ann@example.com".to_owned() }));
-    /// # assert_eq!(cluster.query(|| user_id("ann@example.com".to_owned())), Some(7));
+    /// # let id = cluster.call(|| sign_up("ann@example.com".to_owned())).unwrap();
+    /// # assert!(cluster.call(|| sign_up("ann@example.com".to_owned())).is_err());
+    /// # assert_eq!(cluster.query(|| user_id("ann@example.com".to_owned())), Some(id));
     /// ```
     #[must_use]
     pub const fn unique(self) -> Self {

@@ -86,7 +86,7 @@ pub use index::{Entries, Index, RowKeys};
 pub use key::{Key, ToKey, ToPrefix};
 pub use page::{InvalidCursor, MAX_PAGE_ITEMS, Page};
 pub use store::Lifetime;
-pub use table::{IndexedRows, OldRow, Rows, Table};
+pub use table::{Duplicate, IndexedRows, OldRow, Rows, Table};
 pub use timer::Timer;
 pub use types::{Field, Type};
 #[doc(hidden)]

@@ -6,6 +6,7 @@ mod encoding;
 mod entries;
 mod lookup;
 mod rows;
+mod unique;
 
 use std::fmt;
 
@@ -20,6 +21,7 @@ pub use encoding::OldRow;
 use entries::{EntryChanges, put_with_lifetime};
 pub use lookup::IndexedRows;
 pub use rows::Rows;
+pub use unique::Duplicate;
 
 /// A table that maps keys of type `K` to rows of type `V`, ordered by key.
 ///

@@ -49,6 +49,11 @@ pub(crate) fn is_exempt(columns: &[Column<'_>], mut index_key: &[u8]) -> bool {
         || index_key.first() == Some(&0)
 }
 
+/// Decodes a row that a table has just encoded.
+pub(crate) fn decode(row: &[u8]) -> Value {
+    described::read(&row[1..]).unwrap_or_else(|error| panic!("a row cannot be indexed: {error}"))
+}
+
 pub(crate) fn is_in_key(field: &str) -> bool {
     field.split('.').next() == Some("$key")
 }

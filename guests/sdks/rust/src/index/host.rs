@@ -9,7 +9,7 @@ use crate::testing::host::scan_index;
 
 /// Reads a page like `store::scan`. The keys in `range` and in the result start with the name of the index and a zero,
 /// so both kinds of index have the same ranges and cursors.
-pub(super) fn scan(name: &str, range: &Range, order: Order, limit: u32) -> Page {
+pub(crate) fn scan(name: &str, range: &Range, order: Order, limit: u32) -> Page {
     let prefix = prefix_of(name);
     let bare = |key: &[u8]| key.strip_prefix(prefix.as_slice()).map(<[u8]>::to_vec);
     // A bound without the prefix lies after the last entry.

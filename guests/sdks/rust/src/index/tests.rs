@@ -107,6 +107,54 @@ fn a_unique_index_aborts_a_call_with_a_duplicate() {
 }
 
 #[test]
+fn try_put_fails_exactly_where_put_aborts() {
+    let mut cluster = Cluster::of(DESCRIPTION);
+    let mut duplicates = 0;
+    for step in 0..200_u32 {
+        let [a, b, c, _] = step.wrapping_mul(0x9e37_79b9).to_be_bytes();
+        let id = Id { tenant: (a % 2).cast_signed(), number: u16::from(b % 5) };
+        let row = user([None, Some("a"), Some("ab"), Some("")][usize::from(c % 4)]);
+        let (before, other) = cluster.query(|| (USERS.get(&id), USERS.find(&BY_EMAIL, (id.tenant, &row.email))));
+
+        let outcome = cluster.run(|| USERS.try_put(&id, &row));
+        assert_eq!(cluster.query(|| USERS.get(&id)), if outcome.is_ok() { Some(row.clone()) } else { before });
+        let until = Lifetime::Until(cluster.now_ms() + 20);
+        let put = cluster.client().try_call(|| Ok::<_, ()>(USERS.put_for(&id, &row, until)));
+        assert_eq!(put.is_ok(), outcome.is_ok());
+        if let Err(duplicate) = outcome {
+            assert_eq!((duplicate.index, duplicate.key), ("email", other.unwrap().0));
+            duplicates += 1;
+        }
+        cluster.wait_ms(1);
+    }
+    assert!(duplicates > 10);
+}
+
+#[test]
+fn try_put_knows_the_default_of_a_field_that_is_not_written() {
+    #[derive(Serialize, Deserialize)]
+    struct Desk {
+        #[serde(default, skip_serializing_if = "String::is_empty")]
+        room: String,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        number: Option<u8>,
+    }
+    struct Place {
+        room: String,
+        number: Option<u8>,
+    }
+    crate::key!(struct Place { room, number });
+    crate::describe! {
+        const DESKS: Table<u8, Desk> = Table::new("desks").indexed(&[&BY_PLACE]);
+        const BY_PLACE: Index<Place, u8, Desk> = Index::on("place", &["room", "number"]).unique();
+    }
+
+    let put = |id, number| DESKS.try_put(id, &Desk { room: String::new(), number }).map_err(|other| other.key);
+    let outcomes = Cluster::of(DESCRIPTION).run(|| [put(1, None), put(2, None), put(3, Some(0)), put(4, Some(0))]);
+    assert_eq!(outcomes, [Ok(()), Ok(()), Ok(()), Err(3)]);
+}
+
+#[test]
 fn a_missing_value_finds_no_row_in_a_unique_index() {
     Cluster::of(DESCRIPTION).run(|| {
         USERS.put(Id { tenant: 1, number: 1 }, &user(None));
