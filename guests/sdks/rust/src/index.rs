@@ -11,6 +11,7 @@ use crate::description::Declaration;
 use crate::description::schema::{IndexKind, IndexSchema};
 use crate::keyspace::piece::Piece;
 use crate::keyspace::scan::{ReadIndex, Scan};
+use crate::keyspace::watch::{HasSameKey, HostIndex, Target};
 use crate::keyspace::{check_name, prefix_of, range_of};
 use crate::page::{self, InvalidCursor, Page, page_methods};
 use crate::store::Order;
@@ -54,11 +55,12 @@ pub struct Index<I, K, V> {
 
 enum Keys<I, K, V> {
     /// `read` is a function pointer so that a service without such indexes does not import `indexes`, and still runs on
-    /// nodes that lack it.
+    /// nodes that lack it. `has_same_key` is one so that such a service does not contain its code.
     Fields {
         fields: &'static [&'static str],
         is_unique: bool,
         read: ReadIndex,
+        has_same_key: HasSameKey,
     },
     One(fn(&K, &V) -> I),
     Many(fn(&K, &V) -> Vec<I>),
@@ -94,7 +96,10 @@ impl<I, K, V> Index<I, K, V> {
     #[must_use]
     pub const fn on(name: &'static str, fields: &'static [&'static str]) -> Self {
         assert!(!fields.is_empty(), "an index needs at least one field");
-        Self::with(name, Keys::Fields { fields, is_unique: false, read: host::scan })
+        Self::with(
+            name,
+            Keys::Fields { fields, is_unique: false, read: host::scan, has_same_key: fields::has_same_key },
+        )
     }
 
     /// Creates a computed index, in which a function gives each row one key.
@@ -148,8 +153,10 @@ impl<I, K, V> Index<I, K, V> {
     /// ```
     #[must_use]
     pub const fn unique(self) -> Self {
-        let Keys::Fields { fields, read, .. } = self.keys else { panic!("only `Index::on` can be unique") };
-        Self { keys: Keys::Fields { fields, is_unique: true, read }, ..self }
+        let Keys::Fields { fields, read, has_same_key, .. } = self.keys else {
+            panic!("only `Index::on` can be unique")
+        };
+        Self { keys: Keys::Fields { fields, is_unique: true, read, has_same_key }, ..self }
     }
 
     /// Sets the version of a computed index. The default is 1. Raise it whenever the function changes: the upgrade of a
@@ -184,7 +191,7 @@ impl<I, K, V> Index<I, K, V> {
     /// [`rewrite`](crate::Table::rewrite) if the index function has changed.
     #[must_use = "there may be more entries"]
     pub fn clear_some(&self, limit: u32) -> bool {
-        Piece::new(limit).delete_keys(range_of(self.name))
+        Piece::new(limit).delete_keys(None, range_of(self.name))
     }
 
     #[doc(hidden)]
@@ -240,8 +247,11 @@ impl<I: Key, K: Key, V> Index<I, K, V> {
     fn scan(&self, prefix: Vec<u8>, start: Bound<Vec<u8>>, end: Bound<Vec<u8>>) -> Scan {
         let scan = Scan::within(prefix, start, end);
         match self.keys {
-            Keys::Fields { read, .. } => scan.of_index(self.name, read),
-            Keys::One(_) | Keys::Many(_) => scan,
+            Keys::Fields { fields, read, has_same_key, .. } => {
+                let index = HostIndex { name: self.name, fields, has_same_key, row_key: after_key::<I> };
+                scan.of_index(self.name, read).watching(Target::Index(index))
+            }
+            Keys::One(_) | Keys::Many(_) => scan.watching(Target::Store),
         }
     }
 
@@ -268,7 +278,8 @@ impl<I: Key, K: Key, V> Index<I, K, V> {
 /// An iterator over row keys, returned by [`Index::keys`].
 pub type RowKeys<I, K> = std::iter::Map<Entries<I, K>, fn((I, K)) -> K>;
 
-/// An iterator over pairs of index key and row key, returned by [`Index::range`].
+/// An iterator over pairs of index key and row key, returned by [`Index::range`]. A loop over it may
+/// [write](crate::Table#writing-during-a-scan).
 #[derive(Debug)]
 pub struct Entries<I, K> {
     name: &'static str,
@@ -303,6 +314,12 @@ pub(crate) fn split_entry<I: Key, K: Key>(name: &str, entry: &[u8]) -> (I, K) {
     let mut rest = &entry[name.len() + 1..];
     let keys = I::read(&mut rest).zip(K::read(&mut rest)).filter(|_| rest.is_empty());
     keys.unwrap_or_else(|| panic!("an entry of the index '{name}' cannot be read: {entry:?}"))
+}
+
+/// Returns what follows the key at the start of `bytes`.
+fn after_key<I: Key>(mut bytes: &[u8]) -> &[u8] {
+    I::read(&mut bytes);
+    bytes
 }
 
 /// An index over a table with keys `K` and rows `V`. Only [`Index`] implements this trait.

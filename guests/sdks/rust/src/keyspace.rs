@@ -3,6 +3,7 @@
 pub(crate) mod limits;
 pub(crate) mod piece;
 pub(crate) mod scan;
+pub(crate) mod watch;
 
 use std::ops::Bound;
 

@@ -14,7 +14,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::index::IndexOf;
-use crate::keyspace::check_name;
+use crate::keyspace::{check_name, watch};
 use crate::store::{self, Lifetime};
 use crate::{Key, ToKey};
 pub use encoding::OldRow;
@@ -44,6 +44,12 @@ pub use unique::Duplicate;
 /// # assert_eq!(cluster.call(|| take("nails".to_owned(), 3)), Ok(7));
 /// # assert!(cluster.call(|| take("nails".to_owned(), 8)).is_err());
 /// ```
+///
+/// # Writing during a scan
+///
+/// A loop over a table or an index may write to the table. The scan yields the rows that it would have found at its
+/// first step, with their current values. It skips those that the call has since removed or moved to another key of the
+/// scanned index, so no write makes it yield a row again.
 ///
 /// # Evolving rows
 ///
@@ -181,7 +187,7 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     pub fn put(&self, key: impl ToKey<K>, row: &V) {
         let store_key = self.store_key(&key);
         let entries = self.entry_changes(self.entries_at(&store_key), &store_key, row);
-        store::put(&store_key, &self.encode(row));
+        watch::put(Some(self), &store_key, &self.encode(row));
         (self.change_entries)(entries, &store_key);
     }
 
@@ -191,7 +197,7 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     pub fn put_for(&self, key: impl ToKey<K>, row: &V, lifetime: Lifetime) -> bool {
         let store_key = self.store_key(&key);
         let entries = self.entry_changes(self.entries_at(&store_key), &store_key, row);
-        let is_written = store::put_for(&store_key, &self.encode(row), lifetime);
+        let is_written = watch::put_for(Some(self), &store_key, &self.encode(row), lifetime);
         if is_written {
             (self.change_entries)(entries, &store_key);
         }
@@ -219,7 +225,7 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
         let result = change(&mut row);
         // Read the stored row again, because `change` might have written to the table.
         let entries = self.entry_changes(self.entries_at(&store_key), &store_key, &row);
-        put_with_lifetime(&store_key, &self.encode(&row), lifetime);
+        put_with_lifetime(Some(self), &store_key, &self.encode(&row), lifetime);
         (self.change_entries)(entries, &store_key);
         Some(result)
     }
@@ -252,8 +258,8 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     /// ```
     pub fn remove(&self, key: impl ToKey<K>) {
         let Some(store_key) = self.possible_key(&key) else { return };
-        self.entries_at(&store_key).iter().for_each(|entry| store::delete(entry));
-        store::delete(&store_key);
+        self.entries_at(&store_key).iter().for_each(|entry| watch::delete(None, entry));
+        watch::delete(Some(self), &store_key);
     }
 
     /// Removes a row and returns it.

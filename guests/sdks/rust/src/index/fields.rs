@@ -49,6 +49,12 @@ pub(crate) fn is_exempt(columns: &[Column<'_>], mut index_key: &[u8]) -> bool {
         || index_key.first() == Some(&0)
 }
 
+/// Returns whether two values of one row, which the same type has written, have the same key in an index.
+pub(super) fn has_same_key(fields: &[&str], old: &[u8], new: &[u8]) -> bool {
+    let (old, new) = (decode(old), decode(new));
+    fields.iter().all(|field| is_in_key(field) || stored(field, &old) == stored(field, &new))
+}
+
 /// Decodes a row that a table has just encoded.
 pub(crate) fn decode(row: &[u8]) -> Value {
     described::read(&row[1..]).unwrap_or_else(|error| panic!("a row cannot be indexed: {error}"))

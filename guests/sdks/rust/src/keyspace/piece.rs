@@ -2,7 +2,8 @@
 
 use super::limits::{MAX_WRITTEN_BYTES, WRITE_COST};
 use super::scan::Scan;
-use crate::store::{self, Range};
+use super::watch::{self, Owner};
+use crate::store::Range;
 
 /// Maximum size of a piece, in bytes. It is a quarter of the write limit, so that one call can work on several tables.
 const MAX_PIECE_BYTES: usize = MAX_WRITTEN_BYTES / 4;
@@ -41,12 +42,12 @@ impl Piece {
     }
 
     /// Deletes as many keys of a range as the budget allows. Returns true if keys remain.
-    pub(crate) fn delete_keys(&mut self, range: Range) -> bool {
+    pub(crate) fn delete_keys(&mut self, owner: Owner<'_>, range: Range) -> bool {
         for (key, value) in Scan::new(range) {
             if !self.admit([&key], value.len() / READ_BYTES_PER_BYTE) {
                 return true;
             }
-            store::delete(&key);
+            watch::delete(owner, &key);
         }
         false
     }

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::ops::Bound;
 
 use super::limits::MAX_KEY_BYTES;
+use super::watch::{Target, Watch};
 use super::{prefix_end, within};
 use crate::store::{self, Order, Page, Range};
 
@@ -33,12 +34,23 @@ pub(crate) struct Scan {
     prefix: Vec<u8>,
     /// The index of the host that is read in place of the store.
     index: Option<(&'static str, ReadIndex)>,
+    /// What to watch once the first page is read.
+    target: Option<Target>,
+    watch: Option<Watch>,
 }
 
 impl Scan {
     pub(crate) fn new(range: Range) -> Self {
-        let (front, back) = (VecDeque::new(), VecDeque::new());
-        Self { rest: non_empty(range), front, back, page: FIRST_PAGE, prefix: Vec::new(), index: None }
+        Self {
+            rest: non_empty(range),
+            front: VecDeque::new(),
+            back: VecDeque::new(),
+            page: FIRST_PAGE,
+            prefix: Vec::new(),
+            index: None,
+            target: None,
+            watch: None,
+        }
     }
 
     /// Scans the keys that start with `prefix` and lie between two bounds.
@@ -51,9 +63,14 @@ impl Scan {
         Self { index: Some((name, read)), ..self }
     }
 
-    /// Starts with a page of this many keys, for callers that know how many they need.
+    /// Follows the writes of the call, for scans that the service's own loops drive.
+    pub(crate) fn watching(self, target: Target) -> Self {
+        Self { target: Some(target), ..self }
+    }
+
+    /// Starts with a page of this many keys, for callers that know how many they need and do not write meanwhile.
     pub(crate) fn expecting(self, keys: u32) -> Self {
-        Self { page: keys, ..self }
+        Self { page: keys, target: None, ..self }
     }
 
     pub(crate) fn prefix(&self) -> &[u8] {
@@ -88,7 +105,35 @@ impl Scan {
         };
         self.page = (self.page * 4).min(LARGEST_PAGE);
         self.rest = page.rest;
+        if let Some(target) = self.target.take() {
+            self.watch = Some(Watch::new(target, range));
+        }
         page.entries
+    }
+
+    fn advance(&mut self, order: Order) -> Option<Entry> {
+        while let Some(entry) = if order == Order::Ascending { self.pop_front() } else { self.pop_back() } {
+            let Some(watch) = &self.watch else { return Some(entry) };
+            if let Some(entry) = watch.review(entry, order) {
+                return Some(entry);
+            }
+        }
+        self.watch = None;
+        None
+    }
+
+    fn pop_front(&mut self) -> Option<Entry> {
+        while self.front.is_empty() && self.rest.is_some() {
+            self.front = self.read(Order::Ascending).into();
+        }
+        self.front.pop_front().or_else(|| self.back.pop_front())
+    }
+
+    fn pop_back(&mut self) -> Option<Entry> {
+        while self.back.is_empty() && self.rest.is_some() {
+            self.back = self.read(Order::Descending).into_iter().rev().collect();
+        }
+        self.back.pop_back().or_else(|| self.front.pop_back())
     }
 }
 
@@ -101,18 +146,12 @@ impl Iterator for Scan {
     type Item = Entry;
 
     fn next(&mut self) -> Option<Entry> {
-        while self.front.is_empty() && self.rest.is_some() {
-            self.front = self.read(Order::Ascending).into();
-        }
-        self.front.pop_front().or_else(|| self.back.pop_front())
+        self.advance(Order::Ascending)
     }
 }
 
 impl DoubleEndedIterator for Scan {
     fn next_back(&mut self) -> Option<Entry> {
-        while self.back.is_empty() && self.rest.is_some() {
-            self.back = self.read(Order::Descending).into_iter().rev().collect();
-        }
-        self.back.pop_back().or_else(|| self.front.pop_back())
+        self.advance(Order::Descending)
     }
 }

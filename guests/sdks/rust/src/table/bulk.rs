@@ -8,6 +8,7 @@ use super::entries::put_with_lifetime;
 use crate::keyspace::piece::Piece;
 use crate::keyspace::range_of;
 use crate::keyspace::scan::Scan;
+use crate::keyspace::watch;
 use crate::{Key, store};
 
 impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
@@ -17,8 +18,8 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     /// including index entries. If the table is larger, the call fails and is rolled back.
     /// [`clear_some`](Self::clear_some) works for tables of any size.
     pub fn clear(&self) {
-        let names = self.computed_indexes().map(|index| index.name()).chain([self.name]);
-        names.for_each(|name| store::delete_range(&range_of(name)));
+        self.computed_indexes().for_each(|index| watch::clear(None, index.name()));
+        watch::clear(Some(self), self.name);
     }
 
     /// Removes up to `limit` rows and their index entries, or fewer if the rows are large. Returns true if rows remain:
@@ -39,18 +40,18 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     pub fn clear_some(&self, limit: u32) -> bool {
         let mut piece = Piece::new(limit).with_host_indexes(self.indexes.len() - self.computed_indexes().count());
         if !self.has_computed_indexes() {
-            return piece.delete_keys(range_of(self.name));
+            return piece.delete_keys(Some(self), range_of(self.name));
         }
         for (store_key, bytes) in Scan::new(range_of(self.name)) {
-            let mut keys = self.stored_entries(&store_key, &self.decode(&bytes));
-            keys.push(store_key);
-            if !piece.admit(&keys, bytes.len()) {
+            let entries = self.stored_entries(&store_key, &self.decode(&bytes));
+            if !piece.admit(entries.iter().chain([&store_key]), bytes.len()) {
                 return true;
             }
-            keys.iter().for_each(|key| store::delete(key));
+            entries.iter().for_each(|entry| watch::delete(None, entry));
+            watch::delete(Some(self), &store_key);
         }
         // An index whose function has changed may still have entries.
-        self.computed_indexes().any(|index| piece.delete_keys(range_of(index.name())))
+        self.computed_indexes().any(|index| piece.delete_keys(None, range_of(index.name())))
     }
 
     /// Rewrites up to `limit` rows, or fewer if they exceed 4 MiB, in the current version and adds them to all indexes.
@@ -80,7 +81,7 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
             if !piece.admit(keys, value.len().max(bytes.len())) {
                 return Some(store_key);
             }
-            put_with_lifetime(&store_key, &value, store::lifetime_of(&store_key));
+            put_with_lifetime(Some(self), &store_key, &value, store::lifetime_of(&store_key));
             (self.change_entries)(entries, &store_key);
         }
         None

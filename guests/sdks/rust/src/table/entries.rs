@@ -7,6 +7,7 @@ use super::Table;
 use crate::Key;
 use crate::index::IndexOf;
 use crate::keyspace::limits::{MAX_KEY_BYTES, check_key};
+use crate::keyspace::watch::{self, Owner, WrittenTable};
 use crate::store::{self, Lifetime};
 
 impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
@@ -55,6 +56,16 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     }
 }
 
+impl<K: Key, V: Serialize + DeserializeOwned> WrittenTable for Table<K, V> {
+    fn has_index(&self, name: &str) -> bool {
+        self.indexes.iter().any(|index| index.name() == name)
+    }
+
+    fn rewritten(&self, row: &[u8]) -> Vec<u8> {
+        self.encode(&self.decode(row))
+    }
+}
+
 /// The index entries to delete and to write when a row changes.
 pub(super) struct EntryChanges {
     deleted: Vec<Vec<u8>>,
@@ -64,22 +75,22 @@ pub(super) struct EntryChanges {
 impl EntryChanges {
     /// Applies the changes. The row must already be written, because the entries inherit its lifetime.
     pub(super) fn apply(self, store_key: &[u8]) {
-        self.deleted.iter().for_each(|entry| store::delete(entry));
+        self.deleted.iter().for_each(|entry| watch::delete(None, entry));
         if !self.written.is_empty() {
             let lifetime = store::lifetime_of(store_key);
-            self.written.iter().for_each(|entry| put_with_lifetime(entry, &[], lifetime));
+            self.written.iter().for_each(|entry| put_with_lifetime(None, entry, &[], lifetime));
         }
     }
 }
 
 /// Writes a key with exactly the lifetime of an existing row, in any kind of call.
-pub(super) fn put_with_lifetime(key: &[u8], value: &[u8], lifetime: Option<Lifetime>) {
+pub(super) fn put_with_lifetime(owner: Owner<'_>, key: &[u8], value: &[u8], lifetime: Option<Lifetime>) {
     // Neither `put_for` nor `set_lifetime` can fail: the row exists, so its lifetime has not ended.
     if let Some(lifetime) = lifetime {
-        let _ = store::put_for(key, value, lifetime);
+        let _ = watch::put_for(owner, key, value, lifetime);
         return;
     }
-    store::put(key, value);
+    watch::put(owner, key, value);
     // In an ephemeral call or a migration, `put` may leave a lifetime.
     if store::lifetime_of(key).is_some() {
         let _ = store::set_lifetime(key, None);

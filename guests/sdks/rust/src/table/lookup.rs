@@ -55,8 +55,8 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     }
 }
 
-/// An iterator over rows and their keys, in the order of an index. It is unspecified whether it sees changes that are
-/// made during the iteration.
+/// An iterator over rows and their keys, in the order of an index. A loop over it may
+/// [write](Table#writing-during-a-scan).
 #[must_use = "iterators are lazy"]
 pub struct IndexedRows<I, K: 'static, V: 'static> {
     source: Source<I, K, V>,

@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 
 use super::Table;
 use crate::keyspace::scan::{Entry, Scan};
+use crate::keyspace::watch::Target;
 use crate::page::{self, InvalidCursor, Page, page_methods};
 use crate::store::Order;
 use crate::{Key, ToKey, ToPrefix};
@@ -49,7 +50,7 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     }
 
     fn rows(&self, prefix: Vec<u8>, start: Bound<Vec<u8>>, end: Bound<Vec<u8>>) -> Rows<K, V> {
-        Rows { table: *self, scan: Scan::within(prefix, start, end), key: PhantomData }
+        Rows { table: *self, scan: Scan::within(prefix, start, end).watching(Target::Store), key: PhantomData }
     }
 
     fn row_at(&self, (store_key, bytes): &Entry) -> (K, V) {
@@ -57,8 +58,8 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     }
 }
 
-/// An iterator over rows and their keys, which fetches pages on demand. It is unspecified whether it yields rows that
-/// are written during the iteration.
+/// An iterator over rows and their keys, which fetches pages on demand. A loop over it may
+/// [write](Table#writing-during-a-scan).
 pub struct Rows<K: 'static, V: 'static> {
     table: Table<K, V>,
     scan: Scan,

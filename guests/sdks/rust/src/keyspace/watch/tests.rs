@@ -1,0 +1,145 @@
+//! Tests loops that write, with fewer and with more rows than the first page of a scan holds.
+
+use serde::{Deserialize, Serialize};
+
+use super::*;
+use crate::testing::Cluster;
+use crate::{Index, Table};
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+struct Item {
+    cents: i32,
+    stock: u32,
+}
+
+crate::describe! {
+    const ITEMS: Table<i32, Item> = Table::new("items").indexed(&[&ON_FIELDS, &COMPUTED]);
+    const ON_FIELDS: Index<i32, i32, Item> = Index::on("fields", &["cents"]);
+    const COMPUTED: Index<i32, i32, Item> = Index::new("computed", |_, item| item.cents);
+
+    const TAGS: Table<i32, Vec<u8>> = Table::new("tags").indexed(&[&BY_TAG]);
+    const BY_TAG: Index<u8, i32, Vec<u8>> = Index::many("tag", |_, tags| tags.clone());
+}
+
+const SIZES: [i32; 2] = [4, 24];
+
+type Row = (i32, Item);
+type Items = Box<dyn DoubleEndedIterator<Item = Row>>;
+
+/// Every kind of scan. All yield the same rows at first, because a row's price starts as its key.
+const SCANS_OF_ITEMS: [fn() -> Items; 6] = [
+    || Box::new(ITEMS.iter()),
+    || Box::new(ITEMS.range(-5000..5000)),
+    || Box::new(ITEMS.ordered_by(&ON_FIELDS)),
+    || Box::new(ITEMS.by_range(&COMPUTED, -5000..5000)),
+    || Box::new(ON_FIELDS.range(-5000..5000).map(|(_, id)| (id, ITEMS.get(id).unwrap()))),
+    || Box::new(COMPUTED.iter().map(|(_, id)| (id, ITEMS.get(id).unwrap()))),
+];
+
+fn item(cents: i32) -> Item {
+    Item { cents, stock: 0 }
+}
+
+/// Runs a loop with every scan, size and direction. `body` gets each row, and the step from one key to the next.
+/// `expected` turns the rows, in the order of the scan, into those that the loop should get.
+fn check(body: fn(i32, Item, i32), expected: fn(Vec<Row>) -> Vec<Row>) {
+    for size in SIZES {
+        let mut filled = Cluster::of(DESCRIPTION);
+        for (kind, scan) in SCANS_OF_ITEMS.into_iter().enumerate() {
+            for step in [1, -1] {
+                let scan = || if step == 1 { scan() } else { Box::new(scan().rev()) };
+                filled.run(|| {
+                    ITEMS.clear();
+                    (0..size).for_each(|id| ITEMS.put(id, &item(id)));
+
+                    let expected = expected(scan().collect());
+                    let seen = scan().take(2 * size as usize).inspect(|(id, item)| body(*id, *item, step));
+                    assert_eq!(seen.collect::<Vec<_>>(), expected, "scan {kind}, {size} rows, step {step}");
+                });
+            }
+        }
+    }
+}
+
+fn every_other(rows: Vec<Row>) -> Vec<Row> {
+    rows.into_iter().step_by(2).collect()
+}
+
+#[test]
+fn a_row_that_moves_ahead_is_not_yielded_again() {
+    check(|id, old, step| ITEMS.put(id, &item(old.cents + 100 * step)), |rows| rows);
+    check(|id, _, step| ITEMS.update(id, |item| item.cents += 2 * step).unwrap(), |rows| rows);
+    check(|id, _, step| ITEMS.insert(id + 100 * step, &item(ITEMS.take(id).unwrap().cents + 100 * step)), |rows| rows);
+    // The previous row, instead of the current one.
+    check(|id, _, step| _ = ITEMS.update(id - step, |item| item.cents += 100 * step), |rows| rows);
+}
+
+#[test]
+fn a_new_row_is_not_yielded_even_after_a_second_write() {
+    check(|id, _, step| (0..2).for_each(|_| ITEMS.put(id + 100 * step, &item(id + 100 * step))), |rows| rows);
+}
+
+#[test]
+fn a_row_ahead_has_its_current_value() {
+    check(
+        |id, item, step| _ = ITEMS.update(id + step, |next| next.stock = item.stock + 1),
+        |rows| rows.into_iter().zip(0..).map(|((id, item), stock)| (id, Item { stock, ..item })).collect(),
+    );
+}
+
+#[test]
+fn a_removed_row_is_not_yielded() {
+    check(|id, _, step| ITEMS.remove(id + step), every_other);
+    check(|id, _, step| ITEMS.take(id + step).into_iter().for_each(|next| ITEMS.put(id + step, &next)), every_other);
+    check(|_, _, _| ITEMS.clear(), |rows| rows[..1].to_vec());
+    check(|_, _, _| assert!(!ITEMS.clear_some(1000)), |rows| rows[..1].to_vec());
+}
+
+#[test]
+fn a_write_that_fails_hides_nothing() {
+    check(|id, _, step| assert!(!ITEMS.put_for(id + step, &item(999), Lifetime::Until(0))), |rows| rows);
+}
+
+#[test]
+fn nested_scans_begin_separately() {
+    check(
+        |id, _, step| {
+            ITEMS.put(id + 100 * step, &item(id + 100 * step));
+            assert_eq!(ITEMS.by(&ON_FIELDS, id + 100 * step).count(), 1);
+        },
+        |rows| rows,
+    );
+}
+
+#[test]
+fn both_kinds_of_index_skip_a_row_that_moves_before_it_is_reached() {
+    for index in [ON_FIELDS, COMPUTED] {
+        Cluster::of(DESCRIPTION).run(|| {
+            (0..40).for_each(|id| ITEMS.put(id, &item(id)));
+            let seen = ITEMS.ordered_by(&index).inspect(|(id, _)| _ = ITEMS.update(id + 1, |next| next.cents += 100));
+            assert!(seen.map(|(id, _)| id).eq((0..40).step_by(2)));
+        });
+    }
+}
+
+#[test]
+fn a_row_is_yielded_once_for_each_key_that_it_had() {
+    for size in SIZES {
+        Cluster::of(DESCRIPTION).run(|| {
+            (0..size).for_each(|id| TAGS.put(id, &vec![1, 2]));
+            let seen = BY_TAG.iter().inspect(|(_, id)| TAGS.put(id, &vec![1, 2, 3]));
+            assert!(seen.eq([1, 2].into_iter().flat_map(|tag| (0..size).map(move |id| (tag, id)))));
+        });
+    }
+}
+
+#[test]
+fn a_scan_that_is_dropped_or_complete_watches_nothing() {
+    Cluster::of(DESCRIPTION).run(|| {
+        (0..40).for_each(|id| ITEMS.put(id, &item(id)));
+        let mut complete = ITEMS.iter();
+        assert_eq!(complete.by_ref().count(), 40);
+        assert!(ITEMS.ordered_by(&ON_FIELDS).any(|(id, _)| ITEMS.take(id).is_some()));
+        assert!(OBSERVER.get().is_none() && !HAS_CHANGES.get());
+    });
+}
