@@ -14,3 +14,13 @@ wit_bindgen::generate!({
 
 #[cfg(all(target_arch = "wasm32", target_os = "unknown"))]
 mod heap;
+#[cfg(all(target_arch = "wasm32", target_os = "unknown"))]
+mod panic;
+
+/// A component runs the export of this name when it starts. It must not call the host, or nodes cannot reuse instances.
+#[cfg(all(target_arch = "wasm32", target_os = "unknown"))]
+#[unsafe(no_mangle)]
+extern "C" fn _initialize() {
+    heap::reserve();
+    std::panic::set_hook(Box::new(panic::report));
+}

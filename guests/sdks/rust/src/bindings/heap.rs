@@ -5,8 +5,7 @@
 /// As much as new projects get from the linker on other targets. Only the part that is used takes memory.
 const INITIAL_HEAP_BYTES: usize = 2 << 20;
 
-/// A component runs the export of this name when it starts. The allocator then keeps the memory, whichever it is.
-#[unsafe(no_mangle)]
-extern "C" fn _initialize() {
+/// Grows the memory. The allocator then keeps it, whichever allocator it is.
+pub(super) fn reserve() {
     drop(std::hint::black_box(Vec::<u8>::with_capacity(INITIAL_HEAP_BYTES)));
 }
