@@ -5,6 +5,9 @@
 //! leader, and a leader that has stalled for an election timeout, restart the timeouts of all sessions. Leaders count a
 //! timeout from hearing a request and clients from sending it, so a client stops relying on its session before the
 //! leader expires it.
+//!
+//! Thousands of clients can take longer than their timeout to reach a new leader, since each needs a handshake. So the
+//! leader expires none that it still awaits while others keep arriving.
 
 use std::collections::BTreeMap;
 
@@ -33,6 +36,10 @@ pub(super) struct SessionStreams {
     /// No session expires before this time. Checking thousands of sessions at each tick would evict other data from the
     /// CPU caches.
     next_expiry_ms: u64,
+    /// When leadership last changed.
+    changed_at_ms: u64,
+    /// When an awaited session last came back, within [`Self::MAX_RETURN_MS`].
+    returned_at_ms: u64,
     pub(super) events: EventOrder,
 }
 
@@ -42,6 +49,8 @@ struct OpenSession {
     /// When the leader last heard from its client. The current stream may have recorded a later time.
     heard_at_ms: u64,
     is_expiring: bool,
+    /// Whether it was opened under an earlier leader, and its client has not come to this one yet.
+    is_awaited: bool,
     stream: Option<SessionStreamId>,
     /// The highest epoch in which this replica has served the session. A new leader might start with a lower one, which
     /// is harmless: the session's current owner takes it over again.
@@ -104,6 +113,12 @@ impl SessionStreams {
 
     /// Maximum number of unanswered pings on a stream, so that one stream cannot exhaust the shared queue.
     pub(super) const MAX_PINGS: usize = 64;
+
+    /// Clients count as still arriving until there is a pause of this long, or of a session's timeout if that is shorter.
+    pub(super) const RETURN_PAUSE_MS: u64 = 5_000;
+
+    /// For how long after an election their arrivals postpone the expiry of others.
+    pub(super) const MAX_RETURN_MS: u64 = 300_000;
 
     pub(super) fn notify(&mut self, stream: SessionStreamId, event: SessionEvent) {
         if self.streams.contains(stream) {
@@ -295,6 +310,9 @@ impl SessionStreams {
 
         of_stream.state = StreamState::Attached(session);
         open.stream = Some(stream);
+        if std::mem::take(&mut open.is_awaited) && now_ms <= self.changed_at_ms.saturating_add(Self::MAX_RETURN_MS) {
+            self.returned_at_ms = now_ms;
+        }
         if !open.is_expiring {
             open.heard_at_ms = now_ms;
             self.notify(stream, SessionEvent::Attached { session });
@@ -309,7 +327,8 @@ impl SessionStreams {
     /// Records a newly opened session. If its client is still connected, [`Self::opened_by`] follows.
     pub(super) fn opened(&mut self, session: SessionId, terms: SessionTerms, now_ms: u64) {
         self.next_expiry_ms = self.next_expiry_ms.min(now_ms.saturating_add(terms.timeout_ms));
-        let open = OpenSession { terms, heard_at_ms: now_ms, is_expiring: false, stream: None, epoch: 0 };
+        let open =
+            OpenSession { terms, heard_at_ms: now_ms, is_expiring: false, is_awaited: false, stream: None, epoch: 0 };
         self.open.insert(session, open);
     }
 
@@ -350,9 +369,11 @@ impl SessionStreams {
         for (session, terms) in sessions {
             let known = before.get(&session);
             let is_expiring = known.is_some_and(|open| open.is_expiring);
+            let is_awaited = known.is_some_and(|open| open.is_awaited);
             let stream = known.and_then(|open| open.stream);
             let epoch = known.map_or(0, |open| open.epoch);
-            self.open.insert(session, OpenSession { terms, heard_at_ms: now_ms, is_expiring, stream, epoch });
+            self.open
+                .insert(session, OpenSession { terms, heard_at_ms: now_ms, is_expiring, is_awaited, stream, epoch });
         }
         self.next_expiry_ms = 0;
     }
@@ -372,7 +393,8 @@ impl SessionStreams {
         self.next_expiry_ms = 0;
         self.renew_all(now_ms);
 
-        self.open.values_mut().for_each(|open| open.stream = None);
+        self.changed_at_ms = now_ms;
+        self.open.values_mut().for_each(|open| (open.stream, open.is_awaited) = (None, true));
         let ended = std::mem::take(&mut self.streams).into_ids();
         let leader = raft.leader().and_then(|leader| raft.address(leader)).cloned();
         let event = SessionEvent::Detached(RequestError::NotLeader { leader });
@@ -395,17 +417,17 @@ impl SessionStreams {
         let mut expired = Vec::new();
         let mut earliest_ms = u64::MAX;
         for (session, open) in self.open.iter_mut().filter(|(_, open)| !open.is_expiring) {
-            if open.expires_at_ms() < now_ms {
+            if open.expires_at_ms(self.returned_at_ms) < now_ms {
                 // The stream's time is copied to the session only here, so that a request only has to update its own
                 // stream.
                 let stream = open.stream.and_then(|stream| self.streams.get(stream));
                 open.heard_at_ms = stream.map_or(open.heard_at_ms, |stream| open.heard_at_ms.max(stream.heard_at_ms));
             }
-            if open.expires_at_ms() < now_ms {
+            if open.expires_at_ms(self.returned_at_ms) < now_ms {
                 open.is_expiring = true;
                 expired.push(*session);
             } else {
-                earliest_ms = earliest_ms.min(open.expires_at_ms());
+                earliest_ms = earliest_ms.min(open.expires_at_ms(self.returned_at_ms));
             }
         }
 
@@ -433,8 +455,11 @@ impl SessionStreams {
 }
 
 impl OpenSession {
-    fn expires_at_ms(&self) -> u64 {
-        self.heard_at_ms.saturating_add(self.terms.timeout_ms)
+    /// `returned_at_ms` is when another session last came back.
+    fn expires_at_ms(&self, returned_at_ms: u64) -> u64 {
+        let timeout_ms = self.terms.timeout_ms;
+        let in_queue_until_ms = returned_at_ms.saturating_add(timeout_ms.min(SessionStreams::RETURN_PAUSE_MS));
+        self.heard_at_ms.saturating_add(timeout_ms).max(if self.is_awaited { in_queue_until_ms } else { 0 })
     }
 }
 

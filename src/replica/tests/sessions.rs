@@ -527,3 +527,33 @@ fn a_restore_keeps_attached_sessions_alive() {
     }
     assert_eq!(harness.replica.session_count(), 1);
 }
+
+#[test]
+fn a_new_leader_expires_no_awaited_session_while_others_are_arriving() {
+    let (mut harness, gone) = leader_with_session(TIMEOUT_MS);
+    let slow = [2, 3, 4].map(|stream| {
+        harness.attach(stream, open(100 * TIMEOUT_MS));
+        harness.replicate();
+        harness.run_jobs();
+        let [SessionEvent::Attached { session }] = harness.events_on(stream)[..] else { panic!("attached") };
+        session
+    });
+    harness.step_down();
+    harness.win_election();
+    harness.replicate();
+    harness.run_jobs();
+
+    let mut come_back = |stream, session, after_ms| {
+        harness.advance_as_leader(after_ms);
+        harness.attach(stream, resume(session));
+        harness.confirm();
+        assert!(harness.is_attached(stream, session));
+        expiries_sent(&harness)
+    };
+    for (stream, session) in (5..).zip(slow) {
+        assert_eq!(come_back(stream, session, TIMEOUT_MS - 2 * TICK_MS), []);
+    }
+    assert_eq!(come_back(8, slow[0], TIMEOUT_MS / 2), [], "a second return postpones nothing");
+    harness.advance_as_leader(TIMEOUT_MS / 2 + 2 * TICK_MS);
+    assert_eq!(expiries_sent(&harness), [gone]);
+}
