@@ -23,7 +23,7 @@ const NODES: usize = 3;
 const SESSIONS: usize = 10_000;
 const OPENED_AT_ONCE: usize = 64;
 
-/// It must cover the handshakes of all clients, whose side of them this machine computes as well.
+/// This machine computes both sides of all handshakes, which delays the pings of the sessions that are back.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(120);
 
 const IDLE: Duration = Duration::from_secs(10);
