@@ -17,6 +17,7 @@ pub(crate) fn system_roots() -> (RootCertStore, Option<rustls_native_certs::Erro
 }
 
 /// The settings of a client that trusts these CAs, and has no certificate of its own.
+#[allow(deprecated, reason = "ring has no post-quantum key exchange, but the other provider is far slower to build")]
 pub(crate) fn client_config(roots: RootCertStore) -> ClientConfig {
     ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()

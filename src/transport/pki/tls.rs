@@ -422,6 +422,7 @@ impl Pem {
 
 /// The provider is always passed explicitly, because the process-wide default belongs to the application and might be a
 /// different one.
+#[allow(deprecated, reason = "ring has no post-quantum key exchange, but the other provider is far slower to build")]
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
