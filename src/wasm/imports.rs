@@ -4,12 +4,12 @@ use wasmtime::Engine;
 use wasmtime::component::types::ComponentItem;
 use wasmtime::component::{Component, Linker};
 
-use super::caller;
 use super::error::ComponentError;
 use super::host_state::HostState;
 use super::service::host;
 use super::wasi::{self, Support};
 use super::world::{World, is_of_contract};
+use super::{caller, logging};
 
 /// The interface that holds the contract's types, without its version.
 const TYPES: &str = "zraft:backend/types";
@@ -100,10 +100,11 @@ fn link_import(
             }
             ImportSupport::All
         }
-        (name, _) if world == World::Backend && caller::is_provided(name) => {
+        (name, _) if world == World::Backend && (caller::is_provided(name) || logging::is_provided(name)) => {
+            let define = if caller::is_provided(name) { caller::define } else { logging::define };
             let mut instance = linker.instance(name)?;
             for (item, ty) in items {
-                if !matches!(ty, ComponentItem::Type(_)) && !caller::define(&mut instance, item)? {
+                if !matches!(ty, ComponentItem::Type(_)) && !define(&mut instance, item)? {
                     missing.push(item.clone());
                 }
             }

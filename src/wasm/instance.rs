@@ -371,8 +371,12 @@ impl Backend for Instance {
     }
 
     fn query(&mut self, at: Moment, request: &[u8]) -> Result<BackendAnswer, Fault> {
+        self.query_repeatably(at, None, request)
+    }
+
+    fn query_repeatably(&mut self, at: Moment, client: Option<&str>, request: &[u8]) -> Result<BackendAnswer, Fault> {
         self.store.data_mut().nonce = Some(Seed::FIXED);
-        let answer = self.query_as(at, None, request);
+        let answer = self.query_as(at, client, request);
         self.store.data_mut().nonce = None;
         answer
     }

@@ -31,6 +31,7 @@ mod inspection;
 mod instance;
 mod kind;
 mod limits;
+mod logging;
 mod meter;
 mod output;
 mod preflight;
@@ -62,6 +63,7 @@ pub(crate) use random::generate_seed;
 pub(crate) use service::pool::MAX_TRIAL_CALLS;
 pub(crate) use service::rollback::DEFAULT_INSTANCE_CACHE_BYTES;
 pub use service::{WasmService, interface_of, with_docs, with_script};
+pub(crate) use world::is_timers;
 pub use world::{MACHINE, is_description, is_machine};
 
 #[doc(hidden)]

@@ -56,6 +56,11 @@ pub fn is_machine(export: &str) -> bool {
     is_of_contract(export, "zraft:backend/machine")
 }
 
+/// Whether an export is the timers of a backend.
+pub(crate) fn is_timers(export: &str) -> bool {
+    is_of_contract(export, "zraft:backend/timers")
+}
+
 /// Whether an export is the description of a service.
 #[must_use]
 pub fn is_description(export: &str) -> bool {

@@ -13,7 +13,7 @@ use crate::service::{KeyRange, Lifetime, Order, Page, StoreError, Transaction};
 use crate::util::text::shorten;
 use crate::wasm::call::MAX_FAULT_MESSAGE_BYTES;
 use crate::wasm::host_state::HostState;
-use crate::wasm::output::LogLevel;
+use crate::wasm::logging;
 use crate::wasm::wasi::{Forbidden, charge};
 use crate::wasm::world::is_of_contract;
 
@@ -37,10 +37,6 @@ const WRITTEN_BYTE_FUEL: u64 = 10;
 
 /// Fuel for a call that reads the context.
 const CONTEXT_CALL_FUEL: u64 = 100;
-
-/// Fuel for a call of `log`, and for each byte of its message.
-const LOG_CALL_FUEL: u64 = 4_000;
-const LOGGED_BYTE_FUEL: u64 = 10;
 
 type Context<'a> = StoreContextMut<'a, HostState>;
 
@@ -167,11 +163,7 @@ fn define_context(linker: &mut LinkerInstance<'_, HostState>, function: &str) ->
             charge(&mut context, CONTEXT_CALL_FUEL + READ_BYTE_FUEL * config.len() as u64)?;
             Ok((Vec::from(config),))
         })?,
-        "log" => linker.func_wrap(function, |mut context: Context<'_>, (level, message): (LogLevel, String)| {
-            charge(&mut context, LOG_CALL_FUEL + LOGGED_BYTE_FUEL * message.len() as u64)?;
-            context.data_mut().log(level, &message);
-            Ok(())
-        })?,
+        "log" => return logging::define(linker, function),
         "set-timer" => {
             linker.func_wrap(function, |mut context: Context<'_>, (name, at_ms, data): (String, u64, Vec<u8>)| {
                 charge_write(&mut context, name.len() + data.len())?;

@@ -15,8 +15,7 @@ pub(crate) fn apply<B: Backend>(backend: &mut B, command: Vec<u8>, mut at: Apply
 }
 
 /// Runs a query. Returns the reply and the keys that it depends on.
-pub(crate) fn query<B: Backend>(backend: &B, request: Vec<u8>) -> (Reply, Vec<Vec<u8>>) {
-    let mut at = Query::default();
+pub(crate) fn query<B: Backend>(backend: &B, request: Vec<u8>, mut at: Query) -> (Reply, Vec<Vec<u8>>) {
     let reply = B::Codec::decode(request)
         .map_err(|error| format!("malformed query: {error}"))
         .and_then(|query| backend.query(query, &mut at))

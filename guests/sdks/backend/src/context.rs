@@ -1,8 +1,8 @@
-//! The context of a call: its position in the log, and the keys that it reports for triggers.
+//! The context of a call: its position in the log, its caller, and the keys that it reports for triggers.
 
-use crate::memory;
+use crate::{Caller, memory};
 
-/// The context of a command: its position in the log, and the keys that it reports as changed.
+/// The context of a command: its position in the log, its caller, and the keys that it reports as changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Apply {
     index: u64,
@@ -11,6 +11,8 @@ pub struct Apply {
     changed: Vec<Vec<u8>>,
     /// Overrides the cluster's memory budget in tests.
     memory_budget_bytes: Option<u64>,
+    /// Set only in tests.
+    caller: Option<Caller>,
 }
 
 impl Apply {
@@ -30,6 +32,28 @@ impl Apply {
     #[must_use]
     pub fn with_memory_budget(self, bytes: u64) -> Self {
         Self { memory_budget_bytes: Some(bytes), ..self }
+    }
+
+    /// Sets the caller for a test. The default is an administrator.
+    #[must_use]
+    pub fn with_caller(self, caller: Caller) -> Self {
+        Self { caller: Some(caller), ..self }
+    }
+
+    /// Returns who has sent the command. A backend that asks for its callers gets one command in each call of the
+    /// component, which is slower than batches.
+    ///
+    /// ```
+    /// # use zraft_backend::{Apply, Caller};
+    /// fn trader(at: &Apply) -> Result<String, String> {
+    ///     at.caller().into_user().ok_or_else(|| "only users can trade".to_owned())
+    /// }
+    /// # assert_eq!(trader(&Apply::at(1, 0).with_caller(Caller::user("ann"))).as_deref(), Ok("ann"));
+    /// # assert!(trader(&Apply::at(1, 0)).is_err());
+    /// ```
+    #[must_use]
+    pub fn caller(&self) -> Caller {
+        self.caller.clone().unwrap_or_else(Caller::current)
     }
 
     /// Returns the command's log index. Indexes increase with every command, but are not consecutive.
@@ -76,13 +100,27 @@ impl Apply {
     }
 }
 
-/// The context of a query: the keys on which its reply depends.
+/// The context of a query: its caller, and the keys on which its reply depends.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Query {
     watched: Vec<Vec<u8>>,
+    /// Set only in tests.
+    caller: Option<Caller>,
 }
 
 impl Query {
+    /// Sets the caller for a test. The default is an administrator.
+    #[must_use]
+    pub fn with_caller(self, caller: Caller) -> Self {
+        Self { caller: Some(caller), ..self }
+    }
+
+    /// Returns who has sent the query: see [`Apply::caller`].
+    #[must_use]
+    pub fn caller(&self) -> Caller {
+        self.caller.clone().unwrap_or_else(Caller::current)
+    }
+
     /// Reports that the reply depends on the data under `key`. A trigger fires when a command changes that key.
     pub fn watch(&mut self, key: impl Into<Vec<u8>>) {
         self.watched.push(key.into());

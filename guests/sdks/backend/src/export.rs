@@ -4,7 +4,7 @@ use std::any::Any;
 use std::cell::RefCell;
 use std::marker::PhantomData;
 
-use crate::{Apply, Backend, Origin, calls};
+use crate::{Apply, Backend, Origin, Query, calls};
 
 #[allow(missing_docs, clippy::all)]
 pub mod bindings {
@@ -32,6 +32,12 @@ fn with_state<B: Backend, R>(call: impl FnOnce(&mut B) -> R) -> R {
     })
 }
 
+/// Prepares a new instance, before any of the backend's code runs.
+fn start() {
+    #[cfg(target_os = "unknown")]
+    crate::output::report_panics();
+}
+
 fn set_state<B: Backend>(state: B) {
     STATE.set(Some(Box::new(state)));
 }
@@ -49,6 +55,7 @@ impl<B: Backend> machine::Guest for Component<B> {
     }
 
     fn init(config: Vec<u8>) -> Result<(), String> {
+        start();
         B::init(&config).map(set_state)
     }
 
@@ -57,7 +64,7 @@ impl<B: Backend> machine::Guest for Component<B> {
     }
 
     fn query(request: Vec<u8>) -> machine::Answer {
-        let (reply, watched) = with_state(|backend: &mut B| calls::query(backend, request));
+        let (reply, watched) = with_state(|backend: &mut B| calls::query(backend, request, Query::default()));
         machine::Answer { reply, watched }
     }
 
@@ -72,6 +79,7 @@ impl<B: Backend> machine::Guest for Component<B> {
     }
 
     fn restore(origin: machine::Origin) -> Result<machine::SnapshotWriter, String> {
+        start();
         let origin = Origin { version: origin.version, config: origin.config, migration: origin.migration };
         B::accept(&origin)?;
         let writer = B::begin(&origin)?;

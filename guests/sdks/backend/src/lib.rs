@@ -55,8 +55,8 @@
 //!
 //! # Testing
 //!
-//! [`testing::Cluster`] runs a backend in `cargo test`, with sessions, time, triggers and restarts, and checks that it
-//! is deterministic. `zraft component check` does the same for the built component, and can use the commands of a test
+//! [`testing::Cluster`] runs a backend in `cargo test`, with callers, sessions, time, triggers and restarts, and checks
+//! that it is deterministic. `zraft component check` does the same for the built component, and can use the commands of a test
 //! as its samples: see [`testing::Cluster::samples`].
 //!
 //! # Evolving the state
@@ -93,7 +93,8 @@
 //! log.
 //!
 //! On a zraft node, `SystemTime::now` returns the time of the entry that is being applied, and random numbers are
-//! derived from the entry and the cluster's secret seed. Output goes to the node's log. There are no files or sockets.
+//! derived from the entry and the cluster's secret seed. [`log!`] and panics go to the node's log. There are no files or
+//! sockets.
 //!
 //! # Memory
 //!
@@ -121,6 +122,7 @@
 //! ```
 
 mod backend;
+mod caller;
 mod calls;
 mod codec;
 mod context;
@@ -129,20 +131,39 @@ mod described;
 #[cfg(target_arch = "wasm32")]
 #[doc(hidden)]
 pub mod export;
+#[cfg(target_arch = "wasm32")]
+mod imports;
 mod memory;
+mod output;
 mod snapshot;
 pub mod testing;
 mod timers;
 
 pub use backend::Backend;
+pub use caller::Caller;
 #[cfg(feature = "json")]
 pub use codec::Json;
 pub use codec::{Bincode, Decode, Encode, Raw};
 pub use context::{Apply, Origin, Query};
 #[cfg(feature = "self-describing")]
 pub use described::Described;
+pub use output::{LogLevel, log};
 pub use snapshot::{RecordReader, RecordWriter, SerdeReader, Snapshot};
 pub use timers::Timers;
+
+/// Writes a formatted message to the log of each node that runs the call, at the level `Debug`, `Info`, `Warn` or
+/// `Error`. Unlike `println!`, it works on every target. In tests the message goes to standard error.
+///
+/// ```
+/// let (trader, orders) = ("ann", 3);
+/// zraft_backend::log!(Info, "{trader} has left, and {orders} orders are cancelled");
+/// ```
+#[macro_export]
+macro_rules! log {
+    ($level:ident, $($format:tt)+) => {
+        $crate::log($crate::LogLevel::$level, &::std::format!($($format)+))
+    };
+}
 
 /// Exports a [`Backend`] as the crate's component: `zraft_backend::export!(MyType);`. Use it once per crate. If the
 /// backend implements [`Timers`], write `zraft_backend::export!(MyType, timers);`.

@@ -41,10 +41,10 @@
 
 mod timers;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
-use crate::{Apply, Backend, Decode, Encode, Origin, calls};
+use crate::{Apply, Backend, Caller, Decode, Encode, Origin, Query, calls};
 use timers::TimerFunctions;
 
 /// The chunk sizes with which snapshots are tested, in bytes.
@@ -68,6 +68,9 @@ pub struct Cluster<B> {
     index: u64,
     time_ms: u64,
     memory_budget_bytes: u64,
+    caller: Caller,
+    /// Who has opened each session.
+    owners: BTreeMap<u64, Caller>,
     history: Vec<Event>,
     triggers: Vec<BTreeSet<Vec<u8>>>,
     fired: BTreeSet<usize>,
@@ -102,8 +105,9 @@ struct Event {
 
 #[derive(Clone, Debug)]
 enum Action {
-    Apply { session: Option<u64>, data: Vec<u8>, outcome: (calls::Reply, Vec<Vec<u8>>) },
+    Apply { caller: Caller, session: Option<u64>, data: Vec<u8>, outcome: (calls::Reply, Vec<Vec<u8>>) },
     Query { request: Vec<u8> },
+    ActAs(Caller),
     End { session: u64, changed: Vec<Vec<u8>> },
     Due { due_ms: u64, changed: Vec<Vec<u8>> },
     Open,
@@ -125,12 +129,26 @@ where
             index: 0,
             time_ms: START_MS,
             memory_budget_bytes: MEMORY_BUDGET_BYTES,
+            caller: Caller::Administrator,
+            owners: BTreeMap::new(),
             history: Vec::new(),
             triggers: Vec::new(),
             fired: BTreeSet::new(),
             changed: Vec::new(),
             timers: None,
         })
+    }
+
+    /// Makes the following commands and queries come from this caller, instead of an administrator. A session keeps the
+    /// caller that has opened it.
+    ///
+    /// # Panics
+    /// Panics for [`Caller::Host`], which sends nothing.
+    pub fn act_as(&mut self, caller: Caller) -> &mut Self {
+        assert!(caller != Caller::Host, "the host sends no commands or queries");
+        self.record(Action::ActAs(caller.clone()));
+        self.caller = caller;
+        self
     }
 
     /// Applies a command.
@@ -161,6 +179,7 @@ where
     pub fn open_session(&mut self) -> Session {
         self.next_entry();
         self.record(Action::Open);
+        self.owners.insert(self.index, self.caller.clone());
         Session(self.index)
     }
 
@@ -181,8 +200,8 @@ where
 
     /// Runs a query, and sets a trigger on its result.
     pub fn watch(&mut self, query: &B::Query) -> (Result<B::Reply, String>, Trigger) {
-        let request = encode::<B, _>(query);
-        let (reply, watched) = calls::query(&self.backend, request.clone());
+        let (request, at) = (encode::<B, _>(query), Query::default().with_caller(self.caller.clone()));
+        let (reply, watched) = calls::query(&self.backend, request.clone(), at);
         self.record(Action::Query { request });
         self.triggers.push(watched.into_iter().collect());
         (reply.map(decode::<B>), Trigger(self.triggers.len() - 1))
@@ -212,6 +231,13 @@ where
         self.record(Action::Wait { ms });
         self.run_timers(end_ms);
         self.time_ms = end_ms;
+    }
+
+    /// Advances the clock without running timers. The next command then overtakes those that are due, as it can on a
+    /// node.
+    pub fn skip_ms(&mut self, ms: u64) {
+        self.record(Action::Wait { ms });
+        self.time_ms += ms;
     }
 
     /// Sets the cluster's memory budget, in bytes, to test that the backend refuses commands when it is full. The
@@ -255,7 +281,7 @@ where
         }
     }
 
-    /// Returns all calls so far, one per line, for `zraft backend check --samples`.
+    /// Returns all calls so far, one per line, for `zraft component check --samples`.
     #[must_use]
     pub fn samples(&self) -> String {
         let mut lines = String::new();
@@ -267,6 +293,9 @@ where
                     writeln!(lines, "ephemeral s{session} {}", as_data(data))
                 }
                 Action::Query { request } => writeln!(lines, "query {}", as_data(request)),
+                Action::ActAs(Caller::User(name)) => writeln!(lines, "user {name}"),
+                Action::ActAs(Caller::Anonymous) => writeln!(lines, "anonymous"),
+                Action::ActAs(_) => writeln!(lines, "admin"),
                 Action::End { session, .. } => writeln!(lines, "end s{session}"),
                 Action::Open => writeln!(lines, "session s{index}"),
                 Action::Wait { ms } => writeln!(lines, "wait {ms}"),
@@ -278,10 +307,11 @@ where
     }
 
     fn apply(&mut self, session: Option<u64>, data: Vec<u8>) -> Result<B::Reply, String> {
-        let at = self.next_entry().ephemeral(session);
+        let caller = session.and_then(|session| self.owners.get(&session)).unwrap_or(&self.caller).clone();
+        let at = self.next_entry().ephemeral(session).with_caller(caller.clone());
         let outcome = calls::apply(&mut self.backend, data.clone(), at);
         let (reply, changed) = outcome.clone();
-        self.record_changes(Action::Apply { session, data, outcome }, changed);
+        self.record_changes(Action::Apply { caller, session, data, outcome }, changed);
         reply.map(decode::<B>)
     }
 
@@ -310,11 +340,11 @@ impl Event {
         let Self { index, time_ms, memory_budget_bytes, action } = self;
         let at = Apply::at(*index, *time_ms).with_memory_budget(*memory_budget_bytes);
         match action {
-            Action::Apply { session, data, outcome } => {
-                let again = calls::apply(backend, data.clone(), at.ephemeral(*session));
+            Action::Apply { caller, session, data, outcome } => {
+                let again = calls::apply(backend, data.clone(), at.ephemeral(*session).with_caller(caller.clone()));
                 assert!(again == *outcome, "{how}, the command at {index} returned {again:?} instead of {outcome:?}");
             }
-            Action::Query { .. } | Action::Open | Action::Wait { .. } => {}
+            Action::Query { .. } | Action::ActAs(_) | Action::Open | Action::Wait { .. } => {}
             Action::End { session, changed } => {
                 let again = end(backend, *session, at);
                 assert!(
@@ -329,7 +359,8 @@ impl Event {
     }
 }
 
-fn end<B: Backend>(backend: &mut B, session: u64, mut at: Apply) -> Vec<Vec<u8>> {
+fn end<B: Backend>(backend: &mut B, session: u64, at: Apply) -> Vec<Vec<u8>> {
+    let mut at = at.with_caller(Caller::Host);
     backend.expire_session(session, &mut at);
     at.into_changed()
 }

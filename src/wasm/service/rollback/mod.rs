@@ -51,6 +51,9 @@ pub(super) const WASM_PAGE_BYTES: usize = 64 << 10;
 /// are copied after every call.
 const MAX_WRITTEN_MEMORY_BYTES: usize = 4 << 20;
 
+/// [`MAX_WRITTEN_MEMORY_BYTES`] grows in proportion for larger pages than this, in which scattered writes count for more.
+const MAX_SMALL_PAGE_BYTES: usize = 16 << 10;
+
 /// An instance is dropped once this many bytes have been copied for it beyond what the service's smallest call needs,
 /// so that one large call does not slow down many later ones.
 const MAX_EXTRA_COPIED_BYTES: usize = 32 << 20;
@@ -159,7 +162,8 @@ impl Reuse {
         let Ok(mut written) = WrittenPages::track(memory) else { return Ok(None) };
         if self.image.get().is_none() {
             let page_map = &self.rollback.page_map;
-            let is_small = written.update(memory, page_map).is_ok_and(|bytes| bytes <= MAX_WRITTEN_MEMORY_BYTES);
+            let is_small =
+                written.update(memory, page_map).is_ok_and(|bytes| bytes <= max_written_bytes(page_map.page_bytes()));
             // Reading maps every page, and all of them would count as written. So this instance is not kept.
             self.image.get_or_init(|| is_small.then(|| Image::of(memory, page_map.page_bytes())));
             return Ok(None);
@@ -192,13 +196,18 @@ impl Reuse {
         let written_bytes = baseline.written.update(memory, &self.rollback.page_map)?;
         let least_bytes = self.least_written_bytes.fetch_min(written_bytes, Ordering::Relaxed);
         baseline.extra_copied_bytes += written_bytes.saturating_sub(least_bytes);
-        if written_bytes > MAX_WRITTEN_MEMORY_BYTES || baseline.extra_copied_bytes > MAX_EXTRA_COPIED_BYTES {
+        let is_large = written_bytes > max_written_bytes(self.rollback.page_map.page_bytes());
+        if is_large || baseline.extra_copied_bytes > MAX_EXTRA_COPIED_BYTES {
             return Ok(false);
         }
         baseline.written.restore(memory, image);
         baseline.written_bytes = written_bytes;
         Ok(true)
     }
+}
+
+fn max_written_bytes(page_bytes: usize) -> usize {
+    MAX_WRITTEN_MEMORY_BYTES * page_bytes.div_ceil(MAX_SMALL_PAGE_BYTES)
 }
 
 impl Drop for Reuse {

@@ -1,7 +1,8 @@
 //! Bank accounts and lists of numbers, for the chaos harness. Every answer includes its position in the history of
 //! transfers or of the list, so the checker knows the order of all calls. It also names the build, to show upgrades.
 //!
-//! The config is the number of accounts and the initial balance of each: `8 100`.
+//! The config is the number of accounts and the initial balance of each: `8 100`. The config `panic` shows how the SDK
+//! reports a panic.
 
 pub mod api;
 
@@ -36,6 +37,7 @@ impl Backend for Bank {
     type Reply = Answer;
 
     fn init(config: &[u8]) -> Result<Self, String> {
+        assert!(config != b"panic", "the vault is open");
         let wanted = "the config is the number of accounts and what each begins with, such as '8 100'";
         let text = std::str::from_utf8(config).map_err(|_| wanted)?;
         let (accounts, each) = text.split_once(' ').ok_or(wanted)?;

@@ -163,3 +163,48 @@ fn samples_list_every_call() {
         "write some\nsession s2\nephemeral s2 thing\nquery ?\nend s2\nwait 50\nwrite hex:6865783a\nwrite hex:01ff\n";
     assert_eq!(cluster.samples(), expected);
 }
+
+/// Remembers the caller of each command and of each end of a session. A query appends its own.
+#[derive(serde::Serialize, serde::Deserialize)]
+struct Visitors(Vec<String>);
+
+impl Backend for Visitors {
+    const VERSION: &'static str = "visitors 1";
+    type Codec = crate::Bincode;
+    type Command = ();
+    type Query = ();
+    type Reply = Vec<String>;
+
+    fn init(_config: &[u8]) -> Result<Self, String> {
+        Ok(Self(Vec::new()))
+    }
+
+    fn apply(&mut self, (): (), at: &mut Apply) -> Result<Vec<String>, String> {
+        self.0.push(format!("{:?}", at.caller()));
+        Ok(self.0.clone())
+    }
+
+    fn query(&self, (): (), at: &mut Query) -> Result<Vec<String>, String> {
+        Ok([&self.0[..], &[format!("{:?}", at.caller())]].concat())
+    }
+
+    fn expire_session(&mut self, _session: u64, at: &mut Apply) {
+        self.0.push(format!("{:?}", at.caller()));
+    }
+}
+
+#[test]
+fn calls_have_their_callers_also_when_they_are_replayed() {
+    let mut cluster = Cluster::<Visitors>::start(b"").unwrap();
+    cluster.write(&()).unwrap();
+    let of_ann = cluster.act_as(Caller::user("ann")).open_session();
+    cluster.act_as(Caller::Anonymous).write(&()).unwrap();
+    cluster.write_ephemeral(of_ann, &()).unwrap();
+    cluster.end_session(of_ann);
+
+    let seen = cluster.act_as(Caller::user("bob")).query(&()).unwrap();
+    assert_eq!(seen, ["Administrator", "Anonymous", r#"User("ann")"#, "Host", r#"User("bob")"#]);
+    cluster.check();
+    let samples = "write \nuser ann\nsession s2\nanonymous\nwrite \nephemeral s2 \nend s2\nuser bob\nquery \n";
+    assert_eq!(cluster.samples(), samples);
+}

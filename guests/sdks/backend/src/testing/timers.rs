@@ -1,7 +1,7 @@
 //! Timers in the test cluster.
 
 use super::{Action, Cluster};
-use crate::{Apply, Backend, Decode, Encode, Timers};
+use crate::{Apply, Backend, Caller, Decode, Encode, Timers};
 
 /// Maximum number of `due` calls without the clock advancing. A backend that needs more is assumed to loop forever.
 const MAX_CALLS_AT_A_TIME: usize = 1000;
@@ -44,7 +44,8 @@ where
 }
 
 impl<B> TimerFunctions<B> {
-    fn call(&self, backend: &mut B, mut at: Apply) -> Vec<Vec<u8>> {
+    fn call(&self, backend: &mut B, at: Apply) -> Vec<Vec<u8>> {
+        let mut at = at.with_caller(Caller::Host);
         (self.due)(backend, &mut at);
         at.into_changed()
     }
@@ -133,6 +134,18 @@ mod tests {
         assert_eq!(cluster.query(&()).unwrap().len(), 3);
         cluster.check();
         assert!(cluster.samples().ends_with("wait 97\nwait 1000\nquery \nwait 10000\nquery \n"));
+    }
+
+    #[test]
+    fn a_command_can_overtake_a_timer() {
+        let mut cluster = Cluster::<Alarm>::start(b"").unwrap().with_timers();
+        cluster.write(&5).unwrap();
+        cluster.skip_ms(10);
+        cluster.write(&1000).unwrap();
+        assert_eq!(cluster.query(&()), Ok(vec![]));
+        cluster.wait_ms(0);
+        assert_eq!(cluster.query(&()), Ok(vec![cluster.time_ms]));
+        cluster.check();
     }
 
     #[test]

@@ -345,10 +345,10 @@ fn idle_instances_of_many_services_never_exhaust_the_pool() {
 fn the_services_of_the_rust_sdk_are_rolled_back() {
     const SEATS: &[u8] = include_bytes!("../../../../../guests/dist/seats.wasm");
     const LEDGER: &[u8] = include_bytes!("../../../../../tests/components/ledger.wasm");
-    const WITHOUT_WASI: &[u8] = include_bytes!("../../../../../tests/components/ledger-unknown.wasm");
+    const UNKNOWN_TARGET: &[u8] = include_bytes!("../../../../../tests/components/ledger-unknown.wasm");
     on_guest_thread(|| {
         let book = |bytes| (bytes, "book", Value::S64(2));
-        for (bytes, function, number) in [(SEATS, "hold", Value::U32(2)), book(LEDGER), book(WITHOUT_WASI)] {
+        for (bytes, function, number) in [(SEATS, "hold", Value::U32(2)), book(LEDGER), book(UNKNOWN_TARGET)] {
             let mut pair = Pair::of(bytes);
             let call = Invocation::Call { function, arguments: vec![Value::String("name".to_owned()), number] };
             assert!((0..20).all(|_| pair.call(&call, false, FUEL).result.is_ok()));
