@@ -73,6 +73,8 @@ impl FeatureLevel {
     pub const ARCHIVE_INTERVAL: Self = Self(7);
     /// The preparation of an upgrade continues if one of its tables becomes empty.
     pub const EMPTIED_TABLES: Self = Self(7);
+    /// The refusal of an upgrade names the row that cannot be converted.
+    pub const NAMED_ROWS: Self = Self(7);
     /// The newest level that this version supports.
     pub const NEWEST: Self = Self(7);
 

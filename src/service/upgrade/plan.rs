@@ -275,6 +275,8 @@ impl<'a> Plan<'a> {
         let name = &new.name;
         let mut changes = Vec::new();
         let mut problems = Vec::new();
+        // Shown with the refusals, whose wording is replicated.
+        let mut advice = Vec::new();
         let mut rows = Rows::Kept;
         let convert =
             format!("give the table version {} with a function that converts its rows", u16::from(old.version) + 1);
@@ -305,6 +307,7 @@ impl<'a> Plan<'a> {
                             rows = Rows::Trimmed;
                         }
                         Change::Removed { path, successor } => {
+                            advice.extend(successor.as_ref().map(|name| rename_advice(&path, name)));
                             let way_out = format!("{convert}, or delete the field's values with --drop {path}");
                             problems.push((removal(&path, successor), way_out));
                         }
@@ -330,7 +333,10 @@ impl<'a> Plan<'a> {
                 self.cleared_keys.push(group.range);
                 self.clear_early(name);
             }
-            Some(_) => self.refusals.extend(problems.into_iter().map(|(what, way_out)| format!("{what}: {way_out}"))),
+            Some(_) => {
+                self.changes.append(&mut advice);
+                self.refusals.extend(problems.into_iter().map(|(what, way_out)| format!("{what}: {way_out}")));
+            }
         }
         Rows::Cleared
     }
@@ -435,4 +441,11 @@ impl<'a> Plan<'a> {
 
 fn removal(path: &str, successor: Option<String>) -> String {
     format!("{path} is removed{}", successor.map_or(String::new(), |name| format!(", or renamed to {name}")))
+}
+
+fn rename_advice(path: &str, successor: &str) -> String {
+    format!(
+        "if {path} is renamed to {successor}, it can keep its stored name: `storedAs` in TypeScript, `@stored_as` in \
+         Python, `#[serde(rename)]` in Rust"
+    )
 }

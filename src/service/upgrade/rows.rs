@@ -6,6 +6,7 @@ use super::plan::{Rows, TablePlan};
 use super::workspace::Workspace;
 use crate::component::StartError;
 use crate::description::{ComputedIndex, Table, prefix_of};
+use crate::feature_level::FeatureLevel;
 use crate::service::KeyRange;
 use crate::service::limits::{MAX_CONVERTED_ROWS, MAX_PIECE_ENTRIES, MAX_VALUE_BYTES};
 use crate::service::state::layout::{self, DATA};
@@ -51,8 +52,10 @@ impl Workspace<'_> {
             (piece, rest) = self.read().piece(&range, MAX_CONVERTED_ROWS)?;
             piece.retain(|(store_key, row)| is_due(&store_key[table.name.len() + 1..], row));
 
-            let converted =
-                self.component.convert(&self.state, self.at, table, &piece)?.map_err(StartError::Refused)?;
+            let converted = match self.component.convert(&self.state, self.at, table, &piece)? {
+                Ok(converted) => converted,
+                Err(reason) => return Err(StartError::Refused(self.with_failing_row(reason, table, &piece)?)),
+            };
             assert_eq!(converted.len(), piece.len(), "each row is converted");
             if converted.iter().any(|row| row.len() > MAX_VALUE_BYTES) {
                 let name = &table.name;
@@ -74,6 +77,20 @@ impl Workspace<'_> {
             })?;
         }
         Ok(())
+    }
+
+    /// Adds the first row whose conversion fails on its own to the reason why that of its piece has failed.
+    fn with_failing_row(&self, reason: String, table: &Table, piece: &[(Bytes, Bytes)]) -> Result<String, StartError> {
+        if self.component.level < FeatureLevel::NAMED_ROWS {
+            return Ok(reason);
+        }
+        for row @ (store_key, _) in piece {
+            let alone = std::slice::from_ref(row);
+            if piece.len() == 1 || self.component.convert(&self.state, self.at, table, alone)?.is_err() {
+                return Ok(format!("{reason} (in the row {})", table.show_key(&store_key[table.name.len() + 1..])));
+            }
+        }
+        Ok(reason)
     }
 
     /// Has the new component read some rows whose type the description does not say.

@@ -262,6 +262,19 @@ fn a_higher_version_converts_every_row_and_there_is_no_way_back() {
 }
 
 #[test]
+fn a_failed_conversion_names_its_row() {
+    let second = Build::of(&edited(&[set("ORDERS/version", json!(2))]));
+    let refusal = filled().upgrade(&Build { reads_row: |row| row["name"] != "N17", ..second }, &[]).unwrap_err();
+    assert!(refusal.ends_with(r#"trap (in the row ["B",17])"#), "{refusal}");
+}
+
+#[test]
+fn the_plan_of_a_renamed_field_says_how_to_keep_its_name() {
+    let plan = filled().plan(&Build::of(&edited(&[set("FIELD/2/name", json!("remark"))])), &[]);
+    assert!(plan.changes.iter().any(|line| line.contains("orders.note") && line.contains("storedAs")), "{plan:?}");
+}
+
+#[test]
 fn a_changed_computed_index_keeps_no_old_entry_with_or_without_a_new_version() {
     let index_key = |row: &Json| row["name"].as_str().unwrap().to_lowercase();
     let versioned = edited(&[set("ORDERS/computed-indexes/0/version", json!(2))]);
@@ -345,7 +358,7 @@ fn rows_whose_type_is_unknown_are_tried_on_the_new_component() {
     let mut replica = Replica::new(build.clone());
     replica.import(&[json!({ "table": "notes", "key": 1, "row": "a" })]);
     assert!(replica.plan(&build, &[]).changes[0].contains("only a sample is checked"));
-    let reason = replica.upgrade(&Build { reads_rows: false, ..build.clone() }, &[]).unwrap_err();
+    let reason = replica.upgrade(&Build { reads_row: |_| false, ..build.clone() }, &[]).unwrap_err();
     assert!(reason.contains("table notes") && reason.contains("higher version"), "{reason}");
     replica.upgrade(&build, &[]).unwrap();
 }

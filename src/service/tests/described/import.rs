@@ -122,7 +122,7 @@ fn later_ids_are_above_those_of_the_export() {
 
 #[test]
 fn a_row_that_the_component_cannot_read_is_refused_from_its_level_on() {
-    let mut replica = start(Build { reads_rows: false, ..build(1, false) });
+    let mut replica = start(Build { reads_row: |_| false, ..build(1, false) });
     assert!(matches!(replica.import(&[row(1, 1)]), DataWritten::Refused { item: Some(0), .. }));
     replica.service.set_level(FeatureLevel::DESCRIPTIONS);
     assert_eq!(replica.import(&[row(1, 1)]), DataWritten::Done);

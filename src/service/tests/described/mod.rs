@@ -41,8 +41,8 @@ struct Build {
     /// Replaces `migration`.
     pieces: Option<Handler>,
     events: Option<Handler>,
-    /// If not, it panics on every row.
-    reads_rows: bool,
+    /// Whether it reads a row. It panics on the others.
+    reads_row: fn(&Json) -> bool,
     /// What each call uses.
     fuel: u64,
 }
@@ -67,7 +67,7 @@ impl Build {
             migration: None,
             pieces: None,
             events: None,
-            reads_rows: true,
+            reads_row: |_| true,
             fuel: 0,
         }
     }
@@ -131,7 +131,9 @@ impl Functions for Build {
 
     fn run(&self, invocation: Invocation<'_>, mut transaction: Transaction, _: Budget) -> Result<Completed, Fault> {
         let result = match invocation {
-            Invocation::Convert { .. } if !self.reads_rows => Err("trap".to_owned()),
+            Invocation::Convert { rows, .. } if !rows.iter().all(|row| (self.reads_row)(&untyped(row))) => {
+                Err("trap".to_owned())
+            }
             Invocation::Convert { table, rows } => {
                 Ok(Returned::Rows(rows.iter().map(|it| self.rewrite(table, it)).collect()))
             }
