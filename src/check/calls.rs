@@ -34,6 +34,7 @@ impl Calls {
             Step::Write(text) => Step::Write(self.call(&text, CallKind::Write)?),
             Step::Ephemeral(session, text) => Step::Ephemeral(session, self.call(&text, CallKind::Ephemeral)?),
             Step::Query(text) => Step::Query(self.call(&text, CallKind::Query)?),
+            Step::As(client, step) => Step::As(client, Box::new(self.encode(*step)?)),
             other => other,
         })
     }

@@ -1,11 +1,14 @@
 //! Runs a history on instances of the component, and the reference run, with which the other runs are compared.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use rand::Rng;
 use rand_chacha::ChaCha12Rng;
 
-use super::history::{History, order_hint, shorten, unordered_sum};
+use super::history::{History, Message, order_hint, shorten, unordered_sum};
 use super::promises::{CheckAbort, Finding, Promise};
+use crate::access::{ANONYMOUS, Access, AccessList};
 use crate::comparison::reply_of;
 use crate::feature_level::FeatureLevel;
 use crate::machine::{
@@ -36,9 +39,10 @@ impl CheckContext<'_> {
         self.new_machine().map_err(|error| CheckAbort::of_start("starting", Promise::Contract, error))
     }
 
-    /// An entry that raises the level would shift the indexes, which samples use as IDs.
+    /// An entry that raises the level or admits anonymous callers would shift the indexes, which samples use as IDs.
     fn new_machine(&self) -> Result<Machine, StartError> {
-        Ok(Machine::start(self.genesis.clone(), self.factory)?.with_level(FeatureLevel::NEWEST))
+        let for_all = AccessList { named: [(ANONYMOUS.to_owned(), Access::Write)].into(), ..AccessList::default() };
+        Ok(Machine::start(self.genesis.clone(), self.factory)?.with_level(FeatureLevel::NEWEST).with_access(for_all))
     }
 
     /// Writes a snapshot of the component's state, in chunks of at most `max_chunk_bytes`. Returns all bytes.
@@ -113,9 +117,10 @@ impl CheckContext<'_> {
     pub(super) fn query(
         &self,
         runner: &mut Runner,
-        request: &[u8],
+        Message { caller, request }: &Message,
     ) -> Result<Result<BackendAnswer, BackendFault>, CheckAbort> {
-        let answer = runner.query_by(|machine| machine.query(request), &mut Replay(self)).map_err(abort_of)?;
+        let answer = runner.query_by(|machine| machine.query_repeatably(caller, request), &mut Replay(self));
+        let answer = answer.map_err(abort_of)?;
         answer.ok_or_else(|| CheckAbort::Host("no machine is ready to answer a query".to_owned()))
     }
 
@@ -151,8 +156,12 @@ impl CheckContext<'_> {
                     })?
                 }
             };
-            reference.refused +=
-                usize::from(reply(&applied).is_some_and(|reply| self.history.is_refused(entry, reply)));
+            let is_refused = reply(&applied).is_some_and(|reply| self.history.is_refused(entry, reply));
+            reference.refused += usize::from(is_refused);
+            if let Some(command) = self.history.commands.get(&entry.index) {
+                let refusal = reference.refusals.entry(command.clone()).or_insert(Some(entry.index));
+                *refusal = refusal.filter(|_| is_refused);
+            }
             if let (Some(_), Some(Err(CommandError::Refused(reason)))) = (&self.history.calls, reply(&applied)) {
                 reference.findings.extend(Finding::of_failed_call(&self.history.describe(entry.index), reason));
             }
@@ -180,6 +189,8 @@ pub(super) struct ReferenceRun {
     pub(super) applied_entries: Vec<AppliedEntry>,
     /// The number of commands that were refused or returned an error.
     pub(super) refused: usize,
+    /// For each distinct command, its first entry if it was refused every time.
+    pub(super) refusals: BTreeMap<Message, Option<Index>>,
     /// The final state, if it could be written.
     pub(super) state: Option<Vec<u8>>,
     /// The highest usage of all calls that did not kill the instance.
@@ -191,6 +202,14 @@ pub(super) struct ReferenceRun {
 }
 
 impl ReferenceRun {
+    /// Describes the commands that were refused every time, in the order of the log.
+    pub(super) fn always_refused(&self, history: &History) -> Vec<String> {
+        let mut entries: Vec<_> = self.refusals.values().flatten().copied().collect();
+        entries.sort_unstable();
+        let outcome = |Index(index): Index| &self.applied_entries[index as usize - 1].outcome;
+        entries.into_iter().map(|index| format!("{}: {}", history.describe(index), outcome(index))).collect()
+    }
+
     fn note_usage(&mut self, index: Index, usage: Usage) {
         if usage.apply_fuel > self.usage.apply_fuel {
             self.most_fuel_entry = Some(index);

@@ -6,9 +6,9 @@ use bytes::Bytes;
 
 use super::calls::Calls;
 use super::samples::Step;
-use crate::access::ADMIN_PREFIX;
-use crate::comparison::{JsonAnswer, JsonCall, call_of};
-use crate::machine::{Command, SessionTerms};
+use crate::access::{ADMIN_PREFIX, CLIENT_PREFIX};
+use crate::comparison::{JsonAnswer, JsonCall};
+use crate::machine::{Caller, Command, SessionTerms};
 use crate::protocol::{CommandError, CommandReply};
 use crate::raft::{Entry, Payload};
 use crate::types::{Digest, Index, SessionId, Term};
@@ -25,9 +25,9 @@ pub(super) struct History {
     /// The log, from index 1.
     pub(super) entries: Vec<Entry>,
     /// The queries, each with the number of entries before it, in ascending order.
-    pub(super) queries: Vec<(usize, Bytes)>,
-    /// The number of commands among the entries.
-    pub(super) commands: usize,
+    pub(super) queries: Vec<(usize, Message)>,
+    /// The commands among the entries.
+    pub(super) commands: BTreeMap<Index, Message>,
     /// The number of ephemeral ones among these.
     pub(super) ephemerals: usize,
     /// The number of entries that end a session.
@@ -36,12 +36,19 @@ pub(super) struct History {
     pub(super) calls: Option<Calls>,
 }
 
+/// A command or a query, and its sender.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Message {
+    pub(super) caller: Caller,
+    pub(super) request: Bytes,
+}
+
 impl History {
     /// Creates a history from steps. Omits the end of a session that is not open, because it has no effect.
     pub(super) fn of(steps: impl IntoIterator<Item = Step>, calls: Option<Calls>) -> Self {
         let mut writer =
             Writer { history: Self { calls, ..Self::default() }, time_ms: START_MS, open: BTreeMap::new() };
-        steps.into_iter().for_each(|step| writer.add(step));
+        steps.into_iter().for_each(|step| writer.add(step, None));
         writer.history
     }
 
@@ -53,8 +60,7 @@ impl History {
     /// Whether an entry's command was refused, or its function has returned an error.
     pub(super) fn is_refused(&self, entry: &Entry, reply: &CommandReply) -> bool {
         let is_error = || {
-            let Payload::Data(data) = &entry.payload else { return None };
-            let call = self.call(call_of(&mut Command::decode(data).ok()?)?)?;
+            let call = self.call(&self.commands.get(&entry.index)?.request)?;
             Some(matches!(JsonAnswer::of(call.function, reply), JsonAnswer::Error(_)))
         };
         matches!(reply, Err(CommandError::Refused(_))) || is_error() == Some(true)
@@ -77,9 +83,8 @@ impl History {
             _ => None,
         });
         let what = match command {
-            Some(Command::Write { data } | Command::WriteBy { data, .. } | Command::WriteOnce { data, .. }) => {
-                format!("write {}", self.message(&data))
-            }
+            Some(Command::Write { data } | Command::WriteOnce { data, .. }) => format!("write {}", self.message(&data)),
+            Some(Command::WriteBy { client, data }) => format!("write {} by {client}", self.message(&data)),
             Some(Command::SessionWrite { session, data, .. }) => format!("ephemeral {session} {}", self.message(&data)),
             Some(Command::CloseSession { session } | Command::ExpireSession { session }) => format!("end {session}"),
             Some(Command::AdvanceTime) => "time".to_owned(),
@@ -108,23 +113,36 @@ struct Writer {
 }
 
 impl Writer {
-    fn add(&mut self, step: Step) {
+    /// `caller` is `None` unless the samples name one.
+    fn add(&mut self, step: Step, caller: Option<Caller>) {
         match step {
+            Step::As(client, step) => self.add(*step, Some(Caller { client, ..Caller::default() })),
             Step::Write(data) => {
-                self.history.commands += 1;
-                self.append(&Command::Write { data });
+                self.append(&match caller.clone().and_then(|caller| caller.client) {
+                    Some(client) => Command::WriteBy { client, data: data.clone() },
+                    None => Command::Write { data: data.clone() },
+                });
+                self.note_command(caller, data);
             }
             Step::Open(name) => {
-                self.open(name);
+                self.open(name, caller);
             }
             Step::Ephemeral(name, data) => {
-                let (session, seq) = self.open(name);
+                let (session, seq) = self.open(name, caller.clone());
                 *seq += 1;
                 let (session, seq) = (*session, *seq);
-                self.history.commands += 1;
                 self.history.ephemerals += 1;
                 // The client has received all earlier replies.
-                self.append(&Command::SessionWrite { session, seq, acked_up_to: seq - 1, is_ephemeral: true, data });
+                let acked_up_to = seq - 1;
+                self.append(&Command::SessionWrite {
+                    session,
+                    seq,
+                    acked_up_to,
+                    is_ephemeral: true,
+                    data: data.clone(),
+                });
+                // Which session it is makes no other sample of it.
+                self.note_command(Some(Caller { session: Some(0), ..caller.unwrap_or_default() }), data);
             }
             Step::End(name) => {
                 if let Some((session, _)) = self.open.remove(&name) {
@@ -132,17 +150,30 @@ impl Writer {
                     self.append(&Command::CloseSession { session });
                 }
             }
-            Step::Query(request) => self.history.queries.push((self.history.entries.len(), request)),
+            Step::Query(request) => {
+                let query = Message { caller: caller.unwrap_or_default(), request };
+                self.history.queries.push((self.history.entries.len(), query));
+            }
             Step::Wait(ms) => self.time_ms = self.time_ms.saturating_add(ms),
         }
     }
 
+    /// Records that the last entry is this command.
+    fn note_command(&mut self, caller: Option<Caller>, request: Bytes) {
+        let index = Index(self.history.entries.len() as u64);
+        self.history.commands.insert(index, Message { caller: caller.unwrap_or_default(), request });
+    }
+
     /// Returns the session with this name, and opens it if necessary.
-    fn open(&mut self, name: String) -> &mut (SessionId, u64) {
+    fn open(&mut self, name: String, caller: Option<Caller>) -> &mut (SessionId, u64) {
         if !self.open.contains_key(&name) {
             // Only an administrator may call all functions of a description.
             let is_described = self.history.calls.as_ref().is_some_and(|calls| calls.0.rules.is_some());
-            let identity = format!("{}check", if is_described { ADMIN_PREFIX } else { "" });
+            let identity = match caller {
+                Some(Caller { client: Some(client), .. }) => format!("{CLIENT_PREFIX}{client}"),
+                None if !is_described => "check".to_owned(),
+                _ => format!("{ADMIN_PREFIX}check"),
+            };
             let terms = SessionTerms { identity, secret: Digest::of(b"check"), timeout_ms: 10_000 };
             self.append(&Command::OpenSession(terms));
         }

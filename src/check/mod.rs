@@ -141,11 +141,16 @@ fn summarize(
         is_one_by_one: matches!(component, WasmComponent::Backend(backend) if backend.is_one_by_one()),
         random_messages,
         entries: history.entries.len(),
-        commands: history.commands,
+        commands: history.commands.len(),
         ephemerals: history.ephemerals,
         ends: history.ends,
         queries: history.queries.len(),
         refused: first.refused,
+        refused_samples: if random_messages == RandomMessages::All {
+            Vec::new()
+        } else {
+            first.always_refused(history)
+        },
         is_broken_off: first.applied_entries.len() < history.entries.len(),
         // The later runs apply several commands per call, so their fuel says nothing about one command.
         usage: Usage { apply_fuel: first.usage.apply_fuel, ..first.usage.max(context.meter.take()) },

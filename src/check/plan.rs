@@ -49,7 +49,7 @@ pub(crate) fn read_samples(path: &Path) -> Result<Vec<Step>, CheckError> {
 impl Plan {
     /// Whether the samples include queries.
     fn has_sample_queries(&self) -> bool {
-        self.samples.iter().flatten().any(|step| matches!(step, Step::Query(_)))
+        self.samples.iter().flatten().any(Step::is_query)
     }
 
     pub(super) fn random_messages(&self) -> RandomMessages {
@@ -91,7 +91,7 @@ impl Plan {
         // Queries are needed to test that they change nothing.
         if !self.has_sample_queries() {
             let random = random_steps(&mut rng);
-            let mut queries = random.into_iter().filter(|step| matches!(step, Step::Query(_)));
+            let mut queries = random.into_iter().filter(Step::is_query);
             steps = steps.into_iter().flat_map(|step| [Some(step), queries.next()]).flatten().collect();
         }
         Ok(History::of(steps, calls))

@@ -1,9 +1,7 @@
 //! Checks that queries do not change the state, because each query runs on one replica only.
 
-use bytes::Bytes;
-
 use super::context::{CheckContext, MAX_DEATHS, ReferenceRun};
-use super::history::{order_hint, unordered_sum};
+use super::history::{Message, order_hint, unordered_sum};
 use super::promises::{CheckAbort, Finding, Promise};
 use crate::machine::{BackendAnswer, Machine, Runner};
 
@@ -30,8 +28,8 @@ fn run(context: &CheckContext<'_>, first: &ReferenceRun, query_run: &mut QueryRu
     let mut runner = Runner::new(context.start()?);
     let mut queries = context.history.queries.iter().peekable();
     for position in 0..=first.applied_entries.len() {
-        while let Some((_, request)) = queries.next_if(|(at, _)| *at <= position) {
-            query_run.ask(context, &mut runner, request)?;
+        while let Some((_, query)) = queries.next_if(|(at, _)| *at <= position) {
+            query_run.ask(context, &mut runner, query)?;
         }
         let Some(entry) = context.history.entries[..first.applied_entries.len()].get(position) else { break };
         let described = context.history.describe(entry.index);
@@ -56,14 +54,14 @@ fn run(context: &CheckContext<'_>, first: &ReferenceRun, query_run: &mut QueryRu
 
 impl QueryRun {
     /// Runs a query twice. Does nothing after [`MAX_DEATHS`] queries have killed the instance.
-    fn ask(&mut self, context: &CheckContext<'_>, runner: &mut Runner, request: &Bytes) -> Result<(), CheckAbort> {
+    fn ask(&mut self, context: &CheckContext<'_>, runner: &mut Runner, query: &Message) -> Result<(), CheckAbort> {
         if self.deaths >= MAX_DEATHS {
             return Ok(());
         }
         self.queries += 1;
-        let mut answers = Vec::new();
+        let (request, mut answers) = (&query.request, Vec::new());
         for _ in 0..2 {
-            match context.query(runner, request)? {
+            match context.query(runner, query)? {
                 Ok(answer) => answers.push(answer),
                 Err(fault) => {
                     self.deaths += 1;

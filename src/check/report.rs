@@ -38,6 +38,8 @@ pub(crate) struct RunSummary {
     pub(crate) ends: usize,
     pub(crate) queries: usize,
     pub(crate) refused: usize,
+    /// The commands among the samples that were refused every time, with their first results.
+    pub(crate) refused_samples: Vec<String>,
     /// Whether the run ended early because too many calls killed the instance.
     pub(crate) is_broken_off: bool,
     pub(crate) usage: Usage,

@@ -31,9 +31,9 @@ pub(super) fn check(
     let history = context.history;
     let mut queries = history.queries.iter().peekable();
     for (position, entry) in history.entries[..first.applied_entries.len()].iter().enumerate() {
-        while let Some((_, request)) = queries.next_if(|(at, _)| *at <= position) {
-            let what = || format!("query {}", history.message(request));
-            compare(&contexts, &mut runners, what, |context, runner| context.query(runner, request))?;
+        while let Some((_, query)) = queries.next_if(|(at, _)| *at <= position) {
+            let what = || format!("query {}", history.message(&query.request));
+            compare(&contexts, &mut runners, what, |context, runner| context.query(runner, query))?;
         }
         compare(
             &contexts,

@@ -1,12 +1,14 @@
 //! The steps of a check: read from a file of samples, or random.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use data_encoding::{BASE64, HEXLOWER_PERMISSIVE};
 use rand::Rng;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha12Rng;
+
+use crate::access::{ANONYMOUS, is_client_name};
 
 /// Maximum size of a random command or query, in bytes.
 const MAX_RANDOM_BYTES: usize = 64;
@@ -23,21 +25,53 @@ pub(crate) enum Step {
     End(String),
     Query(Bytes),
     Wait(u64),
+    /// A step of the client with this name in access lists, or of an administrator.
+    As(Option<String>, Box<Step>),
 }
+
+impl Step {
+    pub(super) fn is_query(&self) -> bool {
+        match self {
+            Self::As(_, step) => step.is_query(),
+            step => matches!(step, Self::Query(_)),
+        }
+    }
+}
+
+/// A line that names the caller of the following steps: a client, or an administrator.
+type Named = Option<String>;
 
 /// Reads a file of samples.
 pub(super) fn parse(text: &str) -> Result<Vec<Step>, String> {
-    let mut sessions = BTreeSet::new();
-    let mut steps = Vec::new();
+    let (mut steps, mut sessions, mut caller) = (Vec::new(), BTreeMap::new(), None);
     for (number, line) in text.lines().enumerate() {
         let line = line.trim();
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
-        let step = parse_line(line).and_then(|step| check_sessions(step, &mut sessions));
-        steps.push(step.map_err(|error| format!("line {}: {error}", number + 1))?);
+
+        let in_line = |error| format!("line {}: {error}", number + 1);
+        match parse_caller(line).map_err(in_line)? {
+            Some(named) => caller = Some(named),
+            None => {
+                let step = parse_line(line).and_then(|step| with_caller(step, &caller, &mut sessions));
+                steps.push(step.map_err(in_line)?);
+            }
+        }
     }
     Ok(steps)
+}
+
+/// Returns `None` if the line names no caller.
+fn parse_caller(line: &str) -> Result<Option<Named>, String> {
+    Ok(Some(match split(line) {
+        ("user", name) if is_client_name(name) => Some(name.to_owned()),
+        ("user", name) => return Err(format!("'{name}' is not the name of a user")),
+        ("anonymous", "") => Some(ANONYMOUS.to_owned()),
+        ("admin", "") => None,
+        (word @ ("anonymous" | "admin"), _) => return Err(format!("'{word}' takes a line of its own")),
+        _ => return Ok(None),
+    }))
 }
 
 fn parse_line(line: &str) -> Result<Step, String> {
@@ -56,7 +90,11 @@ fn parse_line(line: &str) -> Result<Step, String> {
         "end" => Step::End(name(rest)?),
         "query" => Step::Query(parse_data(rest)?),
         "wait" => Step::Wait(rest.parse().map_err(|_| format!("'{rest}' is not a number of milliseconds"))?),
-        _ => return Err(format!("unknown step '{word}'; use write, session, ephemeral, end, query or wait")),
+        _ => {
+            return Err(format!(
+                "unknown step '{word}'; use write, session, ephemeral, end, query, wait, user, anonymous or admin"
+            ));
+        }
     })
 }
 
@@ -78,16 +116,19 @@ fn parse_data(text: &str) -> Result<Bytes, String> {
     Ok(Bytes::copy_from_slice(text.as_bytes()))
 }
 
-fn check_sessions(step: Step, open: &mut BTreeSet<String>) -> Result<Step, String> {
-    match &step {
-        Step::Open(name) if !open.insert(name.clone()) => Err(format!("session '{name}' is open already")),
-        Step::End(name) if !open.remove(name) => Err(format!("session '{name}' is not open")),
-        Step::Ephemeral(name, _) => {
-            open.insert(name.clone());
-            Ok(step)
-        }
-        _ => Ok(step),
-    }
+/// Gives a step its caller, so that it can run in any order. `open` has the sessions, which keep their first caller.
+fn with_caller(step: Step, caller: &Option<Named>, open: &mut BTreeMap<String, Option<Named>>) -> Result<Step, String> {
+    let caller = match &step {
+        Step::Open(name) if open.contains_key(name) => return Err(format!("session '{name}' is open already")),
+        Step::Open(name) | Step::Ephemeral(name, _) => open.entry(name.clone()).or_insert_with(|| caller.clone()),
+        Step::End(name) if open.remove(name).is_none() => return Err(format!("session '{name}' is not open")),
+        Step::Write(_) | Step::Query(_) => caller,
+        Step::End(_) | Step::Wait(_) | Step::As(..) => &None,
+    };
+    Ok(match caller {
+        Some(named) => Step::As(named.clone(), Box::new(step)),
+        None => step,
+    })
 }
 
 /// Draws `count` random samples, in random order and with repetitions.
@@ -140,6 +181,20 @@ mod tests {
     }
 
     #[test]
+    fn a_caller_holds_for_the_following_steps_and_stays_with_its_session() {
+        let steps = parse("write a\nuser ann\nsession s\nanonymous\nquery b\nephemeral s c\nadmin\nwrite d").unwrap();
+        let by = |client: Option<&str>, step| Step::As(client.map(str::to_owned), Box::new(step));
+        let expected = [
+            Step::Write(data(b"a")),
+            by(Some("ann"), Step::Open("s".to_owned())),
+            by(Some(ANONYMOUS), Step::Query(data(b"b"))),
+            by(Some("ann"), Step::Ephemeral("s".to_owned(), data(b"c"))),
+            by(None, Step::Write(data(b"d"))),
+        ];
+        assert_eq!(steps, expected);
+    }
+
+    #[test]
     fn errors_name_the_line() {
         for (text, expected) in [
             ("write a\nshout", "line 2: unknown step 'shout'"),
@@ -148,6 +203,8 @@ mod tests {
             ("end s", "line 1: session 's' is not open"),
             ("session s\nsession s", "line 2: session 's' is open already"),
             ("ephemeral", "line 1: 'ephemeral' needs the name of a session"),
+            ("user two words", "line 1: 'two words' is not the name of a user"),
+            ("admin write a", "line 1: 'admin' takes a line of its own"),
             ("wait long", "line 1: 'long' is not a number"),
         ] {
             let error = parse(text).unwrap_err();

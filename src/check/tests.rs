@@ -202,3 +202,21 @@ fn an_upgrade_of_a_service_is_compared_across_signatures_and_fails_on_a_new_pani
         assert!(findings.len() == 1 && findings[0].contains(expected), "{samples}: {findings:?}");
     }
 }
+
+#[test]
+fn samples_run_as_their_callers_and_those_that_never_pass_are_named() {
+    const BOOK: &[u8] = include_bytes!("../../tests/components/book.wasm");
+    let place = |price: u32| format!(r#"{{"place":{{"size":1,"price":{price},"side":"buy"}}}}"#);
+    let [first, second] = [1, 2].map(place);
+    let samples = format!(
+        "write {first}\nanonymous\nephemeral a {second}\nuser ann\nwrite {first}\nephemeral b {second}\nquery \"mine\""
+    );
+
+    let report = report_of(BOOK, "", Some(&samples));
+    assert_eq!(report.findings, []);
+    let refused = report.run.unwrap().refused_samples;
+    assert_eq!(refused.len(), 2, "{refused:?}");
+    for (sample, price) in refused.iter().zip([r#""price":1"#, r#""price":2"#]) {
+        assert!(sample.contains(price) && sample.contains("only users can trade"), "{sample}");
+    }
+}

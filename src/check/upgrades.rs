@@ -7,7 +7,7 @@ use rand::SeedableRng;
 use rand_chacha::ChaCha12Rng;
 
 use super::context::{CheckContext, ReferenceRun};
-use super::history::History;
+use super::history::{History, Message};
 use super::promises::{CheckAbort, Finding, Promise};
 use crate::comparison::{
     Answer, Answers, ComparisonError, Fork, JsonCall, Lockstep, NewBuild, interface_of, translate,
@@ -139,8 +139,8 @@ impl Handover<'_> {
         let mut old = start_old()?;
         let interfaces = [&old, &*new].map(interface_of);
         let [old_interface, new_interface] = interfaces.each_ref().map(Option::as_deref);
-        for request in distinct_queries(self.earlier.history).take(MAX_QUERIES) {
-            let old_reply = match old.query(request) {
+        for Message { caller, request } in distinct_queries(self.earlier.history).take(MAX_QUERIES) {
+            let old_reply = match old.query_repeatably(caller, request) {
                 Ok(answer) => answer.reply,
                 // A query that kills the earlier component has no answer to compare.
                 Err(Fault::Guest { .. }) => {
@@ -151,7 +151,7 @@ impl Handover<'_> {
             };
             let what = format!("{}, query {}", self.when, self.earlier.history.message(request));
             let translated = old_interface.zip(new_interface).map(|(old, new)| translate(request, old, new));
-            let answer = new.query(translated.as_ref().unwrap_or(request));
+            let answer = new.query_repeatably(caller, translated.as_ref().unwrap_or(request));
             let new_reply = answer.map_err(|fault| CheckAbort::of(&what, fault))?.reply;
 
             let answers = Answers {
@@ -175,12 +175,12 @@ impl Handover<'_> {
         successor: &CheckContext<'_>,
     ) -> Result<(), CheckAbort> {
         let Some((old_interface, new_interface)) = interface_of(old).zip(interface_of(new)) else { return Ok(()) };
-        let is_new = |request: &&Bytes| {
+        let is_new = |Message { request, .. }: &&Message| {
             JsonCall::decode(&new_interface, request).is_some_and(|call| call.encode_for(&old_interface).is_err())
         };
-        for request in distinct_queries(successor.history).filter(is_new).take(MAX_QUERIES) {
+        for Message { caller, request } in distinct_queries(successor.history).filter(is_new).take(MAX_QUERIES) {
             let step = format!("{}, query", self.when);
-            let answer = new.query(request);
+            let answer = new.query_repeatably(caller, request);
             let answer = answer
                 .map_err(|fault| CheckAbort::of(&format!("{step} {}", successor.history.message(request)), fault))?;
             if let Some(finding) = successor.failed_call(&step, request, &answer.reply) {
@@ -225,9 +225,9 @@ impl Handover<'_> {
 }
 
 /// The queries of a history, each once, in their order.
-fn distinct_queries(history: &History) -> impl Iterator<Item = &Bytes> {
+fn distinct_queries(history: &History) -> impl Iterator<Item = &Message> {
     let mut seen = BTreeSet::new();
-    history.queries.iter().map(|(_, request)| request).filter(move |request| seen.insert(*request))
+    history.queries.iter().map(|(_, query)| query).filter(move |query| seen.insert(*query))
 }
 
 fn broken(message: String) -> CheckAbort {

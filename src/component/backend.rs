@@ -92,6 +92,14 @@ pub trait Backend: Send {
         self.query(at, request)
     }
 
+    /// Like [`query`](Self::query), with the same fixed random numbers, for the client with this name.
+    ///
+    /// # Errors
+    /// [`Fault`] when the call did not return.
+    fn query_repeatably(&mut self, at: Moment, _client: Option<&str>, request: &[u8]) -> Result<BackendAnswer, Fault> {
+        self.query(at, request)
+    }
+
     /// Whether its commands need their [caller](BackendCommand::caller).
     fn reads_caller(&self) -> bool {
         false

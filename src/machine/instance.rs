@@ -155,8 +155,14 @@ impl Instance {
         either!(self, it => it.apply(commands))
     }
 
-    pub(super) fn query(&mut self, at: Moment, request: &[u8]) -> Result<BackendAnswer, Fault> {
-        either!(self, it => it.query(at, request))
+    pub(super) fn query(&mut self, at: Moment, caller: &Caller, request: &[u8]) -> Result<BackendAnswer, Fault> {
+        match self {
+            Self::Backend(backend) => backend.query_repeatably(at, caller.client.as_deref(), request),
+            Self::Service(service) => service
+                .view()
+                .query_with_nonce(at, caller, &Bytes::copy_from_slice(request), Seed::FIXED)
+                .map(ViewAnswer::into_answer),
+        }
     }
 
     pub(super) fn query_as(

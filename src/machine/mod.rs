@@ -169,6 +169,12 @@ impl Machine {
         self
     }
 
+    /// Sets the access list without an entry, for a machine that has no replicas.
+    #[cfg(feature = "server")]
+    pub(crate) fn with_access(self, list: crate::access::AccessList) -> Self {
+        Self { access: Arc::new(AccessControl { list, set_at: Index::ZERO }), ..self }
+    }
+
     /// Restores a machine from a snapshot. `factory` must have the snapshot's budgets. `chunks` returns the component's
     /// part, and `None` at its end.
     ///
@@ -253,7 +259,12 @@ impl Machine {
     /// # Errors
     /// [`Fault`]: the machine is dead and must be restored.
     pub fn query(&mut self, request: &[u8]) -> Result<BackendAnswer, Fault> {
-        let mut answer = self.instance.query(self.moment(), request)?;
+        self.query_repeatably(&Caller::default(), request)
+    }
+
+    /// Like [`query`](Self::query), with the same fixed random numbers, for any caller.
+    pub(crate) fn query_repeatably(&mut self, caller: &Caller, request: &[u8]) -> Result<BackendAnswer, Fault> {
+        let mut answer = self.instance.query(self.moment(), caller, request)?;
         self.escape_refusal(&mut answer.reply);
         Ok(answer)
     }

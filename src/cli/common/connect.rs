@@ -6,10 +6,11 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::Value;
 
-use crate::access::{AccessListError, is_client_name};
+use crate::access::{ANONYMOUS, AccessListError, is_client_name};
 use crate::cli::common::claims;
 use crate::cli::common::output::{Failure, complain};
 use crate::client::{Client, ClusterAdmin, LightSession, SessionOptions};
+use crate::machine::Caller;
 use crate::node::{parse_millis, path_parser};
 use crate::transport::{Credentials, TlsError, TlsFiles};
 use crate::types::{ParseError, PeerId};
@@ -75,6 +76,17 @@ pub(in crate::cli) struct ActingAs {
 }
 
 impl ActingAs {
+    /// Whether a caller other than the administrator is named.
+    pub(in crate::cli) fn is_other(&self) -> bool {
+        self.user.is_some() || self.anonymous
+    }
+
+    /// Returns that caller, for a machine in this process.
+    pub(in crate::cli) fn caller(&self) -> Caller {
+        let client = self.user.clone().or_else(|| self.anonymous.then(|| ANONYMOUS.to_owned()));
+        Caller { client, claims: claims::of_user(&self.claim).0, ..Caller::default() }
+    }
+
     /// Returns the client that acts as that caller.
     pub(in crate::cli) fn client(&self, client: Client) -> Client {
         let (claims, omitted) = claims::of_user(&self.claim);

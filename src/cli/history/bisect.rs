@@ -10,6 +10,7 @@ use super::source::SourceArguments;
 use super::text::{call_as_text, effect_as_text, shown};
 use super::times::{parse_moment, range_end};
 use super::{query, records, workspace};
+use crate::cli::common::connect::ActingAs;
 use crate::cli::common::output::{Failure, Output};
 use crate::cli::common::units::utc;
 use crate::history::{Bisection, Point, Replay, Script, Workspace, bisect};
@@ -34,10 +35,13 @@ pub(in crate::cli) struct Bisect {
     /// input, or else the path of a backup in ZRAFT_STATE, and the entry in ZRAFT_INDEX and ZRAFT_TIME.
     #[arg(long, value_name = "COMMAND")]
     run: Option<String>,
+    #[command(flatten)]
+    acting_as: ActingAs,
 }
 
 impl Bisect {
     pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
+        query::check_caller(&self.acting_as, self.query.as_deref())?;
         let directory = workspace::private_directory()?;
         let script = self.run.clone().map(Script::new).map(Arc::new);
         let shared = script.clone();
@@ -98,6 +102,6 @@ impl Bisect {
     }
 
     fn ask(&self, replay: &mut Replay) -> Result<Option<Value>, Failure> {
-        self.query.as_ref().map(|words| query::ask(replay.machine_mut(), words)).transpose()
+        self.query.as_ref().map(|words| query::ask(replay.machine_mut(), &self.acting_as.caller(), words)).transpose()
     }
 }

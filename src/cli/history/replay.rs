@@ -5,17 +5,18 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use clap::{ArgGroup, Args};
-use wasmparser::Parser;
 
 use super::moment::{Moment, Start, state_at_end, state_at_start};
 use super::source::{SourceArguments, latest_span};
 use super::times::{parse_moment, range_end};
-use super::{calls, compare, deleted, state, workspace};
+use super::{calls, compare, deleted, query, state, workspace};
 use crate::cli::common::component_file::read_component;
+use crate::cli::common::connect::ActingAs;
 use crate::cli::common::input::bytes_of;
 use crate::cli::common::output::{Failure, Output, complain};
 use crate::description::UpgradeArgument;
 use crate::history::{Candidate, Filter, HistoryError, Point, Workspace};
+use crate::wasm::Kind;
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("of_moment").args(["query", "export", "save"]).conflicts_with_all(["from", "to", "with", "deleted", "function", "caller"]))]
@@ -69,6 +70,8 @@ pub(in crate::cli) struct ReplayCommand {
 
     #[command(flatten)]
     filter: FilterFlags,
+    #[command(flatten, next_help_heading = "The caller of --query")]
+    acting_as: ActingAs,
 }
 
 #[derive(Debug, Args)]
@@ -103,6 +106,7 @@ impl FilterFlags {
 
 impl ReplayCommand {
     pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
+        query::check_caller(&self.acting_as, self.query.as_deref())?;
         let directory = workspace::private_directory()?;
         workspace::run(directory.path(), move |workspace| {
             if self.at.is_some() || self.query.is_some() || self.export.is_some() || self.save.is_some() {
@@ -124,7 +128,7 @@ impl ReplayCommand {
         let (_, span) = self.source.open_moment(workspace, self.at.unwrap_or(Point::Latest))?;
         let mut replay = state_at_end(workspace, &span)?;
         if let Some(words) = &self.query {
-            return state::print_answer(replay, words, output);
+            return state::print_answer(replay, &self.acting_as.caller(), words, output);
         }
         if let Some(file) = &self.export {
             return state::export(&replay, &filter, file, output);
@@ -152,7 +156,7 @@ impl ReplayCommand {
 
     fn use_calls(self, workspace: &Workspace, output: Output) -> Result<(), Failure> {
         let component = self.with.as_deref().map(read_component).transpose()?;
-        if component.as_ref().is_some_and(|bytes| !Parser::is_component(bytes)) {
+        if component.as_ref().is_some_and(|bytes| Kind::of(bytes).is_err()) {
             return Err(Failure::usage("--with needs a WebAssembly component, such as `zraft component build` writes"));
         }
 

@@ -9,10 +9,15 @@ use super::query;
 use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::using::data::export;
 use crate::history::{Filter, Replay, export_state};
-use crate::machine::Kind;
+use crate::machine::{Caller, Kind};
 
-pub(super) fn print_answer(mut replay: Replay, words: &[String], output: Output) -> Result<(), Failure> {
-    let (moment, answer) = (Moment::of(&replay), query::ask(replay.machine_mut(), words)?);
+pub(super) fn print_answer(
+    mut replay: Replay,
+    caller: &Caller,
+    words: &[String],
+    output: Output,
+) -> Result<(), Failure> {
+    let (moment, answer) = (Moment::of(&replay), query::ask(replay.machine_mut(), caller, words)?);
     let Some(result) = answer.get("result") else {
         return Err(Failure::failed(format!("at entry {}, the query gives {answer}", moment.index)));
     };

@@ -26,13 +26,15 @@ pub(in crate::cli) struct Write {
     /// remembers IDs for ten minutes.
     #[arg(long, value_name = "ID")]
     request_id: Option<String>,
+    #[command(flatten)]
+    caller: ActingAs,
 }
 
 impl Write {
     pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
         let data = bytes_of(self.data)?;
         block_on(async {
-            let session = self.cluster.session()?;
+            let session = self.cluster.session_as(&self.caller)?;
             let written = match &self.request_id {
                 Some(id) => session.write_once(id, data).await?,
                 None => session.write(data).await?,

@@ -25,11 +25,12 @@ The file of samples has one step per line. Empty lines and lines that begin with
   end NAME                 end the session
   query DATA               send a query
   wait MS                  let this many milliseconds pass
-DATA is the rest of the line: plain text, or bytes as hex:00ff or base64:AP8=. Each step except query and wait becomes a
+  user NAME                send the following steps as this user; a session keeps its first caller
+  anonymous, admin         send them as an anonymous caller, or as an administrator
+DATA is the rest of the line: plain text, or bytes as hex:00ff or base64:AP8=. Each of the first four steps becomes a
 log entry, with indexes from 1. For a service, DATA is a function with its arguments as JSON: hold [\"rustconf\", 2]
 
-If a service has a description, calls must follow it, and their caller is an administrator. With --from, a sample needs
-to fit only one of the two components.
+If a service has a description, calls must follow it. With --from, a sample needs to fit only one of the two components.
 
 Without samples, commands and queries are random bytes. A backend with typed messages refuses almost all of them, so
 such a check only shows that it survives invalid input. The functions of a service get random arguments of their types.";

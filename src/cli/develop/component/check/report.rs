@@ -97,6 +97,12 @@ fn run_as_text(run: &RunSummary, seed: u64) -> Vec<String> {
     if run.is_mostly_refused() {
         lines.push(format!("note: it refused {refused} of {commands} commands, so this check has tested little"));
     }
+    if !run.refused_samples.is_empty() {
+        let count = run.refused_samples.len();
+        lines
+            .push(format!("note: {count} of the samples were refused every time, so nothing else of them was tested:"));
+        lines.extend(run.refused_samples.iter().take(MAX_FINDINGS).map(|sample| format!("  - {sample}")));
+    }
     if run.is_one_by_one {
         lines.push("note: it imports clocks, randomness or its caller, so it gets one command per call".to_owned());
     }
@@ -133,6 +139,7 @@ fn run_as_json(run: &RunSummary, budgets: &Budgets) -> Value {
         "session_ends": run.ends,
         "queries": run.queries,
         "refused": run.refused,
+        "refused_samples": run.refused_samples,
         "broken_off": run.is_broken_off,
         "state_bytes": run.state_bytes,
         "apply_fuel": used(run.usage.apply_fuel, budgets.apply_fuel),
