@@ -201,7 +201,10 @@ fn record_outcome(peer: &mut HostedPeer, Applied { position, outcome, .. }: &App
     let fault = match outcome {
         Outcome::Upgraded { component, version } => {
             peer.used_components.insert(*component);
-            recent.add(Severity::Info, Some(name), format!("entry {index} has upgraded the component to {version}"));
+            // The version names only the format of the state, and is the same for all services.
+            let digest = component.to_string();
+            let text = format!("entry {index} has upgraded the component to {version} (digest {digest:.12})");
+            recent.add(Severity::Info, Some(name), text);
             return;
         }
         Outcome::SettingsChanged(changes) => {
