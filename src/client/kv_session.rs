@@ -1,7 +1,7 @@
 //! Typed calls of the bundled key-value backend, over a session.
 
 use crate::client::{
-    CompareAndSet, KvCommand, KvEntry, KvError, KvExpected, KvPage, KvQuery, KvReply, Session, Written,
+    CompareAndSet, Follow, KvCommand, KvEntry, KvError, KvExpected, KvPage, KvQuery, KvReply, Session, Written,
 };
 use crate::codec;
 use crate::protocol::TriggerId;
@@ -111,6 +111,19 @@ impl KvSession {
     /// [`KvError`].
     pub async fn get(&self, key: impl Into<Vec<u8>>) -> Result<Option<KvEntry>, KvError> {
         decode_entry(&self.session.query(get_query(key)).await?)
+    }
+
+    /// Follows an entry, even if it does not exist yet: see [`Session::follow`].
+    #[must_use]
+    pub fn follow(&self, key: impl Into<Vec<u8>>) -> Follow<Option<KvEntry>, KvError> {
+        self.session.follow_as(get_query(key).into(), |reply| decode_entry(&reply))
+    }
+
+    /// Follows the first `limit` entries whose keys begin with `prefix`.
+    #[must_use]
+    pub fn follow_prefix(&self, prefix: impl AsRef<[u8]>, limit: usize) -> Follow<KvPage, KvError> {
+        let query = codec::encode(&KvPage::query(prefix.as_ref(), None, limit));
+        self.session.follow_as(query.into(), |reply| KvPage::decode(&reply))
     }
 
     /// Reads an entry and arms a trigger on its key, even if the key does not exist yet.

@@ -16,9 +16,9 @@ use crate::client::peers::PeerSelector;
 use crate::client::{CallError, Client};
 use crate::codec;
 use crate::interface::Interface;
-use crate::protocol::{MAX_DATA_BYTES, Reply, Request, RequestError, Signature};
+use crate::protocol::{MAX_DATA_BYTES, REQUEST_ID_MIN_KEPT_MS, Reply, Request, RequestError, Signature};
 #[cfg(doc)]
-use crate::protocol::{MAX_REQUEST_ID_BYTES, REQUEST_ID_KEPT_MS, REQUEST_ID_MIN_KEPT_MS};
+use crate::protocol::{MAX_REQUEST_ID_BYTES, REQUEST_ID_KEPT_MS};
 use crate::transport::{CloseCode, ConnectError};
 use crate::types::{Index, PeerId};
 
@@ -31,6 +31,10 @@ const MAX_DOUBLINGS: usize = 8;
 /// A node's session asks its own peer again if another has not answered for this long, which is less than an election
 /// takes. The own peer is cheap to ask, and knows of a new leader; a write sent to a frozen one could not be retried.
 const TRUST_IN_LEADER: Duration = Duration::from_millis(50);
+
+/// How long a write with an automatic request ID is retried at most. Its last attempt must enter the log before the
+/// cluster can have forgotten the first.
+const MAX_AUTOMATIC_RETRY_TIME: Duration = Duration::from_millis(REQUEST_ID_MIN_KEPT_MS / 2);
 
 /// Timeouts of a [`LightSession`] or a [`Session`](crate::client::Session).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,7 +71,8 @@ impl Default for SessionOptions {
 ///
 /// A read is retried until it succeeds or times out. A write whose outcome is unknown fails with
 /// [`SessionError::Unknown`] and is not retried, because it could then be applied twice.
-/// [`write_once`](Self::write_once) and a [`Session`](crate::client::Session) can retry safely.
+/// [`with_request_ids`](Self::with_request_ids), [`write_once`](Self::write_once) and a
+/// [`Session`](crate::client::Session) can retry safely.
 pub struct LightSession {
     client: Client,
     options: SessionOptions,
@@ -76,6 +81,8 @@ pub struct LightSession {
     begins_with_own: bool,
     /// Whether only one peer was given.
     has_one_peer: bool,
+    /// Whether each write gets a request ID.
+    adds_request_ids: bool,
 }
 
 /// An applied write.
@@ -188,7 +195,7 @@ impl LightSession {
     fn beginning_with(first: usize, client: Client, peers: Vec<PeerId>, options: SessionOptions) -> Self {
         let has_one_peer = peers.len() == 1;
         let peers = Mutex::new(PeerSelector::new(client.follow(peers, first), first, options));
-        Self { client, options, peers, begins_with_own: false, has_one_peer }
+        Self { client, options, peers, begins_with_own: false, has_one_peer, adds_request_ids: false }
     }
 
     /// Like [`with_options`](Self::with_options), but starts at the first peer, which is the node's own.
@@ -197,12 +204,27 @@ impl LightSession {
         Self { begins_with_own: true, ..Self::beginning_with(0, client, peers, options) }
     }
 
-    /// Applies a command, at most once.
+    /// Gives each write a new request ID, so that it runs exactly once, even through a failover. That holds for a
+    /// [`Kv`](crate::client::Kv), a [`Typed`](crate::client::Typed) or a [`Service`](crate::client::Service) on this
+    /// session too.
+    ///
+    /// A cluster remembers about 6,000 IDs a second from one client, and refuses further writes. Use a
+    /// [`Session`](crate::client::Session) for higher rates.
+    #[must_use]
+    pub fn with_request_ids(self) -> Self {
+        Self { adds_request_ids: true, ..self }
+    }
+
+    /// Applies a command: at most once, or exactly once [with request IDs](Self::with_request_ids).
     ///
     /// # Errors
     /// [`SessionError`]. Only after [`SessionError::Unknown`] may the command have been applied.
     pub async fn write(&self, data: impl Into<Bytes>) -> Result<Written, SessionError> {
         let data = data.into();
+        if self.adds_request_ids {
+            // Boxed, so that the futures of plain writes stay small.
+            return Box::pin(self.write_with_new_id(data)).await;
+        }
         check_size(&data)?;
         let request =
             |peer: &PeerId, timeout_ms| Request::Write { peer: peer.name().to_owned(), data: data.clone(), timeout_ms };
@@ -226,6 +248,19 @@ impl LightSession {
             timeout_ms,
         };
         written(self.run(request, CallKind::WriteOnce).await?)
+    }
+
+    /// Applies a command exactly once, under a random request ID.
+    pub(super) async fn write_with_new_id(&self, data: Bytes) -> Result<Written, SessionError> {
+        let mut id = [0; 16];
+        getrandom::fill(&mut id).expect("TLS has already needed the system's randomness");
+        let id = data_encoding::BASE64URL_NOPAD.encode(&id);
+
+        let written = tokio::time::timeout(MAX_AUTOMATIC_RETRY_TIME, self.write_once(&id, data)).await;
+        written.unwrap_or_else(|_| {
+            let seconds = MAX_AUTOMATIC_RETRY_TIME.as_secs();
+            Err(SessionError::Unknown(format!("there was no answer within {seconds} s")))
+        })
     }
 
     /// Runs a query. The answer reflects every write that was acknowledged before the call.

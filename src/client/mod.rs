@@ -10,12 +10,15 @@
 //!   and [component](ClusterAdmin::upgrade). It also takes [backups](ClusterAdmin::backup), and
 //!   [reads](ClusterAdmin::read_data) and [imports](ClusterAdmin::data_writer) the rows of services.
 //! - [`LightSession`] writes and reads. The servers keep no state for it, so the outcome of a write may be unknown if
-//!   the connection breaks, unless it has a request ID ([`LightSession::write_once`]).
+//!   the connection breaks, unless it has a request ID ([`LightSession::with_request_ids`]).
 //! - [`Session`] runs each write exactly once and in order. Its ephemeral data is removed when it ends, and its
 //!   triggers report changes, as [`Notices`].
 //! - [`Kv`] and [`KvSession`] offer the calls of the bundled key-value backend, over a light session or a session.
 //! - [`Typed`] does the same for your own backend, with Rust types for its messages.
-//! - [`Service`] calls the functions of a service, and has [live queries](Live).
+//! - [`Follow`] delivers each new answer of a backend's query.
+//! - [`Locks`] and [`Election`] grant a [`Lease`], which has a fencing token and reports its loss.
+//! - [`Service`] calls the functions of a service, and has [live queries](Live). `zraft generate rust` writes a
+//!   [typed client](generated) for one.
 //! - [`Logs`] follows what a component logs, and why its calls fail.
 //!
 //! # Reading and writing
@@ -37,38 +40,6 @@
 //!
 //! Every read is linearizable: it reflects all writes that were acknowledged before it began.
 //!
-//! # A lock
-//!
-//! The lock is an ephemeral key, so it is released when its holder closes the session or crashes. A trigger notifies
-//! the waiting clients that the key has changed.
-//!
-//! ```no_run
-//! # async fn example(client: zraft::client::Client) -> Result<(), Box<dyn std::error::Error>> {
-//! use std::time::Duration;
-//! use zraft::client::{CompareAndSet, KvExpected, KvSession, Session};
-//!
-//! let peers = vec!["kv@10.0.0.1:7400".parse()?, "kv@10.0.0.2:7400".parse()?];
-//! let (session, mut notices) = Session::connect(client, peers, Duration::from_secs(10)).await?;
-//! let kv = KvSession::new(session);
-//! let fencing_token = loop {
-//!     let attempt = kv.compare_and_set_ephemeral("lock", KvExpected::Absent, Some(b"alice".to_vec())).await?;
-//!     if let CompareAndSet::Done(index) = attempt {
-//!         break index;
-//!     }
-//!     // Another client holds the lock. Wait for a change, unless the key was removed in the meantime.
-//!     if kv.watch("lock").await?.entry.is_some() {
-//!         notices.next().await;
-//!     }
-//! };
-//! println!("acquired the lock, fencing token {fencing_token}");
-//! kv.session().close().await?;
-//! # Ok(())
-//! # }
-//! ```
-//!
-//! A client that cannot reach the cluster may lose its session, and the lock with it: stop the protected work at
-//! [`Notice::Suspended`].
-//!
 //! # Your own backend
 //!
 //! ```no_run
@@ -88,7 +59,7 @@
 //! let component = std::fs::read("backend.wasm")?;
 //! client.create(NewCluster::new(peers.clone(), component.into())).await?;
 //! let counter = Typed::<Counter, _>::new(LightSession::new(client, peers));
-//! println!("the sum is {}", counter.write(&5).await?);
+//! println!("the sum is {}", counter.apply(&5).await?.value);
 //! # Ok(())
 //! # }
 //! ```
@@ -139,10 +110,13 @@ mod calls;
 mod client_streams;
 mod cluster_admin;
 mod connection;
+mod coordination;
 mod creation;
 mod data;
 mod drain;
 mod exchange;
+pub mod generated;
+mod indexed;
 mod kv;
 pub mod kv_api;
 mod kv_session;
@@ -177,8 +151,10 @@ pub use backup::{BackupDownload, BackupUpload};
 pub use calls::CallError;
 pub use cluster_admin::{ClusterAdmin, MembershipError};
 pub use connection::Client;
+pub use coordination::{Election, Lease, LeaseError, Locks};
 pub use creation::{CreateError, Created, NewCluster};
 pub use data::{DataDownload, DataWriter, Tables};
+pub use indexed::Indexed;
 pub use kv::{CompareAndSet, Kv, KvError, KvPage};
 pub use kv_api::{KvCommand, KvEntry, KvExpected, KvQuery, KvReply};
 pub use kv_session::{KvSession, KvWatched, KvWatchedPrefix};
@@ -186,5 +162,5 @@ pub use light_session::{LightSession, SessionError, SessionOptions, Written};
 pub use logs::{LogEvent, Logs};
 pub use refusal::CallRefusal;
 pub use service::{Called, Live, LiveAnswer, Prepared, Service, ServiceError};
-pub use session::{Ending, Notice, Notices, PendingWrite, Session, SessionFailure, SessionTicket, Watched};
+pub use session::{Ending, Follow, Notice, Notices, PendingWrite, Session, SessionFailure, SessionTicket, Watched};
 pub use typed::{Api, Bincode, Codec, Json, Typed, TypedError, TypedPendingWrite, TypedWatched};

@@ -20,7 +20,7 @@ pub use error::ServiceError;
 pub use live::{Live, LiveAnswer};
 pub use prepared::Prepared;
 
-use crate::client::{LightSession, Written};
+use crate::client::{LightSession, Session, SessionFailure, Written};
 use crate::interface::Interface;
 use crate::types::{Index, PeerId};
 use prepared::Arguments;
@@ -127,7 +127,8 @@ impl Service {
     }
 
     /// Like [`call`](Self::call), with Rust types for arguments and result. The arguments are a tuple, or a struct with
-    /// their names. Names are those in WIT, so most types need `#[serde(rename_all = "kebab-case")]`.
+    /// their names. Names are those in WIT, so most types need `#[serde(rename_all = "kebab-case")]`. A client from
+    /// `zraft generate rust` has such types ready.
     ///
     /// ```no_run
     /// # async fn example(seats: zraft::client::Service) -> Result<(), zraft::client::ServiceError> {
@@ -207,6 +208,36 @@ impl Service {
     /// [`INTERFACE_CHANGED`](crate::protocol::INTERFACE_CHANGED).
     pub fn prepare(&self, function: &str, arguments: &Value) -> Result<Prepared, ServiceError> {
         Prepared::new(self.interface(), function, &Arguments::Json(arguments))
+    }
+
+    /// Calls a function as a command of a session. Like [`run`](Self::run), it is retried once after an upgrade.
+    pub(super) async fn call_in(
+        &self,
+        session: &Session,
+        function: &str,
+        arguments: &Value,
+        is_ephemeral: bool,
+    ) -> Result<Result<Called, ServiceError>, SessionFailure> {
+        let arguments = Arguments::Json(arguments);
+        let mut prepared = self.prepare_with_refresh(function, &arguments).await;
+        let mut may_retry = true;
+        loop {
+            let call = match prepared {
+                Ok(call) => call,
+                Err(error) => return Ok(Err(error)),
+            };
+            let data = call.data.clone();
+            let written = if is_ephemeral { session.write_ephemeral(data).await } else { session.write(data).await };
+            let error = match written {
+                Ok(Written { index, reply }) => return Ok(call.read(&reply).map(|result| Called { index, result })),
+                Err(SessionFailure::Refused(reason)) => ServiceError::refused(reason),
+                Err(failure) => return Err(failure),
+            };
+            if !matches!(error, ServiceError::InterfaceChanged) || !std::mem::take(&mut may_retry) {
+                return Ok(Err(error));
+            }
+            prepared = self.refresh().await.and_then(|interface| Prepared::new(interface, function, &arguments));
+        }
     }
 
     /// Sends a call. If an upgrade has changed the function, the call had no effect, and is retried once with the new

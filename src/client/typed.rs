@@ -9,7 +9,7 @@ use std::task::{Context, Poll};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::client::{LightSession, PendingWrite, Session, SessionError, SessionFailure};
+use crate::client::{Follow, Indexed, LightSession, PendingWrite, Session, SessionError, SessionFailure, Written};
 use crate::codec;
 use crate::protocol::TriggerId;
 use crate::types::Index;
@@ -154,10 +154,33 @@ impl<A: Api, S> Typed<A, S> {
     fn decode(reply: &[u8]) -> Result<A::Reply, TypedError> {
         A::Codec::decode(reply).map_err(TypedError::Malformed)
     }
+
+    fn decode_written(Written { index, reply }: Written) -> Result<Indexed<A::Reply>, TypedError> {
+        Ok(Indexed { index, value: Self::decode(&reply)? })
+    }
 }
 
 impl<A: Api> Typed<A, LightSession> {
-    /// Applies a command, at most once.
+    /// Applies a command exactly once, even through a failover, and returns its reply with its index. It takes a new
+    /// [request ID](LightSession::with_request_ids).
+    ///
+    /// # Errors
+    /// [`TypedError`]. After [`SessionError::Unknown`], which means that no answer came in time, the command may have
+    /// been applied.
+    pub async fn apply(&self, command: &A::Command) -> Result<Indexed<A::Reply>, TypedError> {
+        Self::decode_written(self.session.write_with_new_id(Self::encode(command)?.into()).await?)
+    }
+
+    /// Like [`apply`](Self::apply), with your own request ID, so that you can retry too: see
+    /// [`LightSession::write_once`].
+    ///
+    /// # Errors
+    /// [`TypedError`]. After [`SessionError::Unknown`], call it again.
+    pub async fn apply_once(&self, id: &str, command: &A::Command) -> Result<Indexed<A::Reply>, TypedError> {
+        Self::decode_written(self.session.write_once(id, Self::encode(command)?).await?)
+    }
+
+    /// Applies a command as [`LightSession::write`] does: by default, at most once.
     ///
     /// # Errors
     /// [`TypedError`]. After [`SessionError::Unknown`] the command may have been applied.
@@ -175,7 +198,31 @@ impl<A: Api> Typed<A, LightSession> {
 }
 
 impl<A: Api> Typed<A, Session> {
-    /// Applies a command, exactly once.
+    /// Applies a command exactly once, and returns its reply with its index.
+    ///
+    /// # Errors
+    /// [`TypedError`].
+    pub async fn apply(&self, command: &A::Command) -> Result<Indexed<A::Reply>, TypedError> {
+        Self::decode_written(self.session.write(Self::encode(command)?).await?)
+    }
+
+    /// Like `apply`, but the backend removes what the command writes when the session ends.
+    ///
+    /// # Errors
+    /// [`TypedError`].
+    pub async fn apply_ephemeral(&self, command: &A::Command) -> Result<Indexed<A::Reply>, TypedError> {
+        Self::decode_written(self.session.write_ephemeral(Self::encode(command)?).await?)
+    }
+
+    /// Follows a query: its answer now, and after each change. See [`Session::follow`].
+    ///
+    /// # Errors
+    /// [`TypedError::Unsendable`].
+    pub fn follow(&self, query: &A::Query) -> Result<Follow<A::Reply, TypedError>, TypedError> {
+        Ok(self.session.follow_as(Self::encode(query)?.into(), |reply| Self::decode(&reply)))
+    }
+
+    /// Like `apply`, without the index.
     ///
     /// # Errors
     /// [`TypedError`].

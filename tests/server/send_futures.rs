@@ -1,7 +1,7 @@
 //! Programs spawn the client's calls, so their futures must stay `Send`. `tests/api/check` cannot see that. The compiler
 //! checks this file, and nothing runs it.
 
-use zraft::client::{Client, LightSession, Session};
+use zraft::client::{Client, Election, Follow, Lease, LightSession, Locks, Session};
 
 fn is_send(_: impl Future + Send) {}
 
@@ -38,4 +38,13 @@ const _: fn(&Client) = |client| {
     is_send(client.upgrade(any(), any(), any(), any()));
     is_send(LightSession::connect(any(), any()));
     is_send(Session::connect(any(), any(), any()));
+};
+
+const _: fn(&Locks, &Election, &Lease, &mut Follow) = |locks, election, lease, follow| {
+    is_send(locks.acquire(any()));
+    is_send(locks.try_acquire(any()));
+    is_send(election.campaign(""));
+    is_send(lease.lost());
+    is_send(Lease::release(any()));
+    is_send(follow.next());
 };

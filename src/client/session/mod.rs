@@ -11,17 +11,20 @@
 //! | `shared` | the state behind a lock: passes calls, frames and the time to it, and sends its frames |
 //! | `attachment` | a stream to one node |
 //! | `task` | keeps a stream to the leader and delivers notices |
+//! | `follow`, `scoped` | on top of a session: a query that is asked again after each change; closing on drop |
 //!
 //! With a thousand sessions, little of a session is in the CPU caches when it is needed, so cache misses cost more than
 //! the computation. The data that a write needs is therefore stored together, and rarely used data is boxed.
 
 mod attachment;
 mod failure;
+mod follow;
 mod keepalive;
 mod limits;
 mod link;
 mod notice;
 mod outstanding;
+mod scoped;
 mod shared;
 mod state;
 mod task;
@@ -40,8 +43,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout_at};
 
 pub use failure::{Ending, SessionFailure};
+pub use follow::Follow;
 pub use limits::{MAX_UNANSWERED_BYTES, MAX_UNANSWERED_QUERIES, MAX_UNANSWERED_WRITES};
 pub use notice::{Notice, Watched};
+pub(crate) use scoped::ScopedSession;
 
 use crate::client::{Client, SessionOptions, Written};
 use crate::protocol::{MAX_DATA_BYTES, SessionSecret, TriggerId};
@@ -80,7 +85,7 @@ use task::{SessionConfig, Task};
 ///   from the client for the session's timeout. A lost connection does not end the session: a background task finds the
 ///   leader and continues there.
 /// - *Triggers* fire once, when the data that a query has read has changed or may have changed. They arrive as
-///   [`Notices`].
+///   [`Notices`]. [`follow`](Self::follow) handles them for you.
 /// - *Dropping a call's future* stops the waiting. A write that was submitted still runs, once. If a query is dropped
 ///   just as its answer arrives, its trigger may stay armed: ignore its notice.
 /// - *Dropping the session* without [`close`](Self::close) lets it expire. Unanswered writes then run once or not at
@@ -96,6 +101,8 @@ pub struct Session {
     query_permits: Arc<Semaphore>,
     request_timeout: Duration,
     secret: SessionSecret,
+    /// False for a [handle](Self::handle).
+    is_owner: bool,
 }
 
 /// The credentials with which another program can resume a session: see [`Session::resume`].
@@ -231,9 +238,22 @@ impl Session {
             query_permits: Arc::new(Semaphore::new(MAX_UNANSWERED_QUERIES)),
             request_timeout: options.request_timeout,
             secret,
+            is_owner: true,
         };
         session.wait_until(|status| status.session.is_some()).await?;
         Ok((session, Notices { receiver }))
+    }
+
+    /// Returns a further handle to the session. Its calls fail once the owner has dropped the session.
+    pub(in crate::client) fn handle(&self) -> Self {
+        Self {
+            shared: Arc::clone(&self.shared),
+            status: self.status.clone(),
+            write_permits: Arc::clone(&self.write_permits),
+            query_permits: Arc::clone(&self.query_permits),
+            is_owner: false,
+            ..*self
+        }
     }
 
     /// Returns the session's ID.
@@ -267,8 +287,21 @@ impl Session {
     /// Returns whether the session may have expired: see [`Notice::Suspended`].
     #[must_use]
     pub fn is_suspended(&self) -> bool {
-        let status = self.status.borrow();
-        status.is_suspended || status.failure.is_some()
+        self.shared.refresh_status();
+        self.status.borrow().is_in_doubt()
+    }
+
+    /// Waits until the session may have expired, or has ended: see [`Notice::Suspended`]. Cancel safe.
+    pub async fn suspended(&self) {
+        self.shared.refresh_status();
+        // The sender lives as long as `shared`.
+        let _ = self.status.clone().wait_for(SessionStatus::is_in_doubt).await;
+    }
+
+    /// Waits until the session is known to be alive.
+    pub(in crate::client) async fn confirmed(&self) -> Result<(), SessionFailure> {
+        self.shared.refresh_status();
+        self.wait_until(|status| !status.is_suspended).await
     }
 
     /// Waits until the session, while still open, has not been served by any node for this long. That happens well
@@ -440,7 +473,9 @@ impl Session {
 
 impl Drop for Session {
     fn drop(&mut self) {
-        self.shared.mark_dropped();
+        if self.is_owner {
+            self.shared.mark_dropped();
+        }
     }
 }
 

@@ -5,6 +5,7 @@
 //! time with a thousand sessions. The session's [task](super::task) is woken only for deadlines, notices and failover.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -78,6 +79,11 @@ pub(super) struct SessionStatus {
 }
 
 impl SessionStatus {
+    /// Whether the session's ephemeral data might be gone.
+    pub(super) fn is_in_doubt(&self) -> bool {
+        self.is_suspended || self.failure.is_some()
+    }
+
     /// The error for calls after the session's task has ended.
     pub(super) fn final_failure(&self) -> SessionFailure {
         self.failure.clone().unwrap_or(SessionFailure::Dropped)
@@ -112,6 +118,8 @@ pub(super) struct SessionInner {
     /// The callers of unanswered writes, under the same numbers as the writes.
     pending_writes: Outstanding<PendingCall<Written>>,
     pending_queries: BTreeMap<TriggerId, PendingCall<Watched>>,
+    /// The triggers that wake a [`Follow`](super::Follow) instead of becoming notices, by dropping their sender.
+    followed: BTreeMap<TriggerId, oneshot::Sender<Infallible>>,
     /// The timeout of a call, for error messages.
     request_timeout: Duration,
     /// The earliest deadline of a pending call, or an earlier time.
@@ -153,6 +161,7 @@ impl SharedSession {
             started: Instant::now(),
             pending_writes: Outstanding::default(),
             pending_queries: BTreeMap::new(),
+            followed: BTreeMap::new(),
             request_timeout,
             next_call_deadline: None,
             status,
@@ -185,7 +194,7 @@ impl SharedSession {
     }
 
     /// Like [`update`](Self::update), for a call of the session's user. Fails once the session's task has ended.
-    fn call(&self, call: impl FnOnce(&mut SessionInner) -> Result<(), SessionFailure>) -> Result<(), SessionFailure> {
+    fn call<T>(&self, call: impl FnOnce(&mut SessionInner) -> Result<T, SessionFailure>) -> Result<T, SessionFailure> {
         self.update(|inner, _| if inner.is_closed { Err(inner.status.borrow().final_failure()) } else { call(inner) })
     }
 
@@ -209,17 +218,32 @@ impl SharedSession {
         watch: bool,
         caller: PendingCall<Watched>,
     ) -> Result<(), SessionFailure> {
+        self.call(|inner| inner.query(request, watch, caller).map(drop))
+    }
+
+    /// Sends a query whose trigger drops `waker` when it fires. The caller must [disarm](Self::disarm) it in the end.
+    pub(super) fn follow(
+        &self,
+        request: Bytes,
+        caller: PendingCall<Watched>,
+        waker: oneshot::Sender<Infallible>,
+    ) -> Result<TriggerId, SessionFailure> {
         self.call(|inner| {
-            let id = inner.state.query(request, watch)?;
-            inner.note_call_deadline(caller.deadline);
-            inner.pending_queries.insert(id, caller);
-            Ok(())
+            let id = inner.query(request, true, caller)?;
+            inner.followed.insert(id, waker);
+            Ok(id)
         })
+    }
+
+    /// Brings the status up to date with the clock. After a pause of the process, the task may not have run yet.
+    pub(super) fn refresh_status(&self) {
+        self.update(|_, _| ());
     }
 
     pub(super) fn disarm(&self, trigger: TriggerId) -> Result<(), SessionFailure> {
         self.call(|inner| {
             inner.state.disarm(trigger);
+            inner.followed.remove(&trigger);
             Ok(())
         })
     }
@@ -322,6 +346,18 @@ impl SessionInner {
         self.may_move = true;
     }
 
+    fn query(
+        &mut self,
+        request: Bytes,
+        watch: bool,
+        caller: PendingCall<Watched>,
+    ) -> Result<TriggerId, SessionFailure> {
+        let id = self.state.query(request, watch)?;
+        self.note_call_deadline(caller.deadline);
+        self.pending_queries.insert(id, caller);
+        Ok(id)
+    }
+
     /// Handles a frame from a node, or the end of a stream.
     fn handle_frame(&mut self, number: u64, frame: Result<Bytes, FrameError>, now: Instant) {
         let Some(attachment) = self.attachment.as_mut().filter(|attachment| attachment.number == number) else {
@@ -361,8 +397,13 @@ impl SessionInner {
     }
 
     fn received(&mut self, event: SessionEvent, now_ms: u64) {
+        let fired = if let SessionEvent::Fired { id, .. } = event { Some(id) } else { None };
         if let Some(completion) = self.state.received(event, now_ms) {
             self.complete(completion);
+        }
+        if let Some(trigger) = fired.filter(|trigger| self.followed.remove(trigger).is_some()) {
+            // That removes its notice.
+            self.state.disarm(trigger);
         }
     }
 
@@ -412,6 +453,7 @@ impl SessionInner {
         self.state.tick(now_ms);
         if self.state.ending().is_some() {
             self.attachment = None;
+            std::mem::take(&mut self.followed).into_keys().for_each(|trigger| self.state.disarm(trigger));
             self.state.take_unanswered().into_iter().for_each(|completion| self.complete(completion));
         }
         self.publish();
@@ -518,6 +560,7 @@ impl SessionInner {
         self.attachment = None;
         self.pending_writes.take().for_each(drop);
         self.pending_queries.clear();
+        self.followed.clear();
     }
 }
 

@@ -1,0 +1,82 @@
+//! Leader elections on the bundled backend `kv`.
+
+use std::time::Duration;
+
+use super::{Lease, LeaseError, Sessions};
+use crate::client::session::ScopedSession;
+use crate::client::{Client, CompareAndSet, Follow, KvEntry, KvError, KvExpected, KvSession, SessionFailure};
+use crate::types::PeerId;
+
+/// Elects one leader among programs, in a cluster that runs the bundled backend `kv`. Cheap to clone.
+///
+/// The leader has an ephemeral entry under the election's key, with a value such as its address. So other programs find
+/// it with [`Kv::get`](crate::client::Kv::get) or [`KvSession::follow`], and the entry's index is its fencing token.
+/// Deleting or overwriting the entry deposes the leader, which learns of that a moment later.
+///
+/// ```no_run
+/// # async fn run_the_scheduler(token: u64) {}
+/// # async fn example(client: zraft::client::Client) -> Result<(), Box<dyn std::error::Error>> {
+/// let election = zraft::client::Election::new(client, vec!["kv@10.0.0.1:7400".parse()?], "scheduler");
+/// loop {
+///     let leadership = election.campaign("10.0.0.7:8080").await?;
+///     tokio::select! {
+///         () = run_the_scheduler(leadership.token()) => {}
+///         () = leadership.lost() => {}
+///     }
+/// }
+/// # }
+/// ```
+#[derive(Clone)]
+pub struct Election {
+    sessions: Sessions,
+    key: Vec<u8>,
+}
+
+impl Election {
+    /// Names the cluster by some of its peers, and the election by its key. Nothing is sent yet.
+    #[must_use]
+    pub fn new(client: Client, peers: Vec<PeerId>, key: impl Into<Vec<u8>>) -> Self {
+        Self { sessions: Sessions::new(client, peers), key: key.into() }
+    }
+
+    /// Sets how long a leader that has crashed, or cannot reach the cluster, stays in office. The default is 10 s.
+    #[must_use]
+    pub fn with_timeout(self, timeout: Duration) -> Self {
+        Self { sessions: Sessions { timeout, ..self.sessions }, ..self }
+    }
+
+    /// Waits until this program is the leader, and publishes `value`. Dropping the future withdraws.
+    ///
+    /// # Errors
+    /// [`LeaseError`], for example if the cluster stays unreachable. A failover only prolongs the wait.
+    pub async fn campaign(&self, value: impl Into<Vec<u8>>) -> Result<Lease, LeaseError> {
+        let value = value.into();
+        self.sessions.contend(|session| self.wait_for_office(session, &value)).await
+    }
+
+    async fn wait_for_office(&self, session: ScopedSession, value: &[u8]) -> Result<Lease, LeaseError> {
+        let kv = KvSession::new(session.handle());
+        loop {
+            let attempt = kv.compare_and_set_ephemeral(self.key.clone(), KvExpected::Absent, Some(value.to_vec()));
+            let outcome = attempt.await?;
+
+            let mut leader = kv.follow(self.key.clone());
+            if let CompareAndSet::Done(index) = outcome {
+                return Ok(Lease::confirm(session, index.0).await?.until(deposed(leader, index.0)));
+            }
+            while leader.next().await?.value.is_some() {}
+        }
+    }
+}
+
+/// Waits until the entry is no longer that of the leader with this token.
+async fn deposed(mut leader: Follow<Option<KvEntry>, KvError>, token: u64) {
+    loop {
+        match leader.next().await {
+            Ok(entry) if entry.value.as_ref().is_some_and(|entry| entry.index == token) => {}
+            // The session's own timeout decides how long the cluster may be unreachable.
+            Err(KvError::InSession(SessionFailure::Timeout { .. })) => {}
+            Ok(_) | Err(_) => return,
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! A lock or a leadership that is held.
+
+use std::fmt;
+
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use crate::client::SessionFailure;
+use crate::client::session::ScopedSession;
+
+/// A lock or a leadership that is held. Dropping it releases it in the background, so a program that is about to exit
+/// should call [`release`](Self::release).
+///
+/// A process can pause at any time, even right after it has checked its lease. So send the [token](Self::token) with
+/// each request to the resource that the lease protects, and let that refuse a token below the highest it has seen.
+#[must_use = "dropping it releases it"]
+pub struct Lease {
+    token: u64,
+    session: ScopedSession,
+    /// Whether another client has taken it away.
+    is_revoked: watch::Sender<bool>,
+    /// The task that finds that out, if it is possible.
+    watcher: JoinSet<()>,
+}
+
+impl Lease {
+    /// Waits until the session that was granted the lease is known to be alive.
+    pub(super) async fn confirm(session: ScopedSession, token: u64) -> Result<Self, SessionFailure> {
+        session.confirmed().await?;
+        Ok(Self { token, session, is_revoked: watch::Sender::new(false), watcher: JoinSet::new() })
+    }
+
+    /// Makes it count as lost once `revocation` completes.
+    pub(super) fn until(mut self, revocation: impl Future<Output = ()> + Send + 'static) -> Self {
+        let is_revoked = self.is_revoked.clone();
+        self.watcher.spawn(async move {
+            revocation.await;
+            is_revoked.send_replace(true);
+        });
+        self
+    }
+
+    /// Returns the fencing token, which is higher than that of every earlier holder.
+    #[must_use]
+    pub fn token(&self) -> u64 {
+        self.token
+    }
+
+    /// Returns false if the lease may have passed to another client.
+    #[must_use]
+    pub fn is_held(&self) -> bool {
+        !self.session.is_suspended() && !*self.is_revoked.borrow()
+    }
+
+    /// Waits until the lease may have passed to another client. If this client cannot reach the cluster, that is before
+    /// the cluster lets it expire. Stop the protected work then, and drop the lease. Cancel safe.
+    pub async fn lost(&self) {
+        let mut is_revoked = self.is_revoked.subscribe();
+        tokio::select! {
+            () = self.session.suspended() => {}
+            _ = is_revoked.wait_for(|is_revoked| *is_revoked) => {}
+        }
+    }
+
+    /// Releases the lease, and waits until the cluster has passed it on.
+    ///
+    /// # Errors
+    /// [`SessionFailure::Timeout`]. The lease then expires.
+    pub async fn release(self) -> Result<(), SessionFailure> {
+        self.session.close().await
+    }
+}
+
+impl fmt::Debug for Lease {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Lease").field("token", &self.token).finish_non_exhaustive()
+    }
+}
