@@ -41,6 +41,16 @@ pub(super) fn docstring(text: &str, indent: &str) -> String {
     }
 }
 
+/// Formats a documentation comment for Rust. It has no code blocks, because `cargo test` would run them.
+pub(super) fn rust_doc(text: &str, indent: &str) -> String {
+    let plain = |line: &String| {
+        let words: Vec<_> = line.split_whitespace().collect();
+        format!("{indent}/// {}", words.join(" ").replace("```", "'''").replace("~~~", "'''")).trim_end().to_owned()
+            + "\n"
+    };
+    comment_lines(text).iter().map(plain).collect()
+}
+
 /// Whether a character ends a line in some languages only, or changes the order in which a line is shown.
 pub(crate) fn is_misleading(c: char) -> bool {
     c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{feff}')

@@ -5,7 +5,7 @@
 //! valid identifier.
 //!
 //! - `openapi`: an OpenAPI document, with the JSON schemas from `schema`
-//! - `native`: clients for TypeScript and Python that convert values to the language's own types and names
+//! - `native`: clients for Rust, TypeScript and Python that convert values to the language's own types and names
 //! - `typescript` and `python`: clients that leave values in their JSON form
 //! - `names`: identifiers in other languages, and the types that need one
 //! - `escape`: string literals and comments
@@ -20,7 +20,7 @@ mod schema;
 mod tests;
 mod typescript;
 
-pub use native::{native_python, native_typescript};
+pub use native::{native_python, native_typescript, rust};
 pub use openapi::{openapi, openapi_of_cluster};
 pub use python::python;
 pub use typescript::typescript;

@@ -151,11 +151,25 @@ fn native_clients_follow_the_description() {
     assert_golden("native_shop.py", &native_python(&described_shop()));
 }
 
+/// `tests/server` compiles this file.
+#[test]
+fn rust_clients_follow_the_description() {
+    let mut shop = described_shop();
+    let long = Type::Tuple(vec![Type::U8; 13]);
+    let single = Type::Tuple(vec![Type::Flags { name: None, flags: texts(&["type"]) }]);
+    let option = Type::Enum { name: Some("option".to_owned()), cases: texts(&["self", "none"]) };
+    let docs = "No test:\n\n```\nassert!(false)\n```\n\n    assert!(false)";
+    shop.functions.insert("new".to_owned(), function(docs, &[("values", long), ("json", single)], Some(option)));
+    assert_golden("shop.rs.golden", &rust(&shop));
+}
+
 #[test]
 fn functions_for_the_host_are_left_out_with_their_types() {
     let shop = described_shop();
     let document = openapi(&shop).to_string();
-    for text in [typescript(&shop), python(&shop), native_typescript(&shop), native_python(&shop), document] {
+    for text in
+        [typescript(&shop), python(&shop), native_typescript(&shop), native_python(&shop), rust(&shop), document]
+    {
         assert!(!text.contains("sweep"), "{text}");
     }
 }
@@ -246,6 +260,7 @@ fn no_text_can_end_its_comment_or_string() {
     let rule = FunctionRule { kind: FunctionKind::Query, callers, ephemeral: false };
     all.rules = Some(Rules { functions: [(harmful.to_owned(), rule)].into(), ..Rules::default() });
     assert_harmless(&native_typescript(&all), &native_python(&all));
+    assert!(!rust(&all).contains(is_misleading_in_line));
 }
 
 #[track_caller]

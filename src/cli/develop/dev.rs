@@ -36,8 +36,8 @@ pub(in crate::cli) struct Dev {
     /// after the directory.
     #[arg(value_name = "[NAME=]DIR", value_parser = NamedComponent::of_project)]
     project: Option<NamedComponent>,
-    /// Keep a typed client of the project's service in this .ts or .py file. May be repeated. [default: `client-api.ts`
-    /// or `client_api.py` in a project of that language]
+    /// Keep a typed client of the project's service in this .ts, .py or .rs file. May be repeated. [default:
+    /// `client-api.ts` or `client_api.py` in a project of that language]
     #[arg(long, value_name = "FILE", requires = "project", value_parser = |file: &str| ClientFile::new(file.into()))]
     client: Vec<ClientFile>,
     /// Number of nodes, from 1 to 7.

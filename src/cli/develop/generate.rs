@@ -11,7 +11,7 @@ use crate::cli::common::connect::{Identity, Peers};
 use crate::cli::common::output::{Failure, Output};
 use crate::cli::common::runtime::block_on;
 use crate::client::{LightSession, Service};
-use crate::interface::{Interface, native_python, native_typescript, openapi, python, typescript};
+use crate::interface::{Interface, native_python, native_typescript, openapi, python, rust, typescript};
 use crate::settings::Budgets;
 use crate::wasm::{Inspection, interface_of};
 
@@ -40,6 +40,8 @@ enum Language {
     Typescript,
     /// Types and clients for the package zraft_client, for Python 3.10 and later.
     Python,
+    /// Types and a client for the library zraft, always in the language's own names and types.
+    Rust,
     /// An OpenAPI 3.1 document for the service's HTTP API.
     Openapi,
 }
@@ -51,6 +53,7 @@ impl Language {
             Self::Python if is_native => native_python(interface),
             Self::Typescript => typescript(interface),
             Self::Python => python(interface),
+            Self::Rust => rust(interface),
             Self::Openapi => format!("{:#}\n", openapi(interface)),
         }
     }
@@ -59,7 +62,7 @@ impl Language {
 impl Generate {
     pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
         if self.native && matches!(self.language, Language::Openapi) {
-            return Err(Failure::usage("--native is only for typescript and python"));
+            return Err(Failure::usage("--native is only for clients, not for openapi"));
         }
         let interface = self.interface()?;
         let text = self.language.describe(&interface, self.native);
@@ -123,6 +126,18 @@ mod tests {
         assert!(interface_of_file(&file).is_err());
         assert_eq!(peers(Path::new("seats@10.0.0.1:7400,b@10.0.0.2:7400")).unwrap().unwrap().0.len(), 2);
         assert!(peers(Path::new("seats.wasm")).is_err());
+    }
+
+    /// The tests of nodes and the manual use that client.
+    #[test]
+    fn the_committed_client_of_seats_is_current() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+        let client = rust(&interface_of_file(&root.join("guests/dist/seats.wasm")).unwrap());
+        let committed = std::fs::read_to_string(root.join("tests/docs/programs/seats.rs")).unwrap();
+        assert!(
+            client == committed,
+            "run `zraft generate rust guests/dist/seats.wasm -o tests/docs/programs/seats.rs`"
+        );
     }
 
     #[test]

@@ -4,9 +4,11 @@
 //! package. The package does all the work at run time, where it is linted and tested.
 
 mod python;
+mod rust;
 mod typescript;
 
 pub use python::native_python;
+pub use rust::rust;
 pub use typescript::native_typescript;
 
 use super::names::{Names, own_name};
@@ -38,7 +40,12 @@ impl<'a> Method<'a> {
     /// The methods of a client. `spell` converts a WIT name.
     fn all(interface: &'a Interface, reserved: &[&'static str], spell: fn(&str) -> String) -> Vec<Self> {
         let members: Vec<_> = groups(interface).iter().map(|group| group.member).collect();
-        let mut names = Names::new(&[reserved, &members].concat());
+        Self::without_groups(interface, &[reserved, &members].concat(), spell)
+    }
+
+    /// The methods of a client that has no [`Group`]s.
+    fn without_groups(interface: &'a Interface, reserved: &[&'static str], spell: fn(&str) -> String) -> Vec<Self> {
+        let mut names = Names::new(reserved);
         let method = |(name, function): (&'a String, _)| Self {
             identifier: names.take(spell(name)),
             name,

@@ -1,9 +1,13 @@
 use std::time::Duration;
 
 use serde_json::json;
-use zraft::client::{Api, Client, Json, Kv, KvSession, LightSession, Notice, Service, ServiceError, Session, Typed};
+use zraft::client::generated::FunctionError;
+use zraft::client::{Api, Client, Election, Json, Kv, KvSession, LightSession, Locks, Notice, Service, Session, Typed};
 use zraft::transport::{Credentials, TlsFiles};
 use zraft::types::PeerId;
+
+mod seats;
+use seats::SeatsClient;
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
@@ -14,6 +18,9 @@ async fn main() -> Result<()> {
     read_and_write(&client).await?;
     write_once(&client).await?;
     watch_workers(&client).await?;
+    follow_config(&client).await?;
+    open_the_door(&client).await?;
+    lead(&client).await?;
     count(&client).await?;
     hold_seats(&client).await?;
     be_present(&client).await?;
@@ -60,6 +67,33 @@ async fn watch_workers(client: &Client) -> Result<()> {
     Ok(kv.session().close().await?)
 }
 
+async fn follow_config(client: &Client) -> Result<()> {
+    let (session, _) = Session::connect(client.clone(), peers("kv")?, Duration::from_secs(10)).await?;
+    let kv = KvSession::new(session);
+    let mut config = kv.follow("config");
+    assert_eq!(config.next().await?.value, None);
+
+    kv.put("config", "fast").await?;
+    assert_eq!(config.next().await?.value.ok_or("the key is missing")?.value, b"fast");
+    Ok(kv.session().close().await?)
+}
+
+async fn open_the_door(client: &Client) -> Result<()> {
+    let lease = Locks::new(client.clone(), peers("lock")?).acquire("door").await?;
+    let work = async { println!("the door opens for token {}", lease.token()) };
+    tokio::select! {
+        () = work => Ok(lease.release().await?),
+        () = lease.lost() => Err("another client may have the door".into()),
+    }
+}
+
+async fn lead(client: &Client) -> Result<()> {
+    let leadership = Election::new(client.clone(), peers("kv")?, "scheduler").campaign("10.0.0.7:8080").await?;
+    let kv = Kv::new(LightSession::new(client.clone(), peers("kv")?));
+    assert_eq!(kv.get("scheduler").await?.ok_or("there is no leader")?.value, b"10.0.0.7:8080");
+    Ok(leadership.release().await?)
+}
+
 enum Counter {}
 
 impl Api for Counter {
@@ -72,43 +106,35 @@ impl Api for Counter {
 async fn count(client: &Client) -> Result<()> {
     let counter = Typed::<Counter, _>::new(LightSession::new(client.clone(), peers("counter")?));
     let before = counter.query(&()).await?;
-    assert_eq!(counter.write(&37).await?, before + 37);
+    assert_eq!(counter.apply(&37).await?.value, before + 37);
     Ok(())
 }
 
-#[derive(serde::Deserialize)]
-#[serde(rename_all = "kebab-case")]
-struct Ticket {
-    id: u64,
-    until_ms: u64,
-}
-
 async fn hold_seats(client: &Client) -> Result<()> {
-    let seats = Service::new(LightSession::new(client.clone(), peers("seats")?)).await?;
-    let mut sold = seats.live("sold", &json!({ "event": "rustconf" })).await?;
-    assert_eq!(sold.next().await?.result, 0);
+    let seats = SeatsClient::new(LightSession::new(client.clone(), peers("seats")?)).await?;
+    let mut sold = seats.sold("rustconf").live().await?;
+    assert_eq!(sold.next().await?.value, 0);
 
-    let ticket: Ticket = seats.call_as("hold", ("rustconf", 2)).await?;
+    let ticket = seats.hold("rustconf", 2).await?.value;
     println!("ticket {} is held until {}", ticket.id, ticket.until_ms);
-    seats.call("confirm", &json!([ticket.id]), Some("payment-4711")).await?;
-    assert_eq!(sold.next().await?.result, 2);
+    seats.confirm(ticket.id).request_id("payment-4711").await?;
+    assert_eq!(sold.next().await?.value, 2);
 
-    match seats.call("hold", &json!(["rustconf", 1000]), None).await {
-        Err(ServiceError::Returned(reason)) => assert_eq!(reason, "98 seats are free"),
+    match seats.hold("rustconf", 1000).await {
+        Err(FunctionError::Returned(reason)) => assert_eq!(reason, "98 seats are free"),
         other => panic!("expected the function's error, got {other:?}"),
     }
     Ok(())
 }
 
 async fn be_present(client: &Client) -> Result<()> {
-    let seats = Service::new(LightSession::new(client.clone(), peers("seats")?)).await?;
+    let seats = SeatsClient::new(LightSession::new(client.clone(), peers("seats")?)).await?;
     let (session, _) = Session::connect(client.clone(), peers("seats")?, Duration::from_secs(10)).await?;
-    let call = seats.prepare("here", &json!(["rustconf"]))?;
-    call.read(&session.write(call.data.clone()).await?.reply)?;
-    assert_eq!(seats.query("present", &json!(["rustconf"])).await?, 1);
+    seats.in_session(&session).here("rustconf").await?;
+    assert_eq!(seats.present("rustconf").await?, 1);
 
     session.close().await?;
-    assert_eq!(seats.query("present", &json!(["rustconf"])).await?, 0);
+    assert_eq!(seats.present("rustconf").await?, 0);
     Ok(())
 }
 
