@@ -23,6 +23,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
 use crate::http::api;
+use crate::http::origins::AllowedOrigins;
 use crate::http::problem::Problem;
 use crate::http::state::HttpState;
 
@@ -65,13 +66,13 @@ fn check_host(request: &Request, own: &str) -> Result<(), Problem> {
     Err(Problem::new(StatusCode::MISDIRECTED_REQUEST, detail))
 }
 
-fn check_origin(request: &Request, origins: &[String]) -> Result<(), Problem> {
+fn check_origin(request: &Request, origins: &AllowedOrigins) -> Result<(), Problem> {
     let is_socket = request.headers().contains_key(header::UPGRADE);
     if matches!(*request.method(), Method::GET | Method::HEAD | Method::OPTIONS) && !is_socket {
         return Ok(());
     }
     let header = |name: HeaderName| request.headers().get(name).and_then(|value| value.to_str().ok());
-    let is_listed = header(header::ORIGIN).is_some_and(|origin| origins.iter().any(|listed| listed == origin));
+    let is_listed = header(header::ORIGIN).is_some_and(|origin| origins.contains(origin));
     let has_token = is_socket
         && request.method() == Method::GET
         && api::has_token_of_page(request.headers(), request.uri().query());
@@ -124,7 +125,9 @@ mod tests {
 
     #[test]
     fn state_changing_requests_must_not_come_from_another_page() {
-        let is_allowed = |method, headers: &[(&str, &str)]| check_origin(&request(method, headers), &[]).is_ok();
+        let is_allowed = |method, headers: &[(&str, &str)]| {
+            check_origin(&request(method, headers), &AllowedOrigins::default()).is_ok()
+        };
         let (host, own, other) = (("host", "h:1"), ("origin", "https://h:1"), ("origin", "https://evil.example"));
         assert!(is_allowed("GET", &[host, other, ("sec-fetch-site", "cross-site")]));
         assert!(is_allowed("POST", &[host]) && is_allowed("POST", &[host, own]));
@@ -149,7 +152,7 @@ mod tests {
             let proxied = [("host", "inner:2"), ("origin", "https://app.example"), ("upgrade", "websocket")];
             let mut request = request(method, &[&proxied, more].concat());
             *request.uri_mut() = uri.parse().unwrap();
-            check_origin(&request, &[]).is_ok()
+            check_origin(&request, &AllowedOrigins::default()).is_ok()
         };
         let token = ("sec-websocket-protocol", "zraft, bearer.a.b.c");
         assert!(is_allowed("GET", "/v1/seats/session", &[token]));
@@ -163,7 +166,7 @@ mod tests {
 
     #[test]
     fn listed_origins_may_call_services_and_do_nothing_else() {
-        let origins = ["https://app.example".to_owned()];
+        let origins = AllowedOrigins { listed: vec!["https://app.example".to_owned()], has_loopback: false };
         let check = |path: &str, origin| {
             let mut request = request("POST", &[("host", "h:1"), ("origin", origin), ("sec-fetch-site", "cross-site")]);
             *request.uri_mut() = path.parse().unwrap();

@@ -38,6 +38,7 @@ mod guard;
 pub(crate) mod listener;
 mod monitoring;
 pub(crate) mod node;
+mod origins;
 mod page;
 pub(crate) mod problem;
 mod problem_type;

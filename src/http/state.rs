@@ -17,6 +17,7 @@ use crate::http::listener::open_files::allowed_connections;
 use crate::http::monitoring::process::disk_size;
 use crate::http::monitoring::status_counts::StatusCounts;
 use crate::http::node::{Answer, NodeHandle};
+use crate::http::origins::AllowedOrigins;
 use crate::http::problem::Problem;
 use crate::http::tokens::Tokens;
 use crate::protocol::{NodeReport, NodeStatus, ProbeResult, Reply, Request, RequestError};
@@ -60,7 +61,7 @@ struct Shared {
     /// Authenticates the clients that call services without a certificate.
     tokens: Tokens,
     /// The origins whose pages may call services.
-    origins: Vec<String>,
+    origins: AllowedOrigins,
     /// The node's own credentials, which can be renewed.
     credentials: watch::Sender<Credentials>,
     /// The node's data directories, each with the name of its setting.
@@ -89,10 +90,11 @@ impl HttpState {
         let dirs = [("log_dir", config.log_dir.clone()), ("snapshot_dir", config.snapshot_dir.clone())];
         let cache_bytes =
             config.tuning.http_max_connections.saturating_mul(CACHE_BYTES_PER_CONNECTION).max(MIN_CACHE_BYTES);
+        let is_for_development = http.is_for_development && is_plain_on_loopback;
         Self(Arc::new(Shared {
             node: config.node.clone(),
             is_plain_on_loopback,
-            is_for_development: http.is_for_development && is_plain_on_loopback,
+            is_for_development,
             min_free_bytes: config.tuning.min_free_bytes,
             started_ms: wall_clock_ms(),
             cache_bytes,
@@ -100,7 +102,7 @@ impl HttpState {
             status_counts: StatusCounts::default(),
             alive_at: Mutex::default(),
             tokens: Tokens::new(http.tokens.clone(), cache_bytes),
-            origins: http.origins.clone(),
+            origins: AllowedOrigins { listed: http.origins.clone(), has_loopback: is_for_development },
             credentials: watch::Sender::new(config.credentials.clone()),
             dirs,
             disks: Mutex::default(),
@@ -274,7 +276,7 @@ impl HttpState {
     }
 
     /// The origins whose pages may call services.
-    pub(super) fn origins(&self) -> &[String] {
+    pub(super) fn origins(&self) -> &AllowedOrigins {
         &self.0.origins
     }
 

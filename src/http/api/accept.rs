@@ -1,6 +1,8 @@
 //! Chooses between a single answer and an event stream, based on the `Accept` header (RFC 9110, section 12.5.1).
 
-use axum::http::{HeaderMap, header};
+use axum::http::{HeaderMap, StatusCode, header};
+
+use crate::http::api::error::ApiError;
 
 /// Whether the client names `text/event-stream`, and does not prefer JSON. A wildcard alone never selects a stream,
 /// since such a client would wait for the end of the response.
@@ -9,6 +11,17 @@ pub(super) fn prefers_events(headers: &HeaderMap) -> bool {
     // The most specific range takes precedence.
     let json = ["application/json", "application/*", "*/*"].into_iter().find_map(|range| weight(headers, range));
     events > 0.0 && events >= json.unwrap_or(0.0)
+}
+
+/// Refuses a query by POST whose client accepts nothing but an event stream. It would take the single answer for one.
+pub(super) fn check_single_answer(headers: &HeaderMap, media_type: &str) -> Result<(), ApiError> {
+    let is_named = |range| weight(headers, range).is_some_and(|weight| weight > 0.0);
+    if !is_named("text/event-stream") || [media_type, "application/*", "*/*"].into_iter().any(is_named) {
+        return Ok(());
+    }
+    let detail = "a query by POST is answered once: follow a function of a service with GET, or any query on the \
+                  WebSocket at /v1/CLUSTER/session";
+    Err(ApiError::new(StatusCode::NOT_ACCEPTABLE, detail))
 }
 
 /// The weight of a media range, if the client names it.
@@ -25,6 +38,17 @@ fn weight(headers: &HeaderMap, range: &str) -> Option<f32> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_single_answer_is_refused_only_to_a_client_that_wants_nothing_but_a_stream() {
+        let is_answered = |accept: &str| {
+            let headers = HeaderMap::from_iter([(header::ACCEPT, accept.parse().unwrap())]);
+            check_single_answer(&headers, "application/json").is_ok()
+        };
+        let answered = ["", "text/plain", "text/event-stream, */*;q=0.1", "application/json, text/event-stream"];
+        assert_eq!(answered.map(is_answered), [true; 4]);
+        assert!(!is_answered("text/event-stream"));
+    }
 
     #[test]
     fn a_stream_is_sent_only_to_a_client_that_prefers_it() {

@@ -62,6 +62,7 @@ async fn query_by_url(mut target: ClusterRequest, request: Request, is_live: boo
 
 /// Calls a function as a query, with arguments that are too long for a URL.
 pub(super) async fn post_query(target: ClusterRequest, request: Request) -> Result<Response, ApiError> {
+    accept::check_single_answer(request.headers(), "application/json")?;
     let (arguments, permit) = read_arguments(&target, request).await?;
     let querying = async { target.route.service().await?.query(&target.function, &arguments).await };
     let result = target.in_time(false, querying).await?;
@@ -85,6 +86,7 @@ pub(super) async fn write(target: ClusterRequest, request: Request) -> Result<Re
 
 /// Sends a raw query to a backend.
 pub(super) async fn raw_query(target: ClusterRequest, request: Request) -> Result<Response, ApiError> {
+    accept::check_single_answer(request.headers(), BYTES)?;
     let (data, permit) = body::read(request.into_body(), MAX_DATA_BYTES, &target.route.limits).await?;
     let reply = target.in_time(false, target.route.session().query(data)).await?;
     answer(BYTES, reply, None, permit)

@@ -63,6 +63,10 @@ impl ApiError {
         self.problem.status
     }
 
+    pub(super) fn detail(&self) -> &str {
+        &self.problem.detail
+    }
+
     /// The problem document.
     pub(super) fn to_json(&self) -> Value {
         self.clone().into_problem().into_json()

@@ -16,7 +16,7 @@ use tokio::sync::{OnceCell, watch};
 use tokio::time::Instant;
 
 use crate::access::{SharedClaims, level_of_client};
-use crate::client::{Client, LightSession, Live, Service, ServiceError, SessionOptions};
+use crate::client::{Client, LightSession, Live, Service, ServiceError, SessionError, SessionOptions};
 use crate::feature_level::FeatureLevel;
 use crate::http::admissions::{Admission, Admissions};
 use crate::http::api::error::ApiError;
@@ -25,6 +25,7 @@ use crate::http::api::limits::Limits;
 use crate::http::api::visitors::Visitors;
 use crate::http::state::HttpState;
 use crate::interface::Interface;
+use crate::machine::Kind;
 use crate::protocol::{PeerStatus, RequestError};
 use crate::transport::Role;
 use crate::types::{ClusterId, Digest, PeerId};
@@ -328,6 +329,16 @@ impl Route {
             Ok(Service::with_interface(session(&self.client, &self.peers), interface))
         };
         self.service.get_or_try_init(fetch).await
+    }
+
+    /// The kind of the cluster's component. Like [`service`](Self::service), it checks the caller's access.
+    pub(super) async fn kind(&self) -> Result<Kind, ServiceError> {
+        match self.service().await {
+            Ok(_) => Ok(Kind::Service),
+            // That is how a peer says that it has no interface.
+            Err(ServiceError::Session(SessionError::Failed(RequestError::Invalid { .. }))) => Ok(Kind::Backend),
+            Err(error) => Err(error),
+        }
     }
 
     /// Asks for the current functions of the service, which checks the caller's current access.

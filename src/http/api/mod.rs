@@ -30,15 +30,16 @@ mod visitors;
 use std::time::Duration;
 
 use axum::Router;
-use axum::http::{HeaderValue, Method, header};
+use axum::http::{Method, header};
 use axum::routing::{get, post};
 use tower_http::CompressionLevel;
 use tower_http::compression::CompressionLayer;
 use tower_http::compression::predicate::{NotForContentType, Predicate as _, SizeAbove};
-use tower_http::cors::CorsLayer;
+use tower_http::cors::{AllowOrigin, CorsLayer};
 
 use crate::http::api::gateway::Gateway;
 use crate::http::api::headers::{IDEMPOTENCY_KEY, INDEX, LAST_EVENT_ID, TIMEOUT};
+use crate::http::origins::AllowedOrigins;
 use crate::http::state::HttpState;
 
 pub(super) use identity::has_token_of_page;
@@ -62,16 +63,15 @@ pub(super) fn routes(http: &HttpState) -> Router<HttpState> {
         .route("/v1/{cluster}/openapi.json", get(calls::openapi))
         .route("/v1/{cluster}/session", get(socket::open))
         .layer(CompressionLayer::new().quality(CompressionLevel::Fastest).compress_when(compressed));
-    let origins: Vec<HeaderValue> = http.origins().iter().filter_map(|origin| origin.parse().ok()).collect();
-    let routes = if origins.is_empty() { routes } else { routes.layer(cors(origins)) };
+    let routes = if http.origins().is_empty() { routes } else { routes.layer(cors(http.origins().clone())) };
     routes.with_state(Gateway::new(http.clone()))
 }
 
 /// Lets pages from these origins read the responses. Browsers send no client certificate with such requests, so the
 /// pages need tokens.
-fn cors(origins: Vec<HeaderValue>) -> CorsLayer {
+fn cors(origins: AllowedOrigins) -> CorsLayer {
     CorsLayer::new()
-        .allow_origin(origins)
+        .allow_origin(AllowOrigin::predicate(move |origin, _| origin.to_str().is_ok_and(|it| origins.contains(it))))
         .allow_methods([Method::GET, Method::POST])
         .allow_headers([header::AUTHORIZATION, header::CONTENT_TYPE, IDEMPOTENCY_KEY, TIMEOUT, LAST_EVENT_ID])
         .expose_headers([INDEX, header::RETRY_AFTER])

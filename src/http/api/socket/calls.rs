@@ -7,7 +7,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::extract::ws::close_code;
 use axum::http::StatusCode;
+use bytes::Bytes;
 use futures_util::future::OptionFuture;
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt as _, StreamExt as _};
@@ -16,15 +18,17 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
-use crate::client::{Ending, Notice, Prepared, SessionFailure};
+use crate::client::{Ending, Notice, PendingWrite, Prepared, SessionFailure};
 use crate::http::api::error::ApiError;
 use crate::http::api::gateway::Route;
 use crate::http::api::limits::RequestPermit;
+use crate::http::api::socket::backend;
 use crate::http::api::socket::messages::{self, Resumption};
-use crate::http::api::socket::outcome::{NumberedCall, Unanswered};
+use crate::http::api::socket::outcome::{Answer, NumberedCall, Unanswered, settle_command};
 use crate::http::api::socket::protocol::{End, MAX_OPEN, Version};
 use crate::http::api::socket::session::SocketSession;
 use crate::http::problem_type::ProblemType;
+use crate::machine::Kind;
 use crate::protocol::{MAX_DATA_BYTES, RequestError};
 
 /// How long the cached interface is used. A call encoded with a stale one after an upgrade is refused, and changes
@@ -68,11 +72,11 @@ pub(super) struct Calls {
 }
 
 impl Calls {
-    pub(super) fn start(route: Arc<Route>, version: Version) -> Self {
+    pub(super) fn start(route: Arc<Route>, kind: Kind, version: Version) -> Self {
         let ((requests, receiver), (sender, outputs)) = (mpsc::channel(MAX_OPEN), mpsc::channel(1));
         let answers = FuturesOrdered::new();
         let state =
-            Task { route, version, session: None, interface_known_at: Instant::now(), answers, outputs: sender };
+            Task { route, kind, version, session: None, interface_known_at: Instant::now(), answers, outputs: sender };
         let mut task = JoinSet::new();
         task.spawn(state.run(receiver));
         Self { requests, outputs, task }
@@ -101,6 +105,7 @@ type PendingAnswer = Pin<Box<dyn Future<Output = Result<String, Unanswered>> + S
 
 struct Task {
     route: Arc<Route>,
+    kind: Kind,
     version: Version,
     /// Opened by the first call, or resumed.
     session: Option<SocketSession>,
@@ -149,7 +154,10 @@ impl Task {
             Some(answer) = self.answers.next() => self.answer(answer).await,
             Some(notice) = notice => self.notice(notice.map_err(End::failed)?).await,
             request = requests.recv() => match request.ok_or(End::Closed)? {
-                (id, Request::Call(call)) => self.call(id, call).await,
+                (id, Request::Call(call)) => match self.kind {
+                    Kind::Service => self.call(id, call).await,
+                    Kind::Backend => self.write(id, call).await,
+                },
                 (id, Request::Resume(resumption)) => {
                     let resumed = self.resume(&resumption).await;
                     let answer = resumed.map_or_else(|error| messages::error(&id, &error), |()| messages::done(&id));
@@ -172,15 +180,12 @@ impl Task {
     async fn notice(&mut self, notice: Notice) -> Result<(), End> {
         let state = match notice {
             Notice::Ended(ending) => {
-                // Some of the last calls might still be answered.
-                while let Some(Ok(answer)) = self.answers.next().await {
-                    self.send(Output::Answer(answer)).await;
-                }
+                self.send_last_answers().await;
                 return Err(End::failed(format!("the session {ending}")));
             }
             Notice::Suspended => "suspended",
             Notice::Resumed => "resumed",
-            // Live queries do not use triggers.
+            // Live queries do not use this session.
             Notice::Fired { .. } => return Ok(()),
         };
         self.send(Output::Notice(messages::session(state))).await;
@@ -209,30 +214,89 @@ impl Task {
             Ok((arguments, permit)) => (self.prepare(&function, &arguments).await, Some(permit)),
             Err(error) => (Err(error), None),
         };
-        let session = match &mut self.session {
-            Some(session) => session,
-            None => match open(&self.route, &prepared).await {
-                Ok(session) => {
-                    self.send(Output::Notice(session.opened())).await;
-                    self.session.insert(session)
-                }
-                Err(error) => return self.answer(Ok(messages::error(&id, &error))).await,
-            },
-        };
-        session.note_answered(answered).map_err(End::failed)?;
+        if let Err(error) = self.open_unless_refused(prepared.as_ref().err()).await {
+            return self.answer(Ok(messages::error(&id, &error))).await;
+        }
+
         // The placeholder is empty, which is never a valid call.
         let data = prepared.as_ref().map(|prepared| prepared.data.clone()).unwrap_or_default();
-        let pending = session.submit(data, is_ephemeral && prepared.is_ok()).await.map_err(End::failed)?;
-        let call = NumberedCall { route: Arc::clone(&self.route), function, prepared, is_retry: session.is_retry() };
+        let (pending, is_retry) = self.submit(data, is_ephemeral && prepared.is_ok(), answered).await?;
+        let call = NumberedCall { route: Arc::clone(&self.route), function, prepared, is_retry };
+        self.await_answer(id, call.settle(pending), permit);
+        Ok(())
+    }
+
+    /// Like [`call`](Self::call), for a backend. Any bytes can be its command, so there is no placeholder, and a refusal
+    /// within the session ends the socket.
+    async fn write(&mut self, id: String, call: Call) -> Result<(), End> {
+        let Call { function, admitted, is_ephemeral, answered } = call;
+        let command = admitted
+            .and_then(|(arguments, permit)| Ok((backend::data(backend::WRITE, &function, &arguments)?, permit)));
+        if let Err(error) = self.open_unless_refused(command.as_ref().err()).await {
+            return self.answer(Ok(messages::error(&id, &error))).await;
+        }
+
+        let (data, permit) = match command {
+            Ok(command) => command,
+            Err(error) => {
+                self.send_last_answers().await;
+                let reason = error.detail().to_owned();
+                let may_pass_later = error.status() == StatusCode::TOO_MANY_REQUESTS;
+                return Err(if may_pass_later { End::ByNode(close_code::AGAIN, reason) } else { End::Gap(reason) });
+            }
+        };
+        let (pending, is_retry) = self.submit(data, is_ephemeral, answered).await?;
+        self.await_answer(id, settle_command(pending, is_retry), Some(permit));
+        Ok(())
+    }
+
+    /// Opens the session if there is none yet. Without a session, the `refusal` of a call is its answer.
+    async fn open_unless_refused(&mut self, refusal: Option<&ApiError>) -> Result<(), ApiError> {
+        if self.session.is_some() {
+            return Ok(());
+        }
+        refusal.cloned().map_or(Ok(()), Err)?;
+
+        let session = SocketSession::open(&self.route).await?;
+        self.send(Output::Notice(session.opened())).await;
+        self.session = Some(session);
+        Ok(())
+    }
+
+    /// Queues the next call of the open session. Also returns whether it might be a retry.
+    async fn submit(
+        &mut self,
+        data: Bytes,
+        is_ephemeral: bool,
+        answered: Option<u64>,
+    ) -> Result<(PendingWrite, bool), End> {
+        let session = self.session.as_mut().expect("the first call has opened it");
+        session.note_answered(answered).map_err(End::failed)?;
+        let pending = session.submit(data, is_ephemeral).await.map_err(End::failed)?;
+        Ok((pending, session.is_retry()))
+    }
+
+    fn await_answer(
+        &mut self,
+        id: String,
+        settled: impl Future<Output = Result<Answer, Unanswered>> + Send + 'static,
+        permit: Option<RequestPermit>,
+    ) {
         self.answers.push_back(Box::pin(async move {
-            let answer = call.settle(pending).await?;
+            let answer = settled.await?;
             drop(permit);
             Ok(match answer {
                 Ok((index, result)) => messages::result(&id, Some(index), &result),
                 Err(error) => messages::error(&id, &error),
             })
         }));
-        Ok(())
+    }
+
+    /// Sends the answers that can still be had, before the socket ends.
+    async fn send_last_answers(&mut self) {
+        while let Some(Ok(answer)) = self.answers.next().await {
+            self.send(Output::Answer(answer)).await;
+        }
     }
 
     /// Encodes a call. An upgrade might have changed the interface since it was last fetched.
@@ -248,12 +312,6 @@ impl Task {
         }
         Ok(prepared)
     }
-}
-
-/// Opens a session for the first call, unless that call is refused.
-async fn open(route: &Route, call: &Result<Prepared, ApiError>) -> Result<SocketSession, ApiError> {
-    call.as_ref().map_err(ApiError::clone)?;
-    Ok(SocketSession::open(route).await?)
 }
 
 /// Maps a failure to resume. Status 410 is final, so it is reserved for sessions that the cluster has ended.

@@ -12,7 +12,7 @@ use crate::client::SessionTicket;
 use crate::http::api::error::ApiError;
 use crate::http::api::socket::session::parse_ticket;
 use crate::interface::MAX_FUNCTION_NAME_BYTES;
-use crate::types::Index;
+use crate::types::{Index, SessionId};
 use crate::util::text::shorten;
 
 /// Maximum size of a message's ID, in bytes of JSON.
@@ -219,8 +219,9 @@ pub(super) fn cancelled(id: &str) -> String {
 }
 
 /// Announces a new session, with its ticket and the time within which it can be resumed.
-pub(super) fn opened(ticket: &str, timeout: Duration) -> String {
-    json!({ "session": "opened", "ticket": ticket, "timeout_ms": timeout.as_millis() as u64 }).to_string()
+pub(super) fn opened(SessionId(id): SessionId, ticket: &str, timeout: Duration) -> String {
+    let timeout_ms = timeout.as_millis() as u64;
+    json!({ "session": "opened", "session_id": id, "ticket": ticket, "timeout_ms": timeout_ms }).to_string()
 }
 
 /// Reports the state of the session: `suspended` while the node cannot reach the cluster, so that other clients might
@@ -235,7 +236,6 @@ mod tests {
 
     use super::*;
     use crate::protocol::SessionSecret;
-    use crate::types::SessionId;
 
     fn parse(text: &str) -> (String, ClientRequest) {
         let ClientMessage { id, request } = ClientMessage::parse(text);

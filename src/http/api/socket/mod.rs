@@ -10,9 +10,11 @@
 //! | `work` | dispatches requests, and runs queries and live queries |
 //! | `calls` | opens or resumes the session, and numbers and answers calls in order |
 //! | `outcome` | the answer to a call |
+//! | `backend` | what differs if the cluster runs a backend |
 //! | `renewal` | the token, which the client can replace |
 //! | `session` | the session, and its ticket |
 
+mod backend;
 mod calls;
 mod messages;
 mod outcome;
@@ -37,6 +39,7 @@ use crate::http::api::error::ApiError;
 use crate::http::api::gateway::Route;
 use crate::http::api::request::ClusterRequest;
 use crate::http::listener::connections::{Connection, OpenStream};
+use crate::machine::Kind;
 use protocol::{End, MAX_MESSAGE_BYTES, Version};
 use renewal::RenewableIdentity;
 use work::Work;
@@ -63,14 +66,14 @@ pub(super) async fn open(
 ) -> Result<Response, ApiError> {
     let upgrade = upgrade.map_err(|error| ApiError::new(StatusCode::BAD_REQUEST, error.to_string()))?;
     let permit = target.route.limits.stream()?;
-    // Reject a cluster that runs no service while an HTTP status can still be sent.
-    target.in_time(false, target.route.service()).await?;
+    // This also checks the caller's access, while an HTTP status can still be sent.
+    let kind = target.in_time(false, target.route.kind()).await?;
     let stream = target.take_stream()?;
     let upgrade = upgrade.protocols(PROTOCOLS).read_buffer_size(READ_BUFFER_BYTES);
     let upgrade = upgrade.max_message_size(MAX_MESSAGE_BYTES).max_frame_size(MAX_MESSAGE_BYTES);
     let identity = RenewableIdentity::new(target.stream_claims(), target.identity);
-    Ok(upgrade.on_upgrade(|socket| async move {
-        serve(socket, target.route, identity, &connection, stream).await;
+    Ok(upgrade.on_upgrade(move |socket| async move {
+        serve(socket, target.route, kind, identity, &connection, stream).await;
         drop(permit);
     }))
 }
@@ -80,13 +83,14 @@ pub(super) async fn open(
 async fn serve(
     mut socket: WebSocket,
     route: Arc<Route>,
+    kind: Kind,
     identity: RenewableIdentity,
     connection: &Connection,
     stream: OpenStream,
 ) {
     let version =
         if socket.protocol().is_some_and(|name| name == PROTOCOLS[0]) { Version::Second } else { Version::First };
-    let mut work = Work::new(route, identity.clone(), version);
+    let mut work = Work::new(route, kind, identity.clone(), version);
     let end = tokio::select! {
         end = exchange(&mut socket, &mut work, connection) => end,
         () = stream.ending() => End::ByNode(close_code::RESTART, "the node is stopping, or has a new certificate".to_owned()),

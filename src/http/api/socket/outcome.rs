@@ -12,6 +12,7 @@ use serde_json::Value;
 use crate::client::{Ending, PendingWrite, Prepared, ServiceError, SessionFailure, Written};
 use crate::http::api::error::ApiError;
 use crate::http::api::gateway::Route;
+use crate::http::api::socket::backend;
 use crate::http::problem_type::ProblemType;
 use crate::protocol::HostRefusal;
 use crate::types::Index;
@@ -62,6 +63,15 @@ impl NumberedCall {
             Err(ServiceError::Session(error)) => Err(Unanswered::Unsettled(error.to_string())),
             result => Ok(result.map(|result| (written.index, result)).map_err(ApiError::from)),
         }
+    }
+}
+
+/// Waits until the log has settled a command of a backend.
+pub(super) async fn settle_command(pending: PendingWrite, is_retry: bool) -> Result<Answer, Unanswered> {
+    match pending.await {
+        Ok(Written { index, reply }) => Ok(Ok((index, backend::result(&reply)))),
+        Err(refusal @ SessionFailure::Refused(_)) => Ok(Err(backend::error(refusal))),
+        Err(failure) => error_of(failure, None, is_retry).map(Err),
     }
 }
 

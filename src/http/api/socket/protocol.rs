@@ -29,7 +29,7 @@ pub(super) enum End {
     Lost,
     /// A message is too large to be read. If it is a call, the later ones cannot be numbered.
     TooLarge,
-    /// The client's call numbers have a gap, which the string describes.
+    /// A number of the client's calls will never have an entry, for this reason.
     Gap(String),
     /// This node cannot reach the cluster.
     Unreachable,

@@ -16,14 +16,14 @@ use crate::protocol::SessionSecret;
 use crate::types::SessionId;
 
 /// The session expires if no node keeps it alive for this long.
-const SESSION_TIMEOUT: Duration = Duration::from_secs(15);
+pub(super) const SESSION_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long a client has to resume the session. Nodes send a keepalive every 4 s.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// After this long without a leader, the client should try another node. A silent leader is detected within 6 s, which
 /// leaves about half of the session's timeout to fail over.
-const MAX_UNREACHABLE: Duration = Duration::from_secs(2);
+pub(super) const MAX_UNREACHABLE: Duration = Duration::from_secs(2);
 
 /// How long a client has to acknowledge answers that block its later calls.
 const ACKNOWLEDGEMENT_WAIT: Duration = Duration::from_millis(500);
@@ -57,7 +57,7 @@ impl SocketSession {
 
     /// The message that gives the client its ticket.
     pub(super) fn opened(&self) -> String {
-        messages::opened(&ticket_text(self.session.ticket()), RESUME_TIMEOUT)
+        messages::opened(self.session.id(), &ticket_text(self.session.ticket()), RESUME_TIMEOUT)
     }
 
     /// Records that the client has the answers up to this number. Fails if too many answers are unacknowledged.

@@ -11,14 +11,16 @@ use futures_util::stream::FuturesUnordered;
 use serde_json::Value;
 use tokio::sync::oneshot;
 
-use crate::client::{Live, ServiceError};
+use crate::client::Live;
 use crate::http::api::error::ApiError;
 use crate::http::api::gateway::Route;
 use crate::http::api::live::is_recoverable;
+use crate::http::api::socket::backend::{self, BackendLive, Triggers};
 use crate::http::api::socket::calls::{self, Calls, Output, Request};
 use crate::http::api::socket::messages::{self, Call, ClientMessage, ClientRequest};
 use crate::http::api::socket::protocol::{End, MAX_OPEN, Version};
 use crate::http::api::socket::renewal::RenewableIdentity;
+use crate::machine::Kind;
 use crate::transport::Charge;
 
 /// Maximum number of live queries on one socket.
@@ -32,6 +34,7 @@ type Task = Pin<Box<dyn Future<Output = Done> + Send>>;
 /// The requests in progress on one socket.
 pub(super) struct Work {
     route: Arc<Route>,
+    kind: Kind,
     identity: RenewableIdentity,
     version: Version,
     /// Started by the first request that needs a session. Queries need none.
@@ -42,6 +45,8 @@ pub(super) struct Work {
     open: usize,
     /// The live queries in `tasks`, by their IDs.
     live: BTreeMap<String, LiveQuery>,
+    /// Used only for a backend.
+    triggers: Triggers,
     claims: ClaimsState,
 }
 
@@ -56,9 +61,9 @@ enum ClaimsState {
 }
 
 /// A live query that has started.
-struct Following {
-    live: Live,
-    identity: RenewableIdentity,
+enum Following {
+    Service { live: Live, identity: RenewableIdentity },
+    Backend(BackendLive),
 }
 
 struct LiveQuery {
@@ -94,14 +99,25 @@ enum Done {
 }
 
 impl Work {
-    pub(super) fn new(route: Arc<Route>, identity: RenewableIdentity, version: Version) -> Self {
+    pub(super) fn new(route: Arc<Route>, kind: Kind, identity: RenewableIdentity, version: Version) -> Self {
         let (tasks, watched) = (FuturesUnordered::<Task>::new(), identity.clone());
         tasks.push(Box::pin(async move {
             watched.claims_outdated().await;
             Done::ClaimsOutdated
         }));
         let (live, claims) = (BTreeMap::new(), ClaimsState::Current);
-        Self { route, identity, version, calls: None, tasks, open: 0, live, claims }
+        Self {
+            route,
+            kind,
+            identity,
+            version,
+            calls: None,
+            tasks,
+            open: 0,
+            live,
+            triggers: Triggers::default(),
+            claims,
+        }
     }
 
     /// Whether the client may send more.
@@ -142,7 +158,7 @@ impl Work {
     fn queue(&mut self, id: &str, request: Request) {
         self.open += 1;
         self.calls
-            .get_or_insert_with(|| Calls::start(Arc::clone(&self.route), self.version))
+            .get_or_insert_with(|| Calls::start(Arc::clone(&self.route), self.kind, self.version))
             .add(id.to_owned(), request);
     }
 
@@ -158,21 +174,26 @@ impl Work {
         self.live
             .insert(id.to_owned(), LiveQuery { cancel: Some(cancel), _arguments: self.route.limits.bytes(bytes)? });
         let (id, route, version) = (id.to_owned(), Arc::clone(&self.route), self.version);
-        let identity = self.identity.clone();
+        let (kind, identity, triggers) = (self.kind, self.identity.clone(), self.triggers.clone());
         self.tasks.push(Box::pin(async move {
             let beginning = async {
-                match version {
+                let live = match (kind, version) {
+                    (Kind::Backend, _) => {
+                        let request = backend::data(backend::QUERY, &function, &arguments)?;
+                        return triggers.follow(&route, request).await.map(Following::Backend);
+                    }
                     // Clients of this version do not fail over, so the query waits longer for the cluster.
-                    Version::First => route.service().await?.live(&function, &arguments).await,
-                    Version::Second => route.live(&function, &arguments).await,
-                }
+                    (Kind::Service, Version::First) => route.service().await?.live(&function, &arguments).await?,
+                    (Kind::Service, Version::Second) => route.live(&function, &arguments).await?,
+                };
+                Ok(Following::Service { live, identity })
             };
             let begun = tokio::select! {
                 begun = beginning => begun,
                 Ok(()) = &mut cancelled => return Done::live_cancelled(id),
             };
             match begun {
-                Ok(live) => next_live(id, Box::new(Following { live, identity }), cancelled).await,
+                Ok(live) => next_live(id, Box::new(live), cancelled).await,
                 Err(error) => Done::live_failed(id, error),
             }
         }));
@@ -180,9 +201,16 @@ impl Work {
     }
 
     fn begin_query(&mut self, id: &str, bytes: usize, function: String, arguments: Value) -> Result<(), ApiError> {
-        let route = Arc::clone(&self.route);
-        let answering =
-            self.answer_once(id, bytes, async move { Ok(route.service().await?.query(&function, &arguments).await?) })?;
+        let (route, kind) = (Arc::clone(&self.route), self.kind);
+        let answering = self.answer_once(id, bytes, async move {
+            match kind {
+                Kind::Service => Ok(route.service().await?.query(&function, &arguments).await?),
+                Kind::Backend => {
+                    let request = backend::data(backend::QUERY, &function, &arguments)?;
+                    Ok(backend::result(&route.session().query(request).await?))
+                }
+            }
+        })?;
         self.tasks.push(Box::pin(async { Done::Answered { answer: answering.await } }));
         Ok(())
     }
@@ -284,21 +312,37 @@ impl Done {
         Self::LiveEnded { id, error: None }
     }
 
-    fn live_failed(id: String, error: ServiceError) -> Self {
-        Self::LiveEnded { id, error: Some(error.into()) }
+    fn live_failed(id: String, error: ApiError) -> Self {
+        Self::LiveEnded { id, error: Some(error) }
+    }
+}
+
+impl Following {
+    /// Waits for the next answer to the query with this ID, or for its end.
+    async fn next(&mut self, id: &str) -> Result<String, Done> {
+        let failed = |error| Done::live_failed(id.to_owned(), error);
+        match self {
+            Self::Service { live, identity } => match live.next_json().await {
+                Ok((index, json)) => Ok(messages::result(id, Some(index), &json)),
+                Err(error) if is_recoverable(&error) => Ok(messages::error(id, &error.into())),
+                Err(error) if identity.outdated_claims_explain(&error).await => Err(Done::ClaimsOutdated),
+                Err(error) => Err(failed(error.into())),
+            },
+            Self::Backend(live) => {
+                let (index, result) = live.next().await.map_err(failed)?;
+                Ok(messages::result(id, Some(index), &result))
+            }
+        }
     }
 }
 
 async fn next_live(id: String, mut live: Box<Following>, mut cancelled: oneshot::Receiver<()>) -> Done {
     let next = tokio::select! {
-        next = live.live.next_json() => next,
+        next = live.next(&id) => next,
         Ok(()) = &mut cancelled => return Done::live_cancelled(id),
     };
-    let answer = match next {
-        Ok((index, json)) => messages::result(&id, Some(index), &json),
-        Err(error) if is_recoverable(&error) => messages::error(&id, &error.into()),
-        Err(error) if live.identity.outdated_claims_explain(&error).await => return Done::ClaimsOutdated,
-        Err(error) => return Done::live_failed(id, error),
-    };
-    Done::Live { id, answer, live, cancelled }
+    match next {
+        Ok(answer) => Done::Live { id, answer, live, cancelled },
+        Err(end) => end,
+    }
 }

@@ -1,0 +1,117 @@
+//! A backend on a socket. It looks like a service with the functions `write` and `query`, which take and return bytes.
+
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use bytes::Bytes;
+use data_encoding::BASE64;
+use serde_json::Value;
+use tokio::sync::OnceCell;
+
+use crate::client::session::ScopedSession;
+use crate::client::{Follow, Indexed, Session, SessionError, SessionFailure};
+use crate::http::api::error::ApiError;
+use crate::http::api::gateway::Route;
+use crate::http::api::socket::session::{MAX_UNREACHABLE, SESSION_TIMEOUT};
+use crate::http::problem_type::ProblemType;
+use crate::protocol::MAX_DATA_BYTES;
+use crate::types::Index;
+
+/// The function of calls.
+pub(super) const WRITE: &str = "write";
+
+/// The function of queries and live queries.
+pub(super) const QUERY: &str = "query";
+
+/// Returns the bytes of a request, which must name the function `expected`.
+pub(super) fn data(expected: &str, function: &str, arguments: &Value) -> Result<Bytes, ApiError> {
+    if function != expected {
+        let detail = format!(
+            "the cluster runs a backend, which has no function '{function}' here: call '{WRITE}', or query '{QUERY}'"
+        );
+        return Err(ApiError::new(StatusCode::NOT_FOUND, detail).with_type(ProblemType::NoSuchFunction));
+    }
+
+    let data = match arguments.as_array().map(Vec::as_slice) {
+        Some([Value::String(text)]) => BASE64.decode(text.as_bytes()).ok(),
+        _ => None,
+    };
+    let data = data.ok_or_else(|| {
+        let detail = format!("'{function}' takes a list of one argument: its bytes in base64");
+        ApiError::new(StatusCode::BAD_REQUEST, detail).with_type(ProblemType::InvalidArguments)
+    })?;
+    if data.len() > MAX_DATA_BYTES {
+        return Err(SessionFailure::TooLarge { size_bytes: data.len() }.into());
+    }
+    Ok(data.into())
+}
+
+/// The result for a reply.
+pub(super) fn result(reply: &[u8]) -> Value {
+    BASE64.encode(reply).into()
+}
+
+/// A backend's refusal is its normal answer, unlike that of a service.
+pub(super) fn error(failure: SessionFailure) -> ApiError {
+    match failure {
+        SessionFailure::Refused(reason) => SessionError::Refused(reason).into(),
+        failure => failure.into(),
+    }
+}
+
+/// Holds the triggers of a socket's live queries. They have a session of their own, which opens with the first and ends
+/// with the socket, so that a client which only reads has nothing to resume. Cheap to clone.
+#[derive(Clone, Default)]
+pub(super) struct Triggers(Arc<OnceCell<ScopedSession>>);
+
+/// A live query of a backend.
+pub(super) struct BackendLive {
+    follow: Follow,
+    triggers: Triggers,
+}
+
+impl Triggers {
+    pub(super) async fn follow(self, route: &Route, request: Bytes) -> Result<BackendLive, ApiError> {
+        let open = || async {
+            let (client, peers) = route.for_session();
+            Session::connect(client, peers, SESSION_TIMEOUT).await.map(|(session, _)| ScopedSession::new(session))
+        };
+        let follow = self.0.get_or_try_init(open).await?.follow(request);
+        Ok(BackendLive { follow, triggers: self })
+    }
+}
+
+impl BackendLive {
+    /// Waits for the next answer. Fails soon if this node loses the cluster, so that the client tries another.
+    pub(super) async fn next(&mut self) -> Result<(Index, Value), ApiError> {
+        let session = self.triggers.0.get().expect("a live query has opened it");
+        tokio::select! {
+            answer = self.follow.next() => {
+                let Indexed { index, value } = answer.map_err(error)?;
+                Ok((index, result(&value)))
+            }
+            () = session.unreachable_for(MAX_UNREACHABLE) => {
+                Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "this node cannot reach the cluster: try another"))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_request_has_one_argument_in_base64() {
+        let read = |function, arguments| data(WRITE, function, &arguments).map_err(|error| error.status().as_u16());
+        assert_eq!(read("write", json!(["AP8="])), Ok(Bytes::from_static(&[0, 255])));
+        assert_eq!(read("write", json!([""])), Ok(Bytes::new()));
+        assert_eq!(read("query", json!([""])), Err(404));
+        for wrong in [json!([]), json!(["a b"]), json!([5]), json!(["", ""]), json!("")] {
+            assert_eq!(read("write", wrong), Err(400));
+        }
+        assert_eq!(read("write", json!([result(&vec![0; MAX_DATA_BYTES + 1])])), Err(413));
+    }
+}
