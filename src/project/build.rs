@@ -3,13 +3,16 @@
 
 mod c;
 mod go;
+mod inputs;
 mod js;
 mod python;
 mod rust;
 mod script;
-mod tools;
+pub(super) mod tools;
 
 use std::path::{Path, PathBuf};
+
+pub(super) use inputs::Inputs;
 
 use super::error::ProjectError;
 use super::exports::is_service;
@@ -26,6 +29,13 @@ pub(crate) enum FileName {
     ByKind,
     /// Always `backend.wasm`. Scripts that run `zraft backend build` rely on that name.
     Backend,
+}
+
+/// Whether a build tries to load a script.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Loading {
+    Checked,
+    Unchecked,
 }
 
 /// The source code of a component.
@@ -66,8 +76,28 @@ impl Project {
         self.service_file.map(|_| inside(&self.dir, name))
     }
 
-    /// Builds the component into `output`, or else into the project. Returns the file and its contents.
+    pub(super) fn is_scripted_service(&self) -> bool {
+        self.service_file.is_some()
+    }
+
+    /// Builds the component into `output`, or else into the project. Returns the file and its contents. Fails for a
+    /// script that cannot be loaded.
     pub(crate) fn build(&self, output: Option<&Path>, name: FileName) -> Result<(PathBuf, Vec<u8>), ProjectError> {
+        self.build_with(output, name, Loading::Checked, &mut Inputs::new())
+    }
+
+    /// Builds for a caller that loads the component itself. Adds the files that were read to `inputs`, even if it fails.
+    pub(super) fn build_unchecked(&self, inputs: &mut Inputs) -> Result<Vec<u8>, ProjectError> {
+        self.build_with(None, FileName::ByKind, Loading::Unchecked, inputs).map(|(_, component)| component)
+    }
+
+    fn build_with(
+        &self,
+        output: Option<&Path>,
+        name: FileName,
+        loading: Loading,
+        inputs: &mut Inputs,
+    ) -> Result<(PathBuf, Vec<u8>), ProjectError> {
         let by_kind = output.is_none() && name == FileName::ByKind;
         // The kind of a Rust component is known only after the build. Some tools need an output path before that.
         let guess = if by_kind && self.service_file.is_some() { SERVICE_FILE } else { BACKEND_FILE };
@@ -81,9 +111,9 @@ impl Project {
             return Err(ProjectError::failed(format!("{} is missing; it declares the service", missing.display())));
         }
         let (built, component) = match (self.language, self.service_file) {
-            (Language::Python, Some(file)) => read(python::build_service(dir, file, &target)?)?,
-            (_, Some(file)) => (None, script::build(dir, file)?),
-            (Language::Rust, _) => read(rust::build(dir)?)?,
+            (Language::Python, Some(file)) => read(python::build_service(dir, file, &target, inputs)?)?,
+            (_, Some(file)) => (None, script::build(dir, file, loading, inputs)?),
+            (Language::Rust, _) => read(rust::build(dir, inputs)?)?,
             (Language::C, _) => read(c::build(dir, &target)?)?,
             (Language::Python, _) => read(python::build(dir, &target)?)?,
             (Language::Js | Language::Ts, _) => read(js::build(dir, &target)?)?,

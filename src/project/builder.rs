@@ -5,12 +5,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread;
-use std::time::Instant;
+use std::time::{Instant, SystemTime};
 
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
-use super::build::{FileName, Project};
+use super::build::{Inputs, Project};
 use super::client_file::ClientFile;
 use super::error::ProjectError;
 use super::sources::{MAX_ENTRIES, Sources};
@@ -63,7 +63,20 @@ impl Builder {
 
         let (builds, receiver) = mpsc::channel(1);
         let run = move || {
-            while builds.blocking_send(self.build(&wasm)).is_ok() {
+            let mut inputs = Inputs::new();
+            loop {
+                let (started, mut read) = (SystemTime::now(), Inputs::new());
+                let build = self.build(&wasm, &mut read);
+                // A build that fails can stop before it has read everything.
+                if build.is_ok() {
+                    inputs.clear();
+                }
+                inputs.append(&mut read);
+                sources.set_inputs(&inputs, started);
+
+                if builds.blocking_send(build).is_err() {
+                    return;
+                }
                 sources.wait_for_change();
             }
         };
@@ -72,9 +85,9 @@ impl Builder {
         Ok(receiver)
     }
 
-    fn build(&self, wasm: &Wasm) -> Result<Build, ProjectError> {
+    fn build(&self, wasm: &Wasm, inputs: &mut Inputs) -> Result<Build, ProjectError> {
         let started = Instant::now();
-        let (_, component) = self.project.build(None, FileName::ByKind)?;
+        let component = self.project.build_unchecked(inputs)?;
         let compiled = wasm.compile_component(&component);
         let compiled = compiled.map_err(|reason| ProjectError::failed(format!("nodes would refuse it: {reason}")))?;
 

@@ -1,7 +1,7 @@
 //! The projects in which authors write components.
 //!
 //! - [`create`] writes a new project from the template of a [`Language`].
-//! - [`Project`] builds one with the tools of its language.
+//! - [`Project`] builds one with the tools of its language, and [`update()`] replaces its copy of the SDK.
 //! - [`Builder`] builds it again whenever its sources change, and [`ClientFile`] keeps its generated client up to date.
 //! - [`is_service`] and [`is_described`] tell the kind of a built component without compiling it.
 
@@ -13,6 +13,7 @@ mod exports;
 mod language;
 mod sources;
 mod template;
+mod update;
 
 pub(crate) use build::{FileName, Project};
 pub(crate) use builder::{Build, Builder};
@@ -21,3 +22,4 @@ pub(crate) use error::ProjectError;
 pub(crate) use exports::{is_described, is_service};
 pub(crate) use language::Language;
 pub(crate) use template::create;
+pub(crate) use update::{Update, update};

@@ -26,6 +26,11 @@ static RUST_SERVICE_SDK: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/bundle
 static NPM_PACKAGES: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/bundled/components/npm");
 static WHEELS: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/bundled/components/wheels");
 
+/// Where projects have those copies.
+pub(super) const RUST_BACKEND_DIR: &str = "zraft-backend";
+pub(super) const RUST_SERVICE_DIR: &str = "zraft-service";
+pub(super) const PACKAGES_DIR: &str = "vendor";
+
 /// A path inside the project, and the contents of the file.
 type File = (PathBuf, Vec<u8>);
 
@@ -67,22 +72,19 @@ fn cannot_write(path: &Path, error: &std::io::Error) -> ProjectError {
 
 /// Returns the files of a new project in order, or `None` if there is no such template.
 fn files(name: &str, language: Language, is_service: bool) -> Option<Vec<File>> {
-    let contract = |path: &str, wit: &str| vec![(PathBuf::from(path), wit.into())];
-    let backend_contract = || contract("wit/zraft.wit", BACKEND_CONTRACT);
-    let (template, mut files) = match (language, is_service) {
-        (Language::Rust, true) => {
-            let contract = contract("wit/deps/zraft-service.wit", SERVICE_CONTRACT);
-            ("service", [copy(&RUST_SERVICE_SDK, "zraft-service"), contract].concat())
-        }
-        (Language::Ts | Language::Js, true) => ("service-typescript", copy(&NPM_PACKAGES, "vendor")),
-        (Language::Python, true) => ("service-python", copy(&WHEELS, "vendor")),
-        (Language::Rust, false) => ("rust", copy(&RUST_BACKEND_SDK, "zraft-backend")),
-        (Language::C, false) => ("c", backend_contract()),
-        (Language::Python, false) => ("python", backend_contract()),
-        (Language::Js, false) => ("js", backend_contract()),
-        (Language::Go, false) => ("go", backend_contract()),
+    let template = match (language, is_service) {
+        (Language::Rust, true) => "service",
+        (Language::Ts | Language::Js, true) => "service-typescript",
+        (Language::Python, true) => "service-python",
+        (Language::Rust, false) => "rust",
+        (Language::C, false) => "c",
+        (Language::Python, false) => "python",
+        (Language::Js, false) => "js",
+        (Language::Go, false) => "go",
         (Language::C | Language::Go, true) | (Language::Ts, false) => return None,
     };
+
+    let mut files = sdk(language, is_service);
     let extension = if language == Language::Js { "js" } else { "ts" };
     for (path, contents) in copy(TEMPLATES.get_dir(template)?, "") {
         let text = String::from_utf8_lossy(&contents).replace(NAME, name).replace(EXTENSION, extension);
@@ -91,7 +93,31 @@ fn files(name: &str, language: Language, is_service: bool) -> Option<Vec<File>> 
         files.push((if is_script { path.with_extension(extension) } else { path }, text.into()));
     }
     files.sort_unstable();
+    // The bindings for C and Go are in their templates too.
+    files.dedup();
     Some(files)
+}
+
+/// Returns the files of a project that are zraft's, and not its author's.
+pub(super) fn sdk(language: Language, is_service: bool) -> Vec<File> {
+    let contract = |path: &str, wit: &str| vec![(PathBuf::from(path), wit.into())];
+    let backend_contract = contract("wit/zraft.wit", BACKEND_CONTRACT);
+    let bindings = |template: &str, dir: &str| {
+        let bindings = TEMPLATES.get_dir(Path::new(template).join(dir)).expect("the template has bindings");
+        copy(bindings, dir)
+    };
+    match (language, is_service) {
+        (Language::Rust, true) => {
+            let contract = contract("wit/deps/zraft-service.wit", SERVICE_CONTRACT);
+            [copy(&RUST_SERVICE_SDK, RUST_SERVICE_DIR), contract].concat()
+        }
+        (Language::Rust, false) => copy(&RUST_BACKEND_SDK, RUST_BACKEND_DIR),
+        (Language::Ts | Language::Js, true) => copy(&NPM_PACKAGES, PACKAGES_DIR),
+        (Language::Python, true) => copy(&WHEELS, PACKAGES_DIR),
+        (Language::C, _) => [bindings("c", "bindings"), backend_contract].concat(),
+        (Language::Go, _) => [bindings("go", "zraft"), backend_contract].concat(),
+        (Language::Python | Language::Js | Language::Ts, false) => backend_contract,
+    }
 }
 
 /// Returns all files below a directory, with their paths below `target`.

@@ -60,6 +60,20 @@ impl<'a> Dev<'a> {
         assert_eq!([post(&address, "same-site").status, post("rebound.example", "same-origin").status], [403, 421]);
     }
 
+    /// Checks that the pages of other servers on this host may call the API, and no others.
+    fn check_origins(&self) {
+        let address = format!("127.0.0.1:{}", self.port);
+        let ask = |method: &str, origin: &str| {
+            let head = format!("host: {address}\r\norigin: {origin}\r\naccess-control-request-method: POST");
+            send(&address, &format!("{method} /v1/kv/write HTTP/1.1\r\n{head}\r\nconnection: close\r\n\r\n"))
+        };
+        for (origin, is_allowed, status) in [("http://localhost:5173", true, 401), ("https://app.example", false, 403)]
+        {
+            assert_eq!(ask("OPTIONS", origin).head.contains("access-control-allow-origin"), is_allowed, "{origin}");
+            assert_eq!(ask("POST", origin).status, status, "{origin}");
+        }
+    }
+
     /// Stops the process, and returns its standard error.
     fn stop(mut self) -> String {
         assert!(Command::new("kill").args(["-TERM", &self.process.id().to_string()]).status().unwrap().success());
@@ -101,6 +115,7 @@ fn dev_shows_each_line_and_each_panic_once() {
     assert!(dev.send("query", "hostile", "anything"));
     until("the panic is shown", || dev.read("stderr").contains("hostile ! "));
     dev.check_console();
+    dev.check_origins();
     let shown = dev.stop();
     assert_eq!(count(&shown, r"talker | hello\x1b[2J"), 3, "{shown}");
     assert!(!shown.contains('\u{1b}'), "{shown:?}");

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use super::inputs::{Inputs, reported_by};
 use super::tools::{ask, find, run};
 use crate::project::error::ProjectError;
 use crate::project::language::Language;
@@ -22,13 +23,19 @@ pub(super) fn build(dir: &Path, target: &Path) -> Result<PathBuf, ProjectError> 
 }
 
 /// Builds a service with its SDK, in the project's virtual environment or else the active one. Returns the built file.
-pub(super) fn build_service(dir: &Path, entry: &str, target: &Path) -> Result<PathBuf, ProjectError> {
+pub(super) fn build_service(
+    dir: &Path,
+    entry: &str,
+    target: &Path,
+    inputs: &mut Inputs,
+) -> Result<PathBuf, ProjectError> {
     let own = std::path::absolute(dir.join(".venv/bin/python")).ok().filter(|python| python.is_file());
     let has_sdk = |python: &PathBuf| ask(dir, Command::new(python).args(["-c", "import zraft_service"])).is_some();
     let python = own.or_else(|| find("python3")).filter(has_sdk).ok_or_else(|| {
         let command = Language::Python.preparation().unwrap_or_default();
         ProjectError::failed(format!("the package zraft-service is not installed; in {}: {command}", dir.display()))
     })?;
-    run(dir, Command::new(python).args(["-m", "zraft_service.build", entry, "--output"]).arg(target))?;
+    let arguments = ["-m", "zraft_service.build", entry, "--output"];
+    reported_by(Command::new(python).args(arguments).arg(target), inputs, |command| run(dir, command))?;
     Ok(target.to_owned())
 }

@@ -5,6 +5,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
+use super::inputs::{Inputs, add_prerequisites};
 use super::tools::{ask, find};
 use crate::project::error::ProjectError;
 
@@ -18,7 +19,7 @@ const UNKNOWN: &str = "wasm32-unknown-unknown";
 const DEBIAN_LINKERS: [&str; 3] = ["wasm-ld", "wasm-ld-14", "wasm-ld-19"];
 
 /// Builds the crate in a directory. Returns the built file.
-pub(super) fn build(dir: &Path) -> Result<PathBuf, ProjectError> {
+pub(super) fn build(dir: &Path, inputs: &mut Inputs) -> Result<PathBuf, ProjectError> {
     let mut command = cargo(dir)?;
     command.args(["build", "--release", "--message-format=json-render-diagnostics"]);
     let output = command.current_dir(dir).stdin(Stdio::null()).stderr(Stdio::inherit()).output();
@@ -29,7 +30,7 @@ pub(super) fn build(dir: &Path) -> Result<PathBuf, ProjectError> {
     let manifest = std::fs::canonicalize(dir.join("Cargo.toml")).ok();
     let messages = output.stdout.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice(line).ok());
     let built = messages.filter_map(|message: Value| artifact(&message, manifest.as_deref())).next_back();
-    built.ok_or_else(|| {
+    built.inspect(|built| add_prerequisites(&built.with_extension("d"), dir, inputs)).ok_or_else(|| {
         let dir = dir.display();
         ProjectError::failed(format!(
             "the crate in {dir} builds no .wasm file: set crate-type = [\"cdylib\"] under [lib]"

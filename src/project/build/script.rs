@@ -1,19 +1,28 @@
 //! Builds services in TypeScript and JavaScript: the SDK bundles the project, and the bundle is appended to the engine.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
+use std::thread;
 
+use super::Loading;
+use super::inputs::{Inputs, reported_by};
 use super::tools::{find, output_of};
 use crate::project::error::ProjectError;
-use crate::wasm::with_script;
+use crate::types::Digest;
+use crate::util::temporary::private_directory;
+use crate::wasm::{GUEST_THREAD_STACK_BYTES, Wasm, with_script};
 
 const ENGINE: &[u8] = include_bytes!("../../../bundled/components/quickjs.wasm");
 
 /// The SDK's program, relative to the directory in which it is installed.
 const BUNDLER: &str = "node_modules/zraft-service/dist/build/main.js";
 
+/// Keeps the compiled engine between builds, beside the other code that a build runs.
+const CACHE_DIR: &str = "node_modules/.cache/zraft";
+
 /// Builds the module `entry` in a directory. Returns the component.
-pub(super) fn build(dir: &Path, entry: &str) -> Result<Vec<u8>, ProjectError> {
+pub(super) fn build(dir: &Path, entry: &str, loading: Loading, inputs: &mut Inputs) -> Result<Vec<u8>, ProjectError> {
     if find("node").is_none() {
         return Err(ProjectError::failed("building TypeScript and JavaScript needs Node.js 20 or later, with npm"));
     }
@@ -26,5 +35,37 @@ pub(super) fn build(dir: &Path, entry: &str) -> Result<Vec<u8>, ProjectError> {
             real.display()
         ))
     })?;
-    Ok(with_script(ENGINE, &output_of(dir, Command::new("node").arg(bundler).arg(entry))?))
+
+    let script = reported_by(Command::new("node").arg(bundler).arg(entry), inputs, |command| output_of(dir, command))?;
+    let component = with_script(ENGINE, &script);
+    if loading == Loading::Checked {
+        load(&component, &real.join(CACHE_DIR))?;
+    }
+    Ok(component)
+}
+
+/// Runs the script's top level on the engine, as a node does. Only that shows what the script needs of it.
+fn load(component: &[u8], cache: &Path) -> Result<(), ProjectError> {
+    let compile = || {
+        let temporary;
+        let wasm = match Wasm::in_process(cache) {
+            Ok(wasm) => wasm,
+            // The project may be read-only.
+            Err(_) => {
+                temporary = private_directory("zraft-build-").map_err(|error| error.to_string())?;
+                Wasm::in_process(temporary.path()).map_err(|error| error.to_string())?
+            }
+        };
+        wasm.compile_component(component).map_err(|reason| format!("nodes would refuse it: {reason}"))?;
+        // This only saves space.
+        let _ = wasm.forget_all_but(&BTreeSet::from([Digest::of(component)]));
+        Ok(())
+    };
+
+    let loaded: Result<(), String> = thread::scope(|scope| {
+        let loading = thread::Builder::new().stack_size(GUEST_THREAD_STACK_BYTES).spawn_scoped(scope, compile);
+        let loading = loading.map_err(|error| format!("cannot start a thread: {error}"))?;
+        loading.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    });
+    loaded.map_err(ProjectError::failed)
 }

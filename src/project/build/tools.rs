@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use crate::project::error::ProjectError;
 
 /// Runs a tool in the project's directory. Its output goes to standard error, because standard output is for results.
-pub(super) fn run(dir: &Path, command: &mut Command) -> Result<(), ProjectError> {
+pub(in crate::project) fn run(dir: &Path, command: &mut Command) -> Result<(), ProjectError> {
     finish(dir, command.stdout(std::io::stderr())).map(drop)
 }
 

@@ -6,6 +6,7 @@ mod declarations;
 mod inspect;
 mod new;
 mod signatures;
+mod update;
 
 use clap::Subcommand;
 
@@ -22,6 +23,8 @@ pub(in crate::cli) enum Component {
     Inspect(inspect::Inspect),
     /// Test that a component fits the contract, stays within its budgets and is deterministic.
     Check(check::Check),
+    /// Replace a project's copy of its SDK by that of this version of zraft, and install it.
+    Update(update::Update),
 }
 
 impl Component {
@@ -31,6 +34,7 @@ impl Component {
             Self::Build(build) => build.run(file_name, output),
             Self::Inspect(inspect) => inspect.run(output),
             Self::Check(check) => check.run(output),
+            Self::Update(update) => update.run(output),
         }
     }
 }

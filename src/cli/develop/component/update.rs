@@ -1,0 +1,36 @@
+//! `zraft component update`: replaces a project's copy of its SDK.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use serde_json::json;
+
+use crate::cli::common::output::{Failure, Output};
+use crate::project::{self, Project};
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Update {
+    /// Directory of the project.
+    #[arg(value_name = "DIR", default_value = ".")]
+    dir: PathBuf,
+}
+
+impl Update {
+    pub(super) fn run(self, output: Output) -> Result<(), Failure> {
+        let project::Update { changed, backup } = project::update(&Project::open(&self.dir)?)?;
+
+        let text = if changed.is_empty() {
+            "The project has the SDK of this version of zraft already.".to_owned()
+        } else {
+            let kept = backup.as_ref().map(|dir| format!(" The former ones are in {}.", dir.display()));
+            format!(
+                "Updated {} of the project's files.{}\nBefore you upgrade a cluster, build the project, and run `zraft \
+                 component check NEW --from OLD`.",
+                changed.len(),
+                kept.unwrap_or_default()
+            )
+        };
+        output.result(text, &json!({ "changed": changed, "backup": backup }));
+        Ok(())
+    }
+}

@@ -1,0 +1,183 @@
+//! Replaces a project's copies of its SDK and of the contract by those of this version.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::{fs, io};
+
+use super::build::Project;
+use super::build::tools::run;
+use super::error::ProjectError;
+use super::language::Language;
+use super::template::{self, PACKAGES_DIR, RUST_BACKEND_DIR, RUST_SERVICE_DIR};
+
+/// Keeps the replaced files, which their owner may have edited, in a numbered directory for each update.
+const BACKUP_DIR: &str = ".zraft-backup";
+
+/// What an update has done.
+pub(crate) struct Update {
+    /// The files that were written or removed, inside the project.
+    pub(crate) changed: Vec<PathBuf>,
+    /// Where their former contents are, if any existed.
+    pub(crate) backup: Option<PathBuf>,
+}
+
+/// The new contents of files, or `None` for those to remove.
+type Changes = BTreeMap<PathBuf, Option<Vec<u8>>>;
+
+/// Updates the files, and installs the packages among them. If it is interrupted, it can run again.
+pub(crate) fn update(project: &Project) -> Result<Update, ProjectError> {
+    let (dir, language) = (project.dir(), project.language());
+    let is_service = project.is_scripted_service() || dir.join(RUST_SERVICE_DIR).is_dir();
+    let own_dir = match (language, is_service) {
+        (Language::Rust, true) => RUST_SERVICE_DIR,
+        (Language::Rust, false) => RUST_BACKEND_DIR,
+        (_, true) => PACKAGES_DIR,
+        (_, false) => "wit",
+    };
+    if !dir.join(own_dir).is_dir() {
+        return Err(ProjectError::usage(format!(
+            "the project in {} has no copy of the SDK in {own_dir}/; update it where it comes from",
+            dir.display()
+        )));
+    }
+
+    let mut changes: Changes =
+        template::sdk(language, is_service).into_iter().map(|(path, new)| (path, Some(new))).collect();
+    let packages: Vec<_> = changes.keys().filter(|path| path.starts_with(PACKAGES_DIR)).cloned().collect();
+    if language == Language::Rust {
+        // A leftover module can conflict with a new one.
+        for path in files_in(dir, &Path::new(own_dir).join("src")) {
+            changes.entry(path).or_default();
+        }
+    } else if is_service {
+        rename_packages(dir, language, &packages, &mut changes);
+    }
+    changes.retain(|path, new| fs::read(dir.join(path)).ok() != *new);
+
+    let backup = apply(dir, &changes)
+        .map_err(|error| ProjectError::failed(format!("cannot update the project in {}: {error}", dir.display())))?;
+    install(dir, language, &packages)?;
+    Ok(Update { changed: changes.into_keys().collect(), backup })
+}
+
+/// The files below a directory of the project, with their paths inside the project.
+fn files_in(dir: &Path, inner: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(dir.join(inner)).into_iter().flatten().flatten();
+    let files = |entry: fs::DirEntry| {
+        let path = inner.join(entry.file_name());
+        if entry.file_type().is_ok_and(|ty| ty.is_dir()) { files_in(dir, &path) } else { vec![path] }
+    };
+    entries.flat_map(files).collect()
+}
+
+/// Removes other versions of the packages, and makes the manifest name the new ones.
+fn rename_packages(dir: &Path, language: Language, packages: &[PathBuf], changes: &mut Changes) {
+    let manifest = Path::new(if language == Language::Python { "requirements.txt" } else { "package.json" });
+    let mut text = fs::read_to_string(dir.join(manifest)).ok();
+    for old in files_in(dir, Path::new(PACKAGES_DIR)).into_iter().filter(|old| !packages.contains(old)) {
+        let Some(new) = packages.iter().find(|new| package_name(new) == package_name(&old)) else { continue };
+        text = text.map(|text| text.replace(&*old.to_string_lossy(), &new.to_string_lossy()));
+        changes.insert(old, None);
+    }
+    changes.extend(text.map(|text| (manifest.to_owned(), Some(text.into_bytes()))));
+}
+
+/// The part of a package's file name before its version.
+fn package_name(file: &Path) -> Option<&str> {
+    let name = file.file_name()?.to_str()?;
+    name.split_once(|c: char| c.is_ascii_digit()).map(|(name, _)| name)
+}
+
+/// Returns the directory to which the former files were copied.
+fn apply(dir: &Path, changes: &Changes) -> io::Result<Option<PathBuf>> {
+    let write = |path: PathBuf, contents: &[u8]| {
+        path.parent().map_or(Ok(()), fs::create_dir_all)?;
+        fs::write(path, contents)
+    };
+
+    let backups = dir.join(BACKUP_DIR);
+    let backup = (1..).map(|number| backups.join(format!("{number}"))).find(|backup| !backup.exists());
+    let backup = backup.expect("some number is unused");
+    for path in changes.keys().filter(|path| dir.join(path).exists()) {
+        write(backups.join(".gitignore"), b"*\n")?;
+        write(backup.join(path), &fs::read(dir.join(path))?)?;
+    }
+
+    // Removals come last, because an old package shows what the manifest still has to be changed from.
+    for (path, contents) in changes.iter().filter_map(|(path, new)| Some((path, new.as_ref()?))) {
+        write(dir.join(path), contents)?;
+    }
+    for (path, _) in changes.iter().filter(|(_, new)| new.is_none()) {
+        fs::remove_file(dir.join(path))?;
+    }
+    Ok(backup.exists().then_some(backup))
+}
+
+/// Installs the packages by their paths. Otherwise the tools would keep what they have of the same version.
+fn install(dir: &Path, language: Language, packages: &[PathBuf]) -> Result<(), ProjectError> {
+    if packages.is_empty() {
+        return Ok(());
+    }
+    let packages: Vec<_> = packages.iter().map(|package| Path::new(".").join(package)).collect();
+    if language != Language::Python {
+        return run(dir, Command::new("npm").args(["install", "--no-audit", "--no-fund"]).args(packages));
+    }
+
+    let python = std::path::absolute(dir.join(".venv/bin/python")).ok().filter(|python| python.is_file());
+    let Some(python) = python else { return Ok(()) };
+    let pip = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check"];
+    run(dir, Command::new(&python).args(pip).args(["--force-reinstall", "--no-deps"]).args(&packages))?;
+    run(dir, Command::new(&python).args(pip).args(&packages))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Updates a project with these files.
+    fn updated(files: &[(&str, &str)]) -> (tempfile::TempDir, Result<Update, ProjectError>) {
+        let dir = tempfile::tempdir().unwrap();
+        let files = files.iter().map(|(path, text)| (PathBuf::from(path), Some(text.as_bytes().to_vec())));
+        apply(dir.path(), &files.collect()).unwrap();
+        let update = update(&Project::open(dir.path()).unwrap());
+        (dir, update)
+    }
+
+    fn read(dir: &Path, path: &str) -> Option<String> {
+        fs::read_to_string(dir.join(path)).ok()
+    }
+
+    #[test]
+    fn only_the_sdk_is_replaced_and_its_former_files_are_kept() {
+        let own = [("Cargo.toml", "mine"), ("src/lib.rs", "mine")];
+        let sdk = [("zraft-backend/src/lib.rs", "edited"), ("zraft-backend/src/old/mod.rs", "old")];
+        let (dir, first) = updated(&[own, sdk].concat());
+        let (dir, backup) = (dir.path(), first.unwrap().backup.unwrap());
+
+        assert!(own.iter().all(|(path, text)| read(dir, path).as_deref() == Some(text)));
+        assert!(sdk.iter().all(|(path, text)| read(&backup, path).as_deref() == Some(text)));
+        assert!(read(dir, sdk[0].0).unwrap().contains("macro_rules! log") && read(dir, sdk[1].0).is_none());
+        let second = update(&Project::open(dir).unwrap()).unwrap();
+        assert!(second.changed.is_empty() && second.backup.is_none());
+    }
+
+    #[test]
+    fn the_manifest_names_the_new_packages() {
+        let (old, other) = ("vendor/zraft_service-0.1.9-py3-none-any.whl", "vendor/other-1.0-py3-none-any.whl");
+        let requirements = format!("./{old}\n./{other}\n");
+        let (dir, update) = updated(&[("service.py", ""), ("requirements.txt", &requirements), (old, ""), (other, "")]);
+        update.unwrap();
+
+        let requirements = read(dir.path(), "requirements.txt").unwrap();
+        assert!(requirements.lines().all(|path| dir.path().join(path).is_file()), "{requirements}");
+        assert!(requirements.contains(other) && !requirements.contains(old) && !dir.path().join(old).exists());
+    }
+
+    #[test]
+    fn a_project_without_a_copy_is_left_alone() {
+        let (dir, update) = updated(&[("Cargo.toml", "mine")]);
+        assert!(matches!(update, Err(ProjectError::Usage(_))));
+        assert_eq!(files_in(dir.path(), Path::new("")), [Path::new("Cargo.toml")]);
+    }
+}
