@@ -157,6 +157,10 @@ fn code_in_the_pages_is_code_that_is_tested() {
         &[sources(&format!("{templates}/rust/src")), sources("guests/sdks/backend/src")].concat(),
     );
     check_code(
+        "docs/tutorial-backend.md",
+        &[sources("guests/examples/book/src"), sources("guests/examples/trader/src")].concat(),
+    );
+    check_code(
         "docs/guides/services.md",
         &[sources("guests/bundled/seats/src"), sources("guests/sdks/rust/src")].concat(),
     );

@@ -1,0 +1,100 @@
+//! Tests what a backend of the SDK gets from nodes and commands, and a backend on a WebSocket. The components are built
+//! for `wasm32-unknown-unknown`, where the standard library can print nothing.
+
+use data_encoding::BASE64;
+use serde_json::{Value, json};
+
+use crate::api::Api;
+use crate::chaos::work::http::{Endpoint, Socket};
+use crate::harness::{MAX_WAIT, Nodes, runtime, until};
+
+const BOOK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/components/book.wasm");
+
+fn order(side: &str, price: u32) -> Value {
+    json!({ "place": { "side": side, "price": price, "size": 1 } })
+}
+
+fn arguments(message: &Value) -> Value {
+    json!([BASE64.encode(message.to_string().as_bytes())])
+}
+
+async fn ask(socket: &mut Socket, message: Value) -> Value {
+    socket.send(message.to_string()).await.unwrap();
+    socket.receive().await.unwrap()
+}
+
+fn reply(answer: &Value) -> Value {
+    let result = answer["result"].as_str().unwrap_or_else(|| panic!("{answer}"));
+    serde_json::from_slice(&BASE64.decode(result.as_bytes()).unwrap()).unwrap()
+}
+
+#[test]
+fn commands_act_as_users_and_show_what_the_backend_logs() {
+    let Api { nodes, .. } = &Api::start(1, "");
+    nodes.create("book", BOOK, &[]);
+    let peer = &nodes.peers("book")[0].to_string();
+    let [sell, buy] = [order("sell", 7), order("buy", 9)].map(|order| order.to_string());
+    assert!(nodes.run_err(1, &["write", peer, &sell]).contains("only users can trade"));
+    for (user, order) in [("ann", &sell), ("ann", &sell), ("bob", &buy)] {
+        nodes.run_ok(&["write", peer, "--user", user, order]);
+    }
+    let trade = |line: &str| line.contains("bob trades 1 at 7 with ann");
+    until("the trade is logged", || nodes.run_ok(&["logs", peer]).lines().any(trade));
+
+    let backup = &nodes.folder().join("book.backup").display().to_string();
+    nodes.run_ok(&["backup", peer, backup]);
+    let mine = |user| nodes.run_ok(&["replay", backup, "--user", user, "--query", r#""mine""#]);
+    assert_eq!(mine("bob"), r#"{"orders":[]}"#);
+    assert_ne!(mine("ann"), mine("bob"));
+    nodes.run_err(2, &["replay", backup, "--user", "ann"]);
+
+    let inspection = nodes.run_ok(&["component", "inspect", BOOK]);
+    assert!(!inspection.contains("not used"), "{inspection}");
+}
+
+#[test]
+fn a_panic_has_its_place_and_its_message() {
+    let bank = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/components/bank.wasm");
+    let refusal = Nodes::prepare(1).run_err(1, &["component", "inspect", bank, "--config", "panic"]);
+    assert!(refusal.contains("bank/src/lib.rs:") && refusal.contains("the vault is open"), "{refusal}");
+}
+
+#[test]
+fn a_socket_has_the_commands_queries_and_triggers_of_a_backend() {
+    let api = Api::start(1, "");
+    api.nodes.create("book", BOOK, &[]);
+    let at = |user| Endpoint {
+        address: api.address().to_owned(),
+        cluster: "book",
+        token: api.token(user),
+        timeout: MAX_WAIT,
+    };
+    let write = |id: u32, command: &Value| json!({ "id": id, "call": "write", "arguments": arguments(command), "ephemeral": true });
+    let top = |ask: Option<u32>| json!({ "top": { "bid": null, "ask": ask } });
+
+    runtime().block_on(async {
+        let (mut screen, mut ann) = (at("bob").socket().await.unwrap(), at("ann").socket().await.unwrap());
+        let live = json!({ "id": 1, "live": "query", "arguments": arguments(&json!("top")) });
+        assert_eq!(reply(&ask(&mut screen, live).await), top(None));
+        let refused = ask(&mut screen, json!({ "id": 2, "live": "query", "arguments": [""] })).await;
+        assert_eq!((&refused["error"]["status"], &refused["ended"]), (&json!(422), &json!(true)), "{refused}");
+
+        let misnamed = json!({ "id": 0, "call": "place", "arguments": [] });
+        assert_eq!(ask(&mut ann, misnamed.clone()).await["error"]["status"], 404);
+        assert!(ask(&mut ann, write(1, &order("sell", 7))).await["session_id"].is_u64());
+        let id = reply(&ann.receive().await.unwrap())["placed"]["id"].clone();
+        assert_eq!(reply(&screen.receive().await.unwrap()), top(Some(7)));
+        let mine = ask(&mut ann, json!({ "id": 2, "query": "query", "arguments": arguments(&json!("mine")) })).await;
+        assert_eq!(reply(&mine), json!({ "orders": [id] }));
+        let refused = ask(&mut ann, write(3, &json!({ "cancel": 0 }))).await;
+        assert_eq!(
+            (&refused["error"]["status"], &refused["error"]["detail"]),
+            (&json!(422), &json!("you have no order 0"))
+        );
+
+        // Within the session no entry can stand for that call, so the session ends, and the order with it.
+        ann.send(misnamed.to_string()).await.unwrap();
+        assert!(ann.receive().await.unwrap_err().starts_with("1002"));
+        assert_eq!(reply(&screen.receive().await.unwrap()), top(None));
+    });
+}
