@@ -31,6 +31,6 @@ export type { Bounds, Prefix } from "./ranges.js";
 export type { Page, Rows } from "./rows.js";
 export { allowRawKeys, store } from "./store.js";
 export * as t from "./t.js";
-export { type Entry, type OldRow, type Table, table } from "./table.js";
+export { type Duplicate, type Entry, type OldRow, type Table, table } from "./table.js";
 export { type Timer, timer } from "./timer.js";
 export type { Infer, Json, Type } from "./type.js";

@@ -1,9 +1,9 @@
 import { engine } from "#engine";
 import type { Codec, Key, RawEntry } from "./engine.js";
 import type { Bounds, KeySpace, Prefix, Span } from "./ranges.js";
-import { Rows } from "./rows.js";
+import { type HostIndex, Rows } from "./rows.js";
 import type { Shape } from "./shape.js";
-import type { Column, ComputedIndex, FieldIndex, TableStorage } from "./storage.js";
+import { type Column, type ComputedIndex, type FieldIndex, isExempt, type TableStorage } from "./storage.js";
 
 /** A row with its key in the table, and its key in an index. */
 export interface IndexEntry<I, K, V> {
@@ -46,6 +46,7 @@ export class Index<I, K, V> {
   readonly #keys: KeySpace;
   /** Decodes both keys of an entry. */
   readonly #entries: Codec;
+  readonly #host: HostIndex | undefined;
 
   /** @internal */
   constructor(table: TableStorage, index: FieldIndex | ComputedIndex) {
@@ -54,10 +55,22 @@ export class Index<I, K, V> {
     this.#keys = index.keys;
     const shape: Shape = { kind: "tuple", items: [index.keys.shape, table.keys.shape] };
     this.#entries = engine.codec(shape, `an entry of the index "${index.name}"`);
+    if ("keysOf" in index) return;
+    this.#host = {
+      name: index.name,
+      prefix: index.keys.prefix,
+      rowKeyOf: (entry) => this.#rowKeyOf(entry),
+      entryOf: (key, row) => table.fieldEntry(index, key, row),
+    };
   }
 
-  /** The row with this key in a unique index. In any other index, it is the first such row. */
+  /**
+   * The row with this key in a unique index. A key with `null` in it finds nothing there, since many rows can have it.
+   * In any other index, this is the first row with the key.
+   */
   find(indexKey: Readonly<I>): IndexEntry<I, K, V> | undefined {
+    const index = this.#index;
+    if (index.keys.isNullable && "isUnique" in index && index.isUnique && isExempt(index, indexKey)) return undefined;
     return this.by(indexKey).first();
   }
 
@@ -81,11 +94,16 @@ export class Index<I, K, V> {
 
   #rows(span: Span): Rows<IndexEntry<I, K, V>> {
     const decode = (entry: Key, bytes: Uint8Array) => {
-      const [indexKey, key] = this.#split(entry);
+      const { 0: indexKey, 1: key } = this.#split(entry);
       return { indexKey, key, row: this.#table.decodeRow(bytes) as V };
     };
-    if ("keysOf" in this.#index) return new Rows({ ...span, decode, resolve: (entry) => this.#withRow(entry) });
-    return new Rows({ ...span, decode, hostIndex: { name: this.#index.name, prefix: this.#keys.prefix } });
+    const table = this.#table.keys.prefix;
+    if (this.#host) return new Rows({ ...span, table, decode, hostIndex: this.#host });
+    return new Rows({ ...span, table, decode, resolve: (entry) => this.#withRow(entry) });
+  }
+
+  #rowKeyOf(entry: Key): Key {
+    return this.#table.keys.encode(this.#split(entry)[1]);
   }
 
   #split(entry: Key): [I, K] {
@@ -93,8 +111,8 @@ export class Index<I, K, V> {
   }
 
   /** Drops an entry that the row no longer yields, because the function has changed without a new version. */
-  #withRow([entry]: RawEntry): RawEntry | undefined {
-    const key = this.#table.keys.encode(this.#split(entry)[1]);
+  #withRow({ 0: entry }: RawEntry): RawEntry | undefined {
+    const key = this.#rowKeyOf(entry);
     const bytes = this.#table.read(key);
     return bytes && this.#table.storedEntries(key, bytes).has(entry) ? [entry, bytes] : undefined;
   }

@@ -30,6 +30,8 @@ export function bytesOf(key: Key): Uint8Array {
 }
 
 export function keyOf(bytes: Uint8Array): Key {
+  // A number would become the empty key, at which all ranges begin.
+  if (!(bytes instanceof Uint8Array || Array.isArray(bytes))) throw new TypeError("a key of the store is a Uint8Array");
   return Array.from(bytes, (byte) => String.fromCharCode(byte)).join("");
 }
 

@@ -41,6 +41,8 @@ export class KeySpace {
   readonly prefix: Key;
   readonly shape: Shape;
   readonly codec: Codec;
+  /** Whether a key can be `null`, or a tuple with `null` in it. */
+  readonly isNullable: boolean;
   readonly #label: string;
   readonly #parts: Codec[];
 
@@ -53,12 +55,19 @@ export class KeySpace {
     this.prefix = prefixOf(name);
     this.shape = shape;
     this.codec = engine.codec(shape, label);
+    this.isNullable = isNullable(shape);
     this.#label = label;
     this.#parts = shape.kind === "tuple" ? shape.items.map((item) => engine.codec(item, `a part of ${label}`)) : [];
   }
 
   encode(key: unknown): Key {
-    return this.prefix + engine.encodeKey(this.codec, key);
+    return this.prefix + engine.encodeKey(this.codec, this.isNullable ? this.defined(key) : key);
+  }
+
+  /** Throws if a key has `undefined` where `null` can be. The engine would take the one for the other. */
+  defined(key: unknown): unknown {
+    if (!hasUndefined(key, this.shape)) return key;
+    throw new TypeError(`${this.#label} cannot be undefined: check for a missing value first, or pass null`);
   }
 
   all(): Span {
@@ -75,13 +84,15 @@ export class KeySpace {
     if (!Array.isArray(prefix) || prefix.length > this.#parts.length) {
       throw new TypeError(`a prefix of ${this.#label} is the start of a string, of bytes or of a tuple`);
     }
+    if (this.isNullable) this.defined(prefix);
     const parts = this.#parts.slice(0, prefix.length).map((codec, at) => engine.encodeKey(codec, prefix[at]));
     return spanOf(this.prefix + parts.join(""));
   }
 
-  between({ from, after, to, before, ...others }: Bounds<unknown>): Span {
+  between(bounds: Bounds<unknown>): Span {
+    const { from, after, to, before, ...others } = bounds;
     const hasTwoEnds = (from !== undefined && after !== undefined) || (to !== undefined && before !== undefined);
-    if (hasTwoEnds || Object.keys(others).length > 0) {
+    if (hasTwoEnds || typeof bounds !== "object" || Object.keys(others).length > 0) {
       throw new TypeError("a range has at most one of `from` and `after`, one of `to` and `before`, and nothing else");
     }
     let [start, end] = rangeOf(this.prefix);
@@ -91,6 +102,17 @@ export class KeySpace {
     if (before !== undefined) end = this.encode(before);
     return { prefix: this.prefix, range: [start, end] };
   }
+}
+
+function isNullable(shape: Shape): boolean {
+  return shape.kind === "option" || (shape.kind === "tuple" && shape.items.some(isNullable));
+}
+
+/** The optional fields of a record can be left out, as everywhere. */
+function hasUndefined(key: unknown, shape: Shape | undefined): boolean {
+  if (shape?.kind === "option") return key === undefined || hasUndefined(key, shape.inner);
+  if (shape?.kind !== "tuple" || !Array.isArray(key)) return false;
+  return key.findIndex((part, at) => hasUndefined(part, shape.items[at])) >= 0;
 }
 
 function spanOf(prefix: Key): Span {

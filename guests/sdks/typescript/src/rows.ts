@@ -2,6 +2,7 @@ import { engine } from "#engine";
 import { cursorAt, keyIn } from "./cursor.js";
 import type { Key, KeyRange, RawEntry } from "./engine.js";
 import { fail } from "./failure.js";
+import { journal } from "./journal.js";
 import { MAX_KEY_BYTES } from "./limits.js";
 import type { Span } from "./ranges.js";
 
@@ -20,19 +21,33 @@ export interface Page<Item> {
   next: string | null;
 }
 
+/** @internal An index that the host keeps. Its entries begin with `prefix` here, but not on the host. */
+export interface HostIndex {
+  name: string;
+  prefix: Key;
+  rowKeyOf(entry: Key): Key;
+  entryOf(rowKey: Key, row: Uint8Array): Key;
+}
+
 /** @internal What a {@link Rows} reads. */
 export interface Source<Item> extends Span {
-  /** The index of the host that is read in place of the store. */
-  hostIndex?: { name: string; prefix: Key } | undefined;
+  /** The prefix of the table that has the rows. It is empty for the whole store. */
+  table: Key;
+  /** The index that is read in place of the store. */
+  hostIndex?: HostIndex | undefined;
   /** Turns an entry of a computed index into one with its row, or drops it. */
   resolve?: ((entry: RawEntry) => RawEntry | undefined) | undefined;
   decode: (key: Key, value: Uint8Array) => Item;
   isReversed?: boolean;
+  /** Whether `decode` runs code of the service, which might write. */
+  isMapped?: boolean;
 }
 
 /**
- * Rows in the order of a table or an index. They are read as they are needed. It is unspecified whether a loop sees the
- * changes that it makes to later rows.
+ * Rows in the order of a table or an index. They are read as they are needed.
+ *
+ * A loop gets each row as it is at that moment. It skips the keys that its call has added to the table or the index, or
+ * removed from it, since the loop began.
  */
 export class Rows<Item> implements Iterable<Item> {
   readonly #source: Source<Item>;
@@ -42,8 +57,8 @@ export class Rows<Item> implements Iterable<Item> {
     this.#source = source;
   }
 
-  *[Symbol.iterator](): Iterator<Item> {
-    for (const [key, value] of this.#entries(this.#source.range, FIRST_READ)) yield this.#source.decode(key, value);
+  [Symbol.iterator](): Iterator<Item> {
+    return this.#scan(this.#source.range, FIRST_READ, this.#source.decode, true);
   }
 
   /** The same rows in the opposite order. */
@@ -54,7 +69,7 @@ export class Rows<Item> implements Iterable<Item> {
   /** Converts each item when it is read. */
   map<Converted>(convert: (item: Item) => Converted): Rows<Converted> {
     const { decode } = this.#source;
-    return new Rows({ ...this.#source, decode: (key, value) => convert(decode(key, value)) });
+    return new Rows({ ...this.#source, isMapped: true, decode: (key, value) => convert(decode(key, value)) });
   }
 
   first(): Item | undefined {
@@ -65,8 +80,9 @@ export class Rows<Item> implements Iterable<Item> {
   take(count: number): Item[] {
     const items: Item[] = [];
     if (!(count >= 1)) return items;
-    for (const [key, value] of this.#entries(this.#source.range, Math.min(Math.floor(count), LARGEST_READ))) {
-      if (items.push(this.#source.decode(key, value)) + 1 > count) break;
+    const { range, decode, isMapped } = this.#source;
+    for (const item of this.#scan(range, Math.min(Math.floor(count), LARGEST_READ), decode, isMapped)) {
+      if (items.push(item) + 1 > count) break;
     }
     return items;
   }
@@ -78,7 +94,7 @@ export class Rows<Item> implements Iterable<Item> {
   /** The number of rows. It reads them all. */
   count(): number {
     let count = 0;
-    for (const _ of this.#entries(this.#source.range, LARGEST_READ)) count++;
+    for (const _ of this.#scan(this.#source.range, LARGEST_READ, () => {})) count++;
     return count;
   }
 
@@ -89,14 +105,14 @@ export class Rows<Item> implements Iterable<Item> {
    * @throws a `Failure` with a string, if the cursor is not from these rows in this order
    */
   page(cursor: string | null | undefined, limit: number): Page<Item> {
-    const { prefix, isReversed = false, decode } = this.#source;
+    const { prefix, isReversed = false, decode, isMapped } = this.#source;
     const count = Math.min(Math.max(Math.floor(limit) || 1, 1), MAX_PAGE_ITEMS);
     const range = cursor === null || cursor === undefined ? this.#source.range : this.#rangeAfter(cursor);
     const items: Item[] = [];
     let bytes = 0;
     let last = "";
     // One more entry shows whether this is the last page.
-    for (const [key, value] of this.#entries(range, count + 1)) {
+    for (const { key, value } of this.#scan(range, count + 1, (key, value) => ({ key, value }), isMapped)) {
       if (items.length === count || bytes >= FULL_PAGE_BYTES)
         return { items, next: cursorAt(last, prefix, isReversed) };
       items.push(decode(key, value));
@@ -122,8 +138,16 @@ export class Rows<Item> implements Iterable<Item> {
     return [key < start ? start : `${key}\0`, end];
   }
 
-  *#entries([first, last]: KeyRange, firstRead: number): Generator<RawEntry> {
-    const { hostIndex, resolve, isReversed = false } = this.#source;
+  /** `mayWrite` says whether the call can write between two entries. */
+  *#scan<T>(
+    bounds: KeyRange,
+    firstRead: number,
+    make: (key: Key, value: Uint8Array) => T,
+    mayWrite = false,
+  ): Generator<T> {
+    // An array pattern would take much more fuel.
+    const { 0: first, 1: last } = bounds;
+    const { table, hostIndex, resolve, isReversed = false } = this.#source;
     // The host's indexes have keys without a name. It refuses longer ends, and no key sorts between one and its start.
     const name = hostIndex?.prefix ?? "";
     // Nothing follows the largest key.
@@ -131,13 +155,35 @@ export class Rows<Item> implements Iterable<Item> {
     const forHost = (key: Key) => key.slice(name.length, this.#maxKeyBytes + 1);
     let range: KeyRange | undefined = [forHost(first), last?.startsWith(name) ? forHost(last) : undefined];
     if (range[1] !== undefined && range[0] >= range[1]) return;
-    for (let limit = firstRead; range !== undefined; limit = Math.min(limit * 4, LARGEST_READ)) {
-      const page = engine.scan(hostIndex?.name, range[0], range[1], isReversed, limit);
-      range = page[1];
-      for (const entry of page[0]) {
-        const found = resolve ? resolve(entry) : hostIndex ? ([name + entry[0], entry[1]] as const) : entry;
-        if (found) yield found;
+
+    const writes = mayWrite ? journal.open(table) : journal.writes;
+    try {
+      for (let limit = firstRead; range !== undefined; limit = Math.min(limit * 4, LARGEST_READ)) {
+        const page = engine.scan(hostIndex?.name, range[0], range[1], isReversed, limit);
+        range = page[1];
+        for (const read of page[0]) {
+          let entry: RawEntry | undefined = hostIndex ? [name + read[0], read[1]] : read;
+          if (journal.writes > writes) entry = this.#afterWrites(entry, writes);
+          if (entry && resolve) entry = resolve(entry);
+          if (!entry) continue;
+          if (mayWrite && !hostIndex) journal.passed = entry[0];
+          yield make(entry[0], entry[1]);
+        }
       }
+    } finally {
+      if (mayWrite) journal.close();
     }
+  }
+
+  /** Returns an entry with its current value, if it has existed ever since the scan began after this many writes. */
+  #afterWrites(entry: RawEntry, writes: number): RawEntry | undefined {
+    const { hostIndex } = this.#source;
+    const key = hostIndex ? hostIndex.rowKeyOf(entry[0]) : entry[0];
+    const values = journal.valuesSince(key, writes);
+    if (values === undefined) return entry;
+
+    const current = values.at(-1);
+    const hasEntry = (value?: Uint8Array) => value && (!hostIndex || hostIndex.entryOf(key, value) === entry[0]);
+    return current && values.every(hasEntry) ? [entry[0], current] : undefined;
   }
 }

@@ -6,6 +6,7 @@
 
 import { engine } from "#engine";
 import type { Codec, Key, Lifetime, RowAccess } from "./engine.js";
+import { journal } from "./journal.js";
 import { MAX_KEY_BYTES, MAX_VALUE_BYTES } from "./limits.js";
 import { KeySpace } from "./ranges.js";
 import type { Shape } from "./shape.js";
@@ -43,6 +44,7 @@ export class TableStorage {
   readonly fieldIndexes: FieldIndex[] = [];
   readonly computedIndexes: ComputedIndex[] = [];
   readonly access: RowAccess;
+  #fastestPut: RowAccess["put"];
   readonly #rows: Codec;
   readonly #convert: ((version: number, row: Uint8Array) => unknown) | undefined;
 
@@ -59,12 +61,22 @@ export class TableStorage {
     this.#rows = engine.codec(shapes.row, `a row of the table "${name}"`);
     this.#convert = convert;
     const layout = { prefix: this.keys.prefix, keys: this.keys.codec, rows: this.#rows, version };
-    this.access = engine.accelerate(layout, { get: this.#get, put: this.#put });
+    const { get, put } = engine.accelerate(layout, { get: this.#get, put: this.#put });
+    this.access = this.keys.isNullable
+      ? { get: (key) => get(this.keys.defined(key)), put: (key, row) => put(this.keys.defined(key), row) }
+      : { get, put };
+    this.#fastestPut = this.access.put;
+    journal.addTable(this.keys.prefix, this);
   }
 
   addComputedIndex(index: ComputedIndex): void {
     this.computedIndexes.push(index);
+    this.#fastestPut = this.#put;
     this.access.put = this.#put;
+  }
+
+  setAccelerated(isOn: boolean): void {
+    this.access.put = isOn ? this.#fastestPut : this.#put;
   }
 
   readonly #get = (key: unknown): unknown => {
@@ -122,6 +134,12 @@ export class TableStorage {
     engine.delete(key);
   }
 
+  /** The entry that an index of the host has for a stored row. */
+  fieldEntry(index: FieldIndex, key: Key, bytes: Uint8Array): Key {
+    const indexKey = keyInIndex(index, this.decodeKey(key), this.decodeRow(bytes));
+    return index.keys.encode(indexKey) + key.slice(this.keys.prefix.length);
+  }
+
   /** The entries that the computed indexes have for a stored row. */
   storedEntries(key: Key, bytes: Uint8Array | undefined): Set<Key> {
     return bytes === undefined || this.computedIndexes.length === 0 ? new Set() : this.#entries(key, bytes, false);
@@ -133,7 +151,7 @@ export class TableStorage {
     const entries = new Set<Key>();
     for (const index of this.computedIndexes) {
       for (const indexKey of index.keysOf(row, rowKey)) {
-        const entry = index.keys.encode(indexKey) + suffix;
+        const entry = index.keys.prefix + engine.encodeKey(index.keys.codec, indexKey) + suffix;
         if (isNew) checkLength(entry, "index", index.name);
         if (entry.length <= MAX_KEY_BYTES) entries.add(entry);
       }
@@ -142,11 +160,30 @@ export class TableStorage {
   }
 }
 
+/** The key that a row has in an index on fields. */
+export function keyInIndex({ columns }: FieldIndex, $key: unknown, $row: unknown): unknown {
+  const parts = columns.map(({ path }) => path.reduce<unknown>((value, name) => Object(value)[name], { $key, $row }));
+  return parts.length === 1 ? parts[0] : parts;
+}
+
+/** Whether rows may share this key even in a unique index. As with NULL in SQL, they may if a field of it is missing. */
+export function isExempt({ columns }: FieldIndex, indexKey: unknown): boolean {
+  const parts = columns.length === 1 ? [indexKey] : indexKey;
+  return (
+    Array.isArray(parts) && columns.some(({ shape }, at) => shape.kind === "option" && (parts[at] ?? null) === null)
+  );
+}
+
 const EMPTY = new Uint8Array();
 
 function checkLength(key: Key, what: string, name: string): void {
   if (key.length <= MAX_KEY_BYTES) return;
   throw new RangeError(`a key of the ${what} "${name}" takes ${key.length} bytes, and the limit is ${MAX_KEY_BYTES}`);
+}
+
+export function checkLifetime(lifetime: Lifetime): void {
+  if (Number.isSafeInteger("session" in lifetime ? lifetime.session : lifetime.until)) return;
+  throw new TypeError("a lifetime is { until } with whole milliseconds, or { session } with the ID of a session");
 }
 
 /** Writes a key with exactly this lifetime. In an ephemeral call or a migration, `put` alone may leave another. */

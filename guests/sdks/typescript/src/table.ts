@@ -1,13 +1,13 @@
 import { engine } from "#engine";
 import { declare } from "./declarations.js";
-import type { Codec, Key, Lifetime } from "./engine.js";
+import type { Codec, Key, Lifetime, RowAccess } from "./engine.js";
 import { columnOf, type FieldPath, Index, type KeyOfFields } from "./indexes.js";
 import { keyOf, rangeOf } from "./keys.js";
 import { MAX_KEY_BYTES, MAX_WRITTEN_BYTES, WRITE_COST } from "./limits.js";
 import { type Bounds, KeySpace, type Prefix, type Span } from "./ranges.js";
 import { Rows } from "./rows.js";
 import type { Shape } from "./shape.js";
-import { putExactly, TableStorage } from "./storage.js";
+import { checkLifetime, type FieldIndex, keyInIndex, putExactly, TableStorage } from "./storage.js";
 import { shapeOf, type Type } from "./type.js";
 
 /** What `clearSome` may delete, in bytes: a quarter of a call's limit, so that a call can work on several tables. */
@@ -19,6 +19,14 @@ const READ_BYTES_PER_BYTE = 16;
 export interface Entry<K, V> {
   key: K;
   row: V;
+}
+
+/** The row that already has a key in a unique index. */
+export interface Duplicate<K> {
+  /** The name of the index. */
+  index: string;
+  /** The key of that row in its table. */
+  key: K;
 }
 
 /** A row that an earlier version of its table has written. */
@@ -74,16 +82,19 @@ function converter(label: string, convert: (old: OldRow) => unknown) {
 /** Maps keys to rows, in the order of the keys. Every read returns a copy: to change a row, write it. */
 export class Table<K, V> {
   readonly #storage: TableStorage;
+  readonly #access: RowAccess;
   readonly #keys: KeySpace;
+  readonly #uniqueIndexes: { declared: FieldIndex; index: Index<unknown, K, V> }[] = [];
 
   /** @internal */
   constructor(storage: TableStorage) {
     this.#storage = storage;
+    this.#access = storage.access;
     this.#keys = storage.keys;
   }
 
   get(key: Readonly<K>): V | undefined {
-    return this.#storage.access.get(key) as V | undefined;
+    return this.#access.get(key) as V | undefined;
   }
 
   has(key: Readonly<K>): boolean {
@@ -105,14 +116,27 @@ export class Table<K, V> {
    * and a row of a session stays with it. In a migration, the row keeps its lifetime.
    */
   put(key: Readonly<K>, row: V): void {
-    this.#storage.access.put(key, row);
+    this.#access.put(key, row);
+  }
+
+  /** Like `put`, but if another row has the same key in a unique index, it writes nothing and names that row. */
+  tryPut(key: Readonly<K>, row: V): Duplicate<K> | undefined {
+    const storage = this.#storage;
+    const encoded = this.#keys.encode(key);
+    // The host indexes the row as it is stored.
+    const [storedKey, storedRow] = [storage.decodeKey(encoded), storage.decodeRow(storage.encodeRow(row))];
+    for (const { declared, index } of this.#uniqueIndexes) {
+      const indexKey = keyInIndex(declared, storedKey, storedRow);
+      const other = index.find(indexKey as never);
+      if (other && this.#keys.encode(other.key) !== encoded) return { index: declared.name, key: other.key };
+    }
+    this.put(key, row);
+    return undefined;
   }
 
   /** Writes a row that expires. Returns false, and writes nothing, if that time has passed or that session has ended. */
   putFor(key: Readonly<K>, row: V, lifetime: Lifetime): boolean {
-    if (!Number.isSafeInteger("session" in lifetime ? lifetime.session : lifetime.until)) {
-      throw new TypeError("a lifetime is { until } with whole milliseconds, or { session } with the ID of a session");
-    }
+    checkLifetime(lifetime);
     return this.#storage.write(this.#keys.encode(key), row, (at, bytes) => engine.putFor(at, bytes, lifetime));
   }
 
@@ -165,9 +189,11 @@ export class Table<K, V> {
 
   /** Deletes up to `limit` rows, or fewer if they are large. Returns true if rows remain for a later call. */
   clearSome(limit: number): boolean {
+    if (!(limit >= 0)) throw new TypeError("clearSome needs the number of rows that it may delete");
     const maxBytes = MAX_PIECE_BYTES / (1 + this.#storage.fieldIndexes.length);
     let [rows, bytes] = [0, 0];
-    for (const [key, row] of new Rows({ ...this.#keys.all(), decode: (at: Key, row) => [at, row] as const })) {
+    const source = { ...this.#keys.all(), table: this.#keys.prefix };
+    for (const [key, row] of new Rows({ ...source, decode: (at: Key, row) => [at, row] as const })) {
       const deleted = [...this.#storage.storedEntries(key, row), key];
       bytes += deleted.reduce((sum, it) => sum + WRITE_COST + it.length, row.length / READ_BYTES_PER_BYTE);
       if (rows > 0 && (rows >= limit || bytes > maxBytes)) return true;
@@ -202,9 +228,10 @@ export class Table<K, V> {
       items.length === 1 && items[0] ? items[0] : { kind: "tuple", items },
       `a key of ${label}`,
     );
-    const index = { name, keys, columns, isUnique: unique };
-    this.#storage.fieldIndexes.push(index);
-    return new Index(this.#storage, index);
+    const declared = { name, keys, columns, isUnique: unique };
+    this.#storage.fieldIndexes.push(declared);
+    if (unique) this.#uniqueIndexes.push({ declared, index: new Index(this.#storage, declared) });
+    return new Index(this.#storage, declared);
   }
 
   /**
@@ -236,6 +263,6 @@ export class Table<K, V> {
       key: storage.decodeKey(key) as K,
       row: storage.decodeRow(bytes) as V,
     });
-    return new Rows({ ...span, decode });
+    return new Rows({ ...span, table: this.#keys.prefix, decode });
   }
 }

@@ -30,6 +30,9 @@ export function timer<T>(name: string, data: Type<T>, handler: (data: T, id: str
   const decode = (bytes: Uint8Array) => engine.decodeRow(codec, bytes, 0) as T;
   const run = (id: string, bytes: Uint8Array) => handler(decode(bytes), id);
   declare(`the timer "${name}"`).timers.push({ name, shape, decode, run });
+  const noId = () => {
+    throw new TypeError(`the timer "${name}" needs an ID: check for a missing value first`);
+  };
   return {
     set(id, atMs, value) {
       if (typeof atMs !== "number" || !(atMs <= Number.MAX_SAFE_INTEGER)) {
@@ -37,8 +40,9 @@ export function timer<T>(name: string, data: Type<T>, handler: (data: T, id: str
           `the time of the timer "${name}" must be a number of milliseconds, such as Date.now() + 500`,
         );
       }
-      engine.setTimer(`${name}/${id}`, Math.max(Math.ceil(atMs), 0), engine.encodeRow(codec, value, undefined));
+      const dueMs = atMs > 0 ? Math.ceil(atMs) : 0;
+      engine.setTimer(`${name}/${id ?? noId()}`, dueMs, engine.encodeRow(codec, value, undefined));
     },
-    cancel: (id) => engine.cancelTimer(`${name}/${id}`),
+    cancel: (id) => engine.cancelTimer(`${name}/${id ?? noId()}`),
   };
 }

@@ -7,9 +7,8 @@
 import { declarations } from "../declarations.js";
 import type { Key, KeyRange, Lifetime } from "../engine.js";
 import { MAX_KEY_BYTES } from "../limits.js";
-import type { FieldIndex, TableStorage } from "../storage.js";
+import { isExempt, keyInIndex, type TableStorage } from "../storage.js";
 import { Refusal } from "./refusal.js";
-import { isNone } from "./values.js";
 
 export interface Stored {
   value: Uint8Array;
@@ -133,12 +132,11 @@ export function tableOf(key: Key): TableStorage | undefined {
 
 function entriesOf(table: TableStorage, key: Key, stored: Stored | undefined) {
   if (stored === undefined || table.fieldIndexes.length === 0) return [];
-  const root = { $key: table.decodeKey(key), $row: table.decodeRow(stored.value) };
-  return table.fieldIndexes.map((index: FieldIndex) => {
-    const parts = index.columns.map(({ path }) => path.reduce<unknown>((value, name) => Object(value)[name], root));
-    const start = index.keys.encode(parts.length === 1 ? parts[0] : parts);
-    // Like NULL in SQL.
-    const hasNone = index.columns.some((column, at) => column.shape.kind === "option" && isNone(parts[at]));
-    return { index, start, entry: start + key.slice(table.keys.prefix.length), isUnique: index.isUnique && !hasNone };
+  const [rowKey, row] = [table.decodeKey(key), table.decodeRow(stored.value)];
+  return table.fieldIndexes.map((index) => {
+    const indexKey = keyInIndex(index, rowKey, row);
+    const start = index.keys.encode(indexKey);
+    const isUnique = index.isUnique && !isExempt(index, indexKey);
+    return { index, start, entry: start + key.slice(table.keys.prefix.length), isUnique };
   });
 }
