@@ -5,6 +5,7 @@
  * @module
  */
 
+import type { ZoneData } from "./globals/locale/zones.js";
 import type { Shape } from "./shape.js";
 
 /** A key of the store, with one character for each byte. Such strings compare as the bytes do. */
@@ -47,6 +48,13 @@ export interface Engine {
   decodeRow(codec: Codec, row: Uint8Array, start: number): unknown;
   /** Returns faster functions for a table without computed indexes. They leave rare cases to `general`. */
   accelerate(layout: TableLayout, general: RowAccess): RowAccess;
+
+  randomBytes(length: number): Uint8Array;
+  encodeText(text: string): Uint8Array;
+  /** Returns nothing if the bytes are not UTF-8 and `isStrict` is set. */
+  decodeText(bytes: Uint8Array, isStrict: boolean): string | undefined;
+  /** On a node, the bundle provides this. It has the time zones only if it might use them. */
+  zones(): ZoneData | undefined;
 
   get(key: Key): Uint8Array | undefined;
   put(key: Key, value: Uint8Array): void;

@@ -5,6 +5,7 @@ import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
+import { runInNewContext } from "node:vm";
 
 const BUNDLER = fileURLToPath(new URL("../dist/build/main.js", import.meta.url));
 
@@ -28,6 +29,7 @@ test("what the engine lacks is refused with its place and with advice", () => {
     ['import { readFileSync } from "node:fs"; readFileSync("a");', /"node:fs", which is a module of Node.*in a table/s],
     ["export const a = () => crypto.subtle;", /no crypto\.subtle.*@noble/s],
     ["export const a = process.env.KEY;", /no process.*--config/s],
+    ["export const a = () => new Intl.NumberFormat();", /no Intl\.NumberFormat.*only DateTimeFormat/s],
     ["export const a = ;", /service\.ts:1:17/],
   ];
   for (const [source, message] of refused) {
@@ -40,7 +42,7 @@ test("what the engine lacks is refused with its place and with advice", () => {
 test("names that only look alike are accepted", () => {
   const source = `
     const fetch = (process: string) => ({ Buffer: process }).Buffer;
-    export const a = [fetch("setTimeout"), typeof URL === "function" && URL, process.env.NODE_ENV];`;
+    export const a = [fetch("setTimeout"), typeof Blob === "function" && Blob, process.env.NODE_ENV];`;
   const { status, stderr } = build({ "service.ts": source });
   assert.deepEqual([status, stderr], [0, ""]);
 });
@@ -52,6 +54,49 @@ test("a package gets a warning for the parts that are bundled", () => {
   });
   assert.equal(status, 0);
   assert.match(stderr, /The package @some\/tools uses setTimeout, which a service lacks/);
+});
+
+test("a probe excuses only the uses that it guards", () => {
+  const probes = `
+    export const a = typeof Buffer === "undefined" ? null : Buffer.from("a");
+    export const b = () => globalThis.process?.env ?? (typeof Intl === "object" && new Intl.Collator());`;
+  const use = 'export const c = () => Buffer.from("c");';
+  const inPackage = (source: string) =>
+    build({ "service.ts": 'export * from "tools";', "node_modules/tools/index.js": source }).stderr;
+  assert.equal(inPackage(probes), "");
+  assert.match(inPackage(probes + use), /The package tools tests for, and may use Buffer, which/);
+
+  const { status, stderr } = build({ "service.ts": `${probes}\n${use}` });
+  assert.equal(status, 0);
+  assert.match(stderr, /WARNING.*no Buffer, so this throws if it runs\s+service\.ts:4:/);
+});
+
+test("URL and the time zones are bundled only if they are used", () => {
+  const has = (source: string) => {
+    const { stdout } = build({ "service.ts": `export const a = (it) => ${source};` });
+    return ["xn--", "Europe/Berlin"].map((text) => stdout.includes(text));
+  };
+  assert.deepEqual(has('["Invalid URL", it.toLocaleString()]'), [false, false]);
+  assert.deepEqual(has("new URLSearchParams(it)"), [true, false]);
+  assert.deepEqual(has('new Date().toLocaleString("en-US", it)'), [false, true]);
+});
+
+test("an exception while loading names the package, the file and the line", () => {
+  const { stdout } = build({
+    "service.ts": 'import { euros } from "money";\n\neuros();',
+    "node_modules/money/index.js": "export const euros = () =>\n  Buffer.from();",
+  });
+  // V8 shows the positions in a stack as the engine does.
+  const __zraft = { codec: () => 0, handlers: { explain: String } };
+  assert.throws(
+    () => runInNewContext(stdout, { __zraft }, { filename: "bundle", displayErrors: false }),
+    (error) => {
+      const expected =
+        "node_modules/money/index.js:2: ReferenceError: Buffer is not defined (called from service.ts:3)";
+      assert.equal(__zraft.handlers.explain(error), expected);
+      return true;
+    },
+  );
 });
 
 test("a script has the doc comments, and is the same wherever it is built", () => {

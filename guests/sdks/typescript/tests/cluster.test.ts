@@ -51,6 +51,23 @@ test("Date follows the cluster, and only during calls", () => {
   assert.ok(Date.now() > 1005);
 });
 
+test("a call lacks what a node lacks, but the test and its fixtures do not", () => {
+  const before = Object.getOwnPropertyDescriptors(globalThis);
+  const { cluster, call } = only(query({ callers }, () => void Buffer.from("a")));
+  assert.throws(call, /Buffer is not defined/);
+  assert.deepEqual(Object.getOwnPropertyDescriptors(globalThis), before);
+  assert.equal((1234.5).toLocaleString("de"), "1.234,5");
+  assert.equal(
+    cluster.run(() => Buffer.from("a").length),
+    1,
+  );
+});
+
+test("a call can read NODE_ENV, which the bundler replaces", () => {
+  const { call } = only(query({ callers, returns: t.string }, () => `${process.env.NODE_ENV} ${process.env.PATH}`));
+  assert.equal(call(), "production undefined");
+});
+
 test("a failing timer fails the test, and stays set", () => {
   const { cluster } = only(query({ callers }, () => {}));
   cluster.run(() => alarm.set(7, 1500, null));

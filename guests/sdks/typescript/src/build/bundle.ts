@@ -7,33 +7,66 @@
 import { readFileSync } from "node:fs";
 import { basename, join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
-import { type BuildFailure, type BuildOptions, build, type PartialMessage } from "esbuild";
+import { type BuildFailure, type BuildOptions, build, type PartialMessage, type Plugin } from "esbuild";
 import type { BuildFacts } from "../runtime/native.js";
 import { explainImport, findMissing, MARKERS } from "./missing.js";
 import { Output } from "./output.js";
+import { readZones } from "./zones.js";
 
 const SDK = fileURLToPath(new URL("..", import.meta.url));
+
+const URL_MARKER = "__zraft_url";
+/** Code can also get a global as a property, or by destructuring. */
+const USES_URL = new RegExp(`${URL_MARKER}|[.{,]URL(SearchParams)?\\b`, "g");
+const USES_INTL = /\bDateTimeFormat\b/g;
+/** The options of such a call can come from anywhere. */
+const MAY_PASS_ZONE = /\.\s*toLocale(Date|Time)?String\b(?!\(\))/g;
+
+interface Settings {
+  define?: Record<string, string>;
+  /** The optional modules of the SDK's runtime. */
+  extras?: string[];
+  plugins?: Plugin[];
+}
 
 /**
  * @throws an object with `errors` for the author
  */
-export async function bundle(dir: string, main: string): Promise<{ script: string; warnings: PartialMessage[] }> {
-  // In the second build, the globals that the engine lacks have names that can be searched for.
-  const [built, marked] = await Promise.all([run(dir, main, {}), run(dir, main, MARKERS)]);
-  const missing = findMissing(marked.output);
+export async function bundle(
+  dir: string,
+  main: string,
+  plugins: Plugin[],
+): Promise<{ script: string; warnings: PartialMessage[] }> {
+  // In the first build, the globals that the engine lacks have names that can be searched for.
+  const { output: marked } = await run(dir, main, {
+    define: { ...MARKERS, URL: URL_MARKER, URLSearchParams: URL_MARKER },
+    plugins,
+  });
+  const uses = (pattern: RegExp) => marked.search(pattern).length > 0;
+  const hasIntl = uses(USES_INTL);
+  const extras = [...(hasIntl ? ["intl.js"] : []), ...(uses(USES_URL) ? ["url.js"] : [])];
+  const [missing, { output, warnings }] = await Promise.all([
+    findMissing(marked, hasIntl),
+    run(dir, main, { extras, plugins }),
+  ]);
   if (missing.errors.length > 0) throw { errors: missing.errors };
 
   // The facts take one line before the code.
-  const places = JSON.stringify(built.output.places(1));
-  const facts: BuildFacts = { name: projectName(dir), docs: built.output.docs(), places };
-  const script = `__zraft.build = ${JSON.stringify(facts)};\n${built.output.code}`;
-  return { script, warnings: [...built.warnings, ...missing.warnings] };
+  const facts: BuildFacts = {
+    name: projectName(dir),
+    docs: output.docs(),
+    places: JSON.stringify(output.places(1)),
+    packagePlaces: JSON.stringify(output.packagePlaces(1)),
+    ...((hasIntl || uses(MAY_PASS_ZONE)) && { zones: readZones() }),
+  };
+  const script = `__zraft.build = ${JSON.stringify(facts)};\n${output.code}`;
+  return { script, warnings: [...warnings, ...missing.warnings] };
 }
 
-async function run(dir: string, main: string, define: Record<string, string>) {
+async function run(dir: string, main: string, { define, extras = [], plugins = [] }: Settings) {
   const path = (file: string) => JSON.stringify(file);
   const contents = `
-    import ${path(join(SDK, "runtime/globals.js"))};
+    ${["globals.js", ...extras].map((file) => `import ${path(join(SDK, "runtime", file))};`).join("")}
     import { serve } from ${path(join(SDK, "runtime/serve.js"))};
     import * as service from ${path(resolve(dir, main))};
     serve(service);`;
@@ -56,6 +89,7 @@ async function run(dir: string, main: string, define: Record<string, string>) {
     charset: "ascii",
     sourcemap: "external",
     logLevel: "silent",
+    plugins,
   } satisfies BuildOptions;
   const { outputFiles, warnings } = await build(options).catch((failure: BuildFailure) => {
     throw failure.errors ? { errors: failure.errors.map(explainImport) } : failure;

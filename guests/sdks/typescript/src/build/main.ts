@@ -15,7 +15,7 @@ async function show(messages: PartialMessage[], kind: "error" | "warning"): Prom
 process.stdout.on("error", () => process.exit(1));
 
 try {
-  const { script, warnings } = await bundle(process.cwd(), process.argv[2] ?? "service.ts");
+  const { script, warnings } = await bundle(process.cwd(), process.argv[2] ?? "service.ts", []);
   await show(warnings, "warning");
   process.stdout.write(script);
 } catch (error) {

@@ -5,7 +5,7 @@
  */
 
 import { decode, type SourceMapSegment } from "@jridgewell/sourcemap-codec";
-import type { Places } from "../runtime/native.js";
+import type { PackagePlaces, Places } from "../runtime/native.js";
 
 interface SourceMap {
   sources: string[];
@@ -42,8 +42,18 @@ export class Output {
     });
   }
 
-  originOf(line: number, column: number): Origin | undefined {
-    return this.#origin(this.#lines[line]?.findLast(([start]) => start <= column));
+  /** The matches of a global pattern outside the SDK, each with the origin of its last character. */
+  search(pattern: RegExp): { match: RegExpExecArray; origin: Origin }[] {
+    let [line, lineStart] = [0, 0];
+    return Array.from(this.code.matchAll(pattern)).flatMap((match) => {
+      const last = match.index + match[0].length - 1;
+      for (let end = this.code.indexOf("\n", lineStart); end >= 0 && end < last; line++) {
+        lineStart = end + 1;
+        end = this.code.indexOf("\n", lineStart);
+      }
+      const origin = this.#origin(this.#lines[line]?.findLast(([start]) => start <= last - lineStart));
+      return origin && origin.source.owner !== "sdk" ? [{ match, origin }] : [];
+    });
   }
 
   /** The places of the author's code, if `offset` lines precede the bundle. Other code has an empty place. */
@@ -58,6 +68,25 @@ export class Output {
       if (changes.length > 0) places[offset + line + 1] = changes;
     });
     return places;
+  }
+
+  /** The places of the code of packages, likewise. */
+  packagePlaces(offset: number): PackagePlaces {
+    const sources = this.#sources.filter(({ owner }) => typeof owner === "object");
+    const positions = new Map(sources.map((source, at) => [source, at]));
+    const lines: PackagePlaces["lines"] = {};
+    this.#lines.forEach((segments, line) => {
+      const all = segments.map((segment) => {
+        const origin = this.#origin(segment);
+        const file = origin && positions.get(origin.source);
+        return origin && file !== undefined ? [segment[0], file, origin.line + 1] : [segment[0], -1, 0];
+      });
+      const changes = all.filter(
+        ([, file, row], at) => file !== (all[at - 1]?.[1] ?? -1) || row !== (all[at - 1]?.[2] ?? 0),
+      );
+      if (changes.length > 0) lines[offset + line + 1] = changes.flat();
+    });
+    return { files: sources.map(({ file }) => file.slice(file.lastIndexOf("node_modules/"))), lines };
   }
 
   /** The doc comments before the author's `export const`, or before a constant that is exported as another name. */

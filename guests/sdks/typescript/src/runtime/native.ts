@@ -5,6 +5,7 @@
  */
 
 import type { Codec, Engine, Key } from "../engine.js";
+import type { ZoneData } from "../globals/locale/zones.js";
 
 /** What the bundler has found out. It comes before all code of the bundle. */
 export interface BuildFacts {
@@ -14,10 +15,21 @@ export interface BuildFacts {
   docs: Record<string, string>;
   /** {@link Places} in JSON. It is parsed only after an exception. */
   places: string;
+  /** {@link PackagePlaces} in JSON. It is parsed only after an exception while loading. */
+  packagePlaces: string;
+  /** The time zones, if the service might use them. */
+  zones?: ZoneData;
 }
 
 /** For lines of the bundle with the author's code: from which column on they are from which `file:line`. */
 export type Places = Record<number, [column: number, place: string][]>;
+
+/** The same for the code of packages, of which there is much more. */
+export interface PackagePlaces {
+  files: string[];
+  /** Triples of a column, the position of a file or -1, and a line in that file. */
+  lines: Record<number, number[]>;
+}
 
 /** What the engine calls. A service has events or a migration if it has their handlers. */
 export interface Handlers {
@@ -40,10 +52,6 @@ interface NativeEngine extends Engine {
   /** Registers a function that clients can call. */
   offer(name: string, args: Codec, result: Codec | undefined, run: (args: unknown) => unknown): void;
   log(level: LogLevel, message: string): void;
-  randomBytes(length: number): Uint8Array;
-  encodeText(text: string): Uint8Array;
-  /** Returns nothing if the bytes are not UTF-8 and `isStrict` is set. */
-  decodeText(bytes: Uint8Array, isStrict: boolean): string | undefined;
 }
 
 declare const __zraft: NativeEngine;

@@ -14,9 +14,11 @@ import {
 } from "../service.js";
 import type { Shape } from "../shape.js";
 import { Call, type CallContext } from "./call.js";
-import { atTime } from "./clock.js";
+import { inUtc } from "./clock.js";
 import { codecs } from "./codecs.js";
 import { withHost } from "./engine.js";
+import { withGlobals } from "./globals.js";
+import { synchronously } from "./promises.js";
 import { Refusal } from "./refusal.js";
 import { State } from "./state.js";
 import { upgrade } from "./upgrade.js";
@@ -107,7 +109,10 @@ export class Cluster implements Client {
     return { call: (called, ...[args]) => this.#call(called, args ?? {}, identity) as never };
   }
 
-  /** Runs any code as a command, to read or prepare rows. It may also write tables that are `former`. */
+  /**
+   * Runs any code as a command, to read or prepare rows. It may also write tables that are `former`, and use the globals
+   * that a node lacks.
+   */
   run<T>(code: () => T): T {
     this.#index++;
     return this.#state.transaction(() => this.#enter({ kind: "fixture", caller: "administrator" }, code));
@@ -187,7 +192,9 @@ export class Cluster implements Client {
     const call = new Call(this.#state, { ...context, index: this.#index, nowMs: this.#nowMs, config });
     declarations.isClosed = true;
     try {
-      return withHost(call, () => atTime(this.#nowMs, code));
+      const isFixture = context.kind === "fixture";
+      const run = isFixture ? code : () => synchronously(code);
+      return withHost(call, () => inUtc(() => withGlobals(this.#nowMs, isFixture, run)));
     } finally {
       declarations.isClosed = false;
     }

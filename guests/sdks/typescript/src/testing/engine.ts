@@ -4,12 +4,27 @@
  * @module
  */
 
+import { Buffer, isUtf8 } from "node:buffer";
+import { randomFillSync } from "node:crypto";
+import { readZones } from "../build/zones.js";
 import type { Engine } from "../engine.js";
+import type { ZoneData } from "../globals/locale/zones.js";
 import { codecs } from "./codecs.js";
 import { Refusal } from "./refusal.js";
+import { withOriginals } from "./replacements.js";
 
 /** The store and the context of a call. */
-export type Host = Omit<Engine, keyof typeof codecs | "accelerate">;
+export type Host = Omit<Engine, keyof typeof codecs | keyof typeof stateless>;
+
+let zones: ZoneData | undefined;
+
+const stateless: Pick<Engine, "accelerate" | "randomBytes" | "encodeText" | "decodeText" | "zones"> = {
+  accelerate: (_, general) => general,
+  randomBytes: (length) => randomFillSync(new Uint8Array(length)),
+  encodeText: (text) => new Uint8Array(Buffer.from(text)),
+  decodeText: (bytes, isStrict) => (isStrict && !isUtf8(bytes) ? undefined : Buffer.from(bytes).toString()),
+  zones: () => (zones ??= withOriginals(readZones)),
+};
 
 interface Running {
   host: Host;
@@ -49,7 +64,7 @@ function forward<Name extends keyof Host>(name: Name): Host[Name] {
 
 export const engine: Engine = {
   ...codecs,
-  accelerate: (_, general) => general,
+  ...stateless,
   get: forward("get"),
   put: forward("put"),
   delete: forward("delete"),

@@ -10,8 +10,16 @@
  * cluster.wait(30_000);
  * ```
  *
+ * Importing this module sets the time zone of the process to UTC. Import it before the service.
+ *
  * @module
  */
 
+import { useUtc } from "./clock.js";
+import { redirectDateFormats } from "./globals.js";
+
 export { type Client, Cluster, type ClusterOptions, type Identity } from "./cluster.js";
 export { Refusal } from "./refusal.js";
+
+useUtc();
+redirectDateFormats();

@@ -1,0 +1,121 @@
+/**
+ * Compares strings in Unicode's default order (UTS #10), for the characters that are listed here. Letters decide first,
+ * then accents, then case. A comparison throws if it depends on another character.
+ *
+ * @module
+ */
+
+import { checkLocale, checkOptions, type Locales, type Supported, unsupported } from "./arguments.js";
+
+/** The languages that have no order of their own. */
+const LOCALES = /^(?!fr-CA)(en|de|fr|it|nl|pt)(-[a-z]{2})?$/i;
+
+const SUPPORTED: Supported = {
+  sensitivity: ["base", "accent", "case", "variant"],
+  numeric: [true, false],
+  usage: ["sort"],
+  caseFirst: ["false", "lower"],
+  ignorePunctuation: [false],
+  collation: [],
+};
+
+const ORDER =
+  "\t\n\v\f\r _-–—,;:!¡?¿.·'\"«»()[]{}§¶@*/\\&#%•`^°©®+±÷×<=>|~¢$£¥€0123456789abcdefghiıjklmnopqrstuvwxyzþ" +
+  "αβγδεζηθικλμνξοπρστυφχψωабвгдђеєжзѕиійјклљмнњопрстћуфхцчџшщъыьэюя";
+
+/** The combining marks, in their order. The last one stands for a ligature. */
+const ACCENTS =
+  "\u0301\u0300\u0306\u0302\u030c\u030a\u0308\u030b\u0303\u0307\u0338\u0327\u0328\u0304\u0335\u0309\u031b\u0323\u0326\u0361";
+
+/** Letters that sort as others with a mark, although Unicode does not decompose them. */
+const COMPOUNDS: Record<string, string> = {
+  ø: "o\u0338",
+  ł: "l\u0335",
+  đ: "d\u0335",
+  æ: "a\u0361e",
+  œ: "o\u0361e",
+  ß: "s\u0361s",
+};
+
+/** The letters of all other scripts sort after those of `ORDER`. */
+const LATER_LETTER = /(?![\p{sc=Latn}\p{sc=Grek}\p{sc=Copt}\p{sc=Cyrl}\p{sc=Zyyy}\p{Lm}])\p{L}/u;
+const VISIBLE = /[\p{Ll}\p{Lu}\p{N}\p{P}\p{So}]/u;
+
+const ASCII_RANKS = Array.from({ length: 128 }, (_, code) => ORDER.indexOf(String.fromCharCode(code).toLowerCase()));
+
+/** What a string is compared by. */
+interface Weights {
+  /** Positions in `ORDER`, and the characters that are not in it. */
+  letters: (number | string)[];
+  accents: number[];
+  cases: number[];
+}
+
+export function compare(left: string, right: string, locales: Locales, options?: Intl.CollatorOptions): number {
+  if (locales !== undefined) checkLocale("localeCompare", locales, LOCALES);
+  if (options !== undefined) checkOptions("localeCompare", options, SUPPORTED);
+  if (left === right) return 0;
+  return (!options?.numeric && compareAscii(left, right)) || compareWeights(left, right, options);
+}
+
+/** Decides most comparisons with little fuel. Returns 0 if it cannot. */
+function compareAscii(left: string, right: string): number {
+  for (let at = 0; ; at++) {
+    while (left[at] === right[at] && at < left.length) at++;
+    const a = ASCII_RANKS[left.charCodeAt(at)] ?? -1;
+    const b = ASCII_RANKS[right.charCodeAt(at)] ?? -1;
+    if (a < 0 || b < 0) return at === left.length && b >= 0 ? -1 : at === right.length && a >= 0 ? 1 : 0;
+    if (a !== b) return a < b ? -1 : 1;
+  }
+}
+
+function compareWeights(left: string, right: string, options: Intl.CollatorOptions = {}): number {
+  const { sensitivity = "variant", numeric = false } = options;
+  const [a, b] = [weigh(left, numeric), weigh(right, numeric)];
+  const byAccents = sensitivity === "accent" || sensitivity === "variant";
+  const byCase = sensitivity === "case" || sensitivity === "variant";
+  return (
+    compareLists(a.letters, b.letters) ||
+    (byAccents ? compareLists(a.accents, b.accents) : 0) ||
+    (byCase ? compareLists(a.cases, b.cases) : 0)
+  );
+}
+
+function weigh(text: string, isNumeric: boolean): Weights {
+  const weights: Weights = { letters: [], accents: [], cases: [] };
+  // The short I is a letter of its own.
+  const decomposed = text.normalize("NFD").replace(/[иИ]\u0306/g, (letter) => letter.normalize());
+  for (const token of decomposed.match(isNumeric ? /\d+|./gsu : /./gsu) ?? []) {
+    // A variant such as ϴ is not the capital of its small letter.
+    const lower = token.toLowerCase().toUpperCase() === token ? token.toLowerCase() : token;
+    const isNumber = isNumeric && token >= "0" && token < ":";
+    const characters = isNumber ? token.replace(/^0+\B/, "") : (COMPOUNDS[lower] ?? lower);
+    // A longer number is the greater one.
+    if (isNumber) weights.letters.push(ORDER.indexOf("0"), characters.length);
+    for (const character of characters) {
+      const accent = ACCENTS.indexOf(character);
+      weights.accents.push(accent);
+      if (accent >= 0) continue;
+      const rank = ORDER.indexOf(character);
+      weights.letters.push(rank < 0 ? character : rank);
+      weights.cases.push(Number(lower !== token));
+    }
+  }
+  return weights;
+}
+
+function compareLists(left: (number | string)[], right: (number | string)[]): number {
+  let at = 0;
+  while (at < left.length && left[at] === right[at]) at++;
+  const [a, b] = [left[at], right[at]];
+  if (a === b) return 0;
+  return rankOf(a, b) < rankOf(b, a) ? -1 : 1;
+}
+
+/** A number that is right in comparison with that of `other`. The end of a string has no weight. */
+function rankOf(weight: number | string | undefined, other: number | string | undefined): number {
+  if (typeof weight !== "string") return weight ?? Number.NEGATIVE_INFINITY;
+  const isLater = typeof other !== "string" && LATER_LETTER.test(weight);
+  if (isLater || (other === undefined && VISIBLE.test(weight))) return Number.POSITIVE_INFINITY;
+  throw unsupported("localeCompare", `the character ${JSON.stringify(weight)}, but the operator < orders all strings`);
+}

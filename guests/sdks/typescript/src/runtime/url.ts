@@ -1,0 +1,12 @@
+/**
+ * Adds `URL` and `URLSearchParams`. Only a bundle that uses them runs this.
+ *
+ * @module
+ */
+
+// The reference implementation of the standard, with international domain names. Later versions drop early Node.js 20.
+import { URL, URLSearchParams } from "whatwg-url";
+import { define } from "../globals/index.js";
+
+define(globalThis, "URL", URL);
+define(globalThis, "URLSearchParams", URLSearchParams);
