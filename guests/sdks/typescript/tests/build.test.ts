@@ -1,22 +1,28 @@
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { mkdirSync, mkdtempSync, readFileSync, realpathSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { dirname, join } from "node:path";
+import { dirname, join, relative } from "node:path";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { runInNewContext } from "node:vm";
 
 const BUNDLER = fileURLToPath(new URL("../dist/build/main.js", import.meta.url));
 
-function build(files: Record<string, string>) {
-  const dir = mkdtempSync(join(tmpdir(), "zraft-"));
+/** A text that begins with an arrow creates a link. The result also lists the files that the build has read. */
+function build(files: Record<string, string>, project = ".") {
+  const dir = realpathSync(mkdtempSync(join(tmpdir(), "zraft-")));
   try {
     for (const [path, text] of Object.entries(files)) {
       mkdirSync(dirname(join(dir, path)), { recursive: true });
-      writeFileSync(join(dir, path), text);
+      if (text.startsWith("-> ")) symlinkSync(text.slice(3), join(dir, path));
+      else writeFileSync(join(dir, path), text);
     }
-    return spawnSync(process.execPath, [BUNDLER, "service.ts"], { cwd: dir, encoding: "utf8" });
+    const env = { ...process.env, ZRAFT_BUILD_INPUTS: join(dir, "inputs") };
+    const options = { cwd: join(dir, project), env, encoding: "utf8", maxBuffer: 16 << 20 } as const;
+    const result = spawnSync(process.execPath, [BUNDLER, "service.ts"], options);
+    const paths = readFileSync(env.ZRAFT_BUILD_INPUTS, "utf8").split("\n");
+    return { ...result, inputs: paths.filter((path) => path.startsWith(dir)).map((path) => relative(dir, path)) };
   } finally {
     rmSync(dir, { recursive: true });
   }
@@ -79,6 +85,31 @@ test("URL and the time zones are bundled only if they are used", () => {
   assert.deepEqual(has('["Invalid URL", it.toLocaleString()]'), [false, false]);
   assert.deepEqual(has("new URLSearchParams(it)"), [true, false]);
   assert.deepEqual(has('new Date().toLocaleString("en-US", it)'), [false, true]);
+});
+
+test("a build lists the real paths of its inputs, even if it fails", () => {
+  const files = {
+    "app/service.ts":
+      'export * from "../shared/rules.js"; export * from "tools"; export { default } from "./linked/a.txt";',
+    "app/tsconfig.json": '{ "extends": "../base.json" /* shared */ }',
+    "app/linked": "-> ../texts",
+    "app/node_modules/tools": "-> ../../tools",
+    "base.json": "{}",
+    "shared/rules.ts": "export const a = 1;",
+    "shared/unused.ts": "",
+    "texts/a.txt": "a",
+    "tools/index.js": "export const b = 1;",
+    "tools/package.json": "{}",
+  };
+  const read = Object.keys(files).filter((path) => !/linked|node_modules|unused/.test(path));
+  for (const [source, expected] of [
+    ["1", 0],
+    ["", 1],
+    ["fetch()", 1],
+  ] as const) {
+    const { status, inputs } = build({ ...files, "shared/rules.ts": `export const a = ${source};` }, "app");
+    assert.deepEqual([status, inputs], [expected, read]);
+  }
 });
 
 test("an exception while loading names the package, the file and the line", () => {
