@@ -64,8 +64,10 @@ export const checks: Record<string, () => void> = {
     same(keysIn(visit(byPrice.all().reverse(), ({ key, row }) => items.put(key, row - 100))), keys.toReversed());
   }),
   "a conversion that writes is a loop too": forSizes((keys) => {
-    const raised = byPrice.all().map(({ key }) => items.update(key, (row) => row + 100));
-    same([raised.take(500).length, raised.page(null, 500).items.length], [keys.length, keys.length]);
+    const clearing = byPrice.all().map(() => items.clear());
+    same(clearing.toArray().length, 1);
+    for (const key of keys) items.put(key, key);
+    same(clearing.page(null, 500).items.length, 1);
   }),
   "a scan of a table skips the rows that its call has inserted": forSizes((keys) => {
     const moved = visit(items.range({ before: 5000 }), ({ key, row }) => {
