@@ -83,7 +83,7 @@ test("URL and the time zones are bundled only if they are used", () => {
     return ["xn--", "Europe/Berlin"].map((text) => stdout.includes(text));
   };
   assert.deepEqual(has('["Invalid URL", it.toLocaleString()]'), [false, false]);
-  assert.deepEqual(has("new URLSearchParams(it)"), [true, false]);
+  assert.deepEqual(has('new globalThis["URLSearchParams"](it)'), [true, false]);
   assert.deepEqual(has('new Date().toLocaleString("en-US", it)'), [false, true]);
 });
 

@@ -17,7 +17,7 @@ const SDK = fileURLToPath(new URL("..", import.meta.url));
 
 const URL_MARKER = "__zraft_url";
 /** Code can also get a global as a property, or by destructuring. */
-const USES_URL = new RegExp(`${URL_MARKER}|[.{,]URL(SearchParams)?\\b`, "g");
+const USES_URL = new RegExp(`${URL_MARKER}|([.{,]|\\[")URL(SearchParams)?\\b`, "g");
 const USES_INTL = /\bDateTimeFormat\b/g;
 /** The options of such a call can come from anywhere. */
 const MAY_PASS_ZONE = /\.\s*toLocale(Date|Time)?String\b(?!\(\))/g;
