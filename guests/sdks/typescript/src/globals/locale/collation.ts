@@ -1,6 +1,7 @@
 /**
  * Compares strings in Unicode's default order (UTS #10), for the characters that are listed here. Letters decide first,
- * then accents, then case. A comparison throws if it depends on another character.
+ * then accents, then case. All other characters come last, by their code points, unless the caller has named a locale:
+ * then a comparison throws if it depends on one.
  *
  * @module
  */
@@ -45,7 +46,7 @@ const ASCII_RANKS = Array.from({ length: 128 }, (_, code) => ORDER.indexOf(Strin
 
 /** What a string is compared by. */
 interface Weights {
-  /** Positions in `ORDER`, and the characters that are not in it. */
+  /** Positions in `ORDER`, or after it. A character stands for a position that is unknown. */
   letters: (number | string)[];
   accents: number[];
   cases: number[];
@@ -55,7 +56,8 @@ export function compare(left: string, right: string, locales: Locales, options?:
   if (locales !== undefined) checkLocale("localeCompare", locales, LOCALES);
   if (options !== undefined) checkOptions("localeCompare", options, SUPPORTED);
   if (left === right) return 0;
-  return (!options?.numeric && compareAscii(left, right)) || compareWeights(left, right, options);
+  const quick = options?.numeric ? 0 : compareAscii(left, right);
+  return quick || compareWeights(left, right, locales !== undefined, options);
 }
 
 /** Decides most comparisons with little fuel. Returns 0 if it cannot. */
@@ -69,9 +71,9 @@ function compareAscii(left: string, right: string): number {
   }
 }
 
-function compareWeights(left: string, right: string, options: Intl.CollatorOptions = {}): number {
+function compareWeights(left: string, right: string, hasLocale: boolean, options: Intl.CollatorOptions = {}): number {
   const { sensitivity = "variant", numeric = false } = options;
-  const [a, b] = [weigh(left, numeric), weigh(right, numeric)];
+  const [a, b] = [weigh(left, numeric, hasLocale), weigh(right, numeric, hasLocale)];
   const byAccents = sensitivity === "accent" || sensitivity === "variant";
   const byCase = sensitivity === "case" || sensitivity === "variant";
   return (
@@ -81,7 +83,7 @@ function compareWeights(left: string, right: string, options: Intl.CollatorOptio
   );
 }
 
-function weigh(text: string, isNumeric: boolean): Weights {
+function weigh(text: string, isNumeric: boolean, hasLocale: boolean): Weights {
   const weights: Weights = { letters: [], accents: [], cases: [] };
   // The short I is a letter of its own.
   const decomposed = text.normalize("NFD").replace(/[иИ]\u0306/g, (letter) => letter.normalize());
@@ -97,7 +99,7 @@ function weigh(text: string, isNumeric: boolean): Weights {
       weights.accents.push(accent);
       if (accent >= 0) continue;
       const rank = ORDER.indexOf(character);
-      weights.letters.push(rank < 0 ? character : rank);
+      weights.letters.push(rank >= 0 ? rank : hasLocale ? character : ORDER.length + (character.codePointAt(0) ?? 0));
       weights.cases.push(Number(lower !== token));
     }
   }
