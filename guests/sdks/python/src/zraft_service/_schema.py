@@ -59,6 +59,11 @@ class FieldIndexSchema:
     """Each takes a key and a row, and returns a field."""
     is_unique: bool
 
+    def key_of(self, key: object, row: object) -> object:
+        """Returns the key that a row has in the index."""
+        fields = tuple([select(key, row) for select in self.selectors])
+        return fields if len(fields) > 1 else fields[0]
+
 
 @dataclass(eq=False)
 class ComputedIndexSchema:

@@ -58,6 +58,9 @@ class Source:
         """Drops the keys from this one on. The range never grows."""
         return replace(self, end=key if self.end is None else min(self.end, key))
 
+    def __contains__(self, key: bytes) -> bool:
+        return self.start <= key and (self.end is None or key < self.end)
+
     @property
     def max_key_bytes(self) -> int:
         return MAX_KEY_BYTES + len(self._omitted_prefix)

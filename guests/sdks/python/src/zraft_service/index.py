@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, AnyStr, Generic, TypeVar, overload
 from . import _host
 from ._codecs import KeyCodec
 from ._fields import select_fields
+from ._iteration import Layout
 from ._schema import ComputedIndexSchema, FieldIndexSchema, check_version
 from ._source import Source, prefix_of
 from ._types.generic import Reified
@@ -43,6 +44,7 @@ class _Lookups(Reified, ABC, Generic[X, K, V]):
             self._keys = KeyCodec(resolve(key), f"a key of the index '{name}'", prefix_of(name))
         self._table = table._schema
         self._source = Source.of_prefix(self._keys.prefix, name if is_of_host else None)
+        self._layout = Layout(self._table.keys.prefix, self._row_of, self._entries_of, has_one_entry=is_of_host)
 
     def find(self, key: X) -> tuple[K, V] | None:
         """Returns the row that has this key in the index, with its own key. Of several, it returns the first."""
@@ -75,11 +77,23 @@ class _Lookups(Reified, ABC, Generic[X, K, V]):
         return self._rows(self._source.starting_with(self._keys, parts))
 
     def _rows(self, source: Source) -> IndexRows[X, K, V]:
-        return IndexRows(source, self._row, self._split)
+        return IndexRows(source, self._row, self._split, self._layout)
 
     def _split(self, entry: bytes) -> tuple[X, K]:
         index_key, end = self._keys.read(entry, len(self._keys.prefix))
         return index_key, self._table.keys.decode(entry, end)
+
+    def _row_of(self, entry: bytes) -> bytes:
+        _, end = self._keys.read(entry, len(self._keys.prefix))
+        return self._table.keys.prefix + entry[end:]
+
+    def _entries_of(self, store_key: bytes, value: bytes) -> list[bytes]:
+        index_keys = self._keys_of(self._table.key_at(store_key), self._table.decode(value))
+        return [index_key + store_key.removeprefix(self._table.keys.prefix) for index_key in index_keys]
+
+    @abstractmethod
+    def _keys_of(self, key: K, row: V, /) -> list[bytes]:
+        """Returns the encoded keys that a row has in the index."""
 
     @abstractmethod
     def _row(self, entry: bytes, value: bytes, /) -> tuple[tuple[K, V], int] | None:
@@ -98,7 +112,11 @@ class Index(_Lookups[X, K, V]):
         super().__init__(table, name, is_of_host=True)
         with declaring(f"the index '{name}'"):
             paths, selectors = select_fields(self._table, [on] if isinstance(on, str) else on, self._keys.type)
-        self._table.field_indexes.append(FieldIndexSchema(name, self._keys, paths, selectors, unique))
+        self._schema = FieldIndexSchema(name, self._keys, paths, selectors, unique)
+        self._table.field_indexes.append(self._schema)
+
+    def _keys_of(self, key: K, row: V) -> list[bytes]:
+        return [self._keys.encode(self._schema.key_of(key, row))]
 
     def _row(self, entry: bytes, value: bytes) -> tuple[tuple[K, V], int]:
         return (self._split(entry)[1], self._table.decode(value)), len(value)
@@ -119,7 +137,14 @@ class ComputedIndex(_Lookups[X, K, V]):
         self._schema = ComputedIndexSchema(name, self._keys, keys, version)
         self._table.computed_indexes.append(self._schema)
 
-    def _row(self, entry: bytes, _value: bytes) -> tuple[tuple[K, V], int] | None:
+    def _keys_of(self, key: K, row: V) -> list[bytes]:
+        return self._schema.keys_of(key, row)
+
+    def _row(self, entry: bytes, changed: bytes) -> tuple[tuple[K, V], int] | None:
+        # An entry has no value. An iteration passes the row if the call has changed it, and has checked it already.
+        if changed:
+            return (self._split(entry)[1], self._table.decode(changed)), len(changed)
+
         _, end = self._keys.read(entry, len(self._keys.prefix))
         if (value := _host.current.get(self._table.keys.prefix + entry[end:])) is None:
             return None

@@ -2,9 +2,10 @@
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from typing import Generic, TypeAlias, TypeVar
+from typing import Generic, TypeVar
 
 from ._cursor import cursor_at, resume
+from ._iteration import Iteration, Layout, ReadItem
 from ._source import FIRST_FETCH, Source
 
 T = TypeVar("T")
@@ -18,8 +19,7 @@ MAX_PAGE_ITEMS = 1000
 _FULL_PAGE_BYTES = 1 << 20
 """A page ends once its rows take this much as stored, so that it fits into the result of a call."""
 
-ReadItem: TypeAlias = Callable[[bytes, bytes], tuple[T, int] | None]
-"""Returns the item for a key and a value, with its stored size, or None to skip them."""
+_RAW = Layout(table_prefix=b"")
 
 
 @dataclass(frozen=True)
@@ -34,18 +34,20 @@ class Page(Generic[T]):
 class Scan(Generic[T]):
     """Items in the order of their keys. Iterate over it, also with `reversed`, to fetch them as they are needed.
 
-    It is unspecified whether an iteration sees changes that are made during it.
+    A loop may write. It visits the rows that the scan had when the loop began, in that order, each as it is when its turn
+    comes. It skips those that have been removed, or have left the scan's range, and never sees new ones.
     """
 
-    def __init__(self, source: Source, read: ReadItem[T]) -> None:
+    def __init__(self, source: Source, read: ReadItem[T], layout: Layout = _RAW) -> None:
         self._source = source
+        self._layout = layout
         self._read = read
 
     def __iter__(self) -> Iterator[T]:
-        return self._items(reverse=False)
+        return Iteration(self._source, self._layout, reverse=False).items(self._read)
 
     def __reversed__(self) -> Iterator[T]:
-        return self._items(reverse=True)
+        return Iteration(self._source, self._layout, reverse=True).items(self._read)
 
     def __bool__(self) -> bool:
         """Returns whether there is an item."""
@@ -61,7 +63,7 @@ class Scan(Generic[T]):
 
     def count(self) -> int:
         """Reads all items, and returns their number."""
-        return sum(1 for _ in self)
+        return sum(1 for _ in self._items(reverse=False))
 
     def page(self, cursor: str | None, limit: int, *, reverse: bool = False) -> Page[T]:
         """Returns the page after a cursor, or the first page.
@@ -84,6 +86,7 @@ class Scan(Generic[T]):
         return Page(items, None)
 
     def _items(self, *, reverse: bool, fetch: int = FIRST_FETCH) -> Iterator[T]:
+        """Serves the methods during which nothing can write."""
         for key, value in self._source.entries(reverse=reverse, fetch=fetch):
             if found := self._read(key, value):
                 yield found[0]
@@ -93,7 +96,7 @@ class Scan(Generic[T]):
             found = self._read(key, value)
             return found and (convert(found[0]), found[1])
 
-        return Scan(self._source, read)
+        return Scan(self._source, read, self._layout)
 
 
 class Rows(Scan[tuple[K, V]]):
@@ -113,11 +116,15 @@ class IndexRows(Rows[K, V], Generic[X, K, V]):
     """Pairs of key and row, in the order of an index whose keys have the type `X`."""
 
     def __init__(
-        self, source: Source, read: ReadItem[tuple[K, V]], split_entry: Callable[[bytes], tuple[X, K]]
+        self,
+        source: Source,
+        read: ReadItem[tuple[K, V]],
+        split_entry: Callable[[bytes], tuple[X, K]],
+        layout: Layout = _RAW,
     ) -> None:
-        super().__init__(source, read)
+        super().__init__(source, read, layout)
         self._split_entry = split_entry
 
     def entries(self) -> Scan[tuple[X, K]]:
         """Returns pairs of the key in the index and the key of the row, without decoding the rows."""
-        return Scan(self._source, lambda entry, _: (self._split_entry(entry), len(entry)))
+        return Scan(self._source, lambda entry, _: (self._split_entry(entry), len(entry)), self._layout)

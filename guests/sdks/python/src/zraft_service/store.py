@@ -1,6 +1,6 @@
 """The raw keys, values and timers on which tables and typed timers are built. Writing needs `Service(raw=True)`."""
 
-from . import _host
+from . import _host, _iteration
 from ._codecs.check import checked
 from ._source import Source
 from ._types.model import UINT64, Scalar
@@ -21,12 +21,12 @@ def get(key: bytes) -> bytes | None:
 
 def put(key: bytes, value: bytes) -> None:
     """Sets the value of a key. Its lifetime is as after `Table.put`."""
-    _host.current.put(_key(key), _value(value))
+    _host.current.put(_written(key), _value(value))
 
 
 def put_for(key: bytes, value: bytes, lifetime: Lifetime) -> bool:
     """Sets the value of a key with a lifetime. Returns False, and writes nothing, if that has ended."""
-    return _host.current.put_for(_key(key), _value(value), lifetime)
+    return _host.current.put_for(_written(key), _value(value), lifetime)
 
 
 def lifetime_of(key: bytes) -> Lifetime | None:
@@ -41,7 +41,7 @@ def set_lifetime(key: bytes, lifetime: Lifetime | None) -> bool:
 
 def delete(key: bytes) -> None:
     """Deletes a key, if it exists."""
-    _host.current.delete(_key(key))
+    _host.current.delete(_written(key))
 
 
 def scan(start: bytes = b"", end: bytes | None = None) -> Rows[bytes, bytes]:
@@ -52,7 +52,7 @@ def scan(start: bytes = b"", end: bytes | None = None) -> Rows[bytes, bytes]:
 
 def delete_range(start: bytes, end: bytes | None) -> None:
     """Deletes the keys from `start` (inclusive) to `end` (exclusive)."""
-    _host.current.delete_range((_key(start), None if end is None else _key(end)))
+    _iteration.delete_range((_key(start), None if end is None else _key(end)))
 
 
 def set_timer(name: str, at_ms: int, data: bytes) -> None:
@@ -63,3 +63,11 @@ def set_timer(name: str, at_ms: int, data: bytes) -> None:
 def cancel_timer(name: str) -> None:
     """Removes a timer, if it exists."""
     _host.current.cancel_timer(_timer_name(name))
+
+
+def _written(key: bytes) -> bytes:
+    """Checks a key that is about to change."""
+    key = _key(key)
+    if _iteration.unfinished:
+        _iteration.before_write(key)
+    return key

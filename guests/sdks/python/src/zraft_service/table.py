@@ -6,7 +6,7 @@ from collections.abc import Callable
 from functools import cache
 from typing import TYPE_CHECKING, Any, AnyStr, Generic, TypeVar, overload
 
-from . import _host
+from . import _host, _iteration
 from ._codecs import KeyCodec, ValueCodec
 from ._limits import MAX_KEY_BYTES, MAX_VALUE_BYTES, MAX_WRITTEN_BYTES, WRITE_COST_BYTES
 from ._schema import TableSchema, check_version, key_too_long
@@ -73,6 +73,7 @@ class Table(Reified, Generic[K, V]):
         self._schema = TableSchema(name, keys, rows, version, read_old)
         self._service = service
         self._source = Source.of_prefix(keys.prefix)
+        self._layout = _iteration.Layout(keys.prefix)
         if not former:
             service._schema.tables.append(self._schema)
 
@@ -112,7 +113,7 @@ class Table(Reified, Generic[K, V]):
         already belongs to a session keeps that lifetime. In a migration, the row keeps its lifetime.
         """
         schema = self._schema
-        if not schema.computed_indexes:
+        if not schema.computed_indexes and not _iteration.unfinished:
             # This is what `_write` does for such a table, with less fuel.
             store_key, value = schema.keys.encode(key), schema.rows.encode(row)
             if len(store_key) <= MAX_KEY_BYTES and len(value) <= MAX_VALUE_BYTES:
@@ -135,8 +136,7 @@ class Table(Reified, Generic[K, V]):
         """Removes a row, if it exists."""
         store_key = self._schema.keys.encode(key)
         if len(store_key) <= MAX_KEY_BYTES:
-            for removed in (*self._stored_entries(store_key), store_key):
-                _host.current.delete(removed)
+            _delete([*self._stored_entries(store_key), store_key])
 
     def take(self, key: K) -> V | None:
         """Removes a row and returns it."""
@@ -151,11 +151,11 @@ class Table(Reified, Generic[K, V]):
 
     def keys(self) -> Scan[K]:
         """Returns all keys, without decoding the rows."""
-        return Scan(self._source, lambda store_key, value: (self._schema.key_at(store_key), len(value)))
+        return Scan(self._source, lambda store_key, value: (self._schema.key_at(store_key), len(value)), self._layout)
 
     def values(self) -> Scan[V]:
         """Returns all rows, without decoding the keys."""
-        return Scan(self._source, lambda _, value: (self._schema.decode(value), len(value)))
+        return Scan(self._source, lambda _, value: (self._schema.decode(value), len(value)), self._layout)
 
     def range(
         self, start: K | None = None, end: K | None = None, *, include_start: bool = True, include_end: bool = False
@@ -178,7 +178,7 @@ class Table(Reified, Generic[K, V]):
     def clear(self) -> None:
         """Removes all rows. That fails beyond about 200,000 rows and index entries, unlike `clear_some`."""
         for prefix in (*(index.keys.prefix for index in self._schema.computed_indexes), self._schema.keys.prefix):
-            _host.current.delete_range((prefix, prefix_end(prefix)))
+            _iteration.delete_range((prefix, prefix_end(prefix)))
 
     def clear_some(self, limit: int) -> bool:
         """Removes up to `limit` rows, or fewer if they are large. Returns True if rows remain for a later call."""
@@ -189,8 +189,7 @@ class Table(Reified, Generic[K, V]):
             bytes_left -= len(value) // _READ_BYTES_PER_BYTE + sum(WRITE_COST_BYTES + len(key) for key in keys)
             if count > 0 and (count >= limit or bytes_left < 0):
                 return True
-            for key in keys:
-                _host.current.delete(key)
+            _delete(keys)
         return False
 
     def key_of(self, store_key: bytes) -> K | None:
@@ -199,7 +198,7 @@ class Table(Reified, Generic[K, V]):
 
     def _rows(self, source: Source) -> Rows[K, V]:
         schema = self._schema
-        return Rows(source, lambda store_key, value: ((schema.key_at(store_key), schema.decode(value)), len(value)))
+        return Rows(source, lambda key, value: ((schema.key_at(key), schema.decode(value)), len(value)), self._layout)
 
     def _existing(self, key: K) -> bytes | None:
         """Returns the store key of a row, if the row exists."""
@@ -213,6 +212,8 @@ class Table(Reified, Generic[K, V]):
         if len(store_key) > MAX_KEY_BYTES:
             raise key_too_long(schema.keys, store_key)
         if not schema.computed_indexes:
+            if _iteration.unfinished:
+                _iteration.before_write(store_key)
             return put(store_key, value) is not False
         # As they will be read, so that a later removal finds the same entries. Storing rounds an F32 and sorts a dict.
         key, row, entries = schema.key_at(store_key), schema.decode(value), []
@@ -221,10 +222,12 @@ class Table(Reified, Generic[K, V]):
                 if len(entry) > MAX_KEY_BYTES:
                     raise key_too_long(index.keys, entry)
                 entries.append(entry)
-        outdated = set(self._stored_entries(store_key)).difference(entries)
+        outdated = sorted(set(self._stored_entries(store_key)).difference(entries))
+        if _iteration.unfinished:
+            _iteration.before_write(store_key, *outdated, *entries)
         if put(store_key, value) is False:
             return False
-        for entry in sorted(outdated):
+        for entry in outdated:
             _host.current.delete(entry)
         lifetime = _host.current.lifetime_of(store_key)
         for entry in entries:
@@ -268,6 +271,13 @@ def _old_codec(table: str, version: int, annotation: object) -> ValueCodec:
 def _entries(table: TableSchema, index_keys: list[bytes], store_key: bytes) -> list[bytes]:
     row_key = store_key[len(table.keys.prefix) :]
     return [index_key + row_key for index_key in index_keys]
+
+
+def _delete(keys: list[bytes]) -> None:
+    if _iteration.unfinished:
+        _iteration.before_write(*keys)
+    for key in keys:
+        _host.current.delete(key)
 
 
 def _put_exactly(key: bytes, value: bytes, lifetime: Lifetime | None) -> None:

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
-from .. import _host
+from .. import _host, _iteration
 from ._ambient import ambient
 from ._call import Call, Caller, Kind, Trap
 from ._state import State
@@ -29,6 +29,8 @@ class Replica:
         if _host.current is not _host.NO_CALL:
             raise RuntimeError("a call is already running: call the function directly")
         self.index += kind in ("command", "ephemeral")
+        # A traceback or a test may still hold an iterator of an earlier call.
+        _iteration.unfinished.clear()
         call = Call(self.state, kind, caller, self.index, self.now_ms, self.config)
         with self.state.transaction(), _host.using(call):
             try:
