@@ -24,12 +24,12 @@ from .index import ComputedIndex, Index
 from .lifetime import Lifetime, Session, Until
 from .rows import IndexRows, Page, Rows, Scan
 from .service import Service
-from .table import OldRow, Table
+from .table import Duplicate, OldRow, Table
 from .timer import Timer
 
 __all__ = [
     "ADMINS", "ANYBODY", "F32", "HOST", "S8", "S16", "S32", "S64", "S128", "U8", "U16", "U32", "U64", "U128", "USERS",
-    "Callers", "Char", "ComputedIndex", "DeclarationError", "Error", "Failure", "Index", "IndexRows", "InvalidCursor",
-    "InvalidValue", "KeyExists", "Lifetime", "OldRow", "Page", "Rows", "Scan", "Service", "Session", "Table", "Timer",
-    "Until", "claim", "context", "store", "stored_as",
+    "Callers", "Char", "ComputedIndex", "DeclarationError", "Duplicate", "Error", "Failure", "Index", "IndexRows",
+    "InvalidCursor", "InvalidValue", "KeyExists", "Lifetime", "OldRow", "Page", "Rows", "Scan", "Service",
+    "Session", "Table", "Timer", "Until", "claim", "context", "store", "stored_as",
 ]  # fmt: skip

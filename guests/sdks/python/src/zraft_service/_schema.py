@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
 from ._codecs import KeyCodec, ValueCodec
 from ._limits import MAX_KEY_BYTES, MAX_VALUE_BYTES, MAX_VERSION
 from ._signature import Signature
+from ._types import model
 from ._types.names import check_distinct, check_name
 from .callers import Callers
 from .errors import DeclarationError, InvalidValue
@@ -63,6 +64,14 @@ class FieldIndexSchema:
         """Returns the key that a row has in the index."""
         fields = tuple([select(key, row) for select in self.selectors])
         return fields if len(fields) > 1 else fields[0]
+
+    def is_exclusive(self, index_key: Any) -> bool:
+        """Returns whether only one row may have a valid key. As on a node, an optional field that is None exempts it."""
+        ty = self.keys.type
+        parts: Iterable[tuple[model.Type, object]] = [(ty, index_key)]
+        if isinstance(ty, model.Tuple) and len(self.fields) > 1:
+            parts = zip(ty.items, index_key, strict=True)
+        return self.is_unique and not any(it is None and isinstance(of, model.Option) for of, it in parts)
 
 
 @dataclass(eq=False)

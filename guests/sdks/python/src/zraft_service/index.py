@@ -115,6 +115,14 @@ class Index(_Lookups[X, K, V]):
         self._schema = FieldIndexSchema(name, self._keys, paths, selectors, unique)
         self._table.field_indexes.append(self._schema)
 
+    def find(self, key: X) -> tuple[K, V] | None:
+        """Returns the row that has this key in the index, with its own key. Of several, it returns the first.
+
+        In a unique index, a field that is None identifies no row, so it finds none. `matching` lists such rows.
+        """
+        rows = self.matching(key)
+        return None if self._schema.is_unique and not self._schema.is_exclusive(key) else rows.first()
+
     def _keys_of(self, key: K, row: V) -> list[bytes]:
         return [self._keys.encode(self._schema.key_of(key, row))]
 

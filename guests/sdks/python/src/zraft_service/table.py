@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from functools import cache
 from typing import TYPE_CHECKING, Any, AnyStr, Generic, TypeVar, overload
 
@@ -36,6 +37,16 @@ _MAX_PIECE_BYTES = MAX_WRITTEN_BYTES // 4
 
 _READ_BYTES_PER_BYTE = 16
 """Reading this many bytes of a row counts as deleting one."""
+
+
+@dataclass(frozen=True)
+class Duplicate(Generic[K]):
+    """Says why `Table.try_put` has written nothing."""
+
+    index: str
+    """The name of the unique index."""
+    key: K
+    """The key of the other row."""
 
 
 class Table(Reified, Generic[K, V]):
@@ -121,6 +132,22 @@ class Table(Reified, Generic[K, V]):
                 return
         self._write(key, row, _host.current.put)
 
+    def try_put(self, key: K, row: V) -> Duplicate[K] | None:
+        """Writes a row like `put`, unless another row has the same key in a unique index.
+
+        Then it writes nothing and returns that row's key, so the function can fail with an error of its own.
+        """
+        duplicate = None
+
+        def put_if_unique(store_key: bytes, value: bytes) -> bool:
+            nonlocal duplicate
+            if (duplicate := self._duplicate(store_key, key, row)) is None:
+                _host.current.put(store_key, value)
+            return duplicate is None
+
+        self._write(key, row, put_if_unique)
+        return duplicate
+
     def put_for(self, key: K, row: V, lifetime: Lifetime) -> bool:
         """Writes a row that expires. Returns False, and writes nothing, if its lifetime has already ended."""
         return self._write(key, row, lambda store_key, value: _host.current.put_for(store_key, value, lifetime))
@@ -181,7 +208,8 @@ class Table(Reified, Generic[K, V]):
             _iteration.delete_range((prefix, prefix_end(prefix)))
 
     def clear_some(self, limit: int) -> bool:
-        """Removes up to `limit` rows, or fewer if they are large. Returns True if rows remain for a later call."""
+        """Removes `limit` rows, fewer if they are large, but at least one. Returns True if rows remain."""
+        limit = max(1, limit)
         # The host deletes an entry of each index on fields with each row.
         bytes_left = _MAX_PIECE_BYTES // (1 + len(self._schema.field_indexes))
         for count, (store_key, value) in enumerate(self._source.entries()):
@@ -204,6 +232,17 @@ class Table(Reified, Generic[K, V]):
         """Returns the store key of a row, if the row exists."""
         store_key = self._schema.keys.encode(key)
         return store_key if len(store_key) <= MAX_KEY_BYTES and _host.current.get(store_key) is not None else None
+
+    def _duplicate(self, store_key: bytes, key: K, row: V) -> Duplicate[K] | None:
+        schema = self._schema
+        for index in schema.field_indexes:
+            if not index.is_unique or not index.is_exclusive(index_key := index.key_of(key, row)):
+                continue
+            prefix = index.keys.encode(index_key)
+            for entry, _ in Source.of_prefix(prefix, index.name).entries(fetch=2):
+                if (other := schema.keys.prefix + entry.removeprefix(prefix)) != store_key:
+                    return Duplicate(index.name, schema.key_at(other))
+        return None
 
     def _write(self, key: K, row: V, put: Callable[[bytes, bytes], bool | None]) -> bool:
         """Writes a row with `put`, and unless that returns False, its entries in the computed indexes."""

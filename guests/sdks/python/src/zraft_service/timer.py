@@ -1,9 +1,11 @@
 """Timers with typed data."""
 
 from typing import Generic, TypeVar
+from uuid import UUID
 
 from . import store
 from ._schema import TimerSchema
+from .errors import InvalidValue
 
 T = TypeVar("T")
 
@@ -18,10 +20,15 @@ class Timer(Generic[T]):
     def __init__(self, schema: TimerSchema) -> None:
         self._schema = schema
 
-    def set(self, id: str | int, at_ms: int, data: T) -> None:
+    def set(self, id: str | int | UUID, at_ms: int, data: T) -> None:
         """Schedules a timer for a time in milliseconds since the Unix epoch. Replaces any timer with this ID."""
-        store.set_timer(f"{self._schema.name}/{id}", at_ms, self._schema.data.encode(data))
+        store.set_timer(self._name(id), at_ms, self._schema.data.encode(data))
 
-    def cancel(self, id: str | int) -> None:
+    def cancel(self, id: str | int | UUID) -> None:
         """Removes a timer, if it exists."""
-        store.cancel_timer(f"{self._schema.name}/{id}")
+        store.cancel_timer(self._name(id))
+
+    def _name(self, id: object) -> str:
+        if id is None:
+            raise InvalidValue(f"the ID of the timer '{self._schema.name}': expected a str, an int or a UUID, got None")
+        return f"{self._schema.name}/{id}"

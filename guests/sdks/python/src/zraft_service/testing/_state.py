@@ -114,12 +114,11 @@ class State:
 
     def put(self, key: bytes, stored: Stored) -> None:
         self.remove(key)
-        for index, index_key, entry, is_exempt in self._entries(key, stored.value):
+        for index, index_key, entry, is_exclusive in self._entries(key, stored.value):
             if len(entry) > MAX_KEY_BYTES:
                 raise Aborted(str(key_too_long(index.keys, entry)))
             entries = self.indexes[index.name]
-            is_checked = index.is_unique and not is_exempt and self.checks_duplicates
-            if is_checked and entries.items((index_key, prefix_end(index_key))):
+            if is_exclusive and self.checks_duplicates and entries.items((index_key, prefix_end(index_key))):
                 raise Duplicate(f"another row has the same key in the unique index '{index.name}'")
             entries.set(entry, key)
         self.keys.set(key, stored)
@@ -134,12 +133,12 @@ class State:
             self.keys.set(key, None)
 
     def _entries(self, store_key: bytes, value: bytes) -> Iterator[tuple[FieldIndexSchema, bytes, bytes, bool]]:
-        """Yields each index of a row, the row's key and entry in it, and whether one of the fields is None."""
+        """Yields each index of a row, the row's key and entry in it, and whether no other row may have that key."""
         table = self.table_of(store_key)
         if table is None or not table.field_indexes:
             return
         key, row = table.key_at(store_key), table.decode(value)
         for index in table.field_indexes:
-            fields = tuple(select(key, row) for select in index.selectors)
-            index_key = index.keys.encode(fields if len(fields) > 1 else fields[0]).removeprefix(index.keys.prefix)
-            yield index, index_key, index_key + store_key.removeprefix(table.keys.prefix), None in fields
+            fields = index.key_of(key, row)
+            index_key = index.keys.encode(fields).removeprefix(index.keys.prefix)
+            yield index, index_key, index_key + store_key.removeprefix(table.keys.prefix), index.is_exclusive(fields)
