@@ -13,7 +13,11 @@ from zraft_service.build import BuildError, build, docs_section
 from zraft_service.build._binary import without_setup
 from zraft_service.build._memory import limit_stack, make_immortal
 
-HEADER = "from dataclasses import dataclass\nfrom zraft_service import *\nservice = Service()\n"
+HEADER = (
+    "from dataclasses import dataclass; from datetime import date; from decimal import Decimal\n"
+    "from typing import Annotated; from zraft_service import *\n"
+    "service = Service()\n"
+)
 QUERY = "@service.query(USERS)\n"
 ROW = "@dataclass\nclass Row:\n    a: int\nT = Table[int, Row](service, 't')\n"
 
@@ -45,6 +49,9 @@ def source(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
         ("@service.timer('t')\ndef f(data: int) -> None: ...", 4, "must take the parameters (id: str, data: T)"),
         ("Table(service, 't')", 4, "write `Table[Key, Row](...)`"),
         ("Table[float, int](service, 't')", 4, "the table 't': a key cannot have this type"),
+        ("Table[Decimal, int](service, 't')", 4, "fixed places, as in `Annotated[Decimal, Places(2)]`"),
+        ("Table[int, Annotated[float, Places(2)]](service, 't')", 4, "only a Decimal has places"),
+        ("Index[str, int, date](Table[int, date](service, 't'), 'i', on='$row')", 4, "use the field's type"),
         ("Table[int, int](service, 't', version=2)", 4, "pass `convert`"),
         (ROW + "Index[int, int, Row](T, 't', on='a')", 8, "two tables or indexes are named 't'"),
         (ROW + "Index[int, int, Row](T, 'i', on='b')", 8, "there is no field 'b' in 'b': use one of a"),

@@ -17,6 +17,7 @@
 """
 
 from . import context, store
+from ._types.standard import Places
 from .annotations import F32, S8, S16, S32, S64, S128, U8, U16, U32, U64, U128, Char, stored_as
 from .callers import ADMINS, ANYBODY, HOST, USERS, Callers, claim
 from .errors import DeclarationError, Error, Failure, InvalidCursor, InvalidValue, KeyExists
@@ -30,6 +31,6 @@ from .timer import Timer
 __all__ = [
     "ADMINS", "ANYBODY", "F32", "HOST", "S8", "S16", "S32", "S64", "S128", "U8", "U16", "U32", "U64", "U128", "USERS",
     "Callers", "Char", "ComputedIndex", "DeclarationError", "Duplicate", "Error", "Failure", "Index", "IndexRows",
-    "InvalidCursor", "InvalidValue", "KeyExists", "Lifetime", "OldRow", "Page", "Rows", "Scan", "Service",
+    "InvalidCursor", "InvalidValue", "KeyExists", "Lifetime", "OldRow", "Page", "Places", "Rows", "Scan", "Service",
     "Session", "Table", "Timer", "Until", "claim", "context", "store", "stored_as",
 ]  # fmt: skip

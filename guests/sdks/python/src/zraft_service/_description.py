@@ -83,6 +83,8 @@ def describe_type(ty: Type, *, is_key: bool = False) -> object:
         case model.Variant():
             payloads = [(case, {} if case.payload is None else {"type": inner(case.payload)}) for case in ty.cases]
             return {"variant": [{"name": case.stored_name, **payload} for case, payload in payloads]}
+        case model.Converted():
+            return inner(ty.base)
         case model.Recursion():
             return "any"
 

@@ -39,6 +39,8 @@ def _select(table: TableSchema, path: str, part: Type) -> tuple[str, Selector]:
         stored_name, ty, step = choices[name]
         stored.append(stored_name)
         steps.append(step)
+    if any(_conversions(part) + _conversions(ty)) and _conversions(part) != _conversions(ty):
+        raise DeclarationError(f"its key has another type than '{path}': use the field's type")
     if not (_describe(part) == _describe(ty) if is_in_key else _holds(part, ty)):
         raise DeclarationError(f"its key has {_describe(part)} for '{path}': use the field's type, {_describe(ty)}")
 
@@ -68,6 +70,18 @@ def _holds(key: Type, field: Type) -> bool:
     if isinstance(key, model.Tuple) and isinstance(field, model.Tuple):
         return len(key.items) == len(field.items) and all(map(_holds, key.items, field.items))
     return _describe(key) == _describe(field)
+
+
+def _conversions(ty: Type) -> list[model.Converted | None]:
+    """Returns the conversion of each part of a key. Descriptions do not tell a `UUID` from a `str`."""
+    match ty:
+        case model.Option():
+            return _conversions(ty.inner)
+        case model.Tuple():
+            return [it for item in ty.items for it in _conversions(item)]
+        case model.Record():
+            return [it for field in ty.fields for it in _conversions(field.type)]
+    return [ty if isinstance(ty, model.Converted) else None]
 
 
 def _describe(ty: Type) -> str:

@@ -88,6 +88,8 @@ class Wit:
                 return f"tuple<{', '.join(map(self._type, ty.items))}>"
             case model.Map():
                 return f"list<tuple<{self._type(ty.key)}, {self._type(ty.value)}>>"
+            case model.Converted():
+                return self._type((ty.for_clients or ty).base)
             case model.Recursion():
                 raise DeclarationError(f"{ty.name} contains itself, which only rows can: pass a flat list")
         if _source(ty) not in self._names:

@@ -68,6 +68,8 @@ class KeyCodec:
         """Returns the key that begins at a position, and where it ends."""
         try:
             return self._read(data, at)
+        except Mismatch as mismatch:
+            raise mismatch.of(f"{self.what} cannot be read") from None
         except DAMAGE as error:
             raise InvalidValue(f"{self.what} cannot be read from {data!r}") from error
 

@@ -17,6 +17,9 @@ T = TypeVar("T")
 
 _FLOAT32 = struct.Struct("<f")
 
+_WHOLE_VALUES = reprlib.Repr()
+_WHOLE_VALUES.maxstring = _WHOLE_VALUES.maxother = 100
+
 
 class Mismatch(Exception):
     """A value does not have its type. The path grows while the exception leaves the values around it."""
@@ -63,6 +66,18 @@ def checked(ty: Scalar | Integer, what: str) -> Callable[[T], T]:
             raise mismatch.of(what) from None
 
     return check_alone
+
+
+def converting(convert: Callable[[Any], Any]) -> Check:
+    """Returns a function of `model.Converted` as one that raises `Mismatch`."""
+
+    def check(value: object) -> object:
+        try:
+            return convert(value)
+        except ValueError as error:
+            raise Mismatch(f"expected {error}, got {_WHOLE_VALUES.repr(value)}") from None
+
+    return check
 
 
 def _unit(value: object) -> None:

@@ -1,7 +1,7 @@
 """Writes and reads keys, whose bytes sort as their values do."""
 
 from collections.abc import Callable, Iterable, Sequence
-from functools import cache
+from functools import cache, partial
 from typing import Any, TypeAlias
 
 from .._limits import MAX_KEY_CASES
@@ -47,9 +47,17 @@ def key_writer(ty: Type) -> WriteKey:
             return _record_writer(ty)
         case model.Enumeration() if len(ty.members) <= MAX_KEY_CASES:
             return check.member_finder(ty, [bytes([position]) for position in range(len(ty.members))])
+        case model.Converted(keeps_order=False):
+            raise DeclarationError(
+                "a plain Decimal cannot be a key, because it is stored as a string, and '10' sorts before '9': give it "
+                "fixed places, as in `Annotated[Decimal, Places(2)]`"
+            )
+        case model.Converted():
+            encode, write_base = check.converting(ty.encode), key_writer(ty.base)
+            return lambda key: write_base(encode(key))
     raise DeclarationError(
-        "a key cannot have this type: use int, bool, str, bytes, an Enum, a Literal, or tuples, dataclasses and "
-        "optional values of these"
+        "a key cannot have this type: use int, bool, str, bytes, datetime, date, UUID, a Decimal with Places, an Enum, "
+        "a Literal, or tuples, dataclasses and optional values of these"
     )
 
 
@@ -87,6 +95,9 @@ def encode_prefix(ty: Type, values: Sequence[object]) -> bytes:
 
 def sorter(ty: Type) -> Callable[[Iterable[Any]], list[Any]]:
     """Returns a function that orders the items of a set or the keys of a dict, as Rust's B-trees do."""
+    if isinstance(ty, model.Converted) and not ty.keeps_order:
+        encode = check.converting(ty.encode)
+        return lambda items: sorted(items, key=lambda item: ty.decode(encode(item)))
     try:
         write = key_writer(ty)
     except DeclarationError:
@@ -121,7 +132,17 @@ def key_reader(ty: Type) -> ReadKey:
             return _then(read_parts, lambda parts: restore(**dict(zip(attributes, parts, strict=True))))
         case model.Enumeration():
             return lambda data, at: (ty.members[data[at]].value, at + 1)
+        case model.Converted():
+            return _then(key_reader(ty.base), partial(_decode_exactly, ty))
     raise AssertionError(f"{ty} is no type of keys")
+
+
+def _decode_exactly(ty: model.Converted, base: object) -> object:
+    """An import stores a key as it is spelled. In any spelling but ours, no lookup would find it."""
+    key = check.converting(ty.decode)(base)
+    if (spelling := ty.encode(key)) != base:
+        raise Mismatch(f"write {base!r} as {spelling!r}")
+    return key
 
 
 def _read_bytes(data: bytes, at: int) -> tuple[bytes, int]:

@@ -77,6 +77,8 @@ def reader(ty: Type) -> Read:
             return _list(_member(ty.members), lambda flags: reduce(or_, flags, ty.cls(0)))
         case model.Variant():
             return _variant(ty)
+        case model.Converted():
+            return _converted(reader(ty.base), check.converting(ty.decode))
         case model.Recursion():
             return lambda data, at, names: reader(ty.target)(data, at, names)
 
@@ -164,6 +166,14 @@ def _bytes(data: bytes, at: int, names: list[str]) -> tuple[bytes, int]:
             number, at = reader(model.UINT8)(data, at, names)
             numbers.append(number)
     return bytes(numbers), at + 1
+
+
+def _converted(read_base: Read, decode: check.Check) -> Read:
+    def read(data: bytes, at: int, names: list[str]) -> tuple[object, int]:
+        base, end = read_base(data, at, names)
+        return decode(base), end
+
+    return read
 
 
 def _option(read_inner: Read) -> Read:

@@ -51,6 +51,9 @@ def writer(ty: Type) -> Write:
             return _flags(ty)
         case model.Variant():
             return _variant(ty)
+        case model.Converted():
+            encode, write_base = check.converting(ty.encode), writer(ty.base)
+            return lambda value, out, names: write_base(encode(value), out, names)
         case model.Recursion():
             return lambda value, out, names: writer(ty.target)(value, out, names)
 

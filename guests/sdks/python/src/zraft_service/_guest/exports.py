@@ -61,7 +61,14 @@ class Exports:
         lifts = [self._wire.lifter(ty) for ty in signature.parameters.values()]
 
         def lift_and_run(*arguments: object) -> object:
-            return run(*[lift(argument) for lift, argument in zip(lifts, arguments, strict=True)])
+            lifted: list[object] = []
+            try:
+                for lift, argument in zip(lifts, arguments, strict=True):
+                    lifted.append(lift(argument))
+            except Mismatch as mismatch:
+                name = list(signature.parameters)[len(lifted)]
+                raise mismatch.of(f"the argument '{name}' of the function '{signature.name}'") from None
+            return run(*lifted)
 
         return self._guarded(
             run if all(lift is unchanged for lift in lifts) else lift_and_run,

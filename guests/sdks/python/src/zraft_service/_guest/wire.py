@@ -34,7 +34,7 @@ class Wire:
         self._bindings = bindings
 
     def lifter(self, ty: Type) -> Convert:
-        """Returns the conversion of an argument."""
+        """Returns the conversion of an argument, which raises `Mismatch`."""
         match ty:
             case model.Option():
                 return _optional(self.lifter(ty.inner))
@@ -63,6 +63,8 @@ class Wire:
             case model.Variant():
                 cases = dict(zip(get_args(self._class(ty)), map(self._case_lifter, ty.cases), strict=True))
                 return lambda value: cases[type(value)](value)
+            case model.Converted():
+                return check.converting((ty.for_clients or ty).decode)
         return unchanged
 
     def lowerer(self, ty: Type) -> Convert:
@@ -93,6 +95,8 @@ class Wire:
             case model.Variant():
                 find = check.case_finder(ty, map(self._case_lowerer, ty.cases, get_args(self._class(ty))))
                 return lambda value: find(value)(value)
+            case model.Converted():
+                return check.converting((ty.for_clients or ty).encode)
         raise AssertionError(f"{ty} is not in the WIT")
 
     def _class(self, ty: Named) -> Any:

@@ -148,7 +148,22 @@ class Recursion:
     """That type, once it is complete."""
 
 
-Type: TypeAlias = Scalar | Integer | Option | List | Tuple | Map | Record | Enumeration | Flags | Variant | Recursion
+@dataclass(frozen=True, eq=False)
+class Converted:
+    """A class such as `datetime`, whose values are represented by those of another type."""
+
+    base: Type
+    encode: Callable[[Any], Any]
+    decode: Callable[[Any], Any]
+    keeps_order: bool = True
+    """Whether the representations sort and compare as the values do."""
+    for_clients: Converted | None = None
+    """The representation in arguments and results, if that differs."""
+
+
+Type: TypeAlias = (
+    Scalar | Integer | Option | List | Tuple | Map | Record | Enumeration | Flags | Variant | Recursion | Converted
+)
 
 
 @dataclass(frozen=True)

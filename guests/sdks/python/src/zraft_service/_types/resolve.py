@@ -7,10 +7,11 @@ import types
 import typing
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from contextlib import contextmanager
+from decimal import Decimal
 from typing import Annotated, Any, Literal, get_args, get_origin
 
 from ..errors import DeclarationError
-from . import model
+from . import model, standard
 from .model import Scalar, StoredNames, Type
 from .names import check_distinct, check_name, pascal_case
 
@@ -21,6 +22,7 @@ _PLAIN: dict[type, Type] = {
     float: Scalar.F64,
     str: Scalar.STRING,
     bytes: Scalar.BYTES,
+    **standard.CLASSES,
 }
 _CONTAINERS: dict[object, type] = {list: list, collections.abc.Sequence: list, set: set, frozenset: frozenset}
 _EMPTY_FACTORIES = (list, dict, set, frozenset, tuple, str, bytes)
@@ -28,8 +30,8 @@ _MAPS = (dict, collections.abc.Mapping)
 UNIONS = (typing.Union, types.UnionType)
 
 _SUPPORTED = (
-    "bool, int, float, str, bytes, list[T], set[T], tuple[A, B], dict[K, V], T | None, a dataclass, an Enum, "
-    "a Literal of strings, or a union of dataclasses"
+    "bool, int, float, str, bytes, datetime, date, Decimal, UUID, list[T], set[T], tuple[A, B], dict[K, V], T | None, "
+    "a dataclass, an Enum, a Literal of strings, or a union of dataclasses"
 )
 
 
@@ -72,8 +74,7 @@ class _Resolver:
         if origin is None and isinstance(annotation, type):
             return self._class(annotation)
         if origin is Annotated:
-            marks = [mark for mark in arguments[1:] if isinstance(mark, Scalar | model.Integer)]
-            return marks[-1] if marks else self.resolve(arguments[0])
+            return self._annotated(arguments[0], arguments[1:])
         if origin in UNIONS:
             return self._union(_alternatives(annotation))
         if origin is Literal and all(isinstance(value, str) for value in arguments):
@@ -88,6 +89,16 @@ class _Resolver:
         if origin in _MAPS and len(arguments) == 2:
             return model.Map(self.resolve(arguments[0]), self.resolve(arguments[1]))
         raise DeclarationError(f"the type {annotation!r} is not supported: use {_SUPPORTED}")
+
+    def _annotated(self, annotation: object, marks: Sequence[object]) -> Type:
+        for mark in reversed(marks):
+            if isinstance(mark, Scalar | model.Integer):
+                return mark
+            if isinstance(mark, standard.Places):
+                if unalias(annotation) is not Decimal:
+                    raise DeclarationError("only a Decimal has places: write `Annotated[Decimal, Places(2)]`")
+                return standard.fixed_decimal(mark.count)
+        return self.resolve(annotation)
 
     def _class(self, cls: type) -> Type:
         if cls in _PLAIN:
