@@ -12,6 +12,7 @@ from zraft_service import USERS, Duplicate, Index, InvalidValue, OldRow, Places,
 from zraft_service._codecs import KeyCodec, ValueCodec
 from zraft_service._description import describe_type
 from zraft_service._types.resolve import resolve
+from zraft_service._types.standard import CLASSES
 from zraft_service.testing import Cluster
 
 Money = Annotated[Decimal, Places(2)]
@@ -47,9 +48,13 @@ def test_other_languages_see_a_string(annotation: object, value: object, text: s
     assert rows(annotation).decode(rows(str).encode(text)) == value
 
 
-@pytest.mark.parametrize("text", ["2026-03-01T12:00:00Z", "2026-03-01t17:30:00.000000000+05:30", "2026-03-01 11:00:00-01"])
-def test_a_row_can_spell_a_time_in_many_ways_but_a_key_in_one(text: str) -> None:
-    assert repr(rows(datetime).decode(rows(str).encode(text))) == repr(NOON)
+@pytest.mark.parametrize(
+    "text", ["2026-03-01T12:00:00Z", "2026-03-01t17:30:00.000000000+05:30", "2026-03-01 11:00:00-01"]
+)
+def test_a_client_can_spell_a_time_in_many_ways_but_the_store_in_one(text: str) -> None:
+    assert repr(CLASSES[datetime].decode(text)) == repr(NOON)
+    with pytest.raises(InvalidValue, match=r"write .* as '2026-03-01T12:00:00.000000Z'"):
+        rows(datetime).decode(rows(str).encode(text))
     with pytest.raises(InvalidValue, match=r"write .* as '2026-03-01T12:00:00.000000Z'"):
         keys(datetime).decode(keys(str).encode(text), 0)
 

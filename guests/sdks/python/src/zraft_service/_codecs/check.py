@@ -80,6 +80,19 @@ def converting(convert: Callable[[Any], Any]) -> Check:
     return check
 
 
+def stored_decoder(ty: model.Converted) -> Check:
+    """Accepts only our own spelling. An import stores a string as it is, and an index would misplace any other."""
+    decode = converting(ty.decode)
+
+    def decode_exactly(text: str) -> object:
+        value = decode(text)
+        if (spelling := ty.encode(value)) != text:
+            raise Mismatch(f"write {text!r} as {spelling!r}")
+        return value
+
+    return decode_exactly if ty.keeps_order and ty.base is Scalar.STRING else decode
+
+
 def _unit(value: object) -> None:
     if value is not None:
         raise Mismatch.expected("None", value)

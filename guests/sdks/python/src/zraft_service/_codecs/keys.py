@@ -1,7 +1,7 @@
 """Writes and reads keys, whose bytes sort as their values do."""
 
 from collections.abc import Callable, Iterable, Sequence
-from functools import cache, partial
+from functools import cache
 from typing import Any, TypeAlias
 
 from .._limits import MAX_KEY_CASES
@@ -133,16 +133,8 @@ def key_reader(ty: Type) -> ReadKey:
         case model.Enumeration():
             return lambda data, at: (ty.members[data[at]].value, at + 1)
         case model.Converted():
-            return _then(key_reader(ty.base), partial(_decode_exactly, ty))
+            return _then(key_reader(ty.base), check.stored_decoder(ty))
     raise AssertionError(f"{ty} is no type of keys")
-
-
-def _decode_exactly(ty: model.Converted, base: object) -> object:
-    """An import stores a key as it is spelled. In any spelling but ours, no lookup would find it."""
-    key = check.converting(ty.decode)(base)
-    if (spelling := ty.encode(key)) != base:
-        raise Mismatch(f"write {base!r} as {spelling!r}")
-    return key
 
 
 def _read_bytes(data: bytes, at: int) -> tuple[bytes, int]:

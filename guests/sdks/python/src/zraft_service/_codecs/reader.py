@@ -78,7 +78,7 @@ def reader(ty: Type) -> Read:
         case model.Variant():
             return _variant(ty)
         case model.Converted():
-            return _converted(reader(ty.base), check.converting(ty.decode))
+            return _converted(reader(ty.base), check.stored_decoder(ty))
         case model.Recursion():
             return lambda data, at, names: reader(ty.target)(data, at, names)
 

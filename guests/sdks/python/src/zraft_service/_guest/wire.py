@@ -5,7 +5,7 @@ Its runtime panics at a value of the wrong type, without saying where it is. So 
 
 from array import array
 from collections.abc import Callable, Iterable
-from functools import reduce
+from functools import partial, reduce
 from operator import or_
 from types import ModuleType
 from typing import Any, TypeAlias, get_args
@@ -54,7 +54,7 @@ class Wire:
                 fields = [
                     (it.attribute, self.lifter(it.type), name) for it, name in zip(ty.fields, generated, strict=True)
                 ]
-                return lambda record: ty.cls(**{own: lift(getattr(record, name)) for own, lift, name in fields})
+                return partial(_lift_record, ty.cls, fields)
             case model.Enumeration():
                 return lambda member: ty.members[member.value].value
             case model.Flags():
@@ -134,6 +134,17 @@ class Wire:
             return generated(*_each([(name, lower_field, getattr(value, name)) for name, lower_field in fields]))
 
         return lower
+
+
+def _lift_record(cls: type, fields: list[tuple[str, Convert, str]], record: object) -> object:
+    values = {}
+    for attribute, lift, generated in fields:
+        try:
+            values[attribute] = lift(getattr(record, generated))
+        except Mismatch as mismatch:
+            mismatch.inside(attribute)
+            raise
+    return cls(**values)
 
 
 def _byte_code(ty: model.List) -> str | None:

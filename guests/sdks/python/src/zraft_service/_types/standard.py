@@ -3,6 +3,8 @@
 The functions that encode and decode raise `ValueError` with what they have expected.
 """
 
+# ruff: noqa: TRY004
+
 import re
 from contextlib import suppress
 from dataclasses import dataclass, make_dataclass
@@ -19,7 +21,8 @@ from .model import Converted, Field, Integer, Record, Scalar
 # The parsers of the standard library accept other forms in each version of Python.
 _DATE = re.compile(r"\d{4}-\d\d-\d\d", re.ASCII)
 _DATETIME = re.compile(
-    rf"({_DATE.pattern})[Tt ]((?:[01]\d|2[0-3]):\d\d:\d\d)(?:\.(\d{{1,6}})0*)?(?:[Zz]|([+-]\d\d)(?::([0-5]\d))?)", re.ASCII
+    rf"({_DATE.pattern})[Tt ]((?:[01]\d|2[0-3]):\d\d:\d\d)(?:\.(\d{{1,6}})0*)?(?:[Zz]|([+-]\d\d)(?::([0-5]\d))?)",
+    re.ASCII,
 )
 _UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.ASCII | re.IGNORECASE)
 _DECIMAL = re.compile(r"[+-]?(\d+(\.\d*)?|\.\d+)([eE][+-]?\d{1,4})?", re.ASCII)
@@ -75,7 +78,7 @@ def _decode_date(text: str) -> date:
 
 def _encode_uuid(value: object) -> str:
     if not isinstance(value, UUID):
-        raise ValueError("a UUID")  # noqa: TRY004
+        raise ValueError("a UUID")
     return str(value)
 
 
