@@ -1,8 +1,8 @@
 """Keeps a loop over a scan right while its own call writes.
 
-The host returns a scan in pages, each from the state at that time. So a loop would meet the rows again that it has moved
-ahead, and would see stale rows within a page. Instead, each write first tells the unfinished iterations about its row.
-They note the entries that the row has until then, and from then on ignore what the host says about it.
+The host returns a scan in pages, each from the state at that time. So a loop would meet the rows again that it has
+moved ahead, and would see stale rows within a page. Instead, each write first reports its row to the unfinished
+iterations. They note the entries that the row has until then, and from then on ignore the host's entries for it.
 """
 
 from bisect import insort

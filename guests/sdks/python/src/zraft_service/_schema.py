@@ -66,7 +66,7 @@ class FieldIndexSchema:
         return fields if len(fields) > 1 else fields[0]
 
     def is_exclusive(self, index_key: Any) -> bool:
-        """Returns whether only one row may have a valid key. As on a node, an optional field that is None exempts it."""
+        """Returns whether only one row may have this key. As on a node, None in an optional field exempts it."""
         ty = self.keys.type
         parts: Iterable[tuple[model.Type, object]] = [(ty, index_key)]
         if isinstance(ty, model.Tuple) and len(self.fields) > 1:

@@ -34,8 +34,8 @@ class Page(Generic[T]):
 class Scan(Generic[T]):
     """Items in the order of their keys. Iterate over it, also with `reversed`, to fetch them as they are needed.
 
-    A loop may write. It visits the rows that the scan had when the loop began, in that order, each as it is when its turn
-    comes. It skips those that have been removed, or have left the scan's range, and never sees new ones.
+    A loop may write. It visits the rows that the scan had when the loop began, in that order, each as it is when its
+    turn comes. It skips those that have been removed, or have left the scan's range, and never sees new ones.
     """
 
     def __init__(self, source: Source, read: ReadItem[T], layout: Layout = _RAW) -> None:
