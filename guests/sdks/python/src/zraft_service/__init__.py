@@ -16,6 +16,8 @@
 `zraft component build` turns this into a component, and `zraft_service.testing` runs it without a cluster.
 """
 
+import sys
+
 from . import context, store
 from ._types.standard import Places
 from .annotations import F32, S8, S16, S32, S64, S128, U8, U16, U32, U64, U128, Char, stored_as
@@ -34,3 +36,10 @@ __all__ = [
     "InvalidCursor", "InvalidValue", "KeyExists", "Lifetime", "OldRow", "Page", "Places", "Rows", "Scan", "Service",
     "Session", "Table", "Timer", "Until", "claim", "context", "store", "stored_as",
 ]  # fmt: skip
+
+if sys.platform != "wasi":
+    import zoneinfo
+
+    # Like a component, tests take time zones from the package `tzdata`, also at the top level of a service.
+    zoneinfo.reset_tzpath(())
+    zoneinfo.ZoneInfo.clear_cache()

@@ -2,7 +2,8 @@
 
 import importlib
 import os
-from types import TracebackType
+from collections.abc import Iterable
+from types import ModuleType, TracebackType
 
 from ._schema import Schema
 from .errors import DeclarationError, Failure
@@ -27,6 +28,18 @@ def own_path(path: str, root: str) -> str | None:
     """Returns the path of a file within the project in `root`, unless it belongs to an installed package."""
     is_own = path.startswith(root + os.sep) and "site-packages" not in path and not path.startswith(_SDK_DIRECTORY)
     return path[len(root) + 1 :] if is_own else None
+
+
+def author_path(path: str, root: str) -> str | None:
+    """Like `own_path`, but returns the whole path of a file that the project shares with others."""
+    return own_path(path, root) or (path if own_path(path, "") else None)
+
+
+def substitute(modules: Iterable[ModuleType], substitutes: dict[int, object]) -> None:
+    """Replaces objects in modules by their identity, which also finds what `from time import time` has bound."""
+    for module in modules:
+        namespace = vars(module)
+        namespace.update({name: substitutes[id(it)] for name, it in namespace.items() if id(it) in substitutes})
 
 
 def explain(error: BaseException, root: str, fallback: tuple[str, int | None]) -> str:

@@ -6,12 +6,13 @@ by every call.
 """
 
 import sys
+from types import ModuleType
 
 from .. import _host
-from .._project import explain, load
+from .._project import explain, load, substitute
 from .._wit import Wit
 from ..errors import DeclarationError
-from . import entropy, image, imports, output
+from . import entropy, image, imports, lacks, output, zones
 from .exports import Exports
 from .node import Node
 
@@ -40,6 +41,8 @@ def _start(module_name: str, expected_wit: str) -> dict[str, object]:
     entropy.make_lazy()
     schema = load(module_name)
     imports.preload(PROJECT_ROOT)
+    substitutes = lacks.strict_functions() | (zones.load() if "zoneinfo" in sys.modules else {})
+    substitute([it for it in sys.modules.values() if isinstance(it, ModuleType)], substitutes)
     wit = Wit(schema)
     if wit.text != expected_wit:
         raise DeclarationError("its functions differ in the component: do not let them depend on the platform")

@@ -1,27 +1,30 @@
 """Loads the modules that functions import when they run. A component has no files, so all must be in its image."""
 
 import ast
+import encodings
+import os
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from importlib import import_module
 from importlib.machinery import PathFinder
 from types import ModuleType
 from typing import NoReturn
 
 from .._project import own_path
 
-_CODECS = ("ascii", "cp1252", "idna", "latin_1", "unicode_escape", "utf_8_sig", "utf_16", "utf_32")
-
-_ON_DEMAND = (
-    "_strptime",
-    "copy",
-    "hashlib",
-    "heapq",
-    "linecache",
-    "traceback",
-    "warnings",
-    *(f"encodings.{codec}" for codec in (*_CODECS, "utf_16_be", "utf_16_le", "utf_32_be", "utf_32_le")),
-)
-"""What common functions of the standard library import by themselves, such as `strptime` or `Counter.most_common`."""
+_ON_DEMAND = {
+    "builtins": "_pylong _strptime _suggestions copy hashlib heapq linecache traceback unicodedata warnings",
+    "ast": "_ast_unparse",
+    "email": "email.contentmanager email.generator email.iterators email.parser email.policy socket",
+    "fractions": "decimal",
+    "pathlib": "urllib.parse",
+    "tomllib": "tomllib._re",
+    "xml.dom.minidom": "xml.dom.expatbuilder xml.dom.pulldom xml.sax",
+    "xml.etree.ElementTree": "xml.parsers.expat",
+    "xml.sax": "xml.sax.expatreader",
+}
+"""What the functions of a standard module import by themselves, such as `strptime` or the division of huge integers."""
 
 _NOT_SEARCHED = {*sys.stdlib_module_names, "zraft_service"}
 """Through its functions, the standard library would import nearly all of itself."""
@@ -29,16 +32,23 @@ _NOT_SEARCHED = {*sys.stdlib_module_names, "zraft_service"}
 
 def preload(root: str) -> None:
     """Runs the import statements within the functions of the project in `root` and of its packages, transitively."""
-    for name in _ON_DEMAND:
-        __import__(name)
+    codecs = {file.partition(".")[0] for file in os.listdir(encodings.__path__[0]) if not file.startswith("__")}
+    _import_available(f"encodings.{codec}" for codec in sorted(codecs))
+
     done: set[str] = set()
     while names := [name for name in sys.modules if name not in done]:
         done.update(names)
         for name in names:
+            _import_available(_ON_DEMAND.get(name, "").split())
             module = sys.modules.get(name)
             path = getattr(module, "__file__", None)
             if module and name.partition(".")[0] not in _NOT_SEARCHED and str(path).endswith(".py"):
                 _preload(module, is_own=own_path(str(path), root) is not None)
+
+
+def refuse(name: str) -> NoReturn:
+    """Fails the import of a module that the build has not loaded."""
+    raise ModuleNotFoundError(f"'{name}' is not in the component: import it at the top of your file", name=name)
 
 
 def seal() -> None:
@@ -48,7 +58,14 @@ def seal() -> None:
 
 class _Absent:
     def find_spec(self, name: str, *_: object) -> NoReturn:
-        raise ModuleNotFoundError(f"'{name}' is not in the component: import it at the top of your file", name=name)
+        refuse(name)
+
+
+def _import_available(names: Iterable[str]) -> None:
+    """Some modules exist only on some platforms, or in some versions of Python."""
+    for name in names:
+        with suppress(ImportError):
+            import_module(name)
 
 
 def _preload(module: ModuleType, *, is_own: bool) -> None:

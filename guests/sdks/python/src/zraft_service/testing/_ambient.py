@@ -1,17 +1,24 @@
-"""Makes Python's clocks, random numbers and module variables behave during a test's call as they do on a node."""
+"""Makes Python's clocks, random numbers, environment and module variables behave in a test's call as on a node."""
 
 import datetime
+import decimal
+import locale
 import os
 import random
 import sys
 import time
-from collections.abc import Iterable, Iterator
+import zoneinfo
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from types import ModuleType
 from typing import Any
 
-from .._project import own_path
+from .._guest import lacks, zones
+from .._project import substitute
 from .._schema import Schema
+from ._builtins import BUILTINS
+from ._modules import own_modules, trial_of
+from ._sandbox import sandbox
 
 _DATETIME = datetime.datetime
 
@@ -19,34 +26,52 @@ _DATETIME = datetime.datetime
 @contextmanager
 def ambient(schema: Schema, time_ms: int, seed: str) -> Iterator[None]:
     """Afterwards, the variables in the author's modules have the objects that they had before."""
-    substitutes: list[tuple[object, object]] = [
+    substitutes: list[tuple[object, Any]] = [
+        *_clocks(time_ms),
+        (os.urandom, random.Random(f"bytes {seed}").randbytes),
+        (os.environ, {}),
+        (sys.maxsize, lacks.MAXSIZE),
+    ]
+    by_identity = {id(real): it for real, it in substitutes}
+    by_identity |= lacks.strict_functions(by_identity[id(time.strftime)]) | zones.load()
+    own, image = own_modules(schema), trial_of(schema).modules
+    changed = [time, datetime, locale, os, random, zoneinfo, *own]
+    with _in_utc(), _restoring(changed), decimal.localcontext():
+        substitute(changed, by_identity)
+        for module in (random, *own):
+            vars(module).update(BUILTINS | vars(module))
+        random.seed(seed)
+        with sandbox(image, own):
+            yield
+
+
+def _clocks(time_ms: int) -> list[tuple[object, object]]:
+    def at_now(function: Callable[[float], object]) -> Callable[..., object]:
+        return lambda seconds=None, /: function(time_ms / 1000 if seconds is None else seconds)
+
+    now, strftime, asctime = time.gmtime(time_ms / 1000), time.strftime, time.asctime
+    return [
         (time.time, lambda: time_ms / 1000),
         (time.time_ns, lambda: time_ms * 1_000_000),
+        *((function, at_now(function)) for function in (time.gmtime, time.localtime, time.ctime)),
+        (strftime, lambda form, moment=now, /: strftime(form, moment)),
+        (asctime, lambda moment=now, /: asctime(moment)),
         (_DATETIME, _Datetime),
-        (os.urandom, random.Random(f"bytes {seed}").randbytes),
     ]
-    own = _modules_of_project(schema)
-    variables = [(vars(module), dict(vars(module))) for module in (time, datetime, os, random, *own)]
+
+
+@contextmanager
+def _restoring(modules: list[ModuleType]) -> Iterator[None]:
+    variables = [(vars(module), dict(vars(module))) for module in modules]
     generator = random.getstate()
-    _substitute([time, datetime, os, random, *own], {id(real): substitute for real, substitute in substitutes})
-    random.seed(seed)
     try:
-        with _in_utc():
-            yield
+        yield
     finally:
         random.setstate(generator)
         for namespace, before in variables:
             for name in namespace.keys() - before.keys():
                 del namespace[name]
             namespace.update(before)
-
-
-def _modules_of_project(schema: Schema) -> list[ModuleType]:
-    """Returns the modules of the service's functions, and the author's other modules in or below their directories."""
-    declaring = {sys.modules[function.run.__module__] for function in schema.functions}
-    roots = {os.path.dirname(path) for module in declaring if (path := vars(module).get("__file__"))}
-    paths = {module: vars(module).get("__file__") for module in sys.modules.values() if isinstance(module, ModuleType)}
-    return [*declaring.union(it for it, path in paths.items() if path and any(own_path(path, root) for root in roots))]
 
 
 @contextmanager
@@ -64,16 +89,15 @@ def _in_utc() -> Iterator[None]:
         time.tzset()
 
 
-def _substitute(modules: Iterable[ModuleType], substitutes: dict[int, object]) -> None:
-    """Goes by identity, so that it also finds what `from time import time` has bound."""
-    for module in modules:
-        namespace = vars(module)
-        namespace.update({name: substitutes[id(it)] for name, it in namespace.items() if id(it) in substitutes})
-
-
 class _LikeDatetime(type):
     def __instancecheck__(cls, instance: object) -> bool:
         return isinstance(instance, _DATETIME)
+
+    def __eq__(cls, other: object) -> bool:
+        return other is cls or other is _DATETIME
+
+    def __hash__(cls) -> int:
+        return hash(_DATETIME)
 
 
 class _Datetime(_DATETIME, metaclass=_LikeDatetime):
@@ -86,3 +110,7 @@ class _Datetime(_DATETIME, metaclass=_LikeDatetime):
     def now(cls, tz: datetime.tzinfo | None = None) -> Any:
         now = _DATETIME.fromtimestamp(time.time(), tz or datetime.timezone.utc)
         return now if tz else now.replace(tzinfo=None)
+
+    @classmethod
+    def utcnow(cls) -> Any:
+        return cls.now()

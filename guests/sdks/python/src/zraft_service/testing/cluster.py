@@ -5,9 +5,11 @@ from contextlib import AbstractContextManager, suppress
 
 from .._description import describe
 from .._wit import Wit
+from ..errors import DeclarationError
 from ..lifetime import Lifetime, Session, Until
 from ..service import Service
 from ._call import Caller
+from ._modules import trial_of
 from ._replica import HOST, Replica
 from ._state import PendingTimer, State
 from ._upgrade import upgraded
@@ -132,6 +134,8 @@ class Cluster:
 
 
 def _check_buildable(service: Service) -> None:
-    """Finds the mistakes in declarations that otherwise only a build would find."""
+    """Finds the mistakes in declarations and imports that otherwise only a build would find."""
     describe(service._schema)
     Wit(service._schema)
+    if refusal := trial_of(service._schema).refusal:
+        raise DeclarationError(refusal)
