@@ -30,6 +30,7 @@ static WHEELS: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/bundled/componen
 pub(super) const RUST_BACKEND_DIR: &str = "zraft-backend";
 pub(super) const RUST_SERVICE_DIR: &str = "zraft-service";
 pub(super) const PACKAGES_DIR: &str = "vendor";
+pub(super) const BACKEND_CONTRACT_FILE: &str = "wit/zraft.wit";
 
 /// A path inside the project, and the contents of the file.
 type File = (PathBuf, Vec<u8>);
@@ -93,19 +94,12 @@ fn files(name: &str, language: Language, is_service: bool) -> Option<Vec<File>> 
         files.push((if is_script { path.with_extension(extension) } else { path }, text.into()));
     }
     files.sort_unstable();
-    // The bindings for C and Go are in their templates too.
-    files.dedup();
     Some(files)
 }
 
 /// Returns the files of a project that are zraft's, and not its author's.
 pub(super) fn sdk(language: Language, is_service: bool) -> Vec<File> {
     let contract = |path: &str, wit: &str| vec![(PathBuf::from(path), wit.into())];
-    let backend_contract = contract("wit/zraft.wit", BACKEND_CONTRACT);
-    let bindings = |template: &str, dir: &str| {
-        let bindings = TEMPLATES.get_dir(Path::new(template).join(dir)).expect("the template has bindings");
-        copy(bindings, dir)
-    };
     match (language, is_service) {
         (Language::Rust, true) => {
             let contract = contract("wit/deps/zraft-service.wit", SERVICE_CONTRACT);
@@ -114,9 +108,10 @@ pub(super) fn sdk(language: Language, is_service: bool) -> Vec<File> {
         (Language::Rust, false) => copy(&RUST_BACKEND_SDK, RUST_BACKEND_DIR),
         (Language::Ts | Language::Js, true) => copy(&NPM_PACKAGES, PACKAGES_DIR),
         (Language::Python, true) => copy(&WHEELS, PACKAGES_DIR),
-        (Language::C, _) => [bindings("c", "bindings"), backend_contract].concat(),
-        (Language::Go, _) => [bindings("go", "zraft"), backend_contract].concat(),
-        (Language::Python | Language::Js | Language::Ts, false) => backend_contract,
+        // The bindings for C and Go are the author's, who generates them again for another world.
+        (Language::C | Language::Go, _) | (Language::Python | Language::Js | Language::Ts, false) => {
+            contract(BACKEND_CONTRACT_FILE, BACKEND_CONTRACT)
+        }
     }
 }
 

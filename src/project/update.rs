@@ -9,10 +9,13 @@ use super::build::Project;
 use super::build::tools::run;
 use super::error::ProjectError;
 use super::language::Language;
-use super::template::{self, PACKAGES_DIR, RUST_BACKEND_DIR, RUST_SERVICE_DIR};
+use super::template::{self, BACKEND_CONTRACT_FILE, PACKAGES_DIR, RUST_BACKEND_DIR, RUST_SERVICE_DIR};
 
 /// Keeps the replaced files, which their owner may have edited, in a numbered directory for each update.
 const BACKUP_DIR: &str = ".zraft-backup";
+
+/// The interpreter of a project's own environment.
+const PYTHON: &str = ".venv/bin/python";
 
 /// What an update has done.
 pub(crate) struct Update {
@@ -20,6 +23,8 @@ pub(crate) struct Update {
     pub(crate) changed: Vec<PathBuf>,
     /// Where their former contents are, if any existed.
     pub(crate) backup: Option<PathBuf>,
+    /// Whether the project has packages of Python, but no environment of its own to install them in.
+    pub(crate) needs_install: bool,
 }
 
 /// The new contents of files, or `None` for those to remove.
@@ -52,13 +57,33 @@ pub(crate) fn update(project: &Project) -> Result<Update, ProjectError> {
         }
     } else if is_service {
         rename_packages(dir, language, &packages, &mut changes);
+    } else {
+        keep_world(dir, &mut changes);
     }
     changes.retain(|path, new| fs::read(dir.join(path)).ok() != *new);
 
     let backup = apply(dir, &changes)
         .map_err(|error| ProjectError::failed(format!("cannot update the project in {}: {error}", dir.display())))?;
-    install(dir, language, &packages)?;
-    Ok(Update { changed: changes.into_keys().collect(), backup })
+    let needs_install = !packages.is_empty() && language == Language::Python && !dir.join(PYTHON).is_file();
+    if !packages.is_empty() && !needs_install {
+        install(dir, language, &packages).map_err(|error| {
+            let kept = format!("the files are updated, and the former ones are in {BACKUP_DIR}/");
+            ProjectError::failed(format!("{error}\n{kept}; run this command again to install the packages"))
+        })?;
+    }
+    Ok(Update { changed: changes.into_keys().collect(), backup, needs_install })
+}
+
+/// Keeps the end of a backend's contract from its world on, to which the author adds imports and exports.
+fn keep_world(dir: &Path, changes: &mut Changes) {
+    const WORLD: &str = "\nworld ";
+    let old = fs::read_to_string(dir.join(BACKEND_CONTRACT_FILE)).unwrap_or_default();
+    let Some((_, world)) = old.split_once(WORLD) else { return };
+    if let Some(Some(new)) = changes.get_mut(Path::new(BACKEND_CONTRACT_FILE)) {
+        let stock = String::from_utf8_lossy(new);
+        let (interfaces, _) = stock.split_once(WORLD).expect("the contract has a world");
+        *new = [interfaces, WORLD, world].concat().into_bytes();
+    }
 }
 
 /// The files below a directory of the project, with their paths inside the project.
@@ -116,16 +141,12 @@ fn apply(dir: &Path, changes: &Changes) -> io::Result<Option<PathBuf>> {
 
 /// Installs the packages by their paths. Otherwise the tools would keep what they have of the same version.
 fn install(dir: &Path, language: Language, packages: &[PathBuf]) -> Result<(), ProjectError> {
-    if packages.is_empty() {
-        return Ok(());
-    }
     let packages: Vec<_> = packages.iter().map(|package| Path::new(".").join(package)).collect();
     if language != Language::Python {
         return run(dir, Command::new("npm").args(["install", "--no-audit", "--no-fund"]).args(packages));
     }
 
-    let python = std::path::absolute(dir.join(".venv/bin/python")).ok().filter(|python| python.is_file());
-    let Some(python) = python else { return Ok(()) };
+    let python = std::path::absolute(dir.join(PYTHON)).map_err(|error| ProjectError::failed(error.to_string()))?;
     let pip = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check"];
     run(dir, Command::new(&python).args(pip).args(["--force-reinstall", "--no-deps"]).args(&packages))?;
     run(dir, Command::new(&python).args(pip).args(&packages))
@@ -167,11 +188,23 @@ mod tests {
         let (old, other) = ("vendor/zraft_service-0.1.9-py3-none-any.whl", "vendor/other-1.0-py3-none-any.whl");
         let requirements = format!("./{old}\n./{other}\n");
         let (dir, update) = updated(&[("service.py", ""), ("requirements.txt", &requirements), (old, ""), (other, "")]);
-        update.unwrap();
+        assert!(update.unwrap().needs_install);
 
         let requirements = read(dir.path(), "requirements.txt").unwrap();
         assert!(requirements.lines().all(|path| dir.path().join(path).is_file()), "{requirements}");
         assert!(requirements.contains(other) && !requirements.contains(old) && !dir.path().join(old).exists());
+    }
+
+    #[test]
+    fn the_world_and_the_bindings_of_a_backend_are_kept() {
+        let world = "\nworld backend {\n    export machine;\n    export timers;\n}\n";
+        let contract = format!("package zraft:backend@0.1.0;\n{world}");
+        let own = [("machine.c", "mine"), ("bindings/backend.h", "mine"), (BACKEND_CONTRACT_FILE, &contract)];
+        let (dir, update) = updated(&own);
+        assert_eq!(update.unwrap().changed, [Path::new(BACKEND_CONTRACT_FILE)]);
+
+        let contract = read(dir.path(), BACKEND_CONTRACT_FILE).unwrap();
+        assert!(contract.contains("interface logging") && contract.ends_with(world), "{contract}");
     }
 
     #[test]

@@ -17,9 +17,9 @@ pub(in crate::cli) struct Update {
 
 impl Update {
     pub(super) fn run(self, output: Output) -> Result<(), Failure> {
-        let project::Update { changed, backup } = project::update(&Project::open(&self.dir)?)?;
+        let project::Update { changed, backup, needs_install } = project::update(&Project::open(&self.dir)?)?;
 
-        let text = if changed.is_empty() {
+        let mut text = if changed.is_empty() {
             "The project has the SDK of this version of zraft already.".to_owned()
         } else {
             let kept = backup.as_ref().map(|dir| format!(" The former ones are in {}.", dir.display()));
@@ -30,7 +30,10 @@ impl Update {
                 kept.unwrap_or_default()
             )
         };
-        output.result(text, &json!({ "changed": changed, "backup": backup }));
+        if needs_install {
+            text += "\nThe project has no .venv. In its environment, run `pip install --force-reinstall -r requirements.txt`.";
+        }
+        output.result(text, &json!({ "changed": changed, "backup": backup, "needs_install": needs_install }));
         Ok(())
     }
 }
