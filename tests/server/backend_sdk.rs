@@ -98,3 +98,26 @@ fn a_socket_has_the_commands_queries_and_triggers_of_a_backend() {
         assert_eq!(reply(&screen.receive().await.unwrap()), top(None));
     });
 }
+
+#[test]
+fn an_invalid_call_ends_a_socket_whose_earlier_calls_wait_for_an_acknowledgement() {
+    let api = Api::start(1, "");
+    api.nodes.create("book", BOOK, &["--max-unacknowledged", "2"]);
+    let ann =
+        Endpoint { address: api.address().to_owned(), cluster: "book", token: api.token("ann"), timeout: MAX_WAIT };
+
+    runtime().block_on(async {
+        let mut socket = ann.socket().await.unwrap();
+        for id in 1..=5 {
+            let function = if id < 5 { "write" } else { "place" };
+            let call = json!({ "id": id, "call": function, "arguments": arguments(&order("sell", 7)), "answered": 0 });
+            socket.send(call.to_string()).await.unwrap();
+        }
+        let end = loop {
+            if let Err(end) = socket.receive().await {
+                break end;
+            }
+        };
+        assert!(end.starts_with("1002") || end.contains("keeps no more answers"), "{end}");
+    });
+}

@@ -294,7 +294,15 @@ impl Task {
 
     /// Sends the answers that can still be had, before the socket ends.
     async fn send_last_answers(&mut self) {
-        while let Some(Ok(answer)) = self.answers.next().await {
+        loop {
+            // Such calls wait for an acknowledgement, but no further request is read.
+            let held_back = OptionFuture::from(self.session.as_ref().map(SocketSession::held_back));
+            let answer = tokio::select! {
+                biased;
+                answer = self.answers.next() => answer,
+                Some(()) = held_back => None,
+            };
+            let Some(Ok(answer)) = answer else { return };
             self.send(Output::Answer(answer)).await;
         }
     }

@@ -94,26 +94,34 @@ impl SocketSession {
     /// Fails if calls are blocked because the cluster holds the maximum number of unacknowledged answers. The socket
     /// must then close: a client that has sent all its calls acknowledges answers only when it resumes.
     pub(super) async fn notice(&mut self, has_calls: bool) -> Result<Notice, &'static str> {
-        let held_back = async {
-            loop {
-                tokio::time::sleep(ACKNOWLEDGEMENT_WAIT).await;
-                if self.session.is_held_back() {
-                    return "the cluster keeps no more answers for this session: resume it, and acknowledge answers with 'answered'";
-                }
-            }
-        };
         tokio::select! {
             Some(notice) = self.notices.next() => Ok(notice),
-            reason = held_back, if has_calls => Err(reason),
+            () = held_back(&self.session), if has_calls => {
+                Err("the cluster keeps no more answers for this session: resume it, and acknowledge answers with 'answered'")
+            }
             // The last notice has been delivered.
             else => std::future::pending().await,
         }
+    }
+
+    /// Waits until calls are blocked, as for [`notice`](Self::notice).
+    pub(super) async fn held_back(&self) {
+        held_back(&self.session).await;
     }
 
     /// Closes the session, which deletes its ephemeral data.
     pub(super) async fn close(self) {
         if let Err(error) = self.session.close().await {
             tracing::debug!(%error, "the session of a WebSocket was not closed, and expires");
+        }
+    }
+}
+
+async fn held_back(session: &Session) {
+    loop {
+        tokio::time::sleep(ACKNOWLEDGEMENT_WAIT).await;
+        if session.is_held_back() {
+            return;
         }
     }
 }
