@@ -2,14 +2,19 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep};
 
 use super::shared::{PendingCall, SharedSession};
 use super::{Session, SessionFailure, Watched, check_size};
 use crate::client::Indexed;
-use crate::protocol::TriggerId;
+use crate::protocol::{RequestError, TriggerId};
+
+/// The pause before a query is repeated that an overloaded leader has refused.
+const OVERLOAD_PAUSE: Duration = Duration::from_millis(100);
 
 /// The answers to a query of a backend: the current one, and then each that differs from the one before.
 ///
@@ -68,7 +73,8 @@ impl<T, E: From<SessionFailure>> Follow<T, E> {
                 self.trigger = None;
             }
 
-            let (Watched { index, reply, .. }, trigger) = self.ask().await.inspect_err(|_| self.last = None)?;
+            let (Watched { index, reply, .. }, trigger) =
+                self.ask_patiently().await.inspect_err(|_| self.last = None)?;
             self.trigger = Some(trigger);
             if self.last.as_ref() != Some(&reply) {
                 self.last = Some(reply.clone());
@@ -77,9 +83,22 @@ impl<T, E: From<SessionFailure>> Follow<T, E> {
         }
     }
 
-    async fn ask(&self) -> Result<(Watched, Trigger), SessionFailure> {
+    /// Asks until the leader has time to answer, or the session's timeout for requests has passed.
+    async fn ask_patiently(&self) -> Result<(Watched, Trigger), SessionFailure> {
         check_size(&self.request)?;
-        let (session, deadline) = (&self.session, self.session.deadline());
+        let deadline = self.session.deadline();
+        loop {
+            match self.ask(deadline).await {
+                Err(SessionFailure::Failed(RequestError::Overloaded)) if Instant::now() < deadline => {
+                    sleep(OVERLOAD_PAUSE).await;
+                }
+                answer => return answer,
+            }
+        }
+    }
+
+    async fn ask(&self, deadline: Instant) -> Result<(Watched, Trigger), SessionFailure> {
+        let session = &self.session;
         let permit = session.acquire(&session.query_permits, 1, deadline).await?;
 
         let ((sender, answer), (waker, fired)) = (oneshot::channel(), oneshot::channel());
