@@ -13,7 +13,8 @@ export interface Pending {
   sends: number;
   /** The number of sockets that broke or timed out while it waited for a response. */
   losses: number;
-  resolve(result: unknown): void;
+  /** `index` is the log index of a call. */
+  resolve(result: unknown, index?: number): void;
   reject(error: ZraftError): void;
 }
 

@@ -1,10 +1,14 @@
-import { Dialer } from "./dialer.js";
+import { Backend, type Transport } from "./backends/backend.js";
+import { BYTES, JSON_FORMAT } from "./backends/formats.js";
+import { Kv } from "./backends/kv.js";
+import { Locks } from "./backends/locks.js";
+import { type Access, Dialer } from "./dialer.js";
 import { ZraftError } from "./error.js";
 import { byteLength, MAX_ARGUMENTS_BYTES, toJson, tooLarge } from "./json.js";
 import { LIMITS, type Limits } from "./limits.js";
 import { follow } from "./live.js";
 import { Nodes } from "./nodes.js";
-import { request } from "./requests.js";
+import { type Request, request } from "./requests.js";
 import { Session, type SessionOptions } from "./session.js";
 import type { Token } from "./token.js";
 
@@ -92,21 +96,12 @@ export class Zraft {
    * retries on other nodes until the timeout.
    */
   async call<T = unknown>(cluster: string, name: string, args: object = [], options: CallOptions = {}): Promise<T> {
-    const { requestId = randomId() } = options;
-    if (!REQUEST_ID.test(requestId)) {
-      // Callers expect a `TypeError` here. It also gets the properties that describe the outcome of a call.
-      const error = new TypeError("a request ID has 1 to 128 ASCII characters, with no space at either end");
-      throw Object.assign(error, { status: 400, detail: error.message, applied: "no" });
-    }
-    if ((options.timeoutMs ?? this.#options.timeoutMs ?? 0) > MAX_CALL_TIMEOUT_MS) {
-      throw new RangeError(`the timeout of a call is at most ${MAX_CALL_TIMEOUT_MS} ms`);
-    }
-    return (await this.#request({ ...post(path(cluster, "call", name), args), requestId }, options)) as T;
+    return this.#command(post(path(cluster, "call", name), args), (response) => response.json(), options);
   }
 
   /** Calls a function as a read-only query. It observes every command that was acknowledged before it. */
   async query<T = unknown>(cluster: string, name: string, args: object = [], options: QueryOptions = {}): Promise<T> {
-    return (await this.#request(post(path(cluster, "query", name), args), options)) as T;
+    return this.#request(post(path(cluster, "query", name), args), (response) => response.json(), options);
   }
 
   /**
@@ -142,15 +137,8 @@ export class Zraft {
   }
 
   /** Opens a session, which offers ordered calls, ephemeral data, and any number of live queries on one connection. */
-  async session(cluster: string, options: SessionOptions = {}): Promise<Session> {
-    const { token, limits = LIMITS } = this.#options;
-    const WebSocket = this.#options.WebSocket ?? (globalThis as { WebSocket?: ZraftOptions["WebSocket"] }).WebSocket;
-    if (WebSocket === undefined) {
-      throw new TypeError("there is no WebSocket: use Node.js 22, or pass that of the package `ws` as an option");
-    }
-    const dialer = new Dialer(this.#nodes, cluster, { token, limits, WebSocket });
-    dialer.allow(options.timeoutMs ?? this.#options.timeoutMs ?? DEFAULT_TIMEOUT_MS);
-    return new Session(dialer, await dialer.open(options.signal), limits, options);
+  session(cluster: string, options: SessionOptions = {}): Promise<Session> {
+    return this.#session(cluster, "service", options);
   }
 
   /** Returns a view of this client that is bound to one cluster, as generated clients expect. */
@@ -163,12 +151,78 @@ export class Zraft {
     };
   }
 
-  #request(spec: Parameters<typeof request>[1], { timeoutMs, signal }: QueryOptions): Promise<unknown> {
+  /** Returns a client for a cluster that runs a backend. Its commands, queries and replies are bytes. */
+  backend(cluster: string): Backend {
+    return new Backend(this.#transport(cluster), BYTES);
+  }
+
+  /** Like `backend`, for a backend whose messages are JSON. Integers above 2^53 - 1 are `bigint`s. */
+  jsonBackend<Command = unknown, Query = unknown, Reply = unknown>(cluster: string): Backend<Command, Query, Reply> {
+    return new Backend(this.#transport(cluster), JSON_FORMAT);
+  }
+
+  /** Returns a client for a cluster that runs the bundled backend `kv`. */
+  kv(cluster: string): Kv {
+    return new Kv(this.backend(cluster));
+  }
+
+  /** Opens a session with a cluster that runs the bundled backend `lock`. */
+  locks(cluster: string, options: SessionOptions = {}): Promise<Locks> {
+    return Locks.open(this.jsonBackend(cluster), options);
+  }
+
+  #transport(cluster: string): Transport {
+    const headers = { "content-type": "application/octet-stream" };
+    const read = async (response: Response) => ({
+      reply: new Uint8Array(await response.arrayBuffer()),
+      index: Number(response.headers.get("zraft-index")),
+    });
+    return {
+      write: (body, options) =>
+        this.#command({ method: "POST", path: path(cluster, "write"), headers, body }, read, options),
+      query: (body, options) =>
+        this.#request({ method: "POST", path: path(cluster, "query"), headers, body }, read, options),
+      session: (options) => this.#session(cluster, "backend", options),
+    };
+  }
+
+  async #session(cluster: string, purpose: "service" | "backend", options: SessionOptions): Promise<Session> {
+    const access = this.#access();
+    if (access === undefined) {
+      throw new TypeError("there is no WebSocket: use Node.js 22, or pass that of the package `ws` as an option");
+    }
+    const dialer = new Dialer(this.#nodes, cluster, access, purpose);
+    dialer.allow(options.timeoutMs ?? this.#options.timeoutMs ?? DEFAULT_TIMEOUT_MS);
+    return new Session(dialer, await dialer.open(options.signal), access.limits, options);
+  }
+
+  /** Returns the settings for sockets, or `undefined` if the runtime has none. */
+  #access(): Access | undefined {
+    const { token, limits = LIMITS } = this.#options;
+    const WebSocket = this.#options.WebSocket ?? (globalThis as { WebSocket?: ZraftOptions["WebSocket"] }).WebSocket;
+    return WebSocket && { token, limits, WebSocket };
+  }
+
+  /** Sends a request with a request ID. */
+  #command<T>(spec: Request, read: (response: Response) => Promise<T>, options: CallOptions): Promise<T> {
+    const { requestId = randomId() } = options;
+    if (!REQUEST_ID.test(requestId)) {
+      // Callers expect a `TypeError` here. It also gets the properties that describe the outcome of a call.
+      const error = new TypeError("a request ID has 1 to 128 ASCII characters, with no space at either end");
+      throw Object.assign(error, { status: 400, detail: error.message, applied: "no" });
+    }
+    if ((options.timeoutMs ?? this.#options.timeoutMs ?? 0) > MAX_CALL_TIMEOUT_MS) {
+      throw new RangeError(`the timeout of a call is at most ${MAX_CALL_TIMEOUT_MS} ms`);
+    }
+    return this.#request({ ...spec, requestId }, read, options);
+  }
+
+  #request<T>(spec: Request, read: (response: Response) => Promise<T>, options: QueryOptions): Promise<T> {
     const { token } = this.#options;
-    return request(this.#nodes, spec, {
+    return request(this.#nodes, spec, read, {
       token,
-      timeoutMs: timeoutMs ?? this.#options.timeoutMs ?? DEFAULT_TIMEOUT_MS,
-      signal,
+      timeoutMs: options.timeoutMs ?? this.#options.timeoutMs ?? DEFAULT_TIMEOUT_MS,
+      signal: options.signal,
     });
   }
 }
@@ -180,8 +234,8 @@ function post(path: string, args: object) {
   return { method: "POST", path, body, headers: { "content-type": "application/json" } } as const;
 }
 
-function path(cluster: string, route: "call" | "query", name: string): string {
-  return `/v1/${encodeURIComponent(cluster)}/${route}/${encodeURIComponent(name)}`;
+function path(...parts: string[]): string {
+  return `/v1/${parts.map(encodeURIComponent).join("/")}`;
 }
 
 /** Returns 128 random bits. Node.js 18 and pages without HTTPS lack `crypto.randomUUID`. */

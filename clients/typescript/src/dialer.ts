@@ -9,6 +9,9 @@ import { type Token, tokenOf } from "./token.js";
 /** The timeouts of an attempt double after each round through the nodes, up to this factor. */
 const MAX_STRETCH = 4;
 
+/** A node that has just started can refuse a socket and answer the next request, so one refusal proves nothing. */
+const REFUSALS_PER_NODE = 2;
+
 /** The characters allowed in a subprotocol (RFC 9110, 5.6.2). */
 const SUBPROTOCOL = /^[\w!#$%&'*+.^`|~-]+$/;
 
@@ -19,8 +22,15 @@ export interface Access {
   WebSocket: new (url: string, protocols: string[]) => object;
 }
 
+/** What the sockets are for: a session with a service or a backend, or the live queries outside sessions. */
+export type Purpose = "service" | "backend" | "live";
+
+/** A node answers requests, but has refused a socket. */
+class SocketRefusal extends Error {}
+
 /** Opens the sockets of one session, trying the nodes in turn with exponential backoff. */
 export class Dialer {
+  readonly purpose: Purpose;
   readonly #nodes: Nodes;
   readonly #path: string;
   readonly #access: Access;
@@ -33,7 +43,8 @@ export class Dialer {
   #deadline = 0;
   #lastError = new ZraftError(0, "all nodes have asked for a longer pause");
 
-  constructor(nodes: Nodes, cluster: string, access: Access) {
+  constructor(nodes: Nodes, cluster: string, access: Access, purpose: Purpose) {
+    this.purpose = purpose;
     this.#nodes = nodes;
     this.#path = `/v1/${encodeURIComponent(cluster)}`;
     this.#access = access;
@@ -58,6 +69,12 @@ export class Dialer {
     return this.#deadline - performance.now();
   }
 
+  /** Nodes that are too old for a backend never accept a socket, and live queries can use event streams instead. */
+  get #maxRefusals(): number {
+    const canGiveUp = this.purpose !== "service" && this.#openedAt === undefined;
+    return canGiveUp ? REFUSALS_PER_NODE * this.#nodes.count : Number.POSITIVE_INFINITY;
+  }
+
   /** Records the loss of the socket. `hasServed` means that its node had accepted the session. */
   lost(reason: string, hasServed: boolean): void {
     this.#failed(new ZraftError(0, reason));
@@ -69,6 +86,7 @@ export class Dialer {
   /** Opens the next socket. Throws on timeout, or if a node refuses permanently. */
   async open(signal: AbortSignal | undefined): Promise<Socket> {
     const lacking = new Set<Node>();
+    let refusals = 0;
     for (;;) {
       const node = await this.#nextNode(lacking, signal);
       let token: string | undefined;
@@ -86,6 +104,8 @@ export class Dialer {
         return await within(limitMs, signal, (signal) => this.#attempt(node, token, signal));
       } catch (error) {
         signal?.throwIfAborted();
+        if (error instanceof SocketRefusal) refusals += 1;
+        if (refusals >= this.#maxRefusals) throw new ZraftError(400, `${node.url}: ${describe(error)}`);
         if (!(error instanceof Refusal)) this.#failed(new ZraftError(0, `${node.url}: ${describe(error)}`));
         else if (error.isTransient) this.#failed(error.problem, error.retryAfterMs);
         else if (error.problem.status === 404 && lacking.size < this.#nodes.count - 1) lacking.add(node);
@@ -122,8 +142,15 @@ export class Dialer {
     signal.throwIfAborted();
     // Browsers do not reveal why a socket was refused, so send a plain request to the same node to find out.
     const probe = { method: "GET", path: `${this.#path}/openapi.json` } as const;
-    await (await send(node, probe, await headersOf(probe, token), signal)).body?.cancel();
-    throw new Error("it answers requests and refuses WebSockets: check its `http_origins`, its limits and any proxy");
+    let advice = "check its `http_origins`, its limits and any proxy";
+    try {
+      await (await send(node, probe, await headersOf(probe, token), signal)).body?.cancel();
+    } catch (error) {
+      // A backend has no such document.
+      if (this.purpose !== "backend" || !(error instanceof Refusal) || error.problem.status !== 400) throw error;
+      advice = `a session with a backend needs zraft 0.3.0 or later; also ${advice}`;
+    }
+    throw new SocketRefusal(`it answers requests and refuses WebSockets: ${advice}`);
   }
 
   async #token(): Promise<string | undefined> {

@@ -1,8 +1,9 @@
 /**
- * A client for zraft services, for browsers and Node.js.
+ * A client for zraft services and backends, for browsers and Node.js.
  *
  * - `client`: {@link Zraft}, with calls, queries and live queries over HTTP
  * - `session`: {@link Session}, over a WebSocket
+ * - `backends`: {@link Backend}, and the bundled {@link Kv} and {@link Locks}
  * - `service`, `codecs`: the run-time part of generated clients
  * - `calls`, `socket`, `dialer`: a session's sequence numbers, its current socket, and reconnection
  * - `requests`, `nodes`: retries, node selection and backoff
@@ -10,6 +11,9 @@
  * @module
  */
 
+export type { Backend, BackendSession, Written } from "./backends/backend.js";
+export type { CompareAndSet, Kv, KvBytes, KvEntry, KvPage, KvSession } from "./backends/kv.js";
+export type { AcquireOptions, Lock, Locks } from "./backends/locks.js";
 export {
   type CallOptions,
   type Cluster,

@@ -9,13 +9,16 @@ const MAX_DEPTH = 126;
 /** With the `u` flag, a valid surrogate pair is one character and does not match. */
 const LONE_SURROGATE = /[\ud800-\udfff]/u;
 
-/** Encodes a value as JSON for zraft. Throws a {@link ZraftError} if a node would reject or misread it. */
-export function toJson(value: unknown): string {
+/**
+ * Encodes a value as JSON for zraft. Throws a {@link ZraftError} if a node would reject or misread it. `fromBigint`
+ * returns the string that stands for a `bigint`.
+ */
+export function toJson(value: unknown, fromBigint: (value: bigint) => string = String): string {
   const depths = new Map<unknown, number>();
   function replace(this: Record<string, unknown>, key: string, part: unknown): unknown {
     checkString(key);
     // `part` has been through `toJSON`, which turns a `Buffer` into an object.
-    const converted = convertBinary(this[key]) ?? convert(part);
+    const converted = convertBinary(this[key]) ?? (typeof part === "bigint" ? fromBigint(part) : convert(part));
     if (typeof converted === "object" && converted !== null) {
       const depth = (depths.get(this) ?? 0) + 1;
       if (depth > MAX_DEPTH) throw new RangeError(`they are nested more than ${MAX_DEPTH} levels deep`);
@@ -51,7 +54,7 @@ export function parsed(text: string): unknown {
 
 function convert(value: unknown): unknown {
   if (typeof value === "string") checkString(value);
-  if (typeof value === "bigint" || (typeof value === "number" && !Number.isFinite(value))) return String(value);
+  if (typeof value === "number" && !Number.isFinite(value)) return String(value);
   if (typeof value === "function" || typeof value === "symbol") throw new TypeError(`JSON has no ${typeof value}s`);
   // JSON.stringify would write `{}` for these.
   if (value instanceof Map || value instanceof Set) throw new TypeError("use an array in place of a Map or a Set");
@@ -76,7 +79,8 @@ function base64(bytes: Uint8Array): string {
   return btoa(binary);
 }
 
-function checkString(text: string): void {
+/** Throws if a string has no form in UTF-8. */
+export function checkString(text: string): void {
   if (LONE_SURROGATE.test(text)) {
     throw new TypeError("a string has a lone surrogate, such as half an emoji: cut strings between characters");
   }

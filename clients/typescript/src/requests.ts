@@ -19,7 +19,7 @@ const MAX_CONFLICTS = 3;
 export interface Request {
   method: "GET" | "POST";
   path: string;
-  body?: string;
+  body?: string | Uint8Array;
   headers?: Record<string, string>;
   /** Set only for calls, which are the only requests that write. */
   requestId?: string;
@@ -56,7 +56,7 @@ export async function send(
   const response = await fetch(node.url + path, {
     method,
     headers,
-    ...(body === undefined ? {} : { body }),
+    ...(body === undefined ? {} : { body: body as BodyInit }),
     cache: "no-store",
     redirect: "error",
     signal,
@@ -72,12 +72,13 @@ export async function send(
   throw new Refusal(problem ?? unknown, isTransient, retryAfterMs);
 }
 
-/** Retries a request across nodes until one answers or the timeout expires. */
-export async function request(
+/** Retries a request across nodes until `read` has read an answer, or the timeout expires. */
+export async function request<T>(
   nodes: Nodes,
   spec: Request,
+  read: (response: Response) => Promise<T>,
   { token, timeoutMs, signal }: { token: Token | undefined; timeoutMs: number; signal: AbortSignal | undefined },
-): Promise<unknown> {
+): Promise<T> {
   const end = performance.now() + timeoutMs;
   const lacking = new Set<Node>();
   const { requestId } = spec;
@@ -105,12 +106,9 @@ export async function request(
     });
     headers.set("zraft-timeout-ms", String(nodeTimeoutMs));
     try {
-      const text = await within(attemptMs, signal, async (signal) => {
-        const response = await send(node, spec, headers, signal);
-        return response.text();
-      });
+      const answer = await within(attemptMs, signal, (signal) => send(node, spec, headers, signal).then(read));
       nodes.worked(node);
-      return JSON.parse(text);
+      return answer;
     } catch (error) {
       signal?.throwIfAborted();
       reason = `; the last error: ${describe(error)}`;

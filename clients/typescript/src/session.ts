@@ -82,6 +82,7 @@ export class Session {
   #lastId = 0;
   #state: SessionState = "open";
   #end = "";
+  #opened: Message | undefined;
 
   /** @internal */
   constructor(dialer: Dialer, socket: Socket, limits: Limits, options: SessionOptions) {
@@ -98,15 +99,35 @@ export class Session {
     return this.#state;
   }
 
+  /** The ID that the component sees. The first command assigns it, on nodes of version 0.3.0 or later. */
+  get id(): number | undefined {
+    return this.#opened?.session_id;
+  }
+
+  /** @internal How long the session outlives its socket at least, or 0 before the first command. */
+  get timeoutMs(): number {
+    return this.#opened?.timeout_ms ?? 0;
+  }
+
   /** Calls a function as a command. While the session is suspended, this waits. */
-  call<T = unknown>(name: string, args: object = [], { ephemeral = false }: SessionCallOptions = {}): Promise<T> {
-    return new Promise<unknown>((resolve, reject) => {
+  async call<T = unknown>(name: string, args: object = [], options: SessionCallOptions = {}): Promise<T> {
+    return (await this.callWithIndex(name, args, options)).result as T;
+  }
+
+  /** @internal Like `call`, but also returns the command's log index. */
+  callWithIndex(
+    name: string,
+    args: object,
+    { ephemeral = false }: SessionCallOptions,
+  ): Promise<{ result: unknown; index: number }> {
+    return new Promise((answer, reject) => {
       this.#checkRoom();
       const members = `${membersOf("call", name, args)},"ephemeral":${Boolean(ephemeral)}`;
+      const resolve = (result: unknown, index = 0) => answer({ result, index });
       const call = { ...this.#prepare(members), resolve, reject };
       this.#calls.add(call);
       this.#send(call, this.#calls.message(call));
-    }) as Promise<T>;
+    });
   }
 
   /** Calls a function as a query. While the session is suspended, this waits. */
@@ -229,7 +250,10 @@ export class Session {
       // Fail only the first request: the others might just have been stuck behind it.
       const first = waiting.find(({ losses }) => losses === MAX_LOSSES);
       const detail = `the connection was lost ${MAX_LOSSES} times before the answer; it may be too slow for this request: ${reason}`;
-      if (first !== undefined) this.#fail(first, new ZraftError(0, detail));
+      // A backend has no placeholder that could consume the number of a call.
+      if (this.#dialer.purpose === "backend" && this.#calls.unanswered.some((call) => call === first))
+        this.#ended(detail);
+      else if (first !== undefined) this.#fail(first, new ZraftError(0, detail));
     }
     for (const live of this.#live.values()) live.isAnswered = false;
     this.#report("suspended");
@@ -261,8 +285,12 @@ export class Session {
   }
 
   #receive(message: Message): void {
-    if (message.session === "opened") this.#calls.opened(String(message.ticket));
-    else if (message.session === "suspended" || message.session === "resumed") this.#report(message.session);
+    if (message.session === "opened") {
+      this.#opened = message;
+      this.#calls.opened(String(message.ticket));
+    } else if (message.session === "suspended" || message.session === "resumed") {
+      this.#report(message.session);
+    }
     const error = message.error === undefined ? undefined : toError(message.error);
     const call = this.#calls.unanswered.find(({ id }) => id === message.id);
     const query = this.#queries.get(message.id);
@@ -271,7 +299,7 @@ export class Session {
       // In version 1, only the function's own result is known to come from the log.
       const isSettled = this.#socket.version === 2 || error === undefined || error.status === 422;
       this.#calls.answer(call, isSettled);
-      if (error === undefined) call.resolve(message.result);
+      if (error === undefined) call.resolve(message.result, message.index);
       else call.reject(isSettled || call.sends === 1 ? error : amended(error, { applied: "maybe" }));
     } else if (query !== undefined) {
       this.#queries.delete(query.id);

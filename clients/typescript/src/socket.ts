@@ -29,11 +29,14 @@ const RENEWAL = "token";
 /** A message from a node. */
 export interface Message {
   id?: unknown;
+  index?: number;
   result?: unknown;
   error?: unknown;
   ended?: boolean;
   session?: "opened" | "suspended" | "resumed";
   ticket?: string;
+  session_id?: number;
+  timeout_ms?: number;
 }
 
 /** The reason why a socket was lost. */
