@@ -1,12 +1,13 @@
 """A blocking interface to both clients. The async client runs on an event loop in a separate thread."""
 
 import asyncio
+import inspect
 import threading
 from collections.abc import Awaitable, Iterator
 from contextlib import contextmanager
 from typing import Any, TypeVar, cast
 
-from zraft_client import AsyncClient, AsyncLiveQuery, AsyncSession, Client, LiveQuery
+from zraft_client import AsyncClient, AsyncLiveQuery, Client, LiveQuery
 from zraft_client._core.requests import Core
 
 T = TypeVar("T")
@@ -45,56 +46,39 @@ class WaitingLive(LiveQuery[Any]):
         self.loop.run(self.live.close())
 
 
-class WaitingSession:
-    def __init__(self, loop: Loop, session: AsyncSession) -> None:
-        self.loop, self.session = loop, session
+class Waiting:
+    """Wraps an object of the async client. Its methods run on the loop, and return blocking objects."""
 
-    @property
-    def is_suspended(self) -> bool:
-        return self.session.is_suspended
+    def __init__(self, loop: Loop, inner: Any) -> None:
+        self.loop, self.inner = loop, inner
 
-    def call(self, *args: Any, **options: Any) -> Any:
-        return self.loop.run(self.session.call(*args, **options))
+    def __getattr__(self, name: str) -> Any:
+        async def read() -> Any:
+            return getattr(self.inner, name)
 
-    def query(self, *args: Any, **options: Any) -> Any:
-        return self.loop.run(self.session.query(*args, **options))
+        async def call(*args: Any, **options: Any) -> Any:
+            result = member(*args, **options)
+            return self._blocking(await result if inspect.iscoroutine(result) else result)
 
-    def live(self, *args: Any, **options: Any) -> LiveQuery[Any]:
-        return WaitingLive(self.loop, self.session.live(*args, **options))
+        member = self.loop.run(read())
+        return (lambda *args, **options: self.loop.run(call(*args, **options))) if callable(member) else member
 
-    def close(self) -> None:
-        self.loop.run(self.session.close())
+    def __enter__(self) -> Any:
+        return self._blocking(self.loop.run(self.inner.__aenter__()))
 
+    def __exit__(self, *error: object) -> None:
+        self.loop.run(self.inner.__aexit__(*error))
 
-class WaitingClient:
-    def __init__(self, loop: Loop, client: AsyncClient) -> None:
-        self.loop, self.client = loop, client
-
-    def call(self, *args: Any, **options: Any) -> Any:
-        return self.loop.run(self.client.call(*args, **options))
-
-    def call_with_index(self, *args: Any, **options: Any) -> tuple[Any, int]:
-        return self.loop.run(self.client.call_with_index(*args, **options))
-
-    def query(self, *args: Any, **options: Any) -> Any:
-        return self.loop.run(self.client.query(*args, **options))
-
-    def live(self, *args: Any, **options: Any) -> LiveQuery[Any]:
-        return WaitingLive(self.loop, self.client.live(*args, **options))
-
-    @contextmanager
-    def session(self, *args: Any, **options: Any) -> Iterator[WaitingSession]:
-        session = self.client.session(*args, **options)
-        opened = self.loop.run(session.__aenter__())
-        try:
-            yield WaitingSession(self.loop, opened)
-        finally:
-            self.loop.run(session.__aexit__(None, None, None))
+    def _blocking(self, result: Any) -> Any:
+        if isinstance(result, AsyncLiveQuery):
+            return WaitingLive(self.loop, result)
+        is_async = type(result).__name__.lstrip("_").startswith("Async")
+        return Waiting(self.loop, result) if is_async else result
 
 
-def core_of(client: Client | AsyncClient | WaitingClient) -> Core:
+def core_of(client: Client | AsyncClient) -> Core:
     """Returns the client's core, which holds its nodes and timeouts."""
-    return (client.client if isinstance(client, WaitingClient) else client)._core
+    return client._core
 
 
 @contextmanager
@@ -107,8 +91,7 @@ def opened(kind: str, nodes: Any, **options: Any) -> Iterator[Client]:
     loop = Loop()
     asynchronous = AsyncClient(nodes, **options)
     try:
-        # `WaitingClient` has the same methods as `Client`.
-        yield cast(Client, WaitingClient(loop, asynchronous))
+        yield cast(Client, Waiting(loop, asynchronous))
     finally:
         loop.run(asynchronous.close())
         loop.close()

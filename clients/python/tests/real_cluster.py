@@ -16,7 +16,7 @@ SERVICE = "seats"
 
 
 class Cluster:
-    """A cluster that runs the bundled `seats` service."""
+    """Nodes that run the bundled service `seats`, and the backends `kv` and `lock`."""
 
     def __init__(self, zraft: str, directory: Path) -> None:
         self._zraft = zraft
@@ -34,7 +34,9 @@ class Cluster:
             self._run("cert", "node", node)
             self.start_node(node)
         until(lambda: self._succeeds("status", *self.nodes))
-        self._run("create", *self._peers(), "--service", SERVICE)
+        self._run("create", *self._peers(SERVICE), "--service", SERVICE)
+        for backend in "kv", "lock":
+            self._run("create", *self._peers(backend), "--backend", backend)
         self.token = self._run("token", "alice").strip()
 
     def leader(self) -> str:
@@ -66,8 +68,8 @@ class Cluster:
         with (self._directory / f"{name}.log").open("wb") as log:
             self._processes[node] = subprocess.Popen(command, stdout=log, stderr=log)
 
-    def _peers(self) -> list[str]:
-        return [f"{SERVICE}@{node}" for node in self.nodes]
+    def _peers(self, name: str) -> list[str]:
+        return [f"{name}@{node}" for node in self.nodes]
 
     def _leader(self) -> str | None:
         for node in self._processes:

@@ -11,7 +11,7 @@ import pytest
 from clients import core_of, opened
 from real_cluster import Cluster, running, until
 
-from zraft_client import AsyncClient, Client, FunctionError, SessionEndedError, ZraftError
+from zraft_client import AsyncClient, Client, FunctionError, KvEntry, SessionEndedError, ZraftError
 
 pytestmark = pytest.mark.skipif("ZRAFT" not in os.environ, reason="ZRAFT is not set")
 
@@ -55,6 +55,47 @@ def test_ephemeral_data_ends_with_its_session(cluster: Cluster, kind: str) -> No
                 session.call("hold", [event, 3])
                 assert next(live) == 97
         until(lambda: client.query("seats", "present", [event]) == 0)
+
+
+def test_kv_stores_follows_and_removes_entries(cluster: Cluster, kind: str) -> None:
+    prefix = f"{kind}/"
+    with opened(kind, cluster.urls, token=cluster.token) as client:
+        kv = client.kv("kv")
+        with kv.session() as session, session.live_prefix(prefix) as pages:
+            assert next(pages).entries == []
+            index = session.put_ephemeral(prefix + "ann", b"x" * 300)
+            entry = KvEntry(f"{prefix}ann".encode(), b"x" * 300, index, session.id)
+            assert next(pages).entries == [entry] == kv.list(prefix)
+            conflict = kv.compare_and_set(entry.key, index - 1, None)
+            assert (bool(conflict), conflict.current) == (False, entry)
+        until(lambda: kv.get(entry.key) is None)
+        with pytest.raises(FunctionError, match="a key has"):
+            kv.put("", "v")
+        with pytest.raises(ZraftError, match="runs a service"), client.kv("seats").session() as session:
+            session.put("k", "v")
+        with pytest.raises(ZraftError, match="backend"), client.session("kv") as other:
+            other.call("hold")
+
+
+def test_a_cancelled_waiter_leaves_the_queue_and_the_next_gets_the_lock(cluster: Cluster) -> None:
+    async def contend(client: AsyncClient) -> None:
+        async def until_waiting(count: int) -> None:
+            async with client.json_backend("lock").session() as session, session.live({"holder": "door"}) as answers:
+                while (await anext(answers))["held_by"]["waiting"] != count:
+                    pass
+
+        async with client, client.locks("lock") as holder, client.locks("lock") as waiter:
+            async with await holder.acquire("door") as first:
+                assert await waiter.try_acquire("door") is None
+                waiting = asyncio.create_task(waiter.acquire("door"))
+                await until_waiting(1)
+                waiting.cancel()
+                await until_waiting(0)
+                waiting = asyncio.create_task(waiter.acquire("door"))
+                await until_waiting(1)
+            assert (await waiting).token > first.token
+
+    asyncio.run(asyncio.wait_for(contend(AsyncClient(cluster.urls, token=cluster.token)), 60))
 
 
 def test_every_call_runs_once_and_no_change_is_missed_when_the_leader_dies(cluster: Cluster) -> None:

@@ -3,7 +3,7 @@
 import asyncio
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
-from contextlib import aclosing, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
 from typing import Any
 
 import httpx
@@ -16,11 +16,16 @@ from zraft_client._core.steps import Answer, Outcome, Request, Steps, T, Wait
 from zraft_client._core.tokens import Token
 from zraft_client._core.values import Arguments
 from zraft_client.async_live import AsyncHttpLiveQuery, AsyncLiveQuery
-from zraft_client.async_session import AsyncSession, connected
+from zraft_client.async_session import AsyncSession, connected, new_future
+from zraft_client.backends._locks import Locker
+from zraft_client.backends._messages import BYTES, JSON, Messages
+from zraft_client.backends.async_backend import AsyncBackend
+from zraft_client.backends.async_kv import AsyncKv
+from zraft_client.backends.async_locks import AsyncLocks
 
 
 class AsyncClient:
-    """Calls services through any of the given nodes.
+    """Calls services and backends through any of the given nodes.
 
     Close the client when done, or use it in an `async with` block.
     """
@@ -88,14 +93,34 @@ class AsyncClient:
 
         `resume_timeout` is how long the session tries to resume after losing its connection, in seconds.
         """
-        timeout = self._core.timeout_s if timeout is None else timeout
         conversation = Conversation(self._core, cluster, resume_timeout, new_future)
-        async with connected(conversation, run, self._tls, timeout) as session:
+        async with self._connect(conversation, timeout) as session:
             yield session
 
     def cluster(self, name: str) -> "AsyncCluster":
         """Returns a view of this client that is bound to one cluster, as generated clients expect."""
         return AsyncCluster(self, name)
+
+    def backend(self, cluster: str) -> AsyncBackend[bytes]:
+        """Returns a client for a cluster that runs a backend. Its commands, queries and replies are bytes."""
+        return AsyncBackend(Messages(self._core, cluster, BYTES), self._run, self._connect)
+
+    def json_backend(self, cluster: str) -> AsyncBackend[Any]:
+        """Like `backend`, for a backend whose messages are JSON."""
+        return AsyncBackend(Messages(self._core, cluster, JSON), self._run, self._connect)
+
+    def kv(self, cluster: str) -> AsyncKv:
+        """Returns a client for a cluster that runs the bundled backend `kv`."""
+        return AsyncKv(self.backend(cluster))
+
+    @asynccontextmanager
+    async def locks(
+        self, cluster: str, *, timeout: float | None = None, resume_timeout: float = DEFAULT_RESUME_TIMEOUT_S
+    ) -> AsyncIterator[AsyncLocks]:
+        """Opens a session with a cluster that runs the bundled backend `lock`. See `session`."""
+        locker = Locker(self._core, cluster, resume_timeout, timeout, new_future)
+        async with self._connect(locker.conversation, timeout) as session:
+            yield AsyncLocks(locker, session)
 
     async def close(self) -> None:
         """Closes all connections."""
@@ -106,6 +131,14 @@ class AsyncClient:
 
     async def __aexit__(self, *_: object) -> None:
         await self.close()
+
+    async def _run(self, steps: Steps[T]) -> T:
+        return await run(steps, self._exchange)
+
+    def _connect(
+        self, conversation: Conversation[asyncio.Future[Any]], timeout: float | None
+    ) -> AbstractAsyncContextManager[AsyncSession]:
+        return connected(conversation, run, self._tls, self._core.timeout_s if timeout is None else timeout)
 
     async def _exchange(self, request: Request) -> Outcome:
         body = _http.Body(request)
@@ -164,11 +197,6 @@ class AsyncCluster:
     def live(self, function: str, args: Arguments = (), *, timeout: float | None = None) -> AsyncLiveQuery[Any]:
         """See `AsyncClient.live`."""
         return self._client.live(self._name, function, args, timeout=timeout)
-
-
-def new_future() -> asyncio.Future[Any]:
-    """Creates a future on the running event loop."""
-    return asyncio.get_running_loop().create_future()
 
 
 async def run(steps: Steps[T], send: Callable[[Request], Awaitable[Outcome]]) -> T:

@@ -52,15 +52,26 @@ class AsyncSession:
         """Whether the cluster is unreachable. Other clients might then acquire what this session held."""
         return self._conversation.is_suspended
 
+    @property
+    def id(self) -> int | None:
+        """The ID that the component sees. The first command assigns it, on nodes of version 0.3.0 or later."""
+        return self._conversation.session_id
+
     async def call(
         self, function: str, args: Arguments = (), *, ephemeral: bool = False, timeout: float | None = None
     ) -> Any:
         """Calls a function as a command. With `ephemeral`, the keys that it creates live as long as the session."""
+        return (await self.call_with_index(function, args, ephemeral=ephemeral, timeout=timeout))[0]
+
+    async def call_with_index(
+        self, function: str, args: Arguments = (), *, ephemeral: bool = False, timeout: float | None = None
+    ) -> tuple[Any, int]:
+        """Like `call`, but also returns the command's log index."""
         return await self._request("call", function, args, timeout, ephemeral=ephemeral)
 
     async def query(self, function: str, args: Arguments = (), *, timeout: float | None = None) -> Any:
         """Calls a function as a query."""
-        return await self._request("query", function, args, timeout)
+        return (await self._request("query", function, args, timeout))[0]
 
     def live(self, function: str, args: Arguments = ()) -> AsyncLiveQuery[Any]:
         """Subscribes to a query. Yields the current result, and then each new result until the session ends."""
@@ -74,12 +85,12 @@ class AsyncSession:
 
     async def _request(
         self, kind: Literal["call", "query"], function: str, args: Arguments, timeout: float | None, **options: bool
-    ) -> Any:
+    ) -> tuple[Any, int]:
         timeout = self._timeout_s if timeout is None else checked(timeout)
         async with self._slots:
             request = self._conversation.submit(kind, function, args, **options)
             try:
-                return await asyncio.wait_for(request.target, timeout)
+                return await asyncio.wait_for(request.target, timeout), request.index
             except asyncio.TimeoutError:
                 pass
             finally:
@@ -155,6 +166,11 @@ class AsyncSessionLiveQuery(AsyncLiveQuery[Any]):
     async def close(self) -> None:
         self._has_begun = True
         self._conversation.end_live(self._live)
+
+
+def new_future() -> Future:
+    """Creates a future on the running event loop."""
+    return asyncio.get_running_loop().create_future()
 
 
 async def open_socket(

@@ -4,7 +4,7 @@ import ssl
 import time
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
-from contextlib import closing, contextmanager
+from contextlib import AbstractContextManager, closing, contextmanager
 from typing import Any
 
 import httpx
@@ -16,12 +16,17 @@ from zraft_client._core.requests import DEFAULT_TIMEOUT_S, Core, decode
 from zraft_client._core.steps import Answer, Outcome, Request, Steps, T, Wait
 from zraft_client._core.tokens import Token
 from zraft_client._core.values import Arguments
+from zraft_client.backends._locks import Locker
+from zraft_client.backends._messages import BYTES, JSON, Messages
+from zraft_client.backends.backend import Backend
+from zraft_client.backends.kv import Kv
+from zraft_client.backends.locks import Locks
 from zraft_client.live import HttpLiveQuery, LiveQuery
 from zraft_client.session import Session, connected
 
 
 class Client:
-    """Calls services through any of the given nodes.
+    """Calls services and backends through any of the given nodes.
 
     The client is thread-safe. Close it when done, or use it in a `with` block.
     """
@@ -89,14 +94,34 @@ class Client:
 
         `resume_timeout` is how long the session tries to resume after losing its connection, in seconds.
         """
-        timeout = self._core.timeout_s if timeout is None else timeout
         conversation: Conversation[Future[Any]] = Conversation(self._core, cluster, resume_timeout, Future)
-        with connected(conversation, run, self._tls, timeout) as session:
+        with self._connect(conversation, timeout) as session:
             yield session
 
     def cluster(self, name: str) -> "Cluster":
         """Returns a view of this client that is bound to one cluster, as generated clients expect."""
         return Cluster(self, name)
+
+    def backend(self, cluster: str) -> Backend[bytes]:
+        """Returns a client for a cluster that runs a backend. Its commands, queries and replies are bytes."""
+        return Backend(Messages(self._core, cluster, BYTES), self._run, self._connect)
+
+    def json_backend(self, cluster: str) -> Backend[Any]:
+        """Like `backend`, for a backend whose messages are JSON."""
+        return Backend(Messages(self._core, cluster, JSON), self._run, self._connect)
+
+    def kv(self, cluster: str) -> Kv:
+        """Returns a client for a cluster that runs the bundled backend `kv`."""
+        return Kv(self.backend(cluster))
+
+    @contextmanager
+    def locks(
+        self, cluster: str, *, timeout: float | None = None, resume_timeout: float = DEFAULT_RESUME_TIMEOUT_S
+    ) -> Iterator[Locks]:
+        """Opens a session with a cluster that runs the bundled backend `lock`. See `session`."""
+        locker: Locker[Future[Any]] = Locker(self._core, cluster, resume_timeout, timeout, Future)
+        with self._connect(locker.conversation, timeout) as session:
+            yield Locks(locker, session)
 
     def close(self) -> None:
         """Closes all connections."""
@@ -107,6 +132,14 @@ class Client:
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+    def _run(self, steps: Steps[T]) -> T:
+        return run(steps, self._exchange)
+
+    def _connect(
+        self, conversation: Conversation[Future[Any]], timeout: float | None
+    ) -> AbstractContextManager[Session]:
+        return connected(conversation, run, self._tls, self._core.timeout_s if timeout is None else timeout)
 
     def _exchange(self, request: Request) -> Outcome:
         body = _http.Body(request)

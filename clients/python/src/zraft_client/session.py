@@ -50,15 +50,26 @@ class Session:
         """Whether the cluster is unreachable. Other clients might then acquire what this session held."""
         return self._conversation.is_suspended
 
+    @property
+    def id(self) -> int | None:
+        """The ID that the component sees. The first command assigns it, on nodes of version 0.3.0 or later."""
+        return self._conversation.session_id
+
     def call(
         self, function: str, args: Arguments = (), *, ephemeral: bool = False, timeout: float | None = None
     ) -> Any:
         """Calls a function as a command. With `ephemeral`, the keys that it creates live as long as the session."""
+        return self.call_with_index(function, args, ephemeral=ephemeral, timeout=timeout)[0]
+
+    def call_with_index(
+        self, function: str, args: Arguments = (), *, ephemeral: bool = False, timeout: float | None = None
+    ) -> tuple[Any, int]:
+        """Like `call`, but also returns the command's log index."""
         return self._request("call", function, args, timeout, ephemeral=ephemeral)
 
     def query(self, function: str, args: Arguments = (), *, timeout: float | None = None) -> Any:
         """Calls a function as a query."""
-        return self._request("query", function, args, timeout)
+        return self._request("query", function, args, timeout)[0]
 
     def live(self, function: str, args: Arguments = ()) -> LiveQuery[Any]:
         """Subscribes to a query. Yields the current result, and then each new result until the session ends."""
@@ -73,12 +84,12 @@ class Session:
 
     def _request(
         self, kind: Literal["call", "query"], function: str, args: Arguments, timeout: float | None, **options: bool
-    ) -> Any:
+    ) -> tuple[Any, int]:
         timeout = self._timeout_s if timeout is None else checked(timeout)
         with self._slots:
             request = self._conversation.submit(kind, function, args, **options)
             try:
-                return request.target.result(min(timeout, threading.TIMEOUT_MAX))
+                return request.target.result(min(timeout, threading.TIMEOUT_MAX)), request.index
             except futures.TimeoutError:
                 pass
             finally:

@@ -43,6 +43,8 @@ class RequestSpec:
     """Set only for calls, which are the only requests that write."""
     is_socket: bool = False
     """Whether the request opens a socket. It then times out early, because a session might be waiting to resume."""
+    needs_new_node: bool = False
+    """Whether older nodes answer with status 400."""
 
 
 @dataclass(frozen=True)
@@ -151,8 +153,8 @@ class Attempts:
 
     def _may_succeed_later(self, node: str, answer: Answer) -> bool:
         match answer.status:
-            case 404:
-                # The cluster might have no peer on this node.
+            case 400 | 404 if answer.status == 404 or self._spec.needs_new_node:
+                # The cluster might have no peer on this node, or only this node might be too old.
                 self._absent.add(node)
                 return len(self._absent) < len(self._context.nodes)
             case 409:

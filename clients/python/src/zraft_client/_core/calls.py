@@ -23,6 +23,8 @@ class Pending(Generic[T]):
     """Their size in bytes."""
     target: T
     """Receives the response."""
+    index: int = 0
+    """The log index of a call that has succeeded."""
     sends: int = 0
     """The number of sockets on which it was sent."""
     losses: int = 0

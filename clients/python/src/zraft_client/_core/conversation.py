@@ -3,7 +3,7 @@
 import json
 from collections.abc import Callable, Mapping
 from threading import Lock
-from typing import Any, Generic, Literal, TypeVar
+from typing import Any, Generic, Literal, Protocol, TypeVar
 
 from zraft_client._core.attempts import error_of_problem
 from zraft_client._core.calls import Calls, Pending
@@ -38,6 +38,16 @@ FINAL = 400, 403, 410
 T = TypeVar("T")
 
 
+class Observer(Protocol):
+    """Follows the life of a session."""
+
+    def tick(self) -> None:
+        """Called regularly while the session has a socket. It may submit requests."""
+
+    def interrupted(self, *, has_ended: bool) -> None:
+        """Called when the session is suspended or has ended. It must not use the conversation, which is locked."""
+
+
 class Conversation(Generic[F]):
     """Tracks the requests of a session that are in flight.
 
@@ -45,9 +55,21 @@ class Conversation(Generic[F]):
     in sequence order.
     """
 
-    def __init__(self, core: Core, cluster: str, resume_timeout_s: float, new_future: Callable[[], F]) -> None:
-        self.dialer = Dialer(core, cluster, checked(resume_timeout_s))
+    def __init__(
+        self,
+        core: Core,
+        cluster: str,
+        resume_timeout_s: float,
+        new_future: Callable[[], F],
+        *,
+        is_backend: bool = False,
+    ) -> None:
+        self.dialer = Dialer(core, cluster, checked(resume_timeout_s), is_backend=is_backend)
         self.limits = core.limits
+        self.observer: Observer | None = None
+        self.session_id: int | None = None
+        self.timeout_s = 0.0
+        """How long the session outlives its socket at least. The node reports it with the ID."""
         self.is_suspended = False
         """Whether the cluster is unreachable. Other clients might then acquire what this session held."""
         self.ended: str | None = None
@@ -150,6 +172,8 @@ class Conversation(Generic[F]):
                 return Loss("broken", "the node does not answer")
         if is_ready:
             link.keep_alive(self._core.token, self._core.unix_time())
+            if self.observer is not None:
+                self.observer.tick()
         return None
 
     def detach(self, loss: Loss) -> None:
@@ -202,7 +226,8 @@ class Conversation(Generic[F]):
         return self.limits.silence_s * (1 << max((request.losses for request in self._waiting()), default=0))
 
     def _suspend(self, loss: Loss) -> None:
-        self._is_ready, self.is_suspended = False, True
+        self._is_ready = False
+        self._report_suspended()
         if self._calls.ticket is None:
             # These calls might have opened a session, which cannot be resumed without its ticket.
             for call in self._calls.unanswered():
@@ -215,9 +240,18 @@ class Conversation(Generic[F]):
             first = next((request for request in waiting if request.losses == MAX_LOSSES), None)
             if first is not None:
                 detail = f"the connection was lost {MAX_LOSSES} times before the answer; it may be too slow"
-                self._fail(first, UnavailableError(f"{detail} for this request: {loss.reason}"))
+                if first.kind == "call" and self.dialer.is_backend:
+                    # A backend has no placeholder that could consume the number of the call.
+                    self._end(f"{detail} for a command: {loss.reason}")
+                else:
+                    self._fail(first, UnavailableError(f"{detail} for this request: {loss.reason}"))
         for live in self._live.values():
             live.is_answered = False
+
+    def _report_suspended(self) -> None:
+        self.is_suspended = True
+        if self.observer is not None:
+            self.observer.interrupted(has_ended=False)
 
     def _receive_resumed(self, link: Link, error: ZraftError | None) -> Loss | None:
         if error is None:
@@ -248,8 +282,11 @@ class Conversation(Generic[F]):
         request_id = message.get("id", 0)
         if message.get("session") == "opened":
             self._calls.ticket = message["ticket"]
-        elif message.get("session") in ("suspended", "resumed"):
-            self.is_suspended = message["session"] == "suspended"
+            self.session_id, self.timeout_s = message.get("session_id"), message.get("timeout_ms", 0) / 1000
+        elif message.get("session") == "suspended":
+            self._report_suspended()
+        elif message.get("session") == "resumed":
+            self.is_suspended = False
         elif (live := self._live.get(request_id)) is not None:
             live.is_answered, live.losses = True, 0
             if error is not None and message.get("ended"):
@@ -264,6 +301,7 @@ class Conversation(Generic[F]):
             self._calls.answer(call, is_settled=is_settled)
             if error is not None and not is_settled and call.sends > 1:
                 error.applied = "maybe"
+            call.index = message.get("index", 0)
             complete(call, message.get("result"), error)
 
     def _fail(self, request: Pending[Any], error: ZraftError) -> None:
@@ -283,6 +321,8 @@ class Conversation(Generic[F]):
         if self.ended is not None:
             return
         self.ended, self._is_ready = reason, False
+        if self.observer is not None:
+            self.observer.interrupted(has_ended=True)
         if self._link is not None:
             self._link.send(None)
         requests: list[Pending[Any]] = [*self._calls.unanswered(), *self._queries.values(), *self._live.values()]

@@ -9,7 +9,8 @@ from zraft_client.errors import UnavailableError, ZraftError
 class Dialer:
     """Opens the sockets of one session, trying the nodes in turn with exponential backoff."""
 
-    def __init__(self, core: Core, cluster: str, resume_timeout_s: float) -> None:
+    def __init__(self, core: Core, cluster: str, resume_timeout_s: float, *, is_backend: bool) -> None:
+        self.is_backend = is_backend
         self._core = core
         self._cluster = cluster
         self._resume_timeout_s = resume_timeout_s
@@ -21,7 +22,7 @@ class Dialer:
 
     def open(self, timeout_s: float) -> Steps[Answer]:
         """Opens a socket. Raises `ZraftError` on timeout, or if a node refuses permanently."""
-        answer = yield from self._core.session(self._cluster, timeout_s, self._failures)
+        answer = yield from self._core.session(self._cluster, timeout_s, self._failures, is_backend=self.is_backend)
         self._node, self._opened_at = answer.node, self._core.now()
         return answer
 

@@ -5,6 +5,7 @@ import re
 import secrets
 import time
 from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
 from random import Random
 from typing import Any
 from urllib.parse import quote, urlencode
@@ -55,14 +56,19 @@ class Core:
         self, cluster: str, function: str, args: Arguments, request_id: str | None, timeout_s: float | None
     ) -> Steps[Answer]:
         """Calls a function as a command."""
+        return self.command(
+            RequestSpec("POST", path(cluster, "call", function), JSON, encode(args)), request_id, timeout_s
+        )
+
+    def command(self, spec: RequestSpec, request_id: str | None, timeout_s: float | None) -> Steps[Answer]:
+        """Sends a request with a request ID."""
         timeout_s = self.timeout_s if timeout_s is None else checked(timeout_s)
         if timeout_s > MAX_CALL_TIMEOUT_S:
             raise ValueError(f"the timeout of a call is at most {MAX_CALL_TIMEOUT_S:g} s: {timeout_s}")
         if request_id and not REQUEST_ID.fullmatch(request_id):
             detail = "a request ID has 1 to 128 ASCII characters, with no space at either end"
             raise InvalidRequestError(detail, status=400)
-        spec = RequestSpec("POST", path(cluster, "call", function), JSON, encode(args), request_id or new_request_id())
-        return self.attempts(spec, timeout_s)
+        return self.attempts(replace(spec, request_id=request_id or new_request_id()), timeout_s)
 
     def query(self, cluster: str, function: str, args: Arguments, timeout_s: float | None) -> Steps[Answer]:
         """Calls a function as a query."""
@@ -92,9 +98,16 @@ class Core:
         spec = RequestSpec("GET", address, headers)
         return (yield from self.attempts(spec, timeout_s, failures))
 
-    def session(self, cluster: str, timeout_s: float, failures: int) -> Steps[Answer]:
+    def session(self, cluster: str, timeout_s: float, failures: int, *, is_backend: bool) -> Steps[Answer]:
         """Opens the WebSocket of a session."""
-        return self.attempts(RequestSpec("GET", path(cluster, "session"), is_socket=True), timeout_s, failures)
+        spec = RequestSpec("GET", path(cluster, "session"), is_socket=True, needs_new_node=is_backend)
+        try:
+            return (yield from self.attempts(spec, timeout_s, failures))
+        except ZraftError as error:
+            if not is_backend or error.status != 400:
+                raise
+            detail = f"a session with a backend needs zraft 0.3.0 or later, and WebSockets in any proxy: {error}"
+            raise type(error)(detail, status=400, type=error.type) from None
 
     def attempts(self, spec: RequestSpec, timeout_s: float | None, failures: int = 0) -> Steps[Answer]:
         """Sends a request until a node answers it."""
