@@ -8,6 +8,8 @@ import { WebSocketServer } from "ws";
 
 /** @typedef {{ status: number }} Problem */
 
+const BYTES = "application/octet-stream";
+
 /**
  * A queue of arrivals. Its length is bounded by the scenario.
  *
@@ -82,7 +84,8 @@ export class Nodes {
 /** A request and its response. */
 export class Exchange {
   #response;
-  #body = "";
+  /** @type {Buffer[]} */
+  #body = [];
   /** @type {import("node:stream").Writable | undefined} */
   #events;
 
@@ -102,9 +105,7 @@ export class Exchange {
   /** Reads the body. Returns false if the client aborts before the end. */
   read() {
     return new Promise((resolve) => {
-      this.request.setEncoding("utf8").on("data", (part) => {
-        this.#body += part;
-      });
+      this.request.on("data", (part) => this.#body.push(part));
       this.request.on("end", () => resolve(true)).on("error", () => resolve(false));
     });
   }
@@ -112,13 +113,17 @@ export class Exchange {
   /** Returns the parts of the request that a scenario can match. */
   describe() {
     const { method, url, headers } = this.request;
-    return { method, url, headers, body: this.#body === "" ? undefined : JSON.parse(this.#body) };
+    const body = Buffer.concat(this.#body);
+    if (headers["content-type"] === BYTES) return { method, url, headers, bytes: body.toString("base64") };
+    return { method, url, headers, body: body.length === 0 ? undefined : JSON.parse(String(body)) };
   }
 
-  /** @param {{ result?: unknown, problem?: Problem, proxy?: number }} answer */
-  respond({ result, problem, proxy }) {
+  /** @param {{ result?: unknown, bytes?: string, index?: number, problem?: Problem, proxy?: number }} answer */
+  respond({ result, bytes, index = 0, problem, proxy }) {
     const response = this.#response;
     if (proxy !== undefined) response.writeHead(proxy, { "content-type": "text/html" }).end("<h1>Error</h1>");
+    else if (bytes !== undefined)
+      response.writeHead(200, { "content-type": BYTES, "zraft-index": index }).end(Buffer.from(bytes, "base64"));
     else if (problem === undefined)
       response.writeHead(200, { "content-type": "application/json" }).end(JSON.stringify(result));
     else
@@ -197,7 +202,7 @@ export class Handshake {
 
 /** An open WebSocket. */
 export class Socket {
-  /** @type {Inbox<{ id?: unknown }>} */
+  /** @type {Inbox<{ id?: unknown, query?: unknown }>} */
   messages = new Inbox();
   /** @type {Inbox<object>} */
   pings = new Inbox();

@@ -26,7 +26,7 @@ export class Run {
   #current;
   /** When a step last ended a connection. */
   #endedAt = 0;
-  /** Whether the steps specify exactly how many attempts the client makes. */
+  /** Whether the steps specify exactly what the client sends. */
   #isExact = true;
 
   /**
@@ -86,6 +86,7 @@ export class Run {
       case "query":
       case "next":
         return this.#outcomes.set(value, this.#driver.start({ do: kind, name: value, ...members }));
+      case "use":
       case "live":
       case "cancel":
       case "close":
@@ -125,7 +126,18 @@ export class Run {
         this.#current = (await this.#arrival(Handshake, members)).accept(value);
         return;
       case "acceptUntil":
-        return this.#acceptUntil(value);
+        return this.#until(value, this.#nodes.arrivals, (next) => next instanceof Handshake && next.accept(2));
+      case "refuseUntil":
+        this.#nodes.refusal = members.problem;
+        return this.#until(
+          value,
+          this.#nodes.arrivals,
+          (next) => next instanceof Handshake && next.refuse(members.problem),
+        );
+      case "answerUntil": {
+        const socket = this.#the(Socket);
+        return this.#until(value, socket.messages, ({ id, query }) => query && socket.send({ id, ...members }));
+      }
       case "refuse":
         this.#nodes.refusal = value;
         return (await this.#arrival(Handshake, members)).refuse(value);
@@ -166,13 +178,21 @@ export class Run {
     while ((await this.#driver.run({ do: "suspended" })) !== isSuspended) await sleep(5, undefined, { ref: false });
   }
 
-  /** @param {string} name */
-  async #acceptUntil(name) {
+  /**
+   * Handles everything that arrives, until the named operation has an outcome.
+   *
+   * @template T
+   * @param {string} name
+   * @param {{ take(): Promise<T> }} inbox
+   * @param {(item: T) => unknown} handle
+   */
+  async #until(name, inbox, handle) {
     this.#isExact = false;
+    const done = Promise.resolve(this.#outcomes.get(name)).then(() => undefined);
     for (;;) {
-      const next = await Promise.race([this.#outcomes.get(name), this.#nodes.arrivals.take()]);
-      if (!(next instanceof Handshake)) return;
-      next.accept(2);
+      const next = await Promise.race([done, inbox.take()]);
+      if (next === undefined) return;
+      handle(next);
     }
   }
 
@@ -194,7 +214,7 @@ export class Run {
   }
 
   #checkAllReceived() {
-    if (this.#current instanceof Socket) check(this.#current.messages.items, []);
+    if (this.#isExact && this.#current instanceof Socket) check(this.#current.messages.items, []);
   }
 
   #established() {

@@ -21,6 +21,8 @@ export function expand(value, variables) {
   const members = Object.fromEntries(Object.entries(value).map(([key, item]) => [key, expand(item, variables)]));
   if ("$repeat" in members) return members.$repeat.repeat(members.times);
   if ("$nested" in members) return JSON.parse("[".repeat(members.$nested) + "]".repeat(members.$nested));
+  if ("$hex" in members) return Buffer.from(members.$hex.replaceAll(" ", ""), "hex").toString("base64");
+  if ("$json" in members) return Buffer.from(JSON.stringify(members.$json)).toString("base64");
   if ("$problem" in members) {
     const { $problem: status, ...rest } = members;
     return { status, detail: `status ${status}`, applied: "no", ...rest };

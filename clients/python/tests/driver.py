@@ -12,7 +12,7 @@ from typing import Any
 
 from clients import core_of, opened
 
-from zraft_client import Cluster, LiveQuery, Session, ZraftError
+from zraft_client import Cluster, LiveQuery, Lock, Session, ZraftError
 
 CLUSTER = "seats"
 
@@ -27,6 +27,9 @@ class Scenario:
         self._session: Session | None = None
         self._wanted: dict[str, tuple[str, Any]] = {}
         self._live: dict[str, LiveQuery[Any]] = {}
+        self._backend: str | None = None
+        """The method of the client that `use` has chosen."""
+        self._locks: dict[str, Lock] = {}
 
     def run(self, command: dict[str, Any]) -> Any:
         kind, name = command.pop("do"), command.pop("name", "")
@@ -34,6 +37,10 @@ class Scenario:
         options = dict(map(pythonic, command.items()))
         target = self._session or Cluster(self._client, CLUSTER)
         match kind:
+            case "use":
+                self._backend = snake_case(name)
+            case "open" | "call" | "query" if self._backend is not None:
+                return self._run_on_backend(self._backend, name, snake_case(asked[0]), asked[1], options)
             case "set":
                 self._token = options.pop("token", self._token)
                 for limit, seconds in options.items():
@@ -48,7 +55,11 @@ class Scenario:
                 self._wanted[name] = asked
             case "next":
                 if name not in self._live:
-                    self._live[name] = self._resources.enter_context(target.live(*self._wanted[name]))
+                    function, args = self._wanted[name]
+                    live = (
+                        getattr(target, snake_case(function))(*args) if self._backend else target.live(function, args)
+                    )
+                    self._live[name] = self._resources.enter_context(live)
                 return next(self._live[name])
             case "cancel":
                 self._live[name].close()
@@ -62,21 +73,46 @@ class Scenario:
                 raise ValueError(f"the command {kind!r} cannot be run")
         return None
 
+    def _run_on_backend(self, backend: str, name: str, method: str, args: Any, options: dict[str, Any]) -> Any:
+        """Without a method, opens a session."""
+        target: Any = self._session or getattr(self._client, backend)(CLUSTER)
+        if backend == "kv" and options.pop("ephemeral", False):
+            method += "_ephemeral"
+        match method:
+            case "":
+                self._session = self._resources.enter_context(target if backend == "locks" else target.session())
+                return None
+            case "id":
+                return target.id
+            case "acquire" | "try_acquire":
+                self._locks[name] = lock = getattr(target, method)(*args, **options)
+                return lock and lock.token
+            case "is_lost":
+                return self._locks[args[0]].is_lost
+            case "release" | "wait_lost":
+                return getattr(self._locks[args[0]], method)()
+            case _:
+                return getattr(target, method)(*args, **options)
+
     def _get_token(self) -> str | None:
         if self._token is None:
             raise ConnectionError("the identity provider does not answer")
         return None if self._token == "anonymous" else self._token
 
 
+def snake_case(name: str) -> str:
+    return re.sub("[A-Z]", r"_\g<0>", name).lower()
+
+
 def pythonic(option: tuple[str, Any]) -> tuple[str, Any]:
     """Turns `resumeTimeoutMs` into `resume_timeout`, in seconds."""
-    name, value = re.sub("[A-Z]", r"_\g<0>", option[0]).lower(), option[1]
+    name, value = snake_case(option[0]), option[1]
     return (name.removesuffix("_ms"), value / 1000) if name.endswith("_ms") else (name, value)
 
 
 def revive(value: dict[str, Any]) -> Any:
     """Decodes the values that JSON cannot represent."""
-    for key, make in [("$float", float), ("$bytes", bytes), ("$set", set)]:
+    for key, make in [("$float", float), ("$bytes", bytes), ("$zeros", bytes), ("$set", set)]:
         if key in value:
             return make(value[key])
     if "$cycle" in value:
@@ -84,12 +120,19 @@ def revive(value: dict[str, Any]) -> Any:
     return value
 
 
+def plain(value: Any) -> Any:
+    """Encodes bytes as a string with one character for each, and dataclasses without their missing fields."""
+    if isinstance(value, bytes):
+        return value.decode("latin-1")
+    return {name: field for name, field in vars(value).items() if field is not None}
+
+
 PRINTING = threading.Lock()
 
 
 def answer(command_id: int, **outcome: Any) -> None:
     with PRINTING:
-        print(json.dumps({"id": command_id, **outcome}), flush=True)
+        print(json.dumps({"id": command_id, **outcome}, default=plain), flush=True)
 
 
 def run(scenario: Scenario, command_id: int, command: dict[str, Any]) -> None:

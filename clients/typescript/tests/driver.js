@@ -1,5 +1,6 @@
 // Connects this client to the conformance suite. ../../conformance/README.md describes the commands.
 
+import { once } from "node:events";
 import { createInterface } from "node:readline";
 import { WebSocket } from "ws";
 
@@ -49,6 +50,10 @@ class Scenario {
   #session;
   /** @type {Map<string, Live>} */
   #live = new Map();
+  /** @type {string | undefined} The method of the client that `use` has chosen. */
+  #backend;
+  /** @type {Map<string, import("../dist/index.js").Lock>} */
+  #locks = new Map();
 
   /** @param {string[]} nodes */
   constructor(nodes) {
@@ -62,7 +67,13 @@ class Scenario {
   /** @param {Command} command */
   async run({ do: kind, name, function: target, arguments: args, ...options }) {
     const [zraft, session] = [this.#zraft, this.#session];
+    if (this.#backend !== undefined && ["open", "call", "query", "live"].includes(kind)) {
+      return this.#runOnBackend(this.#backend, kind, name, target, args ?? [], options);
+    }
     switch (kind) {
+      case "use":
+        this.#backend = name;
+        return;
       case "set":
         Object.assign(this.#settings, options);
         return;
@@ -94,6 +105,43 @@ class Scenario {
         throw new Error(`there is no command '${kind}'`);
     }
   }
+
+  /**
+   * @param {string} backend
+   * @param {string} kind
+   * @param {string} name
+   * @param {string} method
+   * @param {any[]} args
+   * @param {Command} options
+   */
+  async #runOnBackend(backend, kind, name, method, args, options) {
+    const target = this.#session ?? (await /** @type {any} */ (this.#zraft)[backend](CLUSTER, options));
+    if (kind === "open") {
+      this.#session = backend === "locks" ? target : await target.session(options);
+      return;
+    }
+    if (kind === "live") {
+      this.#live.set(name, new Live((how) => target[method](...args, how)));
+      return;
+    }
+    const lock = this.#locks.get(args[0]);
+    switch (method) {
+      case "id":
+        return target.id;
+      case "acquire":
+      case "tryAcquire":
+        this.#locks.set(name, await target[method](...args, options));
+        return this.#locks.get(name)?.token;
+      case "release":
+        return lock?.release();
+      case "isLost":
+        return lock?.signal.aborted;
+      case "waitLost":
+        return lock && (lock.signal.aborted || once(lock.signal, "abort").then(() => true));
+      default:
+        return target[method](...args, ...(Object.keys(options).length > 0 ? [options] : []));
+    }
+  }
 }
 
 /**
@@ -105,16 +153,27 @@ class Scenario {
 function revive(_, value) {
   if (value?.$float !== undefined) return Number(value.$float);
   if (value?.$bytes !== undefined) return Uint8Array.from(value.$bytes);
+  if (value?.$zeros !== undefined) return new Uint8Array(value.$zeros);
   if (value?.$set !== undefined) return new Set(value.$set);
   if (value?.$cycle !== undefined) value.$cycle = value;
   return value;
+}
+
+/**
+ * Encodes bytes as a string with one character for each.
+ *
+ * @param {string} _
+ * @param {unknown} value
+ */
+function plain(_, value) {
+  return value instanceof Uint8Array ? String.fromCharCode(...value) : value;
 }
 
 /** @type {Scenario | undefined} */
 let scenario;
 for await (const line of createInterface(process.stdin)) {
   const { id, ...command } = JSON.parse(line, revive);
-  const answer = (/** @type {object} */ outcome) => console.log(JSON.stringify({ id, ...outcome }));
+  const answer = (/** @type {object} */ outcome) => console.log(JSON.stringify({ id, ...outcome }, plain));
   if (command.do === "begin") scenario = new Scenario(command.nodes);
   Promise.resolve(command.do === "begin" ? null : scenario?.run(command)).then(
     (result) => answer({ result: result ?? null }),
