@@ -6,10 +6,11 @@ import { type Access, Dialer } from "./dialer.js";
 import { ZraftError } from "./error.js";
 import { byteLength, MAX_ARGUMENTS_BYTES, toJson, tooLarge } from "./json.js";
 import { LIMITS, type Limits } from "./limits.js";
-import { follow } from "./live.js";
+import { follow, readStreams, type Source } from "./live.js";
 import { Nodes } from "./nodes.js";
 import { type Request, request } from "./requests.js";
 import { Session, type SessionOptions } from "./session.js";
+import { SharedSockets } from "./shared.js";
 import type { Token } from "./token.js";
 
 const DEFAULT_TIMEOUT_MS = 10_000;
@@ -36,6 +37,8 @@ export interface ZraftOptions {
     url: string,
     protocols: string[],
   ) => object;
+  /** Whether live queries share a WebSocket where they can. If false, each has an event stream. The default is true. */
+  shareSocket?: boolean | undefined;
   /** @internal For tests. */
   limits?: Limits;
 }
@@ -85,10 +88,12 @@ export interface Cluster {
 export class Zraft {
   readonly #options: ZraftOptions;
   readonly #nodes: Nodes;
+  readonly #shared: SharedSockets;
 
   constructor(options: ZraftOptions) {
     this.#options = options;
     this.#nodes = new Nodes(options.nodes);
+    this.#shared = new SharedSockets(this.#nodes);
   }
 
   /**
@@ -109,8 +114,7 @@ export class Zraft {
    * query fails over to another node without missing a change, and never yields the same result twice in a row. If
    * results change faster than you read them, intermediate ones are skipped.
    *
-   * Without HTTPS, browsers open at most six connections to a node, and each live query uses one. Use a session if you
-   * need many.
+   * The live queries of a cluster share a WebSocket. While there is none, each uses an event stream.
    */
   async *live<T = unknown>(
     cluster: string,
@@ -131,9 +135,12 @@ export class Zraft {
     if (spec.path.length > MAX_URL_BYTES) {
       throw new ZraftError(413, "the arguments are too large for a URL: use a live query of a session");
     }
-    const { signal, onError } = options;
-    const { token, limits = LIMITS } = this.#options;
-    yield* follow(this.#nodes, spec, { token, limits, signal, onError }) as AsyncGenerator<T, void>;
+    const { token, limits = LIMITS, shareSocket = true } = this.#options;
+    const streams: Source = (mailbox, signal) => readStreams(mailbox, this.#nodes, spec, { token, limits }, signal);
+    const access = shareSocket ? this.#access() : undefined;
+    // The query is sent again after a failure, when the caller might have changed its arguments.
+    const source = access && this.#shared.source({ cluster, name, args: JSON.parse(toJson(args)), streams }, access);
+    yield* follow(source ?? streams, options) as AsyncGenerator<T, void>;
   }
 
   /** Opens a session, which offers ordered calls, ephemeral data, and any number of live queries on one connection. */

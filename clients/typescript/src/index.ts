@@ -3,6 +3,7 @@
  *
  * - `client`: {@link Zraft}, with calls, queries and live queries over HTTP
  * - `session`: {@link Session}, over a WebSocket
+ * - `live`, `shared`: live queries outside a session, on event streams or on a shared socket
  * - `backends`: {@link Backend}, and the bundled {@link Kv} and {@link Locks}
  * - `service`, `codecs`: the run-time part of generated clients
  * - `calls`, `socket`, `dialer`: a session's sequence numbers, its current socket, and reconnection

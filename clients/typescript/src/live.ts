@@ -1,3 +1,4 @@
+import type { LiveOptions } from "./client.js";
 import { isFunctionError, toError, ZraftError } from "./error.js";
 import { EventParser, type ServerEvent } from "./events.js";
 import type { Limits } from "./limits.js";
@@ -10,24 +11,18 @@ import type { Token } from "./token.js";
 const MAX_BEGIN_MS = 12_000;
 
 /** The statuses that reconnecting would not fix. */
-const FINAL = [400, 401, 403, 404, 413];
+export const FINAL = [400, 401, 403, 404, 413];
 
-export interface FollowOptions {
-  token: Token | undefined;
-  limits: Limits;
-  signal: AbortSignal | undefined;
-  onError: ((error: ZraftError) => void) | undefined;
-}
+/** Puts the updates of a live query into a mailbox, until it fails or `signal` is aborted. */
+export type Source = (mailbox: Mailbox, signal: AbortSignal) => Promise<never>;
 
-/**
- * Yields the results of a live query. Streams are read in the background, so a slow consumer gets the latest result.
- */
-export async function* follow(nodes: Nodes, query: Request, options: FollowOptions): AsyncGenerator<unknown, void> {
+/** Yields the results of a live query. The source runs in the background, so a slow consumer gets the latest result. */
+export async function* follow(source: Source, options: LiveOptions): AsyncGenerator<unknown, void> {
   options.signal?.throwIfAborted();
   const [mailbox, stopping] = [new Mailbox(), new AbortController()];
   const stop = () => stopping.abort();
   options.signal?.addEventListener("abort", stop);
-  fill(mailbox, nodes, query, options, stopping.signal).catch((error) => mailbox.end(error));
+  source(mailbox, stopping.signal).catch((error) => mailbox.end(error));
   try {
     yield* mailbox.read(options.signal, options.onError);
   } finally {
@@ -37,11 +32,11 @@ export async function* follow(nodes: Nodes, query: Request, options: FollowOptio
 }
 
 /** Reads streams from one node after another. Each starts with the current result, so no change is missed. */
-async function fill(
+export async function readStreams(
   mailbox: Mailbox,
   nodes: Nodes,
   query: Request,
-  { token, limits }: FollowOptions,
+  { token, limits }: { token: Token | undefined; limits: Limits },
   signal: AbortSignal,
 ): Promise<never> {
   const lacking = new Set<Node>();

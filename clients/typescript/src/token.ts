@@ -16,11 +16,21 @@ export async function tokenOf(token: Token | undefined): Promise<string | undefi
 
 /** Returns the expiry of a JWT in milliseconds since the Unix epoch, or infinity if the token has none. */
 export function expiryOf(token: string | undefined): number {
+  const { exp } = claimsOf(token) ?? {};
+  return typeof exp === "number" ? exp * 1_000 : Number.POSITIVE_INFINITY;
+}
+
+/** Returns a string that is the same for a token and its renewals, and differs for other users or rights. */
+export function identityOf(token: string | undefined): string | undefined {
+  const claims = claimsOf(token);
+  return claims === undefined ? token : JSON.stringify({ ...claims, exp: 0, iat: 0, nbf: 0, jti: 0 });
+}
+
+function claimsOf(token: string | undefined): { exp?: unknown } | undefined {
   const claims = token?.split(".")[1] ?? "";
   try {
-    const { exp } = parsed(atob(claims.replaceAll("-", "+").replaceAll("_", "/"))) as { exp?: unknown };
-    return typeof exp === "number" ? exp * 1_000 : Number.POSITIVE_INFINITY;
+    return parsed(atob(claims.replaceAll("-", "+").replaceAll("_", "/"))) ?? undefined;
   } catch {
-    return Number.POSITIVE_INFINITY;
+    return undefined;
   }
 }

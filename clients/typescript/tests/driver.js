@@ -61,7 +61,7 @@ class Scenario {
       if (this.#settings.token === null) return Promise.reject(new Error("the identity provider does not answer"));
       return this.#settings.token === "anonymous" ? undefined : this.#settings.token;
     };
-    this.#zraft = new Zraft({ nodes, token, timeoutMs: 60_000, WebSocket, limits: this.#settings });
+    this.#zraft = new Zraft({ nodes, token, timeoutMs: 60_000, WebSocket, shareSocket: false, limits: this.#settings });
   }
 
   /** @param {Command} command */

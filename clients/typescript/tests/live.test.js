@@ -23,7 +23,7 @@ test("a live query needs the names of its arguments, and can be aborted", async 
     response.writeHead(200, { "content-type": "text/event-stream" }).write(`data: "${request.url}"\n\n`);
   });
   t.after(node.stop);
-  const zraft = new Zraft({ nodes: [node.url] });
+  const zraft = new Zraft({ nodes: [node.url], shareSocket: false });
   await assert.rejects(zraft.live("seats", "free", ["a"]).next(), TypeError);
   const controller = new AbortController();
   const answers = zraft.live("seats", "free", { seats: 2, limit: undefined }, { signal: controller.signal });

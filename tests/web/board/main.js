@@ -16,7 +16,7 @@ const { BOARD_SCREENSHOTS: SCREENSHOTS, BOARD_COMPONENT: COMPONENT, BOARD_PAGE: 
 const PEOPLE = ["ann", "bob", "eve"];
 /** A generous time limit, since the machine might be busy. */
 const MAX_MS = 2_000;
-/** The number of live queries in one tab, both as event streams and in a session. */
+/** The number of live queries in one tab of each kind: as event streams, in a session, and on a shared socket. */
 const LIVE_QUERIES = 100;
 const TYPES = { ".css": "text/css", ".html": "text/html", ".js": "text/javascript", ".svg": "image/svg+xml" };
 const axe = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
@@ -122,7 +122,8 @@ function followManyTimes(page, token) {
     async ([token, count]) => {
       const { Zraft } = await import("./zraft.js");
       const zraft = new Zraft({ nodes: [location.origin], token, timeoutMs: 60_000 });
-      globalThis.live = Array(2 * count).fill("no answer yet");
+      const streaming = new Zraft({ nodes: [location.origin], token, shareSocket: false });
+      globalThis.live = Array(3 * count).fill("no answer yet");
       const show = async (number, answers, answered) => {
         for await (const notes of answers) {
           globalThis.live[number] = notes.map(({ text }) => text).join();
@@ -131,14 +132,15 @@ function followManyTimes(page, token) {
       };
       // Start them sequentially, since each needs a TLS handshake with a node.
       for (let number = 0; number < count; number += 1) {
-        await new Promise((answered, failed) => show(number, zraft.live("board", "notes"), answered).catch(failed));
+        await new Promise((answered, failed) => show(number, streaming.live("board", "notes"), answered).catch(failed));
       }
+      for (let number = 0; number < count; number += 1) show(2 * count + number, zraft.live("board", "notes"));
       // Like the board, open a new session when one ends. On a busy machine, a session might not be resumed in time.
       const inSessions = async () => {
         for (;;) {
           const session = await zraft.session("board");
           const queries = Array.from({ length: count }, (_, number) => show(count + number, session.live("notes")));
-          await Promise.all(queries).catch((error) => globalThis.live.fill(String(error), count));
+          await Promise.all(queries).catch((error) => globalThis.live.fill(String(error), count, 2 * count));
           session.close();
         }
       };
@@ -208,6 +210,28 @@ const tests = {
     const median = times.sort((a, b) => a - b)[times.length >> 1];
     console.log(`        a change is in the other tabs after ${median.toFixed(0)} ms (median of ${times.length})`);
     assert.ok(median < MAX_MS);
+  },
+
+  async "without HTTPS, more than six live queries leave a connection for a call"() {
+    const [page] = pages;
+    const counts = await page.evaluate(
+      async ([url, token]) => {
+        const { Zraft } = await import("./zraft.js");
+        const zraft = new Zraft({ nodes: [url], token });
+        const signal = AbortSignal.timeout(60_000);
+        const queries = Array.from({ length: 20 }, () => zraft.live("board", "notes", {}, { signal }));
+        const counts = () => Promise.all(queries.map(async (query) => (await query.next()).value.length));
+        const before = await counts();
+        const id = await zraft.call("board", "add", ["more", "blue", 0, 0]);
+        const after = await counts();
+        await Promise.all(queries.map((query) => query.return()));
+        await zraft.call("board", "delete", [id]);
+        return [...new Set([...before, ...after])];
+      },
+      [nodes.urls[0], await nodes.token("ann")],
+    );
+    assert.deepEqual(counts, [2, 3]);
+    await agree(pages, ["tea", "milk"]);
   },
 
   async "each person takes back own changes"() {
