@@ -188,8 +188,8 @@ impl Service {
         Ok(Live::new(self.clone(), function, arguments.clone(), call))
     }
 
-    /// Encodes a call with the cached interface, for use in a [`Session`](crate::client::Session): as a write or a
-    /// query, with ephemeral data or a trigger.
+    /// Encodes a call with the cached interface, for use in a [`Session`]: as a write or a query, with ephemeral data
+    /// or a trigger.
     ///
     /// ```no_run
     /// # async fn example(seats: zraft::client::Service, session: zraft::client::Session)
