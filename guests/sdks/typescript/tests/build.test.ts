@@ -112,6 +112,11 @@ test("a build lists the real paths of its inputs, even if it fails", () => {
   }
 });
 
+test("the inputs have the places at which a missing module might appear", () => {
+  const { status, inputs } = build({ "app/service.ts": 'export * from "../shared/rules.js";' }, "app");
+  assert.deepEqual([status, inputs.includes("shared/rules.ts")], [1, true]);
+});
+
 test("an exception while loading names the package, the file and the line", () => {
   const { stdout } = build({
     "service.ts": 'import { euros } from "money";\n\neuros();',
