@@ -31,13 +31,6 @@ pub(crate) enum FileName {
     Backend,
 }
 
-/// Whether a build tries to load a script.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Loading {
-    Checked,
-    Unchecked,
-}
-
 /// The source code of a component.
 pub(crate) struct Project {
     dir: PathBuf,
@@ -83,21 +76,21 @@ impl Project {
     /// Builds the component into `output`, or else into the project. Returns the file and its contents. Fails for a
     /// script that cannot be loaded.
     pub(crate) fn build(&self, output: Option<&Path>, name: FileName) -> Result<(PathBuf, Vec<u8>), ProjectError> {
-        self.build_with(output, name, Loading::Checked, &mut Inputs::new())
+        // The build of a Python service has already loaded it.
+        let is_script = self.service_file.is_some() && self.language != Language::Python;
+        let load = |component: &[u8]| if is_script { script::load(&self.dir, component) } else { Ok(()) };
+        self.build_with(output, name, &mut Inputs::new(), load).map(|(file, component, ())| (file, component))
     }
 
-    /// Builds for a caller that loads the component itself. Adds the files that were read to `inputs`, even if it fails.
-    pub(super) fn build_unchecked(&self, inputs: &mut Inputs) -> Result<Vec<u8>, ProjectError> {
-        self.build_with(None, FileName::ByKind, Loading::Unchecked, inputs).map(|(_, component)| component)
-    }
-
-    fn build_with(
+    /// Builds, and keeps the result only if it passes `check`. Adds the files that were read to `inputs`, even if it
+    /// fails.
+    pub(super) fn build_with<T>(
         &self,
         output: Option<&Path>,
         name: FileName,
-        loading: Loading,
         inputs: &mut Inputs,
-    ) -> Result<(PathBuf, Vec<u8>), ProjectError> {
+        check: impl FnOnce(&[u8]) -> Result<T, ProjectError>,
+    ) -> Result<(PathBuf, Vec<u8>, T), ProjectError> {
         let by_kind = output.is_none() && name == FileName::ByKind;
         // The kind of a Rust component is known only after the build. Some tools need an output path before that.
         let guess = if by_kind && self.service_file.is_some() { SERVICE_FILE } else { BACKEND_FILE };
@@ -112,7 +105,7 @@ impl Project {
         }
         let (built, component) = match (self.language, self.service_file) {
             (Language::Python, Some(file)) => read(python::build_service(dir, file, &target, inputs)?)?,
-            (_, Some(file)) => (None, script::build(dir, file, loading, inputs)?),
+            (_, Some(file)) => (None, script::build(dir, file, inputs)?),
             (Language::Rust, _) => read(rust::build(dir, inputs)?)?,
             (Language::C, _) => read(c::build(dir, &target)?)?,
             (Language::Python, _) => read(python::build(dir, &target)?)?,
@@ -124,13 +117,14 @@ impl Project {
             .map_err(|error| ProjectError::failed(format!("the build result is not a valid component: {error}")))?;
         let has_wit = self.service_file.is_none();
         let component = if has_wit { wasm::with_docs(component, &dir.join("wit")) } else { component };
+        let checked = check(&component)?;
 
         let file = if by_kind && is_service(&component) { inside(dir, SERVICE_FILE) } else { provisional };
         let moved = if built.as_ref() == Some(&target) { std::fs::rename(&target, &file) } else { Ok(()) };
         moved
             .and_then(|()| std::fs::write(&file, &component))
             .map_err(|error| ProjectError::failed(format!("cannot write {}: {error}", file.display())))?;
-        Ok((file, component))
+        Ok((file, component, checked))
     }
 }
 

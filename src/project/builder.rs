@@ -10,7 +10,7 @@ use std::time::{Instant, SystemTime};
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
-use super::build::{Inputs, Project};
+use super::build::{FileName, Inputs, Project};
 use super::client_file::ClientFile;
 use super::error::ProjectError;
 use super::sources::{MAX_ENTRIES, Sources};
@@ -87,9 +87,9 @@ impl Builder {
 
     fn build(&self, wasm: &Wasm, inputs: &mut Inputs) -> Result<Build, ProjectError> {
         let started = Instant::now();
-        let component = self.project.build_unchecked(inputs)?;
-        let compiled = wasm.compile_component(&component);
-        let compiled = compiled.map_err(|reason| ProjectError::failed(format!("nodes would refuse it: {reason}")))?;
+        let refused = |reason| ProjectError::failed(format!("nodes would refuse it: {reason}"));
+        let compile = |component: &[u8]| wasm.compile_component(component).map_err(refused);
+        let (_, component, compiled) = self.project.build_with(None, FileName::ByKind, inputs, compile)?;
 
         // Both only save time or space.
         let _ = wasm.forget_all_but(&BTreeSet::from([Digest::of(&component)]));

@@ -5,7 +5,6 @@ use std::path::Path;
 use std::process::Command;
 use std::thread;
 
-use super::Loading;
 use super::inputs::{Inputs, reported_by};
 use super::tools::{find, output_of};
 use crate::project::error::ProjectError;
@@ -22,7 +21,7 @@ const BUNDLER: &str = "node_modules/zraft-service/dist/build/main.js";
 const CACHE_DIR: &str = "node_modules/.cache/zraft";
 
 /// Builds the module `entry` in a directory. Returns the component.
-pub(super) fn build(dir: &Path, entry: &str, loading: Loading, inputs: &mut Inputs) -> Result<Vec<u8>, ProjectError> {
+pub(super) fn build(dir: &Path, entry: &str, inputs: &mut Inputs) -> Result<Vec<u8>, ProjectError> {
     if find("node").is_none() {
         return Err(ProjectError::failed("building TypeScript and JavaScript needs Node.js 20 or later, with npm"));
     }
@@ -37,18 +36,14 @@ pub(super) fn build(dir: &Path, entry: &str, loading: Loading, inputs: &mut Inpu
     })?;
 
     let script = reported_by(Command::new("node").arg(bundler).arg(entry), inputs, |command| output_of(dir, command))?;
-    let component = with_script(ENGINE, &script);
-    if loading == Loading::Checked {
-        load(&component, &real.join(CACHE_DIR))?;
-    }
-    Ok(component)
+    Ok(with_script(ENGINE, &script))
 }
 
 /// Runs the script's top level on the engine, as a node does. Only that shows what the script needs of it.
-fn load(component: &[u8], cache: &Path) -> Result<(), ProjectError> {
+pub(super) fn load(dir: &Path, component: &[u8]) -> Result<(), ProjectError> {
     let compile = || {
         let temporary;
-        let wasm = match Wasm::in_process(cache) {
+        let wasm = match Wasm::in_process(&dir.join(CACHE_DIR)) {
             Ok(wasm) => wasm,
             // The project may be read-only.
             Err(_) => {
