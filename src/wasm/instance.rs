@@ -7,7 +7,7 @@ use bytes::Bytes;
 use wasmtime::Store;
 use wasmtime::component::ResourceAny;
 
-use super::call::{broken, fault, prepare};
+use super::call::{broken, fault, fault_and_cause, prepare};
 use super::contract::exports::zraft::backend::machine;
 use super::contract::{Backend as Exports, BackendPre};
 use super::host_state::HostState;
@@ -17,8 +17,8 @@ use super::timers::{TimerExports, Timers};
 use super::watchdog::Watchdog;
 use crate::feature_level::FeatureLevel;
 use crate::machine::{
-    Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, Budget, Caller, Fault, Key, MemoryUse,
-    Moment, Origin, Seed, StartError, StateReader,
+    Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, Budget, Caller, Fault, GuestFault, Key,
+    MemoryUse, Moment, Origin, Seed, StartError, StateReader,
 };
 use crate::settings::Budgets;
 use crate::types::ClusterId;
@@ -274,7 +274,15 @@ impl Instance {
                 self.is_dead = true;
                 // Any other error means that the return value was invalid: a bad pointer, invalid UTF-8, or too much
                 // data.
-                Err(fault(&mut self.store, &error, broken))
+                Err(match fault_and_cause(&mut self.store, &error, broken) {
+                    // Replicas need not agree on these messages: the verdict on a command carries the leader's.
+                    (Fault::Guest { kind: kind @ GuestFault::Trap, .. }, Some(message))
+                        if matches!(name, "apply" | "query") =>
+                    {
+                        Fault::Guest { kind, message }
+                    }
+                    (fault, _) => fault,
+                })
             }
         }
     }

@@ -25,7 +25,8 @@ fn guest_fault(fault: Fault) -> (GuestFault, String) {
 fn a_panic_is_a_trap_with_the_panic_message() {
     let (kind, message) = apply_fault("panic");
     assert_eq!(kind, GuestFault::Trap);
-    assert!(message.contains("told to panic") && message.contains("lib.rs"), "{message}");
+    let (place, text) = message.split_once(": ").unwrap();
+    assert!(place.contains("lib.rs:") && !place.contains(' ') && text == "told to panic", "{message}");
 }
 
 #[test]
