@@ -119,7 +119,8 @@ fn dev_shows_each_line_and_each_panic_once() {
     let shown = dev.stop();
     assert_eq!(count(&shown, r"talker | hello\x1b[2J"), 3, "{shown}");
     assert!(!shown.contains('\u{1b}'), "{shown:?}");
-    assert_eq!(count(&shown, "hostile |"), 2, "the panic is only in the failure: {shown}");
+    assert_eq!(count(&shown, "hostile |"), 2, "{shown}");
+    assert_eq!(shown.matches("told to panic").count(), 1, "the panic is only in the failure: {shown}");
     assert!(shown.lines().any(|line| line.starts_with("hostile ! ") && line.ends_with(": told to panic")), "{shown}");
     for start in [
         "talker ! crash failed at entry ",

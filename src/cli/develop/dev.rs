@@ -101,8 +101,10 @@ impl NamedComponent {
 impl Dev {
     pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
         // All nodes are in this process, so their links break only when it stops.
-        // The printer shows what components log.
-        log("warn,zraft::transport::quic::peer=error,zraft::backend=off", LogFormat::Text);
+        // The printer shows what components log, and their failures, which each replica would repeat at each replay.
+        let filter = "warn,zraft::transport::quic::peer=error,zraft::backend=off,\
+                      zraft::replica::apply_control=error,zraft::replica::upgrades=error";
+        log(filter, LogFormat::Text);
         let components = self.service.iter().map(|service| Ok((service.name.as_str(), read_component(&service.file)?)));
         let components: Vec<_> = components.collect::<Result<_, Failure>>()?;
         let project = self.project.as_ref().map(|named| Project::open(&named.file).map(|it| (named.name.as_str(), it)));
