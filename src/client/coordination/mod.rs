@@ -28,7 +28,7 @@ pub enum LeaseError {
     #[error(transparent)]
     Session(#[from] SessionFailure),
     /// The cluster's answer does not fit: it probably runs another backend.
-    #[error("{0}")]
+    #[error("{0}; locks need a cluster of the bundled backend `lock`, and elections one of `kv`")]
     Malformed(String),
 }
 

@@ -51,8 +51,8 @@ impl Listener {
                 Err(error) => Err(invalid(format!("the interface cannot be written as JSON: {error}"))),
             },
             Ok(None) => Err(invalid(
-                "the cluster runs a backend that exports `zraft:backend` and has no functions to call: \
-                 use `zraft write` and `zraft query`, or the same calls of a client"
+                "the cluster runs a backend that exports `zraft:backend` and has no functions to call or to follow: \
+                 use `zraft write`, `zraft query` without --live, `watch` in `zraft session`, or a client"
                     .to_owned(),
             )),
             Err(error) => Err(unreadable(error)),

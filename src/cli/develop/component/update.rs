@@ -20,7 +20,7 @@ impl Update {
         let project::Update { changed, backup, needs_install } = project::update(&Project::open(&self.dir)?)?;
 
         let mut text = if changed.is_empty() {
-            "The project has the SDK of this version of zraft already.".to_owned()
+            "The project's copy of the SDK is that of this version of zraft.".to_owned()
         } else {
             let kept = backup.as_ref().map(|dir| format!(" The former ones are in {}.", dir.display()));
             format!(
