@@ -16,6 +16,9 @@ use crate::protocol::{CommandReply, SessionRefusal, SessionSecret};
 use crate::types::{Digest, Index, SessionId};
 use crate::util::id_map::IdMap;
 
+/// The digest of no secret, so that older nodes refuse such a session too.
+const REVOKED: Digest = Digest([0; 32]);
+
 /// The owner of a session, and its timeout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionTerms {
@@ -30,6 +33,11 @@ pub struct SessionTerms {
 impl SessionTerms {
     fn is_anonymous(&self) -> bool {
         client_of(&self.identity) == Some(ANONYMOUS)
+    }
+
+    /// Whether the session is from an earlier timeline, and only waits for its expiry.
+    pub(crate) fn is_revoked(&self) -> bool {
+        self.secret == REVOKED
     }
 
     /// Whether the session belongs to this client.
@@ -296,6 +304,14 @@ impl Sessions {
             self.count_by_identity.remove(&session.terms.identity);
         }
         debug_assert_eq!(self.open.is_empty(), self.count_by_identity.is_empty(), "only open sessions are counted");
+    }
+
+    /// Keeps all clients from resuming their sessions.
+    pub(super) fn revoke_all(&mut self) {
+        let ids: Vec<_> = self.iter().map(|(id, _)| id).collect();
+        for id in ids {
+            self.open.get_mut(id).expect("it was just listed").terms.secret = REVOKED;
+        }
     }
 
     /// Ends a session, and records that it has left ephemeral data behind.

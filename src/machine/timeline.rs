@@ -17,6 +17,9 @@ impl Machine {
     /// Raises the index and the IDs above all that the cluster can have issued by `now_ms`, and replaces its seed, if it
     /// has one. The state was the cluster's latest at `known_ms`.
     ///
+    /// No session can be resumed afterwards, since the lost entries may have run its commands, or ended it and passed its
+    /// locks on. It stays open until it expires, which gives its client the time to notice.
+    ///
     /// # Errors
     /// [`Fault::Host`] if this node cannot read the state.
     pub fn begin_timeline(&mut self, known_ms: u64, now_ms: u64, seed: Seed) -> Result<(), Fault> {
@@ -27,6 +30,7 @@ impl Machine {
         self.time_ms = self.time_ms.max(now_ms);
         self.seed = self.seed.and(Some(seed));
         self.instance.set_seed(self.seed);
+        self.sessions.revoke_all();
 
         // IDs follow the index, unless an import has put them ahead of it.
         if let Some(service) = self.service_mut() {

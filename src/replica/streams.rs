@@ -276,7 +276,7 @@ impl SessionStreams {
         let Resuming { identity, session, secret, epoch } = &**resuming;
         let session = *session;
 
-        let Some(open) = self.open.get_mut(&session) else {
+        let Some(open) = self.open.get_mut(&session).filter(|open| !open.terms.is_revoked()) else {
             self.end(stream, SessionEnd::Expired);
             return None;
         };

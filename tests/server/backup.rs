@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use tokio::sync::oneshot;
-use zraft::client::{Client, KvSession, Session};
+use zraft::client::{Client, Ending, KvError, KvSession, Session, SessionFailure};
 use zraft::transport::{Credentials, TlsFiles};
 
 use crate::harness::{KV, Nodes, runtime, until, until_some};
@@ -112,6 +112,29 @@ fn a_backup_under_load_becomes_a_cluster_elsewhere_and_the_old_one_goes_on() {
         assert_eq!(checked["peers"][0]["first"].as_u64(), snapshot["index"].as_u64().map(|index| index + 1));
     }
     assert_eq!(path.metadata().unwrap().len(), made["size_bytes"].as_u64().unwrap());
+}
+
+#[test]
+fn a_session_does_not_continue_in_a_cluster_that_is_restored_under_its_name() {
+    let nodes = Nodes::start(1);
+    nodes.create("kv", "kv", &[]);
+    let (peers, (_, file)) = (nodes.peers("kv"), backup_file(&nodes, "backup"));
+    let peer = peers[0].to_string();
+    let credentials = Credentials::load(&TlsFiles::in_folder(&nodes.certs(), "admin")).unwrap();
+
+    // The session's task runs only inside `block_on`, so it is paused during the commands.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let connect = async { Session::connect(Client::new(credentials).unwrap(), peers, Duration::from_secs(600)).await };
+    let (session, _notices) = runtime.block_on(connect).unwrap();
+    let session = KvSession::new(session);
+    runtime.block_on(session.put_ephemeral("lock", "held")).unwrap();
+    nodes.run_ok(&["backup", &peer, &file]);
+    nodes.run_ok(&["delete", "--yes", &peer]);
+    restore(&nodes, "kv", &file, &[]);
+
+    let error = runtime.block_on(session.get("lock")).unwrap_err();
+    assert!(matches!(error, KvError::InSession(SessionFailure::Ended(Ending::Expired))), "{error:?}");
+    assert_eq!(nodes.run_ok(&["kv", "get", &peer, "lock"]), "held");
 }
 
 #[test]

@@ -167,7 +167,11 @@ fn a_new_cluster_continues_with_the_state_and_the_hash_chain_of_the_old_one() {
         let mut snapshot = fixture.store.snapshots().open(NEW_PEER, restored.meta.position).unwrap();
         let SnapshotHeader { cluster, meta, backend, chain, host } = snapshot.header().clone();
         assert_eq!((cluster, &meta, chain), (ClusterId(2), &restored.meta, fixture.old.chain()));
-        assert_eq!(host, fixture.old.encode_host_part(), "sessions, access list and settings");
+        let mut expected = fixture.old.encode_host_part().to_vec();
+        let secret = fixture.old.sessions()[0].1.secret.0;
+        let at = expected.windows(secret.len()).position(|bytes| bytes == secret).unwrap();
+        expected[at..][..secret.len()].fill(0);
+        assert_eq!(host, expected, "sessions without their secrets, access list and settings");
         let head = SnapshotHead { meta, cluster, backend, chain, host: HostPart::decode(&host).unwrap() };
         let factory = fixture.registry.prepare(&restored.genesis, &restored.component).unwrap();
         let mut new = Machine::restore(head, &factory, &mut || snapshot.next().map_err(|e| e.to_string())).unwrap();
