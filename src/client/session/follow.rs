@@ -12,6 +12,7 @@ use super::shared::{PendingCall, SharedSession};
 use super::{Session, SessionFailure, Watched, check_size};
 use crate::client::Indexed;
 use crate::protocol::{RequestError, TriggerId};
+use crate::types::Digest;
 
 /// The pause before a query is repeated that an overloaded leader has refused.
 const OVERLOAD_PAUSE: Duration = Duration::from_millis(100);
@@ -26,8 +27,8 @@ pub struct Follow<T = Bytes, E = SessionFailure> {
     decode: fn(Bytes) -> Result<T, E>,
     /// The trigger of the last answer, until it has fired.
     trigger: Option<Trigger>,
-    /// The last answer, unless an error has been returned since.
-    last: Option<Bytes>,
+    /// The digest of the last answer, which can be large, unless an error has been returned since.
+    last: Option<Digest>,
 }
 
 /// An armed trigger. Dropping it disarms it.
@@ -68,19 +69,31 @@ impl<T, E: From<SessionFailure>> Follow<T, E> {
     /// query that the backend refuses arms no trigger, so there is nothing to wait for.
     pub async fn next(&mut self) -> Result<Indexed<T>, E> {
         loop {
-            if let Some(trigger) = &mut self.trigger {
-                let Err(_) = (&mut trigger.fired).await;
-                self.trigger = None;
-            }
-
-            let (Watched { index, reply, .. }, trigger) =
-                self.ask_patiently().await.inspect_err(|_| self.last = None)?;
-            self.trigger = Some(trigger);
-            if self.last.as_ref() != Some(&reply) {
-                self.last = Some(reply.clone());
-                return Ok(Indexed { index, value: (self.decode)(reply)? });
+            self.outdated().await;
+            if let Some(answer) = self.refresh().await? {
+                return Ok(answer);
             }
         }
+    }
+
+    /// Waits until the last answer might have changed. Cancel safe.
+    pub(crate) async fn outdated(&mut self) {
+        if let Some(trigger) = &mut self.trigger {
+            let Err(_) = (&mut trigger.fired).await;
+            self.trigger = None;
+        }
+    }
+
+    /// Asks once, and returns the answer if it differs from the last. Cancel safe.
+    pub(crate) async fn refresh(&mut self) -> Result<Option<Indexed<T>>, E> {
+        let (Watched { index, reply, .. }, trigger) = self.ask_patiently().await.inspect_err(|_| self.last = None)?;
+        self.trigger = Some(trigger);
+
+        let digest = Digest::of(&reply);
+        if self.last.replace(digest) == Some(digest) {
+            return Ok(None);
+        }
+        Ok(Some(Indexed { index, value: (self.decode)(reply)? }))
     }
 
     /// Asks until the leader has time to answer, or the session's timeout for requests has passed.

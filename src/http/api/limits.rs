@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 use crate::http::api::error::ApiError;
 use crate::http::problem_type::ProblemType;
@@ -19,6 +19,10 @@ const MAX_BYTES: usize = 128 << 20;
 
 /// Maximum number of live queries and WebSockets.
 const MAX_STREAMS: usize = 256;
+
+/// Maximum number of answers that live queries of backends are fetching or holding. Each can have 1 MiB, and its size is
+/// known only once it is here.
+const MAX_REFRESHES: usize = 64;
 
 /// [`MAX_REQUESTS`] for all anonymous callers together. With their streams and their live queries, that fills the quota
 /// that one client has in the cluster.
@@ -34,6 +38,7 @@ pub(super) struct Limits {
     requests: Arc<Semaphore>,
     bytes: MemoryBudget,
     streams: Arc<Semaphore>,
+    refreshes: Arc<Semaphore>,
 }
 
 /// Counts a request against the limits until it is dropped.
@@ -60,7 +65,12 @@ impl Limits {
 
     fn new(requests: usize, streams: usize) -> Self {
         let (requests, streams) = (Arc::new(Semaphore::new(requests)), Arc::new(Semaphore::new(streams)));
-        Self { requests, bytes: MemoryBudget::new(MAX_BYTES), streams }
+        Self {
+            requests,
+            bytes: MemoryBudget::new(MAX_BYTES),
+            streams,
+            refreshes: Arc::new(Semaphore::new(MAX_REFRESHES)),
+        }
     }
 
     /// Whether nothing counts against these limits, and there is no other clone of them.
@@ -84,6 +94,11 @@ impl Limits {
     pub(super) fn bytes(&self, bytes: usize) -> Result<Charge, ApiError> {
         let mut charge = self.bytes.charge();
         if charge.add(bytes) { Ok(charge) } else { Err(too_much("too many bytes in requests and live queries")) }
+    }
+
+    /// Waits until a live query of a backend may fetch its next answer.
+    pub(super) async fn refresh(&self) -> SemaphorePermit<'_> {
+        self.refreshes.acquire().await.expect("the semaphore is never closed")
     }
 
     /// Counts a live query or a WebSocket.

@@ -6,12 +6,13 @@ use axum::http::StatusCode;
 use bytes::Bytes;
 use data_encoding::BASE64;
 use serde_json::Value;
-use tokio::sync::OnceCell;
+use tokio::sync::{OnceCell, Semaphore};
 
 use crate::client::session::ScopedSession;
 use crate::client::{Follow, Indexed, Session, SessionError, SessionFailure};
 use crate::http::api::error::ApiError;
 use crate::http::api::gateway::Route;
+use crate::http::api::limits::Limits;
 use crate::http::api::socket::session::{MAX_UNREACHABLE, SESSION_TIMEOUT};
 use crate::http::problem_type::ProblemType;
 use crate::protocol::MAX_DATA_BYTES;
@@ -22,6 +23,10 @@ pub(super) const WRITE: &str = "write";
 
 /// The function of queries and live queries.
 pub(super) const QUERY: &str = "query";
+
+/// How many live queries of a socket fetch their answers at once. A socket that is not read keeps these, so they must be a
+/// small part of its caller's.
+const MAX_REFRESHES: usize = 4;
 
 /// Returns the bytes of a request, which must name the function `expected`.
 pub(super) fn data(expected: &str, function: &str, arguments: &Value) -> Result<Bytes, ApiError> {
@@ -61,13 +66,23 @@ pub(super) fn error(failure: SessionFailure) -> ApiError {
 
 /// Holds the triggers of a socket's live queries. They have a session of their own, which opens with the first and ends
 /// with the socket, so that a client which only reads has nothing to resume. Cheap to clone.
-#[derive(Clone, Default)]
-pub(super) struct Triggers(Arc<OnceCell<ScopedSession>>);
+#[derive(Clone)]
+pub(super) struct Triggers {
+    session: Arc<OnceCell<ScopedSession>>,
+    refreshes: Arc<Semaphore>,
+}
 
 /// A live query of a backend.
 pub(super) struct BackendLive {
     follow: Follow,
     triggers: Triggers,
+    limits: Limits,
+}
+
+impl Default for Triggers {
+    fn default() -> Self {
+        Self { session: Arc::default(), refreshes: Arc::new(Semaphore::new(MAX_REFRESHES)) }
+    }
 }
 
 impl Triggers {
@@ -76,20 +91,29 @@ impl Triggers {
             let (client, peers) = route.for_session();
             Session::connect(client, peers, SESSION_TIMEOUT).await.map(|(session, _)| ScopedSession::new(session))
         };
-        let follow = self.0.get_or_try_init(open).await?.follow(request);
-        Ok(BackendLive { follow, triggers: self })
+        let follow = self.session.get_or_try_init(open).await?.follow(request);
+        Ok(BackendLive { follow, triggers: self, limits: route.limits.clone() })
     }
 }
 
 impl BackendLive {
     /// Waits for the next answer. Fails soon if this node loses the cluster, so that the client tries another.
     pub(super) async fn next(&mut self) -> Result<(Index, Value), ApiError> {
-        let session = self.triggers.0.get().expect("a live query has opened it");
-        tokio::select! {
-            answer = self.follow.next() => {
-                let Indexed { index, value } = answer.map_err(error)?;
-                Ok((index, result(&value)))
+        let Self { follow, triggers, limits } = self;
+        let changed = async {
+            loop {
+                follow.outdated().await;
+                let _of_socket = triggers.refreshes.acquire().await.expect("the semaphore is never closed");
+                let _of_caller = limits.refresh().await;
+                if let Some(Indexed { index, value }) = follow.refresh().await.map_err(error)? {
+                    return Ok((index, result(&value)));
+                }
             }
+        };
+
+        let session = triggers.session.get().expect("a live query has opened it");
+        tokio::select! {
+            answer = changed => answer,
             () = session.unreachable_for(MAX_UNREACHABLE) => {
                 Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "this node cannot reach the cluster: try another"))
             }
