@@ -16,7 +16,7 @@ const EXTENSION: &str = "{{extension}}";
 
 static TEMPLATES: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/src/project/templates");
 
-const BACKEND_CONTRACT: &str = include_str!("../../wit/zraft.wit");
+pub(super) const BACKEND_CONTRACT: &str = include_str!("../../wit/zraft.wit");
 const SERVICE_CONTRACT: &str = include_str!("../../wit/service.wit");
 
 static RUST_BACKEND_SDK: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/bundled/sdk");

@@ -9,7 +9,9 @@ use super::build::Project;
 use super::build::tools::run;
 use super::error::ProjectError;
 use super::language::Language;
-use super::template::{self, BACKEND_CONTRACT_FILE, PACKAGES_DIR, RUST_BACKEND_DIR, RUST_SERVICE_DIR};
+use super::template::{
+    self, BACKEND_CONTRACT, BACKEND_CONTRACT_FILE, PACKAGES_DIR, RUST_BACKEND_DIR, RUST_SERVICE_DIR,
+};
 
 /// Keeps the replaced files, which their owner may have edited, in a numbered directory for each update.
 const BACKUP_DIR: &str = ".zraft-backup";
@@ -56,9 +58,9 @@ pub(crate) fn update(project: &Project) -> Result<Update, ProjectError> {
             changes.entry(path).or_default();
         }
     } else if is_service {
-        rename_packages(dir, language, &packages, &mut changes);
-    } else {
-        keep_world(dir, &mut changes);
+        rename_packages(dir, language, &packages, &mut changes)?;
+    } else if let Some(old) = read_text(dir, Path::new(BACKEND_CONTRACT_FILE))? {
+        changes.insert(BACKEND_CONTRACT_FILE.into(), Some(merge_contract(&old).into_bytes()));
     }
     changes.retain(|path, new| fs::read(dir.join(path)).ok() != *new);
 
@@ -74,16 +76,41 @@ pub(crate) fn update(project: &Project) -> Result<Update, ProjectError> {
     Ok(Update { changed: changes.into_keys().collect(), backup, needs_install })
 }
 
-/// Keeps the end of a backend's contract from its world on, to which the author adds imports and exports.
-fn keep_world(dir: &Path, changes: &mut Changes) {
-    const WORLD: &str = "\nworld ";
-    let old = fs::read_to_string(dir.join(BACKEND_CONTRACT_FILE)).unwrap_or_default();
-    let Some((_, world)) = old.split_once(WORLD) else { return };
-    if let Some(Some(new)) = changes.get_mut(Path::new(BACKEND_CONTRACT_FILE)) {
-        let stock = String::from_utf8_lossy(new);
-        let (interfaces, _) = stock.split_once(WORLD).expect("the contract has a world");
-        *new = [interfaces, WORLD, world].concat().into_bytes();
+/// Reads a file that has parts of its author's. Returns `None` if it is missing.
+fn read_text(dir: &Path, path: &Path) -> Result<Option<String>, ProjectError> {
+    let path = dir.join(path);
+    match fs::read_to_string(&path) {
+        Ok(text) => Ok(Some(text)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => {
+            Err(ProjectError::failed(format!("cannot read {}: {error}; nothing was changed", path.display())))
+        }
     }
+}
+
+/// Returns zraft's present interfaces, followed by the author's own and the world of the `old` contract.
+fn merge_contract(old: &str) -> String {
+    let (stock, stock_world): (Vec<_>, Vec<_>) =
+        items(BACKEND_CONTRACT).partition(|item| name_of("interface", item).is_some());
+    let is_world = |item: &str| name_of("world", item).is_some();
+    let is_stock = |item: &str| stock.iter().any(|stock| name_of("interface", stock) == name_of("interface", item));
+
+    // The package is named before the first item, whoever's that is.
+    let old = old.replace("\r\n", "\n");
+    let body = name_of("package", &old).and_then(|name| old.split_once(name)).map_or(old.as_str(), |(_, body)| body);
+    let own: Vec<_> = items(body).filter(|item| is_world(item) || !is_stock(item)).collect();
+    let has_world = own.iter().any(|item| is_world(item));
+    [stock, own, if has_world { Vec::new() } else { stock_world }].concat().concat()
+}
+
+/// Splits a contract after each interface and world.
+fn items(contract: &str) -> impl Iterator<Item = &str> {
+    contract.split_inclusive("\n}\n")
+}
+
+/// The word after this keyword, in the first line that begins with it.
+fn name_of<'a>(keyword: &str, text: &'a str) -> Option<&'a str> {
+    text.lines().find_map(|line| line.strip_prefix(keyword)?.strip_prefix(' ')?.split([' ', '{']).next())
 }
 
 /// The files below a directory of the project, with their paths inside the project.
@@ -97,28 +124,38 @@ fn files_in(dir: &Path, inner: &Path) -> Vec<PathBuf> {
 }
 
 /// Removes other versions of the packages, and makes the manifest name the new ones.
-fn rename_packages(dir: &Path, language: Language, packages: &[PathBuf], changes: &mut Changes) {
+fn rename_packages(
+    dir: &Path,
+    language: Language,
+    packages: &[PathBuf],
+    changes: &mut Changes,
+) -> Result<(), ProjectError> {
     let manifest = Path::new(if language == Language::Python { "requirements.txt" } else { "package.json" });
-    let mut text = fs::read_to_string(dir.join(manifest)).ok();
+    let mut text = read_text(dir, manifest)?;
     for old in files_in(dir, Path::new(PACKAGES_DIR)).into_iter().filter(|old| !packages.contains(old)) {
         let Some(new) = packages.iter().find(|new| package_name(new) == package_name(&old)) else { continue };
         text = text.map(|text| text.replace(&*old.to_string_lossy(), &new.to_string_lossy()));
         changes.insert(old, None);
     }
     changes.extend(text.map(|text| (manifest.to_owned(), Some(text.into_bytes()))));
+    Ok(())
 }
 
 /// The part of a package's file name before its version.
 fn package_name(file: &Path) -> Option<&str> {
     let name = file.file_name()?.to_str()?;
-    name.split_once(|c: char| c.is_ascii_digit()).map(|(name, _)| name)
+    let (before_minor, _) = name.split_once('.')?;
+    before_minor.rsplit_once('-').filter(|(_, major)| major.parse::<u32>().is_ok()).map(|(name, _)| name)
 }
 
 /// Returns the directory to which the former files were copied.
 fn apply(dir: &Path, changes: &Changes) -> io::Result<Option<PathBuf>> {
     let write = |path: PathBuf, contents: &[u8]| {
         path.parent().map_or(Ok(()), fs::create_dir_all)?;
-        fs::write(path, contents)
+        // A full disk must not cut a file that the next attempt would read.
+        let unfinished = path.with_added_extension("unfinished");
+        let written = fs::write(&unfinished, contents).and_then(|()| fs::rename(&unfinished, &path));
+        written.inspect_err(|_| drop(fs::remove_file(&unfinished)))
     };
 
     let backups = dir.join(BACKUP_DIR);
@@ -185,7 +222,7 @@ mod tests {
 
     #[test]
     fn the_manifest_names_the_new_packages() {
-        let (old, other) = ("vendor/zraft_service-0.1.9-py3-none-any.whl", "vendor/other-1.0-py3-none-any.whl");
+        let (old, other) = ("vendor/zraft_service-0.1.9-py3-none-any.whl", "vendor/zraft_service-2fa-1.0.tar.gz");
         let requirements = format!("./{old}\n./{other}\n");
         let (dir, update) = updated(&[("service.py", ""), ("requirements.txt", &requirements), (old, ""), (other, "")]);
         assert!(update.unwrap().needs_install);
@@ -198,13 +235,25 @@ mod tests {
     #[test]
     fn the_world_and_the_bindings_of_a_backend_are_kept() {
         let world = "\nworld backend {\n    export machine;\n    export timers;\n}\n";
-        let contract = format!("package zraft:backend@0.1.0;\n{world}");
+        let mine = "\n/// Mine.\ninterface mine {\n    f: func();\n}\n";
+        let contract = format!("package zraft:backend@0.1.0;{mine}\ninterface types {{\n    outdated\n}}\n{world}");
         let own = [("machine.c", "mine"), ("bindings/backend.h", "mine"), (BACKEND_CONTRACT_FILE, &contract)];
         let (dir, update) = updated(&own);
         assert_eq!(update.unwrap().changed, [Path::new(BACKEND_CONTRACT_FILE)]);
 
         let contract = read(dir.path(), BACKEND_CONTRACT_FILE).unwrap();
-        assert!(contract.contains("interface logging") && contract.ends_with(world), "{contract}");
+        assert!(contract.contains("interface logging") && contract.ends_with(&[mine, world].concat()), "{contract}");
+        assert!(!contract.contains("outdated") && contract.matches("package zraft:").count() == 1, "{contract}");
+        assert_eq!([merge_contract(BACKEND_CONTRACT), merge_contract("")], [BACKEND_CONTRACT; 2]);
+    }
+
+    #[test]
+    fn a_contract_that_is_no_text_is_not_replaced() {
+        let (dir, _) = updated(&[("machine.c", ""), (BACKEND_CONTRACT_FILE, "")]);
+        let contract = dir.path().join(BACKEND_CONTRACT_FILE);
+        fs::write(&contract, b"// caf\xe9").unwrap();
+        assert!(update(&Project::open(dir.path()).unwrap()).is_err());
+        assert_eq!(fs::read(contract).unwrap(), b"// caf\xe9");
     }
 
     #[test]
