@@ -59,7 +59,8 @@ impl QueryRun {
             return Ok(());
         }
         self.queries += 1;
-        let (request, mut answers) = (&query.request, Vec::new());
+        let request = &query.request;
+        let mut answers = Vec::new();
         for _ in 0..2 {
             match context.query(runner, query)? {
                 Ok(answer) => answers.push(answer),

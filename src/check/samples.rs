@@ -43,7 +43,9 @@ type Named = Option<String>;
 
 /// Reads a file of samples.
 pub(super) fn parse(text: &str) -> Result<Vec<Step>, String> {
-    let (mut steps, mut sessions, mut caller) = (Vec::new(), BTreeMap::new(), None);
+    let mut steps = Vec::new();
+    let mut sessions = BTreeMap::new();
+    let mut caller = None;
     for (number, line) in text.lines().enumerate() {
         let line = line.trim();
         if line.is_empty() || line.starts_with('#') {

@@ -65,7 +65,8 @@ impl Builder {
         let run = move || {
             let mut inputs = Inputs::new();
             loop {
-                let (started, mut read) = (SystemTime::now(), Inputs::new());
+                let started = SystemTime::now();
+                let mut read = Inputs::new();
                 let build = self.build(&wasm, &mut read);
                 // A build that fails can stop before it has read everything.
                 if build.is_ok() {

@@ -51,7 +51,8 @@ pub(super) struct Sources {
 impl Sources {
     /// The ignored paths must begin with `dir`.
     pub(super) fn new(dir: PathBuf, ignored: Vec<PathBuf>) -> Self {
-        let (seen, inputs) = (BTreeMap::new(), BTreeMap::new());
+        let seen = BTreeMap::new();
+        let inputs = BTreeMap::new();
         let mut sources = Self { dir, ignored, seen, inputs, pause: MIN_PAUSE, is_incomplete: false };
         sources.has_changed();
         sources

@@ -95,7 +95,7 @@ fn merge_contract(old: &str) -> String {
     let is_world = |item: &str| name_of("world", item).is_some();
     let is_stock = |item: &str| stock.iter().any(|stock| name_of("interface", stock) == name_of("interface", item));
 
-    // The package is named before the first item, whoever's that is.
+    // The package declaration is part of the first item, and must not be copied with it.
     let old = old.replace("\r\n", "\n");
     let body = name_of("package", &old).and_then(|name| old.split_once(name)).map_or(old.as_str(), |(_, body)| body);
     let own: Vec<_> = items(body).filter(|item| is_world(item) || !is_stock(item)).collect();

@@ -17,7 +17,8 @@ pub(super) fn print_answer(
     words: &[String],
     output: Output,
 ) -> Result<(), Failure> {
-    let (moment, answer) = (Moment::of(&replay), query::ask(replay.machine_mut(), caller, words)?);
+    let moment = Moment::of(&replay);
+    let answer = query::ask(replay.machine_mut(), caller, words)?;
     let Some(result) = answer.get("result") else {
         return Err(Failure::failed(format!("at entry {}, the query gives {answer}", moment.index)));
     };

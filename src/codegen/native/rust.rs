@@ -186,7 +186,9 @@ impl FromJson for {name} {{
 
     fn variant<'t>(&self, cases: impl Iterator<Item = (&'t String, Option<&'t Type>)>) -> Declaration {
         let mut names = Names::new(&["Self"]);
-        let (mut declared, mut written, mut read) = (Vec::new(), Vec::new(), Vec::new());
+        let mut declared = Vec::new();
+        let mut written = Vec::new();
+        let mut read = Vec::new();
         for (name, ty) in cases {
             let case = names.take(pascal_case(name));
             if let Some(ty) = ty {

@@ -174,7 +174,9 @@ impl Work {
         self.live
             .insert(id.to_owned(), LiveQuery { cancel: Some(cancel), _arguments: self.route.limits.bytes(bytes)? });
         let (id, route, version) = (id.to_owned(), Arc::clone(&self.route), self.version);
-        let (kind, identity, triggers) = (self.kind, self.identity.clone(), self.triggers.clone());
+        let kind = self.kind;
+        let identity = self.identity.clone();
+        let triggers = self.triggers.clone();
         self.tasks.push(Box::pin(async move {
             let beginning = async {
                 let live = match (kind, version) {
@@ -201,7 +203,8 @@ impl Work {
     }
 
     fn begin_query(&mut self, id: &str, bytes: usize, function: String, arguments: Value) -> Result<(), ApiError> {
-        let (route, kind) = (Arc::clone(&self.route), self.kind);
+        let route = Arc::clone(&self.route);
+        let kind = self.kind;
         let answering = self.answer_once(id, bytes, async move {
             match kind {
                 Kind::Service => Ok(route.service().await?.query(&function, &arguments).await?),
