@@ -22,6 +22,7 @@ const MAX_DEFAULT_IO_THREADS: usize = 16;
 pub struct NodeOptions {
     pub(crate) archive_targets: TargetLocations,
     pub(crate) seed_nodes: BTreeSet<NodeAddr>,
+    pub(crate) zone: Option<String>,
     pub(crate) ready_grace: Duration,
     pub(crate) io_threads: NonZeroUsize,
     pub(crate) instance_cache_bytes: usize,
@@ -33,6 +34,7 @@ impl Default for NodeOptions {
         Self {
             archive_targets: TargetLocations::new(),
             seed_nodes: BTreeSet::new(),
+            zone: None,
             ready_grace: Duration::from_secs(10),
             io_threads: default_io_threads(std::thread::available_parallelism().map_or(1, usize::from)),
             instance_cache_bytes: DEFAULT_INSTANCE_CACHE_BYTES,
@@ -53,11 +55,18 @@ impl NodeOptions {
         Self { archive_targets, ..self }
     }
 
-    /// Sets the advertised addresses of other nodes. A node that starts without peers is ready only once they have said
-    /// which clusters count on it. The list may include the node itself. Default: none.
+    /// Makes the node join the fleet of these nodes: advertised addresses, or a DNS name that several share. The list may
+    /// include the node itself. Any node of a fleet answers for any cluster. One that starts without peers is ready only
+    /// once the others have said which clusters count on it. Default: none.
     #[must_use]
     pub fn seed_nodes(self, nodes: impl IntoIterator<Item = NodeAddr>) -> Self {
         Self { seed_nodes: nodes.into_iter().collect(), ..self }
+    }
+
+    /// Sets the zone of the node. Placement gives no zone the majority of a cluster. Default: a zone of its own.
+    #[must_use]
+    pub fn zone(self, zone: impl Into<String>) -> Self {
+        Self { zone: Some(zone.into()).filter(|zone| !zone.is_empty()), ..self }
     }
 
     /// Sets how long a node that starts without peers waits for leaders to reach it. Default: 10 s.
@@ -102,6 +111,9 @@ impl NodeOptions {
 
     /// What is probably a mistake, for the node with this address.
     pub(crate) fn warning(&self, node: &NodeAddr) -> Option<&'static str> {
+        if self.seed_nodes.is_empty() && self.zone.is_some() {
+            return Some("zone has no effect without seed_nodes");
+        }
         (self.seed_nodes.len() == 1 && self.seed_nodes.contains(node)).then_some(
             "seed_nodes names only this node, so with an empty disk it could report ready too early; add another node",
         )

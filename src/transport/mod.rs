@@ -41,6 +41,8 @@ pub(crate) use pki::https::identity_of;
 pub use pki::identity::{IdentityError, Role};
 #[cfg(feature = "server")]
 pub use pki::issue;
+#[cfg(feature = "server")]
+pub(crate) use pki::node_issuer::IssuerFiles;
 pub use pki::tls::{Credentials, TlsError, TlsFiles};
 pub use protocol::Protocol;
 pub use quic::connection::{Connection, Incoming, RecvStream, SendStream};

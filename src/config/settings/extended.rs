@@ -1,18 +1,24 @@
 //! The settings that were added after version 0.2.0. [`Settings`] is public and exhaustive, so it cannot get fields.
 
+use std::fmt::Display;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::num::NonZeroUsize;
 use std::ops::RangeInclusive;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 
 use serde::Deserialize;
 
-use crate::config::ConfigError;
 use crate::config::options::NodeOptions;
 use crate::config::settings::{Settings, keys_of};
 use crate::config::written::{self, in_file};
-use crate::types::{NodeAddr, ParseError};
+use crate::config::{Config, ConfigError};
+use crate::transport::IssuerFiles;
+use crate::types::NodeAddr;
+use crate::wasm::Compiler;
+
+const MAX_ZONE_BYTES: usize = 63;
 
 const IO_THREADS: RangeInclusive<usize> = 1..=256;
 
@@ -33,10 +39,21 @@ pub(crate) struct AllSettings {
 #[derive(Clone, Debug, Default, Deserialize, clap::Args)]
 #[serde(default)]
 struct AddedSettings {
-    /// The advertised addresses of other nodes, separated by commas. A node that starts without peers is ready only once
-    /// they have said which clusters count on it [default: none].
-    #[arg(long, env = "ZRAFT_SEED_NODES", value_name = "NODES", value_parser = written::parsed::<NodeList>)]
-    seed_nodes: Option<NodeList>,
+    /// Some nodes of the fleet that this one joins, separated by commas: advertised addresses, or a DNS name that several
+    /// share [default: none].
+    #[arg(long, env = "ZRAFT_SEED_NODES", value_name = "NODES", value_parser = written::parsed::<List<NodeAddr>>)]
+    seed_nodes: Option<List<NodeAddr>>,
+    /// The part of the infrastructure that can fail together with this node [default: a zone of its own].
+    #[arg(long, env = "ZRAFT_ZONE", value_name = "NAME", value_parser = written::parsed::<String>)]
+    #[serde(deserialize_with = "in_file::parsed")]
+    zone: Option<String>,
+    /// The file from `zraft cert issuer`, with which the node signs its own certificate, unless that of `cert` exists.
+    #[arg(long, env = "ZRAFT_ISSUER", value_name = "FILE", value_parser = written::path_parser())]
+    #[serde(deserialize_with = "in_file::path")]
+    issuer: Option<PathBuf>,
+    /// Further host names and IP addresses for that certificate, separated by commas [default: none].
+    #[arg(long, env = "ZRAFT_CERT_HOSTS", value_name = "HOSTS", value_parser = written::parsed::<List<String>>)]
+    cert_hosts: Option<List<String>>,
     /// How long a node that starts without peers waits for leaders to reach it [default: 10000].
     #[arg(long, env = "ZRAFT_READY_GRACE_MS", value_name = "MS", value_parser = written::millis::<u64>)]
     #[serde(deserialize_with = "in_file::millis")]
@@ -58,7 +75,11 @@ struct AddedSettings {
 impl AllSettings {
     /// Like [`Settings::load`].
     pub(crate) fn load(path: &Path) -> Result<Self, ConfigError> {
-        let (base, added) = Settings::load_beside(path, &keys_of::<AddedSettings>())?;
+        let (base, mut added): (_, AddedSettings) = Settings::load_beside(path, &keys_of::<AddedSettings>())?;
+        if let Some(issuer) = &mut added.issuer {
+            let invalid = |reason| ConfigError::Parse { path: path.to_owned(), reason: format!("issuer: {reason}") };
+            *issuer = written::path_in(path.parent().unwrap_or(Path::new("")), issuer).map_err(invalid)?;
+        }
         Ok(Self { base, added })
     }
 
@@ -66,6 +87,9 @@ impl AllSettings {
     pub(crate) fn or(self, fallback: Self) -> Self {
         let added = AddedSettings {
             seed_nodes: self.added.seed_nodes.or(fallback.added.seed_nodes),
+            zone: self.added.zone.or(fallback.added.zone),
+            issuer: self.added.issuer.or(fallback.added.issuer),
+            cert_hosts: self.added.cert_hosts.or(fallback.added.cert_hosts),
             ready_grace_ms: self.added.ready_grace_ms.or(fallback.added.ready_grace_ms),
             io_threads: self.added.io_threads.or(fallback.added.io_threads),
             instance_cache_bytes: self.added.instance_cache_bytes.or(fallback.added.instance_cache_bytes),
@@ -74,11 +98,34 @@ impl AllSettings {
         Self { base: self.base.or(fallback.base), added }
     }
 
+    /// Like [`Settings::into_config`].
+    pub(crate) fn into_config(self, compiler: Compiler) -> Result<Config, ConfigError> {
+        let Self { mut base, added } = self;
+        let has_certificate = base.cert.as_ref().is_some_and(|cert| cert.exists());
+        // The packages name both files, and an error is about the one that the operator is more likely to mean.
+        let issuer = added.issuer.filter(|issuer| !has_certificate && (base.cert.is_none() || issuer.exists()));
+        let Some(issuer) = issuer else { return base.into_config(compiler) };
+
+        let node = match (base.node.clone(), added.seed_nodes) {
+            (Some(node), _) => node,
+            (None, Some(List(seeds))) => address_towards(&seeds)?,
+            (None, None) => return Err(ConfigError::Missing("node")),
+        };
+        base.node = Some(node.clone());
+        let hosts = added.cert_hosts.map(|List(hosts)| hosts).unwrap_or_default();
+        let files =
+            IssuerFiles { issuer, ca: base.ca.clone().filter(|ca| ca.exists()), crl: base.crl.clone(), node, hosts };
+        base.into_config_with(compiler, Some(files))
+    }
+
     /// Validates the settings that are not part of a [`Config`](crate::node::Config).
     pub(crate) fn options(&self) -> Result<NodeOptions, ConfigError> {
         let mut options = NodeOptions::default().archive_targets(self.base.target_locations()?);
-        if let Some(NodeList(nodes)) = &self.added.seed_nodes {
+        if let Some(List(nodes)) = &self.added.seed_nodes {
             options = options.seed_nodes(nodes.iter().cloned());
+        }
+        if let Some(zone) = &self.added.zone {
+            options = options.zone(check_zone(zone)?);
         }
         if let Some(grace_ms) = self.added.ready_grace_ms {
             options = options.ready_grace(Duration::from_millis(grace_ms));
@@ -94,6 +141,28 @@ impl AllSettings {
         }
         Ok(options)
     }
+}
+
+/// The address that this machine uses to reach a seed node, with that node's port.
+fn address_towards(seeds: &[NodeAddr]) -> Result<NodeAddr, ConfigError> {
+    let own_address = |seed: SocketAddr| {
+        let any: IpAddr = if seed.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+        let socket = UdpSocket::bind((any, 0)).ok()?;
+        // This only chooses a route, and sends nothing.
+        socket.connect(seed).ok()?;
+        SocketAddr::new(socket.local_addr().ok()?.ip(), seed.port()).to_string().parse().ok()
+    };
+    let mut addresses = seeds.iter().filter_map(|seed| seed.as_str().to_socket_addrs().ok()).flatten();
+    addresses.find_map(own_address).ok_or(ConfigError::Missing("node"))
+}
+
+fn check_zone(zone: &str) -> Result<&str, ConfigError> {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_./".contains(c);
+    if zone.len() <= MAX_ZONE_BYTES && zone.chars().all(is_allowed) {
+        return Ok(zone);
+    }
+    let reason = format!("use up to {MAX_ZONE_BYTES} letters, digits, '-', '_', '.' or '/'");
+    Err(ConfigError::Invalid { setting: "zone", value: format!("{zone:?}"), reason })
 }
 
 fn check_io_threads(count: usize) -> Result<NonZeroUsize, ConfigError> {
@@ -112,10 +181,10 @@ fn check_size(setting: &'static str, bytes: usize, mebibytes: RangeInclusive<usi
     Err(ConfigError::Invalid { setting, value: bytes.to_string(), reason })
 }
 
-/// Addresses, separated by commas or spaces. A file can also have an array of them.
+/// Items, separated by commas or spaces. A file can also have an array of them.
 #[derive(Clone, Debug, Deserialize)]
-#[serde(try_from = "WrittenList")]
-struct NodeList(Vec<NodeAddr>);
+#[serde(try_from = "WrittenList", bound = "T: FromStr<Err: Display>")]
+struct List<T>(Vec<T>);
 
 #[derive(Deserialize)]
 #[serde(untagged, expecting = "expected addresses, such as [\"10.0.0.1:7400\", \"10.0.0.2:7400\"]")]
@@ -124,19 +193,19 @@ enum WrittenList {
     Array(Vec<String>),
 }
 
-impl FromStr for NodeList {
-    type Err = ParseError;
+impl<T: FromStr> FromStr for List<T> {
+    type Err = T::Err;
 
-    fn from_str(text: &str) -> Result<Self, ParseError> {
+    fn from_str(text: &str) -> Result<Self, T::Err> {
         let words = text.split(|c: char| c.is_whitespace() || c == ',').filter(|word| !word.is_empty());
         words.map(str::parse).collect::<Result<_, _>>().map(Self)
     }
 }
 
-impl TryFrom<WrittenList> for NodeList {
-    type Error = ParseError;
+impl<T: FromStr> TryFrom<WrittenList> for List<T> {
+    type Error = T::Err;
 
-    fn try_from(written: WrittenList) -> Result<Self, ParseError> {
+    fn try_from(written: WrittenList) -> Result<Self, T::Err> {
         match written {
             WrittenList::Joined(text) => text.parse(),
             WrittenList::Array(items) => items.join(",").parse(),

@@ -26,7 +26,7 @@ pub(crate) use crate::config::written::{
 use crate::config::{Config, ConfigError, HttpConfig, HttpTls, Isolation, Listen, LogFormat, Tuning};
 use crate::feature_level::FeatureLevel;
 use crate::token::TokenRules;
-use crate::transport::{Credentials, TlsFiles};
+use crate::transport::{Credentials, IssuerFiles, TlsFiles};
 use crate::types::NodeAddr;
 use crate::util::permission;
 use crate::util::text_file;
@@ -336,6 +336,11 @@ impl Settings {
     /// # Errors
     /// [`ConfigError`] names the setting that is missing or wrong.
     pub fn into_config(self, compiler: Compiler) -> Result<Config, ConfigError> {
+        self.into_config_with(compiler, None)
+    }
+
+    /// Like [`into_config`](Self::into_config). With an `issuer`, the node needs no files of its own.
+    fn into_config_with(self, compiler: Compiler, issuer: Option<IssuerFiles>) -> Result<Config, ConfigError> {
         let node = self.node.ok_or(ConfigError::Missing("node"))?;
         let listen = match self.listen.as_deref() {
             Some(address) => resolve("listen", address)?[0],
@@ -364,11 +369,17 @@ impl Settings {
             None => None,
         };
         let log_dir = self.log_dir.ok_or(ConfigError::Missing("log_dir"))?;
-        let files = TlsFiles {
-            ca: self.ca.ok_or(ConfigError::Missing("ca"))?,
-            cert: self.cert.ok_or(ConfigError::Missing("cert"))?,
-            key: self.key.ok_or(ConfigError::Missing("key"))?,
-            crl: self.crl,
+        let load_credentials: Box<dyn FnOnce() -> _> = match issuer {
+            Some(issuer) => Box::new(|| Credentials::from_issuer(issuer)),
+            None => {
+                let files = TlsFiles {
+                    ca: self.ca.ok_or(ConfigError::Missing("ca"))?,
+                    cert: self.cert.ok_or(ConfigError::Missing("cert"))?,
+                    key: self.key.ok_or(ConfigError::Missing("key"))?,
+                    crl: self.crl,
+                };
+                Box::new(move || Credentials::load(&files))
+            }
         };
         let default = Tuning::default();
         let max_connections = self.max_connections.unwrap_or(default.max_connections);
@@ -403,7 +414,7 @@ impl Settings {
             http,
             snapshot_dir: self.snapshot_dir.unwrap_or_else(|| default_snapshot_dir(&log_dir)),
             log_dir,
-            credentials: Credentials::load(&files)?,
+            credentials: load_credentials()?,
             tuning,
             compiler,
             native: BTreeMap::new(),

@@ -13,10 +13,11 @@ use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
 
 use super::identity::Role;
 use super::issuer_name::{self, to_pem};
+use super::trust::NODE_ISSUER_UNIT;
 use crate::types::NodeAddr;
 
 /// Certificates are valid from this long before their creation, because clocks differ.
-const BACKDATED: Duration = Duration::from_secs(3600);
+pub(super) const BACKDATED: Duration = Duration::from_secs(3600);
 
 /// Maximum validity: a hundred years.
 const MAX_DAYS: u32 = 36_525;
@@ -79,10 +80,15 @@ impl CertificateAuthority {
     /// # Errors
     /// [`IssueError`].
     pub fn create(name: &str, validity_days: u32) -> Result<Self, IssueError> {
-        let mut params = params(name, validity(validity_days)?);
-        // No intermediate CAs.
-        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        Self::self_signed(ca_params(name, validity_days, 0)?)
+    }
+
+    /// Like [`create`](Self::create), for a CA that can have [issuers](Self::issue_node_issuer) below it.
+    pub(crate) fn create_for_issuers(name: &str, validity_days: u32) -> Result<Self, IssueError> {
+        Self::self_signed(ca_params(name, validity_days, 1)?)
+    }
+
+    fn self_signed(params: CertificateParams) -> Result<Self, IssueError> {
         let key = new_key()?;
         let certificate = params.self_signed(&key).map_err(crypto)?;
         let pem = Issued { cert_pem: certificate.pem(), key_pem: key.serialize_pem() };
@@ -129,6 +135,23 @@ impl CertificateAuthority {
     #[must_use]
     pub fn pem(&self) -> &Issued {
         &self.pem
+    }
+
+    pub(super) fn certificate(&self) -> &CertificateDer<'static> {
+        &self.certificate
+    }
+
+    /// Whether verifiers that check the constraints of a root accept an intermediate CA below this one.
+    pub(crate) fn allows_intermediates(&self) -> bool {
+        let Ok((_, certificate)) = x509_parser::parse_x509_certificate(&self.certificate) else { return false };
+        certificate.basic_constraints().ok().flatten().is_none_or(|it| it.value.path_len_constraint != Some(0))
+    }
+
+    /// Issues an intermediate CA from which verifiers accept only the certificates of nodes.
+    pub(crate) fn issue_node_issuer(&self, name: &str, days: u32) -> Result<Issued, IssueError> {
+        let mut params = ca_params(name, days, 0)?;
+        params.distinguished_name.push(DnType::OrganizationalUnitName, NODE_ISSUER_UNIT);
+        self.sign(params)
     }
 
     /// Issues the certificate of a node, for its advertised address and for other hosts under which it can be reached.
@@ -227,12 +250,17 @@ impl CertificateAuthority {
         for host in hosts {
             params.subject_alt_names.push(host_name(host)?);
         }
-        params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = match role {
             Role::Node(_) => vec![Purpose::ServerAuth, Purpose::ClientAuth],
             Role::Admin(_) | Role::Client(_) => vec![Purpose::ClientAuth],
         };
+        self.sign(params)
+    }
+
+    /// Creates a key, and signs a certificate for it.
+    fn sign(&self, mut params: CertificateParams) -> Result<Issued, IssueError> {
+        params.use_authority_key_identifier_extension = true;
         let key = new_key()?;
         let certificate = params.signed_by(&key, &self.issuer).map_err(crypto)?;
         let parse =
@@ -271,6 +299,14 @@ fn validity(days: u32) -> Result<(SystemTime, SystemTime), IssueError> {
     }
     let now = SystemTime::now();
     Ok((now - BACKDATED, now + Duration::from_secs(u64::from(days) * 24 * 3600)))
+}
+
+/// The parameters of a CA that can have this many levels of CAs below it.
+fn ca_params(name: &str, days: u32, levels: u8) -> Result<CertificateParams, IssueError> {
+    let mut params = params(name, validity(days)?);
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(levels));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    Ok(params)
 }
 
 fn params(common_name: &str, (from, until): (SystemTime, SystemTime)) -> CertificateParams {

@@ -8,6 +8,8 @@ pub(super) mod identity;
 pub mod issue;
 #[cfg(feature = "server")]
 pub(super) mod issuer_name;
+#[cfg(feature = "server")]
+pub(super) mod node_issuer;
 pub(super) mod tls;
 pub(super) mod trust;
 pub(super) mod verify;

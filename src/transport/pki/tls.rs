@@ -138,12 +138,13 @@ pub struct Credentials {
     provider: Arc<CryptoProvider>,
 }
 
-/// The files that credentials were read from.
+/// Where credentials came from.
 #[derive(Clone)]
-struct Source {
-    files: Arc<TlsFiles>,
-    /// The digest of their content.
-    digest: Digest,
+pub(super) enum Source {
+    /// The files, and the digest of their content.
+    Files(Arc<TlsFiles>, Digest),
+    #[cfg(feature = "server")]
+    Issuer(super::node_issuer::IssuerSource),
 }
 
 #[derive(Clone)]
@@ -166,9 +167,9 @@ impl fmt::Debug for Credentials {
 }
 
 /// PEM data, with a name for error messages.
-struct Named<'a> {
-    what: String,
-    pem: &'a [u8],
+pub(super) struct Named<'a> {
+    pub(super) what: String,
+    pub(super) pem: &'a [u8],
 }
 
 impl Credentials {
@@ -177,7 +178,7 @@ impl Credentials {
     /// # Errors
     /// [`TlsError`] names the file and the reason.
     pub fn load(files: &TlsFiles) -> Result<Self, TlsError> {
-        Pem::read(files)?.parse(files)
+        Pem::read(files)?.parse(files, SystemTime::now())
     }
 
     /// Rereads and validates the files that these credentials came from. Returns `None` if no file has changed. Blocks
@@ -186,16 +187,25 @@ impl Credentials {
     /// # Errors
     /// [`TlsError`]. This also happens while the files are being replaced one by one and do not match yet.
     pub fn reload(&self) -> Result<Option<Self>, TlsError> {
-        let Some(Source { files, digest }) = &self.source else { return Ok(None) };
-        let pem = Pem::read(files)?;
-        if pem.digest() == *digest {
-            return Ok(None);
-        }
-        let new = pem.parse(files)?;
+        self.reload_at(SystemTime::now())
+    }
+
+    pub(super) fn reload_at(&self, now: SystemTime) -> Result<Option<Self>, TlsError> {
+        let (new, crl) = match &self.source {
+            None => return Ok(None),
+            Some(Source::Files(files, digest)) => {
+                let pem = Pem::read(files)?;
+                ((pem.digest() != *digest).then(|| pem.parse(files, now)).transpose()?, files.crl.as_deref())
+            }
+            #[cfg(feature = "server")]
+            Some(Source::Issuer(issuer)) => (issuer.reload(now)?, issuer.crl()),
+        };
+        let Some(new) = new else { return Ok(None) };
+
         if new.revocation_lists == Some(0) && self.revocation_lists > Some(0) {
             // The file is being written or was emptied by mistake. Accepting it would make revoked certificates valid
             // again.
-            let what = files.crl.as_ref().map_or_else(|| CRL.to_owned(), |path| format!("{CRL} {}", path.display()));
+            let what = crl.map_or_else(|| CRL.to_owned(), |path| format!("{CRL} {}", path.display()));
             return Err(TlsError::BadRevocationList { what, reason: "it is empty now".to_owned() });
         }
         Ok(Some(new))
@@ -285,7 +295,26 @@ impl Credentials {
         self.own.as_ref().map(|own| &own.identity)
     }
 
-    fn parse(ca: &Named, cert: &Named, key: &Named, crl: Option<&Named>, now: SystemTime) -> Result<Self, TlsError> {
+    /// The common name of the CA that has signed the certificate, if that CA is only for nodes.
+    #[cfg(feature = "server")]
+    pub(crate) fn issuer_name(&self) -> Option<String> {
+        let (_, certificate) = x509_parser::parse_x509_certificate(self.own.as_ref()?.chain.first()?).ok()?;
+        let issuer = Some(certificate.issuer()).filter(|issuer| super::trust::is_node_issuer(issuer))?;
+        issuer.iter_common_name().next()?.as_str().ok().map(str::to_owned)
+    }
+
+    #[cfg(feature = "server")]
+    pub(super) fn with_source(self, source: Source, reset_key: [u8; 32]) -> Self {
+        Self { source: Some(source), own: self.own.map(|own| OwnCertificate { reset_key, ..own }), ..self }
+    }
+
+    pub(super) fn parse(
+        ca: &Named,
+        cert: &Named,
+        key: &Named,
+        crl: Option<&Named>,
+        now: SystemTime,
+    ) -> Result<Self, TlsError> {
         let provider = provider();
         let lists = crl.map(parse_revocation_lists).transpose()?;
         let trust = parse_trust(ca, lists.as_deref().unwrap_or_default(), crl, &provider)?;
@@ -372,10 +401,10 @@ const DAY_S: u64 = 24 * 3600;
 /// shorter. Certificates that last only days are usually renewed automatically.
 const MAX_WARNING_S: u64 = 30 * DAY_S;
 
-const CA: &str = "CA certificate";
+pub(super) const CA: &str = "CA certificate";
 const CERTIFICATE: &str = "certificate";
 const PRIVATE_KEY: &str = "private key";
-const CRL: &str = "revocation list";
+pub(super) const CRL: &str = "revocation list";
 
 const NO_LIST: &str = "the file of the setting 'crl' holds no revocation list, so no certificate counts as revoked: \
      restore the file, or leave the setting out";
@@ -404,7 +433,7 @@ impl Pem {
         Digest::of(&crate::codec::encode(&each))
     }
 
-    fn parse(&self, files: &TlsFiles) -> Result<Credentials, TlsError> {
+    fn parse(&self, files: &TlsFiles, now: SystemTime) -> Result<Credentials, TlsError> {
         let named = |what: &str, path: &Path| format!("{what} {}", path.display());
         let crl = files.crl.as_ref().zip(self.crl.as_ref());
         let crl = crl.map(|(path, pem)| Named { what: named(CRL, path), pem });
@@ -413,9 +442,9 @@ impl Pem {
             &Named { what: named(CERTIFICATE, &files.cert), pem: &self.cert },
             &Named { what: named(PRIVATE_KEY, &files.key), pem: &self.key },
             crl.as_ref(),
-            SystemTime::now(),
+            now,
         )?;
-        let source = Some(Source { files: Arc::new(files.clone()), digest: self.digest() });
+        let source = Some(Source::Files(Arc::new(files.clone()), self.digest()));
         Ok(Credentials { source, ..credentials })
     }
 }
@@ -427,7 +456,7 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-fn read(what: &'static str, path: &Path) -> Result<Vec<u8>, TlsError> {
+pub(super) fn read(what: &'static str, path: &Path) -> Result<Vec<u8>, TlsError> {
     let unreadable = |source| TlsError::Read { what, path: path.to_owned(), source: permission::explain(path, source) };
     let bytes = std::fs::read(path).map_err(unreadable)?;
     // Binary content is passed on unchanged, and the parser rejects it.
@@ -435,7 +464,7 @@ fn read(what: &'static str, path: &Path) -> Result<Vec<u8>, TlsError> {
 }
 
 /// Parses at least one certificate.
-fn parse_certificates(named: &Named) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+pub(super) fn parse_certificates(named: &Named) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let not_pem = |reason: String| TlsError::NotPem { what: named.what.clone(), reason };
     let certificates: Vec<_> = CertificateDer::pem_slice_iter(named.pem)
         .collect::<Result<_, _>>()
@@ -478,7 +507,7 @@ fn validity(certificate: &[u8]) -> Option<(u64, u64)> {
     Some((seconds(certificate.validity().not_before), seconds(certificate.validity().not_after)))
 }
 
-fn check_validity(certificate: &[u8], what: &str, now: SystemTime) -> Result<(), TlsError> {
+pub(super) fn check_validity(certificate: &[u8], what: &str, now: SystemTime) -> Result<(), TlsError> {
     let what = what.to_owned();
     let certificate = match x509_parser::parse_x509_certificate(certificate) {
         Ok((_, certificate)) => certificate,

@@ -20,6 +20,12 @@ use x509_parser::x509::X509Name;
 use super::identity::Role;
 use crate::transport::printable::printable;
 
+/// The organizational unit that marks an intermediate CA as one for nodes only. webpki has no name constraints for URIs.
+pub(super) const NODE_ISSUER_UNIT: &str = "zraft node issuer";
+
+/// How the name of a root from `zraft cert ca` begins.
+const OWN_ROOT: &str = "CN=zraft CA";
+
 /// The trusted CAs, with their revocation lists.
 #[derive(Debug)]
 pub(in crate::transport) struct Trust {
@@ -129,7 +135,20 @@ impl Trust {
         now: UnixTime,
     ) -> Result<(), Untrusted> {
         self.any(|group| group.clients.verify_client_cert(end_entity, intermediates, now).map(drop))
-            .map_err(|error| self.untrusted(error, end_entity, intermediates))
+            .map_err(|error| self.untrusted(error, end_entity, intermediates))?;
+
+        let is_from_node_issuer = |der: &CertificateDer<'_>| {
+            x509_parser::parse_x509_certificate(der).is_ok_and(|(_, certificate)| is_node_issuer(certificate.issuer()))
+        };
+        if intermediates.iter().chain([end_entity]).any(is_from_node_issuer)
+            && !Role::of_certificate(end_entity).is_ok_and(|role| role.is_node())
+        {
+            return Err(Untrusted {
+                error: Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure),
+                reason: "the certificate's issuer is only for nodes: create it with `zraft cert client`".to_owned(),
+            });
+        }
+        Ok(())
     }
 
     /// Checks the certificate of a node that was dialed by this name.
@@ -233,7 +252,7 @@ impl Trust {
         let is_self_signed = last.issuer().as_raw() == last.subject().as_raw();
         let has_namesake = self.cas.iter().any(|ca| ca.subject == last.issuer().as_raw());
         let may_have_intermediates = self.cas.iter().any(|ca| ca.may_have_intermediates);
-        if may_have_intermediates && !is_self_signed && !has_namesake {
+        if may_have_intermediates && !is_self_signed && !has_namesake && !issuer.starts_with(OWN_ROOT) {
             return format!(
                 "an intermediate certificate is missing: {issuer} issued the certificate, and is neither a trusted CA \
                  nor in the same file; append the certificate of {issuer} to the certificate file"
@@ -278,6 +297,11 @@ impl Group {
             .map_err(unusable)?;
         Ok(Self { servers, clients })
     }
+}
+
+/// Whether this is the name of a CA that may only sign for nodes.
+pub(super) fn is_node_issuer(name: &X509Name<'_>) -> bool {
+    name.iter_organizational_unit().any(|unit| unit.attr_value().data == NODE_ISSUER_UNIT.as_bytes())
 }
 
 /// Whether a revocation list belongs to a different CA that has the same name as one of `cas`.

@@ -1,6 +1,7 @@
 //! `zraft cert`: creates a certificate authority (CA) and certificates for nodes and clients, as PEM files in one
 //! directory.
 
+mod issuer;
 mod previous;
 
 use std::path::{Path, PathBuf};
@@ -28,6 +29,16 @@ pub(in crate::cli) enum Cert {
         dir: CertDir,
         /// Validity in days.
         #[arg(long, default_value_t = 3650)]
+        days: u32,
+    },
+    /// Create issuer.pem, with which nodes sign and renew their own certificates (setting `issuer`). Keep it secret.
+    Issuer {
+        #[command(flatten)]
+        renewal: Renewal,
+        #[command(flatten)]
+        dir: CertDir,
+        /// Validity in days.
+        #[arg(long, default_value_t = 1825)]
         days: u32,
     },
     /// Create a certificate for a node.
@@ -110,8 +121,13 @@ impl Cert {
     pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
         let written = match self {
             Self::Ca { dir, days } => {
-                let authority = CertificateAuthority::create(&new_ca_name()?, days).map_err(refused)?;
+                let authority = CertificateAuthority::create_for_issuers(&unique_name("CA")?, days).map_err(refused)?;
                 store(&dir.dir, CA, authority.pem(), OverwritePolicy::Keep)?
+            }
+            Self::Issuer { renewal, dir, days } => {
+                let authority = dir.authority()?;
+                let issued = authority.issue_node_issuer(&unique_name("issuer")?, days).map_err(refused)?;
+                return issuer::store(&dir.dir, &authority, &issued, renewal.overwrite(), output);
             }
             Self::Node { node, hosts, dropped, renewal, dir, days } => {
                 let authority = dir.authority()?;
@@ -188,10 +204,10 @@ impl CertDir {
 }
 
 /// Generates a unique name for a CA. Many programs look up a CA, or its revocation list, by name alone.
-fn new_ca_name() -> Result<String, Failure> {
+fn unique_name(kind: &str) -> Result<String, Failure> {
     let random =
         getrandom::u32().map_err(|error| Failure::failed(format!("the system gives no randomness: {error}")))?;
-    Ok(format!("zraft CA {random:08x}"))
+    Ok(format!("zraft {kind} {random:08x}"))
 }
 
 fn refused(error: crate::transport::issue::IssueError) -> Failure {

@@ -34,7 +34,7 @@ impl ConfigCommand {
             Self::Check { config: path, settings } => {
                 let settings = settings.or(AllSettings::load(&path)?);
                 let options = settings.options()?;
-                let config = settings.base.into_config(compile::compiler()?)?;
+                let config = settings.into_config(compile::compiler()?)?;
                 if let Some(objection) = config.credentials.objection(SystemTime::now()) {
                     return Err(Failure::usage(format!("others would refuse connections with this node: {objection}")));
                 }
@@ -51,8 +51,9 @@ impl ConfigCommand {
                 let target = |(name, location)| format!("archive_targets.{name} = \"{location}\"\n");
                 let targets: String = options.archive_targets.into_iter().map(target).collect();
                 let added = format!(
-                    "seed_nodes = {}\nready_grace_ms = {}\nio_threads = {}\ninstance_cache_bytes = {}\nstate_cache_bytes = {}\n",
+                    "seed_nodes = {}\nzone = {}\nready_grace_ms = {}\nio_threads = {}\ninstance_cache_bytes = {}\nstate_cache_bytes = {}\n",
                     json!(options.seed_nodes),
+                    json!(options.zone.unwrap_or_default()),
                     options.ready_grace.as_millis(),
                     options.io_threads,
                     options.instance_cache_bytes,

@@ -37,10 +37,8 @@ impl Serve {
         #[cfg(feature = "planted")]
         inject()?;
         let options = settings.options()?;
-        let mut config = when_valid(
-            || settings.base.clone().into_config(compiler.clone()),
-            || std::thread::sleep(CERTIFICATE_POLL),
-        )?;
+        let mut config =
+            when_valid(|| settings.clone().into_config(compiler.clone()), || std::thread::sleep(CERTIFICATE_POLL))?;
         if self.local_http && config.http.is_none() {
             config.http = local_http(config.node.port());
         }

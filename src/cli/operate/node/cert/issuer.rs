@@ -1,0 +1,55 @@
+//! `zraft cert issuer`: writes the one file with which nodes sign their own certificates.
+
+use std::path::{Path, PathBuf};
+
+use serde_json::json;
+
+use crate::cert_dir::{OverwritePolicy, read_pem, write};
+use crate::cli::common::output::{Failure, Output, complain};
+use crate::transport::issue::{CertificateAuthority, Issued};
+
+const END_OF_CERTIFICATE: &str = "-----END CERTIFICATE-----";
+
+pub(super) fn store(
+    dir: &Path,
+    authority: &CertificateAuthority,
+    Issued { cert_pem, key_pem }: &Issued,
+    overwrite: OverwritePolicy,
+    output: Output,
+) -> Result<(), Failure> {
+    let path = dir.join("issuer.pem");
+    let is_rotation = overwrite == OverwritePolicy::Replace && path.exists();
+    let previous = is_rotation.then(|| keep_certificate(&path, dir)).transpose()?;
+    write(&path, &format!("{cert_pem}{key_pem}{}", authority.pem().cert_pem), 0o600, overwrite)?;
+
+    if !authority.allows_intermediates() {
+        complain(
+            "warning: this CA allows no intermediate CAs. zraft accepts the issuer, but HTTPS clients such as curl will \
+             refuse the nodes: create a new CA",
+        );
+    }
+    let mut text = format!("wrote {}; keep it secret, and give it to each node", path.display());
+    if let Some(previous) = &previous {
+        text += &format!("\nonce `zraft nodes` shows it on all nodes: zraft cert revoke {}", previous.display());
+    }
+    output.result(text, &json!({ "issuer": path, "previous": previous }));
+    Ok(())
+}
+
+/// Copies the certificate of the outgoing issuer, without which it could not be revoked. Overwrites no earlier one.
+fn keep_certificate(issuer: &Path, dir: &Path) -> Result<PathBuf, Failure> {
+    let pem = read_pem(issuer)?;
+    let Some((certificate, _)) = pem.split_once(END_OF_CERTIFICATE).filter(|(first, _)| !first.contains("KEY-----"))
+    else {
+        return Err(Failure::usage(format!("{} does not begin with a certificate: move it away", issuer.display())));
+    };
+
+    let mut path = dir.join("issuer-previous.pem");
+    let mut number = 1;
+    while path.exists() {
+        number += 1;
+        path = dir.join(format!("issuer-previous-{number}.pem"));
+    }
+    write(&path, &format!("{certificate}{END_OF_CERTIFICATE}\n"), 0o644, OverwritePolicy::Keep)?;
+    Ok(path)
+}
