@@ -18,6 +18,8 @@ pub mod feature_level;
 pub mod interface;
 #[doc(hidden)]
 pub mod machine;
+#[cfg(feature = "client")]
+mod placement;
 pub mod protocol;
 #[doc(hidden)]
 pub mod raft;
@@ -66,6 +68,10 @@ mod comparison;
 mod config;
 #[cfg(feature = "server")]
 mod data;
+#[cfg(feature = "server")]
+mod discovery;
+#[cfg(feature = "server")]
+mod fleet;
 #[cfg(feature = "server")]
 mod history;
 #[cfg(feature = "server")]

@@ -16,6 +16,8 @@ mod error;
 #[cfg(feature = "client")]
 pub(crate) mod extension;
 mod fault;
+#[cfg(feature = "client")]
+pub(crate) mod fleet;
 mod functions;
 mod import;
 #[cfg(feature = "client")]

@@ -9,6 +9,7 @@ use crate::client::calls::{BODY_CHUNK_BYTES, explained};
 use crate::client::exchange::Exchange;
 use crate::client::{CallError, Client, ClusterAdmin, CreateError, SessionError};
 use crate::protocol::extension::{ExtensionRequest, WireRequest};
+use crate::protocol::fleet::FleetRequest;
 use crate::protocol::{Reply, Request};
 use crate::settings::Setting;
 use crate::transport::FrameError;
@@ -75,7 +76,10 @@ impl Client {
         changes: &[Setting],
     ) -> Result<BackupUpload, CreateError> {
         let node = peers.first().ok_or(CreateError::NoPeers)?.node().clone();
-        let (request, lack): (WireRequest, _) = if changes.is_empty() {
+        let (request, lack): (WireRequest, _) = if self.skips_silent {
+            let request = FleetRequest::RestoreSkippingSilent { peers: peers.clone(), changes: changes.to_vec() };
+            (ExtensionRequest::Fleet(request).into(), "knows no fleets")
+        } else if changes.is_empty() {
             (Request::Restore { peers: peers.clone() }.into(), NO_BACKUPS)
         } else {
             (

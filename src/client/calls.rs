@@ -15,10 +15,11 @@ use crate::client::Client;
 use crate::client::drain::silence_timeout;
 use crate::client::multiplexed::{OnSilence, ReplyError, ReplyFuture};
 use crate::client::node_connection::{NodeConnection, StreamHandle};
+use crate::client::relay::Path;
 use crate::codec::{self, DecodeError};
 use crate::protocol::extension::{Wire, WireRequest};
 use crate::protocol::{MAX_FRAME_BYTES, NodeRefusal, Reply, Request, RequestError};
-use crate::transport::{ConnectError, Connection, FrameError, FrameReader, FrameWriter};
+use crate::transport::{ConnectError, FrameError, FrameReader, FrameWriter};
 use crate::types::NodeAddr;
 
 /// Maximum size of one frame of a body, in bytes.
@@ -221,8 +222,8 @@ impl Client {
         exchanged.unwrap_or(Err(ReplyError::Timeout)).map_err(|error| error.into_call_error(node, timeout))
     }
 
-    async fn exchange(&self, connection: &Connection, request: &[u8], body: &Bytes) -> Result<Reply, ReplyError> {
-        let (send, recv) = connection.open_bi().await.map_err(FrameError::from)?;
+    async fn exchange(&self, path: &Path, request: &[u8], body: &Bytes) -> Result<Reply, ReplyError> {
+        let (send, recv) = path.open_stream().await?;
         let (mut writer, mut reader) =
             (FrameWriter::new(send, MAX_FRAME_BYTES), FrameReader::new(recv, MAX_FRAME_BYTES));
         writer.write(request).await?;

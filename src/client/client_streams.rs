@@ -11,8 +11,8 @@ use tokio::time::{Instant, timeout_at};
 use crate::client::drain::DrainState;
 use crate::client::multiplexed::{MultiplexedStream, ReplyError};
 use crate::client::principal::Principal;
+use crate::client::relay::Path;
 use crate::protocol::RequestError;
-use crate::transport::Connection;
 
 /// Maximum number of clients with a stream to the same node. A client with a session occupies its stream permanently.
 /// The receiving node admits slightly more, because it notices closed streams later.
@@ -57,7 +57,7 @@ impl ClientStreams {
     pub(super) async fn of(
         &self,
         client: &Arc<Principal>,
-        (connection, drain): (&Connection, &DrainState),
+        (connection, drain): (&Path, &DrainState),
         deadline: Instant,
     ) -> Result<Opening, ReplyError> {
         let stream = self.reserve(client, Instant::now()).ok_or(ReplyError::Refused(RequestError::Overloaded))?;

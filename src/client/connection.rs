@@ -16,8 +16,9 @@ use crate::client::pool::{self, Pool};
 use crate::client::principal::Principal;
 use crate::codec;
 use crate::protocol::Request;
+use crate::protocol::fleet::qualify;
 use crate::transport::{ConnectError, Credentials, Endpoint, Role, TransportError};
-use crate::types::{NodeAddr, PeerId};
+use crate::types::{ClusterId, NodeAddr, PeerId};
 
 /// How long a call waits for a connection to its preferred peer before it asks one that is already connected.
 const DETOUR_DELAY: Duration = Duration::from_millis(25);
@@ -38,6 +39,10 @@ pub struct Client {
     pub(super) on_behalf_of: Option<Arc<Principal>>,
     /// The node in this process, which serves that client without a connection.
     local: Option<Arc<dyn LocalNode>>,
+    /// The only cluster that reads, writes and sessions may reach.
+    cluster: Option<ClusterId>,
+    /// Whether new clusters take their names without the consent of silent nodes.
+    pub(super) skips_silent: bool,
 }
 
 struct ClientInner {
@@ -67,12 +72,26 @@ impl Client {
         // Without randomness all clients begin with the same peer, which works too.
         let first_choice = getrandom::u32().map_or(0, |random| random as usize);
         let inner = ClientInner { pool: Pool::new(endpoint), uploaded_bytes: AtomicU64::new(0), first_choice };
-        Self { inner: Arc::new(inner), directory: None, on_behalf_of: None, local: None }
+        Self {
+            inner: Arc::new(inner),
+            directory: None,
+            on_behalf_of: None,
+            local: None,
+            cluster: None,
+            skips_silent: false,
+        }
     }
 
     /// Returns a client with the same connections for the tasks of the directory, which must not keep it alive.
     pub(super) fn without_directory(&self) -> Self {
-        Self { inner: Arc::clone(&self.inner), directory: None, on_behalf_of: None, local: None }
+        Self {
+            inner: Arc::clone(&self.inner),
+            directory: None,
+            on_behalf_of: None,
+            local: None,
+            cluster: None,
+            skips_silent: false,
+        }
     }
 
     /// Returns a client that sends requests on behalf of another one, with that client's rights, over the same
@@ -107,6 +126,24 @@ impl Client {
     #[cfg(feature = "server")]
     pub(crate) fn with_local(self, local: Arc<dyn LocalNode>) -> Self {
         Self { local: Some(local), directory: None, ..self }
+    }
+
+    /// Makes sure that no request reaches another cluster, even if it has taken the name. Needs feature level 7.
+    #[cfg(feature = "server")]
+    pub(crate) fn only_for(self, cluster: ClusterId) -> Self {
+        Self { cluster: Some(cluster), ..self }
+    }
+
+    /// The name of a peer in a request.
+    pub(super) fn name_of(&self, peer: &PeerId) -> String {
+        self.cluster.map_or_else(|| peer.name().to_owned(), |cluster| qualify(peer.name(), cluster))
+    }
+
+    /// Returns a client that [creates](Self::create) and [restores](Self::restore) clusters even while some nodes of the
+    /// fleet are silent. If one of those has a cluster of the same name, or gets one meanwhile, the name is ambiguous.
+    #[must_use]
+    pub fn skipping_silent_nodes(&self) -> Self {
+        Self { skips_silent: true, ..self.clone() }
     }
 
     /// Returns the node with this address, if it runs in this process.

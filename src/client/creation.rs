@@ -6,6 +6,8 @@ use bytes::Bytes;
 
 use crate::access::AccessList;
 use crate::client::{CallError, Client};
+use crate::protocol::extension::ExtensionRequest;
+use crate::protocol::fleet::FleetRequest;
 use crate::protocol::{CreateCluster, PeerFailure, Reply, Request, RequestError};
 use crate::settings::Settings;
 use crate::types::{ClusterId, Digest, NodeAddr, PeerId};
@@ -102,16 +104,20 @@ impl Client {
     /// [`CreateError`]. Only after [`CreateError::Unknown`] may the cluster exist.
     pub async fn create(&self, new: NewCluster) -> Result<Created, CreateError> {
         let first = new.peers.first().ok_or(CreateError::NoPeers)?.clone();
-        let request = Request::Create(CreateCluster {
+        let create = CreateCluster {
             peers: new.peers.clone(),
             component: Digest::of(&new.component),
             component_size_bytes: new.component.len() as u64,
             config: new.config,
             settings: new.settings,
             access: new.access,
-        });
+        };
+        let request = match self.skips_silent {
+            true => ExtensionRequest::Fleet(FleetRequest::CreateSkippingSilent(create)).into(),
+            false => Request::Create(create).into(),
+        };
         let node = first.node();
-        let reply = self.call_with_body(node, &request, &new.component, Self::CREATE_TIMEOUT).await;
+        let reply = self.call_wire(node, &request, &new.component, Self::CREATE_TIMEOUT).await;
         let cluster = CreateError::or_created(node, reply)?;
         self.forget_lists_with(&new.peers);
         let membership = self.get_conf(&first, new.leader_timeout).await;

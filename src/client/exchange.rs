@@ -51,7 +51,7 @@ impl Exchange {
     pub(super) async fn on(connection: Arc<NodeConnection>, request: &[u8]) -> Result<Self, CallError> {
         let node = &connection.node;
         let lost = |source| CallError::Lost { node: node.clone(), source };
-        let (send, recv) = connection.connection.open_bi().await.map_err(|error| lost(error.into()))?;
+        let (send, recv) = connection.connection.open_stream().await.map_err(lost)?;
         let (mut writer, reader) = (FrameWriter::new(send, MAX_FRAME_BYTES), FrameReader::new(recv, MAX_FRAME_BYTES));
         writer.write(request).await.map_err(lost)?;
         Ok(Self { node: node.clone(), writer, reader, connection })

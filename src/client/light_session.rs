@@ -226,8 +226,11 @@ impl LightSession {
             return Box::pin(self.write_with_new_id(data)).await;
         }
         check_size(&data)?;
-        let request =
-            |peer: &PeerId, timeout_ms| Request::Write { peer: peer.name().to_owned(), data: data.clone(), timeout_ms };
+        let request = |peer: &PeerId, timeout_ms| Request::Write {
+            peer: self.client.name_of(peer),
+            data: data.clone(),
+            timeout_ms,
+        };
         written(self.run(request, CallKind::Write).await?)
     }
 
@@ -242,7 +245,7 @@ impl LightSession {
         let data = data.into();
         check_size(&data)?;
         let request = |peer: &PeerId, timeout_ms| Request::WriteOnce {
-            peer: peer.name().to_owned(),
+            peer: self.client.name_of(peer),
             id: id.to_owned(),
             data: data.clone(),
             timeout_ms,
@@ -271,7 +274,7 @@ impl LightSession {
         let data = request.into();
         check_size(&data)?;
         let request = |peer: &PeerId, timeout_ms| Request::Query {
-            peer: peer.name().to_owned(),
+            peer: self.client.name_of(peer),
             request: data.clone(),
             timeout_ms,
         };
@@ -283,14 +286,14 @@ impl LightSession {
 
     /// Asks for the functions of a service.
     pub(super) async fn interface(&self) -> Result<Interface, SessionError> {
-        let request = |peer: &PeerId, _| Request::Interface { peer: peer.name().to_owned() };
+        let request = |peer: &PeerId, _| Request::Interface { peer: self.client.name_of(peer) };
         read_interface(self.run(request, CallKind::Query).await)
     }
 
     /// Fetches the signatures that a function has had. The list is empty if the cluster's version does not keep them.
     pub(super) async fn signatures(&self, function: &str) -> Result<Vec<Signature>, SessionError> {
         let request = |peer: &PeerId, timeout_ms| Request::Signatures {
-            peer: peer.name().to_owned(),
+            peer: self.client.name_of(peer),
             function: function.to_owned(),
             timeout_ms,
         };
@@ -304,7 +307,7 @@ impl LightSession {
 
     /// Fetches the interface of a service from a specific peer.
     pub(super) async fn interface_of(&self, peer: &PeerId) -> Result<Interface, SessionError> {
-        let request = Request::Interface { peer: peer.name().to_owned() };
+        let request = Request::Interface { peer: self.client.name_of(peer) };
         read_interface(match self.client.call(peer.node(), &request, self.options.attempt_timeout).await {
             Ok(Reply::Failed(error)) => Err(SessionError::Failed(error)),
             answer => answer.map_err(SessionError::Call),

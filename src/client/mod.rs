@@ -9,6 +9,7 @@
 //! - [`ClusterAdmin`] changes a cluster's [peers](ClusterAdmin::set_new_conf), [access list](ClusterAdmin::set_access)
 //!   and [component](ClusterAdmin::upgrade). It also takes [backups](ClusterAdmin::backup), and
 //!   [reads](ClusterAdmin::read_data) and [imports](ClusterAdmin::data_writer) the rows of services.
+//! - [`fleet`] finds clusters by their names, places new ones, and drains and rebalances nodes.
 //! - [`LightSession`] writes and reads. The servers keep no state for it, so the outcome of a write may be unknown if
 //!   the connection breaks, unless it has a request ID ([`LightSession::with_request_ids`]).
 //! - [`Session`] runs each write exactly once and in order. Its ephemeral data is removed when it ends, and its
@@ -115,6 +116,7 @@ mod creation;
 mod data;
 mod drain;
 mod exchange;
+pub mod fleet;
 pub mod generated;
 mod indexed;
 mod kv;
@@ -136,6 +138,7 @@ mod polled_status;
 mod pool;
 mod principal;
 mod refusal;
+pub(crate) mod relay;
 mod seed;
 mod service;
 pub mod session;

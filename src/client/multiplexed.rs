@@ -24,6 +24,7 @@ use tokio::time::{Instant, Sleep, sleep_until, timeout_at};
 use crate::client::drain::{BUSY_SILENCE_TIMEOUT, DrainState, silence_timeout};
 use crate::client::multiplexed::state::{PendingRequest, SendStamp, StreamState};
 use crate::client::principal::Principal;
+use crate::client::relay::Path;
 use crate::codec::{self, DecodeError};
 use crate::protocol::{
     MAX_FRAME_BYTES, MAX_MULTIPLEXED_REQUESTS, MultiplexedRequest, Reply, Request, RequestError, SessionEvent,
@@ -150,12 +151,8 @@ impl MultiplexedStream {
     /// runtime. `drain` is suspended when the node is silent, and started when the stream ends. That happens before the
     /// pending requests fail, so that their callers already see the connection as unusable. The end of a client's stream
     /// does not affect the connection.
-    pub(super) async fn open(
-        connection: &Connection,
-        drain: DrainState,
-        client: Option<&Principal>,
-    ) -> Result<Self, FrameError> {
-        let (send, recv) = connection.open_bi().await?;
+    pub(super) async fn open(path: &Path, drain: DrainState, client: Option<&Principal>) -> Result<Self, FrameError> {
+        let (send, recv) = path.open_stream().await?;
         let mut writer = FrameWriter::new(send, MAX_FRAME_BYTES);
         let request = match client {
             None => Request::Numbered,
@@ -176,7 +173,7 @@ impl MultiplexedStream {
             failure: None,
         };
         let shared = Arc::new(StreamInner {
-            connection: connection.clone(),
+            connection: Connection::clone(path),
             drain,
             request_permits: Arc::new(Semaphore::new(MAX_MULTIPLEXED_REQUESTS)),
             flushed: Notify::new(),

@@ -11,7 +11,8 @@ use crate::client::drain::{DrainState, Silence};
 use crate::client::multiplexed::{MultiplexedStream, ReplyError};
 use crate::client::polled_status::PolledStatus;
 use crate::client::principal::Principal;
-use crate::transport::{Connection, FrameError};
+use crate::client::relay::Path;
+use crate::transport::{FrameError, FrameReader};
 use crate::types::NodeAddr;
 
 /// How often a suspended connection is checked for a sign of life at first. Later, the interval is a share of the time
@@ -25,7 +26,7 @@ const SUSPENDED_PROBE_INTERVAL: Duration = Duration::from_millis(200);
 /// A connection to a node, with its multiplexed stream.
 pub(super) struct NodeConnection {
     pub(super) node: NodeAddr,
-    pub(super) connection: Connection,
+    pub(super) connection: Path,
     pub(super) multiplexed: MultiplexedStream,
     pub(super) drain: DrainState,
     pub(super) polled_status: PolledStatus,
@@ -41,10 +42,10 @@ pub(super) struct StreamHandle {
 }
 
 impl NodeConnection {
-    /// `is_node` is whether this side is a node too.
+    /// `is_node` is whether this side is a node too. A relayed path lasts until its `offer` ends.
     pub(super) async fn open(
         node: NodeAddr,
-        connection: Connection,
+        (connection, offer): (Path, Option<FrameReader>),
         drain: DrainState,
         is_node: bool,
     ) -> Result<Self, FrameError> {
@@ -53,7 +54,10 @@ impl NodeConnection {
         let (shutting_down, draining) = (connection.clone(), drain.clone());
         shutdown_listener.spawn(async move {
             // An error means that the connection is lost, which starts draining too.
-            let _ = shutting_down.told_to_go_away().await;
+            match offer {
+                Some(mut offer) => drop(offer.next().await),
+                None => drop(shutting_down.told_to_go_away().await),
+            }
             draining.start();
         });
         Ok(Self {

@@ -1,21 +1,24 @@
 //! The connections of a client, one per node.
 //!
 //! If a connection is lost or drained, the next request opens a new one, while pending requests keep waiting on the old
-//! one. If it is [suspended](DrainState), the next request waits until the node answers on it again.
+//! one. If it is [suspended](DrainState), the next request waits until the node answers on it again. A node
+//! that cannot be reached is reached through one that can, if that [relays](super::relay).
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use crate::client::drain::DrainState;
 use crate::client::node_activity::NodeActivity;
 use crate::client::node_connection::NodeConnection;
+use crate::client::relay::Path;
 use crate::transport::{CloseCode, ConnectError, Endpoint, FrameError, Protocol};
 use crate::types::NodeAddr;
 
@@ -28,6 +31,15 @@ const REDIAL_AFTER: Duration = Duration::from_secs(2);
 
 /// How long a failure to connect is remembered: until the next attempt, after a caller's longest pause, has ended too.
 const FAILURE_MEMORY: Duration = Duration::from_secs(2);
+
+/// After a node has been silent for this long, connected ones are asked to relay to it.
+const RELAY_AFTER: Duration = Duration::from_millis(250);
+
+/// Maximum number of nodes that are asked.
+const MAX_RELAYS: usize = 3;
+
+/// How often a node that is reached through a relay is dialed again.
+const REDIAL_RELAYED: Duration = Duration::from_secs(30);
 
 /// The latest connection to each node.
 pub(super) struct Pool {
@@ -148,13 +160,21 @@ impl Pool {
 
         let (sender, slot) = watch::channel(None);
         let suspended = previous.filter(|connection| !connection.drain.is_draining());
-        let opening = self.dialer.clone().resume_or_dial(node.clone(), suspended.clone());
+        let can_relay = |other: &Arc<NodeConnection>| other.drain.is_available() && !other.connection.is_relayed();
+        let relays = slots.values().filter_map(established).filter(can_relay).filter(|_| !self.dialer.is_node());
+        let (dialer, target, relays) = (self.dialer.clone(), node.clone(), relays.take(MAX_RELAYS).collect());
         tokio::spawn(async move {
-            tokio::select! {
-                opened = opening => {
-                    sender.send_replace(Some(opened.map_err(|error| NotConnected { error, suspended })));
+            let opening = async {
+                let opened = dialer.open(&target, suspended.clone(), relays).await;
+                let is_relayed = opened.as_ref().is_ok_and(|opened| opened.connection.is_relayed());
+                sender.send_replace(Some(opened.map_err(|error| NotConnected { error, suspended })));
+                if is_relayed {
+                    sender.send_replace(Some(Ok(dialer.dial_until_reached(&target).await)));
                 }
-                // The client was dropped.
+            };
+            tokio::select! {
+                () = opening => {}
+                // The client was dropped, or the slot was replaced.
                 () = sender.closed() => {}
             }
         });
@@ -168,13 +188,74 @@ impl Pool {
 }
 
 impl Dialer {
+    fn is_node(&self) -> bool {
+        self.endpoint.identity().is_some_and(|identity| identity.is_node())
+    }
+
+    /// Connects directly or through a relay, whichever is first. Relays do not make the failure of a dead node slower.
+    async fn open(
+        &self,
+        node: &NodeAddr,
+        suspended: Option<Arc<NodeConnection>>,
+        relays: Vec<Arc<NodeConnection>>,
+    ) -> Result<Arc<NodeConnection>, ConnectError> {
+        let (began, activity) = (Instant::now(), NodeActivity::of(node));
+        let mut direct = pin!(self.resume_or_dial(node, suspended));
+        let mut failure = match timeout(RELAY_AFTER, &mut direct).await {
+            Ok(Err(error @ ConnectError::Unreachable { .. })) => Some(error),
+            Ok(result) => return result,
+            // The node answers other clients of this process, so it is only slow.
+            Err(_) if activity.was_heard_since(began) => return direct.await,
+            Err(_) => None,
+        };
+
+        let mut relayed = pin!(self.relay(node, relays));
+        if failure.is_none() {
+            tokio::select! {
+                biased;
+                result = &mut direct => match result {
+                    Err(error @ ConnectError::Unreachable { .. }) => failure = Some(error),
+                    result => return result,
+                },
+                opened = &mut relayed => return match opened {
+                    Some(opened) => Ok(opened),
+                    None => direct.await,
+                },
+            }
+        }
+        let opened = timeout_at(began + SILENCE_TIMEOUT, relayed).await.ok().flatten();
+        opened.ok_or_else(|| failure.expect("the direct attempt has failed"))
+    }
+
+    /// Asks one node after another to relay.
+    async fn relay(&self, node: &NodeAddr, relays: Vec<Arc<NodeConnection>>) -> Option<Arc<NodeConnection>> {
+        for relay in relays {
+            let Some((path, offer)) = relay.connection.onward(node).await else { continue };
+            let drain = DrainState::new(Arc::clone(&self.losses), NodeActivity::of(&relay.node));
+            if let Ok(opened) = NodeConnection::open(node.clone(), (path, Some(offer)), drain, false).await {
+                self.record(node, None);
+                return Some(Arc::new(opened));
+            }
+        }
+        None
+    }
+
+    async fn dial_until_reached(&self, node: &NodeAddr) -> Arc<NodeConnection> {
+        loop {
+            match self.dial(node).await {
+                Ok(opened) => return opened,
+                Err(_) => sleep(REDIAL_RELAYED).await,
+            }
+        }
+    }
+
     async fn resume_or_dial(
-        self,
-        node: NodeAddr,
+        &self,
+        node: &NodeAddr,
         suspended: Option<Arc<NodeConnection>>,
     ) -> Result<Arc<NodeConnection>, ConnectError> {
         let Some((silence, suspended)) = suspended.and_then(|it| Some((it.drain.silence()?, it))) else {
-            return self.dial(&node).await;
+            return self.dial(node).await;
         };
         let redialing = async {
             tokio::select! {
@@ -184,7 +265,7 @@ impl Dialer {
                     return Err(ConnectError::Timeout { node: node.clone(), after: SILENCE_TIMEOUT });
                 }
             }
-            self.dial(&node).await
+            self.dial(node).await
         };
         tokio::select! {
             biased;
@@ -204,8 +285,7 @@ impl Dialer {
         activity.note_answer();
 
         let drain = DrainState::new(Arc::clone(&self.losses), activity);
-        let is_node = self.endpoint.identity().is_some_and(|identity| identity.is_node());
-        let opened = NodeConnection::open(node.clone(), connection, drain, is_node).await;
+        let opened = NodeConnection::open(node.clone(), (Path::direct(connection), None), drain, self.is_node()).await;
         let unreachable =
             |error: FrameError| ConnectError::Unreachable { node: node.clone(), reason: error.to_string() };
         opened.map(Arc::new).map_err(unreachable)

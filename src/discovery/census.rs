@@ -10,8 +10,9 @@ use std::time::Duration;
 use crate::client::survey::Findings;
 use crate::types::NodeAddr;
 
-pub(in crate::node) struct Census {
-    seeds: BTreeSet<NodeAddr>,
+pub(crate) struct Census {
+    /// The nodes that must answer. A name of several stands for itself until the fleet has found them.
+    pub(crate) seeds: BTreeSet<NodeAddr>,
     grace: Duration,
     obstacle: Obstacle,
 }
@@ -23,33 +24,31 @@ enum Obstacle {
     Asking,
     #[error("it waits {} ms for their leaders to reach it (ready_grace_ms)", .0.as_millis())]
     Grace(Duration),
-    #[error("{error}; if any of {nodes} is gone for good, remove it from seed_nodes and restart this node")]
+    #[error("{error}; if any of {nodes} is gone for good, remove it with `zraft drain`")]
     SilentSeed { nodes: String, error: String },
     #[error("{error}; if {node} is gone for good, move its peers with `zraft replace`")]
     SilentMember { node: NodeAddr, error: String },
-    #[error("{0} is only another name of a node; seed_nodes needs advertised addresses")]
-    Alias(NodeAddr),
 }
 
 impl Census {
-    pub(in crate::node) fn new(seeds: BTreeSet<NodeAddr>, grace: Duration) -> Self {
+    pub(crate) fn new(seeds: BTreeSet<NodeAddr>, grace: Duration) -> Self {
         Self { seeds, grace, obstacle: Obstacle::Asking }
     }
 
     /// Returns whether a survey of all nodes completes the census. It began when the node had been running for `uptime`.
-    pub(in crate::node) fn is_completed_by(&mut self, findings: &Findings, uptime: Duration) -> bool {
+    pub(crate) fn is_completed_by(&mut self, findings: &Findings, uptime: Duration) -> bool {
         let Some(obstacle) = self.obstacle_in(findings, uptime) else { return true };
         self.obstacle = obstacle;
         false
     }
 
     /// Why the node is not ready.
-    pub(in crate::node) fn reason(&self) -> String {
+    pub(crate) fn reason(&self) -> String {
         format!("the node has been without peers, and does not know yet which clusters count on it: {}", self.obstacle)
     }
 
     /// The same, if an operator might have to act.
-    pub(in crate::node) fn warning(&self) -> Option<String> {
+    pub(crate) fn warning(&self) -> Option<String> {
         (!matches!(self.obstacle, Obstacle::Asking | Obstacle::Grace(_))).then(|| self.reason())
     }
 
@@ -59,7 +58,7 @@ impl Census {
             let nodes = unanswered.map(NodeAddr::as_str).collect::<Vec<_>>().join(", ");
             return Some(match findings.failed.get(&node) {
                 Some(error) => Obstacle::SilentSeed { nodes, error: error.to_string() },
-                None => Obstacle::Alias(node),
+                None => Obstacle::Asking,
             });
         }
         if uptime < self.grace {
@@ -90,7 +89,7 @@ mod tests {
     fn no_amount_of_waiting_replaces_an_answer() {
         assert!(matches!(obstacle("bc", ["b", "c", ""], Duration::MAX), Some(Obstacle::SilentSeed { .. })));
         assert!(matches!(obstacle("b", ["b", "c", "bc"], Duration::MAX), Some(Obstacle::SilentMember { .. })));
-        assert!(matches!(obstacle("z", ["b", "", "b"], Duration::MAX), Some(Obstacle::Alias(_))));
+        assert!(matches!(obstacle("z", ["b", "", "b"], Duration::MAX), Some(Obstacle::Asking)));
         assert_eq!(obstacle("b", ["bc", "d", "bc"], GRACE), None);
 
         let known_to_a_seed = Findings { known_nodes: nodes("d"), ..findings([], "d") };

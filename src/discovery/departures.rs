@@ -19,7 +19,7 @@ const SETTLED_MS: u64 = 30_000;
 
 /// The former peers, by name and cluster. A peer of a deleted cluster can return after its name was reused.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::node) struct Departures(BTreeMap<(String, ClusterId), Departure>);
+pub(crate) struct Departures(BTreeMap<(String, ClusterId), Departure>);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Departure {
@@ -30,7 +30,7 @@ struct Departure {
 
 impl Departures {
     /// The latest peer that had this name.
-    pub(in crate::node) fn get(&self, name: &str) -> Option<&Location> {
+    pub(crate) fn get(&self, name: &str) -> Option<&Location> {
         let named = self.0.range((name.to_owned(), ClusterId(0))..=(name.to_owned(), ClusterId(u128::MAX)));
         named
             .map(|(_, departure)| departure)
@@ -38,16 +38,16 @@ impl Departures {
             .map(|departure| &departure.location)
     }
 
-    pub(in crate::node) fn all(&self) -> impl Iterator<Item = &Location> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Location> {
         self.0.values().map(|departure| &departure.location)
     }
 
     /// The former peers whose clusters continue elsewhere.
-    pub(in crate::node) fn moved(&self) -> impl Iterator<Item = &Location> {
+    pub(crate) fn moved(&self) -> impl Iterator<Item = &Location> {
         self.all().filter(|location| location.presence == Presence::Left)
     }
 
-    pub(in crate::node) fn add(&mut self, location: Location, wall_ms: u64) {
+    pub(crate) fn add(&mut self, location: Location, wall_ms: u64) {
         assert!(matches!(location.presence, Presence::Left | Presence::Deleted), "the peer is gone");
         self.0.insert((location.peer.name().to_owned(), location.cluster), Departure { location, at_ms: wall_ms });
         if self.0.len() > MAX_DEPARTURES
@@ -58,12 +58,12 @@ impl Departures {
         }
     }
 
-    pub(in crate::node) fn remove(&mut self, name: &str, cluster: ClusterId) {
+    pub(crate) fn remove(&mut self, name: &str, cluster: ClusterId) {
         self.0.remove(&(name.to_owned(), cluster));
     }
 
     /// Replaces addresses according to a map from old to new.
-    pub(in crate::node) fn readdress(&mut self, addresses: &BTreeMap<NodeAddr, NodeAddr>) {
+    pub(crate) fn readdress(&mut self, addresses: &BTreeMap<NodeAddr, NodeAddr>) {
         let moved = |peer: &PeerId| peer.on(addresses.get(peer.node()).unwrap_or(peer.node()).clone());
         for Departure { location, .. } in self.0.values_mut() {
             location.peer = moved(&location.peer);
@@ -73,7 +73,7 @@ impl Departures {
     }
 
     /// Follows the clusters that a survey has `asked` for, since they might move again or be deleted.
-    pub(in crate::node) fn update(&mut self, asked: &BTreeSet<ClusterId>, findings: &Findings, wall_ms: u64) {
+    pub(crate) fn update(&mut self, asked: &BTreeSet<ClusterId>, findings: &Findings, wall_ms: u64) {
         self.0.retain(|_, Departure { location, at_ms }| {
             let is_asked = location.presence == Presence::Left && asked.contains(&location.cluster);
             let age_ms = wall_ms.saturating_sub(*at_ms);

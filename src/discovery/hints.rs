@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use crate::node::discovery::departures::Departures;
+use crate::discovery::departures::Departures;
 use crate::store::HintFile;
 
 /// The pause after a failed write, for example on a full disk.
@@ -13,15 +13,15 @@ const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// The content of the file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::node) struct Hints {
+pub(crate) struct Hints {
     /// Set until a node that started without peers has all that it should have. Without this, a second restart would
     /// make a node with only some of them look complete.
-    pub(in crate::node) may_lack_peers: bool,
-    pub(in crate::node) departures: Departures,
+    pub(crate) may_lack_peers: bool,
+    pub(crate) departures: Departures,
 }
 
 /// Reads the hints, and starts a task that writes each value of the returned sender.
-pub(in crate::node) fn open(file: HintFile, has_peers: bool) -> watch::Sender<Hints> {
+pub(crate) fn open(file: HintFile, has_peers: bool) -> watch::Sender<Hints> {
     let mut hints = file.recover().map(Option::unwrap_or_default).unwrap_or_else(|_| {
         // The error itself would advise to restore the directory.
         tracing::warn!("the file `hints` cannot be read, and is replaced: clients of former peers are not redirected");

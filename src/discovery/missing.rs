@@ -11,7 +11,7 @@ use crate::types::{ClusterId, NodeAddr};
 /// Maximum number of clusters to track. Further ones are noticed again when there is room.
 const MAX_CLUSTERS: usize = 16_384;
 
-pub(in crate::node) struct MissingPeers {
+pub(crate) struct MissingPeers {
     node: NodeAddr,
     clusters: BTreeMap<ClusterId, Claim>,
 }
@@ -25,24 +25,24 @@ enum Claim {
 }
 
 impl MissingPeers {
-    pub(in crate::node) fn new(node: NodeAddr) -> Self {
+    pub(crate) fn new(node: NodeAddr) -> Self {
         Self { node, clusters: BTreeMap::new() }
     }
 
-    pub(in crate::node) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.clusters.is_empty()
     }
 
-    pub(in crate::node) fn contains(&self, cluster: ClusterId) -> bool {
+    pub(crate) fn contains(&self, cluster: ClusterId) -> bool {
         self.clusters.contains_key(&cluster)
     }
 
-    pub(in crate::node) fn clusters(&self) -> impl Iterator<Item = ClusterId> {
+    pub(crate) fn clusters(&self) -> impl Iterator<Item = ClusterId> {
         self.clusters.keys().copied()
     }
 
     /// The clusters whose names are not known yet, with the nodes of their leaders.
-    pub(in crate::node) fn unnamed(&self) -> impl Iterator<Item = (ClusterId, &NodeAddr)> {
+    pub(crate) fn unnamed(&self) -> impl Iterator<Item = (ClusterId, &NodeAddr)> {
         self.clusters.iter().filter_map(|(cluster, claim)| match claim {
             Claim::Message(leader) => Some((*cluster, leader)),
             Claim::View(_) => None,
@@ -50,7 +50,7 @@ impl MissingPeers {
     }
 
     /// The peers that the other clusters count on, if `is_wanted` selects their names. Some might exist by now.
-    pub(in crate::node) fn locations(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<Location> {
+    pub(crate) fn locations(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<Location> {
         let mut locations = Vec::new();
         for claim in self.clusters.values() {
             let Claim::View(view) = claim else { continue };
@@ -62,7 +62,7 @@ impl MissingPeers {
     }
 
     /// Records that a leader has sent a message for a peer that does not exist.
-    pub(in crate::node) fn heard_from_leader(&mut self, cluster: ClusterId, leader: &NodeAddr) {
+    pub(crate) fn heard_from_leader(&mut self, cluster: ClusterId, leader: &NodeAddr) {
         if self.clusters.len() < MAX_CLUSTERS {
             self.clusters.entry(cluster).or_insert_with(|| Claim::Message(leader.clone()));
         }
@@ -70,7 +70,7 @@ impl MissingPeers {
 
     /// Applies a survey that has `asked` for these clusters, and for all that have a member on this node. `has_peer`
     /// says whether the node has a cluster's peer of a name, and whether that has caught up.
-    pub(in crate::node) fn update(
+    pub(crate) fn update(
         &mut self,
         asked: &BTreeSet<ClusterId>,
         findings: &Findings,

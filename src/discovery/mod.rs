@@ -5,52 +5,49 @@
 //! - `departures`: where the clusters of removed peers are, so that their clients can be redirected.
 //! - `hints`: the part of this that survives a restart.
 //!
-//! `event_loop::surveys` asks the other nodes, and only while there is something to find out.
+//! `node::event_loop::surveys` asks the other nodes, and only while there is something to find out.
 
-pub(super) mod census;
-pub(super) mod departures;
-pub(super) mod hints;
-pub(super) mod missing;
+pub(crate) mod census;
+pub(crate) mod departures;
+pub(crate) mod hints;
+pub(crate) mod missing;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use tokio::sync::watch;
 
-use crate::config::options::NodeOptions;
-use crate::node::discovery::census::Census;
-use crate::node::discovery::departures::Departures;
-use crate::node::discovery::hints::Hints;
-use crate::node::discovery::missing::MissingPeers;
+use crate::discovery::census::Census;
+use crate::discovery::departures::Departures;
+use crate::discovery::hints::Hints;
+use crate::discovery::missing::MissingPeers;
 use crate::types::{NodeAddr, PeerId};
 
 /// The event loop's state of all this.
-pub(super) struct Discovery {
-    /// The configured nodes, without this one.
-    pub(super) seeds: BTreeSet<NodeAddr>,
+pub(crate) struct Discovery {
     /// `None` once it is complete.
-    pub(super) census: Option<Census>,
-    pub(super) missing: MissingPeers,
-    pub(super) departures: Departures,
+    pub(crate) census: Option<Census>,
+    pub(crate) missing: MissingPeers,
+    pub(crate) departures: Departures,
     /// The names of new peers, until the other nodes were asked for them.
-    pub(super) unchecked_names: BTreeSet<String>,
+    pub(crate) unchecked_names: BTreeSet<String>,
     /// For each name of a local peer that another cluster uses too, a peer of that cluster.
-    pub(super) namesakes: BTreeMap<String, PeerId>,
+    pub(crate) namesakes: BTreeMap<String, PeerId>,
     /// When the last survey ended, in milliseconds; zero before the first, and `None` while one is running.
-    pub(super) surveyed_ms: Option<u64>,
+    pub(crate) surveyed_ms: Option<u64>,
     saved: watch::Sender<Hints>,
 }
 
 impl Discovery {
-    pub(super) fn new(node: &NodeAddr, options: &NodeOptions, saved: watch::Sender<Hints>) -> Self {
-        let seeds: BTreeSet<_> = options.seed_nodes.iter().filter(|seed| *seed != node).cloned().collect();
-        if let Some(warning) = options.warning(node) {
-            tracing::warn!("{warning}");
-        }
-
+    pub(crate) fn new(
+        node: &NodeAddr,
+        seeds: BTreeSet<NodeAddr>,
+        grace: Duration,
+        saved: watch::Sender<Hints>,
+    ) -> Self {
         let hints = saved.borrow().clone();
         Self {
-            census: hints.may_lack_peers.then(|| Census::new(seeds.clone(), options.ready_grace)),
-            seeds,
+            census: hints.may_lack_peers.then(|| Census::new(seeds, grace)),
             missing: MissingPeers::new(node.clone()),
             departures: hints.departures,
             unchecked_names: BTreeSet::new(),
@@ -61,12 +58,12 @@ impl Discovery {
     }
 
     /// Whether there is reason to expect lost peers whose names are not known yet.
-    pub(super) fn may_lack_names(&self) -> bool {
-        self.census.is_some() && !self.seeds.is_empty() || self.missing.unnamed().next().is_some()
+    pub(crate) fn may_lack_names(&self) -> bool {
+        self.census.as_ref().is_some_and(|census| !census.seeds.is_empty()) || self.missing.unnamed().next().is_some()
     }
 
     /// Has the hints written to disk if they have changed.
-    pub(super) fn save(&self) {
+    pub(crate) fn save(&self) {
         let may_lack_peers = self.census.is_some() || !self.missing.is_empty();
         self.saved.send_if_modified(|saved| {
             let has_changed = saved.may_lack_peers != may_lack_peers || saved.departures != self.departures;

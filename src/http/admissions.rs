@@ -12,7 +12,8 @@ use tokio::sync::{OnceCell, watch};
 
 use crate::access::Rules;
 use crate::feature_level::FeatureLevel;
-use crate::types::Digest;
+use crate::protocol::fleet::RemoteAdmission;
+use crate::types::{ClusterId, Digest};
 
 /// One [`Admission`] for each peer of this node, by the peer's name. Cheap to clone.
 #[derive(Clone, Default)]
@@ -27,6 +28,7 @@ pub(crate) struct Admissions {
 /// How a cluster admits callers, as of the last entry that this node's peer has applied. While it replays its log after
 /// a restart, what that might still change is `None`.
 pub(crate) struct Admission {
+    pub(crate) cluster: ClusterId,
     pub(crate) component: Option<Digest>,
     pub(crate) admits_anonymous: Option<bool>,
     pub(crate) level: FeatureLevel,
@@ -34,15 +36,21 @@ pub(crate) struct Admission {
     pub(crate) rules: OnceCell<Rules>,
 }
 
+impl Admission {
+    pub(crate) fn is_complete(&self) -> bool {
+        self.for_other_nodes(self.cluster).is_some()
+    }
+
+    /// What a node without a peer gets to know. `None` if this is another cluster, or the peer does not know yet.
+    pub(crate) fn for_other_nodes(&self, cluster: ClusterId) -> Option<RemoteAdmission> {
+        let (component, admits_anonymous) = (self.component?, self.admits_anonymous?);
+        (self.cluster == cluster).then_some(RemoteAdmission { component, admits_anonymous, level: self.level })
+    }
+}
+
 impl Admissions {
-    pub(crate) fn publish(
-        &self,
-        peer: &str,
-        component: Option<Digest>,
-        admits_anonymous: Option<bool>,
-        level: FeatureLevel,
-    ) {
-        let admission = Arc::new(Admission { component, admits_anonymous, level, rules: OnceCell::new() });
+    pub(crate) fn publish(&self, peer: &str, admission: Admission) {
+        let admission = Arc::new(admission);
         let mut by_peer = self.by_peer.write().unwrap_or_else(PoisonError::into_inner);
         let sender =
             by_peer.entry(peer.to_owned()).or_insert_with(|| watch::Sender::new(Arc::clone(&admission))).clone();

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::access::{Rules, SharedClaims};
 use crate::client::local::{BoxFuture, LocalNode};
+use crate::fleet::Fleet;
 use crate::http::admissions::Admissions;
 use crate::protocol::{NodeReport, NodeStatus, ProbeResult, Reply, Request, RequestError};
 use crate::telemetry::metrics::NodeMetrics;
@@ -18,6 +19,9 @@ pub(crate) type Answer<'a, T> = BoxFuture<'a, Result<T, RequestError>>;
 pub(crate) trait NodeHandle: Send + Sync {
     /// Its QUIC endpoint.
     fn endpoint(&self) -> &Endpoint;
+
+    /// Its fleet, if it has `seed_nodes`.
+    fn fleet(&self) -> Option<&Fleet>;
 
     /// Its history of the last few minutes.
     fn recent(&self) -> &Recent;

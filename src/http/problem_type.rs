@@ -43,6 +43,7 @@ problem_types! {
     EphemeralCallsDisabled = "ephemeral-calls-disabled",
     NotFound = "not-found",
     NoSuchCluster = "no-such-cluster",
+    AmbiguousCluster = "ambiguous-cluster",
     NoSuchFunction = "no-such-function",
     BodyTimeout = "body-timeout",
     InterfaceChanged = "interface-changed",

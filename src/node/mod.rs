@@ -50,14 +50,14 @@
 //! | `messages` | what the parts of a node send to each other and to other nodes |
 //! | `event_loop`, `peer` | the event loop, with one file per subject, and its state for each peer |
 //! | `coordinator` | operations that span nodes: creating, restoring, changing, upgrading and deleting clusters |
-//! | `discovery` | the clusters that count on a lost peer here, and where those of former peers are |
 //! | `backup` | a backup from the files of a running peer |
 //! | `archiving` | the tasks with which leaders upload to the archives of their clusters |
 //! | `snapshot_transfer` | sending snapshots to other nodes |
 //! | `safety` | guards against wrong clocks, full disks, rolled-back files and damaged data |
 //! | `offline` | inspecting and repairing the files of a stopped node |
 //!
-//! The crate's modules `config`, `http`, `telemetry` and `workers` serve a node, and know nothing of its event loop.
+//! The crate's modules `config`, `discovery`, `fleet`, `http`, `telemetry` and `workers` serve a node, and know nothing of
+//! its event loop.
 //!
 //! A subject that spans directories usually has a file of the same name in each: an upgrade, for example, is in
 //! `coordinator::upgrade` and `event_loop::upgrade`.
@@ -65,7 +65,6 @@
 mod archiving;
 mod backup;
 mod coordinator;
-mod discovery;
 mod error;
 mod event_loop;
 mod io_threads;

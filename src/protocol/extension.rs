@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::{self, DecodeError};
 use crate::protocol::archive::{ArchiveAnswer, ArchiveRequest};
+use crate::protocol::fleet::{FleetReply, FleetRequest};
 use crate::protocol::location::{Location, Survey, SurveyAnswer};
 use crate::protocol::{ImportBatch, Reply, Request, UpgradeCluster};
 use crate::settings::Setting;
@@ -52,6 +53,8 @@ pub(crate) enum ExtensionRequest {
     LastId { peer: String, timeout_ms: u64 },
     /// Like [`Request::Upgrade`], but only if the cluster still runs the component `from`.
     UpgradeFrom { peer: String, from: Digest, upgrade: UpgradeCluster, timeout_ms: u64 },
+    /// Only a node with `seed_nodes` accepts these.
+    Fleet(FleetRequest),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,6 +63,7 @@ pub(crate) enum ExtensionReply {
     Location(Option<Location>),
     Survey(SurveyAnswer),
     Archive(ArchiveAnswer),
+    Fleet(FleetReply),
 }
 
 impl From<Request> for WireRequest {

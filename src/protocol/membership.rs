@@ -92,6 +92,20 @@ pub enum ChangeRefusal {
 }
 
 impl ChangeRefusal {
+    /// Whether the change is worth retrying.
+    #[cfg(feature = "client")]
+    pub(crate) fn may_pass(&self) -> bool {
+        matches!(
+            self,
+            Self::InProgress
+                | Self::NotStable
+                | Self::LeaderChanged
+                | Self::NewerExists
+                | Self::Unfinished
+                | Self::PeersChanged { .. }
+        )
+    }
+
     /// Whether the change has begun, so that it may be complete or may complete later.
     #[must_use]
     pub fn has_begun(&self) -> bool {

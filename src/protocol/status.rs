@@ -143,6 +143,8 @@ pub struct NodeReport {
     pub ready: Option<ProbeResult>,
     /// Whether the node should get requests, as `/servingz` reports it; `None` before version 0.3.0.
     pub serving: Option<ProbeResult>,
+    /// The nodes of its fleet, including itself, with their zones. Empty without `seed_nodes`.
+    pub fleet: BTreeMap<NodeAddr, Option<String>>,
 }
 
 /// A cluster's archive, as the leader that writes it knows it.

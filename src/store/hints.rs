@@ -1,4 +1,4 @@
-//! The file with what a node remembers about clusters on other nodes. No promise of Raft depends on it.
+//! The files with what a node remembers about other nodes and their clusters. No promise of Raft depends on them.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,22 +10,29 @@ use crate::store::disk::file_system::{Disk, SystemDisk};
 use crate::store::disk::files;
 use crate::store::{StoreError, record};
 
-const FILE: &str = "hints";
-
-/// The file in a log directory that this process has locked.
+/// One such file in a log directory that this process has locked.
 #[derive(Clone)]
 pub(crate) struct HintFile {
     log_dir: PathBuf,
+    name: &'static str,
 }
 
 impl HintFile {
+    /// The file about former and lost peers.
     pub(crate) fn in_dir(log_dir: &Path) -> Self {
-        Self { log_dir: log_dir.to_owned() }
+        Self { log_dir: log_dir.to_owned(), name: "hints" }
+    }
+
+    /// The file about the fleet, in the same directory.
+    pub(crate) fn of_fleet(&self) -> Self {
+        Self { name: "fleet", ..self.clone() }
     }
 
     /// Reads the file, if there is one, and removes what an interrupted write has left.
     pub(crate) fn recover<T: DeserializeOwned>(&self) -> Result<Option<T>, StoreError> {
-        files::remove_files(&SystemDisk, &self.log_dir, |name| files::is_temporary(name) && name.starts_with(FILE))?;
+        files::remove_files(&SystemDisk, &self.log_dir, |name| {
+            files::is_temporary(name) && name.starts_with(self.name)
+        })?;
         self.read()
     }
 
@@ -35,7 +42,7 @@ impl HintFile {
     }
 
     pub(crate) fn path(&self) -> PathBuf {
-        self.log_dir.join(FILE)
+        self.log_dir.join(self.name)
     }
 
     /// Replaces the file, atomically and durably.

@@ -15,7 +15,7 @@ fn root() -> &'static Path {
 /// The modules of `src` and `src/util`, from the lowest layer up. A module depends on lower layers only.
 const LAYERS: [&[&str]; 16] = [
     &["types", "histogram", "log_rate_limit", "feature_level", "fault_injection", "text", "text_file", "units"],
-    &["access", "codec", "settings"],
+    &["access", "codec", "settings", "placement"],
     &["interface", "protocol", "id_map"],
     &["raft", "component", "description", "codegen"],
     &["service"],
@@ -25,7 +25,7 @@ const LAYERS: [&[&str]; 16] = [
     &["permission", "temporary", "https", "cache"],
     &["store", "wasm", "transport"],
     &["load", "archive", "client", "token", "cert_dir", "project", "check"],
-    &["config", "telemetry", "data"],
+    &["config", "telemetry", "data", "discovery", "fleet"],
     // The HTTP listener is a client of the cluster.
     &["workers", "http"],
     &["node", "history"],

@@ -11,13 +11,19 @@ use crate::client::multiplexed::{HandlerRef, SessionStream};
 use crate::client::node_connection::StreamHandle;
 use crate::client::{CallError, Client};
 use crate::protocol::{Request, SessionRequest, SessionStart};
-use crate::types::{NodeAddr, PeerId};
+use crate::types::PeerId;
 
 /// Maximum number of requests that wait for the node in this process. They share their data with the session.
 const MAX_QUEUED_LOCAL_REQUESTS: usize = 64;
 
 /// A node that can be asked to serve a session without waiting.
-pub(super) enum Connected {
+pub(super) struct Connected {
+    /// The peer's name in the request.
+    name: String,
+    node: Node,
+}
+
+enum Node {
     Remote(StreamHandle),
     Local(Arc<dyn LocalNode>),
 }
@@ -33,23 +39,24 @@ pub(super) enum Link {
 }
 
 impl Connected {
-    pub(super) async fn to(client: &Client, node: &NodeAddr) -> Result<Self, CallError> {
-        match client.local(node) {
-            Some(local) => Ok(Self::Local(Arc::clone(local))),
-            None => client.stream(node, Client::SILENCE_TIMEOUT).await.map(Self::Remote),
-        }
+    pub(super) async fn to(client: &Client, peer: &PeerId) -> Result<Self, CallError> {
+        let node = match client.local(peer.node()) {
+            Some(local) => Node::Local(Arc::clone(local)),
+            None => Node::Remote(client.stream(peer.node(), Client::SILENCE_TIMEOUT).await?),
+        };
+        Ok(Self { name: client.name_of(peer), node })
     }
 
     /// Asks the node to serve a session. `handler` receives the session's frames, but not before this has returned.
     pub(super) fn attach(self, peer: &PeerId, start: SessionStart, handler: HandlerRef) -> Result<Link, CallError> {
-        let name = peer.name().to_owned();
-        match self {
-            Self::Remote(handle) => {
+        let Self { name, node } = self;
+        match node {
+            Node::Remote(handle) => {
                 let attached = handle.multiplexed().attach(&Request::Session { peer: name, start }, handler);
                 let stream = attached.map_err(|error| error.into_call_error(peer.node(), Duration::ZERO))?;
                 Ok(Link::Remote { stream, _handle: handle })
             }
-            Self::Local(local) => {
+            Node::Local(local) => {
                 let (sender, requests) = mpsc::channel(MAX_QUEUED_LOCAL_REQUESTS);
                 let HandlerRef { handler, stream } = handler;
                 let on_frame = move |frame| {

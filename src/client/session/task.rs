@@ -244,7 +244,7 @@ impl Task {
                 Ok(detour) => detour.unwrap_or(peer),
                 Err(error) => return (peer, began, Err(AttachError::Call(error))),
             };
-            let node = match Connected::to(&client, peer.node()).await {
+            let node = match Connected::to(&client, &peer).await {
                 Ok(node) => node,
                 Err(error) => return (peer, began, Err(AttachError::Call(error))),
             };

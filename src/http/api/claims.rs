@@ -63,7 +63,8 @@ impl StreamClaims {
 
     /// Waits until an upgrade has outdated the claims. `identity` returns the caller with its latest token.
     pub(super) async fn outdated(&self, identity: impl Fn() -> Identity) {
-        if let Ok(mut admission) = Box::pin(self.gateway.admission(self.route.name())).await {
+        // An admission ends with its peer, and the fleet might then have another.
+        while let Ok(mut admission) = Box::pin(self.gateway.admission(self.route.name())).await {
             // An upgrade might have happened since the route was chosen.
             admission.mark_changed();
             while admission.changed().await.is_ok() {
@@ -72,7 +73,7 @@ impl StreamClaims {
                 }
             }
         }
-        // The peer was removed. The stream continues at the others, until its token expires.
+        // The peer was removed. Its stream continues at the others, until its token expires.
         std::future::pending().await
     }
 }

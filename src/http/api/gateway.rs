@@ -1,4 +1,4 @@
-//! Routes requests to the clusters that have a peer on this node.
+//! Routes requests to the clusters that have a peer on this node, or on another node of its fleet.
 //!
 //! All requests share one client, which uses the node's certificate and acts on behalf of the callers. It reaches
 //! this node directly, and others over QUIC. A cluster's peers and the interface of its service are cached per caller,
@@ -22,13 +22,14 @@ use crate::http::admissions::{Admission, Admissions};
 use crate::http::api::error::ApiError;
 use crate::http::api::identity::Identity;
 use crate::http::api::limits::Limits;
+use crate::http::api::remote::{Remote, RemoteClusters};
 use crate::http::api::visitors::Visitors;
 use crate::http::state::HttpState;
 use crate::interface::Interface;
 use crate::machine::Kind;
 use crate::protocol::{PeerStatus, RequestError};
 use crate::transport::Role;
-use crate::types::{ClusterId, Digest, PeerId};
+use crate::types::{ClusterId, Digest, NodeAddr, PeerId};
 use crate::util::cache;
 
 /// Cached metadata of this age is refreshed in the background.
@@ -53,6 +54,7 @@ struct Shared {
     cache: Mutex<Cache>,
     /// Fetched by the first request after the node has started.
     admissions: OnceCell<Admissions>,
+    remote: RemoteClusters,
     visitors: Visitors,
 }
 
@@ -93,8 +95,9 @@ struct SharedInterface(Arc<Mutex<Arc<Interface>>>);
 struct Metadata {
     cluster: ClusterId,
     component: Digest,
-    /// This node's own peer comes first, and is tried first.
+    /// The peer on this node comes first. If there is none, that name still leads to the cluster's current members.
     peers: Vec<PeerId>,
+    is_local: bool,
 }
 
 /// The route of one caller to one cluster.
@@ -102,6 +105,7 @@ pub(super) struct Route {
     client: Client,
     /// This node's own peer comes first.
     peers: Vec<PeerId>,
+    is_local: bool,
     session: LightSession,
     service: OnceCell<Service>,
     interface: SharedInterface,
@@ -115,6 +119,7 @@ impl Gateway {
             cache: Mutex::new(Cache::new(http.cache_bytes())),
             http,
             admissions: OnceCell::new(),
+            remote: RemoteClusters::default(),
             visitors: Visitors::default(),
         }))
     }
@@ -127,7 +132,26 @@ impl Gateway {
     pub(super) async fn admission(&self, name: &str) -> Result<watch::Receiver<Arc<Admission>>, ApiError> {
         let node = &self.0.http.parts()?.node;
         let admissions = self.0.admissions.get_or_try_init(|| node.admissions()).await?;
-        admissions.of(name).ok_or_else(|| self.no_such_peer(name))
+        let local = match admissions.of(name) {
+            Some(local) if local.borrow().is_complete() => return Ok(local),
+            local => local,
+        };
+
+        // A peer that joins or replays its log knows less than the other members.
+        match (Box::pin(self.find_remote(name)).await, local) {
+            (Ok(Some(remote)), _) => Ok(remote.admission),
+            (_, Some(local)) => Ok(local),
+            (Ok(None), None) => Err(self.no_such_peer(name)),
+            (Err(error), None) => Err(error),
+        }
+    }
+
+    async fn find_remote(&self, name: &str) -> Result<Option<Remote>, ApiError> {
+        let is_valid = PeerId::new(name, self.0.http.node().clone()).is_ok();
+        match self.0.http.parts()?.node.fleet().filter(|_| is_valid) {
+            Some(fleet) => self.0.remote.find(fleet, name).await,
+            None => Ok(None),
+        }
     }
 
     /// Admits a request without credentials. A final refusal is the same whether or not the cluster exists.
@@ -199,9 +223,16 @@ impl Gateway {
     /// Refreshes the cached metadata of a cluster.
     async fn check(&self, name: &str) -> Result<(), ApiError> {
         let status = self.0.http.status().await?;
-        let found = status.peers.iter().find(|peer| peer.peer.name() == name);
-        self.cache().update(name, found.map(|peer| (Metadata::of(peer), peer.level)), Instant::now());
-        Ok(())
+        let found = match status.peers.iter().find(|peer| peer.peer.name() == name) {
+            Some(peer) => Ok(Some((Metadata::of(peer), peer.level))),
+            None => self.find_remote(name).await.map(|remote| Metadata::of_remote(name, self.0.http.node(), &remote?)),
+        };
+        let (found, result) = match found {
+            Ok(found) => (found, Ok(())),
+            Err(error) => (None, Err(error)),
+        };
+        self.cache().update(name, found, Instant::now());
+        result
     }
 
     /// Returns the shared client, and opens it on first use.
@@ -249,7 +280,15 @@ impl Metadata {
     fn of(status: &PeerStatus) -> Self {
         let others = status.members.iter().filter(|peer| **peer != status.peer);
         let peers = [&status.peer].into_iter().chain(others).cloned().collect();
-        Self { cluster: status.cluster, component: status.component, peers }
+        Self { cluster: status.cluster, component: status.component, peers, is_local: true }
+    }
+
+    fn of_remote(name: &str, own: &NodeAddr, remote: &Remote) -> Option<(Self, FeatureLevel)> {
+        let Admission { cluster, component, level, .. } = **remote.admission.borrow();
+        let here = PeerId::new(name, own.clone()).ok()?;
+        let others = remote.nodes.iter().filter(|node| *node != own).map(|node| here.on(node.clone()));
+        let peers = [here.clone()].into_iter().chain(others).collect();
+        Some((Self { cluster, component: component?, peers, is_local: false }, level))
     }
 }
 
@@ -316,9 +355,12 @@ impl SharedInterface {
 
 impl Route {
     fn new(client: Client, cluster: &Cluster, limits: Limits, claims: SharedClaims) -> Self {
-        let (peers, interface) = (cluster.metadata.peers.clone(), cluster.interface.clone());
-        let session = session(&client, &peers);
-        Self { client, peers, session, service: OnceCell::new(), interface, limits, claims }
+        let (Metadata { cluster: id, peers, is_local, .. }, interface) =
+            (cluster.metadata.clone(), cluster.interface.clone());
+        // Below that level, a member might run a version that knows no IDs in requests.
+        let client = if !is_local && cluster.level >= FeatureLevel::SECRET_SEED { client.only_for(id) } else { client };
+        let session = session(&client, &peers, is_local);
+        Self { client, peers, is_local, session, service: OnceCell::new(), interface, limits, claims }
     }
 
     /// The service that the cluster runs. Each caller's first request asks for its functions, which checks the caller's
@@ -326,7 +368,7 @@ impl Route {
     pub(super) async fn service(&self) -> Result<&Service, ServiceError> {
         let fetch = || async {
             let interface = self.fetch_interface().await?;
-            Ok(Service::with_interface(session(&self.client, &self.peers), interface))
+            Ok(Service::with_interface(session(&self.client, &self.peers, self.is_local), interface))
         };
         self.service.get_or_try_init(fetch).await
     }
@@ -343,7 +385,7 @@ impl Route {
 
     /// Asks for the current functions of the service, which checks the caller's current access.
     pub(super) async fn fetch_interface(&self) -> Result<Arc<Interface>, ServiceError> {
-        let fetched = Service::new(session(&self.client, &self.peers)).await?.interface();
+        let fetched = Service::new(session(&self.client, &self.peers, self.is_local)).await?.interface();
         Ok(self.interface.share(fetched))
     }
 
@@ -369,8 +411,9 @@ impl Route {
     }
 }
 
-fn session(client: &Client, peers: &[PeerId]) -> LightSession {
-    LightSession::beginning_with_first(client.clone(), peers.to_vec(), SessionOptions::default())
+fn session(client: &Client, peers: &[PeerId], is_local: bool) -> LightSession {
+    let begin = if is_local { LightSession::beginning_with_first } else { LightSession::with_options };
+    begin(client.clone(), peers.to_vec(), SessionOptions::default())
 }
 
 #[cfg(test)]

@@ -23,6 +23,7 @@ mod headers;
 mod identity;
 mod limits;
 mod live;
+mod remote;
 mod request;
 mod socket;
 mod visitors;

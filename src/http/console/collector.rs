@@ -15,7 +15,7 @@ use crate::http::console::overview::{NodeInfo, Overview};
 use crate::http::console::remote::{self, FullReport, NodeAnswer, RemoteError};
 use crate::http::problem::Problem;
 use crate::http::state::HttpState;
-use crate::protocol::{PeerStatus, RequestError};
+use crate::protocol::{NodeReport, PeerStatus, RequestError};
 use crate::sys::clock::wall_clock_ms;
 use crate::transport::{Connection, Endpoint};
 use crate::types::NodeAddr;
@@ -111,7 +111,7 @@ impl Nodes {
         let (status, report) = tokio::join!(self.http.status(), self.http.report());
         let (status, report) = (status?, report?);
         let endpoint = self.http.endpoint()?.clone();
-        self.poll_others(&endpoint, &status.peers).await;
+        self.poll_others(&endpoint, &status.peers, &report).await;
 
         let (load, events) = (self.http.recent_load(), self.http.recent_events());
         let now_ms = wall_clock_ms();
@@ -133,8 +133,8 @@ impl Nodes {
         Ok(overview)
     }
 
-    /// Polls the nodes that share clusters with this one, directly or transitively.
-    async fn poll_others(&mut self, endpoint: &Endpoint, own_peers: &[PeerStatus]) {
+    /// Polls the nodes of the fleet, and those that share clusters with this one, directly or transitively.
+    async fn poll_others(&mut self, endpoint: &Endpoint, own_peers: &[PeerStatus], own: &NodeReport) {
         let deadline = Instant::now() + POLL_WAIT;
         let mut started = BTreeSet::new();
         // Earlier calls did not wait for silent nodes, so their responses might have arrived since.
@@ -144,7 +144,7 @@ impl Nodes {
             }
         }
         loop {
-            self.find_others(own_peers);
+            self.find_others(own_peers, own);
             for (node, seen) in &mut self.others {
                 if !seen.is_being_polled && started.insert(node.clone()) {
                     seen.is_being_polled = true;
@@ -165,8 +165,11 @@ impl Nodes {
 
     /// Adds the nodes that are reachable through cluster memberships, starting from this node's peers, and forgets all
     /// others. Otherwise a removed node would stay forever, because its last response names itself.
-    fn find_others(&mut self, own_peers: &[PeerStatus]) {
-        let (mut nodes, mut answers) = (BTreeSet::new(), vec![own_peers]);
+    fn find_others(&mut self, own_peers: &[PeerStatus], own: &NodeReport) {
+        let mut nodes: BTreeSet<_> = own.fleet.keys().filter(|node| *node != self.http.node()).cloned().collect();
+        let of_fleet = nodes.iter().filter_map(|node| self.others.get(node)?.answer.as_ref());
+        let mut answers: Vec<_> =
+            of_fleet.map(|(_, answer)| answer.status.peers.as_slice()).chain([own_peers]).collect();
         while let Some(peers) = answers.pop() {
             for peer in peers.iter().flat_map(|peer| peer.members.iter().chain(&peer.joining).chain(&peer.leaving)) {
                 if peer.node() != self.http.node() && nodes.insert(peer.node().clone()) {

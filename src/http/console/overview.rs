@@ -58,6 +58,7 @@ struct Versioned<T> {
 #[derive(Clone, Debug, PartialEq, Serialize)]
 struct NodeView {
     node: NodeAddr,
+    zone: Option<String>,
     condition: Condition,
     problems: Vec<String>,
     answered_ms: Option<u64>,
@@ -114,7 +115,10 @@ impl Overview {
             whole_since,
             time_ms: now_ms,
             served_by: nodes[0].node.clone(),
-            nodes: nodes.iter().map(NodeView::new).collect(),
+            nodes: nodes
+                .iter()
+                .map(|node| NodeView::new(node, nodes[0].report.fleet.get(node.node).cloned().flatten()))
+                .collect(),
             load: Load::of_all(&load),
             clusters,
             events: Versioned::after(before.map(|before| &before.events), version, events(nodes)),
@@ -207,7 +211,7 @@ fn events(nodes: &[NodeInfo<'_>]) -> Vec<EventView> {
 }
 
 impl NodeView {
-    fn new(seen: &NodeInfo<'_>) -> Self {
+    fn new(seen: &NodeInfo<'_>, zone: Option<String>) -> Self {
         let NodeInfo { node, answered_ms, silence, status, report, load, .. } = seen;
         let mut problems = report.warnings.clone();
         let mut condition = if problems.is_empty() { Condition::Fine } else { Condition::Degraded };
@@ -233,6 +237,7 @@ impl NodeView {
         let requests = load.iter().map(|sample| rounded(sample.writes_per_second + sample.queries_per_second));
         Self {
             node: (*node).clone(),
+            zone,
             condition,
             problems,
             answered_ms: silence.and(*answered_ms),

@@ -17,7 +17,6 @@ pub(super) mod restore;
 mod survey;
 pub(super) mod upgrade;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -26,6 +25,7 @@ use tokio::task::JoinSet;
 
 use crate::client::Client;
 use crate::feature_level::FeatureLevel;
+use crate::fleet::Fleet;
 use crate::machine::Genesis;
 use crate::node::messages::event::Event;
 use crate::node::messages::wire::{BulkRequest, ClusterSpec, shorten_reason};
@@ -57,7 +57,7 @@ const STOPPING: &str = "the node is stopping";
 /// Coordinates cluster operations, and takes part in those that other nodes coordinate. Cheap to clone.
 #[derive(Clone)]
 pub(in crate::node) struct Coordinator {
-    node: NodeAddr,
+    pub(in crate::node) node: NodeAddr,
     pub(in crate::node) endpoint: Endpoint,
     /// Asks other nodes what any client may ask.
     pub(in crate::node) client: Client,
@@ -74,8 +74,10 @@ pub(in crate::node) struct Coordinator {
     pub(in crate::node) min_free_bytes: u64,
     /// The highest level that this node's peers support.
     feature_level: FeatureLevel,
-    /// The other nodes that the configuration names.
-    seeds: Arc<BTreeSet<NodeAddr>>,
+    /// `None` without `seed_nodes`.
+    pub(in crate::node) fleet: Option<Fleet>,
+    /// Whether new clusters take their names without the consent of silent nodes.
+    skips_silent: bool,
 }
 
 impl Coordinator {
@@ -103,12 +105,17 @@ impl Coordinator {
             snapshots,
             min_free_bytes,
             feature_level,
-            seeds: Arc::default(),
+            fleet: None,
+            skips_silent: false,
         }
     }
 
-    pub(in crate::node) fn with_seeds(self, seeds: BTreeSet<NodeAddr>) -> Self {
-        Self { seeds: Arc::new(seeds), ..self }
+    pub(in crate::node) fn in_fleet(self, fleet: Option<Fleet>) -> Self {
+        Self { fleet, ..self }
+    }
+
+    pub(in crate::node) fn skipping_silent(&self) -> Self {
+        Self { skips_silent: true, ..self.clone() }
     }
 
     /// Executes this node's part of an operation that this or another node coordinates.
@@ -131,11 +138,17 @@ impl Coordinator {
     /// discard the others.
     async fn create_peers(&self, spec: &ClusterSpec, component: Bytes) -> Vec<PeerFailure> {
         let Some(id) = spec.id() else { return Vec::new() };
-        let failures = self.call_all_nodes(spec, &BulkRequest::Prepare(Box::new(spec.clone())), component).await;
+        let failures = self.prepare_peers(spec, component).await;
         if !failures.is_empty() {
             return failures;
         }
         self.call_all_nodes(spec, &BulkRequest::Start(id), Bytes::new()).await
+    }
+
+    /// Has the nodes reserve and prepare their peers, and then claims any new name.
+    async fn prepare_peers(&self, spec: &ClusterSpec, component: Bytes) -> Vec<PeerFailure> {
+        let failures = self.call_all_nodes(spec, &BulkRequest::Prepare(Box::new(spec.clone())), component).await;
+        if failures.is_empty() { self.claim_names(spec).await } else { failures }
     }
 
     /// Asks all nodes to discard these peers, and returns the peers whose node did not respond. On such a node,

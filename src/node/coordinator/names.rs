@@ -3,15 +3,36 @@
 use std::collections::BTreeSet;
 
 use crate::client::survey::Reach;
+use crate::fleet::{ClaimRefusal, Fleet};
 use crate::node::coordinator::Coordinator;
 use crate::node::messages::plan::MembershipPlan;
 use crate::node::messages::wire::{ClusterSpec, shorten_reason};
 use crate::node::network::NodeCallError;
 use crate::protocol::location::{Location, Presence, Survey};
-use crate::protocol::{ChangeRefusal, PeerFailure, RequestError};
+use crate::protocol::{ChangeRefusal, NodeRefusal, PeerFailure, RequestError};
 use crate::types::{NodeAddr, PeerId};
 
 impl Coordinator {
+    /// Asks every node of the fleet for the names of these peers that their cluster does not have yet.
+    pub(super) async fn claim_names(&self, spec: &ClusterSpec) -> Vec<PeerFailure> {
+        let members = spec.introduction.iter().flat_map(|introduction| &introduction.peers);
+        let held: Vec<_> = members.filter(|(id, _)| !spec.contains_any(&[**id])).map(|(_, peer)| peer.name()).collect();
+        let new: Vec<_> = spec.peers.iter().map(|(_, peer)| peer).filter(|peer| !held.contains(&peer.name())).collect();
+        let (Some(fleet), Some(first)) = (&self.fleet, new.first()) else { return Vec::new() };
+
+        let names = new.iter().map(|peer| peer.name().to_owned()).collect();
+        match fleet.claim(&names, spec.cluster, self.skips_silent).await {
+            Ok(()) => Vec::new(),
+            Err(ClaimRefusal::Taken { name, node }) => {
+                let peer = new.iter().find(|peer| peer.name() == name).unwrap_or(first).on(node);
+                vec![PeerFailure { peer, reason: NodeRefusal::NameTaken { name: &name, limitation: None }.encode() }]
+            }
+            Err(refusal) => {
+                vec![PeerFailure { peer: PeerId::clone(first), reason: shorten_reason(&refusal.to_string()) }]
+            }
+        }
+    }
+
     /// Checks a change by a client that administers only this cluster: its new peers must have a name that this cluster
     /// has, and no other.
     pub(super) async fn check_names_are_own(
@@ -33,7 +54,8 @@ impl Coordinator {
         }
 
         let survey = Survey { names: added.iter().map(|peer| peer.name().to_owned()).collect(), ..Survey::default() };
-        let nodes = added.iter().map(|peer| peer.node()).chain(self.seeds.iter()).cloned().collect();
+        let seeds = self.fleet.iter().flat_map(Fleet::seed_nodes);
+        let nodes = added.iter().map(|peer| peer.node().clone()).chain(seeds).collect();
         let findings = self.survey(survey, nodes, Reach::AllNodes).await?;
         for other in findings.peers().filter(|view| view.cluster != plan.genesis.cluster) {
             if let Some(peer) = added.iter().find(|peer| peer.name() == other.peer.name()) {

@@ -50,7 +50,10 @@ impl Coordinator {
             base: None,
         };
         // Discarding an empty list changes nothing, but shows that each node responds before the long upload starts.
-        let failures = self.call_all_nodes(&spec, &BulkRequest::Discard(Vec::new()), Bytes::new()).await;
+        let mut failures = self.call_all_nodes(&spec, &BulkRequest::Discard(Vec::new()), Bytes::new()).await;
+        if failures.is_empty() {
+            failures = self.claim_names(&spec).await;
+        }
         if !failures.is_empty() {
             return Err(RequestError::NotCreated { failures });
         }
@@ -84,7 +87,7 @@ impl Coordinator {
             ..spec.clone()
         };
         let Some(id) = spec.id() else { return Ok(()) };
-        let failures = self.call_all_nodes(&spec, &BulkRequest::Prepare(Box::new(spec.clone())), component).await;
+        let failures = self.prepare_peers(&spec, component).await;
         if !failures.is_empty() {
             self.discard_peers(&spec).await;
             self.remove_snapshot(&spec).await;

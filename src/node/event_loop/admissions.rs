@@ -1,6 +1,9 @@
 //! Keeps the [admissions](crate::http::admissions) of this node's peers up to date.
 
+use tokio::sync::OnceCell;
+
 use crate::access::ANONYMOUS;
+use crate::http::admissions::Admission;
 use crate::node::event_loop::state::EventLoop;
 use crate::types::{Incarnation, Index};
 
@@ -21,7 +24,9 @@ impl EventLoop {
             self.admission_versions.insert(incarnation, version);
             let will_upgrade = is_replaying && peer.replica.raft().upgrades().iter().any(|(index, _)| *index > applied);
             let admits_anonymous = Some(access.list.of(ANONYMOUS).is_some()).filter(|admits| *admits || !is_replaying);
-            self.admissions.publish(name, component.filter(|_| !will_upgrade), admits_anonymous, level);
+            let (cluster, component) = (peer.cluster(), component.filter(|_| !will_upgrade));
+            self.admissions
+                .publish(name, Admission { cluster, component, admits_anonymous, level, rules: OnceCell::new() });
         }
     }
 

@@ -30,7 +30,7 @@ impl EventLoop {
         let time = NodeFrame::Clock { wall_ms: wall_clock_ms() };
         let architecture = NodeFrame::Architecture(architectures::OWN.to_owned());
         let others: BTreeSet<_> = self.peers.values().flat_map(|peer| peer.other_nodes(&self.parts.node)).collect();
-        self.parts.network.drop_broken_links(|node| others.contains(node) || self.parts.discovery.seeds.contains(node));
+        self.parts.network.drop_broken_links(|node| others.contains(node));
         for node in others {
             self.parts.network.send(node, true, &time);
             self.parts.network.send(node, true, &architecture);

@@ -14,7 +14,7 @@ impl EventLoop {
     /// Returns the nodes whose full disks prevent this leader from accepting writes. Returns `None` for a follower,
     /// which redirects clients to the leader and leaves the decision to it.
     pub(super) fn nodes_blocking_writes(&self, name: &str) -> Option<Vec<NodeAddr>> {
-        self.nodes_blocking_writes_of(*self.by_name.get(name)?)
+        self.nodes_blocking_writes_of(self.incarnation_named(name)?)
     }
 
     /// Like [`Self::nodes_blocking_writes`], but looks the peer up by incarnation.

@@ -19,12 +19,13 @@ use crate::node::peer::log_holds::LogHolds;
 use crate::node::peer::membership_change::MembershipChangeState;
 use crate::node::peer::usage::PeerUsage;
 use crate::node::timing::ELECTION_TICKS;
+use crate::protocol::fleet::NodeState;
 use crate::protocol::location::{Location, Presence};
 use crate::protocol::{NodeRefusal, PeerFailure};
 use crate::raft::{PersistentState, WriteToken};
 use crate::replica::Replica;
 use crate::sys::clock::to_ms;
-use crate::types::{Digest, Incarnation};
+use crate::types::{Digest, Incarnation, Term};
 use crate::wasm::generate_seed;
 use crate::workers::host::MachineHost;
 use crate::workers::job::MachineJob;
@@ -94,6 +95,8 @@ impl EventLoop {
             live_clients: LiveClients::default(),
             membership_change: MembershipChangeState::default(),
             leader_transfer: None,
+            counted_term: Term::ZERO,
+            pinned_term: Term::ZERO,
             has_machine: true,
             first_query_machine,
             memory_bytes,
@@ -128,12 +131,20 @@ impl EventLoop {
         if failures.is_empty() && self.full_disks.contains(&self.parts.node) {
             return spec.failures_on(&self.parts.node, "the disk of the node is full: make room there");
         }
+        let is_drained =
+            self.parts.coordinator.fleet.as_ref().is_some_and(|fleet| fleet.own_state() != NodeState::Active);
+        if failures.is_empty() && is_drained {
+            let reason =
+                format!("the node is drained: choose another, or run `zraft drain {} --cancel`", self.parts.node);
+            return spec.failures_on(&self.parts.node, &reason);
+        }
         if failures.is_empty() && self.reservations.is_full() {
             let reason = "too many clusters are being created or changed on this node; try again later";
             return spec.failures_on(&self.parts.node, reason);
         }
         if failures.is_empty() {
             self.reservations.add(spec, now.monotonic_ms);
+            self.publish_catalog();
         }
         failures
     }
@@ -169,7 +180,9 @@ impl EventLoop {
         if is_new_cluster && let Some(peer) = self.peers.get_mut(&incarnation) {
             peer.replica.wait_for_seed(SEED_WAIT_TICKS);
         }
-        for done in self.starting.extract_if(.., |starting| starting.missing.is_empty()) {
+        let done: Vec<_> = self.starting.extract_if(.., |starting| starting.missing.is_empty()).collect();
+        self.publish_catalog();
+        for done in done {
             let _ = done.reply.send(Ok(()));
         }
     }
@@ -207,6 +220,7 @@ impl EventLoop {
             removed.insert(*incarnation);
         }
         self.delete_unused_components();
+        self.publish_catalog();
 
         if removed.is_empty() {
             let _ = reply.send(());
@@ -242,6 +256,7 @@ impl EventLoop {
         if peer.has_caught_up || !is_missing {
             self.record_departure(departure);
         }
+        self.publish_catalog();
         let error = self.absence_error(name);
         self.fail_clients(incarnation, &error);
     }

@@ -1,9 +1,11 @@
 //! Tells clients and other nodes where clusters are, including those that no longer have a peer here.
 
+use crate::fleet::Fleet;
 use crate::node::event_loop::state::EventLoop;
 use crate::node::messages::event::WatchedLocation;
 use crate::node::peer::HostedPeer;
 use crate::protocol::RequestError;
+use crate::protocol::fleet::split_qualified;
 use crate::protocol::location::{Location, Presence, Survey, SurveyAnswer};
 use crate::types::ClusterId;
 
@@ -19,18 +21,27 @@ impl EventLoop {
     pub(super) fn answer_survey(&self, survey: &Survey) -> SurveyAnswer {
         let hosted = self.peers.values().map(HostedPeer::location);
         let all = hosted.chain(self.missing_locations()).chain(self.parts.discovery.departures.all().cloned());
-        survey.answer(self.parts.node.clone(), all, self.parts.network.live_nodes().cloned().collect())
+        let of_fleet = self.parts.coordinator.fleet.iter().flat_map(Fleet::answering);
+        survey.answer(self.parts.node.clone(), all, self.parts.network.live_nodes().cloned().chain(of_fleet).collect())
     }
 
     /// The error for a request to a peer that is not here. Clients of all versions follow the redirect.
     pub(super) fn absence_error(&self, name: &str) -> RequestError {
+        let (name, cluster) = split_qualified(name);
+        let of_fleet = match self.fleet_redirect(name, cluster) {
+            Some(error @ (RequestError::NotLeader { leader: Some(_) } | RequestError::Invalid { .. })) => return error,
+            unsure => unsure,
+        };
+
         let location = self.absent_location(name).filter(|location| location.presence != Presence::Deleted);
+        let location = location.filter(|location| cluster.is_none_or(|cluster| cluster == location.cluster));
         let others = location.iter().flat_map(|it| it.members.iter().filter(|member| **member != it.peer));
         let others: Vec<_> = others.collect();
         // Any one of them might be down, so the choice varies.
         match (self.round_us as usize).checked_rem(others.len()) {
             Some(choice) => RequestError::NotLeader { leader: Some(others[choice].clone()) },
-            None => RequestError::NoSuchPeer { name: name.to_owned(), node: self.parts.node.clone() },
+            None => of_fleet
+                .unwrap_or_else(|| RequestError::NoSuchPeer { name: name.to_owned(), node: self.parts.node.clone() }),
         }
     }
 

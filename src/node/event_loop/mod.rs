@@ -16,7 +16,7 @@
 //! - peers on this node: `hosting`, `removal_check`, `replacement`, `recovery`, `surveys`
 //! - clusters, for the coordinator: `membership`, `leader_transfer`, `deletion`, `upgrade`, `canary`, `components`,
 //!   `backup`, `archive`
-//! - the node: `failover`, `quiescence`, `clock`, `disk_space`, `store_histories`, `shutdown`
+//! - the node: `failover`, `quiescence`, `clock`, `disk_space`, `fleet`, `store_histories`, `shutdown`
 //!
 //! `busy_poll`, `liveness`, `reservations` and `wakes` are self-contained data structures that the loop uses.
 
@@ -33,6 +33,7 @@ pub(super) mod deletion;
 pub(super) mod disk_space;
 pub(super) mod effects;
 pub(super) mod failover;
+mod fleet;
 pub(super) mod hosting;
 pub(super) mod leader_transfer;
 pub(super) mod live_queries;
@@ -206,6 +207,7 @@ impl EventLoop {
         self.tick_removal_checks();
         self.tick_catching_up();
         self.tick_surveys();
+        self.tick_fleet();
         if std::mem::take(&mut self.have_absent_peers_changed) {
             self.publish_absent_peers();
         }
@@ -213,6 +215,7 @@ impl EventLoop {
         self.replace_rolled_back_peers(now.monotonic_ms);
         if self.reservations.expire(now.monotonic_ms) {
             self.delete_unused_components();
+            self.publish_catalog();
         }
     }
 
@@ -317,6 +320,7 @@ impl EventLoop {
             Event::TransferLeadership { peer, to, timeout_ms, reply } => {
                 self.transfer_leadership(&peer, to, timeout_ms, reply);
             }
+            Event::PinLeader { peer, reply } => drop(reply.send(self.pin_leader(&peer))),
             Event::Upgrade(event) => self.handle_upgrade_event(*event),
             Event::Canary(event) => self.handle_canary_event(event),
             Event::Backup(event) => self.handle_backup_event(event),

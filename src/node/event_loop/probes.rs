@@ -51,14 +51,16 @@ impl EventLoop {
         result
     }
 
-    /// Whether the node is of use to a load balancer: one of its clusters serves at least reads, or it awaits its first.
+    /// Whether the node is of use to a load balancer: it reaches its fleet, one of its clusters serves at least reads, or it
+    /// awaits its first.
     pub(super) fn serving(&self, readiness: &ProbeResult) -> ProbeResult {
         // Requests go to the peer that exists, even if a lost one had its name.
         let mut clusters = self.probe_missing_peers();
         clusters.extend(self.probe_peers(Self::not_serving));
 
         let mut result = ProbeResult { failure: readiness.failure.clone(), clusters };
-        if result.clusters.values().any(Option::is_none) {
+        let reaches_others = self.parts.coordinator.fleet.as_ref().is_some_and(|fleet| !fleet.answering().is_empty());
+        if reaches_others || result.clusters.values().any(Option::is_none) {
             result.failure = self.stopping();
         } else if self.parts.discovery.departures.moved().next().is_some() {
             result.failure.get_or_insert_with(|| "all its clusters have moved to other nodes".to_owned());

@@ -134,7 +134,7 @@ impl EventLoop {
 
     /// Returns an error if the replica already knows that the client lacks the needed access.
     pub(super) fn access_error(&self, name: &str, client: &str, needed: Access) -> Option<RequestError> {
-        let peer = self.peers.get(self.by_name.get(name)?)?;
+        let peer = self.peers.get(&self.incarnation_named(name)?)?;
         peer.replica.check_access(client, needed).err().map(RequestError::AccessDenied)
     }
 
@@ -145,7 +145,7 @@ impl EventLoop {
         request: RequestKind,
         reply: ReplyTo,
     ) -> Option<(Ticket, &mut HostedPeer)> {
-        let Some(incarnation) = self.by_name.get(name).copied().filter(|peer| self.peers.contains_key(peer)) else {
+        let Some(incarnation) = self.incarnation_named(name).filter(|peer| self.peers.contains_key(peer)) else {
             refuse(&self.parts.latencies, request, reply, self.absence_error(name));
             return None;
         };

@@ -49,6 +49,10 @@ impl Reservations {
         self.specs.values().any(|reservation| reservation.spec.contains_any(incarnations))
     }
 
+    pub(in crate::node) fn specs(&self) -> impl Iterator<Item = &ClusterSpec> {
+        self.specs.values().map(|reservation| &reservation.spec)
+    }
+
     /// The components that are reserved.
     pub(in crate::node) fn components(&self) -> impl Iterator<Item = Digest> + '_ {
         self.specs.values().map(|reservation| reservation.spec.component).chain(self.components.keys().copied())

@@ -22,7 +22,7 @@ impl EventLoop {
         start: SessionStart,
         sender: SessionSender,
     ) {
-        let named = self.by_name.get(name).and_then(|peer| Some((*peer, self.peers.get(peer)?)));
+        let named = self.incarnation_named(name).and_then(|peer| Some((peer, self.peers.get(&peer)?)));
         let Some((incarnation, peer)) = named else {
             return sender.end(self.absence_error(name));
         };

@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::config::Isolation;
+use crate::discovery::Discovery;
 use crate::feature_level::FeatureLevel;
 use crate::http::admissions::Admissions;
 use crate::node::archiving::Archiving;
 use crate::node::coordinator::Coordinator;
-use crate::node::discovery::Discovery;
 use crate::node::event_loop::liveness::Quiescence;
 use crate::node::event_loop::reservations::Reservations;
 use crate::node::messages::drain::ConnectionDrain;
@@ -26,6 +26,7 @@ use crate::node::safety::clock::{Clocks, Times};
 use crate::node::safety::disk_space::FullDisks;
 use crate::node::safety::store_histories::StoreHistories;
 use crate::node::snapshot_transfer::SnapshotTransfers;
+use crate::protocol::fleet::split_qualified;
 use crate::protocol::{Reply, RequestError};
 use crate::raft;
 use crate::raft::Write;
@@ -100,6 +101,8 @@ pub(in crate::node) struct EventLoop {
     /// Whether a peer has left, returned or gone missing since the last tick.
     pub(super) have_absent_peers_changed: bool,
 
+    /// When the leaders are next counted and spread: see `fleet`.
+    pub(super) next_spread_ms: u64,
     /// The clients that are waiting for a replica's reply.
     pub(super) waiting_clients: HashMap<Ticket, WaitingClient, BuildHasherDefault<IdHasher>>,
     pub(super) next_ticket: u64,
@@ -230,6 +233,7 @@ impl EventLoop {
             discarding: Vec::new(),
             catching_up: BTreeMap::new(),
             have_absent_peers_changed: true,
+            next_spread_ms: 0,
             waiting_clients: HashMap::default(),
             next_ticket: 0,
             session_streams: HashMap::new(),
@@ -258,10 +262,7 @@ impl EventLoop {
             }
         }
         event_loop.greet_known_nodes();
-        // The seed nodes can then name this one to others.
-        for seed in &event_loop.parts.discovery.seeds {
-            event_loop.parts.network.greet(seed);
-        }
+        event_loop.publish_catalog();
         event_loop
     }
 
@@ -288,8 +289,17 @@ impl EventLoop {
         Some(peer)
     }
 
+    /// The peer that owns a name. A name with the ID of a cluster finds no peer of another.
+    pub(super) fn incarnation_named(&self, name: &str) -> Option<Incarnation> {
+        self.by_name.get(name).copied().or_else(|| {
+            let (name, cluster) = split_qualified(name);
+            let peer = *self.by_name.get(name)?;
+            (Some(self.peers.get(&peer)?.cluster()) == cluster).then_some(peer)
+        })
+    }
+
     pub(super) fn peer_named(&mut self, name: &str) -> Result<(Incarnation, &mut HostedPeer), RequestError> {
-        match self.by_name.get(name).copied().filter(|peer| self.peers.contains_key(peer)) {
+        match self.incarnation_named(name).filter(|peer| self.peers.contains_key(peer)) {
             Some(incarnation) => Ok((incarnation, self.peers.get_mut(&incarnation).expect("the peer is hosted"))),
             None => Err(self.absence_error(name)),
         }

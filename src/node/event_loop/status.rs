@@ -64,6 +64,7 @@ impl EventLoop {
         NodeReport {
             serving: Some(self.serving(&ready)),
             ready: Some(ready),
+            fleet: self.parts.coordinator.fleet.as_ref().map(|fleet| fleet.zones()).unwrap_or_default(),
             rollback: no_rollback_reason.is_none(),
             no_rollback_reason,
             warnings: warnings.concat(),

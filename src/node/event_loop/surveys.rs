@@ -58,7 +58,10 @@ impl EventLoop {
         let member_on = (is_first || discovery.census.is_some()).then(|| self.parts.node.clone());
         let survey = Survey { clusters, names, member_on };
         let leaders = discovery.missing.unnamed().map(|(_, leader)| leader);
-        let seeds = discovery.seeds.iter().filter(|_| discovery.census.is_some());
+        if let Some((census, fleet)) = discovery.census.as_mut().zip(self.parts.coordinator.fleet.as_ref()) {
+            census.seeds = fleet.seed_nodes();
+        }
+        let seeds = discovery.census.iter().flat_map(|census| &census.seeds);
         let nodes = leaders.chain(seeds).chain(discovery.namesakes.values().map(|peer| peer.node())).cloned().collect();
         let coordinator = self.parts.coordinator.clone();
         tokio::spawn(async move {

@@ -197,6 +197,8 @@ pub(in crate::node) enum Event {
         timeout_ms: u64,
         reply: oneshot::Sender<Result<PeerId, RequestError>>,
     },
+    /// Keeps the fleet from moving a leader in its current term.
+    PinLeader { peer: String, reply: oneshot::Sender<bool> },
     /// An upgrade, or a component for one.
     Upgrade(Box<UpgradeEvent>),
     /// A canary.

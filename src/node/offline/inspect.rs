@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-use crate::node::discovery::hints::Hints;
+use crate::discovery::hints::Hints;
 use crate::node::messages::wire::PeerRecord;
 use crate::store::{CheckedSnapshot, Components, HintFile, ReadOnlyLog, StoreCheck, StoreError, StoredPeer};
 use crate::types::Incarnation;

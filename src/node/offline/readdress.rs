@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::node::discovery::hints::Hints;
+use crate::discovery::hints::Hints;
 use crate::node::offline::StoppedNode;
 use crate::protocol::location::Location;
 use crate::raft::{Configuration, PersistentState};
@@ -64,6 +64,10 @@ impl StoppedNode {
         if let Some(mut hints) = hints {
             hints.departures.readdress(addresses);
             self.hints.write(&hints)?;
+        }
+        if self.hints.of_fleet().path().exists() {
+            // The node finds its fleet again through its seeds.
+            self.hints.of_fleet().write(&crate::fleet::Saved::default())?;
         }
         if !changed.is_empty() {
             let moved = members.into_iter().filter_map(|(member, node)| Some((member, changed.get(&node)?.clone())));

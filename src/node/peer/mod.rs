@@ -46,7 +46,7 @@ use crate::protocol::RequestError;
 use crate::raft::WriteToken;
 use crate::replica::Replica;
 use crate::store::StoredPeer;
-use crate::types::{Digest, Index, LogPosition, PeerId};
+use crate::types::{Digest, Index, LogPosition, PeerId, Term};
 use crate::workers::backend::build::FirstQueryMachine;
 use crate::workers::components::MissingComponent;
 use crate::workers::service::usage::SharedUsage;
@@ -90,6 +90,9 @@ pub(in crate::node) struct HostedPeer {
     pub(in crate::node) membership_change: MembershipChangeState,
     /// The client that is waiting for a leadership transfer.
     pub(in crate::node) leader_transfer: Option<WaitingTransfer>,
+    /// The term in which the peer was last counted as a leader, and the one for which an operator has made it lead.
+    pub(in crate::node) counted_term: Term,
+    pub(in crate::node) pinned_term: Term,
     /// Whether the machine is in memory, or is about to be.
     pub(in crate::node) has_machine: bool,
     /// The pending request to build a query machine alongside the main one. `None` once it is submitted or obsolete.

@@ -11,12 +11,10 @@
 //! If a disk runs out of space regardless, the store blocks until there is some, which Raft sees as a slow disk.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
 
-use crate::node::archiving::Archiving;
 use crate::node::messages::event::Event;
 use crate::raft::{Configuration, Raft};
 use crate::store::{DiskSpace, Store, StoreError};
@@ -28,11 +26,11 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Notifies the event loop whenever the disk becomes full or has space again. Runs until the event loop has ended.
 ///
 /// The disk is full when less than `min_free_bytes` is left, or when a write does not fit. It only counts as free again
-/// with a quarter more than `min_free_bytes`, so that the state does not flap. The room above that goes to `archiving`.
+/// with a quarter more than `min_free_bytes`, so that the state does not flap. `set_room` gets the room above that.
 pub(in crate::node) async fn watch(
     store: Store,
     min_free_bytes: u64,
-    archiving: Arc<Archiving>,
+    set_room: impl Fn(u64),
     events: mpsc::Sender<Event>,
 ) {
     let mut checks = tokio::time::interval(CHECK_INTERVAL);
@@ -43,7 +41,7 @@ pub(in crate::node) async fn watch(
         let is_full = match tokio::task::spawn_blocking(move || measured.space()).await {
             Ok(Ok(space)) => {
                 has_warned = false;
-                archiving.set_disk_room(space.free_bytes.saturating_sub(min_free_bytes));
+                set_room(space.free_bytes.saturating_sub(min_free_bytes));
                 // The store's writer cannot release space while it is itself waiting for some.
                 if !space.is_exhausted && is_full(space, min_free_bytes, true) {
                     store.reclaim();

@@ -14,7 +14,8 @@ use crate::node::server::live::LiveRequest;
 use crate::node::server::multiplexed::MultiplexedServer;
 use crate::node::server::quota::Quota;
 use crate::node::server::stream_slots::{StreamLimit, StreamSlots};
-use crate::protocol::extension::{Wire, WireRequest};
+use crate::protocol::extension::{ExtensionRequest, Wire, WireRequest};
+use crate::protocol::fleet::FleetRequest;
 use crate::protocol::{MAX_FRAME_BYTES, Reply, Request, RequestError};
 use crate::transport::{Connection, FrameError, FrameReader, FrameWriter, RecvStream, Role, SendStream};
 
@@ -46,9 +47,9 @@ impl Listener {
             };
             let Ok(streams) = accepted else { return };
             let (listener, identity, quota) = (self.clone(), identity.clone(), Arc::clone(&quota));
-            let slots = stream_limit.accepted(connection);
+            let (slots, connection) = (stream_limit.accepted(connection), connection.clone());
             tokio::spawn(async move {
-                let served = listener.serve_stream((&identity, &quota), &slots, streams).await;
+                let served = listener.serve_stream(&connection, &quota, &slots, streams).await;
                 if let Err(error) = served {
                     tracing::debug!(client = %identity, %error, "a request ended early");
                 }
@@ -56,34 +57,72 @@ impl Listener {
         }
     }
 
-    /// Serves a stream. It carries one request, or its first request turns it into a multiplexed stream.
+    /// Serves a stream, unless its first frame says that it is relayed.
     async fn serve_stream(
         &self,
-        (identity, quota): (&Role, &Arc<Quota>),
+        connection: &Connection,
+        quota: &Arc<Quota>,
         slots: &StreamSlots,
         (send, recv): (SendStream, RecvStream),
     ) -> Result<(), FrameError> {
-        let mut reader = FrameReader::new(recv, MAX_REQUEST_FRAME_BYTES).charged_to(quota.bytes());
-        let writer = FrameWriter::new(send, MAX_FRAME_BYTES);
-        let frame = match reader.next().await {
-            Ok(Some(frame)) => frame,
-            Ok(None) => return Ok(()),
-            Err(FrameError::OverBudget) => return refuse(writer, RequestError::Overloaded).await,
-            Err(error) => return Err(error),
+        let identity = connection.identity();
+        let reader = FrameReader::new(recv, MAX_REQUEST_FRAME_BYTES).charged_to(quota.bytes());
+        let Some((first, streams)) = read_request(reader, FrameWriter::new(send, MAX_FRAME_BYTES)).await? else {
+            return Ok(());
         };
-        let request = match WireRequest::decode(&frame) {
-            Ok(Wire::Public(request)) => request,
-            Ok(Wire::Extension(request)) => {
-                drop(frame);
+
+        let client = match (&first.0, &self.coordinator.fleet) {
+            (Wire::Extension(ExtensionRequest::Fleet(request)), Some(fleet)) => match (request, identity.is_node()) {
+                (FleetRequest::OfferRelay { to }, false) => return Box::pin(self.offer_relay(to, streams.1)).await,
+                (FleetRequest::Relay { to }, false) if *to == self.coordinator.node => Some(identity.clone()),
+                (FleetRequest::Relay { to }, false) => {
+                    return Box::pin(self.relay(fleet, (identity, quota), to, streams)).await;
+                }
+                (FleetRequest::Relayed { identity }, true) => {
+                    connection.lift_receive_window();
+                    Role::from_uri(identity).ok().filter(|client| !client.is_node())
+                }
+                _ => None,
+            },
+            _ => None,
+        };
+        match client {
+            None => self.serve_first((identity, quota), slots, first, streams).await,
+            Some(client) => Box::pin(self.serve_relayed(&client, streams)).await,
+        }
+    }
+
+    /// Serves the rest of a stream as if the client had opened it here. The relay limits the streams of each connection.
+    async fn serve_relayed(
+        &self,
+        client: &Role,
+        (reader, writer): (FrameReader, FrameWriter),
+    ) -> Result<(), FrameError> {
+        let quota = self.quotas.of(client);
+        let Some((first, streams)) = read_request(reader.charged_to(quota.bytes()), writer).await? else {
+            return Ok(());
+        };
+        self.serve_first((client, &quota), &StreamSlots::new(), first, streams).await
+    }
+
+    /// Serves the first request of a stream, which has this size. It is the only one, or makes the stream a multiplexed one.
+    async fn serve_first(
+        &self,
+        (identity, quota): (&Role, &Arc<Quota>),
+        slots: &StreamSlots,
+        (request, size_bytes): (WireRequest, usize),
+        (reader, writer): (FrameReader, FrameWriter),
+    ) -> Result<(), FrameError> {
+        let request = match request {
+            Wire::Public(request) => request,
+            Wire::Extension(request) => {
                 return Box::pin(self.serve_extension((identity, quota), request, (reader, writer))).await;
             }
-            Err(error) => return refuse(writer, undecodable(&error)).await,
         };
         let (client, claims, request) = match request {
             Request::OnBehalfOf { identity, request } => (identity, Claims::default(), request),
             Request::WithClaims { identity, claims, request } => (identity, claims, request),
             request => {
-                drop(frame);
                 let claims = SharedClaims::default();
                 return self.serve_request((identity, quota), claims, slots, request, (reader, writer)).await;
             }
@@ -96,10 +135,9 @@ impl Listener {
         let quota = self.quotas.of(&client);
         let reader = reader.charged_to(quota.bytes());
         let mut charge = quota.bytes().charge();
-        if !charge.add(frame.len()) {
+        if !charge.add(size_bytes) {
             return refuse(writer, RequestError::Overloaded).await;
         }
-        drop(frame);
         if *request == Request::Numbered {
             drop(charge);
             return self.serve_multiplexed((&client, &quota), claims.into(), slots, true, (reader, writer)).await;
@@ -180,6 +218,23 @@ impl Listener {
         }
         Box::pin(MultiplexedServer::new(self, client, claims, writer).serve(reader)).await
     }
+}
+
+/// Reads the next request of a stream, with its size. Returns `None` if there is none, or it was refused.
+async fn read_request(
+    mut reader: FrameReader,
+    writer: FrameWriter,
+) -> Result<Option<((WireRequest, usize), (FrameReader, FrameWriter))>, FrameError> {
+    let error = match reader.next().await {
+        Ok(Some(frame)) => match WireRequest::decode(&frame) {
+            Ok(request) => return Ok(Some(((request, frame.len()), (reader, writer)))),
+            Err(error) => undecodable(&error),
+        },
+        Ok(None) => return Ok(None),
+        Err(FrameError::OverBudget) => RequestError::Overloaded,
+        Err(error) => return Err(error),
+    };
+    refuse(writer, error).await.map(|()| None)
 }
 
 /// Returns the client on whose behalf a request is sent: by a node, which has verified the client's certificate or

@@ -7,6 +7,7 @@ use crate::node::messages::event::Event;
 use crate::node::server::Listener;
 use crate::node::server::quota::Quota;
 use crate::protocol::extension::{ExtensionReply, ExtensionRequest, WireReply};
+use crate::protocol::fleet::FleetRequest;
 use crate::protocol::location::Location;
 use crate::protocol::{MAX_REQUEST_TIMEOUT_MS, Reply, RequestError};
 use crate::transport::{FrameError, FrameReader, FrameWriter, Role};
@@ -24,7 +25,15 @@ impl Listener {
         // A shutdown does not wait for what can be retried: those clients ask another node.
         let is_retryable = matches!(
             request,
-            ExtensionRequest::Locate { .. } | ExtensionRequest::Survey(_) | ExtensionRequest::Archive { .. }
+            ExtensionRequest::Locate { .. }
+                | ExtensionRequest::Survey(_)
+                | ExtensionRequest::Archive { .. }
+                | ExtensionRequest::Fleet(
+                    FleetRequest::Poll(_)
+                        | FleetRequest::Nodes
+                        | FleetRequest::Find { .. }
+                        | FleetRequest::Admission { .. }
+                )
         );
         let _drain_guard = (!is_retryable).then(|| self.drain.request());
         let answer = tokio::select! {
@@ -59,7 +68,16 @@ impl Listener {
                     return Err(RequestError::Overloaded);
                 }
                 let wait = Duration::from_millis(wait_ms.min(MAX_REQUEST_TIMEOUT_MS));
-                self.locate(&peer, known, wait).await.map(ExtensionReply::Location).map(WireReply::Extension)
+                let own = self.locate(&peer, known, wait).await?;
+                // Nodes ask what is here, and have a fleet of their own for the rest.
+                let location = if identity.is_node() { own } else { self.locate_in_fleet(&peer, own).await? };
+                Ok(WireReply::Extension(ExtensionReply::Location(location)))
+            }
+            ExtensionRequest::Fleet(request) => {
+                // A node has a request waiting for each cluster that its callers use, which the connection's streams limit.
+                let _permit =
+                    (!identity.is_node()).then(|| quota.permit().ok_or(RequestError::Overloaded)).transpose()?;
+                Box::pin(self.answer_fleet(identity, request, reader)).await
             }
             ExtensionRequest::Survey(survey) => {
                 let _permit = quota.permit().ok_or(RequestError::Overloaded)?;

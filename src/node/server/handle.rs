@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::access::{Rules, SharedClaims};
 use crate::client::local::LocalNode;
+use crate::fleet::Fleet;
 use crate::http::admissions::Admissions;
 use crate::http::node::{Answer, NodeHandle};
 use crate::node::messages::event::Event;
@@ -18,6 +19,10 @@ use crate::types::{Digest, NodeAddr};
 impl NodeHandle for Listener {
     fn endpoint(&self) -> &Endpoint {
         &self.coordinator.endpoint
+    }
+
+    fn fleet(&self) -> Option<&Fleet> {
+        self.coordinator.fleet.as_ref()
     }
 
     fn recent(&self) -> &Recent {

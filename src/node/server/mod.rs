@@ -9,13 +9,15 @@
 //! timers, rows and logs.
 //!
 //! Nodes also forward the requests of their HTTP clients, and a node's own HTTP listener calls it directly ([`handle`],
-//! [`local`]). Such requests have the client's rights and quota.
+//! [`local`]). Such requests have the client's rights and quota. So have the streams that a node relays for a client that
+//! cannot reach this one ([`fleet`]).
 
 pub(super) mod administration;
 pub(super) mod backups;
 pub(super) mod clients;
 mod data_requests;
 mod extension;
+mod fleet;
 mod handle;
 pub(super) mod limits;
 pub(super) mod live;

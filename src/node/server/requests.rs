@@ -126,7 +126,9 @@ impl Listener {
             Request::Transfer { peer, to, timeout_ms } => {
                 let timeout_ms = timeout_ms.min(MAX_REQUEST_TIMEOUT_MS);
                 let transferred = self.ask(|reply| Event::TransferLeadership { peer, to, timeout_ms, reply }).await;
-                transferred.and_then(|leader| leader).map(|leader| Reply::Transferred { leader })
+                let leader = transferred??;
+                self.pin_leader(&leader).await;
+                Ok(Reply::Transferred { leader })
             }
             Request::Create(_) | Request::Upgrade { .. } | Request::Canary { .. } => {
                 Err(invalid("a component must follow this request on its stream".to_owned()))
@@ -193,7 +195,7 @@ impl Listener {
         }
     }
 
-    async fn create(
+    pub(super) async fn create(
         &self,
         create: CreateCluster,
         reader: &mut FrameReader,

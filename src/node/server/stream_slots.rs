@@ -36,14 +36,19 @@ pub(super) struct StreamLimit {
     allowed: usize,
 }
 
-impl StreamLimit {
+impl StreamSlots {
     pub(super) fn new() -> Self {
-        let slots = StreamSlots {
+        Self {
             multiplexed: Semaphore::new(MAX_MULTIPLEXED_STREAMS),
             passed_on: Semaphore::new(MAX_MULTIPLEXED_OF_NODE),
             live: Semaphore::new(MAX_LIVE),
-        };
-        Self { slots: Arc::new(slots), allowed: 0 }
+        }
+    }
+}
+
+impl StreamLimit {
+    pub(super) fn new() -> Self {
+        Self { slots: Arc::new(StreamSlots::new()), allowed: 0 }
     }
 
     /// Counts a stream that the connection has opened, until the result is dropped.

@@ -15,12 +15,13 @@ use tokio::task::JoinHandle;
 
 use crate::config::options::NodeOptions;
 use crate::config::{Config, Isolation, Listen};
+use crate::discovery::{Discovery, hints};
+use crate::fleet::Fleet;
 use crate::http;
 use crate::http::listener::server::HttpServer;
 use crate::machine::Factory;
 use crate::node::archiving::Archiving;
 use crate::node::coordinator::Coordinator;
-use crate::node::discovery::{Discovery, hints};
 use crate::node::error::NodeError;
 use crate::node::event_loop::Ended;
 use crate::node::event_loop::state::{EventLoop, Parts};
@@ -73,9 +74,12 @@ pub(in crate::node) async fn run(
     let (node, credentials) = (config.node.clone(), config.credentials.clone());
     let min_free_bytes = config.tuning.min_free_bytes;
     warn_of_targets(options.clone());
-    let discovery = Discovery::new(&node, &options, hints::open(HintFile::in_dir(&config.log_dir), !peers.is_empty()));
+    options.warning(&node).inspect(|warning| tracing::warn!("{warning}"));
+    let hint_file = HintFile::in_dir(&config.log_dir);
+    let seeds = options.seed_nodes.iter().filter(|seed| **seed != node).cloned().collect();
+    let discovery =
+        Discovery::new(&node, seeds, options.ready_grace, hints::open(hint_file.clone(), !peers.is_empty()));
     let archiving = Archiving::new(options.archive_targets.clone(), store.clone(), min_free_bytes, events.clone());
-    let watching_disk = disk_space::watch(store.clone(), min_free_bytes, Arc::clone(&archiving), events.clone());
     let (parts, endpoint, transfer_thread) =
         start_parts((config, &options), store, &peers, archiving, discovery, threads, events.clone())?;
     let listener = Listener::new(
@@ -86,6 +90,13 @@ pub(in crate::node) async fn run(
         parts.refusal_log.clone(),
         parts.recent.clone(),
     );
+    let (archiving, fleet) = (Arc::clone(&parts.archiving), parts.coordinator.fleet.clone());
+    let polling = fleet.clone().map(|fleet| fleet.run(hint_file.of_fleet()));
+    let set_room = move |bytes| {
+        archiving.set_disk_room(bytes);
+        fleet.iter().for_each(|fleet| fleet.set_facts(|facts| facts.room_bytes = bytes));
+    };
+    let watching_disk = disk_space::watch(parts.store.clone(), min_free_bytes, set_room, events.clone());
     let (latencies, recent) = (parts.latencies.clone(), parts.recent.clone());
     let scrubbing = scrub::run(parts.store.snapshots(), parts.workers.clone());
     let event_loop = EventLoop::new(parts, peers);
@@ -101,12 +112,13 @@ pub(in crate::node) async fn run(
         tokio::spawn(certificates::watch(endpoints, http_control, credentials, events)),
         tokio::spawn(recent.sample(latencies)),
     ];
+    let polling = polling.map(tokio::spawn);
     let listening_on = endpoint.local_addr()?;
     tracing::info!(%node, %listening_on, snapshots_at = %transfer_thread.address, "the node is up");
     // The node runs even if the caller of `Node::start` is gone.
     let _ = ready.send(());
     let ended = event_loop.run(inbox).await;
-    tasks.iter().for_each(JoinHandle::abort);
+    tasks.iter().chain(&polling).for_each(JoinHandle::abort);
     transfer_thread.stop().await;
     if let Some(http) = http {
         http.stop().await;
@@ -127,6 +139,7 @@ fn start_parts(
     let wasm = open_wasm(&config, &config.log_dir.join(COMPILED_FOLDER), options.instance_cache_bytes)?;
     let rollback_detector = RollbackDetector::open(&config.log_dir, !peers.is_empty(), seeds()?)?;
     let store_histories = StoreHistories::new(config.node.clone(), rollback_detector);
+    let fleet_file = HintFile::in_dir(&config.log_dir).of_fleet();
     let Config { node, listen, snapshot_listener, snapshot_advertised_addr, credentials, tuning, native, .. } = config;
     let native = native.into_iter().map(|(digest, factory)| (digest, Factory::Backend(factory))).collect();
     let registry = open_registry(ComponentRegistry::new(wasm, store.components()).with_native(native), peers);
@@ -147,6 +160,8 @@ fn start_parts(
         bytes_per_second: tuning.snapshot_bytes_per_second,
     })?;
     let (workers, worker_threads) = start_workers(tuning.guest_threads, events.clone())?;
+    let join = || Fleet::new(node.clone(), (&options.seed_nodes, options.zone.clone()), endpoint.clone(), &fleet_file);
+    let fleet = (!options.seed_nodes.is_empty()).then(join).transpose()?;
     let coordinator = Coordinator::new(
         node.clone(),
         endpoint.clone(),
@@ -156,7 +171,7 @@ fn start_parts(
         tuning.min_free_bytes,
         tuning.feature_level,
     )
-    .with_seeds(discovery.seeds.clone());
+    .in_fleet(fleet);
     let parts = Parts {
         node,
         raft: raft_config(tuning.quiesce),

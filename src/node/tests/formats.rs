@@ -20,12 +20,12 @@ use serde::Serialize;
 
 use crate::access::{Access, AccessControl, AccessDenied, AccessList, AccessRefusal};
 use crate::codec;
+use crate::discovery::hints::Hints;
 use crate::feature_level::FeatureLevel;
 use crate::machine::{
     Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, Budget, Command, Fault, Genesis, Key,
     Machine, Moment, NoOtherBackends, Origin, Ruling, Rulings, SessionTerms, StartError, StateReader,
 };
-use crate::node::discovery::hints::Hints;
 use crate::node::messages::wire::{
     BulkReply, BulkRequest, ClusterSpec, Introduction, NodeFrame, PeerFrame, PeerRecord, RemovalCheck,
     RemovalCheckFrame, SnapshotOffer,
@@ -53,10 +53,10 @@ use crate::types::{ClusterId, Digest, HashChain, Incarnation, Index, LogPosition
 
 /// The contents of a golden file: one name and its bytes per line.
 #[derive(Default)]
-struct Golden(String);
+pub(super) struct Golden(String);
 
 impl Golden {
-    fn add(&mut self, name: &str, value: &impl Serialize) {
+    pub(super) fn add(&mut self, name: &str, value: &impl Serialize) {
         self.add_bytes(name, &codec::encode(value));
     }
 
@@ -67,13 +67,13 @@ impl Golden {
     }
 
     /// Adds a line for each value, with a number appended to the name.
-    fn add_each<T: Serialize>(&mut self, name: &str, values: impl IntoIterator<Item = T>) {
+    pub(super) fn add_each<T: Serialize>(&mut self, name: &str, values: impl IntoIterator<Item = T>) {
         for (number, value) in values.into_iter().enumerate() {
             self.add(&format!("{name}.{number}"), &value);
         }
     }
 
-    fn check(self, path: &Path) {
+    pub(super) fn check(self, path: &Path) {
         if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
             return std::fs::write(path, self.0).unwrap();
         }

@@ -92,6 +92,12 @@ impl Connection {
         self.quic.set_max_concurrent_bi_streams(count.into());
     }
 
+    /// Keeps streams that are not being read from blocking the others. The caller must bound their number.
+    #[cfg(feature = "server")]
+    pub(crate) fn lift_receive_window(&self) {
+        self.quic.set_receive_window(super::tuning::RELAY_WINDOW_BYTES.into());
+    }
+
     /// Opens a bidirectional stream. Waits while the other side's limit on streams is reached. The other side sees the
     /// stream once it receives the first bytes on it.
     ///

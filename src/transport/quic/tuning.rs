@@ -67,6 +67,10 @@ const CLIENT_WINDOW_BYTES: u32 = 4 << 20;
 /// Receive window of a node's connection, in bytes. Nodes are few, and this lets both streams of a peer link fill up.
 const NODE_WINDOW_BYTES: u32 = 16 << 20;
 
+/// Receive window of a connection that carries the relayed streams of many clients, in bytes. Their quotas bound its use.
+#[cfg(feature = "server")]
+pub(super) const RELAY_WINDOW_BYTES: u32 = 1 << 30;
+
 /// Maximum number of unacknowledged bytes that a connection keeps for retransmission.
 const SEND_WINDOW_BYTES: u64 = 8 << 20;
 

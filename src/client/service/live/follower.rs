@@ -147,7 +147,7 @@ impl Follower {
 
     async fn ask_remote(&mut self, client: &Client, peer: &PeerId, timeout: Duration) -> Result<Infallible, Ended> {
         let timeout_ms = node_timeout_ms(timeout);
-        let request = Request::Live { peer: peer.name().to_owned(), request: self.call.data.clone(), timeout_ms };
+        let request = Request::Live { peer: client.name_of(peer), request: self.call.data.clone(), timeout_ms };
         // Boxed, so that the task stays small for the hours in which it only waits for answers.
         let (mut exchange, first) = Box::pin(Exchange::ask(client, peer.node(), &request, timeout)).await?;
         self.receive(peer, first, None)?;
@@ -173,7 +173,8 @@ impl Follower {
         peer: &PeerId,
         timeout: Duration,
     ) -> Result<Infallible, Ended> {
-        let beginning = local.live(peer.name().to_owned(), self.call.data.clone(), node_timeout_ms(timeout));
+        let beginning =
+            local.live(self.session().client().name_of(peer), self.call.data.clone(), node_timeout_ms(timeout));
         let begun = Box::pin(tokio::time::timeout(timeout, beginning)).await;
         let begun = begun.map_err(|_| CallError::Timeout { node: peer.node().clone(), after: timeout })?;
         let mut answers = begun.map_err(|error| refused(peer, error, self.peers.len() > 1))?;

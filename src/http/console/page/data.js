@@ -47,6 +47,7 @@
 /**
  * @typedef {object} NodeView
  * @property {string} node
+ * @property {string | null} zone
  * @property {Condition} condition
  * @property {string[]} problems
  * @property {number | null} answered_ms

@@ -11,7 +11,7 @@ import { count, shortener, time } from "./format.js";
 import { conditionIcon, ROLE_WORDS, roleIcon } from "./icons.js";
 import { Inspection } from "./inspection.js";
 import { follow, Refusal } from "./live.js";
-import { nodeCard } from "./nodes.js";
+import { nodesByZone } from "./nodes.js";
 import { visitor } from "./visitor.js";
 
 /** @typedef {import("./data.js").Condition} Condition */
@@ -165,10 +165,7 @@ function draw() {
   drawSummary(overview);
   drawLoad(overview);
   const context = { now: latest.time_ms, servedBy: latest.served_by };
-  update(
-    byId("node-list", HTMLElement),
-    latest.nodes.map((node) => nodeCard(node, context)),
-  );
+  update(byId("node-list", HTMLElement), nodesByZone(latest.nodes, context));
   drawClusters(overview);
   drawEvents(overview);
   update(byId("visitor", HTMLElement), visitor(latest));

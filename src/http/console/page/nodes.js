@@ -9,10 +9,25 @@ import { conditionIcon } from "./icons.js";
 /** @typedef {import("./data.js").NodeView} NodeView */
 
 /**
+ * The cards, under a heading for each zone if there are any.
+ * @param {NodeView[]} nodes
+ * @param {{ now: number, servedBy: string }} context
+ */
+export function nodesByZone(nodes, context) {
+  const zones = [...new Set(nodes.map((node) => node.zone ?? ""))].sort();
+  return zones.flatMap((zone) => {
+    const cards = nodes.filter((node) => (node.zone ?? "") === zone).map((node) => nodeCard(node, context));
+    if (zone === "" && zones.length === 1) return cards;
+    const title = `${zone === "" ? "No zone" : `Zone ${zone}`}: ${count(cards.length, "node")}`;
+    return [h("li.zone", { "data-key": `zone ${zone}` }, h("h3", {}, title)), ...cards];
+  });
+}
+
+/**
  * @param {NodeView} node
  * @param {{ now: number, servedBy: string }} context
  */
-export function nodeCard(node, { now, servedBy }) {
+function nodeCard(node, { now, servedBy }) {
   const { answered_ms: answered, condition } = node;
   const isKnown = condition !== "down" && node.version !== null;
   const state = {
