@@ -12,7 +12,8 @@ on several nodes with linearizable reads and writes. Start with `zraft demo` or 
 
 A component is either a service (typed functions over a store that zraft keeps) or a backend (a state
 machine that keeps its own state). A cluster runs one component. Its replicas are called peers, are
-written as name@host:port, and are hosted by nodes (`zraft serve`).";
+written as name@host:port, and are hosted by nodes (`zraft serve`). Nodes with seed_nodes form a
+fleet. If ZRAFT_NODES names any of them, the name of a cluster stands for its peers.";
 
 pub(super) const EXIT_CODES: &str = "\
 Exit codes:
@@ -25,7 +26,7 @@ Exit codes:
   6  `zraft replay --with` has found differences";
 
 /// The headings of the help, each with its commands. Every visible command is in exactly one group.
-pub(super) const GROUPS: [(&str, &[&str]); 5] = [
+pub(super) const GROUPS: [(&str, &[&str]); 6] = [
     ("Develop", &["demo", "dev", "component", "generate", "completions"]),
     ("Use", &["call", "query", "write", "session", "kv", "data", "timers", "bench"]),
     (
@@ -50,6 +51,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 5] = [
             "backup",
         ],
     ),
+    ("Fleet", &["nodes", "drain", "rebalance", "forget"]),
     ("History", &["archive", "replay", "bisect"]),
     ("Repair", &["replace", "store"]),
 ];

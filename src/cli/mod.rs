@@ -93,6 +93,14 @@ enum Command {
     Timers(using::timers::Timers),
     /// List the clusters that nodes host.
     List(operate::list::List),
+    /// List the nodes of a fleet, by zone.
+    Nodes(operate::fleet::nodes::ListNodes),
+    /// Move all peers away from nodes, which then get no new ones.
+    Drain(operate::fleet::moves::Drain),
+    /// Spread the peers of all clusters evenly over the nodes and zones.
+    Rebalance(operate::fleet::moves::Rebalance),
+    /// Take drained and stopped nodes off the list of their fleet.
+    Forget(operate::fleet::nodes::Forget),
     /// Upgrade a running cluster to another component, or test the upgrade.
     Upgrade(operate::upgrade::Upgrade),
     /// Transfer leadership of a cluster to another peer.
@@ -164,6 +172,10 @@ pub fn run(arguments: Arguments) -> ExitCode {
         Command::Data(data) => data.run(output),
         Command::Timers(timers) => timers.run(output),
         Command::List(list) => list.run(output),
+        Command::Nodes(nodes) => nodes.run(output),
+        Command::Drain(drain) => drain.run(output),
+        Command::Rebalance(rebalance) => rebalance.run(output),
+        Command::Forget(forget) => forget.run(output),
         Command::Upgrade(upgrade) => upgrade.run(output),
         Command::Transfer(transfer) => transfer.run(output),
         Command::Delete(delete) => delete.run(output),

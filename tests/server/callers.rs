@@ -76,6 +76,26 @@ fn each_caller_is_let_in_by_the_rules_on_each_way() {
     assert!(!dump.contains("ann@example.com"), "the service does not use that claim");
 }
 
+#[test]
+fn the_rules_hold_at_a_node_without_a_peer() {
+    let mut nodes = Nodes::prepare(2);
+    nodes.run_ok(&["cert", "token-key"]);
+    let settings = format!("{TLS}\nseed_nodes = ['{}', '{}']", nodes.address(0), nodes.address(1));
+    (0..2).for_each(|number| nodes.start_node_with(number, &Api::settings(&nodes, number, &settings)));
+    until("they know each other", || !nodes.run_ok(&["nodes", "--nodes", nodes.address(1).as_str()]).contains("down"));
+    let gate = Gate::on(nodes, &[1]);
+
+    assert_eq!(gate.send(Who::Anonymous, "GET /v1/gate/query/anybody", "").status, 401);
+    gate.run(&["access", "--anonymous", "write"]);
+    until("they may write", || gate.send(Who::Anonymous, "POST /v1/gate/call/anybody", "").status == 200);
+    for (who, statuses) in TABLE {
+        assert_eq!(gate.over_http(who), [statuses; 4], "{who:?} over HTTP");
+        assert_eq!(gate.over_socket(who), [statuses; 3], "{who:?} over a WebSocket");
+    }
+    a_session_has_the_claims_of_its_latest_token(&gate);
+    an_upgrade_applies_to_open_streams(&gate);
+}
+
 fn anonymous_callers_need_their_own_entry(gate: &Gate) {
     let anonymous = |line: &str| gate.send(Who::Anonymous, line, "");
     let (closed, missing) = (anonymous("GET /v1/gate/query/anybody"), anonymous("GET /v1/none/query/anybody"));
@@ -243,11 +263,14 @@ struct Gate {
 
 impl Gate {
     fn start() -> Self {
-        let nodes = Api::start(2, TLS).nodes;
+        Self::on(Api::start(2, TLS).nodes, &[0, 1])
+    }
+
+    fn on(nodes: Nodes, members: &[usize]) -> Self {
         nodes.run_ok(&["cert", "client", "bob"]);
         let file = nodes.folder().join("gate.wasm");
         std::fs::write(&file, service(false)).unwrap();
-        nodes.create("gate", file.to_str().unwrap(), &[]);
+        nodes.run_ok(&["create", &nodes.list("gate", members), "--service", file.to_str().unwrap()]);
         let token = |role: Option<&'static str>| {
             let role_claim = format!("role={}", role.unwrap_or("null"));
             let claims = [&role_claim, "tenant=acme", "email=ann@example.com"].map(|claim| ["--claim", claim]);

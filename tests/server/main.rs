@@ -28,6 +28,7 @@ mod dev_output;
 mod disaster;
 mod event_streams;
 mod faults;
+mod fleet;
 mod former_members;
 mod full_disk;
 mod gaps;

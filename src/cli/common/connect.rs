@@ -9,10 +9,11 @@ use serde_json::Value;
 use crate::access::{ANONYMOUS, AccessListError, is_client_name};
 use crate::cli::common::claims;
 use crate::cli::common::output::{Failure, complain};
+use crate::client::fleet::Nodes;
 use crate::client::{Client, ClusterAdmin, LightSession, SessionOptions};
 use crate::machine::Caller;
 use crate::node::{parse_millis, path_parser};
-use crate::transport::{Credentials, TlsError, TlsFiles};
+use crate::transport::{Credentials, IssuerFiles, TlsError, TlsFiles};
 use crate::types::{ParseError, PeerId};
 
 /// A command's timeout is divided so that it can try this many unresponsive peers.
@@ -27,12 +28,16 @@ pub(in crate::cli) struct Identity {
     /// Name of the certificate to use.
     #[arg(long = "as", env = "ZRAFT_IDENTITY", value_name = "NAME", default_value = "admin")]
     name: String,
+    /// See [`Client::skipping_silent_nodes`].
+    #[arg(skip)]
+    pub(in crate::cli) skips_silent: bool,
 }
 
 impl Identity {
     /// Creates a client with that certificate. Must be called within a runtime.
     pub(in crate::cli) fn client(&self) -> Result<Client, Failure> {
-        Ok(Client::new(self.credentials()?)?)
+        let client = Client::new(self.credentials()?)?;
+        Ok(if self.skips_silent { client.skipping_silent_nodes() } else { client })
     }
 
     /// Loads the certificate.
@@ -46,19 +51,28 @@ impl Identity {
             ))
         };
         let loaded = Credentials::load(&TlsFiles::in_folder(&self.certs, &self.name));
-        match self.files_of_node() {
-            Some(files) if loaded.is_err() => Ok(Credentials::load(&files)?),
-            _ => loaded.map_err(hint),
+        if loaded.is_err()
+            && self.name == "node"
+            && let Some(of_node) = credentials_of_node()
+        {
+            return Ok(of_node?);
         }
+        loaded.map_err(hint)
     }
+}
 
-    /// For `--as node`, the files that the environment configures for a node. A container's health check has no shell
-    /// that could pass them as arguments.
-    fn files_of_node(&self) -> Option<TlsFiles> {
-        let path = |variable| std::env::var_os(variable).map(PathBuf::from);
-        let files = TlsFiles { ca: path("ZRAFT_CA")?, cert: path("ZRAFT_CERT")?, key: path("ZRAFT_KEY")?, crl: None };
-        (self.name == "node").then_some(files)
+/// The credentials that the environment configures for a node. A container's health check has no shell that could pass
+/// them as arguments.
+fn credentials_of_node() -> Option<Result<Credentials, TlsError>> {
+    let path = |variable| std::env::var_os(variable).map(PathBuf::from);
+    let existing = |variable| path(variable).filter(|path| path.exists());
+    if let Some(issuer) = existing("ZRAFT_ISSUER").filter(|_| existing("ZRAFT_CERT").is_none()) {
+        let node = std::env::var("ZRAFT_NODE").ok()?.parse().ok()?;
+        let files = IssuerFiles { issuer, ca: existing("ZRAFT_CA"), crl: None, node, hosts: Vec::new() };
+        return Some(Credentials::from_issuer(files));
     }
+    let files = TlsFiles { ca: path("ZRAFT_CA")?, cert: path("ZRAFT_CERT")?, key: path("ZRAFT_KEY")?, crl: None };
+    Some(Credentials::load(&files))
 }
 
 /// The caller that an administrator acts as, if any.
@@ -110,7 +124,7 @@ fn user(name: &str) -> Result<String, AccessListError> {
 /// A cluster to write to and to read from.
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Cluster {
-    /// One or more peers of the cluster, separated by commas: name@host:port.
+    /// The cluster's name, or one or more of its peers, separated by commas: name@host:port.
     peers: Peers,
     /// Timeout in milliseconds.
     #[arg(long, value_name = "MS", value_parser = parse_millis::<u64>, default_value_t = 10_000)]
@@ -136,7 +150,7 @@ impl Cluster {
     }
 }
 
-/// Some peers of a cluster, parsed from `name@host:port`, separated by commas.
+/// Some peers of a cluster, parsed from `name@host:port`, separated by commas, or from its name and `ZRAFT_NODES`.
 #[derive(Clone, Debug)]
 pub(in crate::cli) struct Peers(pub(in crate::cli) Vec<PeerId>);
 
@@ -155,9 +169,29 @@ impl std::fmt::Display for Peers {
 }
 
 impl std::str::FromStr for Peers {
-    type Err = ParseError;
+    type Err = String;
 
-    fn from_str(text: &str) -> Result<Self, ParseError> {
-        text.split(',').map(|peer| peer.trim().parse()).collect::<Result<_, _>>().map(Self)
+    fn from_str(text: &str) -> Result<Self, String> {
+        let peers = if is_name(text) {
+            let nodes =
+                nodes_of_environment().map_err(|advice| format!("{}; {advice}", ParseError::Peer(text.into())))?;
+            nodes.peers(text)
+        } else {
+            text.split(',').map(|peer| peer.trim().parse()).collect()
+        };
+        peers.map(Self).map_err(|error| error.to_string())
+    }
+}
+
+/// Whether an argument is meant as the bare name of a cluster, and not as peers or a node.
+pub(in crate::cli) fn is_name(text: &str) -> bool {
+    !text.is_empty() && !text.contains(['@', ':', ','])
+}
+
+/// The nodes that `ZRAFT_NODES` names, or what to do about it.
+pub(in crate::cli) fn nodes_of_environment() -> Result<Nodes, String> {
+    match std::env::var(Nodes::VARIABLE).ok().filter(|nodes| !nodes.is_empty()) {
+        Some(nodes) => nodes.parse().map_err(|error| format!("in ZRAFT_NODES, {error}")),
+        None => Err("for a cluster's bare name, set ZRAFT_NODES to any node of its fleet".to_owned()),
     }
 }

@@ -10,6 +10,7 @@ use crate::archive::ArchiveError;
 use crate::cert_dir::CertDirError;
 use crate::check::CheckError;
 use crate::cli::common::printable;
+use crate::client::fleet::FleetError;
 use crate::client::{CallError, CreateError, KvError, MembershipError, ServiceError, SessionError, SessionFailure};
 use crate::data::DataError;
 use crate::history::HistoryError;
@@ -24,11 +25,33 @@ use crate::transport::{TlsError, TransportError};
 #[derive(Clone, Copy, Debug)]
 pub(in crate::cli) struct Output {
     is_json: bool,
+    /// The cluster that the results are about, if a command works on several.
+    cluster: Option<&'static str>,
 }
 
 impl Output {
     pub(in crate::cli) fn new(is_json: bool) -> Self {
-        Self { is_json }
+        Self { is_json, cluster: None }
+    }
+
+    /// Returns an output that adds the name of a cluster to each line, and as the key `name` to each object.
+    pub(in crate::cli) fn about(self, cluster: &str) -> Self {
+        // A command ends soon, and this keeps the type `Copy`.
+        Self { cluster: Some(cluster.to_owned().leak()), ..self }
+    }
+
+    fn labelled(self, text: impl Display) -> String {
+        let Some(cluster) = self.cluster else { return text.to_string() };
+        Vec::from_iter(text.to_string().lines().map(|line| format!("{cluster}: {line}"))).join("\n")
+    }
+
+    fn print_json(self, json: &Value) {
+        match (self.cluster, json) {
+            (Some(cluster), Value::Object(object)) => {
+                print_line(Value::from_iter(object.clone().into_iter().chain([("name".to_owned(), json!(cluster))])));
+            }
+            _ => print_line(json),
+        }
     }
 
     /// Whether results are printed as JSON.
@@ -39,9 +62,9 @@ impl Output {
     /// Prints a result, as text or as JSON.
     pub(in crate::cli) fn result(self, text: impl Display, json: &Value) {
         if self.is_json {
-            print_line(json);
+            self.print_json(json);
         } else {
-            print_line(text);
+            print_line(self.labelled(text));
         }
     }
 
@@ -53,7 +76,7 @@ impl Output {
     /// Prints text for people. Prints nothing if results are printed as JSON.
     pub(in crate::cli) fn say(self, text: impl Display) {
         if !self.is_json {
-            print_line(text);
+            print_line(self.labelled(text));
         }
     }
 
@@ -214,9 +237,9 @@ impl Failure {
             return;
         }
         if output.is_json {
-            print_line(json!({ "error": self.message, "exit_code": self.code }));
+            output.print_json(&json!({ "error": self.message, "exit_code": self.code }));
         }
-        complain(format_args!("error: {}", self.message));
+        complain(output.labelled(format_args!("error: {}", self.message)));
     }
 }
 
@@ -284,6 +307,20 @@ impl From<MembershipError> for Failure {
             MembershipError::Failed(_) => Self::FAILED,
             MembershipError::Unknown(_) => Self::UNKNOWN,
             MembershipError::Timeout { .. } | MembershipError::Call(_) => Self::UNREACHABLE,
+        };
+        Self::new(code, error.to_string())
+    }
+}
+
+impl From<FleetError> for Failure {
+    fn from(error: FleetError) -> Self {
+        let code = match error {
+            FleetError::Membership(error) => return error.into(),
+            FleetError::Call(CallError::Absent(RequestError::PermissionDenied { .. })) => Self::FAILED,
+            FleetError::Call(_) | FleetError::Unavailable(_) => Self::UNREACHABLE,
+            FleetError::NoFleet(_) | FleetError::Name(_) => Self::USAGE,
+            FleetError::NoSuchNode(_) | FleetError::NoSuchCluster(_) => Self::ABSENT,
+            FleetError::Ambiguous(_) | FleetError::Placement(_) | FleetError::Outdated => Self::FAILED,
         };
         Self::new(code, error.to_string())
     }

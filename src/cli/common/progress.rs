@@ -2,6 +2,7 @@
 //! the end. Prints nothing unless standard error is a terminal.
 
 use std::io::{IsTerminal as _, Write as _};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::cli::common::{printable, units};
@@ -11,6 +12,13 @@ const INTERVAL: Duration = Duration::from_millis(500);
 
 /// Longer lines are truncated, because a line that wraps cannot be overwritten.
 const MAX_LINE_CHARS: usize = 79;
+
+static IS_HIDDEN: AtomicBool = AtomicBool::new(false);
+
+/// Shows no progress from now on. Concurrent operations would overwrite each other's line.
+pub(in crate::cli) fn hide() {
+    IS_HIDDEN.store(true, Ordering::Relaxed);
+}
 
 /// The progress line of one operation.
 pub(in crate::cli) struct Progress {
@@ -24,7 +32,12 @@ pub(in crate::cli) struct Progress {
 impl Progress {
     pub(in crate::cli) fn begin() -> Self {
         let now = Instant::now();
-        Self { is_terminal: std::io::stderr().is_terminal(), began: now, written: now, has_line: false }
+        Self {
+            is_terminal: !IS_HIDDEN.load(Ordering::Relaxed) && std::io::stderr().is_terminal(),
+            began: now,
+            written: now,
+            has_line: false,
+        }
     }
 
     /// Updates the line, unless it was updated recently.

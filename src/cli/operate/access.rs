@@ -21,7 +21,7 @@ const DEFAULT_TIMEOUT_MS: u64 = 10_000;
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct AccessCommand {
-    /// One or more peers of the cluster, separated by commas: name@host:port.
+    /// The cluster's name, or one or more of its peers, separated by commas: name@host:port.
     peers: Peers,
     /// Grant a client access: NAME=read, NAME=write (includes read) or NAME=admin (includes write). NAME is the name in
     /// its certificate, or ISSUER#SUBJECT. May be repeated.

@@ -15,15 +15,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::{Args, Subcommand};
+use futures_util::FutureExt as _;
 use tokio::sync::mpsc;
 
 use crate::cli::common::connect::{Identity, Peers};
 use crate::cli::common::output::{Failure, Output};
 use crate::cli::common::runtime::block_on;
+use crate::cli::common::selection::{Selection, Tally};
 use crate::cli::common::signals::Signals;
 use crate::cli::operate::backup::contents::Contents;
 use crate::cli::operate::backup::files::{CHUNKS_AHEAD, Target};
-use crate::client::BackupDownload;
+use crate::client::{BackupDownload, ClusterAdmin};
 use crate::node::{RateLimiter, parse_millis, parse_size};
 
 /// The lowest rate limit, in bytes per second. The peer keeps its snapshot until the backup has ended.
@@ -34,12 +36,18 @@ const MIN_RATE: u64 = 1 << 20;
 pub(in crate::cli) struct Backup {
     #[command(subcommand)]
     command: Option<BackupCommand>,
-    /// One or more peers, separated by commas: name@host:port. The first to answer takes the backup; prefer followers.
-    #[arg(required = true)]
+    /// The cluster's name, or one or more of its peers, separated by commas: name@host:port. The first to answer takes the
+    /// backup; prefer followers.
+    #[arg(required_unless_present = "pattern")]
     peers: Option<Peers>,
     /// The output file, or `-` for standard output. It replaces an existing file only once it is complete.
-    #[arg(required = true)]
+    #[arg(required_unless_present = "pattern")]
     file: Option<PathBuf>,
+    #[command(flatten)]
+    selection: Selection,
+    /// With --match, the directory that gets a file NAME.backup for each cluster. Followers take the backups.
+    #[arg(long, value_name = "DIR", requires = "pattern", required_unless_present = "peers")]
+    dir: Option<PathBuf>,
     /// How long to wait for the backup to start, in milliseconds.
     #[arg(long, value_name = "MS", value_parser = parse_millis::<u64>, default_value_t = 10_000)]
     timeout_ms: u64,
@@ -58,28 +66,65 @@ enum BackupCommand {
 }
 
 impl Backup {
-    pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
-        let (peers, file) = match (self.command, self.peers, self.file) {
-            (Some(BackupCommand::Check(check)), ..) => return check.run(output),
-            (None, Some(peers), Some(file)) => (peers, file),
-            (None, ..) => return Err(Failure::usage("specify a peer and a file")),
+    pub(in crate::cli) fn run(mut self, output: Output) -> Result<(), Failure> {
+        match (self.command.take(), &self.peers, &self.file, &self.dir) {
+            (Some(BackupCommand::Check(check)), ..) => check.run(output),
+            (None, Some(peers), Some(file), None) => {
+                let target = Target::open(file)?;
+                block_on(async {
+                    let client = self.identity.client()?;
+                    self.save(&peers.admin(&client), (target, file), &RateLimiter::new(self.max_rate), output).await
+                })
+            }
+            (None, None, None, Some(dir)) => block_on(self.save_all(dir, output)),
+            _ => Err(Failure::usage("specify a peer and a file, or --match and --dir")),
+        }
+    }
+
+    async fn save_all(&self, dir: &Path, output: Output) -> Result<(), Failure> {
+        let client = self.identity.client()?;
+        let clusters = self.selection.find(&client, output).await?;
+        std::fs::create_dir_all(dir)
+            .map_err(|error| Failure::usage(format!("cannot create {}: {error}", dir.display())))?;
+
+        // One at a time, because a node sends only two, and refuses more.
+        let (rate, mut signals) = (RateLimiter::new(self.max_rate), Signals::listen_with_hangup()?);
+        let mut tally = Tally::default();
+        for cluster in &clusters {
+            let file = dir.join(format!("{}.backup", cluster.name));
+            let admin = cluster.peers.admin(&client);
+            let saving = async { self.save(&admin, (Target::open(&file)?, &file), &rate, cluster.output).await };
+            tally.add(cluster, saving.await);
+            if signals.received().now_or_never().is_some() {
+                return Err(Failure::unfinished(format!(
+                    "interrupted after {} of {} clusters",
+                    tally.done,
+                    clusters.len()
+                )));
+            }
+        }
+        tally.report(clusters.len(), output)
+    }
+
+    async fn save(
+        &self,
+        admin: &ClusterAdmin,
+        (target, file): (Target, &Path),
+        rate: &RateLimiter,
+        output: Output,
+    ) -> Result<(), Failure> {
+        let mut signals = Signals::listen_with_hangup()?;
+        let download = admin.backup(Duration::from_millis(self.timeout_ms)).await?;
+
+        let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
+        let writing = tokio::task::spawn_blocking(move || target.receive(chunks));
+        let received = tokio::select! {
+            received = receive(download, rate, sender) => received,
+            () = signals.received() => Err(Failure::failed("interrupted: no backup was saved")),
         };
-        let target = Target::open(&file)?;
-        let contents = block_on(async {
-            let mut signals = Signals::listen_with_hangup()?;
-            let client = self.identity.client()?;
-            let download = peers.admin(&client).backup(Duration::from_millis(self.timeout_ms)).await?;
-            let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
-            let writing = tokio::task::spawn_blocking(move || target.receive(chunks));
-            let received = tokio::select! {
-                received = receive(download, RateLimiter::new(self.max_rate), sender) => received,
-                () = signals.received() => Err(Failure::failed("interrupted: no backup was saved")),
-            };
-            // The channel is closed now, so the writer ends and removes an unfinished file.
-            let written = writing.await.unwrap_or_else(|_| Err(Failure::failed("writing the backup panicked")));
-            received.and(written)
-        })?;
-        report(&contents, &file, output);
+        // The channel is closed now, so the writer ends and removes an unfinished file.
+        let written = writing.await.unwrap_or_else(|_| Err(Failure::failed("writing the backup panicked")));
+        report(&received.and(written)?, file, output);
         Ok(())
     }
 }
@@ -98,7 +143,7 @@ fn parse_rate(text: &str) -> Result<u64, String> {
     }
 }
 
-async fn receive(mut download: BackupDownload, rate: RateLimiter, sender: mpsc::Sender<Bytes>) -> Result<(), Failure> {
+async fn receive(mut download: BackupDownload, rate: &RateLimiter, sender: mpsc::Sender<Bytes>) -> Result<(), Failure> {
     while let Some(chunk) = download.next().await? {
         // While this waits, flow control slows down the node.
         rate.take(chunk.len()).await;

@@ -1,6 +1,7 @@
 //! `zraft create`: creates a cluster from a component, a backup or an archive.
 
 mod existing;
+mod target;
 
 use std::path::{Path, PathBuf};
 
@@ -11,13 +12,14 @@ use serde_json::json;
 use crate::access::AccessList;
 use crate::cli::common::component_file::{COMPILING, component_progress, read_component};
 use crate::cli::common::connect::Identity;
-use crate::cli::common::output::{Failure, Output};
+use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::common::progress;
 use crate::cli::common::runtime::block_on;
 use crate::cli::history::{ReadingFlags, Restored, is_archive, parse_moment, with_moment};
 use crate::cli::operate::access::{DefaultAccess, Grant, complete_list, first_list};
 use crate::cli::operate::backup::restore::Restore;
 use crate::cli::operate::create::existing::{Outcome, Wanted};
+use crate::cli::operate::create::target::Target;
 use crate::cli::operate::namesakes::warn_of_namesakes;
 use crate::cli::operate::settings::{SettingFlags, change_after_creation};
 use crate::client::{Created, NewCluster};
@@ -28,9 +30,8 @@ use crate::types::{Digest, PeerId};
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Create {
-    /// The cluster's peers, separated by spaces or commas: name@host:port. The node of the first one coordinates the creation.
-    #[arg(required = true, value_delimiter = ',')]
-    peers: Vec<PeerId>,
+    #[command(flatten)]
+    target: Target,
     /// The component: a file, or a bundled one. The bundled backends are `kv` (key-value store), `lock`, `queue` and
     /// `counter`; the bundled service is `seats`.
     #[arg(long, visible_alias = "service", value_name = "FILE", required_unless_present = "from")]
@@ -50,6 +51,10 @@ pub(in crate::cli) struct Create {
     /// settings or access list differ from those given.
     #[arg(long)]
     if_absent: bool,
+    /// Take the name even if some nodes of the fleet do not answer. If one of them has a cluster of this name, or gets one
+    /// meanwhile, there are two, and requests at other nodes fail until one is deleted.
+    #[arg(long)]
+    skip_silent: bool,
     /// Configuration string for the component.
     #[arg(long, default_value = "", allow_hyphen_values = true)]
     config: String,
@@ -70,15 +75,17 @@ pub(in crate::cli) struct Create {
 }
 
 impl Create {
-    pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
+    pub(in crate::cli) fn run(mut self, output: Output) -> Result<(), Failure> {
+        self.identity.skips_silent = self.skip_silent;
         let wanted = Wanted {
-            peers: self.peers.clone(),
-            identity: self.identity.clone(),
             changes: self.settings.changes()?,
+            peers: self.target.peers(&self.identity, self.if_absent)?,
+            identity: self.identity.clone(),
             component: None,
             access: None,
             may_exist: self.if_absent,
         };
+        warn_of_shared_node(&wanted.peers);
         match (self.from.clone(), self.backend.clone()) {
             (Some(from), _) => self.restore(wanted, from, output),
             (None, Some(backend)) => self.create(wanted, &backend, output),
@@ -89,8 +96,8 @@ impl Create {
     }
 
     fn restore(self, wanted: Wanted, from: PathBuf, output: Output) -> Result<(), Failure> {
-        let first = &self.peers[0];
-        let count = self.peers.len();
+        let peers = wanted.peers.clone();
+        let (first, count) = (&peers[0], peers.len());
         if let Some(existing) = wanted.find()? {
             existing.report(output);
             return Ok(());
@@ -110,7 +117,7 @@ impl Create {
         }
 
         if !self.if_absent {
-            block_on(check_nodes(&self.identity, &self.peers))?;
+            block_on(check_nodes(&self.identity, &peers))?;
         }
         let (outcome, moment) = with_moment(from, self.at.unwrap_or(Point::Latest), self.reading, restore)?;
         report(&outcome, count, Some(&moment), output);
@@ -140,7 +147,8 @@ impl Create {
 
         let config = Bytes::from(self.config);
         let access = first_list(&list);
-        let new = NewCluster { config, settings: settings.base, access, ..NewCluster::new(self.peers, component) };
+        let new =
+            NewCluster { config, settings: settings.base, access, ..NewCluster::new(wanted.peers.clone(), component) };
         let attempt = async || {
             let client = self.identity.client()?;
             let waiting = async || component_progress(&client, new.component.len() as u64, COMPILING);
@@ -152,6 +160,13 @@ impl Create {
         };
         report(&wanted.create(true, || block_on(attempt()))?, new.peers.len(), None, output);
         Ok(())
+    }
+}
+
+fn warn_of_shared_node(peers: &[PeerId]) {
+    let shares_node = |peer: &&PeerId| peers.iter().any(|other| other != *peer && other.node() == peer.node());
+    if let Some(peer) = peers.iter().find(shares_node) {
+        complain(format_args!("warning: several peers are on {}, so they fail together", peer.node()));
     }
 }
 

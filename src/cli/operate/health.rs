@@ -5,7 +5,8 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::json;
 
-use crate::cli::common::connect::{Identity, Peers};
+use crate::cli::common::connect::{Identity, Peers, is_name, nodes_of_environment};
+use crate::cli::common::fleet::Members;
 use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::common::runtime::block_on;
 use crate::client::Client;
@@ -20,8 +21,8 @@ const MAY_STOP_TIMEOUT_MS: u64 = 10_000;
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Health {
-    /// A node (host:port), to check that it responds; or peers (name@host:port, separated by commas), to check that
-    /// their cluster serves requests.
+    /// A node (host:port), to check that it responds; or a cluster's name or peers (name@host:port, separated by commas), to check
+    /// that the cluster serves requests.
     #[arg(env = "ZRAFT_NODE")]
     target: Target,
     /// Check that the node has caught up: every peer that it should have exists, votes and is up to date. For peers,
@@ -47,7 +48,7 @@ pub(in crate::cli) struct Health {
 #[derive(Clone, Debug)]
 enum Target {
     Node(NodeAddr),
-    Peers(Peers),
+    Peers(Members),
 }
 
 #[derive(Clone, Copy)]
@@ -58,10 +59,13 @@ enum Probe {
 }
 
 impl std::str::FromStr for Target {
-    type Err = ParseError;
+    type Err = String;
 
-    fn from_str(text: &str) -> Result<Self, ParseError> {
-        if text.contains('@') { text.parse().map(Self::Peers) } else { text.parse().map(Self::Node) }
+    fn from_str(text: &str) -> Result<Self, String> {
+        if text.contains('@') || is_name(text) && nodes_of_environment().is_ok() {
+            return text.parse().map(Self::Peers);
+        }
+        text.parse().map(Self::Node).map_err(|error: ParseError| error.to_string())
     }
 }
 
@@ -69,7 +73,7 @@ impl std::fmt::Display for Target {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Node(node) => write!(f, "{node}"),
-            Self::Peers(peers) => write!(f, "{peers}"),
+            Self::Peers(peers) => write!(f, "{}", peers.given),
         }
     }
 }
@@ -92,10 +96,10 @@ impl Health {
         match (&self.target, probe) {
             (Target::Node(node), None) => drop(client.status(node).await?),
             (Target::Node(node), Some(probe)) => probe.check(client, node, None, &self.exclude).await?,
-            (Target::Peers(peers), None) => return check_cluster(client, peers, timeout, output).await,
+            (Target::Peers(peers), None) => return check_cluster(client, &peers.given, timeout, output).await,
             (Target::Peers(peers), Some(Probe::Ready)) => {
                 let deadline = tokio::time::Instant::now() + timeout;
-                for peer in &peers.0 {
+                for peer in &peers.find(client).await?.0 {
                     let check = Probe::Ready.check(client, peer.node(), Some(peer.name()), &self.exclude);
                     let late = |_| Failure::unreachable(format!("{peer} did not answer in time"));
                     tokio::time::timeout_at(deadline, check).await.map_err(late)??;
@@ -160,7 +164,8 @@ async fn check_cluster(client: &Client, peers: &Peers, timeout: Duration, output
     // The success must not be mistaken for one of that peer.
     if let [peer] = &peers.0[..]
         && let Ok(Ok(report)) = tokio::time::timeout_at(deadline, client.report(peer.node())).await
-        && let Some(ready) = report.ready
+        && let Some(ready) =
+            report.ready.filter(|ready| report.fleet.is_empty() || ready.clusters.contains_key(peer.name()))
         && let Some(reason) = ready.clusters.get(peer.name()).map_or(Some("it has left"), Option::as_deref)
     {
         complain(format_args!("warning: {peer} itself is not ready ({reason}); --ready fails in that case"));

@@ -6,6 +6,7 @@ use clap::Args;
 use serde_json::json;
 
 use crate::cli::common::connect::{Identity, Peers};
+use crate::cli::common::fleet::Members;
 use crate::cli::common::output::{Failure, Output};
 use crate::cli::common::runtime::block_on;
 use crate::cli::history::archive::flush_before_deletion;
@@ -16,7 +17,7 @@ use crate::types::PeerId;
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Transfer {
-    /// One or more peers of the cluster, separated by commas: name@host:port.
+    /// The cluster's name, or one or more of its peers, separated by commas: name@host:port.
     peers: Peers,
     /// The new leader. [default: the most up-to-date peer on another node]
     #[arg(long, value_name = "PEER")]
@@ -41,8 +42,8 @@ impl Transfer {
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Delete {
-    /// One or more peers of the cluster, separated by commas: name@host:port.
-    peers: Peers,
+    /// The cluster's name, or one or more of its peers, separated by commas: name@host:port.
+    peers: Members,
     /// Confirm the deletion. The data of all peers is lost.
     #[arg(long)]
     yes: bool,
@@ -60,7 +61,7 @@ pub(in crate::cli) struct Delete {
 impl Delete {
     pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
         if !self.yes {
-            let peer = &self.peers;
+            let peer = &self.peers.given;
             return Err(Failure::usage(format!(
                 "this deletes the cluster of {peer} with all its data; add --yes to confirm (`zraft members {peer}` \
                  shows its peers)"
@@ -69,11 +70,11 @@ impl Delete {
         let timeout = Duration::from_millis(self.timeout_ms);
         block_on(async {
             let client = self.identity.client()?;
-            let admin = self.peers.admin(&client);
+            let peers = &self.peers.find(&client).await?;
+            let admin = peers.admin(&client);
             flush_before_deletion(&admin, timeout).await;
             let deleted = if self.force { admin.delete_by_force(timeout).await } else { admin.delete(timeout).await };
 
-            let peers = &self.peers;
             let may_continue = self.force || deleted.is_err();
             let remaining = if may_continue { remaining_members(&client, peers, deleted.is_ok()).await } else { None };
             match (deleted, remaining) {

@@ -1,6 +1,5 @@
 //! `zraft list`: finds the clusters that nodes host.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -12,11 +11,11 @@ use crate::cli::common::connect::Identity;
 use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::common::runtime::block_on;
 use crate::cli::operate::members::names;
+use crate::client::fleet::{Nodes, latest_of_each_cluster, peer_names};
 use crate::client::survey::Reach;
 use crate::client::{CallError, Client};
 use crate::protocol::PeerStatus;
-use crate::protocol::location::{Location, Survey};
-use crate::types::{ClusterId, NodeAddr, PeerId};
+use crate::protocol::location::Survey;
 
 /// How long each node may take to name the others.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -24,8 +23,8 @@ const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug, Args)]
 pub(in crate::cli) struct List {
     /// The nodes to ask, separated by spaces or commas: host:port. The nodes that they know are asked too.
-    #[arg(required = true, value_delimiter = ',')]
-    nodes: Vec<NodeAddr>,
+    #[arg(required = true, env = Nodes::VARIABLE)]
+    nodes: Vec<Nodes>,
     /// Ask only the given nodes.
     #[arg(long)]
     no_discovery: bool,
@@ -50,7 +49,8 @@ impl List {
 
     /// Returns the peers of all nodes that answer, and the error of a given node that does not.
     async fn ask_nodes(&self, client: &Client) -> (Vec<PeerStatus>, Option<CallError>) {
-        let mut nodes: BTreeSet<_> = self.nodes.iter().cloned().collect();
+        let given = || self.nodes.iter().flat_map(Nodes::as_slice);
+        let mut nodes: BTreeSet<_> = given().cloned().collect();
         let mut failed = BTreeMap::new();
         if !self.no_discovery {
             let findings =
@@ -70,34 +70,9 @@ impl List {
         for (node, error) in &failed {
             complain(format_args!("warning: clusters of node {node} may be missing: {error}"));
         }
-        let unreachable = self.nodes.iter().find_map(|node| failed.remove(node));
+        let unreachable = given().find_map(|node| failed.remove(node));
         (peers, unreachable)
     }
-}
-
-/// Keeps the peer with the most recent view of each cluster, and sorts them by name. Forced recoveries of one cluster
-/// share its ID, and each counts as a cluster.
-fn latest_of_each_cluster(mut peers: Vec<PeerStatus>) -> Vec<PeerStatus> {
-    peers.sort_by_key(|peer| Reverse((peer.term, peer.leader.is_some(), peer.commit)));
-    let mut latest: BTreeMap<ClusterId, Vec<PeerStatus>> = BTreeMap::new();
-    for peer in peers {
-        let view = Location::from(peer.clone());
-        let is_other = |newer: &PeerStatus| view.is_current() && view.may_be_other_recovery(&newer.clone().into());
-        let recoveries = latest.entry(peer.cluster).or_default();
-        if recoveries.iter().all(is_other) {
-            recoveries.push(peer);
-        }
-    }
-
-    let mut clusters: Vec<_> = latest.into_values().flatten().collect();
-    clusters.sort_by_cached_key(|cluster| peer_names(cluster).join(","));
-    clusters
-}
-
-/// The distinct names of a cluster's peers, sorted. Most clusters have one.
-fn peer_names(status: &PeerStatus) -> Vec<&str> {
-    let names: BTreeSet<_> = status.members.iter().chain([&status.peer]).map(PeerId::name).collect();
-    names.into_iter().collect()
 }
 
 fn warn_of_shared_names(clusters: &[PeerStatus]) {

@@ -14,7 +14,7 @@ use crate::types::PeerId;
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Logs {
-    /// One or more peers of the cluster, separated by commas: name@host:port.
+    /// The cluster's name, or one or more of its peers, separated by commas: name@host:port.
     peers: Peers,
     /// Keep showing new lines, also when nodes restart.
     #[arg(long, short)]

@@ -13,17 +13,17 @@ use crate::cli::operate::namesakes::warn_of_namesakes;
 use crate::client::Client;
 use crate::node::parse_millis;
 use crate::protocol::{Membership, SnapshotProgress};
-use crate::types::PeerId;
+use crate::types::{ParseError, PeerId};
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Members {
-    /// One or more peers of the cluster, separated by commas: name@host:port.
+    /// The cluster's name, or one or more of its peers, separated by commas: name@host:port.
     peers: Peers,
     /// The new set of peers, separated by commas. Added peers are created on their nodes, and omitted ones are deleted.
-    #[arg(long, value_name = "PEERS", requires = "from")]
+    #[arg(long, value_name = "PEERS", requires = "from", value_parser = exact_peers)]
     set: Option<Peers>,
     /// The expected current peers, separated by commas. If the cluster has different ones, nothing is changed.
-    #[arg(long, value_name = "PEERS", requires = "set")]
+    #[arg(long, value_name = "PEERS", requires = "set", value_parser = exact_peers)]
     from: Option<Peers>,
     /// Timeout in milliseconds. A change that has started continues after the timeout.
     #[arg(long, value_name = "MS", value_parser = parse_millis::<u64>, default_value_t = 60_000)]
@@ -55,6 +55,11 @@ impl Members {
             Ok(())
         })
     }
+}
+
+/// Here a bare name must not stand for the nodes of `ZRAFT_NODES`.
+fn exact_peers(text: &str) -> Result<Peers, ParseError> {
+    text.split(',').map(|peer| peer.trim().parse()).collect::<Result<_, _>>().map(Peers)
 }
 
 /// Describes the transfers of a cluster's state to peers that lack it, or returns `otherwise` if there are none.

@@ -12,7 +12,7 @@ use crate::node::parse_millis;
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct RotateSeed {
-    /// One or more peers of the cluster, separated by commas: name@host:port.
+    /// The cluster's name, or one or more of its peers, separated by commas: name@host:port.
     peers: Peers,
     /// Timeout in milliseconds.
     #[arg(long, value_name = "MS", value_parser = parse_millis::<u64>, default_value_t = 10_000)]

@@ -8,6 +8,7 @@ use serde_json::Value;
 use crate::cli::common::connect::{Identity, Peers};
 use crate::cli::common::output::{Failure, Output};
 use crate::cli::common::runtime::block_on;
+use crate::cli::common::selection::Selection;
 use crate::cli::common::units;
 use crate::client::Client;
 use crate::node::{parse_millis, parse_size, parse_switch};
@@ -19,8 +20,11 @@ const TIMEOUT_MS: u64 = 60_000;
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct SettingsCommand {
-    /// One or more peers of the cluster, separated by commas: name@host:port.
-    peers: Peers,
+    /// The cluster's name, or one or more of its peers, separated by commas: name@host:port.
+    #[arg(required_unless_present = "pattern")]
+    peers: Option<Peers>,
+    #[command(flatten)]
+    selection: Selection,
     /// Timeout in milliseconds.
     #[arg(long, value_name = "MS", value_parser = parse_millis::<u64>, default_value_t = TIMEOUT_MS)]
     timeout_ms: u64,
@@ -109,11 +113,15 @@ impl SettingsCommand {
     pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
         let (changes, timeout) = (self.flags.changes()?, Duration::from_millis(self.timeout_ms));
         block_on(async {
-            let settings = self.peers.admin(&self.identity.client()?).change_settings(&changes, timeout).await?.list();
-            let json: Value =
-                settings.iter().map(|setting| (setting.name(), setting.value().parse::<Value>().ok())).collect();
-            output.result(settings.into_iter().map(as_text).collect::<Vec<_>>().join("\n"), &json);
-            Ok(())
+            let client = self.identity.client()?;
+            let change = async |peers: &Peers, output: Output| {
+                let settings = peers.admin(&client).change_settings(&changes, timeout).await?.list();
+                let json: Value =
+                    settings.iter().map(|setting| (setting.name(), setting.value().parse::<Value>().ok())).collect();
+                output.result(settings.into_iter().map(as_text).collect::<Vec<_>>().join("\n"), &json);
+                Ok(())
+            };
+            self.selection.run((self.peers.as_ref(), &client), output, change).await
         })
     }
 }

@@ -8,7 +8,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use clap::Args;
 use serde_json::{Value, json};
 
-use crate::cli::common::connect::Identity;
+use crate::cli::common::connect::{Identity, is_name, nodes_of_environment};
+use crate::cli::common::fleet::Members;
 use crate::cli::common::output::{Failure, Output};
 use crate::cli::common::runtime::block_on;
 use crate::cli::common::units;
@@ -21,11 +22,28 @@ use crate::types::{HashChain, Index, NodeAddr, ParseError, PeerId};
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Status {
-    /// Nodes (host:port), or single peers (name@host:port), separated by spaces or commas.
+    /// Nodes (host:port), single peers (name@host:port), or the names of clusters, separated by spaces or commas.
     #[arg(required = true, value_delimiter = ',')]
-    targets: Vec<StatusTarget>,
+    targets: Vec<Argument>,
     #[command(flatten)]
     identity: Identity,
+}
+
+#[derive(Clone, Debug)]
+enum Argument {
+    Target(StatusTarget),
+    Cluster(Members),
+}
+
+impl std::str::FromStr for Argument {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        if is_name(text) && nodes_of_environment().is_ok() {
+            return text.parse().map(Self::Cluster);
+        }
+        text.parse().map(Self::Target).map_err(|error: ParseError| error.to_string())
+    }
 }
 
 /// A node, or one peer on it.
@@ -42,8 +60,13 @@ impl std::str::FromStr for StatusTarget {
         if !text.contains('@') {
             return Ok(Self { node: text.parse()?, name: None });
         }
-        let peer: PeerId = text.parse()?;
-        Ok(Self { node: peer.node().clone(), name: Some(peer.name().to_owned()) })
+        text.parse::<PeerId>().map(Self::from)
+    }
+}
+
+impl From<PeerId> for StatusTarget {
+    fn from(peer: PeerId) -> Self {
+        Self { node: peer.node().clone(), name: Some(peer.name().to_owned()) }
     }
 }
 
@@ -51,8 +74,18 @@ impl Status {
     pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
         block_on(async {
             let client = self.identity.client()?;
+            let mut targets = Vec::new();
+            for argument in &self.targets {
+                match argument {
+                    Argument::Target(target) => targets.push(target.clone()),
+                    Argument::Cluster(members) => {
+                        targets.extend(members.find(&client).await?.0.into_iter().map(Into::into))
+                    }
+                }
+            }
+
             let mut unreachable = None;
-            for target in &self.targets {
+            for target in &targets {
                 match client.status(&target.node).await {
                     Ok(mut status) => {
                         if let Some(name) = &target.name {

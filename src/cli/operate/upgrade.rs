@@ -1,6 +1,7 @@
 //! `zraft upgrade`: upgrades a cluster to another component, or tests the upgrade with a canary.
 
 pub(in crate::cli) mod plan;
+mod waves;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -16,7 +17,9 @@ use crate::cli::common::input::bytes_of;
 use crate::cli::common::output::{Failure, Output};
 use crate::cli::common::progress;
 use crate::cli::common::runtime::block_on;
+use crate::cli::common::selection::{Selected, Selection};
 use crate::cli::common::units::exact_time;
+use crate::cli::operate::upgrade::waves::Waves;
 use crate::client::{Client, ClusterAdmin, MembershipError};
 use crate::description::UpgradeArgument;
 use crate::interface::{Interface, breaking};
@@ -30,9 +33,16 @@ use crate::types::{Digest, Index, PeerId};
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Upgrade {
-    /// One or more peers of the cluster, separated by commas: name@host:port. With --canary, the first one that does
+    /// The cluster's name, or one or more of its peers, separated by commas: name@host:port. With --canary, the first one that does
     /// not lead runs the canary.
-    peers: Peers,
+    #[arg(required_unless_present = "pattern")]
+    peers: Option<Peers>,
+    #[command(flatten)]
+    selection: Selection,
+    /// With --match, how long the clusters of each wave run before they are checked, in milliseconds. The waves have one
+    /// cluster, a tenth, and the rest. A refusal, a cluster that does not serve or a function that crashes stops them.
+    #[arg(long, value_name = "MS", value_parser = parse_millis::<u64>, default_value_t = 5_000, conflicts_with = "peers")]
+    pause_ms: u64,
     /// The new component: a file, or a bundled one (`kv`, `lock`, `queue`, `counter`, `seats`).
     #[arg(long, visible_alias = "service", value_name = "FILE")]
     backend: PathBuf,
@@ -51,7 +61,7 @@ pub(in crate::cli) struct Upgrade {
     deny_breaking: bool,
     /// Test the upgrade without performing it: run the new component next to the current one, on a copy of its state
     /// and with the same commands, and print each result that differs. Exits 1 if there are any.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "pattern")]
     canary: bool,
     /// End the canary after this many commands.
     #[arg(long, value_name = "N", default_value_t = 1000, requires = "canary")]
@@ -74,6 +84,18 @@ fn parse_canary_time(text: &str) -> Result<u64, String> {
     }
 }
 
+/// How long a cluster may take to answer before the first wave. One that does not stops them all.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The component that clusters are upgraded to.
+struct New {
+    component: Bytes,
+    digest: Digest,
+    migration: Option<Bytes>,
+    /// `None` if no plan is needed.
+    described: Option<(UpgradeTarget, Interface)>,
+}
+
 /// What an upgrade is expected to change. It is empty if no plan was needed.
 #[derive(Default)]
 struct Preview {
@@ -88,36 +110,62 @@ impl Upgrade {
     pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
         let component = read_component(&self.backend)?;
         let migration = self.migration()?;
-        if self.canary {
-            let (peer, report) = block_on(self.run_canary(component, migration))?;
+        if let Some(peers) = self.peers.as_ref().filter(|_| self.canary) {
+            let (peer, report) = block_on(self.run_canary(peers, component, migration))?;
             return show(&report, &peer, output);
         }
 
         // Without a new description there is nothing to prepare, and the upgrade itself refuses what it must.
         let has_plan = self.dry_run || self.deny_breaking || !self.drop.is_empty() || is_described(&component);
         let described = has_plan.then(|| plan::target(&component, self.drop.clone())).transpose()?;
-        let digest = Digest::of(&component);
+        let new = New { digest: Digest::of(&component), component, migration, described };
         block_on(async {
             let client = self.identity.client()?;
-            let admin = self.peers.admin(&client);
-            let preview = match &described {
-                Some((target, interface)) => self.preview(&admin, target, interface).await?,
-                None => Preview::default(),
-            };
-            plan::show(&preview.plan, output)?;
-            plan::show_breaking(&preview.breaking, self.deny_breaking, output)?;
-            if self.dry_run {
-                report_dry_run(digest, &preview, output);
-                return Ok(());
+            match &self.peers {
+                Some(peers) => self.upgrade_one(&client, peers, &new, output).await,
+                None => self.upgrade_all(&client, &new, output).await,
             }
-
-            if let Some((target, _)) = described.filter(|_| preview.plan.needs_preparation) {
-                plan::prepare(&admin, target, self.timeout()).await?;
-            }
-            let index = self.upgrade(&client, &admin, &preview, component, migration).await?;
-            self.report(digest, index, &preview, output);
-            Ok(())
         })
+    }
+
+    async fn upgrade_all(&self, client: &Client, new: &New, output: Output) -> Result<(), Failure> {
+        let pause = (!self.dry_run).then(|| Duration::from_millis(self.pause_ms));
+        let waves = Waves { client, selection: &self.selection, component: new.digest, pause };
+        let upgrade = async |cluster: &Selected| self.upgrade_one(client, &cluster.peers, new, cluster.output).await;
+        let check = async |cluster: &Selected| {
+            if self.dry_run {
+                return upgrade(cluster).await;
+            }
+            let admin = cluster.peers.admin(client);
+            admin.get_conf(self.timeout().min(CHECK_TIMEOUT)).await?;
+            let preview = self.preview(&admin, new).await?;
+            // The output for JSON prints no plan. Each upgrade prints its own.
+            self.show(&preview, Output::new(true))
+        };
+        waves.run(check, &upgrade, output).await
+    }
+
+    async fn upgrade_one(&self, client: &Client, peers: &Peers, new: &New, output: Output) -> Result<(), Failure> {
+        let admin = peers.admin(client);
+        let preview = self.preview(&admin, new).await?;
+        self.show(&preview, output)?;
+        if self.dry_run {
+            report_dry_run(new.digest, &preview, output);
+            return Ok(());
+        }
+
+        if let Some((target, _)) = new.described.as_ref().filter(|_| preview.plan.needs_preparation) {
+            plan::prepare(&admin, target.clone(), self.timeout()).await?;
+        }
+        let index = self.upgrade(client, &admin, &preview, new.component.clone(), new.migration.clone()).await?;
+        report(peers, new.digest, index, &preview, output);
+        Ok(())
+    }
+
+    /// Prints what would change, and fails if that is refused.
+    fn show(&self, preview: &Preview, output: Output) -> Result<(), Failure> {
+        plan::show(&preview.plan, output)?;
+        plan::show_breaking(&preview.breaking, self.deny_breaking, output)
     }
 
     fn timeout(&self) -> Duration {
@@ -134,20 +182,21 @@ impl Upgrade {
         Ok(migration)
     }
 
-    async fn run_canary(&self, component: Bytes, migration: Option<Bytes>) -> Result<(PeerId, CanaryReport), Failure> {
+    async fn run_canary(
+        &self,
+        peers: &Peers,
+        component: Bytes,
+        migration: Option<Bytes>,
+    ) -> Result<(PeerId, CanaryReport), Failure> {
         let client = self.identity.client()?;
-        let admin = self.peers.admin(&client);
+        let admin = peers.admin(&client);
         let size_bytes = component.len() as u64;
         let running = admin.canary(component, migration, self.commands, Duration::from_millis(self.canary_ms));
         Ok(progress::during(running, async || component_progress(&client, size_bytes, "the canary runs")).await?)
     }
 
-    async fn preview(
-        &self,
-        admin: &ClusterAdmin,
-        target: &UpgradeTarget,
-        interface: &Interface,
-    ) -> Result<Preview, Failure> {
+    async fn preview(&self, admin: &ClusterAdmin, new: &New) -> Result<Preview, Failure> {
+        let Some((target, interface)) = &new.described else { return Ok(Preview::default()) };
         // This comes first, so that any upgrade that outdates the plan also changes it.
         let (from, current) = admin.current_service(self.timeout()).await?;
         let plan = admin.plan_upgrade(target.clone(), self.timeout()).await?;
@@ -180,21 +229,20 @@ impl Upgrade {
         }
         Ok(upgraded?)
     }
+}
 
-    fn report(&self, digest: Digest, index: Option<Index>, preview: &Preview, output: Output) {
-        let peers = &self.peers;
-        let text = match index {
-            Some(index) => format!("the cluster of {peers} runs {digest} from entry {index} on"),
-            None => format!("the cluster of {peers} already runs {digest}"),
-        };
-        output.result(
-            text,
-            &json!({
-                "backend": digest.to_string(), "index": index.map(|index| index.0), "changes": preview.plan.changes,
-                "breaking": preview.breaking,
-            }),
-        );
-    }
+fn report(peers: &Peers, digest: Digest, index: Option<Index>, preview: &Preview, output: Output) {
+    let text = match index {
+        Some(index) => format!("the cluster of {peers} runs {digest} from entry {index} on"),
+        None => format!("the cluster of {peers} already runs {digest}"),
+    };
+    output.result(
+        text,
+        &json!({
+            "backend": digest.to_string(), "index": index.map(|index| index.0), "changes": preview.plan.changes,
+            "breaking": preview.breaking,
+        }),
+    );
 }
 
 fn report_dry_run(digest: Digest, Preview { plan, breaking, .. }: &Preview, output: Output) {

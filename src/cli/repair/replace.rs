@@ -174,7 +174,7 @@ async fn replace(client: &Client, lost: &Lost, with: NodeAddr, timeout: Duration
                 Err(problem) => problem,
             },
             // The leader might already be replacing the peer automatically.
-            Err(MembershipError::NotChanged(refusal)) if may_pass(&refusal) => {
+            Err(MembershipError::NotChanged(refusal)) if refusal.may_pass() => {
                 MembershipError::NotChanged(refusal).into()
             }
             Err(error) => return Outcome::Failed(error.into()),
@@ -240,17 +240,4 @@ async fn find_new(client: &Client, lost: &Lost, new: &PeerId) -> Result<Incarnat
 
 fn is_there(status: &PeerStatus, cluster: ClusterId, peer: &PeerId) -> bool {
     status.cluster == cluster && status.peer == *peer
-}
-
-/// Whether a refused change is worth retrying.
-fn may_pass(refusal: &ChangeRefusal) -> bool {
-    matches!(
-        refusal,
-        ChangeRefusal::InProgress
-            | ChangeRefusal::NotStable
-            | ChangeRefusal::LeaderChanged
-            | ChangeRefusal::NewerExists
-            | ChangeRefusal::Unfinished
-            | ChangeRefusal::PeersChanged { .. }
-    )
 }

@@ -26,7 +26,7 @@ const MAX_CLIENTS: usize = 1 << 16;
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Bench {
-    /// One or more peers of the cluster, separated by commas: name@host:port.
+    /// The cluster's name, or one or more of its peers, separated by commas: name@host:port.
     peers: Peers,
     #[command(flatten)]
     identity: Identity,

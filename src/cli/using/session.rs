@@ -25,7 +25,7 @@ const MAX_QUEUED_LINES: usize = 16;
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
 pub(in crate::cli) struct Session {
-    /// One or more peers of the cluster, separated by commas: name@host:port.
+    /// The cluster's name, or one or more of its peers, separated by commas: name@host:port.
     peers: Peers,
     /// Session timeout in milliseconds. The session expires if the cluster does not hear from this client for that
     /// long.

@@ -16,7 +16,7 @@ use crate::protocol::{TimerAction, TimerFailure, TimerInfo, TimerPage};
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Timers {
-    /// One or more peers of the cluster, separated by commas: name@host:port.
+    /// The cluster's name, or one or more of its peers, separated by commas: name@host:port.
     peers: Peers,
     /// List only timers that have failed and are waiting for a retry.
     #[arg(long)]

@@ -10,6 +10,7 @@ use super::retention::{confirm, warn_of_expiry};
 use crate::cli::common::connect::{Identity, Peers};
 use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::common::progress::Progress;
+use crate::cli::common::selection::Selection;
 use crate::cli::common::units::{exact_time, utc};
 use crate::cli::history::parse_duration;
 use crate::client::{ArchiveRequestError, Client, ClusterAdmin};
@@ -27,9 +28,12 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 const FAILURE_GRACE: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Args)]
-struct Cluster {
-    /// One or more peers of the cluster, separated by commas: name@host:port.
-    peers: Peers,
+struct Clusters {
+    /// The cluster's name, or one or more of its peers, separated by commas: name@host:port.
+    #[arg(required_unless_present = "pattern")]
+    peers: Option<Peers>,
+    #[command(flatten)]
+    selection: Selection,
     /// Timeout in milliseconds, for each request and for waiting for uploads.
     #[arg(long, value_name = "MS", value_parser = parse_millis::<u64>, default_value_t = 60_000)]
     timeout_ms: u64,
@@ -37,10 +41,17 @@ struct Cluster {
     identity: Identity,
 }
 
+/// One of them.
+struct Cluster {
+    peers: Peers,
+    client: Client,
+    timeout: Duration,
+}
+
 #[derive(Debug, Args)]
 pub(in crate::cli) struct On {
     #[command(flatten)]
-    cluster: Cluster,
+    clusters: Clusters,
     /// One of the archive_targets of the cluster's nodes. [default: the current one, or the only one that they have]
     #[arg(long, value_name = "NAME")]
     target: Option<TargetName>,
@@ -66,19 +77,19 @@ struct Retention {
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Base {
     #[command(flatten)]
-    cluster: Cluster,
+    clusters: Clusters,
 }
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Off {
     #[command(flatten)]
-    cluster: Cluster,
+    clusters: Clusters,
 }
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Status {
     #[command(flatten)]
-    cluster: Cluster,
+    clusters: Clusters,
     /// First wait until every write that was acknowledged before can be restored. If the target has lost objects,
     /// the leader takes a new base. Exits 3 if uploads keep failing.
     #[arg(long)]
@@ -102,31 +113,34 @@ fn parse_between(text: &str, least: u64, most: u64) -> Result<u64, String> {
 
 impl On {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
-        let (cluster, client) = (&self.cluster, self.cluster.identity.client()?);
-        let current = cluster.change(&client, &[]).await?;
-        let (target, members) = cluster.choose_target(&client, self.target.or(current.archive_target)).await?;
-        self.check_retention(&client, &current, target).await?;
+        self.clusters.run(output, async |cluster, output| self.run_for(cluster, output).await).await
+    }
+
+    async fn run_for(&self, cluster: &Cluster, output: Output) -> Result<(), Failure> {
+        let current = cluster.change(&[]).await?;
+        let (target, members) = cluster.choose_target(self.target.or(current.archive_target)).await?;
+        self.check_retention(cluster, &current, target).await?;
 
         let changes = [
             self.retention.map(|it| Setting::ArchiveRetentionMs(it.ms)),
             self.interval.map(Setting::ArchiveIntervalMs),
             Some(Setting::ArchiveTarget(Some(target))),
         ];
-        let settings = cluster.change(&client, &changes.into_iter().flatten().collect::<Vec<_>>()).await?;
-        let status = cluster.caught_up(&client, target).await.map_err(|reason| {
+        let settings = cluster.change(&changes.into_iter().flatten().collect::<Vec<_>>()).await?;
+        let status = cluster.caught_up(target).await.map_err(|reason| {
             let peer = &cluster.peers;
             Failure::unfinished(format!(
                 "the archive is on, but {reason}; `zraft archive status {peer}` shows its progress"
             ))
         })?;
-        cluster.probe(&client, &members, status.base.unwrap_or_default()).await?;
+        cluster.probe(&members, status.base.unwrap_or_default()).await?;
         show(&status, &settings, output);
         Ok(())
     }
 
     async fn check_retention(
         &self,
-        client: &Client,
+        cluster: &Cluster,
         current: &ExtendedSettings,
         target: TargetName,
     ) -> Result<(), Failure> {
@@ -143,8 +157,11 @@ impl On {
         if !is_shorter && current.archive_target == Some(target) {
             return Ok(());
         }
-        let admin = self.cluster.peers.admin(client);
-        if warn_of_expiry(&admin, target, ms, is_shorter, self.cluster.timeout()).await && !self.yes {
+        let admin = cluster.admin();
+        if warn_of_expiry(&admin, target, ms, is_shorter, cluster.timeout).await && !self.yes {
+            if self.clusters.peers.is_none() {
+                return Err(Failure::failed("this retention would delete archived moments; add --yes to confirm"));
+            }
             confirm().await?;
         }
         Ok(())
@@ -153,10 +170,12 @@ impl On {
 
 impl Base {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
-        let cluster = &self.cluster;
-        let client = cluster.identity.client()?;
-        let admin = cluster.peers.admin(&client);
-        let status = with_progress("the base is being uploaded", admin.take_archive_base(cluster.timeout())).await;
+        self.clusters.run(output, async |cluster, output| self.run_for(cluster, output).await).await
+    }
+
+    async fn run_for(&self, cluster: &Cluster, output: Output) -> Result<(), Failure> {
+        let admin = cluster.admin();
+        let status = with_progress("the base is being uploaded", admin.take_archive_base(cluster.timeout)).await;
         let status = status.map_err(|error| match error {
             ArchiveRequestError::Off => cluster.no_archive(),
             ArchiveRequestError::Cluster(error) => error.into(),
@@ -166,7 +185,7 @@ impl Base {
                 cluster.peers
             )),
         })?;
-        show(&status, &cluster.change(&client, &[]).await?, output);
+        show(&status, &cluster.change(&[]).await?, output);
         Ok(())
     }
 }
@@ -183,16 +202,19 @@ pub(in crate::cli) async fn flush_before_deletion(admin: &ClusterAdmin, timeout:
 
 impl Off {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
-        let (cluster, client) = (&self.cluster, self.cluster.identity.client()?);
+        self.clusters.run(output, async |cluster, output| self.run_for(cluster, output).await).await
+    }
+
+    async fn run_for(&self, cluster: &Cluster, output: Output) -> Result<(), Failure> {
         let mut text = "the archive is off".to_owned();
-        if let Some(target) = cluster.change(&client, &[]).await?.archive_target {
-            match cluster.caught_up(&client, target).await {
+        if let Some(target) = cluster.change(&[]).await?.archive_target {
+            match cluster.caught_up(target).await {
                 Ok(ArchiveStatus { location, .. }) => {
                     text += &format!("; nothing expires from {} now", location.unwrap_or_default())
                 }
                 Err(reason) => complain(format_args!("warning: the archive lacks the last entries: {reason}")),
             }
-            cluster.change(&client, &[Setting::ArchiveTarget(None)]).await?;
+            cluster.change(&[Setting::ArchiveTarget(None)]).await?;
         }
         output.result(text, &json!({ "target": null }));
         Ok(())
@@ -201,46 +223,59 @@ impl Off {
 
 impl Status {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
-        let (cluster, client) = (&self.cluster, self.cluster.identity.client()?);
-        let settings = cluster.change(&client, &[]).await?;
+        self.clusters.run(output, async |cluster, output| self.run_for(cluster, output).await).await
+    }
+
+    async fn run_for(&self, cluster: &Cluster, output: Output) -> Result<(), Failure> {
+        let settings = cluster.change(&[]).await?;
         let target = settings.archive_target.ok_or_else(|| cluster.no_archive())?;
         let status = match self.wait {
             true => cluster
-                .caught_up(&client, target)
+                .caught_up(target)
                 .await
                 .map_err(|reason| Failure::unfinished(format!("the archive is behind: {reason}")))?,
-            false => cluster.status(&client, target).await?,
+            false => cluster.status(target).await?,
         };
         show(&status, &settings, output);
         Ok(())
     }
 }
 
+impl Clusters {
+    async fn run(
+        &self,
+        output: Output,
+        work: impl AsyncFn(&Cluster, Output) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let (client, timeout) = (self.identity.client()?, Duration::from_millis(self.timeout_ms));
+        let work = async |peers: &Peers, output| {
+            work(&Cluster { peers: peers.clone(), client: client.clone(), timeout }, output).await
+        };
+        self.selection.run((self.peers.as_ref(), &client), output, work).await
+    }
+}
+
 impl Cluster {
-    fn timeout(&self) -> Duration {
-        Duration::from_millis(self.timeout_ms)
+    fn admin(&self) -> ClusterAdmin {
+        self.peers.admin(&self.client)
     }
 
     fn no_archive(&self) -> Failure {
         Failure::absent(format!("the cluster has no archive: `zraft archive on {}` begins one", self.peers))
     }
 
-    async fn change(&self, client: &Client, changes: &[Setting]) -> Result<ExtendedSettings, Failure> {
-        Ok(self.peers.admin(client).change_settings(changes, self.timeout()).await?.extended)
+    async fn change(&self, changes: &[Setting]) -> Result<ExtendedSettings, Failure> {
+        Ok(self.admin().change_settings(changes, self.timeout).await?.extended)
     }
 
     /// Any member can become the leader, so the nodes of all must have the target. Also returns those that answer.
-    async fn choose_target(
-        &self,
-        client: &Client,
-        mut wanted: Option<TargetName>,
-    ) -> Result<(TargetName, Vec<PeerId>), Failure> {
-        let membership = self.peers.admin(client).get_conf(self.timeout()).await?;
+    async fn choose_target(&self, mut wanted: Option<TargetName>) -> Result<(TargetName, Vec<PeerId>), Failure> {
+        let membership = self.admin().get_conf(self.timeout).await?;
         let mut first_location = None;
         let mut members = Vec::new();
         for peer in membership.peers.iter().chain(&membership.joining) {
             let node = peer.node();
-            let targets = match client.report(node).await {
+            let targets = match self.client.report(node).await {
                 Ok(report) => report.archive_targets,
                 Err(error) => {
                     complain(format_args!("warning: cannot check that node {node} has the target: {error}"));
@@ -279,10 +314,10 @@ impl Cluster {
     }
 
     /// Tries the target from the nodes of these members.
-    async fn probe(&self, client: &Client, members: &[PeerId], base: Index) -> Result<(), Failure> {
-        let admin = self.peers.admin(client);
+    async fn probe(&self, members: &[PeerId], base: Index) -> Result<(), Failure> {
+        let admin = self.admin();
         for peer in members {
-            match admin.probe_archive(peer, base, self.timeout()).await {
+            match admin.probe_archive(peer, base, self.timeout).await {
                 Ok(()) => {}
                 Err(ArchiveRequestError::Target(reason)) => {
                     return Err(Failure::unfinished(format!(
@@ -296,11 +331,11 @@ impl Cluster {
     }
 
     /// Asks the leader. A new one takes a moment to start its archiver.
-    async fn status(&self, client: &Client, target: TargetName) -> Result<ArchiveStatus, Failure> {
-        let deadline = Instant::now() + self.timeout();
+    async fn status(&self, target: TargetName) -> Result<ArchiveStatus, Failure> {
+        let deadline = Instant::now() + self.timeout;
         loop {
-            let leader = self.peers.admin(client).get_conf(self.timeout()).await?.leader;
-            let status = client.report(leader.node()).await?.archives.remove(leader.name());
+            let leader = self.admin().get_conf(self.timeout).await?.leader;
+            let status = self.client.report(leader.node()).await?.archives.remove(leader.name());
             match status.filter(|status| status.target == target.to_string()) {
                 Some(status) => return Ok(status),
                 None if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
@@ -310,33 +345,33 @@ impl Cluster {
     }
 
     /// Waits until the entries that the leader has applied can be restored. The error completes a sentence.
-    async fn caught_up(&self, client: &Client, target: TargetName) -> Result<ArchiveStatus, String> {
-        let admin = self.peers.admin(client);
-        match with_progress("the archive is being updated and checked", admin.sync_archive(self.timeout())).await {
+    async fn caught_up(&self, target: TargetName) -> Result<ArchiveStatus, String> {
+        let admin = self.admin();
+        match with_progress("the archive is being updated and checked", admin.sync_archive(self.timeout)).await {
             Ok(status) => Ok(status),
             Err(ArchiveRequestError::Target(error)) => Err(format!("its uploads fail: {error}")),
             Err(ArchiveRequestError::Timeout) => {
-                Err(delay(&self.status(client, target).await.map_err(|failure| failure.to_string())?))
+                Err(delay(&self.status(target).await.map_err(|failure| failure.to_string())?))
             }
             Err(ArchiveRequestError::Unsupported(node)) => {
                 complain(format_args!("warning: {node} is too old to check the target for lost objects"));
-                self.poll(client, target).await
+                self.poll(target).await
             }
             Err(error) => Err(error.to_string()),
         }
     }
 
     /// Like [`caught_up`](Self::caught_up), going by what a leader of version 0.2.0 remembers.
-    async fn poll(&self, client: &Client, target: TargetName) -> Result<ArchiveStatus, String> {
-        let needed = self.applied(client).await.map_err(|failure| failure.to_string())?;
+    async fn poll(&self, target: TargetName) -> Result<ArchiveStatus, String> {
+        let needed = self.applied().await.map_err(|failure| failure.to_string())?;
         let (began, mut failing_since, mut progress) = (Instant::now(), None, Progress::begin());
         loop {
-            let status = self.status(client, target).await.map_err(|failure| failure.to_string())?;
+            let status = self.status(target).await.map_err(|failure| failure.to_string())?;
             if status.base.is_some() && status.index >= needed {
                 return Ok(status);
             }
             failing_since = status.error.as_ref().and(failing_since.or(Some(Instant::now())));
-            if began.elapsed() > self.timeout() || failing_since.is_some_and(|since| since.elapsed() > FAILURE_GRACE) {
+            if began.elapsed() > self.timeout || failing_since.is_some_and(|since| since.elapsed() > FAILURE_GRACE) {
                 return Err(delay(&status));
             }
             progress.show(|| delay(&status));
@@ -344,9 +379,9 @@ impl Cluster {
         }
     }
 
-    async fn applied(&self, client: &Client) -> Result<Index, Failure> {
-        let leader = self.peers.admin(client).serving_leader(self.timeout()).await?;
-        let peers = client.status(leader.node()).await?.peers;
+    async fn applied(&self) -> Result<Index, Failure> {
+        let leader = self.admin().serving_leader(self.timeout).await?;
+        let peers = self.client.status(leader.node()).await?.peers;
         let applied = peers.iter().find(|peer| peer.peer == leader).map(|peer| peer.applied);
         applied.ok_or_else(|| Failure::failed(format!("{leader} has just been removed")))
     }

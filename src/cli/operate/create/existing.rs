@@ -12,6 +12,7 @@ use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::common::runtime::block_on;
 use crate::cli::operate::access::first_list;
 use crate::cli::operate::members::names;
+use crate::client::fleet::FleetError;
 use crate::client::{Client, Created, MembershipError};
 use crate::protocol::{PeerStatus, RequestError};
 use crate::settings::Setting;
@@ -132,6 +133,14 @@ impl Wanted {
 
     /// The serving leaders that the given peers name. Empty only if no node that answers knows the cluster.
     async fn leaders(&self, client: &Client) -> Result<Vec<PeerId>, Failure> {
+        // While a node is silent, the others cannot rule the name out, and would keep these calls waiting.
+        if self.identity.skips_silent
+            && let Err(FleetError::Unavailable(_)) =
+                client.fleet(self.peers[0].node().clone().into()).find(self.peers[0].name()).await
+        {
+            return Ok(Vec::new());
+        }
+
         let answers = join_all(self.peers.iter().map(|peer| client.serving_leader(peer, TIMEOUT))).await;
         let mut leaders = Vec::new();
         let mut failure = None;

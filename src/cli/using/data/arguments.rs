@@ -31,7 +31,7 @@ impl ValueEnum for Format {
 /// The cluster whose data a command uses.
 #[derive(Debug, Args)]
 pub(super) struct Source {
-    /// One or more peers of the cluster, separated by commas: name@host:port.
+    /// The cluster's name, or one or more of its peers, separated by commas: name@host:port.
     pub(super) peers: Peers,
     /// Timeout of each request in milliseconds.
     #[arg(long, value_name = "MS", value_parser = parse_millis::<u64>, default_value_t = 60_000)]

@@ -1,0 +1,94 @@
+//! Where `zraft create` puts a cluster: on the peers that are given, or on nodes that it chooses for a name.
+
+use std::str::FromStr;
+
+use clap::Args;
+
+use crate::cli::common::connect::{Identity, is_name};
+use crate::cli::common::fleet::{Via, ZoneFlag};
+use crate::cli::common::output::{Failure, complain};
+use crate::cli::common::runtime::block_on;
+use crate::client::fleet::{FleetError, Nodes, PlacementError};
+use crate::protocol::MAX_PEERS;
+use crate::types::{ParseError, PeerId};
+
+const DEFAULT_REPLICAS: u8 = 3;
+
+#[derive(Debug, Args)]
+pub(super) struct Target {
+    /// The cluster's name, to have its nodes chosen among those of a fleet. Or its peers, separated by spaces or commas:
+    /// name@host:port. The node of the first one coordinates the creation.
+    #[arg(required = true, value_delimiter = ',')]
+    peers: Vec<PeerOrName>,
+    /// The number of peers of a cluster that is given by its name, or as name@host:port with any node. [default: 3]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=MAX_PEERS as i64))]
+    replicas: Option<u8>,
+    #[command(flatten)]
+    zones: ZoneFlag,
+    #[command(flatten)]
+    via: Via,
+}
+
+#[derive(Clone, Debug)]
+enum PeerOrName {
+    Peer(PeerId),
+    Name(String),
+}
+
+impl FromStr for PeerOrName {
+    type Err = ParseError;
+
+    fn from_str(text: &str) -> Result<Self, ParseError> {
+        if is_name(text) { Ok(Self::Name(text.to_owned())) } else { text.parse().map(Self::Peer) }
+    }
+}
+
+impl Target {
+    /// Returns the peers. For a name that `may_exist` and does, those are its present ones.
+    pub(super) fn peers(&self, identity: &Identity, may_exist: bool) -> Result<Vec<PeerId>, Failure> {
+        let (name, nodes) = match (&self.peers[..], self.replicas) {
+            ([PeerOrName::Name(name)], _) => {
+                (name.as_str(), self.via.nodes().map_err(|it| it.with_advice(AS_PEERS))?.clone())
+            }
+            ([PeerOrName::Peer(peer)], Some(_)) => (peer.name(), Nodes::from(peer.node().clone())),
+            (_, Some(_)) => return Err(Failure::usage("--replicas takes one name, and chooses the peers itself")),
+            (peers, None) => return peers.iter().map(as_peer).collect(),
+        };
+
+        block_on(async {
+            let fleet = identity.client()?.fleet(nodes);
+            let replicas = usize::from(self.replicas.unwrap_or(DEFAULT_REPLICAS));
+            match fleet.find(name).await {
+                Ok(peers) if may_exist => {
+                    if peers.len() != replicas {
+                        complain(format_args!("warning: '{name}' has {} peers, and not {replicas}", peers.len()));
+                    }
+                    return Ok(peers);
+                }
+                Ok(peers) => {
+                    return Err(Failure::failed(format!("the cluster '{name}' exists already, as {}", peers[0])));
+                }
+                // The creation asks all nodes again, and says what to do about silent ones.
+                Err(FleetError::NoSuchCluster(_) | FleetError::Unavailable(_)) => {}
+                Err(error) => return Err(error.into()),
+            }
+
+            fleet.place(name, replicas, self.zones.zones()).await.map_err(|error| match error {
+                FleetError::Placement(PlacementError::TooFewZones) => {
+                    Failure::from(error).with_advice("see `zraft nodes`, or pass --ignore-zones")
+                }
+                FleetError::Placement(_) => Failure::from(error).with_advice("see `zraft nodes`, or lower --replicas"),
+                error => error.into(),
+            })
+        })
+    }
+}
+
+const AS_PEERS: &str = "or write each peer as name@host:port";
+
+fn as_peer(given: &PeerOrName) -> Result<PeerId, Failure> {
+    match given {
+        PeerOrName::Peer(peer) => Ok(peer.clone()),
+        PeerOrName::Name(name) => Err(Failure::usage(ParseError::Peer(name.clone()).to_string())),
+    }
+}

@@ -1,0 +1,120 @@
+//! `zraft drain` and `zraft rebalance`: move peers to other nodes.
+
+use std::time::Duration;
+
+use clap::Args;
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+
+use crate::cli::common::connect::Identity;
+use crate::cli::common::fleet::{Via, ZoneFlag};
+use crate::cli::common::output::{Failure, Output};
+use crate::cli::common::runtime::block_on;
+use crate::cli::common::selection::listed;
+use crate::cli::operate::fleet::execution::{self, blocked_failure, show};
+use crate::client::fleet::{FleetAdmin, FleetNode, NodeState};
+use crate::node::parse_millis;
+use crate::types::NodeAddr;
+
+/// How long a running node may take to delete the peers that have left their clusters, and how often it is asked.
+const EMPTY_TIMEOUT: Duration = Duration::from_secs(60);
+const EMPTY_POLL: Duration = Duration::from_millis(250);
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Drain {
+    /// The nodes, which may be dead, separated by spaces or commas: host:port.
+    #[arg(required = true, value_delimiter = ',', value_name = "NODE")]
+    leaving: Vec<NodeAddr>,
+    /// Let the nodes get new peers again. `zraft rebalance` then moves some there.
+    #[arg(long, conflicts_with_all = ["dry_run", "ignore_zones"])]
+    cancel: bool,
+    #[command(flatten)]
+    flags: MoveFlags,
+}
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Rebalance {
+    #[command(flatten)]
+    flags: MoveFlags,
+}
+
+#[derive(Debug, Args)]
+struct MoveFlags {
+    /// Only print the plan. Exits 1 if some peers cannot move.
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    zones: ZoneFlag,
+    /// Timeout for each move, in milliseconds. A move that has started continues after the timeout.
+    #[arg(long, value_name = "MS", value_parser = parse_millis::<u64>, default_value_t = 3_600_000)]
+    timeout_ms: u64,
+    #[command(flatten)]
+    via: Via,
+    #[command(flatten)]
+    identity: Identity,
+}
+
+impl Drain {
+    pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
+        let flags = &self.flags;
+        block_on(async {
+            let fleet = flags.via.fleet(&flags.identity.client()?)?;
+            if self.cancel {
+                return self.mark(&fleet, NodeState::Active, output).await;
+            }
+
+            let plan = async || fleet.plan_drain(&self.leaving, flags.zones.zones()).await;
+            let first = plan().await?;
+            if flags.dry_run || first.moves.is_empty() && first.changing.is_empty() && !first.blocked.is_empty() {
+                show(&first, output);
+                return blocked_failure(&first, Failure::failed);
+            }
+
+            self.mark(&fleet, NodeState::Draining, output).await?;
+            execution::converge(&fleet, plan, Duration::from_millis(flags.timeout_ms), output).await?;
+            self.until_empty(&fleet).await?;
+            self.mark(&fleet, NodeState::Drained, output).await
+        })
+    }
+
+    async fn mark(&self, fleet: &FleetAdmin, state: NodeState, output: Output) -> Result<(), Failure> {
+        for node in &self.leaving {
+            fleet.set_state(node, state).await?;
+            output.result(format_args!("{node} is {state}"), &json!({ "node": node, "state": state.to_string() }));
+        }
+        Ok(())
+    }
+
+    /// Waits until the nodes that run have no peers. A peer that is being created is in no plan yet.
+    async fn until_empty(&self, fleet: &FleetAdmin) -> Result<(), Failure> {
+        let deadline = Instant::now() + EMPTY_TIMEOUT;
+        let has_peers =
+            |it: &FleetNode| self.leaving.contains(&it.node) && it.silence.is_none() && !it.names.is_empty();
+        while let Some(FleetNode { node, names, .. }) = fleet.nodes().await?.into_iter().find(has_peers) {
+            if Instant::now() >= deadline {
+                let names = listed(&Vec::from_iter(names));
+                return Err(Failure::unfinished(format!(
+                    "{node} still has peers named {names}; see `zraft status {node}`, and run this again"
+                )));
+            }
+            sleep(EMPTY_POLL).await;
+        }
+        Ok(())
+    }
+}
+
+impl Rebalance {
+    pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
+        let flags = &self.flags;
+        block_on(async {
+            let fleet = flags.via.fleet(&flags.identity.client()?)?;
+            let plan = async || fleet.plan_rebalance(flags.zones.zones()).await;
+            if flags.dry_run {
+                let plan = plan().await?;
+                show(&plan, output);
+                return blocked_failure(&plan, Failure::failed);
+            }
+            execution::converge(&fleet, plan, Duration::from_millis(flags.timeout_ms), output).await
+        })
+    }
+}

@@ -1,0 +1,107 @@
+//! `zraft nodes` and `zraft forget`: list the nodes of a fleet, or take some off that list.
+
+use clap::Args;
+use serde_json::{Value, json};
+
+use crate::cli::common::connect::Identity;
+use crate::cli::common::fleet::Via;
+use crate::cli::common::output::{Failure, Output};
+use crate::cli::common::printable::in_line;
+use crate::cli::common::runtime::block_on;
+use crate::cli::common::units;
+use crate::client::fleet::{FleetError, FleetNode, NodeState};
+use crate::types::NodeAddr;
+
+const HEADINGS: [&str; 7] = ["ZONE", "NODE", "STATE", "PEERS", "LEADERS", "FREE", "ISSUER"];
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct ListNodes {
+    #[command(flatten)]
+    via: Via,
+    #[command(flatten)]
+    identity: Identity,
+}
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Forget {
+    /// The nodes, which must be drained and stopped, separated by spaces or commas: host:port.
+    #[arg(required = true, value_delimiter = ',', value_name = "NODE")]
+    forgotten: Vec<NodeAddr>,
+    /// Forget a node that is not drained. Its clusters still count on it, and the names that only it has become free.
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    via: Via,
+    #[command(flatten)]
+    identity: Identity,
+}
+
+impl ListNodes {
+    pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
+        let mut nodes = block_on(async { Ok(self.via.fleet(&self.identity.client()?)?.nodes().await?) })?;
+        nodes.sort_by(|one, other| (&one.facts.zone, &one.node).cmp(&(&other.facts.zone, &other.node)));
+        output.result(as_text(&nodes), &json!({ "nodes": Vec::from_iter(nodes.iter().map(as_json)) }));
+        Ok(())
+    }
+}
+
+impl Forget {
+    pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
+        block_on(async {
+            let fleet = self.via.fleet(&self.identity.client()?)?;
+            let nodes = fleet.nodes().await?;
+            for node in &self.forgotten {
+                let known = nodes.iter().find(|known| known.node == *node);
+                self.check(known.ok_or_else(|| FleetError::NoSuchNode(node.clone()))?)?;
+            }
+
+            for node in &self.forgotten {
+                fleet.set_state(node, NodeState::Forgotten).await?;
+                output.result(format_args!("{node} is forgotten"), &json!({ "node": node, "state": "forgotten" }));
+            }
+            Ok(())
+        })
+    }
+
+    fn check(&self, FleetNode { node, state, silence, .. }: &FleetNode) -> Result<(), Failure> {
+        if silence.is_none() {
+            return Err(Failure::failed(format!("{node} is running, and would join again: drain and stop it first")));
+        }
+        if *state != NodeState::Drained && !self.force {
+            return Err(Failure::failed(format!("clusters might count on {node}: run `zraft drain {node}` first")));
+        }
+        Ok(())
+    }
+}
+
+/// A table, and then why some nodes are down.
+fn as_text(nodes: &[FleetNode]) -> String {
+    let rows: Vec<_> = [HEADINGS.map(str::to_owned)].into_iter().chain(nodes.iter().map(as_row)).collect();
+    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
+    let line = |row: &[String; HEADINGS.len()]| {
+        let cells = row.iter().enumerate().map(|(column, cell)| format!("{cell:0$}", width(column)));
+        Vec::from_iter(cells).join("  ").trim_end().to_owned()
+    };
+
+    let silence =
+        |node: &FleetNode| Some(format!("{} is down: {}", node.node, in_line(node.silence.as_ref()?.as_bytes())));
+    Vec::from_iter(rows.iter().map(line).chain(nodes.iter().filter_map(silence))).join("\n")
+}
+
+fn as_row(FleetNode { node, state, silence, facts, names, .. }: &FleetNode) -> [String; HEADINGS.len()] {
+    let text = |text: &Option<String>| text.as_ref().map_or("-".into(), |text| in_line(text.as_bytes()).to_string());
+    let (state, leaders) = match silence {
+        None => (state.to_string(), facts.leaders.to_string()),
+        Some(_) => (format!("{state}, down"), "-".to_owned()),
+    };
+    let (peers, free) = (names.len().to_string(), units::size(facts.room_bytes));
+    [text(&facts.zone), node.to_string(), state, peers, leaders, free, text(&facts.issuer)]
+}
+
+fn as_json(FleetNode { node, state, silence, facts, names, .. }: &FleetNode) -> Value {
+    json!({
+        "node": node, "zone": facts.zone, "state": state.to_string(), "up": silence.is_none(), "error": silence,
+        "peers": names.len(), "leaders": facts.leaders, "free_bytes": facts.room_bytes, "issuer": facts.issuer,
+        "architecture": facts.architecture,
+    })
+}

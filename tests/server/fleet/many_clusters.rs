@@ -1,0 +1,44 @@
+//! Commands with `--match`.
+
+use super::Fleet;
+use crate::harness::KV;
+
+#[test]
+fn one_command_works_on_all_clusters_that_match() {
+    let mut fleet = Fleet::prepare("ab");
+    let vault = fleet.nodes.folder().join("vault");
+    std::fs::create_dir(&vault).unwrap();
+    (0..2).for_each(|number| fleet.start_node(number, &format!("archive_targets.vault = '{}'", vault.display())));
+    fleet.until_up(2);
+    for name in ["t-1", "t-2", "t-3", "other"] {
+        fleet.run(&format!("create {name} --replicas 1 --backend kv"));
+    }
+    fleet.fail(5, "settings --match none-*");
+
+    assert!(fleet.run("settings --match t-? --max-sessions 77").ends_with("done for 3 of 3 clusters"));
+    assert!(fleet.run("settings t-2").contains(" 77") && !fleet.run("settings other").contains(" 77"));
+    fleet.run("archive on --match t-*");
+    assert_eq!(fleet.run("archive status --match t-* --json").matches(r#""name":"t-"#).count(), 3);
+
+    let dir = fleet.nodes.folder().join("backups");
+    fleet.run(&format!("backup --match t-* --dir {}", dir.display()));
+    assert_eq!(dir.read_dir().unwrap().count(), 3);
+    fleet.run(&format!("backup check {}", dir.join("t-3.backup").display()));
+
+    // A counter cannot take over the state of a key-value store, so the first wave is the last.
+    fleet.run("kv put t-1 key value");
+    let stopped = fleet.fail(3, "upgrade --match t-* --backend counter --pause-ms 0");
+    assert!(stopped.contains("done for 0 of 3 clusters; t-1 failed"), "{stopped}");
+
+    let file = fleet.nodes.folder().join("next.wasm");
+    // An empty custom section gives the same code another digest.
+    std::fs::write(&file, [KV, b"\0\x02\x01x"].concat()).unwrap();
+    let upgrade = format!("upgrade --match t-* --backend {} --pause-ms 0", file.display());
+    let report = fleet.run(&upgrade);
+    assert!(report.contains("wave 3 of 3") && report.ends_with("done for 3 of 3 clusters"), "{report}");
+    assert!(fleet.run(&upgrade).starts_with("0 of 3 clusters run another component"));
+
+    // A cluster that is down is reported, and not left out.
+    fleet.nodes.kill(1);
+    assert!(fleet.fail(3, "settings --match * --timeout-ms 2s").contains("done for 2 of 4 clusters"));
+}

@@ -1,0 +1,69 @@
+//! Placement, drains, rebalancing, and the spreading of leaders.
+
+use super::Fleet;
+use crate::harness::until;
+use crate::load::Load;
+
+#[test]
+fn nodes_are_added_drained_and_lost_under_load() {
+    let mut fleet = Fleet::prepare("abcab");
+    (0..2).for_each(|number| fleet.start_node(number, ""));
+    fleet.start_node(3, "");
+    fleet.until_up(3);
+    assert!(fleet.fail(1, "create kv --backend kv").contains("too few zones"));
+    assert!(fleet.fail(1, "create kv --backend kv --replicas 5").contains("there are 3"));
+
+    fleet.start_node(2, "");
+    fleet.until_up(4);
+    for name in ["kv", "t", "u", "v"] {
+        fleet.run(&format!("create {name} --backend kv"));
+    }
+    assert_eq!(fleet.counts("peers"), [2, 4, 4, 2]);
+    let load = Load::start(&fleet.nodes);
+
+    fleet.start_node(4, "");
+    fleet.until_up(5);
+    assert!(fleet.run("rebalance --dry-run").contains("the plan has 2 moves"));
+    assert_eq!(fleet.counts("peers"), [2, 4, 4, 2, 0]);
+    fleet.run("rebalance");
+    until("the old peers are gone", || fleet.counts("peers") == [2, 2, 4, 2, 2]);
+
+    let only_one_of_its_zone = format!("drain {}", fleet.address(2));
+    assert!(fleet.fail(1, &only_one_of_its_zone).contains("--ignore-zones"));
+    fleet.run(&format!("drain {}", fleet.address(3)));
+    assert_eq!(fleet.counts("peers"), [4, 2, 4, 0, 2]);
+    assert!(fleet.fail(1, &format!("create w@{} --backend kv", fleet.address(3))).contains("drained"));
+    assert!(fleet.fail(1, &format!("forget {}", fleet.address(3))).contains("is running"));
+    load.until_answered(100);
+    load.end(&fleet.nodes);
+
+    // A drained node is not waited for, and one that has died is drained like any other.
+    fleet.nodes.kill(3);
+    fleet.run("create w --backend kv");
+    fleet.nodes.kill(4);
+    let dead = format!("{} {}", fleet.address(3), fleet.address(4));
+    assert!(fleet.fail(1, &format!("forget {dead}")).contains("zraft drain"));
+    until("each cluster has a leader", || fleet.attempt(&format!("drain {}", fleet.address(4))).status.success());
+    fleet.run(&format!("forget {dead}"));
+    assert_eq!(fleet.counts("peers"), [5, 5, 5]);
+    fleet.run("kv get kv 0");
+}
+
+#[test]
+fn leaders_spread_except_where_an_operator_has_put_them() {
+    let fleet = Fleet::start("abc");
+    for name in ["t", "u", "v", "w"] {
+        fleet.nodes.create(name, "kv", &[]);
+    }
+    let pin = |name| {
+        until("it leads", || {
+            fleet.attempt(&format!("transfer {name} --to {name}@{}", fleet.address(0))).status.success()
+        })
+    };
+    ["t", "u", "v"].into_iter().for_each(pin);
+
+    until("the free one has left", || fleet.nodes.leader("w") != 0);
+    fleet.nodes.create("x", "kv", &[]);
+    until("the leaders have spread", || fleet.counts("leaders") == [3, 1, 1]);
+    assert_eq!(["t", "u", "v"].map(|name| fleet.nodes.leader(name)), [0; 3]);
+}

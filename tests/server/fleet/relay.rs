@@ -1,0 +1,106 @@
+//! A client that can reach only one node.
+
+use std::collections::BTreeMap;
+use std::net::{SocketAddr, UdpSocket};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use zraft::client::{Kv, KvError, KvSession, LightSession, Session, SessionError};
+
+use super::Fleet;
+use crate::harness::{MAX_WAIT, free_port, runtime};
+use crate::load::patient;
+
+/// Stands at a node's advertised address, and can keep out everybody but one other node.
+#[derive(Default)]
+struct Firewall {
+    is_closed: AtomicBool,
+    /// Whether the node's answers are lost.
+    drops_answers: AtomicBool,
+}
+
+impl Firewall {
+    /// Forwards datagrams until the result is dropped.
+    fn start(outside: &str, inside: SocketAddr, friend: SocketAddr) -> Arc<Self> {
+        let firewall = Arc::new(Self::default());
+        let (alive, outside) = (Arc::downgrade(&firewall), socket(outside));
+        std::thread::spawn(move || {
+            let (mut flows, mut buffer) = (BTreeMap::new(), [0; 65_536]);
+            while let Some(firewall) = alive.upgrade() {
+                let Ok((size, from)) = outside.recv_from(&mut buffer) else { continue };
+                if from == friend || !firewall.is_closed.load(Ordering::SeqCst) {
+                    let flow = flows.entry(from).or_insert_with(|| firewall.answer(outside.try_clone().unwrap(), from));
+                    let _ = flow.send_to(&buffer[..size], inside);
+                }
+            }
+        });
+        firewall
+    }
+
+    /// Returns a socket whose incoming datagrams go back to one sender.
+    fn answer(self: &Arc<Self>, outside: UdpSocket, to: SocketAddr) -> UdpSocket {
+        let (alive, flow) = (Arc::downgrade(self), socket("127.0.0.1:0"));
+        let incoming = flow.try_clone().unwrap();
+        std::thread::spawn(move || {
+            let mut buffer = [0; 65_536];
+            while alive.strong_count() > 0 {
+                let Ok(size) = incoming.recv(&mut buffer) else { continue };
+                if alive.upgrade().is_some_and(|firewall| !firewall.drops_answers.load(Ordering::SeqCst)) {
+                    let _ = outside.send_to(&buffer[..size], to);
+                }
+            }
+        });
+        flow
+    }
+}
+
+fn socket(address: &str) -> UdpSocket {
+    let socket = UdpSocket::bind(address).unwrap();
+    socket.set_read_timeout(Some(Duration::from_millis(200))).unwrap();
+    socket
+}
+
+#[test]
+fn one_reachable_node_is_enough() {
+    let mut fleet = Fleet::prepare("ab");
+    let inside = SocketAddr::from(([127, 0, 0, 1], free_port()));
+    let firewall = Firewall::start(fleet.address(1), inside, fleet.address(0).parse().unwrap());
+    fleet.start_node(0, "");
+    fleet.start_node(1, &format!("listen = '{inside}'"));
+    fleet.until_up(2);
+    fleet.run("create other --replicas 2 --backend kv");
+    fleet.run(&format!("create t@{} --backend kv --grant alice=read", fleet.address(1)));
+
+    firewall.is_closed.store(true, Ordering::SeqCst);
+    fleet.fail(4, &format!("status {}", fleet.address(1)));
+    fleet.run("kv put t key value");
+    assert_eq!(fleet.run("kv get t key --as alice"), "value");
+    assert!(fleet.fail(1, "kv put t key x --as alice").contains("alice"), "the relay lends no rights");
+    assert!(fleet.fail(1, "delete t --yes --as alice").contains("alice"));
+    let file = fleet.nodes.folder().join("t.backup").display().to_string();
+    for command in
+        ["members t", "settings t --max-sessions 9", "health t --timeout-ms 30s", &format!("backup t {file}")]
+    {
+        fleet.run(command);
+    }
+    fleet.run(&format!("transfer other --to other@{}", fleet.address(1)));
+    fleet.run(&format!("create copy --replicas 2 --from {file}"));
+
+    runtime().block_on(async {
+        let (client, peers) = (fleet.nodes.client(), vec![fleet.nodes.peers("t")[0].clone()]);
+        let (session, _notices) =
+            Session::connect_with(client.clone(), peers.clone(), MAX_WAIT, patient()).await.unwrap();
+        let (session, kv) = (KvSession::new(session), Kv::new(LightSession::with_options(client, peers, patient())));
+        session.put("session", "1").await.unwrap();
+        kv.put("key", "before").await.unwrap();
+
+        firewall.drops_answers.store(true, Ordering::SeqCst);
+        let lost = kv.put("key", "after").await;
+        assert!(matches!(lost, Err(KvError::Session(SessionError::Unknown(_)))), "{lost:?}");
+
+        firewall.drops_answers.store(false, Ordering::SeqCst);
+        assert_eq!(kv.get("key").await.unwrap().unwrap().value, b"after", "it was applied");
+        session.put("session", "2").await.unwrap();
+    });
+}
