@@ -95,6 +95,16 @@ def page(prefix: Bytes, earlier: list[KvEntry], limit: int | None) -> bytes:
     return pack(RANGE, start) + end + pack(count)
 
 
+def is_last(page: KvPage, entries: list[KvEntry], limit: int | None) -> bool:
+    """Returns whether a listing ends with a page. `entries` includes those of the page."""
+    return not page.more or len(entries) == limit
+
+
+def refuse_in_session(request_id: str | None) -> None:
+    if request_id is not None:
+        raise invalid("a request ID is only for commands outside a session")
+
+
 def read_index(written: Written[bytes]) -> int:
     with reading(written.reply, "maybe") as reader:
         reader.variant(WRITTEN)

@@ -8,7 +8,7 @@ from zraft_client._core.conversation import DEFAULT_RESUME_TIMEOUT_S
 from zraft_client.async_live import AsyncLiveQuery
 from zraft_client.backends import _kv
 from zraft_client.backends._kv import Bytes, CompareAndSet, KvEntry, KvPage
-from zraft_client.backends._messages import Written, invalid
+from zraft_client.backends._messages import Written
 from zraft_client.backends.async_backend import AsyncBackend, AsyncBackendSession, AsyncDecodedLiveQuery
 
 
@@ -55,7 +55,7 @@ class AsyncKvStore(ABC):
         while True:
             page = _kv.read_page(await self._target.query(_kv.page(prefix, entries, limit), timeout=timeout))
             entries += page.entries
-            if not page.more or len(entries) == limit:
+            if _kv.is_last(page, entries, limit):
                 return entries
 
     @abstractmethod
@@ -124,6 +124,5 @@ class AsyncKvSession(AsyncKvStore):
         await self._target.close()
 
     async def _write(self, command: bytes, request_id: str | None, timeout: float | None) -> Written[bytes]:
-        if request_id is not None:
-            raise invalid("a request ID is only for commands outside a session")
+        _kv.refuse_in_session(request_id)
         return await self._target.write(command, timeout=timeout)

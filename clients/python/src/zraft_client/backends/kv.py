@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from zraft_client._core.conversation import DEFAULT_RESUME_TIMEOUT_S
 from zraft_client.backends import _kv
 from zraft_client.backends._kv import Bytes, CompareAndSet, KvEntry, KvPage
-from zraft_client.backends._messages import Written, invalid
+from zraft_client.backends._messages import Written
 from zraft_client.backends.backend import Backend, BackendSession, DecodedLiveQuery
 from zraft_client.live import LiveQuery
 
@@ -53,7 +53,7 @@ class KvStore(ABC):
         while True:
             page = _kv.read_page(self._target.query(_kv.page(prefix, entries, limit), timeout=timeout))
             entries += page.entries
-            if not page.more or len(entries) == limit:
+            if _kv.is_last(page, entries, limit):
                 return entries
 
     @abstractmethod
@@ -122,6 +122,5 @@ class KvSession(KvStore):
         self._target.close()
 
     def _write(self, command: bytes, request_id: str | None, timeout: float | None) -> Written[bytes]:
-        if request_id is not None:
-            raise invalid("a request ID is only for commands outside a session")
+        _kv.refuse_in_session(request_id)
         return self._target.write(command, timeout=timeout)
