@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { readZones } from "../dist/build/zones.js";
-import { compare } from "../dist/globals/locale/collation.js";
+import { localeCompare } from "../dist/globals/locale/collation.js";
 import { DateTimeFormat } from "../dist/globals/locale/dates.js";
 import { formatNumber } from "../dist/globals/locale/numbers.js";
 
@@ -111,7 +111,7 @@ test("collation", () => {
     (it) =>
       agree(
         [it],
-        (a) => compare(a, "m", "en") * 0,
+        (a) => localeCompare.call(a, "m", "en") * 0,
         () => 0,
       ) === 1,
   );
@@ -124,7 +124,7 @@ test("collation", () => {
     assert.ok(
       agree(
         cases,
-        ([a, b]) => compare(a, b, "en", options),
+        ([a, b]) => localeCompare.call(a, b, "en", options),
         ([a, b]) => reference.compare(a, b),
       ) > 0.9,
     );

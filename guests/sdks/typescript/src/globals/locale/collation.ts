@@ -42,7 +42,11 @@ const COMPOUNDS: Record<string, string> = {
 const LATER_LETTER = /(?![\p{sc=Latn}\p{sc=Grek}\p{sc=Copt}\p{sc=Cyrl}\p{sc=Zyyy}\p{Lm}])\p{L}/u;
 const VISIBLE = /[\p{Ll}\p{Lu}\p{N}\p{P}\p{So}]/u;
 
-const ASCII_RANKS = Array.from({ length: 128 }, (_, code) => ORDER.indexOf(String.fromCharCode(code).toLowerCase()));
+/** The positions in `ORDER`, from 1 on. Control characters have none. */
+const ASCII_RANKS = Array.from({ length: 128 }, (_, code) => {
+  const rank = ORDER.indexOf(String.fromCharCode(code).toLowerCase());
+  return rank < 0 ? undefined : rank + 1;
+});
 
 /** What a string is compared by. */
 interface Weights {
@@ -52,23 +56,28 @@ interface Weights {
   cases: number[];
 }
 
-export function compare(left: string, right: string, locales: Locales, options?: Intl.CollatorOptions): number {
+/** The method of strings. Sorting calls it often, so the usual comparison allocates nothing and calls no script. */
+export function localeCompare(this: string, other: string, locales?: Locales, options?: Intl.CollatorOptions): number {
+  if (typeof this !== "string" || typeof other !== "string") {
+    return localeCompare.call(`${this}`, `${other}`, locales, options);
+  }
   if (locales !== undefined) checkLocale("localeCompare", locales, LOCALES);
   if (options !== undefined) checkOptions("localeCompare", options, SUPPORTED);
-  if (left === right) return 0;
-  const quick = options?.numeric ? 0 : compareAscii(left, right);
-  return quick || compareWeights(left, right, locales !== undefined, options);
-}
+  if (this === other) return 0;
+  if (options?.numeric) return compareWeights(this, other, locales !== undefined, options);
 
-/** Decides most comparisons with little fuel. Returns 0 if it cannot. */
-function compareAscii(left: string, right: string): number {
+  // The first letters that differ decide, if both are ASCII. The end of a string is NaN, which equals nothing.
   for (let at = 0; ; at++) {
-    while (left[at] === right[at] && at < left.length) at++;
-    const a = ASCII_RANKS[left.charCodeAt(at)] ?? -1;
-    const b = ASCII_RANKS[right.charCodeAt(at)] ?? -1;
-    if (a < 0 || b < 0) return at === left.length && b >= 0 ? -1 : at === right.length && a >= 0 ? 1 : 0;
+    const left = this.charCodeAt(at);
+    const right = other.charCodeAt(at);
+    if (left === right) continue;
+    const a = left >= 0 ? ASCII_RANKS[left] : 0;
+    const b = right >= 0 ? ASCII_RANKS[right] : 0;
+    if (a === undefined || b === undefined) break;
     if (a !== b) return a < b ? -1 : 1;
+    if (a === 0) break;
   }
+  return compareWeights(this, other, locales !== undefined, options);
 }
 
 function compareWeights(left: string, right: string, hasLocale: boolean, options: Intl.CollatorOptions = {}): number {

@@ -9,7 +9,7 @@
 
 import type { Additions } from "../index.js";
 import { checkLocale, type Locales } from "./arguments.js";
-import { compare } from "./collation.js";
+import { localeCompare } from "./collation.js";
 import type { Options, Subject } from "./date-patterns.js";
 import { DateTimeFormat } from "./dates.js";
 import { formatNumber } from "./numbers.js";
@@ -42,9 +42,7 @@ const LISTS = {
 };
 
 const STRINGS = {
-  localeCompare(this: string, other: string, locales?: Locales, options?: Intl.CollatorOptions): number {
-    return compare(`${this}`, `${other}`, locales, options);
-  },
+  localeCompare,
   toLocaleLowerCase(this: string, locales?: Locales): string {
     checkLocale("toLocaleLowerCase", locales, COMMON_CASE);
     return `${this}`.toLowerCase();
