@@ -23,7 +23,7 @@ export type CallerKind = "anonymous" | "user" | "administrator" | "host";
 /** The keys from a start up to an end, which is not included. */
 export type KeyRange = readonly [start: Key, end: Key | undefined];
 
-export type RawEntry = readonly [key: Key, value: Uint8Array];
+export type RawEntry = [key: Key, value: Uint8Array];
 
 /** How the rows of a table are encoded. */
 export interface TableLayout {

@@ -1,8 +1,8 @@
 import { engine } from "#engine";
-import type { Codec, Key, RawEntry } from "./engine.js";
-import type { Bounds, KeySpace, Prefix, Span } from "./ranges.js";
-import { type HostIndex, Rows } from "./rows.js";
-import type { Shape } from "./shape.js";
+import type { Key, RawEntry } from "./engine.js";
+import { endFinder, rangeOf } from "./keys.js";
+import type { Bounds, KeySpace, Prefix } from "./ranges.js";
+import { Rows, type Source } from "./rows.js";
 import { type Column, type ComputedIndex, type FieldIndex, isExempt, type TableStorage } from "./storage.js";
 
 /** A row with its key in the table, and its key in an index. */
@@ -41,27 +41,15 @@ type Get<T, Path> = Path extends `${infer First extends keyof T & string}.${infe
 
 /** Finds the rows of a table by something other than their key. Rows with equal keys are in the order of the table. */
 export class Index<I, K, V> {
-  readonly #table: TableStorage;
   readonly #index: FieldIndex | ComputedIndex;
   readonly #keys: KeySpace;
-  /** Decodes both keys of an entry. */
-  readonly #entries: Codec;
-  readonly #host: HostIndex | undefined;
+  readonly #source: Source<IndexEntry<I, K, V>>;
 
   /** @internal */
   constructor(table: TableStorage, index: FieldIndex | ComputedIndex) {
-    this.#table = table;
     this.#index = index;
     this.#keys = index.keys;
-    const shape: Shape = { kind: "tuple", items: [index.keys.shape, table.keys.shape] };
-    this.#entries = engine.codec(shape, `an entry of the index "${index.name}"`);
-    if ("keysOf" in index) return;
-    this.#host = {
-      name: index.name,
-      prefix: index.keys.prefix,
-      rowKeyOf: (entry) => this.#rowKeyOf(entry),
-      entryOf: (key, row) => table.fieldEntry(index, key, row),
-    };
+    this.#source = sourceOf(table, index) as Source<IndexEntry<I, K, V>>;
   }
 
   /**
@@ -76,46 +64,65 @@ export class Index<I, K, V> {
 
   /** The rows with this key. */
   by(indexKey: Readonly<I>): Rows<IndexEntry<I, K, V>> {
-    return this.#rows(this.#keys.equalTo(indexKey));
+    return new Rows(this.#source, this.#keys.equalTo(indexKey));
   }
 
   /** The rows whose keys in the index begin with `prefix`. */
   prefix(prefix: Prefix<I>): Rows<IndexEntry<I, K, V>> {
-    return this.#rows(this.#keys.startingWith(prefix));
+    return new Rows(this.#source, this.#keys.startingWith(prefix));
   }
 
   range(bounds: Bounds<Readonly<I>>): Rows<IndexEntry<I, K, V>> {
-    return this.#rows(this.#keys.between(bounds));
+    return new Rows(this.#source, this.#keys.between(bounds));
   }
 
   all(): Rows<IndexEntry<I, K, V>> {
-    return this.#rows(this.#keys.all());
+    return new Rows(this.#source, this.#keys.all());
   }
+}
 
-  #rows(span: Span): Rows<IndexEntry<I, K, V>> {
-    const decode = (entry: Key, bytes: Uint8Array) => {
-      const { 0: indexKey, 1: key } = this.#split(entry);
-      return { indexKey, key, row: this.#table.decodeRow(bytes) as V };
+function sourceOf(
+  table: TableStorage,
+  index: FieldIndex | ComputedIndex,
+): Source<IndexEntry<unknown, unknown, unknown>> {
+  const { decodeKey, decodeRow } = engine;
+  const { name, keys } = index;
+  const { rowCodec, version } = table;
+  const { prefix } = table.keys;
+  // The entries of the host's indexes lack the name.
+  const start = "keysOf" in index ? keys.prefix.length : 0;
+  const endOfIndexKey = endFinder(keys.shape);
+  const rowKeyOf = (entry: Key) => prefix + entry.slice(endOfIndexKey(entry, start));
+
+  const both = engine.codec(
+    { kind: "tuple", items: [keys.shape, table.keys.shape] },
+    `an entry of the index "${name}"`,
+  );
+  // This runs for each row, so it calls the engine directly where it can.
+  const decode = (entry: Key, bytes: Uint8Array) => {
+    const pair = decodeKey(both, start > 0 ? entry.slice(start) : entry) as unknown[];
+    const row = bytes[0] === version ? decodeRow(rowCodec, bytes, 1) : table.decodeRow(bytes);
+    return { indexKey: pair[0], key: pair[1], row };
+  };
+
+  if (!("keysOf" in index)) {
+    const entryOf = (key: Key, row: Uint8Array) => table.fieldEntry(index, key, row);
+    return {
+      table: prefix,
+      decode,
+      hostIndex: { name, prefix: keys.prefix, rows: rangeOf(prefix), rowKeyOf, entryOf },
     };
-    const table = this.#table.keys.prefix;
-    if (this.#host) return new Rows({ ...span, table, decode, hostIndex: this.#host });
-    return new Rows({ ...span, table, decode, resolve: (entry) => this.#withRow(entry) });
   }
 
-  #rowKeyOf(entry: Key): Key {
-    return this.#table.keys.encode(this.#split(entry)[1]);
-  }
-
-  #split(entry: Key): [I, K] {
-    return engine.decodeKey(this.#entries, entry.slice(this.#keys.prefix.length)) as [I, K];
-  }
-
-  /** Drops an entry that the row no longer yields, because the function has changed without a new version. */
-  #withRow({ 0: entry }: RawEntry): RawEntry | undefined {
-    const key = this.#rowKeyOf(entry);
-    const bytes = this.#table.read(key);
-    return bytes && this.#table.storedEntries(key, bytes).has(entry) ? [entry, bytes] : undefined;
-  }
+  // This drops an entry that the row no longer yields, because the function has changed without a new version.
+  const resolve = (entry: RawEntry) => {
+    const key = rowKeyOf(entry[0]);
+    const bytes = table.read(key);
+    if (bytes === undefined) return false;
+    entry[1] = bytes;
+    return table.storedEntries(key, bytes).has(entry[0]);
+  };
+  return { table: prefix, decode, resolve };
 }
 
 /** @internal Finds a field of an index in the types of its table. */

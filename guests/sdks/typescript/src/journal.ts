@@ -9,73 +9,132 @@
  */
 
 import { engine } from "#engine";
-import type { Key, Lifetime } from "./engine.js";
+import type { Codec, Key, KeyRange, Lifetime, RowAccess } from "./engine.js";
+import { MAX_KEY_BYTES } from "./limits.js";
+
+/** With more open scans, all writes are recorded. So scans that are never closed do not make writes ever slower. */
+const MAX_CONSULTED_SCANS = 8;
+
+/** What decides whether a scan needs the record of a write. */
+interface OpenScan {
+  /** The keys whose writes can change what the scan yields. */
+  range: KeyRange;
+  /** The key of the store that the scan has just yielded, or that of the row in an index of the host. */
+  position: Key;
+  isReversed: boolean;
+  /**
+   * Only for an index of the host: the rows that were written while the scan was at them. It skips them wherever they
+   * have moved.
+   */
+  visited: Set<Key> | undefined;
+}
 
 /** A table whose `put` can bypass `engine.put`. */
 interface Accelerated {
   setAccelerated(isOn: boolean): void;
 }
 
-const { put, putFor, delete: remove, deleteRange } = engine;
+const { encodeKey, put, putFor, delete: remove, deleteRange } = engine;
 
 /** The tables by their prefixes. A former table can share one with a current table. The empty prefix has them all. */
 const tables = new Map<Key, Accelerated[]>();
-const slowed: Accelerated[] = [];
+const slowed: Accelerated[][] = [];
 
 /** For each written key: the number of each write, and the value that it has replaced. */
 const replaced = new Map<Key, { write: number; value: Uint8Array | undefined }[]>();
 let lastRangeDeletion = 0;
-let openScans = 0;
+const scans: OpenScan[] = [];
+/** The open scan, unless there are several. */
+let only: OpenScan | undefined;
 
 export const journal = {
   /** The number of recorded writes. */
   writes: 0,
-  /** The key that a scan of the store has just yielded. That scan needs no record of it. */
-  passed: undefined as Key | undefined,
 
   addTable(prefix: Key, table: Accelerated): void {
     for (const key of [prefix, ""]) tables.set(key, [...(tables.get(key) ?? []), table]);
   },
 
-  /** Begins a scan that depends on the rows with this prefix. Returns the number of writes before it. */
-  open(prefix: Key): number {
-    if (openScans++ === 0) {
+  /** Adds the recording to a table's accelerated `put`. That takes less fuel than the way through `engine.put`. */
+  recording(prefix: Key, keys: Codec, putRow: RowAccess["put"]): RowAccess["put"] {
+    return (key, row) => {
+      const encoded = prefix + encodeKey(keys, key);
+      // Most loops write the row that they have just got. This is what `record` does then, without the call.
+      if (encoded === only?.position) only.visited?.add(encoded);
+      else record(encoded);
+      putRow(key, row);
+    };
+  },
+
+  /** Begins a scan that depends on the rows of the table with this prefix. */
+  open(scan: OpenScan, table: Key): void {
+    only = scans.push(scan) === 1 ? scan : undefined;
+    if (only) {
       engine.put = recordedPut;
       engine.putFor = recordedPutFor;
       engine.delete = recordedDelete;
       engine.deleteRange = recordedDeleteRange;
     }
-    tables.get(prefix)?.forEach(slowDown);
-    return journal.writes;
+    const sharing = tables.get(table);
+    if (sharing === undefined || slowed.includes(sharing)) return;
+    slowed.push(sharing);
+    setAccelerated(sharing, false);
   },
 
-  close(): void {
-    journal.passed = undefined;
-    if (--openScans > 0) return;
+  close(scan: OpenScan): void {
+    // Loops end in the opposite order, but iterators need not.
+    const last = scans.pop() as OpenScan;
+    if (last !== scan) scans[scans.lastIndexOf(scan)] = last;
+    only = scans.length === 1 ? scans[0] : undefined;
+    if (scans.length > 0) return;
+
     engine.put = put;
     engine.putFor = putFor;
     engine.delete = remove;
     engine.deleteRange = deleteRange;
-    while (slowed.length > 0) slowed.pop()?.setAccelerated(true);
+    while (slowed.length > 0) setAccelerated(slowed.pop() as Accelerated[], true);
     if (replaced.size > 0) replaced.clear();
   },
 
   /** The values that a key has had after this many writes, ending with the current one, unless it is unchanged. */
   valuesSince(key: Key, writes: number): (Uint8Array | undefined)[] | undefined {
-    const later = replaced.get(key)?.filter(({ write }) => write > writes);
-    if (!later?.length && lastRangeDeletion <= writes) return undefined;
-    return [...(later ?? []).map(({ value }) => value), engine.get(key)];
+    const all = replaced.get(key);
+    if (all === undefined) return lastRangeDeletion > writes ? [engine.get(key)] : undefined;
+
+    const values: (Uint8Array | undefined)[] = [];
+    for (const { write, value } of all) if (write > writes) values.push(value);
+    if (values.length === 0 && lastRangeDeletion <= writes) return undefined;
+    values.push(engine.get(key));
+    return values;
   },
 };
 
-function slowDown(table: Accelerated): void {
-  if (slowed.includes(table)) return;
-  slowed.push(table);
-  table.setAccelerated(false);
+function setAccelerated(sharing: Accelerated[], isOn: boolean): void {
+  for (let at = 0; at < sharing.length; at++) sharing[at]?.setAccelerated(isOn);
 }
 
+/** Precedes each write of a key while a scan is open. */
 function record(key: Key): void {
-  if (openScans === 1 && key === journal.passed) return;
+  for (let at = 0; at < scans.length; at++) {
+    const scan = scans[at] as OpenScan;
+    if (at < MAX_CONSULTED_SCANS && key === scan.position) {
+      scan.visited?.add(key);
+    } else if (at === MAX_CONSULTED_SCANS || isAhead(key, scan)) {
+      remember(key);
+      return;
+    }
+  }
+}
+
+/** In an index of the host, any row of the table can be ahead. */
+function isAhead(key: Key, { range, position, isReversed, visited }: OpenScan): boolean {
+  if (!visited && key < position !== isReversed) return false;
+  return key >= range[0] && (range[1] === undefined || key < range[1]);
+}
+
+function remember(key: Key): void {
+  // The write of a longer key fails with its own error.
+  if (key.length > MAX_KEY_BYTES) return;
   const write = { write: ++journal.writes, value: engine.get(key) };
   const earlier = replaced.get(key);
   if (earlier) earlier.push(write);

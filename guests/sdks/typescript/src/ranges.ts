@@ -85,8 +85,9 @@ export class KeySpace {
       throw new TypeError(`a prefix of ${this.#label} is the start of a string, of bytes or of a tuple`);
     }
     if (this.isNullable) this.defined(prefix);
-    const parts = this.#parts.slice(0, prefix.length).map((codec, at) => engine.encodeKey(codec, prefix[at]));
-    return spanOf(this.prefix + parts.join(""));
+    let start = this.prefix;
+    for (let at = 0; at < prefix.length; at++) start += engine.encodeKey(this.#parts[at] as Codec, prefix[at]);
+    return spanOf(start);
   }
 
   between(bounds: Bounds<unknown>): Span {

@@ -21,24 +21,25 @@ export interface Page<Item> {
   next: string | null;
 }
 
-/** @internal An index that the host keeps. Its entries begin with `prefix` here, but not on the host. */
+/** @internal An index that the host keeps. Its ranges and cursors begin with `prefix`, but its entries do not. */
 export interface HostIndex {
   name: string;
   prefix: Key;
+  /** The keys of its table. */
+  rows: KeyRange;
   rowKeyOf(entry: Key): Key;
   entryOf(rowKey: Key, row: Uint8Array): Key;
 }
 
-/** @internal What a {@link Rows} reads. */
-export interface Source<Item> extends Span {
+/** @internal How {@link Rows} are read. All scans of a table or an index share it. */
+export interface Source<Item> {
   /** The prefix of the table that has the rows. It is empty for the whole store. */
   table: Key;
   /** The index that is read in place of the store. */
   hostIndex?: HostIndex | undefined;
-  /** Turns an entry of a computed index into one with its row, or drops it. */
-  resolve?: ((entry: RawEntry) => RawEntry | undefined) | undefined;
+  /** Makes its row the value of an entry of a computed index. Returns false to drop the entry. */
+  resolve?: ((entry: RawEntry) => boolean) | undefined;
   decode: (key: Key, value: Uint8Array) => Item;
-  isReversed?: boolean;
   /** Whether `decode` runs code of the service, which might write. */
   isMapped?: boolean;
 }
@@ -51,25 +52,30 @@ export interface Source<Item> extends Span {
  */
 export class Rows<Item> implements Iterable<Item> {
   readonly #source: Source<Item>;
+  readonly #span: Span;
+  readonly #isReversed: boolean;
 
   /** @internal */
-  constructor(source: Source<Item>) {
+  constructor(source: Source<Item>, span: Span, isReversed = false) {
     this.#source = source;
+    this.#span = span;
+    this.#isReversed = isReversed;
   }
 
   [Symbol.iterator](): Iterator<Item> {
-    return this.#scan(this.#source.range, FIRST_READ, this.#source.decode, true);
+    return this.#scan(this.#span.range, FIRST_READ, this.#source.decode, true);
   }
 
   /** The same rows in the opposite order. */
   reverse(): Rows<Item> {
-    return new Rows({ ...this.#source, isReversed: !this.#source.isReversed });
+    return new Rows(this.#source, this.#span, !this.#isReversed);
   }
 
   /** Converts each item when it is read. */
   map<Converted>(convert: (item: Item) => Converted): Rows<Converted> {
-    const { decode } = this.#source;
-    return new Rows({ ...this.#source, isMapped: true, decode: (key, value) => convert(decode(key, value)) });
+    const { table, hostIndex, resolve, decode: decodeItem } = this.#source;
+    const decode = (key: Key, value: Uint8Array) => convert(decodeItem(key, value));
+    return new Rows({ table, hostIndex, resolve, decode, isMapped: true }, this.#span, this.#isReversed);
   }
 
   first(): Item | undefined {
@@ -80,8 +86,8 @@ export class Rows<Item> implements Iterable<Item> {
   take(count: number): Item[] {
     const items: Item[] = [];
     if (!(count >= 1)) return items;
-    const { range, decode, isMapped } = this.#source;
-    for (const item of this.#scan(range, Math.min(Math.floor(count), LARGEST_READ), decode, isMapped)) {
+    const { decode, isMapped } = this.#source;
+    for (const item of this.#scan(this.#span.range, Math.min(Math.floor(count), LARGEST_READ), decode, isMapped)) {
       if (items.push(item) + 1 > count) break;
     }
     return items;
@@ -93,8 +99,13 @@ export class Rows<Item> implements Iterable<Item> {
 
   /** The number of rows. It reads them all. */
   count(): number {
+    const { hostIndex, resolve } = this.#source;
     let count = 0;
-    for (const _ of this.#scan(this.#source.range, LARGEST_READ, () => {})) count++;
+    for (let range = this.#forHost(this.#span.range); range !== undefined; ) {
+      const page = engine.scan(hostIndex?.name, range[0], range[1], this.#isReversed, LARGEST_READ);
+      count += (resolve ? page[0].filter(resolve) : page[0]).length;
+      range = page[1];
+    }
     return count;
   }
 
@@ -105,16 +116,16 @@ export class Rows<Item> implements Iterable<Item> {
    * @throws a `Failure` with a string, if the cursor is not from these rows in this order
    */
   page(cursor: string | null | undefined, limit: number): Page<Item> {
-    const { prefix, isReversed = false, decode, isMapped } = this.#source;
+    const { hostIndex, decode, isMapped } = this.#source;
     const count = Math.min(Math.max(Math.floor(limit) || 1, 1), MAX_PAGE_ITEMS);
-    const range = cursor === null || cursor === undefined ? this.#source.range : this.#rangeAfter(cursor);
+    const range = cursor === null || cursor === undefined ? this.#span.range : this.#rangeAfter(cursor);
     const items: Item[] = [];
     let bytes = 0;
     let last = "";
     // One more entry shows whether this is the last page.
-    for (const { key, value } of this.#scan(range, count + 1, (key, value) => ({ key, value }), isMapped)) {
+    for (const { 0: key, 1: value } of this.#scan(range, count + 1, (key, value): RawEntry => [key, value], isMapped)) {
       if (items.length === count || bytes >= FULL_PAGE_BYTES)
-        return { items, next: cursorAt(last, prefix, isReversed) };
+        return { items, next: cursorAt((hostIndex?.prefix ?? "") + last, this.#span.prefix, this.#isReversed) };
       items.push(decode(key, value));
       bytes += value.length;
       last = key;
@@ -128,7 +139,8 @@ export class Rows<Item> implements Iterable<Item> {
   }
 
   #rangeAfter(cursor: string): KeyRange {
-    const { prefix, range, isReversed = false } = this.#source;
+    const { prefix, range } = this.#span;
+    const isReversed = this.#isReversed;
     const [start, end] = range;
     const key = keyIn(cursor, prefix, isReversed, this.#maxKeyBytes);
     if (key === undefined) {
@@ -145,45 +157,64 @@ export class Rows<Item> implements Iterable<Item> {
     make: (key: Key, value: Uint8Array) => T,
     mayWrite = false,
   ): Generator<T> {
-    // An array pattern would take much more fuel.
-    const { 0: first, 1: last } = bounds;
-    const { table, hostIndex, resolve, isReversed = false } = this.#source;
-    // The host's indexes have keys without a name. It refuses longer ends, and no key sorts between one and its start.
-    const name = hostIndex?.prefix ?? "";
-    // Nothing follows the largest key.
-    if (!first.startsWith(name)) return;
-    const forHost = (key: Key) => key.slice(name.length, this.#maxKeyBytes + 1);
-    let range: KeyRange | undefined = [forHost(first), last?.startsWith(name) ? forHost(last) : undefined];
-    if (range[1] !== undefined && range[0] >= range[1]) return;
+    const { table, hostIndex, resolve } = this.#source;
+    const isReversed = this.#isReversed;
+    let range = this.#forHost(bounds);
+    if (range === undefined) return;
 
-    const writes = mayWrite ? journal.open(table) : journal.writes;
+    const { writes } = journal;
+    const visited = mayWrite && hostIndex ? new Set<Key>() : undefined;
+    const scan = mayWrite && { range: hostIndex?.rows ?? range, position: "", isReversed, visited };
+    if (scan) journal.open(scan, table);
     try {
-      for (let limit = firstRead; range !== undefined; limit = Math.min(limit * 4, LARGEST_READ)) {
+      for (let limit = firstRead; ; limit = Math.min(limit * 4, LARGEST_READ)) {
         const page = engine.scan(hostIndex?.name, range[0], range[1], isReversed, limit);
-        range = page[1];
-        for (const read of page[0]) {
-          let entry: RawEntry | undefined = hostIndex ? [name + read[0], read[1]] : read;
-          if (journal.writes > writes) entry = this.#afterWrites(entry, writes);
-          if (entry && resolve) entry = resolve(entry);
-          if (!entry) continue;
-          if (mayWrite && !hostIndex) journal.passed = entry[0];
-          yield make(entry[0], entry[1]);
+        // A row that is written within this page cannot have a second entry in it.
+        const skipped = visited?.size ? visited : undefined;
+        // An array pattern would take much more fuel.
+        for (const entry of page[0]) {
+          if (scan) {
+            if (hostIndex) {
+              scan.position = hostIndex.rowKeyOf(entry[0]);
+              if (skipped?.has(scan.position)) continue;
+            } else {
+              scan.position = entry[0];
+            }
+            if (journal.writes > writes && !this.#refresh(entry, scan.position, writes)) continue;
+          }
+          if (!resolve || resolve(entry)) yield make(entry[0], entry[1]);
         }
+        range = page[1];
+        if (range === undefined) return;
       }
     } finally {
-      if (mayWrite) journal.close();
+      if (scan) journal.close(scan);
     }
   }
 
-  /** Returns an entry with its current value, if it has existed ever since the scan began after this many writes. */
-  #afterWrites(entry: RawEntry, writes: number): RawEntry | undefined {
-    const { hostIndex } = this.#source;
-    const key = hostIndex ? hostIndex.rowKeyOf(entry[0]) : entry[0];
-    const values = journal.valuesSince(key, writes);
-    if (values === undefined) return entry;
+  /** Returns the range as the host takes it, unless it is empty. */
+  #forHost(bounds: KeyRange): KeyRange | undefined {
+    // The host's indexes have keys without a name. It refuses longer ends, and no key sorts between one and its start.
+    const name = this.#source.hostIndex?.prefix ?? "";
+    const maxLength = name.length + MAX_KEY_BYTES + 1;
+    // Nothing follows the largest key.
+    if (!bounds[0].startsWith(name)) return undefined;
 
-    const current = values.at(-1);
-    const hasEntry = (value?: Uint8Array) => value && (!hostIndex || hostIndex.entryOf(key, value) === entry[0]);
-    return current && values.every(hasEntry) ? [entry[0], current] : undefined;
+    const start = bounds[0].slice(name.length, maxLength);
+    const end = bounds[1]?.startsWith(name) ? bounds[1].slice(name.length, maxLength) : undefined;
+    return end === undefined || start < end ? [start, end] : undefined;
+  }
+
+  /** Gives an entry the current value of `key`, if it has existed ever since the scan began after this many writes. */
+  #refresh(entry: RawEntry, key: Key, writes: number): boolean {
+    const values = journal.valuesSince(key, writes);
+    if (values === undefined) return true;
+
+    const { hostIndex } = this.#source;
+    for (const value of values) {
+      if (value === undefined || (hostIndex && hostIndex.entryOf(key, value) !== entry[0])) return false;
+      entry[1] = value;
+    }
+    return true;
   }
 }

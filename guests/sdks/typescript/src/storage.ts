@@ -41,11 +41,12 @@ export class TableStorage {
   readonly version: number;
   readonly keys: KeySpace;
   readonly rowShape: Shape;
+  readonly rowCodec: Codec;
   readonly fieldIndexes: FieldIndex[] = [];
   readonly computedIndexes: ComputedIndex[] = [];
   readonly access: RowAccess;
   #fastestPut: RowAccess["put"];
-  readonly #rows: Codec;
+  #recordedPut: RowAccess["put"];
   readonly #convert: ((version: number, row: Uint8Array) => unknown) | undefined;
 
   constructor(
@@ -58,25 +59,28 @@ export class TableStorage {
     this.version = version;
     this.keys = new KeySpace(name, shapes.key, `a key of the table "${name}"`);
     this.rowShape = shapes.row;
-    this.#rows = engine.codec(shapes.row, `a row of the table "${name}"`);
+    this.rowCodec = engine.codec(shapes.row, `a row of the table "${name}"`);
     this.#convert = convert;
-    const layout = { prefix: this.keys.prefix, keys: this.keys.codec, rows: this.#rows, version };
+    const { prefix, codec } = this.keys;
+    const layout = { prefix, keys: codec, rows: this.rowCodec, version };
     const { get, put } = engine.accelerate(layout, { get: this.#get, put: this.#put });
     this.access = this.keys.isNullable
       ? { get: (key) => get(this.keys.defined(key)), put: (key, row) => put(this.keys.defined(key), row) }
       : { get, put };
     this.#fastestPut = this.access.put;
-    journal.addTable(this.keys.prefix, this);
+    this.#recordedPut = journal.recording(prefix, codec, this.access.put);
+    journal.addTable(prefix, this);
   }
 
   addComputedIndex(index: ComputedIndex): void {
     this.computedIndexes.push(index);
     this.#fastestPut = this.#put;
+    this.#recordedPut = this.#put;
     this.access.put = this.#put;
   }
 
   setAccelerated(isOn: boolean): void {
-    this.access.put = isOn ? this.#fastestPut : this.#put;
+    this.access.put = isOn ? this.#fastestPut : this.#recordedPut;
   }
 
   readonly #get = (key: unknown): unknown => {
@@ -93,7 +97,7 @@ export class TableStorage {
   }
 
   encodeRow(row: unknown): Uint8Array {
-    const bytes = engine.encodeRow(this.#rows, row, this.version);
+    const bytes = engine.encodeRow(this.rowCodec, row, this.version);
     if (bytes.length <= MAX_VALUE_BYTES) return bytes;
     const size = `takes ${bytes.length} bytes as stored, and the limit is ${MAX_VALUE_BYTES}`;
     throw new RangeError(`a row of the table "${this.name}" ${size}: split it`);
@@ -101,7 +105,7 @@ export class TableStorage {
 
   decodeRow(bytes: Uint8Array): unknown {
     const version = bytes[0] ?? 0;
-    if (version === this.version) return engine.decodeRow(this.#rows, bytes, 1);
+    if (version === this.version) return engine.decodeRow(this.rowCodec, bytes, 1);
     if (this.#convert && version > 0 && version < this.version) return this.#convert(version, bytes);
     throw new TypeError(`a row of the table "${this.name}" has version ${version}, which this service cannot read`);
   }
@@ -118,7 +122,8 @@ export class TableStorage {
     if (this.computedIndexes.length === 0) return put(key, bytes) !== false;
 
     // From the row as it will be read, so that a later deletion finds the same entries.
-    const [before, after] = [this.storedEntries(key, engine.get(key)), this.#entries(key, bytes, true)];
+    const before = this.storedEntries(key, engine.get(key));
+    const after = this.#entries(key, bytes, true);
     if (put(key, bytes) === false) return false;
     for (const entry of before) if (!after.has(entry)) engine.delete(entry);
     const lifetime = after.size > 0 ? engine.lifetimeOf(key) : undefined;
@@ -134,10 +139,10 @@ export class TableStorage {
     engine.delete(key);
   }
 
-  /** The entry that an index of the host has for a stored row. */
+  /** The entry that an index of the host has for a stored row. It lacks the name of the index. */
   fieldEntry(index: FieldIndex, key: Key, bytes: Uint8Array): Key {
     const indexKey = keyInIndex(index, this.decodeKey(key), this.decodeRow(bytes));
-    return index.keys.encode(indexKey) + key.slice(this.keys.prefix.length);
+    return engine.encodeKey(index.keys.codec, indexKey) + key.slice(this.keys.prefix.length);
   }
 
   /** The entries that the computed indexes have for a stored row. */
@@ -147,7 +152,9 @@ export class TableStorage {
 
   /** A row that is older than an index can have an entry that is too long, and must still be removable. */
   #entries(key: Key, bytes: Uint8Array, isNew: boolean): Set<Key> {
-    const [rowKey, row, suffix] = [this.decodeKey(key), this.decodeRow(bytes), key.slice(this.keys.prefix.length)];
+    const suffix = key.slice(this.keys.prefix.length);
+    const rowKey = engine.decodeKey(this.keys.codec, suffix);
+    const row = this.decodeRow(bytes);
     const entries = new Set<Key>();
     for (const index of this.computedIndexes) {
       for (const indexKey of index.keysOf(row, rowKey)) {

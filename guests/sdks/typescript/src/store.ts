@@ -29,6 +29,6 @@ export const store = {
   deleteRange,
   range(start: Uint8Array = new Uint8Array(), end?: Uint8Array): Rows<{ key: Uint8Array; value: Uint8Array }> {
     const range = [keyOf(start), end === undefined ? end : keyOf(end)] as const;
-    return new Rows({ prefix: "", table: "", range, decode: (key, value) => ({ key: bytesOf(key), value }) });
+    return new Rows({ table: "", decode: (key, value) => ({ key: bytesOf(key), value }) }, { prefix: "", range });
   },
 };

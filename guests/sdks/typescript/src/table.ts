@@ -4,8 +4,8 @@ import type { Codec, Key, Lifetime, RowAccess } from "./engine.js";
 import { columnOf, type FieldPath, Index, type KeyOfFields } from "./indexes.js";
 import { keyOf, rangeOf } from "./keys.js";
 import { MAX_KEY_BYTES, MAX_WRITTEN_BYTES, WRITE_COST } from "./limits.js";
-import { type Bounds, KeySpace, type Prefix, type Span } from "./ranges.js";
-import { Rows } from "./rows.js";
+import { type Bounds, KeySpace, type Prefix } from "./ranges.js";
+import { Rows, type Source } from "./rows.js";
 import type { Shape } from "./shape.js";
 import { checkLifetime, type FieldIndex, keyInIndex, putExactly, TableStorage } from "./storage.js";
 import { shapeOf, type Type } from "./type.js";
@@ -79,11 +79,25 @@ function converter(label: string, convert: (old: OldRow) => unknown) {
     });
 }
 
+function sourceOf(storage: TableStorage): Source<Entry<unknown, unknown>> {
+  const { decodeKey, decodeRow } = engine;
+  const { rowCodec, version } = storage;
+  const { prefix, codec } = storage.keys;
+  const start = prefix.length;
+  // This runs for each row, so it calls the engine directly where it can.
+  const decode = (key: Key, bytes: Uint8Array) => ({
+    key: decodeKey(codec, key.slice(start)),
+    row: bytes[0] === version ? decodeRow(rowCodec, bytes, 1) : storage.decodeRow(bytes),
+  });
+  return { table: prefix, decode };
+}
+
 /** Maps keys to rows, in the order of the keys. Every read returns a copy: to change a row, write it. */
 export class Table<K, V> {
   readonly #storage: TableStorage;
   readonly #access: RowAccess;
   readonly #keys: KeySpace;
+  readonly #source: Source<Entry<K, V>>;
   readonly #uniqueIndexes: { declared: FieldIndex; index: Index<unknown, K, V> }[] = [];
 
   /** @internal */
@@ -91,6 +105,7 @@ export class Table<K, V> {
     this.#storage = storage;
     this.#access = storage.access;
     this.#keys = storage.keys;
+    this.#source = sourceOf(storage) as Source<Entry<K, V>>;
   }
 
   get(key: Readonly<K>): V | undefined {
@@ -169,16 +184,16 @@ export class Table<K, V> {
   }
 
   all(): Rows<Entry<K, V>> {
-    return this.#rows(this.#keys.all());
+    return new Rows(this.#source, this.#keys.all());
   }
 
   /** The rows whose keys begin with `prefix`. For example, `["ann"]` matches the keys `["ann", …]`. */
   prefix(prefix: Prefix<K>): Rows<Entry<K, V>> {
-    return this.#rows(this.#keys.startingWith(prefix));
+    return new Rows(this.#source, this.#keys.startingWith(prefix));
   }
 
   range(bounds: Bounds<Readonly<K>>): Rows<Entry<K, V>> {
-    return this.#rows(this.#keys.between(bounds));
+    return new Rows(this.#source, this.#keys.between(bounds));
   }
 
   /** Deletes all rows. One call can delete about 200,000 rows and index entries, and fails beyond that. */
@@ -192,8 +207,8 @@ export class Table<K, V> {
     if (!(limit >= 0)) throw new TypeError("clearSome needs the number of rows that it may delete");
     const maxBytes = MAX_PIECE_BYTES / (1 + this.#storage.fieldIndexes.length);
     let [rows, bytes] = [0, 0];
-    const source = { ...this.#keys.all(), table: this.#keys.prefix };
-    for (const [key, row] of new Rows({ ...source, decode: (at: Key, row) => [at, row] as const })) {
+    const source = { table: this.#keys.prefix, decode: (key: Key, row: Uint8Array) => ({ key, row }) };
+    for (const { key, row } of new Rows(source, this.#keys.all())) {
       const deleted = [...this.#storage.storedEntries(key, row), key];
       bytes += deleted.reduce((sum, it) => sum + WRITE_COST + it.length, row.length / READ_BYTES_PER_BYTE);
       if (rows > 0 && (rows >= limit || bytes > maxBytes)) return true;
@@ -255,14 +270,5 @@ export class Table<K, V> {
     const index = { name, keys, version, keysOf: checkedKeysOf };
     this.#storage.addComputedIndex(index);
     return new Index(this.#storage, index);
-  }
-
-  #rows(span: Span): Rows<Entry<K, V>> {
-    const storage = this.#storage;
-    const decode = (key: Key, bytes: Uint8Array) => ({
-      key: storage.decodeKey(key) as K,
-      row: storage.decodeRow(bytes) as V,
-    });
-    return new Rows({ ...span, table: this.#keys.prefix, decode });
   }
 }

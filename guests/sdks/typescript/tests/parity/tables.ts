@@ -10,6 +10,11 @@ const sameItems = table("items", { key: t.int, row: t.int, former: true });
 const posts = table("posts", { key: t.int, row: t.list(t.int) });
 const byTag = posts.computedIndex("posts.tag", { key: t.int }, (tags) => tags);
 
+const Kind = t.enum(["plain", "rare"]);
+const Mixed = t.record({ tag: t.option(t.string), kind: Kind, on: t.bool, mark: t.char, data: t.bytes, rank: t.int });
+const mixed = table("mixed", { key: t.tuple(t.string, t.u8), row: Mixed });
+const byAll = mixed.index("mixed.all", ["tag", "kind", "on", "mark", "data", "rank"]);
+
 const User = t.record({ org: t.u8, invite: t.option(t.string), desk: t.option(t.u8) });
 export const users = table("users", { key: t.string, row: User });
 const byInvite = users.index("users.invite", ["invite"], { unique: true });
@@ -63,6 +68,15 @@ export const checks: Record<string, () => void> = {
     same(keysIn(visit(byPrice.range({ before: 5000 }), ({ key, row }) => items.put(key, row + 100))), keys);
     same(keysIn(visit(byPrice.all().reverse(), ({ key, row }) => items.put(key, row - 100))), keys.toReversed());
   }),
+  "a scan finds the row in an entry with any kind of field": forSizes((keys) => {
+    mixed.clear();
+    for (const rank of keys) {
+      const tag = [null, "", "a\0"][rank % 3] ?? null;
+      mixed.put(["\0", rank], { tag, kind: "plain", on: false, mark: "\0", data: Uint8Array.of(0, 0), rank });
+    }
+    const seen = visit(byAll.all(), ({ key, row }) => row.on || mixed.put(key, { ...row, on: true }));
+    same(seen.length, keys.length);
+  }),
   "a conversion that writes is a loop too": forSizes((keys) => {
     const clearing = byPrice.all().map(() => items.clear());
     same(clearing.toArray().length, 1);
@@ -101,6 +115,21 @@ export const checks: Record<string, () => void> = {
       same(visit(items.all(), (inner) => inner.key > key && items.delete(inner.key)).length, keys.length + 1);
     });
     same(keysIn(outer), [0]);
+  }),
+  "iterators that stay open, or end in any order, change nothing": forSizes((keys) => {
+    posts.put(0, []);
+    const open = Array.from({ length: 12 }, () => posts.all()[Symbol.iterator]());
+    for (const iterator of open) iterator.next();
+    const seen = visit(byPrice.all(), ({ key, row }) => {
+      items.delete(key + 1);
+      items.put(key, row + 1000);
+      open.shift()?.return?.();
+    });
+    for (const iterator of open) iterator.return?.();
+    same(
+      keysIn(seen),
+      keys.filter((key) => key % 2 === 0),
+    );
   }),
   "a computed index yields a row once for each key that it keeps": forSizes((keys) => {
     for (const key of keys) posts.put(key, [1, 2]);
