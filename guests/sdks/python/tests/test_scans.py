@@ -2,6 +2,7 @@
 
 import random
 from collections.abc import Callable, Iterable, Iterator
+from datetime import date
 from itertools import islice
 from typing import Any
 
@@ -14,6 +15,10 @@ service = Service(raw=True)
 PRICES = Table[int, int](service, "prices")
 BY_PRICE = Index[int, int, int](PRICES, "by-price", on="$row")
 NEAR = ComputedIndex[int, int, int](PRICES, "near", lambda _, price: [price, price + 7])
+
+Mixed = tuple[str | None, bool, bytes, tuple[date, int]]
+MIXED = Table[str, Mixed](service, "mixed")
+BY_ALL = Index[Mixed, str, Mixed](MIXED, "by-all", on="$row")
 
 SIZES = [3, 17, 100]
 
@@ -62,6 +67,19 @@ def test_each_raw_key_is_moved_once(count: int) -> None:
     assert list(store.scan().only_keys()) == [bytes([255, number]) for number in range(count)]
 
 
+@pytest.mark.parametrize("count", SIZES)
+@pytest.mark.parametrize("is_put_back", [False, True])
+def test_a_row_that_moves_before_its_turn_is_skipped(count: int, is_put_back: bool) -> None:
+    fill(count)
+    visited = []
+    for key in BY_PRICE.items().only_keys():
+        visited.append(key)
+        PRICES.update(key + 1, key + 1000)
+        if is_put_back:
+            PRICES.update(key + 1, key + 1)
+    assert visited == list(range(0, count, 2))
+
+
 @pytest.mark.parametrize("scan", [PRICES.items(), BY_PRICE.items(), NEAR.items(), store.scan()])
 def test_clearing_the_table_ends_a_loop(scan: Scan[Any]) -> None:
     fill(20)
@@ -82,21 +100,30 @@ def test_clearing_the_table_ends_a_loop(scan: Scan[Any]) -> None:
     ],
 )
 def test_random_writes_agree_with_a_model(scan: Scan[Any], keys_of: Callable[[int, int], list[int]], seed: int) -> None:
-    def in_range(key: int) -> list[int]:
-        return [it for it in keys_of(key, model[key]) if 10 <= it < 90] if key in model else []
+    def entries_of(key: int) -> set[tuple[int, int]]:
+        return {(it, key) for it in keys_of(key, model[key]) if 10 <= it < 90} if key in model else set()
 
     model, choices, step = fill(70), random.Random(seed), (1, -1)[seed % 2]
-    entries = sorted((it, key) for key in model for it in in_range(key))[::step]
-    expected = ((key, model[key]) for _, key in entries if in_range(key))
+    entries = {entry for key in model for entry in entries_of(key)}
+    expected = ((key, model[key]) for it, key in sorted(entries)[::step] if (it, key) in entries)
     for visited, row in zip(directed(scan, step), expected, strict=True):
         assert visited == row
         for key in choices.sample([visited[0], *choices.sample(range(100), 3)], choices.randrange(3)):
+            before = entries_of(key)
             if choices.random() < 0.3:
                 PRICES.remove(key)
                 model.pop(key, None)
             else:
-                model[key] = choices.randrange(100)
+                model[key] = choices.choice([key, key + 7, choices.randrange(100)])
                 PRICES.put(key, model[key])
+            entries -= before - entries_of(key)
+
+
+@pytest.mark.parametrize("tag", [None, "", "a\0"])
+def test_a_scan_finds_the_key_of_a_row_after_any_kind_of_index_key(tag: str | None) -> None:
+    row = (tag, False, b"\0\0", (date(2027, 1, 1), 0))
+    MIXED.put("\0key", row)
+    assert list(BY_ALL.items()) == [("\0key", row)]
 
 
 def test_an_inner_loop_sees_what_the_outer_one_has_written() -> None:

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
+from itertools import chain
 
 from . import _host
 from ._codecs import KeyCodec
@@ -71,22 +72,25 @@ class Source:
 
     def entries(self, *, reverse: bool = False, fetch: int = FIRST_FETCH) -> Iterator[Entry]:
         """Yields the keys and values. `fetch` is the number that the caller expects to need."""
-        omitted, rest = self._omitted_prefix, self._host_range()
+        return chain.from_iterable(self._pages(reverse, fetch))
+
+    def _pages(self, reverse: bool, fetch: int) -> Iterator[list[Entry]]:
+        omitted = self._omitted_prefix
+        rest = self._host_range(omitted)
         while rest is not None:
             entries, rest = _host.current.scan(self.host_index, rest, reverse, fetch)
-            yield from [(omitted + key, value) for key, value in entries] if omitted else entries
+            yield [(omitted + key, value) for key, value in entries] if omitted else entries
             fetch = min(fetch * 4, _LARGEST_FETCH)
 
-    def _host_range(self) -> Range | None:
-        def bare(key: bytes | None) -> bytes | None:
-            # A bound without the prefix lies after the last entry.
-            if key is None or not key.startswith(self._omitted_prefix):
-                return None
-            # The host refuses longer bounds, and no key sorts between one and its start.
-            return key[len(self._omitted_prefix) : self.max_key_bytes + 1]
-
-        start, end = bare(self.start), bare(self.end)
-        return None if start is None or (end is not None and start >= end) else (start, end)
+    def _host_range(self, omitted: bytes) -> Range | None:
+        # A bound without the prefix lies after the last entry.
+        if not self.start.startswith(omitted):
+            return None
+        # The host refuses longer bounds, and no key sorts between one and its start.
+        bare = slice(len(omitted), len(omitted) + MAX_KEY_BYTES + 1)
+        start = self.start[bare]
+        end = self.end[bare] if self.end is not None and self.end.startswith(omitted) else None
+        return (start, end) if end is None or start < end else None
 
 
 def prefix_of(name: str) -> bytes:

@@ -44,7 +44,7 @@ class _Lookups(Reified, ABC, Generic[X, K, V]):
             self._keys = KeyCodec(resolve(key), f"a key of the index '{name}'", prefix_of(name))
         self._table = table._schema
         self._source = Source.of_prefix(self._keys.prefix, name if is_of_host else None)
-        self._layout = Layout(self._table.keys.prefix, self._row_of, self._entries_of, has_one_entry=is_of_host)
+        self._layout: Layout | None = None
 
     def find(self, key: X) -> tuple[K, V] | None:
         """Returns the row that has this key in the index, with its own key. Of several, it returns the first."""
@@ -83,18 +83,6 @@ class _Lookups(Reified, ABC, Generic[X, K, V]):
         index_key, end = self._keys.read(entry, len(self._keys.prefix))
         return index_key, self._table.keys.decode(entry, end)
 
-    def _row_of(self, entry: bytes) -> bytes:
-        _, end = self._keys.read(entry, len(self._keys.prefix))
-        return self._table.keys.prefix + entry[end:]
-
-    def _entries_of(self, store_key: bytes, value: bytes) -> list[bytes]:
-        index_keys = self._keys_of(self._table.key_at(store_key), self._table.decode(value))
-        return [index_key + store_key.removeprefix(self._table.keys.prefix) for index_key in index_keys]
-
-    @abstractmethod
-    def _keys_of(self, key: K, row: V, /) -> list[bytes]:
-        """Returns the encoded keys that a row has in the index."""
-
     @abstractmethod
     def _row(self, entry: bytes, value: bytes, /) -> tuple[tuple[K, V], int] | None:
         """Returns the row of an entry and its stored size, or None if the entry is out of date."""
@@ -115,6 +103,9 @@ class Index(_Lookups[X, K, V]):
         self._schema = FieldIndexSchema(name, self._keys, paths, selectors, unique)
         self._table.field_indexes.append(self._schema)
 
+        prefix, start, end_of = self._table.keys.prefix, len(self._keys.prefix), self._keys.end_of
+        self._layout = Layout(prefix, lambda entry: prefix + entry[end_of(entry, start) :], self._entry_of)
+
     def find(self, key: X) -> tuple[K, V] | None:
         """Returns the row that has this key in the index, with its own key. Of several, it returns the first.
 
@@ -123,11 +114,13 @@ class Index(_Lookups[X, K, V]):
         rows = self.matching(key)
         return None if self._schema.is_unique and not self._schema.is_exclusive(key) else rows.first()
 
-    def _keys_of(self, key: K, row: V) -> list[bytes]:
-        return [self._keys.encode(self._schema.key_of(key, row))]
-
     def _row(self, entry: bytes, value: bytes) -> tuple[tuple[K, V], int]:
-        return (self._split(entry)[1], self._table.decode(value)), len(value)
+        key = self._table.keys.decode(entry, self._keys.end_of(entry, len(self._keys.prefix)))
+        return (key, self._table.decode(value)), len(value)
+
+    def _entry_of(self, store_key: bytes, value: bytes) -> bytes:
+        index_key = self._schema.key_of(self._table.key_at(store_key), self._table.decode(value))
+        return self._keys.encode(index_key) + store_key.removeprefix(self._table.keys.prefix)
 
 
 class ComputedIndex(_Lookups[X, K, V]):
@@ -145,15 +138,8 @@ class ComputedIndex(_Lookups[X, K, V]):
         self._schema = ComputedIndexSchema(name, self._keys, keys, version)
         self._table.computed_indexes.append(self._schema)
 
-    def _keys_of(self, key: K, row: V) -> list[bytes]:
-        return self._schema.keys_of(key, row)
-
-    def _row(self, entry: bytes, changed: bytes) -> tuple[tuple[K, V], int] | None:
-        # An entry has no value. An iteration passes the row if the call has changed it, and has checked it already.
-        if changed:
-            return (self._split(entry)[1], self._table.decode(changed)), len(changed)
-
-        _, end = self._keys.read(entry, len(self._keys.prefix))
+    def _row(self, entry: bytes, _value: bytes) -> tuple[tuple[K, V], int] | None:
+        end = self._keys.end_of(entry, len(self._keys.prefix))
         if (value := _host.current.get(self._table.keys.prefix + entry[end:])) is None:
             return None
         key, row = self._table.keys.decode(entry, end), self._table.decode(value)

@@ -19,8 +19,6 @@ MAX_PAGE_ITEMS = 1000
 _FULL_PAGE_BYTES = 1 << 20
 """A page ends once its rows take this much as stored, so that it fits into the result of a call."""
 
-_RAW = Layout(table_prefix=b"")
-
 
 @dataclass(frozen=True)
 class Page(Generic[T]):
@@ -34,11 +32,11 @@ class Page(Generic[T]):
 class Scan(Generic[T]):
     """Items in the order of their keys. Iterate over it, also with `reversed`, to fetch them as they are needed.
 
-    A loop may write. It visits the rows that the scan had when the loop began, in that order, each as it is when its
-    turn comes. It skips those that have been removed, or have left the scan's range, and never sees new ones.
+    A loop may write. It gets the rows that the scan had when the loop began, each as it is when its turn comes. It
+    skips those that the call has since removed, or moved to another key of the scanned index.
     """
 
-    def __init__(self, source: Source, read: ReadItem[T], layout: Layout = _RAW) -> None:
+    def __init__(self, source: Source, read: ReadItem[T], layout: Layout | None = None) -> None:
         self._source = source
         self._layout = layout
         self._read = read
@@ -120,7 +118,7 @@ class IndexRows(Rows[K, V], Generic[X, K, V]):
         source: Source,
         read: ReadItem[tuple[K, V]],
         split_entry: Callable[[bytes], tuple[X, K]],
-        layout: Layout = _RAW,
+        layout: Layout | None = None,
     ) -> None:
         super().__init__(source, read, layout)
         self._split_entry = split_entry

@@ -84,7 +84,6 @@ class Table(Reified, Generic[K, V]):
         self._schema = TableSchema(name, keys, rows, version, read_old)
         self._service = service
         self._source = Source.of_prefix(keys.prefix)
-        self._layout = _iteration.Layout(keys.prefix)
         if not former:
             service._schema.tables.append(self._schema)
 
@@ -124,10 +123,12 @@ class Table(Reified, Generic[K, V]):
         already belongs to a session keeps that lifetime. In a migration, the row keeps its lifetime.
         """
         schema = self._schema
-        if not schema.computed_indexes and not _iteration.unfinished:
+        if not schema.computed_indexes:
             # This is what `_write` does for such a table, with less fuel.
             store_key, value = schema.keys.encode(key), schema.rows.encode(row)
             if len(store_key) <= MAX_KEY_BYTES and len(value) <= MAX_VALUE_BYTES:
+                if _iteration.unfinished:
+                    _iteration.before_write(store_key)
                 _host.current.put(store_key, value)
                 return
         self._write(key, row, _host.current.put)
@@ -178,11 +179,13 @@ class Table(Reified, Generic[K, V]):
 
     def keys(self) -> Scan[K]:
         """Returns all keys, without decoding the rows."""
-        return Scan(self._source, lambda store_key, value: (self._schema.key_at(store_key), len(value)), self._layout)
+        decode_key, start = self._schema.keys.decode, len(self._schema.keys.prefix)
+        return Scan(self._source, lambda store_key, value: (decode_key(store_key, start), len(value)))
 
     def values(self) -> Scan[V]:
         """Returns all rows, without decoding the keys."""
-        return Scan(self._source, lambda _, value: (self._schema.decode(value), len(value)), self._layout)
+        decode = self._schema.decode
+        return Scan(self._source, lambda _, value: (decode(value), len(value)))
 
     def range(
         self, start: K | None = None, end: K | None = None, *, include_start: bool = True, include_end: bool = False
@@ -225,8 +228,8 @@ class Table(Reified, Generic[K, V]):
         return self._schema.key_at(store_key) if store_key.startswith(self._schema.keys.prefix) else None
 
     def _rows(self, source: Source) -> Rows[K, V]:
-        schema = self._schema
-        return Rows(source, lambda key, value: ((schema.key_at(key), schema.decode(value)), len(value)), self._layout)
+        decode_key, start, decode = self._schema.keys.decode, len(self._schema.keys.prefix), self._schema.decode
+        return Rows(source, lambda key, value: ((decode_key(key, start), decode(value)), len(value)))
 
     def _existing(self, key: K) -> bytes | None:
         """Returns the store key of a row, if the row exists."""
@@ -263,7 +266,8 @@ class Table(Reified, Generic[K, V]):
                 entries.append(entry)
         outdated = sorted(set(self._stored_entries(store_key)).difference(entries))
         if _iteration.unfinished:
-            _iteration.before_write(store_key, *outdated, *entries)
+            for written in (store_key, *outdated, *entries):
+                _iteration.before_write(written)
         if put(store_key, value) is False:
             return False
         for entry in outdated:
@@ -313,9 +317,9 @@ def _entries(table: TableSchema, index_keys: list[bytes], store_key: bytes) -> l
 
 
 def _delete(keys: list[bytes]) -> None:
-    if _iteration.unfinished:
-        _iteration.before_write(*keys)
     for key in keys:
+        if _iteration.unfinished:
+            _iteration.before_write(key)
         _host.current.delete(key)
 
 

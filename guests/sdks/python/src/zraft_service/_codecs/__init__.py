@@ -4,12 +4,12 @@ Each module turns a type into a closure that is specialised for it. That happens
 call never inspects a type.
 """
 
-from typing import Any
+from typing import Any, NoReturn
 
 from .._types.model import Type
 from ..errors import InvalidValue
 from .check import Mismatch
-from .keys import key_reader, key_writer
+from .keys import end_finder, key_reader, key_writer
 from .reader import DAMAGE, reader
 from .shortcuts import key_encoder, value_encoder
 from .writer import writer
@@ -22,6 +22,7 @@ class ValueCodec:
         self.type = ty
         self.what = what
         self._header = header
+        self._start = len(header)
         self._write = writer(ty)
         self._read = reader(ty)
         self.encode = value_encoder(ty, header, self._encode)
@@ -37,7 +38,7 @@ class ValueCodec:
     def decode(self, data: bytes) -> Any:
         """Skips the header without checking it."""
         try:
-            value, end = self._read(data, len(self._header), [])
+            value, end = self._read(data, self._start, [])
         except Mismatch as mismatch:
             raise mismatch.of(f"{self.what} cannot be read") from None
         except DAMAGE as error:
@@ -56,6 +57,7 @@ class KeyCodec:
         self.prefix = prefix
         self._write = key_writer(ty)
         self._read = key_reader(ty)
+        self.end_of = end_finder(ty)
         self.encode = key_encoder(ty, prefix, self._encode)
 
     def _encode(self, key: object) -> bytes:
@@ -68,14 +70,20 @@ class KeyCodec:
         """Returns the key that begins at a position, and where it ends."""
         try:
             return self._read(data, at)
-        except Mismatch as mismatch:
-            raise mismatch.of(f"{self.what} cannot be read") from None
-        except DAMAGE as error:
-            raise InvalidValue(f"{self.what} cannot be read from {data!r}") from error
+        except (Mismatch, *DAMAGE) as error:
+            self._refuse(data, error)
 
     def decode(self, data: bytes, at: int) -> Any:
         """Returns the key that takes the rest of `data`."""
-        key, end = self.read(data, at)
+        try:
+            key, end = self._read(data, at)
+        except (Mismatch, *DAMAGE) as error:
+            self._refuse(data, error)
         if end != len(data):
-            raise InvalidValue(f"{self.what} cannot be read from {data!r}")
+            self._refuse(data, None)
         return key
+
+    def _refuse(self, data: bytes, cause: Exception | None) -> NoReturn:
+        if isinstance(cause, Mismatch):
+            raise cause.of(f"{self.what} cannot be read") from None
+        raise InvalidValue(f"{self.what} cannot be read from {data!r}") from cause

@@ -1,7 +1,7 @@
 """Writes and reads keys, whose bytes sort as their values do."""
 
 from collections.abc import Callable, Iterable, Sequence
-from functools import cache
+from functools import cache, reduce
 from typing import Any, TypeAlias
 
 from .._limits import MAX_KEY_CASES
@@ -15,6 +15,8 @@ WriteKey: TypeAlias = Callable[[Any], bytes]
 
 ReadKey: TypeAlias = Callable[[bytes, int], tuple[Any, int]]
 """Takes bytes and a position in them. Returns the key there, and where it ends."""
+
+FindEnd: TypeAlias = Callable[[bytes, int], int]
 
 _TERMINATOR = b"\0\0"
 _ESCAPED_ZERO = b"\0\xff"
@@ -85,7 +87,7 @@ def _join(parts: Sequence[tuple[str | int, WriteKey]], values: Sequence[object])
 
 def encode_prefix(ty: Type, values: Sequence[object]) -> bytes:
     """Encodes the first parts of a tuple, or the start of a string or of bytes."""
-    if ty in (Scalar.STRING, Scalar.BYTES) and len(values) == 1:
+    if (ty is Scalar.STRING or ty is Scalar.BYTES) and len(values) == 1:
         return key_writer(ty)(values[0]).removesuffix(_TERMINATOR)
     types = ty.items if isinstance(ty, model.Tuple) else ()
     if not 0 < len(values) <= len(types):
@@ -109,7 +111,7 @@ def key_reader(ty: Type) -> ReadKey:
     """Returns a function that decodes a key of a type that `key_writer` accepts."""
     match ty:
         case Scalar.STRING:
-            return _then(_read_bytes, bytes.decode)
+            return _read_string
         case Scalar.BYTES:
             return _read_bytes
         case Scalar.UNIT:
@@ -119,8 +121,9 @@ def key_reader(ty: Type) -> ReadKey:
         case Scalar.CHAR:
             return lambda data, at: (data[at : at + 4].decode("utf-32-be"), at + 4)
         case model.Integer():
-            lowest, size = ty.lowest, ty.bits // 8
-            return lambda data, at: (int.from_bytes(data[at : at + size], "big") + lowest, at + size)
+            # Binding the method once saves fuel in each call.
+            lowest, size, from_bytes = ty.lowest, ty.bits // 8, int.from_bytes
+            return lambda data, at: (from_bytes(data[at : at + size], "big") + lowest, at + size)
         case model.Option():
             read_inner = key_reader(ty.inner)
             return lambda data, at: read_inner(data, at + 1) if data[at] else (None, at + 1)
@@ -137,9 +140,38 @@ def key_reader(ty: Type) -> ReadKey:
     raise AssertionError(f"{ty} is no type of keys")
 
 
+def end_finder(ty: Type) -> FindEnd:
+    """Returns a function that finds the end of the key at a position, with less fuel than reading it takes."""
+    match ty:
+        case Scalar.STRING | Scalar.BYTES:
+            terminator_size = len(_TERMINATOR)
+            return lambda data, at: data.index(_TERMINATOR, at) + terminator_size
+        case model.Integer():
+            size = ty.bits // 8
+            return lambda _data, at: at + size
+        case model.Option():
+            end_of_inner = end_finder(ty.inner)
+            return lambda data, at: end_of_inner(data, at + 1) if data[at] else at + 1
+        case model.Tuple(items=(_, *_)):
+            return reduce(_in_sequence, map(end_finder, ty.items))
+        case model.Converted():
+            return end_finder(ty.base)
+    read = key_reader(ty)
+    return lambda data, at: read(data, at)[1]
+
+
+def _in_sequence(first: FindEnd, second: FindEnd) -> FindEnd:
+    return lambda data, at: second(data, first(data, at))
+
+
 def _read_bytes(data: bytes, at: int) -> tuple[bytes, int]:
     end = data.index(_TERMINATOR, at)
     return data[at:end].replace(_ESCAPED_ZERO, b"\0"), end + len(_TERMINATOR)
+
+
+def _read_string(data: bytes, at: int) -> tuple[str, int]:
+    end = data.index(_TERMINATOR, at)
+    return data[at:end].replace(_ESCAPED_ZERO, b"\0").decode(), end + len(_TERMINATOR)
 
 
 def _parts_reader(types: Sequence[Type]) -> ReadKey:

@@ -144,7 +144,13 @@ def _string(data: bytes, at: int, names: list[str]) -> tuple[str, int]:
         return names[position], end
     if tag != tags.STRING and tag != tags.NEW_NAME:
         raise _unexpected("a str", tag)
-    encoded, end = _with_length(data, at + 1)
+    # Most strings have a length of one byte, which saves two calls.
+    start = at + 2
+    end = start + data[at + 1] - tags.SMALL
+    if start <= end <= len(data):
+        encoded = data[start:end]
+    else:
+        encoded, end = _with_length(data, at + 1)
     text = encoded.decode()
     if tag == tags.NEW_NAME:
         names.append(text)

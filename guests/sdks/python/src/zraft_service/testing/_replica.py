@@ -30,7 +30,7 @@ class Replica:
             raise RuntimeError("a call is already running: call the function directly")
         self.index += kind in ("command", "ephemeral")
         # A traceback or a test may still hold an iterator of an earlier call.
-        _iteration.unfinished.clear()
+        _iteration.unfinished = []
         call = Call(self.state, kind, caller, self.index, self.now_ms, self.config)
         with self.state.transaction(), _host.using(call):
             try:
