@@ -5,7 +5,8 @@
 //! what a call may write bounds those notes.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::HashMap;
+use std::hash::{BuildHasherDefault, DefaultHasher};
 
 use super::scan::Entry;
 use super::{prefix_of, range_of};
@@ -82,15 +83,18 @@ fn write(write: &Write<'_>, perform: impl Fn() -> bool) -> bool {
 }
 
 fn observe(write: &Write<'_>, perform: &dyn Fn() -> bool) -> bool {
-    SCANS.with_borrow_mut(|scans| {
-        // A change depends on the old value, but counts only if the write succeeds.
-        let changes: Vec<_> = scans.iter_mut().filter_map(|scan| Some((scan.change(write)?, scan))).collect();
-        let is_written = perform();
-        if is_written {
-            changes.into_iter().for_each(|(change, scan)| scan.note(change));
-        }
-        is_written
-    })
+    SCANS.with_borrow_mut(|scans| inform(scans, write, perform))
+}
+
+/// A change depends on the old value, but counts only if the write succeeds. Recursion keeps it without an allocation.
+fn inform(scans: &mut [OpenScan], write: &Write<'_>, perform: &dyn Fn() -> bool) -> bool {
+    let Some((scan, others)) = scans.split_first_mut() else { return perform() };
+    let change = scan.change(write);
+    let is_written = inform(others, write, perform);
+    if let Some(change) = change.filter(|_| is_written) {
+        scan.note(change);
+    }
+    is_written
 }
 
 /// What a scan has to know of its index on fields to tell which entry a write changes.
@@ -130,7 +134,7 @@ impl Watch {
         OBSERVER.set(Some(std::hint::black_box(observe as Observer)));
         SCANS.with_borrow_mut(|scans| {
             let id = scans.last().map_or(0, |last| last.id + 1);
-            scans.push(OpenScan { id, source, written: BTreeMap::new(), is_cleared: false });
+            scans.push(OpenScan { id, source, written: HashMap::default(), is_cleared: false });
             Self { id }
         })
     }
@@ -161,7 +165,8 @@ struct OpenScan {
     id: usize,
     source: Source,
     /// For each entry that was written, the store key of its current value, or `None` if the scan skips it.
-    written: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
+    /// Hashing takes less fuel than the comparisons in a B-tree.
+    written: HashMap<Vec<u8>, Option<Vec<u8>>, BuildHasherDefault<DefaultHasher>>,
     is_cleared: bool,
 }
 
@@ -235,13 +240,18 @@ impl OpenScan {
         let id = match &mut self.source {
             Source::Store { ahead } => {
                 match order {
-                    Order::Ascending => ahead.start = [key.as_slice(), &[0]].concat(),
-                    Order::Descending => ahead.end = Some(key.clone()),
+                    Order::Ascending => {
+                        ahead.start.clone_from(&key);
+                        ahead.start.push(0);
+                    }
+                    Order::Descending => ahead.end.get_or_insert_default().clone_from(&key),
                 }
                 key.as_slice()
             }
             Source::Index { index, current } => {
-                current.insert((index.row_key)(&key[index.name.len() + 1..]).to_vec()).as_slice()
+                let row_key = (index.row_key)(&key[index.name.len() + 1..]);
+                row_key.clone_into(current.get_or_insert_default());
+                row_key
             }
         };
         match self.written.get(id) {
