@@ -1,4 +1,4 @@
-//! Who has sent a command or a query.
+//! Identifies the sender of a command or a query.
 
 /// The sender of a command or a query.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -69,7 +69,7 @@ pub struct Cluster<B> {
     time_ms: u64,
     memory_budget_bytes: u64,
     caller: Caller,
-    /// Who has opened each session.
+    /// The caller that opened each session.
     owners: BTreeMap<u64, Caller>,
     history: Vec<Event>,
     triggers: Vec<BTreeSet<Vec<u8>>>,
