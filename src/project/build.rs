@@ -79,16 +79,18 @@ impl Project {
         // The build of a Python service has already loaded it.
         let is_script = self.service_file.is_some() && self.language != Language::Python;
         let load = |component: &[u8]| if is_script { script::load(&self.dir, component) } else { Ok(()) };
-        self.build_with(output, name, &mut Inputs::new(), load).map(|(file, component, ())| (file, component))
+        let (file, component, ()) = self.build_with(output, name, &mut Inputs::new(), &mut Vec::new(), load)?;
+        Ok((file, component))
     }
 
     /// Builds, and keeps the result only if it passes `check`. Adds the files that were read to `inputs`, even if it
-    /// fails.
+    /// fails. `warnings` holds what the last build of a script has shown, which is not repeated.
     pub(super) fn build_with<T>(
         &self,
         output: Option<&Path>,
         name: FileName,
         inputs: &mut Inputs,
+        warnings: &mut Vec<u8>,
         check: impl FnOnce(&[u8]) -> Result<T, ProjectError>,
     ) -> Result<(PathBuf, Vec<u8>, T), ProjectError> {
         let by_kind = output.is_none() && name == FileName::ByKind;
@@ -105,7 +107,7 @@ impl Project {
         }
         let (built, component) = match (self.language, self.service_file) {
             (Language::Python, Some(file)) => read(python::build_service(dir, file, &target, inputs)?)?,
-            (_, Some(file)) => (None, script::build(dir, file, inputs)?),
+            (_, Some(file)) => (None, script::build(dir, file, inputs, warnings)?),
             (Language::Rust, _) => read(rust::build(dir, inputs)?)?,
             (Language::C, _) => read(c::build(dir, &target)?)?,
             (Language::Python, _) => read(python::build(dir, &target)?)?,

@@ -63,11 +63,11 @@ impl Builder {
 
         let (builds, receiver) = mpsc::channel(1);
         let run = move || {
-            let mut inputs = Inputs::new();
+            let (mut inputs, mut warnings) = (Inputs::new(), Vec::new());
             loop {
                 let started = SystemTime::now();
                 let mut read = Inputs::new();
-                let build = self.build(&wasm, &mut read);
+                let build = self.build(&wasm, &mut read, &mut warnings);
                 // A build that fails can stop before it has read everything.
                 if build.is_ok() {
                     inputs.clear();
@@ -86,11 +86,11 @@ impl Builder {
         Ok(receiver)
     }
 
-    fn build(&self, wasm: &Wasm, inputs: &mut Inputs) -> Result<Build, ProjectError> {
+    fn build(&self, wasm: &Wasm, inputs: &mut Inputs, warnings: &mut Vec<u8>) -> Result<Build, ProjectError> {
         let started = Instant::now();
         let refused = |reason| ProjectError::failed(format!("nodes would refuse it: {reason}"));
         let compile = |component: &[u8]| wasm.compile_component(component).map_err(refused);
-        let (_, component, compiled) = self.project.build_with(None, FileName::ByKind, inputs, compile)?;
+        let (_, component, compiled) = self.project.build_with(None, FileName::ByKind, inputs, warnings, compile)?;
 
         // Both only save time or space.
         let _ = wasm.forget_all_but(&BTreeSet::from([Digest::of(&component)]));

@@ -20,8 +20,13 @@ const BUNDLER: &str = "node_modules/zraft-service/dist/build/main.js";
 /// Keeps the compiled engine between builds, beside the other code that a build runs.
 const CACHE_DIR: &str = "node_modules/.cache/zraft";
 
-/// Builds the module `entry` in a directory. Returns the component.
-pub(super) fn build(dir: &Path, entry: &str, inputs: &mut Inputs) -> Result<Vec<u8>, ProjectError> {
+/// Builds the module `entry` in a directory. Returns the component. `warnings` are those of the last build.
+pub(super) fn build(
+    dir: &Path,
+    entry: &str,
+    inputs: &mut Inputs,
+    warnings: &mut Vec<u8>,
+) -> Result<Vec<u8>, ProjectError> {
     if find("node").is_none() {
         return Err(ProjectError::failed("building TypeScript and JavaScript needs Node.js 20 or later, with npm"));
     }
@@ -35,7 +40,8 @@ pub(super) fn build(dir: &Path, entry: &str, inputs: &mut Inputs) -> Result<Vec<
         ))
     })?;
 
-    let script = reported_by(Command::new("node").arg(bundler).arg(entry), inputs, |command| output_of(dir, command))?;
+    let bundle = |command: &mut Command| output_of(dir, command, warnings);
+    let script = reported_by(Command::new("node").arg(bundler).arg(entry), inputs, bundle)?;
     Ok(with_script(ENGINE, &script))
 }
 

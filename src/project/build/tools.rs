@@ -1,23 +1,39 @@
 //! Finds and runs the programs of a toolchain.
 
+use std::io::{IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Command, Output, Stdio};
 
 use crate::project::error::ProjectError;
 
 /// Runs a tool in the project's directory. Its output goes to standard error, because standard output is for results.
 pub(in crate::project) fn run(dir: &Path, command: &mut Command) -> Result<(), ProjectError> {
-    finish(dir, command.stdout(std::io::stderr())).map(drop)
+    let result =
+        command.current_dir(dir).stdin(Stdio::null()).stdout(std::io::stderr()).stderr(Stdio::inherit()).output();
+    standard_output(command, result).map(drop)
 }
 
-/// Runs a tool in the project's directory, and returns its standard output.
-pub(super) fn output_of(dir: &Path, command: &mut Command) -> Result<String, ProjectError> {
-    Ok(String::from_utf8_lossy(&finish(dir, command)?).into_owned())
+/// Runs a tool in the project's directory, and returns its standard output. If it succeeds with the warnings that were
+/// `shown` last, they are not repeated.
+pub(super) fn output_of(dir: &Path, command: &mut Command, shown: &mut Vec<u8>) -> Result<String, ProjectError> {
+    if std::io::stderr().is_terminal() {
+        command.env("FORCE_COLOR", "1");
+    }
+    let result = command.current_dir(dir).stdin(Stdio::null()).output();
+
+    if let Ok(output) = &result
+        && (output.stderr != *shown || !output.status.success())
+    {
+        // If standard error is closed, there is nowhere to report that.
+        let _ = std::io::stderr().write_all(&output.stderr);
+        shown.clone_from(&output.stderr);
+    }
+    Ok(String::from_utf8_lossy(&standard_output(command, result)?).into_owned())
 }
 
-fn finish(dir: &Path, command: &mut Command) -> Result<Vec<u8>, ProjectError> {
+fn standard_output(command: &Command, result: std::io::Result<Output>) -> Result<Vec<u8>, ProjectError> {
     let program = command.get_program().display().to_string();
-    match command.current_dir(dir).stdin(Stdio::null()).stderr(Stdio::inherit()).output() {
+    match result {
         Ok(output) if output.status.success() => Ok(output.stdout),
         // Compilers exit with 1 once they have explained what is wrong.
         Ok(output) if output.status.code() == Some(1) => {

@@ -13,7 +13,9 @@ import { bundle } from "./bundle.js";
 import { Inputs } from "./inputs.js";
 
 async function show(messages: PartialMessage[], kind: "error" | "warning"): Promise<void> {
-  process.stderr.write((await formatMessages(messages, { kind, color: process.stderr.isTTY })).join(""));
+  // zraft reads these messages, and says whether it shows them on a terminal.
+  const color = process.stderr.isTTY || process.env["FORCE_COLOR"] === "1";
+  process.stderr.write((await formatMessages(messages, { kind, color })).join(""));
 }
 
 // zraft can be stopped during a build.
