@@ -15,7 +15,7 @@ use crate::client::Client;
 use crate::client::drain::silence_timeout;
 use crate::client::multiplexed::{OnSilence, ReplyError, ReplyFuture};
 use crate::client::node_connection::{NodeConnection, StreamHandle};
-use crate::client::relay::Path;
+use crate::client::path::Path;
 use crate::codec::{self, DecodeError};
 use crate::protocol::extension::{Wire, WireRequest};
 use crate::protocol::{MAX_FRAME_BYTES, NodeRefusal, Reply, Request, RequestError};

@@ -10,8 +10,8 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::client::drain::DrainState;
 use crate::client::multiplexed::{MultiplexedStream, ReplyError};
+use crate::client::path::Path;
 use crate::client::principal::Principal;
-use crate::client::relay::Path;
 use crate::protocol::RequestError;
 
 /// Maximum number of clients with a stream to the same node. A client with a session occupies its stream permanently.

@@ -132,13 +132,13 @@ mod membership;
 mod multiplexed;
 mod node_activity;
 mod node_connection;
+mod path;
 mod peers;
 mod planned_upgrade;
 mod polled_status;
 mod pool;
 mod principal;
 mod refusal;
-pub(crate) mod relay;
 mod seed;
 mod service;
 pub mod session;
@@ -148,6 +148,8 @@ mod shorthands;
 pub(crate) mod survey;
 mod timers;
 mod typed;
+#[cfg(feature = "server")]
+pub(crate) mod upstream;
 
 pub use archive::ArchiveRequestError;
 pub use backup::{BackupDownload, BackupUpload};

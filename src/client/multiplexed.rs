@@ -23,8 +23,8 @@ use tokio::time::{Instant, Sleep, sleep_until, timeout_at};
 
 use crate::client::drain::{BUSY_SILENCE_TIMEOUT, DrainState, silence_timeout};
 use crate::client::multiplexed::state::{PendingRequest, SendStamp, StreamState};
+use crate::client::path::Path;
 use crate::client::principal::Principal;
-use crate::client::relay::Path;
 use crate::codec::{self, DecodeError};
 use crate::protocol::{
     MAX_FRAME_BYTES, MAX_MULTIPLEXED_REQUESTS, MultiplexedRequest, Reply, Request, RequestError, SessionEvent,

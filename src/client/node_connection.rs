@@ -9,9 +9,9 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::client::client_streams::{ClientStreams, Opening};
 use crate::client::drain::{DrainState, Silence};
 use crate::client::multiplexed::{MultiplexedStream, ReplyError};
+use crate::client::path::Path;
 use crate::client::polled_status::PolledStatus;
 use crate::client::principal::Principal;
-use crate::client::relay::Path;
 use crate::transport::{FrameError, FrameReader};
 use crate::types::NodeAddr;
 

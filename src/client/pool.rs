@@ -2,7 +2,7 @@
 //!
 //! If a connection is lost or drained, the next request opens a new one, while pending requests keep waiting on the old
 //! one. If it is [suspended](DrainState), the next request waits until the node answers on it again. A node
-//! that cannot be reached is reached through one that can, if that [relays](super::relay).
+//! that cannot be reached is reached through one that can, if that [relays](super::path).
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use crate::client::drain::DrainState;
 use crate::client::node_activity::NodeActivity;
 use crate::client::node_connection::NodeConnection;
-use crate::client::relay::Path;
+use crate::client::path::Path;
 use crate::transport::{CloseCode, ConnectError, Endpoint, FrameError, Protocol};
 use crate::types::NodeAddr;
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::timeout;
 
-use crate::client::relay::Upstream;
+use crate::client::upstream::Upstream;
 use crate::fleet::Fleet;
 use crate::transport::{FrameError, FrameReader, FrameWriter, MemoryBudget, RecvStream, Role, SendStream};
 use crate::types::NodeAddr;

@@ -431,7 +431,7 @@ mod tests {
         let client = Client::new(credentials.unwrap()).unwrap();
         let peers = vec!["seats@127.0.0.1:7400".parse().unwrap()];
         let (mut cache, now) = (Cache::new(ROUTES * ROUTE_BYTES), Instant::now());
-        let metadata = Metadata { cluster: ClusterId(1), component: Digest::of(b""), peers };
+        let metadata = Metadata { cluster: ClusterId(1), component: Digest::of(b""), peers, is_local: true };
         cache.update("seats", Some((metadata, FeatureLevel::NEWEST)), now);
         let role = |number: usize| (Arc::new(Role::Client(number.to_string())), SharedClaims::default());
         let mut route = |number| {

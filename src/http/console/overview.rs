@@ -336,7 +336,8 @@ mod tests {
     fn a_full_disk_and_warnings_need_attention() {
         let mut report = NodeReport::default();
         let mut node = status("h:1", Vec::new());
-        let condition = |node: &NodeStatus, report: &NodeReport| NodeView::new(&seen(node, report, &[])).condition;
+        let condition =
+            |node: &NodeStatus, report: &NodeReport| NodeView::new(&seen(node, report, &[]), None).condition;
         assert_eq!(condition(&node, &report), Condition::Fine);
         node.starting = 1;
         assert_eq!(condition(&node, &report), Condition::Changing);

@@ -4,21 +4,13 @@
 //! work that way, with the client's own rights.
 
 use std::ops::Deref;
-#[cfg(feature = "server")]
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 
-#[cfg(feature = "server")]
-use crate::client::Client;
-#[cfg(feature = "server")]
-use crate::client::node_connection::NodeConnection;
 use crate::protocol::MAX_FRAME_BYTES;
 use crate::protocol::extension::{ExtensionRequest, WireRequest};
 use crate::protocol::fleet::FleetRequest;
-#[cfg(feature = "server")]
-use crate::transport::Role;
 use crate::transport::{Connection, FrameError, FrameReader, FrameWriter, RecvStream, SendStream};
 use crate::types::NodeAddr;
 
@@ -74,66 +66,16 @@ impl Deref for Path {
     }
 }
 
-fn encode(request: FleetRequest) -> Bytes {
+pub(super) fn encode(request: FleetRequest) -> Bytes {
     WireRequest::Extension(ExtensionRequest::Fleet(request)).encode().into()
 }
 
-async fn begin_stream(connection: &Connection, frame: &[u8]) -> Result<(SendStream, RecvStream), FrameError> {
+pub(super) async fn begin_stream(
+    connection: &Connection,
+    frame: &[u8],
+) -> Result<(SendStream, RecvStream), FrameError> {
     let (send, recv) = connection.open_bi().await?;
     let mut writer = FrameWriter::new(send, MAX_FRAME_BYTES);
     writer.write(frame).await?;
     Ok((writer.into_inner(), recv))
-}
-
-/// A relay's connection to a node, which all its clients share.
-#[cfg(feature = "server")]
-pub(crate) struct Upstream {
-    client: Client,
-    node: Arc<NodeConnection>,
-}
-
-#[cfg(feature = "server")]
-impl Client {
-    pub(crate) async fn upstream(&self, to: &NodeAddr) -> Option<Upstream> {
-        let node = self.node_connection(to, Self::SILENCE_TIMEOUT).await.ok()?;
-        node.connection.lift_receive_window();
-        Some(Upstream { client: self.clone(), node })
-    }
-}
-
-#[cfg(feature = "server")]
-impl Upstream {
-    /// The node is probed if nothing has arrived from it for this long.
-    const PROBE_INTERVAL: Duration = Duration::from_millis(500);
-
-    /// A node that stays silent for this long loses its streams, so that their clients try elsewhere.
-    const MAX_SILENCE: Duration = Duration::from_secs(2);
-
-    /// Opens a stream that the node serves as if that client had opened it.
-    pub(crate) async fn open_stream(&self, client: &Role) -> Result<(SendStream, RecvStream), FrameError> {
-        begin_stream(&self.node.connection, &encode(FleetRequest::Relayed { identity: client.to_string() })).await
-    }
-
-    /// Whether the node answers now. An idle connection does not show that it has stopped.
-    pub(crate) async fn answers(&self) -> bool {
-        let request = ExtensionRequest::Locate { peer: String::new(), known: None, wait_ms: 0 };
-        self.client.call_extension(&self.node.node, request, Client::SILENCE_TIMEOUT).await.is_ok()
-    }
-
-    /// Waits until the node stops or falls silent.
-    pub(crate) async fn unavailable(&self) {
-        self.node.unavailable(Self::PROBE_INTERVAL).await;
-    }
-
-    /// Breaks all streams to an [unavailable](Self::unavailable) node, unless it is heard again. The clients cannot notice
-    /// its silence themselves.
-    pub(crate) async fn close_if_lost(&self) {
-        let received = self.node.connection.received_datagrams();
-        if !self.node.multiplexed.has_ended() {
-            tokio::time::sleep(Self::MAX_SILENCE).await;
-        }
-        if self.node.connection.received_datagrams() == received {
-            self.node.connection.close(crate::transport::CloseCode::DONE, "the node is silent");
-        }
-    }
 }

@@ -1,28 +1,25 @@
 //! Serves the requests of [`protocol::fleet`](crate::protocol::fleet).
 
+mod relay;
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::fleet::Fleet;
 use crate::node::messages::event::Event;
 use crate::node::server::Listener;
 use crate::node::server::limits::invalid;
-use crate::node::server::quota::Quota;
 use crate::protocol::extension::{ExtensionReply, WireReply};
 use crate::protocol::fleet::{FleetReply, FleetRequest, Lookup, RemoteAdmission};
 use crate::protocol::location::{Location, Presence};
 use crate::protocol::{MAX_REQUEST_TIMEOUT_MS, Reply, RequestError};
-use crate::transport::{FrameError, FrameReader, FrameWriter, Role};
-use crate::types::{ClusterId, Index, NodeAddr, PeerId, Term};
+use crate::transport::{FrameError, FrameReader, Role};
+use crate::types::{ClusterId, Index, PeerId, Term};
 
 /// How long a request for an admission is held while nothing changes.
 const ADMISSION_WAIT: Duration = Duration::from_secs(30);
 
 /// How long a transfer waits for its new leader to be pinned.
 const PIN_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// How long relayed streams delay a shutdown. The relay cannot see whether they have open requests.
-const RELAY_DRAIN: Duration = Duration::from_secs(1);
 
 impl Listener {
     pub(super) async fn answer_fleet(
@@ -106,59 +103,6 @@ impl Listener {
             drop(self.ask(|reply| Event::PinLeader { peer, reply }).await);
         } else {
             drop(fleet.client().ask_fleet(leader.node(), FleetRequest::PinLeader { peer }, PIN_TIMEOUT).await);
-        }
-    }
-
-    /// Tells a client for how long this node can relay to another. Finishing the stream at once refuses.
-    pub(super) async fn offer_relay(&self, to: &NodeAddr, mut writer: FrameWriter) -> Result<(), FrameError> {
-        let Some(fleet) = &self.coordinator.fleet else { return Ok(()) };
-        // A client that knows this node under another name is sent to its advertised address too.
-        let mut upstream = None;
-        if *to != self.coordinator.node {
-            match fleet.upstream(to).await {
-                Some(found) if found.answers().await => upstream = Some(found),
-                _ => return Ok(()),
-            }
-        }
-        writer.write(&[]).await?;
-
-        let unavailable = async {
-            let Some(upstream) = &upstream else { return std::future::pending().await };
-            upstream.unavailable().await;
-            upstream
-        };
-        tokio::select! {
-            upstream = unavailable => {
-                writer.finish();
-                upstream.close_if_lost().await;
-            }
-            () = self.drain.closing() => {}
-            () = writer.abandoned() => {}
-        }
-        Ok(())
-    }
-
-    pub(super) async fn relay(
-        &self,
-        fleet: &Fleet,
-        (identity, quota): (&Role, &Arc<Quota>),
-        to: &NodeAddr,
-        (reader, mut writer): (FrameReader, FrameWriter),
-    ) -> Result<(), FrameError> {
-        let Some(_permit) = quota.permit() else {
-            writer.reset(crate::fleet::relay::RELAY_FAILED);
-            return Ok(());
-        };
-        let delay_shutdown = async {
-            let drain_guard = self.drain.request();
-            self.drain.closing().await;
-            tokio::time::sleep(RELAY_DRAIN).await;
-            drop(drain_guard);
-            std::future::pending().await
-        };
-        tokio::select! {
-            relayed = fleet.relay((identity, quota.bytes()), to, (reader, writer)) => relayed,
-            never = delay_shutdown => never,
         }
     }
 
