@@ -23,6 +23,8 @@ const NAME: &str = "kv";
 const RATE: u32 = 500;
 /// How long writes are measured without a snapshot. A single disk stall must be less than 1% of this.
 const WITHOUT: Duration = Duration::from_secs(40);
+/// That time is made of periods, since a small state has snapshots more often.
+const PERIOD: Duration = Duration::from_secs(5);
 /// The measurement during snapshots ends after this many writes, or after `MOST_SNAPSHOTS` snapshots.
 const ENOUGH_WRITES: usize = 1000;
 const MOST_SNAPSHOTS: usize = 5;
@@ -107,16 +109,19 @@ impl Scenario {
     /// Measures writes while no snapshot is being taken. Returns their latencies and the wasm workers' CPU time per
     /// write.
     async fn without_snapshot(&self) -> (Latencies, Duration) {
-        loop {
+        let (mut all, mut measured, mut cost) = (Latencies::default(), Duration::ZERO, Duration::ZERO);
+        while measured < WITHOUT {
             self.until_quiet().await;
-            let (before, busy) = (self.snapshots().await, self.snapshot_time());
-            let (used, begun) = (self.worker_time(), self.puts.begun());
-            let latencies = self.puts.at_rate(RATE, tokio::time::sleep(WITHOUT)).await;
+            let (before, busy, used) = (self.snapshots().await, self.snapshot_time(), self.worker_time());
+            let latencies = self.puts.at_rate(RATE, tokio::time::sleep(PERIOD)).await;
             if self.snapshots().await == before && self.snapshot_time() == busy {
-                let cost = (self.worker_time() - used) / (self.puts.begun() - begun) as u32;
-                return (latencies, cost);
+                all.extend(latencies);
+                measured += PERIOD;
+                cost += self.worker_time() - used;
             }
         }
+        let cost = cost / all.count() as u32;
+        (all, cost)
     }
 
     /// Measures snapshots that a background instance writes.
