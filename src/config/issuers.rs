@@ -174,7 +174,7 @@ mod tests {
 
     fn in_file(text: &str) -> Vec<Issuer> {
         let mut table: toml::Table = toml::from_str(text).unwrap();
-        table.remove("seed_nodes");
+        table.retain(|key, _| key == "http_issuers");
         let settings: Settings = table.try_into().unwrap_or_else(|error| panic!("{text}: {error}"));
         let keys = settings.http_issuers.unwrap_or_default().into_keys(None).unwrap();
         keys.iter().flat_map(TokenKeys::issuers).map(|issuer| (**issuer).clone()).collect()

@@ -12,14 +12,18 @@ const ARCHIVE_SETTINGS: [&str; 6] =
 /// These belong in the URL of a target, or in the environment.
 const STORE_OPTIONS: [&str; 4] = ["endpoint", "region", "access_key_id", "secret_access_key"];
 
+/// These settings have names that targets, claims and the settings of token issuers may have too.
+const COMMON_WORDS: [&str; 2] = ["issuer", "zone"];
+
 /// Explains the first key that is misplaced. `settings` are the keys of the top level.
 pub(super) fn find(file: &Table, settings: &[String]) -> Option<String> {
+    let is_setting = |key: &String| settings.contains(key) && !COMMON_WORDS.contains(&key.as_str());
     let not_on_top = |key: &str, table: &str| {
         format!("the setting `{key}` is inside the table [{table}], where it has no effect: move it above all tables")
     };
 
     for (key, _) in entries(file.get("archive_targets")) {
-        if settings.contains(key) {
+        if is_setting(key) {
             return Some(format!("{}, or rename the target", not_on_top(key, "archive_targets")));
         }
         if ARCHIVE_SETTINGS.contains(&key.as_str()) {
@@ -36,10 +40,10 @@ pub(super) fn find(file: &Table, settings: &[String]) -> Option<String> {
     for (name, issuer) in entries(file.get("http_issuers")) {
         let table = format!("http_issuers.{}", name.escape_debug());
         // An issuer has a `ca` of its own.
-        if let Some((key, _)) = entries(Some(issuer)).find(|(key, _)| settings.contains(key) && *key != "ca") {
+        if let Some((key, _)) = entries(Some(issuer)).find(|(key, _)| is_setting(key) && *key != "ca") {
             return Some(not_on_top(key, &table));
         }
-        if let Some((key, _)) = entries(issuer.get("required_claims")).find(|(key, _)| settings.contains(key)) {
+        if let Some((key, _)) = entries(issuer.get("required_claims")).find(|(key, _)| is_setting(key)) {
             let problem = not_on_top(key, &format!("{table}.required_claims"));
             return Some(format!("{problem}, or write a claim of that name as \"/{key}\""));
         }

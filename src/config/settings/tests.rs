@@ -151,3 +151,17 @@ fn errors_name_the_missing_or_wrong_setting() {
     let no_memory = Settings { compile_memory_bytes: Some(1), ..complete };
     assert!(error(no_memory).contains("'compile_memory_bytes' cannot be 1: it must be at least"));
 }
+
+#[test]
+fn targets_and_claims_can_have_the_names_of_a_fleets_settings() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let text = r#"
+        archive_targets = { zone = "/mnt/zone" }
+        [http_issuers.staff]
+        issuer = "https://staff.example"
+        audiences = ["zraft"]
+        required_claims = { zone = "eu" }
+    "#;
+    std::fs::write(&file, text).unwrap();
+    extended::AllSettings::load(file.path()).unwrap();
+}
