@@ -36,6 +36,10 @@ impl Admin {
         Ok(Self { client: Client::new(credentials).map_err(|error| error.to_string())?, nodes })
     }
 
+    pub fn client(&self) -> &Client {
+        &self.client
+    }
+
     /// Creates a cluster with the same settings as those of the workloads.
     pub async fn create(&self, cluster: &ClusterInfo) -> Result<(), String> {
         work::create(&self.client, cluster).await

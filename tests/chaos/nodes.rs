@@ -22,7 +22,7 @@ use crate::disk::Disk;
 use crate::net::Network;
 use crate::program::Program;
 
-/// The number of reserve nodes. They have peers only during a move, and no fault stops or damages them.
+/// The number of reserve nodes. The workloads' clusters are there only during a move, and no fault damages them.
 pub const RESERVES: usize = 3;
 
 /// The interval at which the harness polls for process exit.

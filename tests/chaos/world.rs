@@ -3,12 +3,15 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use rand::Rng as _;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand_chacha::ChaCha8Rng;
 use tokio::sync::watch;
+use zraft::client::{Client, LightSession, SessionOptions};
+use zraft::transport::Credentials;
 use zraft::types::NodeAddr;
 use zraft_test_support::chaos::history::Recorder;
 
@@ -16,6 +19,9 @@ use crate::admin::Admin;
 use crate::net::Network;
 use crate::nodes::Nodes;
 use crate::scratch::Scratch;
+
+/// Short, so that some requests end while a fault lasts.
+const STRANGER_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// A cluster that the workloads use.
 pub struct Cluster {
@@ -71,6 +77,14 @@ impl World {
             damaged: RefCell::default(),
             scratch,
         }
+    }
+
+    /// Returns a light session of a new client that knows only a cluster's name and one node.
+    pub fn stranger(&self, cluster: &str, node: usize) -> Result<LightSession, String> {
+        let credentials = Credentials::load(&self.nodes.client()).map_err(|error| error.to_string())?;
+        let client = Client::new(credentials).map_err(|error| error.to_string())?;
+        let options = SessionOptions { request_timeout: STRANGER_TIMEOUT, ..SessionOptions::default() };
+        Ok(LightSession::with_options(client, vec![self.admin.peer_on(cluster, node)], options))
     }
 
     /// Returns a random cluster.

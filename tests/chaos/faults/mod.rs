@@ -12,6 +12,8 @@ mod outage;
 #[allow(dead_code, reason = "the harness only walks the pages")]
 mod page_format;
 mod processes;
+mod relays;
+mod rivals;
 mod rollout;
 mod states;
 mod tracer;
@@ -93,5 +95,7 @@ pub async fn apply(world: &World, planned: &Planned) -> FaultResult {
         Kind::ArchiveOutage => context.archive_outage().await,
         Kind::Move => context.move_clusters().await,
         Kind::ReplaceDisks => context.replace_disks().await,
+        Kind::Relay => context.relay().await,
+        Kind::RivalNames => context.rival_names().await,
     }
 }

@@ -142,7 +142,7 @@ impl FaultContext<'_> {
     }
 }
 
-fn one_way(from: &[usize], to: &[usize]) -> Vec<Path> {
+pub(super) fn one_way(from: &[usize], to: &[usize]) -> Vec<Path> {
     from.iter().flat_map(|from| to.iter().map(move |to| (*from, *to))).collect()
 }
 

@@ -21,7 +21,7 @@ pub mod http;
 pub mod journal;
 mod list;
 mod live;
-mod outcome;
+pub mod outcome;
 mod presence;
 mod register;
 mod seats;

@@ -92,6 +92,10 @@ pub enum Kind {
     Move,
     /// All nodes restart with empty disks, each as soon as the previous one reports that it is ready.
     ReplaceDisks,
+    /// Clients reach only one reserve node, which relays for them. It loses answers, and it and a leader are killed.
+    Relay,
+    /// One name is created on two sets of nodes at the same time, during partitions and kills.
+    RivalNames,
 }
 
 /// The scope of a kind of fault. It determines which faults may overlap.
@@ -115,7 +119,7 @@ enum Class {
 
 impl Kind {
     /// All kinds.
-    pub const ALL: [Self; 35] = [
+    pub const ALL: [Self; 37] = [
         Self::Kill,
         Self::StopLeader,
         Self::PartitionHalves,
@@ -151,6 +155,8 @@ impl Kind {
         Self::ArchiveOutage,
         Self::Move,
         Self::ReplaceDisks,
+        Self::Relay,
+        Self::RivalNames,
     ];
 
     /// Returns the name used on the command line and in reports.
@@ -191,6 +197,8 @@ impl Kind {
             Self::ArchiveOutage => "archive-outage",
             Self::Move => "move",
             Self::ReplaceDisks => "replace-disks",
+            Self::Relay => "relay",
+            Self::RivalNames => "rival-names",
         }
     }
 
@@ -288,7 +296,9 @@ impl Kind {
             | Self::Snapshot
             | Self::MassExpiry
             | Self::FailingTimers => Class::Cluster,
-            Self::RestartAll | Self::PowerCut | Self::Move | Self::ReplaceDisks => Class::All,
+            Self::RestartAll | Self::PowerCut | Self::Move | Self::ReplaceDisks | Self::Relay | Self::RivalNames => {
+                Class::All
+            }
             Self::ArchiveOutage => Class::Target,
         }
     }
