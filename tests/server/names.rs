@@ -61,13 +61,14 @@ fn a_cluster_that_has_moved_keeps_its_name_on_its_former_node() {
 
 #[test]
 fn the_admin_of_one_cluster_gets_no_name_that_a_silent_node_might_have() {
-    let mut nodes = Nodes::prepare(4);
-    let seeds = format!("seed_nodes = '{}'", nodes.address(3));
-    (0..4).for_each(|number| nodes.start_node_with(number, &seeds));
+    let mut nodes = Nodes::start(4);
     nodes.create_kv_on("t", &[0], &["--grant", "alice=admin"]);
     nodes.create_kv_on("u", &[0, 1, 3], &["--grant", "alice=admin"]);
     nodes.create_kv_on("t", &[3], &[]);
-    nodes.kill(3);
+    // A fleet would have refused the second name.
+    let seeds = format!("seed_nodes = '{}'", nodes.address(3));
+    (0..4).for_each(|number| nodes.kill(number));
+    (0..3).for_each(|number| nodes.start_node_with(number, &seeds));
     let change = |name, from: &[usize], to: &[usize]| {
         let from = nodes.list(name, from);
         nodes.zraft(&["members", &from, "--as", "alice", "--from", &from, "--set", &nodes.list(name, to)])
