@@ -262,6 +262,33 @@ fn https_uses_the_nodes_certificate_also_after_it_was_replaced_and_refuses_stran
 }
 
 #[test]
+fn new_certificates_close_only_the_connections_of_revoked_clients() {
+    let mut nodes = Nodes::prepare(1);
+    let certs = nodes.certs();
+    let revoke = |nodes: &Nodes, name: &str| {
+        nodes.run_ok(&["cert", "revoke", certs.join(format!("{name}.pem")).to_str().unwrap()]);
+    };
+    for name in ["ann", "bob"] {
+        nodes.run_ok(&["cert", "client", name]);
+    }
+    revoke(&nodes, "ann");
+    nodes.start_node_with(0, &format!("http_addr = '{}'\nhttp_tls = 'on'\ncrl = 'certs/crl.pem'", nodes.address(0)));
+
+    let [anonymous, admin, mut bob] = [None, Some("admin"), Some("bob")].map(|name| {
+        let mut client = tls(&nodes, &certs, name);
+        client.write_all(b"HEAD /livez HTTP/1.1\r\nhost: any.example\r\n\r\n").unwrap();
+        assert!(client.read(&mut [0; 4096]).unwrap() > 0);
+        client
+    });
+    revoke(&nodes, "bob");
+    assert_eq!(bob.read(&mut [0]).unwrap(), 0);
+    for mut client in [anonymous, admin] {
+        client.write_all(SECURE_REQUEST).unwrap();
+        assert_eq!(Answer::read(client).json()["alive"], true);
+    }
+}
+
+#[test]
 fn logs_are_json_if_the_settings_say_so() {
     let mut nodes = Nodes::prepare(1);
     nodes.start_node_with(0, "log_format = \"json\"");

@@ -1,9 +1,8 @@
 //! The HTTP listener: accepts connections on the I/O threads, and closes those that are idle or stalled.
 //!
 //! A connection is closed after a timeout if the client sends no request, does not read the response, or stalls while
-//! sending a body. When the certificates are replaced, connections close after their open requests, so that new ones
-//! use the new certificates and revocation list. Long-lived streams and WebSockets are signalled to end at that point
-//! ([`Connection`]).
+//! sending a body. If new CAs or revocations turn against a client's certificate, its connection closes after its open
+//! requests. Long-lived streams and WebSockets are signalled to end at that point ([`Connection`]).
 
 use std::convert::Infallible;
 use std::io::{self, Write as _};
@@ -20,6 +19,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use rustls::ServerConfig;
+use rustls::pki_types::CertificateDer;
 use socket2::{Domain, Socket, Type};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -102,8 +102,27 @@ pub(crate) struct HttpControl {
 #[derive(Clone)]
 struct Mode {
     /// `None` for plain HTTP.
-    tls: Option<Arc<ServerConfig>>,
+    tls: Option<(Arc<ServerConfig>, Credentials)>,
     is_stopping: bool,
+}
+
+/// Tells a connection when it must end.
+struct Lifetime {
+    mode: watch::Receiver<Mode>,
+    /// The certificates that its client has presented.
+    chain: Vec<CertificateDer<'static>>,
+}
+
+impl Lifetime {
+    /// Waits until the listener stops, or no longer accepts the client.
+    async fn end(&mut self) {
+        while self.mode.changed().await.is_ok() {
+            let Mode { tls, is_stopping } = self.mode.borrow_and_update().clone();
+            if is_stopping || tls.is_some_and(|(_, credentials)| !credentials.accepts_https_client(&self.chain)) {
+                return;
+            }
+        }
+    }
 }
 
 /// What a connection needs to handle requests.
@@ -165,7 +184,7 @@ impl Drop for HttpServer {
 }
 
 impl HttpControl {
-    /// Uses these credentials for new connections, and closes existing ones after their open requests.
+    /// Uses these credentials for new connections, and closes those whose clients they do not accept.
     pub(crate) fn renew(&self, credentials: &Credentials) -> Result<(), TransportError> {
         if self.mode.borrow().tls.is_some() {
             let tls = tls_config(credentials)?;
@@ -176,9 +195,9 @@ impl HttpControl {
     }
 }
 
-fn tls_config(credentials: &Credentials) -> Result<Arc<ServerConfig>, TransportError> {
+fn tls_config(credentials: &Credentials) -> Result<(Arc<ServerConfig>, Credentials), TransportError> {
     let missing = || rustls::Error::General("a server needs a certificate".to_owned());
-    Ok(credentials.https_config()?.ok_or_else(missing)?)
+    Ok((credentials.https_config()?.ok_or_else(missing)?, credentials.clone()))
 }
 
 /// Binds the address of the listener.
@@ -260,17 +279,19 @@ async fn serve_connection(
     let address = stream.peer_addr().ok().map(|address| address.ip());
     let mut stream = TimeoutStream::new(Counted { stream, connection: connection.clone() });
     stream.set_write_timeout(Some(WRITE_TIMEOUT));
-    let (stream, tls) = (Box::pin(stream), mode.borrow_and_update().tls.clone());
+    let (stream, tls) = (Box::pin(stream), mode.borrow_and_update().tls.as_ref().map(|(tls, _)| Arc::clone(tls)));
     let serving = async {
         let Some(tls) = tls else {
-            return serve_requests(stream, Caller::new(None, address), connection, routes, mode).await;
+            let lifetime = Lifetime { mode, chain: Vec::new() };
+            return serve_requests(stream, Caller::new(None, address), connection, routes, lifetime).await;
         };
         // Boxed, since this task would otherwise hold several copies of the TLS state.
         let handshake = Box::pin(async { TlsAcceptor::from(tls).accept(stream).await.map(Box::new) });
         match timeout(FIRST_REQUEST_TIMEOUT, handshake).await {
             Ok(Ok(stream)) => {
                 let caller = Caller::new(identity_of(stream.get_ref().1), address);
-                serve_requests(stream, caller, connection, routes, mode).await;
+                let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
+                serve_requests(stream, caller, connection, routes, Lifetime { mode, chain }).await;
             }
             Ok(Err(error)) => tracing::debug!(%error, "a TLS handshake for HTTP failed"),
             Err(_) => tracing::debug!("a TLS handshake for HTTP took too long"),
@@ -287,7 +308,7 @@ async fn serve_requests(
     caller: Caller,
     this: Connection,
     routes: Routes,
-    mut mode: watch::Receiver<Mode>,
+    mut lifetime: Lifetime,
 ) {
     let tracked = this.clone();
     let service = service_fn(move |mut request: Request<Incoming>| {
@@ -313,8 +334,7 @@ async fn serve_requests(
                 }
                 break;
             }
-            // The certificates were replaced, or the listener is stopping.
-            _ = mode.changed(), if !is_ending => {
+            () = lifetime.end(), if !is_ending => {
                 is_ending = true;
                 this.end();
                 connection.as_mut().graceful_shutdown();
@@ -338,7 +358,7 @@ async fn serve_requests(
     // A WebSocket outlives the HTTP connection, and keeps its slot.
     tokio::select! {
         () = this.streams_ended() => {}
-        _ = mode.changed(), if !is_ending => {
+        () = lifetime.end(), if !is_ending => {
             this.end();
             this.streams_ended().await;
         }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{ServerConfig, ServerConnection};
 
 use super::identity::Role;
@@ -22,6 +23,11 @@ impl Credentials {
         let mut config = config?;
         config.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).into();
         Ok(Some(Arc::new(config)))
+    }
+
+    /// Whether a client that has presented these certificates, or none, could connect now.
+    pub(crate) fn accepts_https_client(&self, chain: &[CertificateDer<'_>]) -> bool {
+        chain.split_first().is_none_or(|(own, others)| self.trust().verify_client(own, others, UnixTime::now()).is_ok())
     }
 }
 
