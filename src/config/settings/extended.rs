@@ -113,8 +113,7 @@ impl AllSettings {
         };
         base.node = Some(node.clone());
         let hosts = added.cert_hosts.map(|List(hosts)| hosts).unwrap_or_default();
-        let files =
-            IssuerFiles { issuer, ca: base.ca.clone().filter(|ca| ca.exists()), crl: base.crl.clone(), node, hosts };
+        let files = IssuerFiles { issuer, ca: base.ca.clone(), crl: base.crl.clone(), node, hosts };
         base.into_config_with(compiler, Some(files))
     }
 

@@ -24,13 +24,15 @@ const VALIDITY: Duration = Duration::from_secs(90 * 86_400);
 const RENEWAL_AGE: Duration = Duration::from_secs(30 * 86_400);
 
 const ISSUER: &str = "issuer";
+const DEFAULT_CRL: &str = "crl.pem";
 
 /// What a node needs to sign its certificate.
 #[derive(Clone, Debug)]
 pub(crate) struct IssuerFiles {
     pub(crate) issuer: PathBuf,
-    /// If this is set, its CAs are trusted in place of those in the issuer's file.
+    /// While this file exists, its CAs are trusted in place of those in the issuer's file.
     pub(crate) ca: Option<PathBuf>,
+    /// Without this, a file [`DEFAULT_CRL`] beside the issuer's counts while it exists.
     pub(crate) crl: Option<PathBuf>,
     pub(crate) node: NodeAddr,
     /// Further names for the certificate.
@@ -41,6 +43,7 @@ pub(crate) struct IssuerFiles {
 #[derive(Clone)]
 pub(super) struct IssuerSource {
     files: Arc<IssuerFiles>,
+    crl: Option<PathBuf>,
     digest: Digest,
     fresh: Range<SystemTime>,
 }
@@ -49,7 +52,7 @@ pub(super) struct IssuerSource {
 struct Pem {
     issuer: Vec<u8>,
     ca: Option<Vec<u8>>,
-    crl: Option<Vec<u8>>,
+    crl: Option<(PathBuf, Vec<u8>)>,
 }
 
 impl Credentials {
@@ -61,7 +64,7 @@ impl Credentials {
 
 impl IssuerSource {
     pub(super) fn crl(&self) -> Option<&Path> {
-        self.files.crl.as_deref()
+        self.crl.as_deref()
     }
 
     /// Returns `None` if the current credentials can stay.
@@ -76,15 +79,17 @@ impl IssuerSource {
 
 impl Pem {
     fn read(files: &IssuerFiles) -> Result<Self, TlsError> {
+        let may_exist = |path: &PathBuf| !matches!(path.try_exists(), Ok(false));
+        let crl = files.crl.clone().or_else(|| Some(files.issuer.with_file_name(DEFAULT_CRL)).filter(may_exist));
         Ok(Self {
             issuer: read(ISSUER, &files.issuer)?,
-            ca: files.ca.as_ref().map(|path| read(CA, path)).transpose()?,
-            crl: files.crl.as_ref().map(|path| read(CRL, path)).transpose()?,
+            ca: files.ca.as_ref().filter(|path| may_exist(path)).map(|path| read(CA, path)).transpose()?,
+            crl: crl.map(|path| read(CRL, &path).map(|pem| (path, pem))).transpose()?,
         })
     }
 
     fn digest(&self) -> Digest {
-        Digest::of(&crate::codec::encode(&(&self.issuer, &self.ca, &self.crl)))
+        Digest::of(&crate::codec::encode(&(&self.issuer, &self.ca, self.crl.as_ref().map(|(_, pem)| pem))))
     }
 
     fn sign(&self, files: Arc<IssuerFiles>, now: SystemTime) -> Result<Credentials, TlsError> {
@@ -103,14 +108,18 @@ impl Pem {
             None if others.is_empty() => return Err(unusable("it holds no CA to trust: append ca.pem".to_owned())),
             None => Named { what: what.clone(), pem: others.as_bytes() },
         };
-        let crl = files.crl.as_ref().zip(self.crl.as_ref());
-        let crl = crl.map(|(path, pem)| Named { what: format!("{CRL} {}", path.display()), pem });
+        let crl = self.crl.as_ref().map(|(path, pem)| Named { what: format!("{CRL} {}", path.display()), pem });
         let [chain, key] = [&chain, &key_pem].map(|pem| Named { what: what.clone(), pem: pem.as_bytes() });
         let credentials = Credentials::parse(&trusted, &chain, &key, crl.as_ref(), now)?;
 
         // The node's own key does not survive a restart.
         let reset_key = Digest::of(&crate::codec::encode(&(&authority.pem().key_pem, &files.node))).0;
-        let source = IssuerSource { files, digest: self.digest(), fresh: now - BACKDATED..now + RENEWAL_AGE };
+        let source = IssuerSource {
+            files,
+            crl: self.crl.as_ref().map(|(path, _)| path.clone()),
+            digest: self.digest(),
+            fresh: now - BACKDATED..now + RENEWAL_AGE,
+        };
         Ok(credentials.with_source(Source::Issuer(source), reset_key))
     }
 
@@ -181,6 +190,23 @@ mod tests {
 
         setup.write_issuer("second");
         assert_eq!(credentials.reload_at(now).unwrap().unwrap().issuer_name().as_deref(), Some("second"));
+    }
+
+    #[test]
+    fn a_file_of_cas_counts_from_when_it_appears() {
+        let mut setup = Setup::new();
+        let ca = setup.files.issuer.with_file_name("ca.pem");
+        setup.files.ca = Some(ca.clone());
+        setup.write_issuer("issuer");
+        let (now, node) = (SystemTime::now(), Credentials::from_issuer(setup.files.clone()).unwrap());
+
+        let other = Setup::new();
+        other.write_issuer("other");
+        let stranger = Credentials::from_issuer(other.files.clone()).unwrap();
+        assert!(node.objection_to(&stranger, now).is_some());
+
+        std::fs::write(ca, format!("{}{}", setup.ca.pem().cert_pem, other.ca.pem().cert_pem)).unwrap();
+        assert_eq!(node.reload_at(now).unwrap().unwrap().objection_to(&stranger, now), None);
     }
 
     #[test]

@@ -137,10 +137,10 @@ impl Trust {
         self.any(|group| group.clients.verify_client_cert(end_entity, intermediates, now).map(drop))
             .map_err(|error| self.untrusted(error, end_entity, intermediates))?;
 
-        let is_from_node_issuer = |der: &CertificateDer<'_>| {
-            x509_parser::parse_x509_certificate(der).is_ok_and(|(_, certificate)| is_node_issuer(certificate.issuer()))
+        let may_be_from_node_issuer = |der: &CertificateDer<'_>| {
+            x509_parser::parse_x509_certificate(der).ok().is_none_or(|(_, parsed)| is_node_issuer(parsed.issuer()))
         };
-        if intermediates.iter().chain([end_entity]).any(is_from_node_issuer)
+        if intermediates.iter().chain([end_entity]).any(may_be_from_node_issuer)
             && !Role::of_certificate(end_entity).is_ok_and(|role| role.is_node())
         {
             return Err(Untrusted {

@@ -36,7 +36,7 @@ pub(super) fn store(
     Ok(())
 }
 
-/// Copies the certificate of the outgoing issuer, without which it could not be revoked. Overwrites no earlier one.
+/// Copies the certificate of the outgoing issuer, without which it could not be revoked. Earlier ones get a number.
 fn keep_certificate(issuer: &Path, dir: &Path) -> Result<PathBuf, Failure> {
     let pem = read_pem(issuer)?;
     let Some((certificate, _)) = pem.split_once(END_OF_CERTIFICATE).filter(|(first, _)| !first.contains("KEY-----"))
@@ -44,12 +44,12 @@ fn keep_certificate(issuer: &Path, dir: &Path) -> Result<PathBuf, Failure> {
         return Err(Failure::usage(format!("{} does not begin with a certificate: move it away", issuer.display())));
     };
 
-    let mut path = dir.join("issuer-previous.pem");
-    let mut number = 1;
-    while path.exists() {
-        number += 1;
-        path = dir.join(format!("issuer-previous-{number}.pem"));
+    let path = dir.join("issuer-previous.pem");
+    if path.exists() {
+        let earlier =
+            (2..u32::MAX).map(|number| dir.join(format!("issuer-previous-{number}.pem"))).find(|it| !it.exists());
+        write(&earlier.expect("some number is free"), &read_pem(&path)?, 0o644, OverwritePolicy::Keep)?;
     }
-    write(&path, &format!("{certificate}{END_OF_CERTIFICATE}\n"), 0o644, OverwritePolicy::Keep)?;
+    write(&path, &format!("{certificate}{END_OF_CERTIFICATE}\n"), 0o644, OverwritePolicy::Replace)?;
     Ok(path)
 }
