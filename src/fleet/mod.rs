@@ -21,6 +21,7 @@ use tokio::time::{Instant, timeout};
 pub(crate) use table::{ClaimRefusal, Saved};
 
 use crate::client::Client;
+use crate::feature_level::FeatureLevel;
 use crate::fleet::table::Table;
 use crate::protocol::fleet::{CatalogEntry, FleetNode, Lookup, NodeFacts, NodeState, Poll, PollAnswer};
 use crate::store::HintFile;
@@ -67,7 +68,7 @@ impl Fleet {
     /// Reads the hints. The node polls no others until [`run`](Self::run).
     pub(crate) fn new(
         node: NodeAddr,
-        (seeds, zone): (&BTreeSet<NodeAddr>, Option<String>),
+        (seeds, zone, level): (&BTreeSet<NodeAddr>, Option<String>, FeatureLevel),
         endpoint: Endpoint,
         file: &HintFile,
     ) -> Result<Self, getrandom::Error> {
@@ -76,7 +77,8 @@ impl Fleet {
             Saved::default()
         });
         let mut table = Table::new(node.clone(), seeds, saved, getrandom::u64()?);
-        let facts = NodeFacts { zone, architecture: std::env::consts::ARCH.to_owned(), ..NodeFacts::default() };
+        let architecture = std::env::consts::ARCH.to_owned();
+        let facts = NodeFacts { zone, architecture, level: Some(level), ..NodeFacts::default() };
         *table.facts_mut(&node).expect("a table has its own node") = facts;
 
         Ok(Self(Arc::new(Shared {
@@ -123,8 +125,7 @@ impl Fleet {
 
     /// The zone of each node, including this one. Drained nodes that have stopped are left out.
     pub(crate) fn zones(&self) -> BTreeMap<NodeAddr, Option<String>> {
-        let nodes = self.table().list().into_iter().filter(|it| it.silence.is_none() || it.state < NodeState::Drained);
-        nodes.map(|node| (node.node, node.facts.zone)).collect()
+        self.table().zones()
     }
 
     /// The nodes that could take over a cluster from one with this many `leaders`, and how many they lead.
@@ -141,7 +142,7 @@ impl Fleet {
         self.table().facts_mut(node).into_iter().for_each(|facts| facts.leaders += 1);
     }
 
-    pub(crate) fn answer_poll(&self, poll: Poll) -> PollAnswer {
+    pub(crate) fn answer_poll(&self, poll: Poll) -> Option<PollAnswer> {
         if poll.is_claim {
             self.misses().clear();
         }
@@ -161,6 +162,11 @@ impl Fleet {
         let is_known = self.change(|table| table.mark(node, state));
         self.refresh(false).await;
         is_known
+    }
+
+    /// Whether the hints have a cluster of this name, or that one cluster.
+    pub(crate) fn has_heard_of(&self, name: &str, cluster: Option<ClusterId>) -> bool {
+        matches!(self.table().lookup(name, cluster), Lookup::Found { .. })
     }
 
     /// Looks for a name without waiting. Returns `None` while the other nodes are being asked: call it again soon.
@@ -222,11 +228,12 @@ impl Fleet {
             self.refresh(true).await;
             let table = self.table();
             // A node can join between the end of the polls and this check.
-            result = match table.other_nodes().next().filter(|_| !table.is_fresh(since, true)) {
-                Some(node) => Err(ClaimRefusal::OtherRoster(node.clone())),
-                None => table.check_claim(names, cluster, skips_silent),
+            result = if table.is_fresh(since, true) {
+                table.check_claim(names, cluster, skips_silent)
+            } else {
+                Err(ClaimRefusal::Slow)
             };
-            if !matches!(result, Err(ClaimRefusal::OtherRoster(_))) {
+            if !matches!(result, Err(ClaimRefusal::OtherRoster(_) | ClaimRefusal::Slow)) {
                 break;
             }
         }

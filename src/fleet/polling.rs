@@ -27,6 +27,10 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(5);
 const SEED_INTERVAL: Duration = Duration::from_secs(30);
 const MAX_ADDRESSES_OF_SEED: usize = 16;
 
+/// When a node first warns of seeds that have not answered, and how often it repeats that.
+const SEED_PATIENCE: Duration = Duration::from_secs(5);
+const SEED_WARNING_INTERVAL: Duration = Duration::from_secs(600);
+
 const SAVE_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Fleet {
@@ -78,7 +82,9 @@ impl Fleet {
     async fn poll(&self, node: &NodeAddr) -> Result<PollAnswer, String> {
         let poll = self.table().poll_for(node, self.0.claims.load(Ordering::SeqCst) > 0);
         match timeout(POLL_TIMEOUT, self.0.client.ask_fleet(node, FleetRequest::Poll(poll), POLL_TIMEOUT)).await {
-            Ok(Ok(Some(FleetReply::Poll(answer)))) => Ok(answer),
+            Ok(Ok(Some(FleetReply::Poll(answer)))) => {
+                answer.ok_or_else(|| "it is of another fleet, or has not reached its seeds".to_owned())
+            }
             Ok(Ok(_)) => Err("it has no seed_nodes, or runs an earlier version of zraft".to_owned()),
             Ok(Err(error)) => Err(error.to_string()),
             Err(_) => Err(format!("there was no answer within {} s", POLL_TIMEOUT.as_secs())),
@@ -86,9 +92,16 @@ impl Fleet {
     }
 
     async fn contact_seeds(self) {
+        let mut warn_at = Instant::now() + SEED_PATIENCE;
         loop {
             let seeds = self.table().unlisted_seeds();
             join_all(seeds.iter().map(|seed| self.contact(seed))).await;
+
+            let unreached = Vec::from_iter(self.table().own_unreached().map(NodeAddr::to_string)).join(", ");
+            if !unreached.is_empty() && Instant::now() >= warn_at {
+                warn_at = Instant::now() + SEED_WARNING_INTERVAL;
+                tracing::warn!(unreached, "some seeds have never answered: check seed_nodes, and their certificates");
+            }
             let has_joined = self.table().has_joined();
             sleep(if has_joined { SEED_INTERVAL } else { MIN_INTERVAL }).await;
         }
@@ -101,20 +114,18 @@ impl Fleet {
         let identified = join_all(addresses.iter().take(MAX_ADDRESSES_OF_SEED).map(|at| self.identify(seed, at))).await;
         let nodes: BTreeSet<_> = identified.iter().flatten().filter(|node| **node != self.0.node).cloned().collect();
 
-        let mut is_complete = true;
-        for node in &nodes {
-            let began = Instant::now();
-            let result = self.poll(node).await;
-            // A node that is in no fleet has no roster to give.
-            is_complete &= result.is_ok() || self.0.client.status(node).await.is_ok();
-            if result.is_ok() {
-                self.change(|table| table.polled(node, began, result));
-            }
-        }
         // Any other node knows the rest. This one alone proves nothing while an address is silent.
         let is_alone = !identified.is_empty() && identified.iter().all(Option::is_some);
-        if is_complete && (!nodes.is_empty() || is_alone) {
-            self.change(|table| table.seed_answered(seed, nodes));
+        if nodes.is_empty() && !is_alone {
+            return;
+        }
+        self.change(|table| table.seed_answered(seed, nodes.clone()));
+
+        for node in &nodes {
+            let began = Instant::now();
+            if let Ok(answer) = self.poll(node).await {
+                self.change(|table| table.polled(node, began, Ok(answer)));
+            }
         }
     }
 

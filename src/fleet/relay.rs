@@ -46,8 +46,10 @@ impl Fleet {
         let Some(upstream) = self.upstream(to).await else { return Ok(()) };
         let (to_node, from_node) = upstream.open_stream(client).await?;
 
-        let requests = copy(first, from_client, ResetOnDrop(Some(to_node)), budget);
-        let replies = copy(Bytes::new(), from_node, to_client, budget);
+        // A wait for the node to stop a stream can leave memory in its connection, which lasts. Writes notice that too.
+        let abandoned = to_client.0.as_ref().expect("the stream is not finished yet").stopped();
+        let requests = copy(first, from_client, ResetOnDrop(Some(to_node)), std::future::pending::<()>(), budget);
+        let replies = copy(Bytes::new(), from_node, to_client, abandoned, budget);
         tokio::try_join!(requests, replies).map(drop)
     }
 }
@@ -57,10 +59,11 @@ async fn copy(
     first: Bytes,
     mut from: RecvStream,
     mut to: ResetOnDrop,
+    stopped: impl Future,
     budget: &MemoryBudget,
 ) -> Result<(), FrameError> {
     let stream = to.0.as_mut().expect("the stream is not finished yet");
-    let mut stopped = pin!(stream.stopped());
+    let mut stopped = pin!(stopped);
     let mut chunks = vec![first];
     loop {
         match write(stream, &mut chunks, budget).await {

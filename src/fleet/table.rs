@@ -7,17 +7,26 @@ use tokio::time::Instant;
 
 use crate::codec;
 use crate::protocol::fleet::{
-    Catalog, CatalogEntry, FleetNode, Lookup, NodeFacts, NodeRecord, NodeState, Poll, PollAnswer, Roster,
+    Catalog, CatalogEntry, FleetNode, Lookup, NodeFacts, NodeRecord, NodeState, Origins, Poll, PollAnswer, Roster,
 };
 use crate::types::{ClusterId, Digest, NodeAddr};
 
 /// Maximum number of nodes in a fleet. Forgotten ones make room for new ones.
 pub(crate) const MAX_NODES: usize = 1024;
 
+/// Maximum number of a fleet's origins, and of the unreached seeds that count for each other node.
+const MAX_ORIGINS: usize = 8;
+const MAX_UNREACHED: usize = 16;
+
+const UNREACHED: &str = "it is in the seed_nodes of a node, and has never answered as a node of this fleet";
 const NOT_ASKED: &str = "it has not answered since this node started";
 
 pub(super) struct Table {
     own: NodeAddr,
+    /// Empty until the node has met another.
+    origins: Origins,
+    /// Becomes the origin if that node has none either.
+    random: u64,
     roster: Roster,
     roster_digest: Digest,
     /// Each configured seed, and the nodes that have answered at it. `None` until one has.
@@ -36,6 +45,7 @@ struct Known {
     catalog: Catalog,
     /// That of its roster, at its last answer.
     roster_digest: Option<Digest>,
+    unreached: BTreeSet<NodeAddr>,
     /// When the last poll that has ended began.
     polled_at: Option<Instant>,
     /// Why that poll has failed.
@@ -45,6 +55,7 @@ struct Known {
 /// The part of the table that survives a restart.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Saved {
+    pub(crate) origins: Origins,
     pub(crate) roster: Roster,
     pub(crate) seeds: BTreeMap<NodeAddr, BTreeSet<NodeAddr>>,
     pub(crate) nodes: BTreeMap<NodeAddr, (NodeFacts, Catalog)>,
@@ -57,18 +68,22 @@ pub(crate) enum ClaimRefusal {
     Taken { name: String, node: NodeAddr },
     #[error(
         "{node} might have a cluster of this name, and does not answer ({reason}); start it, or drain it with `zraft \
-         drain {node}`; --skip-silent continues without it, at the risk of two clusters with one name"
+         drain {node}`; `zraft create --skip-silent` goes on without it, at the risk of two clusters with one name"
     )]
     Silent { node: NodeAddr, reason: String },
     #[error("{0} knows other nodes than this one does, because the fleet is changing; try again")]
     OtherRoster(NodeAddr),
+    #[error("not all nodes of the fleet could be asked in time; try again")]
+    Slow,
 }
 
 impl Table {
-    pub(super) fn new(own: NodeAddr, seeds: &BTreeSet<NodeAddr>, mut saved: Saved, catalog_version: u64) -> Self {
+    pub(super) fn new(own: NodeAddr, seeds: &BTreeSet<NodeAddr>, mut saved: Saved, random: u64) -> Self {
         let seeds = seeds.iter().filter(|seed| **seed != own).map(|seed| (seed.clone(), saved.seeds.remove(seed)));
         let mut table = Self {
             own: own.clone(),
+            origins: saved.origins,
+            random,
             roster: Roster::new(),
             roster_digest: Digest::default(),
             seeds: seeds.collect(),
@@ -85,14 +100,19 @@ impl Table {
                 table.set_catalog(&node, catalog);
             }
         }
-        table.set_catalog(&own, Catalog { version: catalog_version, entries: BTreeSet::new() });
+        table.set_catalog(&own, Catalog { version: random, entries: BTreeSet::new() });
         table
     }
 
     pub(super) fn saved(&self) -> Saved {
         let seeds = self.seeds.iter().filter_map(|(seed, nodes)| Some((seed.clone(), nodes.clone()?)));
         let nodes = self.others().map(|(node, known)| (node.clone(), (known.facts.clone(), known.catalog.clone())));
-        Saved { roster: self.roster.clone(), seeds: seeds.collect(), nodes: nodes.collect() }
+        Saved {
+            origins: self.origins.clone(),
+            roster: self.roster.clone(),
+            seeds: seeds.collect(),
+            nodes: nodes.collect(),
+        }
     }
 
     /// The other nodes that are not forgotten.
@@ -139,7 +159,7 @@ impl Table {
 
     /// Whether the node has found its fleet, as far as it can tell.
     pub(super) fn has_joined(&self) -> bool {
-        self.len() > 1 && self.unreached_seeds().next().is_none()
+        self.len() > 1 && self.own_unreached().next().is_none()
     }
 
     /// All nodes, and the seeds that have never answered.
@@ -151,8 +171,14 @@ impl Table {
             facts: known.facts.clone(),
             names: known.catalog.entries.iter().map(|entry| entry.name.clone()).collect(),
         };
-        let seeds = self.unreached_seeds().map(|seed| describe(seed, &Known::default()));
+        let unknown = Known { failure: Some(UNREACHED.to_owned()), ..Known::default() };
+        let seeds = self.unreached_seeds().into_iter().map(|seed| describe(seed, &unknown));
         self.nodes.iter().map(|(node, known)| describe(node, known)).chain(seeds).collect()
+    }
+
+    pub(super) fn zones(&self) -> BTreeMap<NodeAddr, Option<String>> {
+        let nodes = self.nodes.iter().filter(|(node, _)| self.counts(node));
+        nodes.map(|(node, known)| (node.clone(), known.facts.zone.clone())).collect()
     }
 
     pub(super) fn publish(&mut self, entries: BTreeSet<CatalogEntry>) {
@@ -165,7 +191,7 @@ impl Table {
 
     /// Changes the state of a node. Returns false if it is unknown.
     pub(super) fn mark(&mut self, node: &NodeAddr, state: NodeState) -> bool {
-        if !self.roster.contains_key(node) && !self.seeds.contains_key(node) {
+        if !self.roster.contains_key(node) && !self.seeds.contains_key(node) && !self.unreached_seeds().contains(node) {
             return false;
         }
         let version = self.roster.get(node).map_or(0, |record| record.version).saturating_add(1);
@@ -176,7 +202,11 @@ impl Table {
     pub(super) fn poll_for(&self, node: &NodeAddr, is_claim: bool) -> Poll {
         let known = self.nodes.get(node);
         let has_same_roster = known.is_some_and(|known| known.roster_digest == Some(self.roster_digest));
+        let is_seed = self.seeds.iter().any(|(seed, found)| seed == node || found.iter().any(|it| it.contains(node)));
         Poll {
+            origins: self.origins.clone(),
+            // The address of a drained node might have gone to another fleet.
+            is_seed: is_seed && self.state_of(node) < NodeState::Drained,
             roster_digest: self.roster_digest,
             roster: (!has_same_roster).then(|| self.roster.clone()),
             catalog_version: known.map_or(0, |known| known.catalog.version),
@@ -184,22 +214,34 @@ impl Table {
         }
     }
 
-    pub(super) fn answer(&mut self, poll: Poll) -> PollAnswer {
+    /// Returns `None` if the sender is of another fleet, or if this node cannot tell yet.
+    pub(super) fn answer(&mut self, poll: Poll) -> Option<PollAnswer> {
+        // A first node that has lost its disk has no seed that could lead it back.
+        let is_alone = self.origins.is_empty() && self.own_unreached().next().is_none();
+        if !poll.is_seed && !is_alone && self.origins.is_disjoint(&poll.origins) {
+            return None;
+        }
+        let is_first_meeting = self.origins.is_empty() && poll.origins.is_empty();
+        self.add_origins(if is_first_meeting { [self.random].into() } else { poll.origins });
+
         self.merge(poll.roster.unwrap_or_default());
         let Known { facts, catalog, .. } = &self.nodes[&self.own];
-        PollAnswer {
+        Some(PollAnswer {
+            origins: self.origins.clone(),
+            unreached: self.own_unreached().take(MAX_UNREACHED).cloned().collect(),
             roster_digest: self.roster_digest,
             roster: (poll.roster_digest != self.roster_digest).then(|| self.roster.clone()),
             catalog: (poll.catalog_version != catalog.version).then(|| catalog.clone()),
             facts: facts.clone(),
-        }
+        })
     }
 
     /// Records the result of a poll that `began` at that time.
     pub(super) fn polled(&mut self, node: &NodeAddr, began: Instant, result: Result<PollAnswer, String>) {
         let mut answer = result;
-        if let Some(roster) = answer.as_mut().ok().and_then(|answer| answer.roster.take()) {
-            self.merge(roster);
+        if let Ok(answer) = &mut answer {
+            self.add_origins(std::mem::take(&mut answer.origins));
+            self.merge(answer.roster.take().unwrap_or_default());
         }
         // A first contact can overlap with a regular poll.
         let is_latest = |known: &&mut Known| known.polled_at.is_none_or(|at| at <= began);
@@ -207,13 +249,14 @@ impl Table {
 
         known.polled_at = Some(began);
         match answer {
-            Ok(PollAnswer { roster_digest, catalog, facts, .. }) => {
+            Ok(PollAnswer { unreached, roster_digest, catalog, facts, .. }) => {
+                known.unreached = unreached.into_iter().take(MAX_UNREACHED).collect();
                 self.is_unsaved |= known.facts.zone != facts.zone;
                 (known.roster_digest, known.facts, known.failure) = (Some(roster_digest), facts, None);
                 catalog.into_iter().for_each(|catalog| self.set_catalog(node, catalog));
             }
             // It might come back with an empty disk.
-            Err(reason) => (known.roster_digest, known.failure) = (None, Some(reason)),
+            Err(reason) => (known.roster_digest, known.unreached, known.failure) = (None, [].into(), Some(reason)),
         }
     }
 
@@ -287,26 +330,39 @@ impl Table {
         self.nodes.iter().filter(|(node, _)| **node != self.own)
     }
 
-    /// The entries for a name. The last catalog of a dead node that was drained lists peers that have been replaced.
+    /// The entries for a name.
     fn holders(&self, name: &str) -> impl Iterator<Item = &(ClusterId, NodeAddr, bool)> {
-        let counts = |node: &NodeAddr| {
-            self.state_of(node) < NodeState::Drained || *node == self.own || self.nodes[node].silence().is_none()
-        };
-        self.by_name.get(name).into_iter().flatten().filter(move |(_, node, _)| counts(node))
+        self.by_name.get(name).into_iter().flatten().filter(|(_, node, _)| self.counts(node))
     }
 
-    fn unreached_seeds(&self) -> impl Iterator<Item = &NodeAddr> {
-        self.seeds
-            .iter()
-            .filter(|(seed, found)| found.is_none() && !self.roster.contains_key(seed))
-            .map(|(seed, _)| seed)
+    /// False for a drained node that has stopped. Its last catalog can list peers that have been replaced.
+    fn counts(&self, node: &NodeAddr) -> bool {
+        self.state_of(node) < NodeState::Drained || *node == self.own || self.nodes[node].silence().is_none()
+    }
+
+    /// This node's seeds, or the nodes behind them, that have never answered a poll.
+    pub(super) fn own_unreached(&self) -> impl Iterator<Item = &NodeAddr> {
+        let unlisted = self.seeds.iter().filter(|(seed, _)| !self.roster.contains_key(seed));
+        let nodes = unlisted.flat_map(|(seed, found)| found.iter().flatten().chain(found.is_none().then_some(seed)));
+        nodes.filter(|node| !self.roster.contains_key(node))
+    }
+
+    /// The same for all nodes. Their part of the fleet might be only a part of it.
+    fn unreached_seeds(&self) -> BTreeSet<&NodeAddr> {
+        let of_others = self.others().flat_map(|(_, known)| &known.unreached);
+        self.own_unreached().chain(of_others.filter(|seed| !self.roster.contains_key(seed))).collect()
+    }
+
+    fn add_origins(&mut self, other: Origins) {
+        let all = self.origins.union(&other).take(MAX_ORIGINS).copied().collect();
+        self.is_unsaved |= std::mem::replace(&mut self.origins, all) != self.origins;
     }
 
     /// The nodes that might have any name, with the reason.
     fn needed_but_silent(&self) -> impl Iterator<Item = (&NodeAddr, &str)> {
         let needed = self.others().filter(|(node, _)| self.state_of(node) < NodeState::Drained);
         let silent = needed.filter_map(|(node, known)| Some((node, known.silence()?)));
-        silent.chain(self.unreached_seeds().map(|seed| (seed, NOT_ASKED)))
+        silent.chain(self.unreached_seeds().into_iter().map(|seed| (seed, UNREACHED)))
     }
 
     fn merge(&mut self, other: Roster) {

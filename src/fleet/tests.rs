@@ -33,8 +33,8 @@ impl Tables {
     fn poll(&mut self, node: char, others: &str) {
         for other in others.chars() {
             let poll = self.at(node).poll_for(&address(other), false);
-            let answer = self.at(other).answer(poll);
-            self.at(node).polled(&address(other), Instant::now(), Ok(answer));
+            let answer = self.at(other).answer(poll).ok_or_else(|| "it is a stranger".to_owned());
+            self.at(node).polled(&address(other), Instant::now(), answer);
         }
     }
 
@@ -52,7 +52,11 @@ impl Tables {
 }
 
 fn table(node: char, saved: Saved) -> Table {
-    Table::new(address(node), &[address('a')].into(), saved, u64::from(node) << 32)
+    with_seed(node, 'a', saved)
+}
+
+fn with_seed(node: char, seed: char, saved: Saved) -> Table {
+    Table::new(address(node), &[address(seed)].into(), saved, u64::from(node) << 32)
 }
 
 #[test]
@@ -131,4 +135,40 @@ fn a_restarted_node_has_its_hints_and_its_state() {
     assert!(matches!(restarted.lookup("t", None), Lookup::Found { answering, .. } if answering.is_empty()));
     assert!(matches!(restarted.lookup("u", None), Lookup::Unknown(_)));
     assert_eq!(restarted.state_of(&address('b')), NodeState::Draining);
+}
+
+#[test]
+fn a_seed_that_another_node_has_not_reached_might_have_any_name() {
+    let mut tables =
+        Tables([('a', 'a'), ('b', 'a'), ('c', 'b')].map(|it| with_seed(it.0, it.1, Saved::default())).into());
+    tables.poll('c', "bb");
+    assert!(matches!(tables.at('c').lookup("t", None), Lookup::Unknown(_)));
+    assert!(matches!(tables.claim('c', 1, false), Err(ClaimRefusal::Silent { node, .. }) if node == address('a')));
+
+    assert!(tables.at('c').mark(&address('a'), NodeState::Drained));
+    tables.poll('c', "b");
+    assert_eq!(tables.claim('c', 1, false), Ok(()));
+}
+
+#[test]
+fn fleets_stay_apart_when_one_reuses_an_address_of_the_other() {
+    let mut tables = Tables::joined(3);
+    *tables.at('c') = with_seed('c', 'd', Saved::default());
+    tables.0.push(with_seed('d', 'd', Saved::default()));
+    for _ in 0..2 {
+        tables.poll('a', "cc");
+        tables.poll('c', "d");
+    }
+    assert!(!tables.at('a').contains(&address('d')) && !tables.at('c').contains(&address('a')));
+}
+
+#[test]
+fn a_node_that_has_lost_its_disk_finds_its_fleet_again() {
+    for node in ['a', 'c'] {
+        let mut tables = Tables::joined(3);
+        *tables.at(node) = table(node, Saved::default());
+        tables.poll(node, &"a".replace(node, ""));
+        tables.poll('b', &format!("{node}{node}"));
+        assert_eq!((tables.at(node).len(), tables.at('b').answering().count()), (3, 2));
+    }
 }

@@ -56,6 +56,8 @@ pub struct NodeFacts {
     pub zone: Option<String>,
     /// Its CPU architecture.
     pub architecture: String,
+    /// The highest feature level that it supports. `None` if it has never answered.
+    pub level: Option<FeatureLevel>,
     /// The name of the issuer with which it has signed its certificate, if it has.
     pub issuer: Option<String>,
     /// The free space of its disk beyond `min_free_bytes`.
@@ -74,6 +76,10 @@ pub(crate) struct NodeRecord {
     pub(crate) version: u64,
     pub(crate) state: NodeState,
 }
+
+/// Tells fleets apart. Each has a random number from when its first two nodes met, and several if parts of it have
+/// started apart.
+pub(crate) type Origins = BTreeSet<u64>;
 
 /// The names that a node holds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -94,6 +100,9 @@ pub(crate) struct CatalogEntry {
 /// One node asks another what has changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Poll {
+    pub(crate) origins: Origins,
+    /// Whether the receiver is one of the sender's seeds. Only that joins nodes without a common origin.
+    pub(crate) is_seed: bool,
     pub(crate) roster_digest: Digest,
     /// Left out if the receiver had the same at its last answer.
     pub(crate) roster: Option<Roster>,
@@ -105,6 +114,9 @@ pub(crate) struct Poll {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PollAnswer {
+    pub(crate) origins: Origins,
+    /// The seeds that have never answered this node. They might have any name.
+    pub(crate) unreached: BTreeSet<NodeAddr>,
     pub(crate) roster_digest: Digest,
     /// This and the catalog are left out if the other node has the same.
     pub(crate) roster: Option<Roster>,
@@ -153,7 +165,8 @@ pub(crate) enum FleetRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum FleetReply {
     Done,
-    Poll(PollAnswer),
+    /// `None` if the node is not of the sender's fleet.
+    Poll(Option<PollAnswer>),
     Nodes(Vec<FleetNode>),
     Found(Lookup),
     /// `None` if the node has no such peer, or the peer does not know yet.

@@ -160,7 +160,8 @@ fn start_parts(
         bytes_per_second: tuning.snapshot_bytes_per_second,
     })?;
     let (workers, worker_threads) = start_workers(tuning.guest_threads, events.clone())?;
-    let join = || Fleet::new(node.clone(), (&options.seed_nodes, options.zone.clone()), endpoint.clone(), &fleet_file);
+    let settings = (&options.seed_nodes, options.zone.clone(), tuning.feature_level);
+    let join = || Fleet::new(node.clone(), settings, endpoint.clone(), &fleet_file);
     let fleet = (!options.seed_nodes.is_empty()).then(join).transpose()?;
     let coordinator = Coordinator::new(
         node.clone(),

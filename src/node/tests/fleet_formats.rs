@@ -18,6 +18,7 @@ fn fleets() {
     let facts = NodeFacts {
         zone: Some("z".to_owned()),
         architecture: "x".to_owned(),
+        level: Some(FeatureLevel(7)),
         issuer: Some("i".to_owned()),
         room_bytes: 5,
         leaders: 6,
@@ -27,7 +28,14 @@ fn fleets() {
     let admission = RemoteAdmission { component: Digest([8; 32]), admits_anonymous: true, level: FeatureLevel(7) };
 
     let requests = [
-        FleetRequest::Poll(Poll { roster_digest, roster: Some(roster.clone()), catalog_version: 4, is_claim: true }),
+        FleetRequest::Poll(Poll {
+            origins: [10].into(),
+            is_seed: true,
+            roster_digest,
+            roster: Some(roster.clone()),
+            catalog_version: 4,
+            is_claim: true,
+        }),
         FleetRequest::Nodes,
         FleetRequest::Find { name: name() },
         FleetRequest::Mark { node: node.clone(), state: NodeState::Forgotten },
@@ -48,12 +56,14 @@ fn fleets() {
     };
     let replies = [
         FleetReply::Done,
-        FleetReply::Poll(PollAnswer {
+        FleetReply::Poll(Some(PollAnswer {
+            origins: [10].into(),
+            unreached: [node.clone()].into(),
             roster_digest,
             roster: None,
             catalog: Some(catalog.clone()),
             facts: facts.clone(),
-        }),
+        })),
         FleetReply::Nodes(vec![listed]),
         FleetReply::Found(Lookup::Found { cluster, nodes: [node.clone()].into(), answering: [].into() }),
         FleetReply::Found(Lookup::Absent),
@@ -67,6 +77,6 @@ fn fleets() {
     golden.add_each("reply", replies.map(ExtensionReply::Fleet));
     golden.add("qualified", &qualify("t", cluster));
     let seeds = [(node.clone(), [node.clone()].into())].into();
-    golden.add("file", &Saved { roster, seeds, nodes: [(node, (facts, catalog))].into() });
+    golden.add("file", &Saved { origins: [10].into(), roster, seeds, nodes: [(node, (facts, catalog))].into() });
     golden.check(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/node/tests/fleets.golden"));
 }
