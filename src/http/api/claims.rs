@@ -4,6 +4,7 @@
 //! that it should have. Its client then reconnects.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::http::StatusCode;
 
@@ -14,6 +15,9 @@ use crate::http::api::error::ApiError;
 use crate::http::api::gateway::{Gateway, Route};
 use crate::http::api::identity::Identity;
 use crate::http::problem_type::ProblemType;
+
+/// How often a stream asks again for the admission of a cluster whose nodes do not answer.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// Returns the claims that the cluster of this peer gets from a caller.
 pub(super) async fn kept_claims(gateway: &Gateway, peer: &str, identity: &Identity) -> Result<SharedClaims, ApiError> {
@@ -64,7 +68,15 @@ impl StreamClaims {
     /// Waits until an upgrade has outdated the claims. `identity` returns the caller with its latest token.
     pub(super) async fn outdated(&self, identity: impl Fn() -> Identity) {
         // An admission ends with its peer, and the fleet might then have another.
-        while let Ok(mut admission) = Box::pin(self.gateway.admission(self.route.name())).await {
+        loop {
+            let mut admission = match Box::pin(self.gateway.admission(self.route.name())).await {
+                Ok(admission) => admission,
+                Err(error) if error.status() == StatusCode::SERVICE_UNAVAILABLE => {
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                    continue;
+                }
+                Err(_) => break,
+            };
             // An upgrade might have happened since the route was chosen.
             admission.mark_changed();
             while admission.changed().await.is_ok() {

@@ -159,9 +159,17 @@ impl Gateway {
         match self.admission(name).await.map(|admission| admission.borrow().admits_anonymous) {
             Ok(Some(true)) => Ok(Identity::anonymous(self.0.visitors.admit(address)?)),
             Ok(None) => Err(ApiError::replaying()),
-            Err(error) if error.status() == StatusCode::SERVICE_UNAVAILABLE => Err(error),
+            Err(error) if error.status() == StatusCode::SERVICE_UNAVAILABLE && !self.is_unheard_of(name) => Err(error),
             _ => Err(ApiError::no_credentials()),
         }
+    }
+
+    /// Whether no node of the fleet had this name at its last answer. While one is down, such a name must look like a
+    /// private cluster, or strangers could tell which ones exist.
+    fn is_unheard_of(&self, name: &str) -> bool {
+        let fleet = self.0.http.parts().ok().and_then(|parts| parts.node.fleet());
+        let knows_its_names = self.0.admissions.get().is_some_and(|admissions| !admissions.may_lack_names());
+        knows_its_names && fleet.is_some_and(|fleet| !fleet.has_heard_of(name, None))
     }
 
     /// Returns a caller's route to the cluster whose peer on this node has this name.
@@ -224,15 +232,11 @@ impl Gateway {
     async fn check(&self, name: &str) -> Result<(), ApiError> {
         let status = self.0.http.status().await?;
         let found = match status.peers.iter().find(|peer| peer.peer.name() == name) {
-            Some(peer) => Ok(Some((Metadata::of(peer), peer.level))),
-            None => self.find_remote(name).await.map(|remote| Metadata::of_remote(name, self.0.http.node(), &remote?)),
-        };
-        let (found, result) = match found {
-            Ok(found) => (found, Ok(())),
-            Err(error) => (None, Err(error)),
+            Some(peer) => Some((Metadata::of(peer), peer.level)),
+            None => self.find_remote(name).await?.and_then(|it| Metadata::of_remote(name, self.0.http.node(), &it)),
         };
         self.cache().update(name, found, Instant::now());
-        result
+        Ok(())
     }
 
     /// Returns the shared client, and opens it on first use.

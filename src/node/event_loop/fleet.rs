@@ -48,6 +48,15 @@ impl EventLoop {
         Some(RequestError::NotLeader { leader: member.map(|node| here.on(node)) })
     }
 
+    /// Sends the clients of a new peer to its leader, or to another node of its cluster, until it has joined.
+    pub(super) fn joining_redirect(&self, name: &str) -> Option<RequestError> {
+        let peer = self.peers.get(&self.incarnation_named(name)?)?;
+        let own = peer.check_has_joined().err().filter(|_| !peer.replica.raft().is_leader())?;
+        let leads_on = |error: &RequestError| matches!(error, RequestError::NotLeader { leader: Some(_) });
+        let of_fleet = || self.fleet_redirect(peer.record.peer.name(), Some(peer.cluster())).filter(leads_on);
+        Some(own).filter(leads_on).or_else(of_fleet)
+    }
+
     /// Returns whether the peer exists.
     pub(super) fn pin_leader(&mut self, name: &str) -> bool {
         self.peer_named(name).map(|(_, peer)| peer.pinned_term = peer.replica.raft().term()).is_ok()

@@ -7,7 +7,7 @@ use crate::node::peer::HostedPeer;
 use crate::protocol::RequestError;
 use crate::protocol::fleet::split_qualified;
 use crate::protocol::location::{Location, Presence, Survey, SurveyAnswer};
-use crate::types::ClusterId;
+use crate::types::{ClusterId, PeerId};
 
 impl EventLoop {
     /// Returns the location for a name. If the peer is here, the receiver reports when that changes.
@@ -29,6 +29,16 @@ impl EventLoop {
     pub(super) fn absence_error(&self, name: &str) -> RequestError {
         let (name, cluster) = split_qualified(name);
         let of_fleet = match self.fleet_redirect(name, cluster) {
+            Some(RequestError::NotLeader { leader: Some(holder) }) if cluster.is_none() => {
+                let Some(renamed) = self.renamed_cluster(name) else {
+                    return RequestError::NotLeader { leader: Some(holder) };
+                };
+                let reason = format!(
+                    "the cluster that was named '{name}' on this node is now {renamed}, and {holder} belongs to \
+                     another one; use one of these two"
+                );
+                return RequestError::Invalid { reason };
+            }
             Some(error @ (RequestError::NotLeader { leader: Some(_) } | RequestError::Invalid { .. })) => return error,
             unsure => unsure,
         };
@@ -43,6 +53,13 @@ impl EventLoop {
             None => of_fleet
                 .unwrap_or_else(|| RequestError::NoSuchPeer { name: name.to_owned(), node: self.parts.node.clone() }),
         }
+    }
+
+    /// A peer of the living cluster that had this name here, if it has another one now.
+    fn renamed_cluster(&self, name: &str) -> Option<PeerId> {
+        let (fleet, former) = (self.parts.coordinator.fleet.as_ref()?, self.parts.discovery.departures.get(name)?);
+        let lives_as = |name: &str| fleet.has_heard_of(name, Some(former.cluster));
+        former.members.iter().find(|member| lives_as(member.name())).filter(|_| !lives_as(name)).cloned()
     }
 
     /// The peers that other nodes count on, and that do not exist.

@@ -119,6 +119,7 @@ impl EventLoop {
 
     /// Returns the component that a peer's machine runs, if the peer's local access list lets the client read.
     pub(super) fn component_of(&mut self, name: &str, client: Option<&str>) -> Result<Digest, RequestError> {
+        self.joining_redirect(name).map_or(Ok(()), Err)?;
         let (_, peer) = self.peer_named(name)?;
         peer.check_has_joined()?;
         // A follower that has yet to catch up might still run a component from before an upgrade.
@@ -149,6 +150,12 @@ impl EventLoop {
             refuse(&self.parts.latencies, request, reply, self.absence_error(name));
             return None;
         };
+        if self.peers[&incarnation].check_has_joined().is_err()
+            && let Some(redirect) = self.joining_redirect(name)
+        {
+            refuse(&self.parts.latencies, request, reply, redirect);
+            return None;
+        }
         let peer = self.peers.get_mut(&incarnation).expect("the peer is hosted");
         if let Some(reason) = peer.stopped.clone() {
             refuse(&self.parts.latencies, request, reply, RequestError::PeerStopped { reason });

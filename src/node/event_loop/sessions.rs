@@ -32,7 +32,9 @@ impl EventLoop {
         let client = access::client_of(identity).filter(|_| is_new);
         // A session writes to the log, even if its calls are denied.
         let needed = if client == Some(access::ANONYMOUS) { Access::Write } else { Access::Read };
-        if let Some(error) = stopped.or_else(|| self.access_error(name, client?, needed)) {
+        if let Some(error) =
+            stopped.or_else(|| self.joining_redirect(name)).or_else(|| self.access_error(name, client?, needed))
+        {
             return sender.end(error);
         }
         let open = OpenRequests::default();

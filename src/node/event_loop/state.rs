@@ -307,6 +307,7 @@ impl EventLoop {
 
     /// The peer with this name, if it leads its cluster.
     pub(super) fn leader_named(&mut self, name: &str) -> Result<(Incarnation, &mut HostedPeer), RequestError> {
+        self.joining_redirect(name).map_or(Ok(()), Err)?;
         let (incarnation, peer) = self.peer_named(name)?;
         if let Some(reason) = &peer.stopped {
             return Err(RequestError::PeerStopped { reason: reason.clone() });

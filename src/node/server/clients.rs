@@ -74,7 +74,10 @@ impl Listener {
         let client = match (&first.0, &self.coordinator.fleet) {
             (Wire::Extension(ExtensionRequest::Fleet(request)), Some(fleet)) => match (request, identity.is_node()) {
                 (FleetRequest::OfferRelay { to }, false) => return Box::pin(self.offer_relay(to, streams.1)).await,
-                (FleetRequest::Relay { to }, false) if *to == self.coordinator.node => Some(identity.clone()),
+                (FleetRequest::Relay { to }, false) if *to == self.coordinator.node => {
+                    let Some((first, streams)) = read_request(streams.0, streams.1).await? else { return Ok(()) };
+                    return Box::pin(self.serve_first((identity, quota), slots, first, streams)).await;
+                }
                 (FleetRequest::Relay { to }, false) => {
                     return Box::pin(self.relay(fleet, (identity, quota), to, streams)).await;
                 }
@@ -92,7 +95,8 @@ impl Listener {
         }
     }
 
-    /// Serves the rest of a stream as if the client had opened it here. The relay limits the streams of each connection.
+    /// Serves the rest of a stream as if the client had opened it here. Only its quota, and the number of streams that
+    /// QUIC allows it at the relay, limit such streams.
     async fn serve_relayed(
         &self,
         client: &Role,

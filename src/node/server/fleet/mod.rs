@@ -74,7 +74,10 @@ impl Listener {
         name: &str,
         own: Option<Location>,
     ) -> Result<Option<Location>, RequestError> {
-        let is_gone = |own: &Location| matches!(own.presence, Presence::Left | Presence::Deleted);
+        // The clients of a renamed cluster follow it, and not the next holder of its name.
+        let is_renamed = |own: &Location| !own.members.is_empty() && own.members.iter().all(|it| it.name() != name);
+        let is_gone =
+            |own: &Location| own.presence == Presence::Deleted || own.presence == Presence::Left && !is_renamed(own);
         let (Some(fleet), Ok(peer), true) = (
             &self.coordinator.fleet,
             PeerId::new(name, self.coordinator.node.clone()),
