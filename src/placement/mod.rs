@@ -39,6 +39,8 @@ pub(crate) struct Cluster {
     /// The node that leads. A cluster without one cannot change its members.
     pub(crate) leader: Option<usize>,
     pub(crate) size_bytes: u64,
+    /// The nodes that must get none of its peers.
+    pub(crate) avoided: Vec<usize>,
 }
 
 /// Whether a zone may have the majority of a cluster.
@@ -58,8 +60,8 @@ pub enum Zones {
 pub enum PlacementError {
     /// Too few nodes can take a peer.
     #[error(
-        "{needed} nodes of one architecture are needed that are up, are not drained and have disk space, and there \
-         are {usable}"
+        "{needed} nodes are needed that are up, are not drained, and have disk space and the right architecture and \
+         feature level, and there are {usable}"
     )]
     TooFewNodes {
         /// The number of peers.
@@ -73,6 +75,9 @@ pub enum PlacementError {
     /// The cluster cannot change its members.
     #[error("the cluster has no leader")]
     NoLeader,
+    /// Only the last list of a node that is down has the peer.
+    #[error("no node that answers has its cluster")]
+    Stranded,
 }
 
 impl Node {

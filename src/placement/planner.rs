@@ -170,7 +170,8 @@ impl<'a> Planner<'a> {
             |node: &usize| !self.nodes[*node].is_up || self.nodes[*node].architecture == self.nodes[to].architecture;
         let from = &self.placed[cluster][position];
         let alike = if self.nodes[*from].is_up { is_alike(from) } else { self.placed[cluster].iter().all(is_alike) };
-        !has_peer && alike && self.nodes[to].has_room_for(self.space_of(cluster))
+        let is_avoided = self.clusters[cluster].avoided.contains(&to);
+        !has_peer && !is_avoided && alike && self.nodes[to].has_room_for(self.space_of(cluster))
     }
 
     fn obstacle(&self, peer @ (cluster, _): Peer) -> PlacementError {

@@ -10,7 +10,7 @@ fn node(zone: usize) -> Node {
 }
 
 fn cluster(nodes: &[usize]) -> Cluster {
-    Cluster { nodes: nodes.to_vec(), leader: nodes.first().copied(), size_bytes: 1 << 20 }
+    Cluster { nodes: nodes.to_vec(), leader: nodes.first().copied(), size_bytes: 1 << 20, avoided: Vec::new() }
 }
 
 #[test]
@@ -51,6 +51,16 @@ fn a_drain_names_what_blocks_it() {
     let too_few = PlacementError::TooFewNodes { needed: 1, usable: 0 };
     assert_eq!(blocked, [((0, 2), PlacementError::TooFewZones), ((1, 0), PlacementError::NoLeader), ((2, 0), too_few)]);
     assert!(drain(&nodes, &clusters, Zones::Ignore).moves.contains(&((0, 2), 3)));
+}
+
+#[test]
+fn a_peer_does_not_move_to_a_node_that_its_cluster_avoids() {
+    let mut nodes = [0, 1, 2].map(node);
+    nodes[0].is_leaving = true;
+    for (avoided, other) in [(1, 2), (2, 1)] {
+        let cluster = Cluster { avoided: vec![avoided], ..cluster(&[0]) };
+        assert_eq!(drain(&nodes, &[cluster], Zones::Spread).moves, [((0, 0), other)]);
+    }
 }
 
 #[test]

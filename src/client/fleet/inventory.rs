@@ -12,6 +12,9 @@ use crate::protocol::fleet::{FleetNode, NodeFacts, NodeState};
 use crate::protocol::location::Location;
 use crate::types::{ClusterId, NodeAddr, PeerId};
 
+/// Free space is rounded down to this, so that small writes do not change a plan.
+const ROOM_STEP_BYTES: u64 = 256 << 20;
+
 /// What it takes to empty some nodes, or to even them out. Making one changes nothing.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
@@ -49,6 +52,12 @@ impl FleetAdmin {
         let nodes = self.nodes().await?;
         let chosen = placement::place(&numbered(&nodes), replicas, zones)?;
         Ok(chosen.into_iter().map(|at| PeerId::new(name, nodes[at].node.clone())).collect::<Result<_, _>>()?)
+    }
+
+    /// Returns a handle whose plans choose other nodes than these moves did, which have failed.
+    #[must_use]
+    pub fn avoiding(&self, failed: Vec<Move>) -> Self {
+        Self { failed, ..self.clone() }
     }
 
     /// Plans to move all peers away from these nodes, which may be down.
@@ -95,6 +104,13 @@ impl FleetAdmin {
         latest_of_each_cluster(peers)
     }
 
+    /// Whether a node has refused this cluster, has another of its name, or is pinned below its feature level.
+    fn avoids(&self, cluster: &PeerStatus, node: &FleetNode) -> bool {
+        let has_refused = |step: &Move| step.cluster == cluster.cluster && *step.to.node() == node.node;
+        let is_pinned = node.facts.level.is_some_and(|level| level < cluster.level);
+        is_pinned || node.names.contains(cluster.peer.name()) || self.failed.iter().any(has_refused)
+    }
+
     /// Of the nodes that are not active, only those that `may_empty` selects lose their peers.
     async fn plan(
         &self,
@@ -118,6 +134,7 @@ impl FleetAdmin {
             nodes: members.iter().map(|peer| numbers[peer.node()]).collect(),
             leader: status.leader.as_ref().and_then(|leader| numbers.get(leader.node()).copied()),
             size_bytes: status.snapshot_bytes.unwrap_or(0),
+            avoided: (0..nodes.len()).filter(|at| self.avoids(status, &nodes[*at])).collect(),
         };
         let clusters: Vec<_> = statuses.iter().zip(&members).map(describe).collect();
         let placement::Plan { moves, blocked } = planner(&numbered, &clusters, zones);
@@ -164,7 +181,7 @@ fn add_outsiders<'a>(nodes: &mut Vec<FleetNode>, peers: impl Iterator<Item = &'a
 fn stranded(node: &FleetNode, clusters: &[PeerStatus]) -> Vec<(PeerId, PlacementError)> {
     let seen: BTreeSet<_> = clusters.iter().flat_map(peer_names).collect();
     let unseen = node.names.iter().filter(|name| node.silence.is_some() && !seen.contains(name.as_str()));
-    unseen.filter_map(|name| Some((PeerId::new(name, node.node.clone()).ok()?, PlacementError::NoLeader))).collect()
+    unseen.filter_map(|name| Some((PeerId::new(name, node.node.clone()).ok()?, PlacementError::Stranded))).collect()
 }
 
 fn numbered(nodes: &[FleetNode]) -> Vec<placement::Node> {
@@ -174,7 +191,7 @@ fn numbered(nodes: &[FleetNode]) -> Vec<placement::Node> {
         architecture: first_with(&|other| other.architecture == facts.architecture).unwrap_or(number),
         is_up: silence.is_none(),
         is_leaving: *state != NodeState::Active,
-        room_bytes: facts.room_bytes,
+        room_bytes: facts.room_bytes / ROOM_STEP_BYTES * ROOM_STEP_BYTES,
         peers: names.len(),
         leaders: facts.leaders,
     };

@@ -43,6 +43,8 @@ const TIMEOUT: Duration = Duration::from_secs(45);
 pub struct FleetAdmin {
     client: Client,
     nodes: Nodes,
+    /// The moves that plans do not repeat.
+    failed: Vec<Move>,
 }
 
 /// Why a request to a fleet failed.
@@ -86,7 +88,7 @@ impl Client {
     #[must_use]
     pub fn fleet(&self, nodes: Nodes) -> FleetAdmin {
         // It touches each cluster briefly, so following them would only keep the nodes busy.
-        FleetAdmin { client: self.without_directory(), nodes }
+        FleetAdmin { client: self.without_directory(), nodes, failed: Vec::new() }
     }
 
     /// Returns `None` if the node is in no fleet.

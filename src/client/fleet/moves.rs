@@ -18,6 +18,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(300);
 /// How long a cluster may take to answer, or to get another leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// How long the node of a new peer must be unreachable before its change is withdrawn.
+const MAX_SILENCE: Duration = Duration::from_secs(10);
+
 /// How often a leader is asked to step down before it is removed regardless.
 const MAX_STEP_DOWNS: usize = 3;
 
@@ -71,6 +74,7 @@ impl FleetAdmin {
     }
 
     async fn stable_members(&self, admin: &ClusterAdmin, deadline: Instant) -> Result<Membership, FleetError> {
+        let mut progressed_at = Instant::now();
         loop {
             let membership = admin.get_conf(LEADER_TIMEOUT).await?;
             if membership.is_stable() {
@@ -79,7 +83,9 @@ impl FleetAdmin {
             if Instant::now() >= deadline {
                 return Err(MembershipError::NotChanged(ChangeRefusal::Unfinished).into());
             }
-            if self.is_stuck(&membership).await {
+            if !self.is_stuck(&membership).await {
+                progressed_at = Instant::now();
+            } else if progressed_at.elapsed() >= MAX_SILENCE {
                 // If this fails, the next round tries again.
                 let _ = admin.set_new_conf(&membership.peers, &membership.peers, LEADER_TIMEOUT).await;
             }

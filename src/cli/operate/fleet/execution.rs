@@ -23,25 +23,33 @@ const MAX_PLANS: usize = 4;
 /// Carries out plans until one is empty.
 pub(super) async fn converge(
     fleet: &FleetAdmin,
-    plan: impl AsyncFn() -> Result<Plan, FleetError>,
+    plan: impl AsyncFn(&FleetAdmin) -> Result<Plan, FleetError>,
     timeout: Duration,
     output: Output,
 ) -> Result<(), Failure> {
     let unfinished =
         |error: FleetError| Failure::unfinished(error.to_string()).with_advice("run this again to continue");
-    let mut current = plan().await?;
-    let mut moved = 0;
+    let mut current = plan(fleet).await?;
+    let (mut moved, mut failed) = (0, Vec::new());
     for _ in 0..MAX_PLANS {
         if !current.changing.is_empty() {
             finish_changes(fleet, &current, timeout, output).await;
-            current = plan().await.map_err(unfinished)?;
+            current = plan(fleet).await.map_err(unfinished)?;
         }
         if current.moves.is_empty() {
             break;
         }
+
+        // A node that has failed a cluster is tried again only if there is no other.
+        if !failed.is_empty() {
+            let other = plan(&fleet.avoiding(failed.clone())).await.map_err(unfinished)?;
+            if !other.moves.is_empty() && other.blocked.len() <= current.blocked.len() {
+                current = other;
+            }
+        }
         show(&current, output);
-        moved += make_moves(fleet, &current.moves, timeout, output).await;
-        current = plan().await.map_err(unfinished)?;
+        moved += make_moves(fleet, &current.moves, &mut failed, timeout, output).await;
+        current = plan(fleet).await.map_err(unfinished)?;
     }
 
     let left = current.moves.len() + current.changing.len();
@@ -76,6 +84,7 @@ pub(super) fn blocked_failure(plan: &Plan, failure: fn(String) -> Failure) -> Re
         PlacementError::TooFewZones => "add a node in another zone, or pass --ignore-zones",
         PlacementError::TooFewNodes { .. } => "add a node",
         PlacementError::NoLeader => "start most of its nodes, or recover or delete it",
+        PlacementError::Stranded => "start its node; if the cluster was deleted or is lost, use `zraft forget --force`",
     };
     Err(failure(format!("{} cannot move: {reason}", listed(&names))).with_advice(advice))
 }
@@ -90,8 +99,14 @@ async fn finish_changes(fleet: &FleetAdmin, plan: &Plan, timeout: Duration, outp
     futures_util::stream::iter(&plan.changing).for_each_concurrent(MAX_MOVES, |members| finish(members)).await;
 }
 
-/// Returns how many moves have succeeded. A failure ends those of its cluster.
-async fn make_moves(fleet: &FleetAdmin, moves: &[Move], timeout: Duration, output: Output) -> usize {
+/// Returns how many moves have succeeded. One that fails is added to `failed`, and ends those of its cluster.
+async fn make_moves(
+    fleet: &FleetAdmin,
+    moves: &[Move],
+    failed: &mut Vec<Move>,
+    timeout: Duration,
+    output: Output,
+) -> usize {
     let mut waiting: BTreeMap<ClusterId, VecDeque<&Move>> = BTreeMap::new();
     moves.iter().for_each(|step| waiting.entry(step.cluster).or_default().push_back(step));
 
@@ -118,6 +133,7 @@ async fn make_moves(fleet: &FleetAdmin, moves: &[Move], timeout: Duration, outpu
         let Move { from, to, cluster, .. } = step;
         if let Err(error) = result {
             waiting.remove(cluster);
+            failed.push(step.clone());
             let json = json!({ "peer": from, "to": to, "result": "failed", "error": error.to_string() });
             output.result(format_args!("{from} was not moved: {error}"), &json);
         } else {

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::cli::common::connect::Identity;
 use crate::cli::common::fleet::{Via, ZoneFlag};
-use crate::cli::common::output::{Failure, Output};
+use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::common::runtime::block_on;
 use crate::cli::common::selection::listed;
 use crate::cli::operate::fleet::execution::{self, blocked_failure, show};
@@ -63,8 +63,8 @@ impl Drain {
                 return self.mark(&fleet, NodeState::Active, output).await;
             }
 
-            let plan = async || fleet.plan_drain(&self.leaving, flags.zones.zones()).await;
-            let first = plan().await?;
+            let plan = async |fleet: &FleetAdmin| fleet.plan_drain(&self.leaving, flags.zones.zones()).await;
+            let first = plan(&fleet).await?;
             if flags.dry_run || first.moves.is_empty() && first.changing.is_empty() && !first.blocked.is_empty() {
                 show(&first, output);
                 return blocked_failure(&first, Failure::failed);
@@ -108,9 +108,16 @@ impl Rebalance {
         let flags = &self.flags;
         block_on(async {
             let fleet = flags.via.fleet(&flags.identity.client()?)?;
-            let plan = async || fleet.plan_rebalance(flags.zones.zones()).await;
+            for down in fleet.nodes().await?.iter().filter(|it| it.silence.is_some() && it.state == NodeState::Active) {
+                complain(format_args!(
+                    "warning: {} does not answer, so its share of the peers stays as it is",
+                    down.node
+                ));
+            }
+
+            let plan = async |fleet: &FleetAdmin| fleet.plan_rebalance(flags.zones.zones()).await;
             if flags.dry_run {
-                let plan = plan().await?;
+                let plan = plan(&fleet).await?;
                 show(&plan, output);
                 return blocked_failure(&plan, Failure::failed);
             }

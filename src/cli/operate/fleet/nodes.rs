@@ -68,7 +68,9 @@ impl Forget {
             return Err(Failure::failed(format!("{node} is running, and would join again: drain and stop it first")));
         }
         if *state != NodeState::Drained && !self.force {
-            return Err(Failure::failed(format!("clusters might count on {node}: run `zraft drain {node}` first")));
+            return Err(Failure::failed(format!(
+                "clusters might count on {node}: run `zraft drain {node}` first, or give them up with --force"
+            )));
         }
         Ok(())
     }
@@ -90,11 +92,13 @@ fn as_text(nodes: &[FleetNode]) -> String {
 
 fn as_row(FleetNode { node, state, silence, facts, names, .. }: &FleetNode) -> [String; HEADINGS.len()] {
     let text = |text: &Option<String>| text.as_ref().map_or("-".into(), |text| in_line(text.as_bytes()).to_string());
+    // The last list of a node that was drained while it was down has peers that have moved since.
+    let peers = if silence.is_some() && *state == NodeState::Drained { 0 } else { names.len() };
     let (state, leaders) = match silence {
         None => (state.to_string(), facts.leaders.to_string()),
         Some(_) => (format!("{state}, down"), "-".to_owned()),
     };
-    let (peers, free) = (names.len().to_string(), units::size(facts.room_bytes));
+    let (peers, free) = (peers.to_string(), units::size(facts.room_bytes));
     [text(&facts.zone), node.to_string(), state, peers, leaders, free, text(&facts.issuer)]
 }
 
