@@ -193,6 +193,6 @@ pub fn run(arguments: Arguments) -> ExitCode {
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => failure.report(output),
+        Err(failure) => common::bare_name::explain(failure).report(output),
     }
 }

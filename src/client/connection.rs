@@ -286,6 +286,12 @@ impl Client {
         self.local(node).is_some() || self.inner.pool.available(node).is_some()
     }
 
+    /// Returns whether the node could be reached.
+    #[cfg(feature = "server")]
+    pub(crate) async fn connect_to(&self, node: &NodeAddr) -> bool {
+        self.node_connection(node, Self::SILENCE_TIMEOUT).await.is_ok()
+    }
+
     /// Tries to connect to a node in the background, for later requests.
     pub(super) fn dial(&self, node: &NodeAddr) {
         if self.local(node).is_none() {

@@ -7,6 +7,7 @@ use clap::Args;
 use serde_json::Value;
 
 use crate::access::{ANONYMOUS, AccessListError, is_client_name};
+use crate::cli::common::bare_name;
 use crate::cli::common::claims;
 use crate::cli::common::output::{Failure, complain};
 use crate::client::fleet::Nodes;
@@ -31,13 +32,29 @@ pub(in crate::cli) struct Identity {
     /// See [`Client::skipping_silent_nodes`].
     #[arg(skip)]
     pub(in crate::cli) skips_silent: bool,
+    /// The nodes that can relay to those that the command has chosen itself.
+    #[arg(skip)]
+    pub(in crate::cli) relays: Option<Nodes>,
 }
 
 impl Identity {
     /// Creates a client with that certificate. Must be called within a runtime.
     pub(in crate::cli) fn client(&self) -> Result<Client, Failure> {
-        let client = Client::new(self.credentials()?)?;
+        let credentials = self.credentials()?;
+        bare_name::remember_credentials(&credentials);
+        let client = Client::new(credentials)?;
         Ok(if self.skips_silent { client.skipping_silent_nodes() } else { client })
+    }
+
+    /// Like [`client`](Self::client), but the client is connected to one of the relays.
+    pub(in crate::cli) async fn connect(&self) -> Result<Client, Failure> {
+        let client = self.client()?;
+        for node in self.relays.iter().flat_map(Nodes::as_slice) {
+            if client.connect_to(node).await {
+                break;
+            }
+        }
+        Ok(client)
     }
 
     /// Loads the certificate.
@@ -68,7 +85,7 @@ fn credentials_of_node() -> Option<Result<Credentials, TlsError>> {
     let existing = |variable| path(variable).filter(|path| path.exists());
     if let Some(issuer) = existing("ZRAFT_ISSUER").filter(|_| existing("ZRAFT_CERT").is_none()) {
         let node = std::env::var("ZRAFT_NODE").ok()?.parse().ok()?;
-        let files = IssuerFiles { issuer, ca: existing("ZRAFT_CA"), crl: None, node, hosts: Vec::new() };
+        let files = IssuerFiles { issuer, ca: path("ZRAFT_CA"), crl: None, node, hosts: Vec::new() };
         return Some(Credentials::from_issuer(files));
     }
     let files = TlsFiles { ca: path("ZRAFT_CA")?, cert: path("ZRAFT_CERT")?, key: path("ZRAFT_KEY")?, crl: None };
@@ -175,6 +192,7 @@ impl std::str::FromStr for Peers {
         let peers = if is_name(text) {
             let nodes =
                 nodes_of_environment().map_err(|advice| format!("{}; {advice}", ParseError::Peer(text.into())))?;
+            bare_name::remember_name(text, &nodes);
             nodes.peers(text)
         } else {
             text.split(',').map(|peer| peer.trim().parse()).collect()

@@ -1,5 +1,6 @@
 //! What the commands share: arguments, input and output.
 
+pub(super) mod bare_name;
 pub(super) mod claims;
 pub(super) mod component_file;
 pub(super) mod connect;

@@ -167,6 +167,8 @@ pub(in crate::cli) struct Failure {
     message: String,
     is_shown: bool,
     is_name_taken: bool,
+    /// The nodes had no such peer, or knew no leader.
+    lacks_peer: bool,
 }
 
 impl Failure {
@@ -178,7 +180,7 @@ impl Failure {
     const DIFFERENT: u8 = 6;
 
     fn new(code: u8, message: impl Into<String>) -> Self {
-        Self { code, message: message.into(), is_shown: false, is_name_taken: false }
+        Self { code, message: message.into(), is_shown: false, is_name_taken: false, lacks_peer: false }
     }
 
     /// The command failed and nothing was changed.
@@ -221,6 +223,16 @@ impl Failure {
         self.is_name_taken
     }
 
+    /// Whether the request has reached no peer that could serve it.
+    pub(in crate::cli) fn is_unrouted(&self) -> bool {
+        !self.is_shown && (self.lacks_peer || self.code == Self::UNREACHABLE)
+    }
+
+    /// Whether the command might have changed something.
+    pub(in crate::cli) fn is_unfinished(&self) -> bool {
+        self.code == Self::UNKNOWN
+    }
+
     /// Marks the failure as already printed.
     pub(in crate::cli) fn shown(self) -> Self {
         Self { is_shown: true, ..self }
@@ -249,6 +261,10 @@ impl Display for Failure {
     }
 }
 
+fn lacks_peer(error: &RequestError) -> bool {
+    matches!(error, RequestError::NoSuchPeer { .. } | RequestError::NoLeader | RequestError::NotLeader { .. })
+}
+
 impl From<SessionError> for Failure {
     fn from(error: SessionError) -> Self {
         let code = match &error {
@@ -257,7 +273,8 @@ impl From<SessionError> for Failure {
             SessionError::Unknown(_) => Self::UNKNOWN,
             SessionError::AllFailed(_) | SessionError::Timeout { .. } | SessionError::Call(_) => Self::UNREACHABLE,
         };
-        Self::new(code, error.to_string())
+        let lacks_peer = matches!(&error, SessionError::Failed(error) if lacks_peer(error));
+        Self { lacks_peer, ..Self::new(code, error.to_string()) }
     }
 }
 
@@ -308,7 +325,8 @@ impl From<MembershipError> for Failure {
             MembershipError::Unknown(_) => Self::UNKNOWN,
             MembershipError::Timeout { .. } | MembershipError::Call(_) => Self::UNREACHABLE,
         };
-        Self::new(code, error.to_string())
+        let lacks_peer = matches!(&error, MembershipError::Failed(error) if lacks_peer(error));
+        Self { lacks_peer, ..Self::new(code, error.to_string()) }
     }
 }
 

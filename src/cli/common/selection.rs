@@ -40,6 +40,8 @@ pub(in crate::cli) struct Selected {
     pub(in crate::cli) peers: Peers,
     /// `None` if none of its peers answers.
     pub(in crate::cli) component: Option<Digest>,
+    /// Another cluster of this name. Nothing is done for either.
+    namesake: Option<Peers>,
     /// Prints its results, with its name.
     pub(in crate::cli) output: Output,
 }
@@ -56,6 +58,8 @@ pub(in crate::cli) enum OnFailure {
 pub(in crate::cli) struct Tally {
     pub(in crate::cli) done: usize,
     pub(in crate::cli) failed: Vec<String>,
+    /// Whether one of the failures might have changed something.
+    is_unfinished: bool,
 }
 
 impl Selection {
@@ -71,6 +75,9 @@ impl Selection {
         }
         let clusters = self.find(client, output).await?;
         let tally = for_each(&clusters, OnFailure::Continue, async |it| work(&it.peers, it.output).await).await;
+        if tally.done == 0 && !tally.is_unfinished {
+            return Err(Failure::failed(format!("nothing was done; {} failed", listed(&tally.failed))));
+        }
         tally.report(clusters.len(), output)
     }
 
@@ -86,6 +93,7 @@ impl Selection {
             name: name.to_owned(),
             peers: Peers(peers),
             component,
+            namesake: None,
             output: output.about(name),
         };
         let mut selected = Vec::new();
@@ -94,9 +102,11 @@ impl Selection {
             selected.extend(name.map(|name| select(name, followers_first(status), Some(status.component))));
         }
         selected.sort_by(|one, other| one.name.cmp(&other.name));
-        if let Some(twins) = selected.windows(2).find(|pair| pair[0].name == pair[1].name) {
-            let (name, one, other) = (&twins[0].name, &twins[0].peers, &twins[1].peers);
-            return Err(Failure::failed(format!("two clusters are named '{name}', {one} and {other}: delete one")));
+        for at in 1..selected.len() {
+            if selected[at - 1].name == selected[at].name {
+                selected[at - 1].namesake = Some(selected[at].peers.clone());
+                selected[at].namesake = Some(selected[at - 1].peers.clone());
+            }
         }
 
         // A cluster that is down must fail, and not be left out in silence.
@@ -122,8 +132,14 @@ pub(in crate::cli) async fn for_each<'a>(
     let is_stopped = Cell::new(false);
     let (work, is_stopped) = (&work, &is_stopped);
     let clusters = futures_util::stream::iter(clusters.into_iter().take_while(|_| !is_stopped.get()));
-    let mut results =
-        clusters.map(|cluster| async move { (cluster, work(cluster).await) }).buffer_unordered(MAX_CONCURRENT);
+    let run = |cluster: &'a Selected| async move {
+        let Some(other) = &cluster.namesake else { return (cluster, work(cluster).await) };
+        (
+            cluster,
+            Err(Failure::failed(format!("{} and {other} are two clusters of one name: delete one", cluster.peers))),
+        )
+    };
+    let mut results = clusters.map(run).buffer_unordered(MAX_CONCURRENT);
 
     let mut tally = Tally::default();
     while let Some((cluster, result)) = results.next().await {
@@ -140,6 +156,7 @@ impl Tally {
             Ok(()) => self.done += 1,
             Err(mut failure) => {
                 failure.show(cluster.output);
+                self.is_unfinished |= failure.is_unfinished();
                 self.failed.push(cluster.name.clone());
             }
         }
@@ -147,7 +164,7 @@ impl Tally {
 
     /// Prints a summary, or fails with it. `total` also counts the clusters that were not begun.
     pub(in crate::cli) fn report(&self, total: usize, output: Output) -> Result<(), Failure> {
-        let Self { done, failed } = self;
+        let Self { done, failed, .. } = self;
         if failed.is_empty() {
             output
                 .result(format_args!("done for {done} of {total} clusters"), &json!({ "done": done, "total": total }));

@@ -77,6 +77,7 @@ pub(in crate::cli) struct Create {
 impl Create {
     pub(in crate::cli) fn run(mut self, output: Output) -> Result<(), Failure> {
         self.identity.skips_silent = self.skip_silent;
+        self.identity.relays = self.target.nodes();
         let wanted = Wanted {
             changes: self.settings.changes()?,
             peers: self.target.peers(&self.identity, self.if_absent)?,
@@ -150,7 +151,7 @@ impl Create {
         let new =
             NewCluster { config, settings: settings.base, access, ..NewCluster::new(wanted.peers.clone(), component) };
         let attempt = async || {
-            let client = self.identity.client()?;
+            let client = self.identity.connect().await?;
             let waiting = async || component_progress(&client, new.component.len() as u64, COMPILING);
             let created = progress::during(client.create(new.clone()), waiting).await?;
             change_after_creation(&client, &new.peers[0], &settings.extended.changes()).await?;
@@ -172,7 +173,7 @@ fn warn_of_shared_node(peers: &[PeerId]) {
 
 /// Finds the common reasons for which a creation would fail, before a long replay. The nodes check everything again.
 async fn check_nodes(identity: &Identity, peers: &[PeerId]) -> Result<(), Failure> {
-    let client = identity.client()?;
+    let client = identity.connect().await?;
     for peer in peers {
         let status = match client.status(peer.node()).await {
             // The client only has to reach the node that coordinates.

@@ -13,6 +13,7 @@ use crate::cli::history::archive::flush_before_deletion;
 use crate::client::{Client, MembershipError};
 use crate::node::parse_millis;
 use crate::protocol::RequestError;
+use crate::types::ClusterId;
 use crate::types::PeerId;
 
 #[derive(Debug, Args)]
@@ -72,11 +73,14 @@ impl Delete {
             let client = self.identity.client()?;
             let peers = &self.peers.find(&client).await?;
             let admin = peers.admin(&client);
+            let cluster = admin.locate().await.ok().map(|(_, location)| location.cluster);
             flush_before_deletion(&admin, timeout).await;
             let deleted = if self.force { admin.delete_by_force(timeout).await } else { admin.delete(timeout).await };
 
-            let may_continue = self.force || deleted.is_err();
-            let remaining = if may_continue { remaining_members(&client, peers, deleted.is_ok()).await } else { None };
+            let remaining = match cluster.filter(|_| self.force || deleted.is_err()) {
+                Some(cluster) => remaining_members(&client, peers, cluster, deleted.is_ok()).await,
+                None => None,
+            };
             match (deleted, remaining) {
                 (Ok(()), None) => {
                     output.result(format_args!("deleted the cluster of {peers}"), &json!({ "deleted": true }))
@@ -97,7 +101,10 @@ impl Delete {
                 }
                 (Err(error), None) => return Err(error.into()),
                 (Err(error), Some(members)) => {
-                    let advice = format!("{peers} is no member; to delete the whole cluster, name one of {members}");
+                    let advice = format!(
+                        "{peers} is no member of the cluster that has this name now; if you mean to delete that whole \
+                         cluster, name one of {members}"
+                    );
                     return Err(Failure::from(error).with_advice(&advice));
                 }
             }
@@ -106,9 +113,9 @@ impl Delete {
     }
 }
 
-/// The members of the cluster, if it continues without these peers.
-async fn remaining_members(client: &Client, peers: &Peers, are_deleted: bool) -> Option<Peers> {
-    let (asked, location) = peers.admin(client).locate().await.ok()?;
+/// The members of the cluster, if it continues without these peers. In a fleet, their name can now lead to another.
+async fn remaining_members(client: &Client, peers: &Peers, cluster: ClusterId, are_deleted: bool) -> Option<Peers> {
+    let (asked, location) = peers.admin(client).locate().await.ok().filter(|(_, it)| it.cluster == cluster)?;
     let has_left = |peer: &PeerId| are_deleted || *peer != asked && !location.members.contains(peer);
     peers.0.iter().all(has_left).then(|| Peers(location.members.into_iter().collect()))
 }

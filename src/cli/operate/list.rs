@@ -97,6 +97,7 @@ fn as_text(status: &PeerStatus) -> String {
 fn as_json(status: &PeerStatus) -> Value {
     let PeerStatus { cluster, leader, members, component, .. } = status;
     json!({
+        "name": peer_names(status).join(","),
         "cluster": cluster.to_string(),
         "peers": names(members),
         "leader": leader.as_ref().map(ToString::to_string),

@@ -20,11 +20,11 @@ use crate::cli::common::runtime::block_on;
 use crate::cli::common::selection::{Selected, Selection};
 use crate::cli::common::units::exact_time;
 use crate::cli::operate::upgrade::waves::Waves;
-use crate::client::{Client, ClusterAdmin, MembershipError};
+use crate::client::{Client, ClusterAdmin, MembershipError, SessionError};
 use crate::description::UpgradeArgument;
 use crate::interface::{Interface, breaking};
 use crate::node::parse_millis;
-use crate::project::is_described;
+use crate::project::{is_described, is_service};
 use crate::protocol::{
     CanaryEnd, CanaryReport, MAX_CANARY_MS, MAX_MIGRATION_BYTES, RequestError, UpgradePlan, UpgradeRefusal,
     UpgradeTarget,
@@ -53,7 +53,8 @@ pub(in crate::cli) struct Upgrade {
     /// service without one, and `migration/NAME` one that lacks a migration which has run. Can be repeated.
     #[arg(long, value_name = "NAME")]
     drop: Vec<String>,
-    /// Only print what the upgrade of a service would change. Exits 1 if it would be refused.
+    /// Only print what the upgrade of a service would change. Exits 1 if it would be refused. With --match and a
+    /// backend, list the clusters that would be upgraded.
     #[arg(long, conflicts_with = "canary")]
     dry_run: bool,
     /// Refuse the upgrade of a service, and exit 1, if it would break clients of the current one.
@@ -116,7 +117,9 @@ impl Upgrade {
         }
 
         // Without a new description there is nothing to prepare, and the upgrade itself refuses what it must.
-        let has_plan = self.dry_run || self.deny_breaking || !self.drop.is_empty() || is_described(&component);
+        let only_lists = self.peers.is_none() && !is_service(&component);
+        let has_plan =
+            self.dry_run && !only_lists || self.deny_breaking || !self.drop.is_empty() || is_described(&component);
         let described = has_plan.then(|| plan::target(&component, self.drop.clone())).transpose()?;
         let new = New { digest: Digest::of(&component), component, migration, described };
         block_on(async {
@@ -131,18 +134,40 @@ impl Upgrade {
     async fn upgrade_all(&self, client: &Client, new: &New, output: Output) -> Result<(), Failure> {
         let pause = (!self.dry_run).then(|| Duration::from_millis(self.pause_ms));
         let waves = Waves { client, selection: &self.selection, component: new.digest, pause };
+        let is_new_service = is_service(&new.component);
         let upgrade = async |cluster: &Selected| self.upgrade_one(client, &cluster.peers, new, cluster.output).await;
         let check = async |cluster: &Selected| {
-            if self.dry_run {
+            let admin = cluster.peers.admin(client);
+            self.check_kind(&admin, is_new_service).await?;
+            if self.dry_run && is_new_service {
                 return upgrade(cluster).await;
             }
-            let admin = cluster.peers.admin(client);
-            admin.get_conf(self.timeout().min(CHECK_TIMEOUT)).await?;
+            if let Some(current) = cluster.component.filter(|_| self.dry_run) {
+                let json = json!({ "from": current.to_string(), "backend": new.digest.to_string() });
+                cluster.output.result(format_args!("dry run: it runs the backend {current}"), &json);
+            }
             let preview = self.preview(&admin, new).await?;
             // The output for JSON prints no plan. Each upgrade prints its own.
             self.show(&preview, Output::new(true))
         };
         waves.run(check, &upgrade, output).await
+    }
+
+    /// Fails unless the cluster answers, and runs the same kind of component.
+    async fn check_kind(&self, admin: &ClusterAdmin, is_new_service: bool) -> Result<(), Failure> {
+        let timeout = self.timeout().min(CHECK_TIMEOUT);
+        admin.get_conf(timeout).await?;
+        let runs_service = match admin.current_service(timeout).await {
+            Ok(_) => true,
+            // That is how a peer says that it has no interface.
+            Err(SessionError::Failed(RequestError::Invalid { .. })) => false,
+            Err(error) => return Err(error.into()),
+        };
+        match (runs_service, is_new_service) {
+            (true, false) => Err(Failure::failed("it runs a service, which cannot become a backend")),
+            (false, true) => Err(Failure::failed("it runs a backend, which cannot become a service")),
+            _ => Ok(()),
+        }
     }
 
     async fn upgrade_one(&self, client: &Client, peers: &Peers, new: &New, output: Output) -> Result<(), Failure> {

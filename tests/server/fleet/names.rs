@@ -2,12 +2,13 @@
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::Stdio;
+use std::time::Duration;
 
-use zraft::client::{Bincode, Codec as _, KvQuery};
+use zraft::client::{Bincode, Codec as _, KvQuery, Session};
 
 use super::Fleet;
-use crate::harness::until;
-use crate::http::{Answer, connect};
+use crate::harness::{KV, until};
+use crate::http::{Answer, connect, get};
 
 impl Fleet {
     /// Sends a request as alice, and returns the connection.
@@ -32,7 +33,7 @@ impl Fleet {
 fn each_node_answers_for_a_cluster_as_soon_as_it_exists() {
     let fleet = Fleet::start("abc");
     until("the node knows that it has lost no peers", || fleet.read_over_http(2, "t").status == 404);
-    assert!(fleet.fail(1, "kv get t key").contains("no peer 't'"));
+    assert!(fleet.fail(5, "kv get t key").contains("no cluster"));
 
     fleet.run(&format!("create t@{} --backend kv --default-access none --grant alice=read", fleet.address(1)));
     for node in [2, 0, 1] {
@@ -72,7 +73,8 @@ fn a_silent_node_makes_unknown_names_unavailable_and_blocks_new_ones() {
     let (first, second, skipping) = (create(2, ""), create(1, ""), create(1, " --skip-silent"));
     fleet.nodes.kill(2);
     until("the node is missed", || fleet.read_over_http(0, "t").status == 503);
-    fleet.fail(4, "kv get t key --timeout-ms 500");
+    assert!(fleet.fail(4, "kv get t key --timeout-ms 500").contains(&format!("{} does not answer", fleet.address(2))));
+    assert_eq!(get(fleet.address(0), "/v1/t/openapi.json").status, 401, "a stranger learns that it does not exist");
     assert!(fleet.fail(1, &second).contains("--skip-silent"));
     fleet.run(&skipping);
 
@@ -88,7 +90,9 @@ fn a_silent_node_makes_unknown_names_unavailable_and_blocks_new_ones() {
     let refusal = fleet.fail(1, "kv put t key value");
     assert!(refusal.contains(fleet.address(1)) && refusal.contains(fleet.address(2)), "{refusal}");
     fleet.run(&format!("kv put t@{} key value", fleet.address(1)));
-    fleet.run(&format!("delete t@{} --yes", fleet.address(2)));
+    assert!(fleet.fail(1, "settings --match * --max-log-count 50000").contains("two clusters of one name"));
+    let deleted = fleet.run(&format!("delete t@{} --yes --force", fleet.address(2)));
+    assert!(!deleted.contains(fleet.address(1)), "it takes the other cluster for the same one: {deleted}");
     until("one is left", || fleet.attempt("kv get t key").stdout == b"value");
 }
 
@@ -107,4 +111,44 @@ fn concurrent_creations_of_one_name_never_both_succeed() {
     }
     assert_eq!(fleet.run("list").lines().count(), 3);
     assert!(fleet.fail(1, "create t --backend kv").contains("exists already"));
+}
+
+#[test]
+fn the_old_name_of_a_cluster_leads_to_no_other_one() {
+    let fleet = Fleet::start("ab");
+    let [old, new, other] = [("t", 0), ("u", 0), ("t", 1)].map(|(name, at)| format!("{name}@{}", fleet.address(at)));
+    fleet.run(&format!("create {old} --backend kv"));
+    fleet.run(&format!("members {old} --from {old} --set {new}"));
+    until("the name is free", || fleet.attempt(&format!("create {other} --backend kv")).status.success());
+
+    until("the node has heard of it", || !fleet.attempt(&format!("kv put {old} key value")).status.success());
+    let refusal = fleet.fail(1, &format!("kv put {old} key value"));
+    assert!(refusal.contains(&new) && refusal.contains(&other), "{refusal}");
+    fleet.fail(5, &format!("kv get {other} key"));
+}
+
+#[test]
+fn a_node_sends_sessions_on_while_its_new_peer_receives_the_state() {
+    let mut fleet = Fleet::prepare("ab");
+    fleet.start_node(0, "snapshot_bytes_per_second = 1024");
+    fleet.start_node(1, "");
+    fleet.until_up(2);
+    let [old, new] = [0, 1].map(|node| format!("t@{}", fleet.address(node)));
+    fleet.run(&format!("create {old} --backend kv --max-log-count 5 --kept-log-count 0 --min-log-percent 0"));
+    for key in 0..12 {
+        let value: String = (0..4096).map(|_| format!("{:016x}", rand::random::<u64>())).collect();
+        fleet.run(&format!("kv put t {key} {value}"));
+    }
+
+    fleet.nodes.provide_compiled(KV);
+    let mut adding = fleet.nodes.command(&["members", &old, "--from", &old, "--set", &format!("{old},{new}")]);
+    let mut adding = adding.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    until("the new peer exists", || fleet.run(&format!("status {}", fleet.address(1))).contains(&new));
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let peers = vec![new.parse().unwrap()];
+        let (session, _) = Session::connect(fleet.nodes.client(), peers, Duration::from_secs(20)).await.unwrap();
+        session.close().await.unwrap();
+    });
+    assert!(adding.try_wait().unwrap().is_none(), "the peer has joined too early");
+    adding.kill().and_then(|()| adding.wait()).unwrap();
 }

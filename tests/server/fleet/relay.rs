@@ -86,6 +86,10 @@ fn one_reachable_node_is_enough() {
     }
     fleet.run(&format!("transfer other --to other@{}", fleet.address(1)));
     fleet.run(&format!("create copy --replicas 2 --from {file}"));
+    for name in ["u", "v"] {
+        fleet.run(&format!("create {name}@{} --backend kv", fleet.address(0)));
+    }
+    assert!(fleet.run("create placed --replicas 1 --backend kv").contains(fleet.address(1)));
 
     runtime().block_on(async {
         let (client, peers) = (fleet.nodes.client(), vec![fleet.nodes.peers("t")[0].clone()]);

@@ -37,7 +37,7 @@ impl Restore {
     pub(in crate::cli) fn run(self) -> Result<Created, Failure> {
         let saved = Saved::open(&self.from, self.backend.as_deref())?;
         block_on(async {
-            let client = self.identity.client()?;
+            let client = self.identity.connect().await?;
             let first = self.peers[0].clone();
             let mut changes = self.changes.clone();
             let mut late_changes = Vec::new();

@@ -94,9 +94,10 @@ impl Wanted {
 
     /// Retries failures, because another creation may be in its last steps.
     fn find_by(&self, deadline: Instant) -> Result<Option<Existing>, Failure> {
-        let credentials = self.identity.credentials()?;
+        // A missing certificate is not worth a retry.
+        self.identity.credentials()?;
         loop {
-            match block_on(async { self.inspect(&Client::new(credentials.clone())?).await }) {
+            match block_on(async { self.inspect(&self.identity.connect().await?).await }) {
                 Err(_) if Instant::now() < deadline => pause(),
                 found => return found,
             }

@@ -44,6 +44,15 @@ impl FromStr for PeerOrName {
 }
 
 impl Target {
+    /// The nodes among whose fleet the peers are chosen, if they are.
+    pub(super) fn nodes(&self) -> Option<Nodes> {
+        match (&self.peers[..], self.replicas) {
+            ([PeerOrName::Name(_)], _) => self.via.nodes().ok().cloned(),
+            ([PeerOrName::Peer(peer)], Some(_)) => Some(peer.node().clone().into()),
+            _ => None,
+        }
+    }
+
     /// Returns the peers. For a name that `may_exist` and does, those are its present ones.
     pub(super) fn peers(&self, identity: &Identity, may_exist: bool) -> Result<Vec<PeerId>, Failure> {
         let (name, nodes) = match (&self.peers[..], self.replicas) {

@@ -46,16 +46,17 @@ impl Waves<'_> {
         }
         let Some(pause) = self.pause else { return Ok(()) };
 
-        let mut tally = Tally { done: all.len() - outdated.len(), failed: Vec::new() };
+        let mut tally = Tally::default();
+        tally.done = all.len() - outdated.len();
         let waves = split(&outdated);
         for (number, wave) in waves.iter().enumerate() {
             output.say(format_args!("wave {} of {}: {} clusters", number + 1, waves.len(), wave.len()));
-            let Tally { done, failed } = self.run_wave(wave, &upgrade, pause).await;
-            tally = Tally { done: tally.done + done, failed };
+            let Tally { done, failed, .. } = self.run_wave(wave, &upgrade, pause).await;
+            (tally.done, tally.failed) = (tally.done + done, failed);
             if !tally.failed.is_empty() {
                 let stopped = tally.report(all.len(), output);
                 return stopped
-                    .map_err(|it| it.with_advice("nothing was rolled back, and running this again continues"));
+                    .map_err(|it| it.with_advice("nothing was rolled back; remove the cause, and run this again"));
             }
         }
 
