@@ -14,7 +14,7 @@ image:
 imagePullSecrets: []
 
 # The keys of these Secrets become files in /etc/zraft.
-# Required. Holds issuer.pem and ca.pem.
+# Required. Holds issuer.pem and ca.pem, and crl.pem once something is revoked.
 issuerSecret: zraft-issuer
 # Holds admin.pem and admin-key.pem, for commands that you run with `kubectl exec`. It need not exist.
 adminSecret: zraft-admin
