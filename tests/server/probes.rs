@@ -54,12 +54,12 @@ fn an_empty_node_is_not_ready_while_a_cluster_counts_on_it_even_after_another_re
     nodes.kill(1);
     start(&mut nodes, 2, "");
     fails_with(&nodes, 2, READY, "remove it with `zraft drain`");
-    fails_with(&nodes, 2, SERVING, "does not know yet");
+    // It can pass requests on to the other node.
+    until_passes(&nodes, 2, SERVING);
     assert_eq!(get(nodes.address(2).as_str(), "/readyz?exclude=healthy,sick").status, 503);
     assert_eq!(get(nodes.address(2).as_str(), "/v1/unknown/openapi.json").status, 503, "a final answer is a guess");
 
     start(&mut nodes, 1, "");
-    until_passes(&nodes, 2, SERVING);
     until("the other cluster is ready", || get(nodes.address(2).as_str(), "/readyz?exclude=x,sick").status == 200);
     until("it can spare a node", || {
         nodes.zraft(&["health", nodes.address(0).as_str(), "--may-stop", "--exclude=sick"]).status.success()
@@ -181,11 +181,13 @@ fn a_cluster_serves_under_the_name_of_one_that_has_lost_its_majority() {
     start(&mut nodes, 2, "");
     fails_with(&nodes, 2, READY, "there is no leader");
 
-    // The first cluster keeps its name while its node answers, and for as long as an election might take.
+    // The first cluster keeps its name until its node is forgotten, and for as long as an election might take.
     nodes.kill(0);
+    let forget = ["forget", nodes.address(0).as_str(), "--force", "--nodes", nodes.address(2).as_str()];
+    until("the node is forgotten", || nodes.zraft(&forget).status.success());
     until("the name is free", || {
         nodes.provide_compiled(KV);
-        nodes.zraft(&["create", "--backend", "kv", &nodes.list("t", &[2]), "--skip-silent"]).status.success()
+        nodes.zraft(&["create", "--backend", "kv", &nodes.list("t", &[2])]).status.success()
     });
     start(&mut nodes, 0, "");
     until_passes(&nodes, 2, SERVING);
