@@ -32,7 +32,7 @@ pub(crate) struct IssuerFiles {
     pub(crate) issuer: PathBuf,
     /// While this file exists, its CAs are trusted in place of those in the issuer's file.
     pub(crate) ca: Option<PathBuf>,
-    /// Without this, a file [`DEFAULT_CRL`] beside the issuer's counts while it exists.
+    /// Without this, a file [`DEFAULT_CRL`] beside the issuer's counts from when it appears.
     pub(crate) crl: Option<PathBuf>,
     pub(crate) node: NodeAddr,
     /// Further names for the certificate.
@@ -58,7 +58,7 @@ struct Pem {
 impl Credentials {
     /// Signs a certificate for a node. [`reload`](Self::reload) renews it when it is due, or when a file has changed.
     pub(crate) fn from_issuer(files: IssuerFiles) -> Result<Self, TlsError> {
-        Pem::read(&files)?.sign(Arc::new(files), SystemTime::now())
+        Pem::read(&files, files.crl.as_deref())?.sign(Arc::new(files), SystemTime::now())
     }
 }
 
@@ -69,7 +69,8 @@ impl IssuerSource {
 
     /// Returns `None` if the current credentials can stay.
     pub(super) fn reload(&self, now: SystemTime) -> Result<Option<Credentials>, TlsError> {
-        let pem = Pem::read(&self.files)?;
+        // A list that vanishes is an error, so its revocations stay.
+        let pem = Pem::read(&self.files, self.crl())?;
         if pem.digest() == self.digest && self.fresh.contains(&now) {
             return Ok(None);
         }
@@ -78,9 +79,9 @@ impl IssuerSource {
 }
 
 impl Pem {
-    fn read(files: &IssuerFiles) -> Result<Self, TlsError> {
+    fn read(files: &IssuerFiles, crl: Option<&Path>) -> Result<Self, TlsError> {
         let may_exist = |path: &PathBuf| !matches!(path.try_exists(), Ok(false));
-        let crl = files.crl.clone().or_else(|| Some(files.issuer.with_file_name(DEFAULT_CRL)).filter(may_exist));
+        let crl = crl.map(Path::to_owned).or_else(|| Some(files.issuer.with_file_name(DEFAULT_CRL)).filter(may_exist));
         Ok(Self {
             issuer: read(ISSUER, &files.issuer)?,
             ca: files.ca.as_ref().filter(|path| may_exist(path)).map(|path| read(CA, path)).transpose()?,
@@ -207,6 +208,18 @@ mod tests {
 
         std::fs::write(ca, format!("{}{}", setup.ca.pem().cert_pem, other.ca.pem().cert_pem)).unwrap();
         assert_eq!(node.reload_at(now).unwrap().unwrap().objection_to(&stranger, now), None);
+    }
+
+    #[test]
+    fn a_list_beside_the_issuer_cannot_vanish() {
+        let setup = Setup::new();
+        setup.write_issuer("issuer");
+        let (crl, revoked) = (setup.files.issuer.with_file_name(DEFAULT_CRL), setup.ca.issue_client("ann", 1).unwrap());
+        std::fs::write(&crl, setup.ca.revoke(&revoked.cert_pem, None).unwrap()).unwrap();
+        let node = Credentials::from_issuer(setup.files.clone()).unwrap();
+
+        std::fs::remove_file(crl).unwrap();
+        assert!(node.reload_at(SystemTime::now()).is_err());
     }
 
     #[test]
