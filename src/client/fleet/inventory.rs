@@ -12,9 +12,6 @@ use crate::protocol::fleet::{FleetNode, NodeFacts, NodeState};
 use crate::protocol::location::Location;
 use crate::types::{ClusterId, NodeAddr, PeerId};
 
-/// Free space is rounded down to this, so that small writes do not change a plan.
-const ROOM_STEP_BYTES: u64 = 256 << 20;
-
 /// What it takes to empty some nodes, or to even them out. Making one changes nothing.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
@@ -89,7 +86,9 @@ impl FleetAdmin {
     /// Returns the most recent view of each cluster that has a peer on an answering node, and marks the other nodes as silent.
     pub(crate) async fn clusters(&self, nodes: &mut [FleetNode]) -> Vec<PeerStatus> {
         let mut calls = JoinSet::new();
-        for (number, node) in nodes.iter().enumerate().filter(|(_, node)| node.silence.is_none()) {
+        // A node that answers no polls might still run, with an earlier version or without seeds.
+        let may_have_peers = |node: &FleetNode| node.silence.is_none() || node.state < NodeState::Drained;
+        for (number, node) in nodes.iter().enumerate().filter(|(_, node)| may_have_peers(node)) {
             let (client, node) = (self.client.clone(), node.node.clone());
             calls.spawn(async move { (number, client.status(&node).await) });
         }
@@ -98,7 +97,7 @@ impl FleetAdmin {
         for (number, status) in calls.join_all().await {
             match status {
                 Ok(status) => peers.extend(status.peers),
-                Err(error) => nodes[number].silence = Some(error.to_string()),
+                Err(error) => nodes[number].silence = nodes[number].silence.take().or(Some(error.to_string())),
             }
         }
         latest_of_each_cluster(peers)
@@ -184,6 +183,12 @@ fn stranded(node: &FleetNode, clusters: &[PeerStatus]) -> Vec<(PeerId, Placement
     unseen.filter_map(|name| Some((PeerId::new(name, node.node.clone()).ok()?, PlacementError::Stranded))).collect()
 }
 
+/// Rounds down by at most a sixteenth, so that small writes seldom change a plan.
+fn rounded(bytes: u64) -> u64 {
+    let dropped_bits = bytes.checked_ilog2().unwrap_or(0).saturating_sub(4);
+    bytes >> dropped_bits << dropped_bits
+}
+
 fn numbered(nodes: &[FleetNode]) -> Vec<placement::Node> {
     let first_with = |is_same: &dyn Fn(&NodeFacts) -> bool| nodes.iter().position(|other| is_same(&other.facts));
     let describe = |(number, FleetNode { state, silence, facts, names, .. }): (usize, &FleetNode)| placement::Node {
@@ -191,7 +196,7 @@ fn numbered(nodes: &[FleetNode]) -> Vec<placement::Node> {
         architecture: first_with(&|other| other.architecture == facts.architecture).unwrap_or(number),
         is_up: silence.is_none(),
         is_leaving: *state != NodeState::Active,
-        room_bytes: facts.room_bytes / ROOM_STEP_BYTES * ROOM_STEP_BYTES,
+        room_bytes: rounded(facts.room_bytes),
         peers: names.len(),
         leaders: facts.leaders,
     };

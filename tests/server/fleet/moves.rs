@@ -67,3 +67,16 @@ fn leaders_spread_except_where_an_operator_has_put_them() {
     until("the leaders have spread", || fleet.counts("leaders") == [3, 1, 1]);
     assert_eq!(["t", "u", "v"].map(|name| fleet.nodes.leader(name)), [0; 3]);
 }
+
+#[test]
+fn a_drain_finds_the_clusters_of_a_seed_that_is_in_no_fleet() {
+    let mut fleet = Fleet::prepare("ab");
+    let (seed, node) = (fleet.address(0).to_owned(), fleet.address(1).to_owned());
+    fleet.nodes.start_node_with(0, "");
+    fleet.start_node(1, "");
+    fleet.run(&format!("create t@{seed} --backend kv"));
+
+    until("it is drained", || fleet.attempt(&format!("drain {seed} --nodes {node}")).status.success());
+    fleet.nodes.kill(0);
+    fleet.run(&format!("kv put t@{node} key value"));
+}
