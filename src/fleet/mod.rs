@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 
 pub(crate) use table::{ClaimRefusal, Saved};
 
@@ -55,6 +55,8 @@ struct Shared {
     /// When each unknown name was first asked for. Polls that began later can prove that it does not exist.
     misses: Mutex<BTreeMap<String, Instant>>,
     claims: AtomicUsize,
+    /// Until then, a node that has met no other might be one that has lost its files, and waits to be polled.
+    settles_at: Instant,
     /// Each node is to be polled after this time.
     wanted: watch::Sender<Instant>,
     /// Signals each change of the table.
@@ -68,7 +70,8 @@ impl Fleet {
     /// Reads the hints. The node polls no others until [`run`](Self::run).
     pub(crate) fn new(
         node: NodeAddr,
-        (seeds, zone, level): (&BTreeSet<NodeAddr>, Option<String>, FeatureLevel),
+        (seeds, grace): (&BTreeSet<NodeAddr>, Duration),
+        (zone, level): (Option<String>, FeatureLevel),
         endpoint: Endpoint,
         file: &HintFile,
     ) -> Result<Self, getrandom::Error> {
@@ -89,6 +92,7 @@ impl Fleet {
             table: Mutex::new(table),
             misses: Mutex::default(),
             claims: AtomicUsize::new(0),
+            settles_at: Instant::now() + grace,
             wanted: watch::Sender::new(Instant::now()),
             changed: watch::Sender::default(),
         })))
@@ -171,8 +175,9 @@ impl Fleet {
 
     /// Looks for a name without waiting. Returns `None` while the other nodes are being asked: call it again soon.
     pub(crate) fn try_find(&self, name: &str, cluster: Option<ClusterId>) -> Option<Lookup> {
-        if let found @ Lookup::Found { .. } = self.table().lookup(name, cluster) {
-            return Some(found);
+        let hint = self.table().lookup(name, cluster);
+        if leads_somewhere(&hint) {
+            return Some(hint);
         }
 
         let (now, mut misses) = (Instant::now(), self.misses());
@@ -190,19 +195,23 @@ impl Fleet {
 
         // The lock on the misses is still held, so no claim can have come in between.
         let table = self.table();
-        table.is_fresh(*since, false).then(|| table.lookup(name, cluster))
+        (table.is_fresh(*since, false) && !self.is_settling(&table)).then(|| table.lookup(name, cluster))
     }
 
     /// Looks for a name. Asks the other nodes, unless the hints lead to it.
     pub(crate) async fn find(&self, name: &str) -> Lookup {
         let hint = self.table().lookup(name, None);
-        if let Lookup::Found { .. } = hint { hint } else { self.find_afresh(name).await }
+        if leads_somewhere(&hint) { hint } else { self.find_afresh(name).await }
     }
 
     /// Like [`find`](Self::find), but always asks the other nodes.
     pub(crate) async fn find_afresh(&self, name: &str) -> Lookup {
         let is_fresh = timeout(LOOKUP_TIMEOUT, self.refresh(false)).await.unwrap_or(false);
-        match self.table().lookup(name, None) {
+        let table = self.table();
+        match table.lookup(name, None) {
+            Lookup::Absent if self.is_settling(&table) => {
+                Lookup::Unknown("this node has just started, and waits to hear from others (ready_grace_ms)".to_owned())
+            }
             Lookup::Absent if !is_fresh => {
                 Lookup::Unknown(format!("the other nodes are slow to say where '{name}' is"))
             }
@@ -218,6 +227,9 @@ impl Fleet {
         cluster: ClusterId,
         skips_silent: bool,
     ) -> Result<(), ClaimRefusal> {
+        let mut changed = self.0.changed.subscribe();
+        drop(timeout_at(self.0.settles_at, changed.wait_for(|()| self.table().has_met_another())).await);
+
         self.0.claims.fetch_add(1, Ordering::SeqCst);
         let _claim = Claim(&self.0.claims);
         self.misses().clear();
@@ -248,6 +260,10 @@ impl Fleet {
         timeout(REFRESH_TIMEOUT, waiting).await.is_ok()
     }
 
+    fn is_settling(&self, table: &Table) -> bool {
+        !table.has_met_another() && Instant::now() < self.0.settles_at
+    }
+
     fn want_polls(&self, since: Instant) {
         self.0.wanted.send_if_modified(|wanted| since > std::mem::replace(wanted, since.max(*wanted)));
     }
@@ -265,6 +281,10 @@ impl Fleet {
     fn misses(&self) -> MutexGuard<'_, BTreeMap<String, Instant>> {
         self.0.misses.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn leads_somewhere(hint: &Lookup) -> bool {
+    matches!(hint, Lookup::Found { answering, .. } if !answering.is_empty())
 }
 
 impl Drop for Claim<'_> {

@@ -21,6 +21,11 @@ const MAX_POLLS_PER_SECOND: u32 = 20;
 /// Lookups and claims can make the polls this many times as frequent.
 const MAX_SPEEDUP: u32 = 20;
 
+/// All silent nodes together are dialed this often, and each at least after the longest pause. Handshakes are expensive,
+/// and overload can be the reason for the silence.
+const REDIAL_INTERVAL: Duration = Duration::from_millis(500);
+const MAX_REDIAL_PAUSE: Duration = Duration::from_secs(30);
+
 const POLL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often the seeds are tried again once the node has joined. Two parts of a fleet that have started apart meet there.
@@ -70,13 +75,24 @@ impl Fleet {
             was_silent = result.is_err();
             self.change(|table| table.polled(&node, began, result));
 
-            let count = u32::try_from(self.table().len()).unwrap_or(u32::MAX);
-            let interval = MIN_INTERVAL.max(Duration::from_secs(1) * count / MAX_POLLS_PER_SECOND);
+            let (regular, shortest) = self.intervals(was_silent);
             let is_wanted = async { drop(wanted.wait_for(|since| *since > began).await) };
-            if timeout_at(began + interval, is_wanted).await.is_ok() {
-                sleep_until(began + interval / MAX_SPEEDUP).await;
+            if timeout_at(began + regular, is_wanted).await.is_ok() {
+                sleep_until(began + shortest).await;
             }
         }
+    }
+
+    /// How often a node is polled, and how often at most if somebody waits for its answer.
+    fn intervals(&self, is_silent: bool) -> (Duration, Duration) {
+        let table = self.table();
+        let count = |nodes: usize| u32::try_from(nodes).unwrap_or(u32::MAX);
+        let interval = MIN_INTERVAL.max(Duration::from_secs(1) * count(table.len()) / MAX_POLLS_PER_SECOND);
+        if !is_silent {
+            return (interval, interval / MAX_SPEEDUP);
+        }
+        let silent = table.other_nodes().count() - table.answering().count();
+        (interval.max(MAX_REDIAL_PAUSE.min(REDIAL_INTERVAL * count(silent))), MIN_INTERVAL)
     }
 
     async fn poll(&self, node: &NodeAddr) -> Result<PollAnswer, String> {

@@ -157,6 +157,10 @@ impl Table {
         self.is_unsaved |= self.seeds.insert(seed.clone(), found.clone()) != Some(found);
     }
 
+    pub(super) fn has_met_another(&self) -> bool {
+        !self.origins.is_empty()
+    }
+
     /// Whether the node has found its fleet, as far as it can tell.
     pub(super) fn has_joined(&self) -> bool {
         self.len() > 1 && self.own_unreached().next().is_none()

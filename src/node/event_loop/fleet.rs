@@ -13,6 +13,9 @@ const SPREAD_INTERVAL_MS: u64 = 1_000;
 /// A node neither gives nor takes leaders until it has run for this long, in milliseconds.
 const SETTLE_MS: u64 = 15_000;
 
+/// Nor does it while more than this share of its peers has no leader.
+const CALM_DIVISOR: usize = 10;
+
 /// A follower whose machine is further behind than this many entries gets no leadership, since it could not serve yet.
 const MAX_SUCCESSOR_LAG: u64 = 1_000;
 
@@ -81,7 +84,11 @@ impl EventLoop {
             }
         }
 
-        let is_settled = now_ms >= SETTLE_MS && self.startup_progress.waiting() == 0 && self.shutdown.is_none();
+        // Transfers would add to the elections that follow a large outage.
+        let leaderless = self.peers.values().filter(|peer| peer.replica.raft().leader().is_none()).count();
+        let is_calm = leaderless <= 1 + self.peers.len() / CALM_DIVISOR;
+        let is_settled =
+            is_calm && now_ms >= SETTLE_MS && self.startup_progress.waiting() == 0 && self.shutdown.is_none();
         let may_lead = is_settled && !self.full_disks.contains(&self.parts.node);
         fleet.set_facts(|facts| (facts.leaders, facts.may_lead) = (leaders, may_lead));
         if is_settled {

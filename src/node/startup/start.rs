@@ -160,8 +160,8 @@ fn start_parts(
         bytes_per_second: tuning.snapshot_bytes_per_second,
     })?;
     let (workers, worker_threads) = start_workers(tuning.guest_threads, events.clone())?;
-    let settings = (&options.seed_nodes, options.zone.clone(), tuning.feature_level);
-    let join = || Fleet::new(node.clone(), settings, endpoint.clone(), &fleet_file);
+    let (seeds, facts) = ((&options.seed_nodes, options.ready_grace), (options.zone.clone(), tuning.feature_level));
+    let join = || Fleet::new(node.clone(), seeds, facts, endpoint.clone(), &fleet_file);
     let fleet = (!options.seed_nodes.is_empty()).then(join).transpose()?;
     let coordinator = Coordinator::new(
         node.clone(),

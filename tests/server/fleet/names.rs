@@ -7,7 +7,7 @@ use std::time::Duration;
 use zraft::client::{Bincode, Codec as _, KvQuery, Session};
 
 use super::Fleet;
-use crate::harness::{KV, until};
+use crate::harness::{KV, Nodes, until};
 use crate::http::{Answer, connect, get};
 
 impl Fleet {
@@ -151,4 +151,13 @@ fn a_node_sends_sessions_on_while_its_new_peer_receives_the_state() {
     });
     assert!(adding.try_wait().unwrap().is_none(), "the peer has joined too early");
     adding.kill().and_then(|()| adding.wait()).unwrap();
+}
+
+#[test]
+fn a_first_node_without_its_files_denies_no_name_before_the_others_could_reach_it() {
+    let mut nodes = Nodes::prepare(1);
+    let node = nodes.address(0).to_string();
+    nodes.start_node_with(0, &format!("seed_nodes = '{node}'\nready_grace_ms = '60min'"));
+    nodes.set_variables(&[("ZRAFT_NODES", node.leak())]);
+    assert!(nodes.run_err(4, &["kv", "get", "t", "key", "--timeout-ms", "500"]).contains("has just started"));
 }
