@@ -98,7 +98,6 @@ pub use messages::wire::{Introduction, PeerRecord};
 pub(crate) use offline::backup::backup_header;
 pub use offline::inspect::{NodeCheck, NodeLog};
 pub use offline::{LostPeers, Readdressed, Recovery, RecoveryError, StoppedNode, WrongAddresses};
-pub(crate) use snapshot_transfer::rate_limit::RateLimiter;
 
 use crate::node::io_threads::IoThreads;
 use crate::node::messages::event::{Event, MAX_EVENTS};

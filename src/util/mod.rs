@@ -12,6 +12,8 @@ pub(crate) mod log_rate_limit;
 #[cfg(any(feature = "client", feature = "store"))]
 pub(crate) mod permission;
 #[cfg(feature = "server")]
+pub(crate) mod rate_limit;
+#[cfg(feature = "server")]
 pub(crate) mod temporary;
 pub(crate) mod text;
 #[cfg(feature = "client")]

@@ -22,7 +22,7 @@ const LAYERS: [&[&str]; 16] = [
     &["machine"],
     &["replica", "comparison"],
     &["sys"],
-    &["permission", "temporary", "https", "cache"],
+    &["permission", "temporary", "https", "cache", "rate_limit"],
     &["store", "wasm", "transport"],
     &["load", "archive", "client", "token", "cert_dir", "project", "check"],
     &["config", "telemetry", "data", "discovery", "fleet"],

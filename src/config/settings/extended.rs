@@ -117,7 +117,7 @@ impl AllSettings {
         base.into_config_with(compiler, Some(files))
     }
 
-    /// Validates the settings that are not part of a [`Config`](crate::node::Config).
+    /// Validates the settings that are not part of a [`Config`].
     pub(crate) fn options(&self) -> Result<NodeOptions, ConfigError> {
         let mut options = NodeOptions::default().archive_targets(self.base.target_locations()?);
         if let Some(List(nodes)) = &self.added.seed_nodes {

@@ -7,11 +7,11 @@ use crate::node::messages::wire::PeerFrame;
 use crate::node::snapshot_transfer::blocked_ports::BlockedPorts;
 use crate::node::snapshot_transfer::exclusive::ReceiveLocks;
 use crate::node::snapshot_transfer::progress::ProgressTable;
-use crate::node::snapshot_transfer::rate_limit::RateLimiter;
 use crate::store::Snapshots;
 use crate::telemetry::refusals::RefusalLog;
 use crate::transport::Endpoint;
 use crate::types::NodeAddr;
+use crate::util::rate_limit::RateLimiter;
 
 pub(super) struct Context {
     pub(super) endpoint: Endpoint,

@@ -14,7 +14,6 @@ pub(super) mod blocked_ports;
 pub(super) mod context;
 pub(super) mod exclusive;
 pub(super) mod progress;
-pub(super) mod rate_limit;
 pub(super) mod receiving;
 pub(super) mod sending;
 
@@ -32,12 +31,12 @@ use crate::node::snapshot_transfer::blocked_ports::BlockedPorts;
 use crate::node::snapshot_transfer::context::{Context, OutgoingSnapshot};
 use crate::node::snapshot_transfer::exclusive::ReceiveLocks;
 use crate::node::snapshot_transfer::progress::{Direction, ProgressTable};
-use crate::node::snapshot_transfer::rate_limit::RateLimiter;
 use crate::protocol::SnapshotProgress;
 use crate::store::Snapshots;
 use crate::telemetry::refusals::RefusalLog;
 use crate::transport::{Credentials, Endpoint, Incoming, Limits, Role, bind};
 use crate::types::{Incarnation, NodeAddr};
+use crate::util::rate_limit::RateLimiter;
 
 /// Maximum number of concurrent outgoing snapshots, across all peers. Further ones wait.
 const MAX_SENDING: usize = 4;

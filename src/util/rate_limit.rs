@@ -1,4 +1,4 @@
-//! Limits the rate at which a node sends snapshots. With the default `snapshot_bytes_per_second`, a transfer barely
+//! Limits the rate at which snapshots and backups are sent. With the default `snapshot_bytes_per_second`, a transfer barely
 //! slows down writes on two CPUs.
 
 use std::sync::{Mutex, PoisonError};
@@ -23,7 +23,7 @@ impl RateLimiter {
         Self { bytes_per_second, busy_until: Mutex::new(Instant::now()) }
     }
 
-    pub(super) fn is_limited(&self) -> bool {
+    pub(crate) fn is_limited(&self) -> bool {
         self.bytes_per_second > 0
     }
 
