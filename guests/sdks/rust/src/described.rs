@@ -4,6 +4,7 @@ mod decoder;
 mod encoder;
 mod error;
 mod format;
+pub(crate) mod hex;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;

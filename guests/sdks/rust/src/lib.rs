@@ -69,7 +69,6 @@ pub mod context;
 mod describe;
 mod described;
 mod description;
-mod hex;
 mod index;
 mod key;
 mod keyspace;

@@ -6,7 +6,7 @@
 
 use std::fmt;
 
-use crate::hex;
+use crate::described::hex;
 use crate::keyspace::scan::{Entry, Scan};
 use crate::store::Order;
 

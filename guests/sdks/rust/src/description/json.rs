@@ -2,7 +2,7 @@
 
 use super::function::{Callers, FunctionKind};
 use super::schema::{FunctionSchema, IndexKind, IndexSchema, Schema, TableSchema};
-use crate::hex;
+use crate::described::hex;
 use crate::types::{Field, Type};
 
 pub(super) fn write(schema: &Schema) -> String {
