@@ -1,18 +1,14 @@
-"""Runs one service in the test cluster and on a node. ZRAFT names the program, and PORT optionally the node's port."""
+"""Runs one service in the test cluster and on a node."""
 
 import json
-import os
-import socket
-import subprocess
-import sys
 from collections.abc import Iterator
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 from uuid import UUID
 
 import corpus
 import pytest
+from dev import Node, running
 
 from zraft_service import Error
 from zraft_service.testing import Aborted, Cluster
@@ -21,58 +17,11 @@ HERE = Path(__file__).parent
 LINES = (HERE / "expressions.txt").read_text(encoding="utf-8").splitlines()
 EXPRESSIONS = [line for line in LINES if line and not line.startswith("#")]
 
-COMMAND_TIMEOUT_S = 600
-"""A busy machine takes minutes to compile the component."""
-
-
-@dataclass
-class Node:
-    peer: str
-    certs: Path
-
-    def run(self, command: str, *arguments: str) -> tuple[bool, str]:
-        """Returns whether a command of zraft has succeeded, and its output."""
-        process = subprocess.run(
-            [os.environ["ZRAFT"], *command.split(), self.peer, *arguments],
-            env={**os.environ, "ZRAFT_CERTS": str(self.certs)},
-            capture_output=True,
-            text=True,
-            timeout=COMMAND_TIMEOUT_S,
-        )
-        return process.returncode == 0, process.stdout + process.stderr
-
-    def call(self, function: str, *arguments: object, command: str = "call") -> Any:
-        """Returns the result, or an `Error` with the output."""
-        has_succeeded, output = self.run(command, function, "--", *map(json.dumps, arguments))
-        return json.loads(output) if has_succeeded else Error(output)
-
-    def evaluate(self, expression: str) -> Any:
-        return self.call("evaluate", expression, command="query")
-
-
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        return int(server.getsockname()[1])
-
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
-    directory = tmp_path_factory.mktemp("node")
-    component, port = directory / "corpus.wasm", os.environ.get("PORT") or str(free_port())
-    subprocess.run([sys.executable, "-m", "zraft_service.build", HERE / "corpus.py", "--output", component], check=True)
-
-    command = [os.environ["ZRAFT"], "--json", "dev", "--nodes", "1", "--port", port, "--data", str(directory)]
-    env = {**os.environ, "ZRAFT_COMPILE_DEADLINE_MS": str(COMMAND_TIMEOUT_S * 1000)}
-    with subprocess.Popen(command, env=env, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True) as dev:
-        try:
-            assert dev.stdout
-            assert any('"identity":"admin"' in line for line in dev.stdout), "the node has not started"
-            node = Node(f"corpus@127.0.0.1:{port}", directory / "certs")
-            is_created, output = node.run("create", "--service", str(component))
-            assert is_created, output
-            yield node
-        finally:
-            dev.terminate()
+    with running(HERE / "corpus.py", tmp_path_factory.mktemp("node")) as node:
+        yield node
 
 
 @pytest.mark.parametrize("line", EXPRESSIONS)
