@@ -8,12 +8,15 @@ from dataclasses import dataclass, replace
 from importlib import import_module
 from types import ModuleType
 from typing import Literal
+from unittest.mock import create_autospec
 
 import componentize_py
 import pytest
+import rooms
 
-from zraft_service import F32, S8, U8, USERS, Char, Failure, Service
+from zraft_service import F32, S8, U8, USERS, Char, Failure, Service, _host
 from zraft_service._codecs.check import Mismatch
+from zraft_service._guest.node import Node
 from zraft_service._guest.wire import Wire
 from zraft_service._wit import WORLD, Wit
 from zraft_service.build import write_wit
@@ -120,6 +123,22 @@ def test_values_pass_both_ways(bindings: ModuleType) -> None:
     )
     assert Wire(WIT, bindings).lowerer(ORDER)(EVERYTHING) == generated
     assert Wire(WIT, bindings).lifter(ORDER)(generated) == EVERYTHING
+
+
+@pytest.mark.usefixtures("bindings")
+def test_events_and_requests_fit_the_generated_imports(monkeypatch: pytest.MonkeyPatch) -> None:
+    context = import_module("wit_world.imports.context")
+    emit, send = create_autospec(context.emit), create_autospec(context.send, return_value=7)
+    monkeypatch.setattr(context, "emit", emit)
+    monkeypatch.setattr(context, "send", send)
+    with _host.using(Node()):
+        rooms.UPDATES.emit(rooms.Update(1, "paid"))
+        assert rooms.charge.send(1, "PUT", "/a", headers={"b": "c"}, body=b"d", timeout_ms=2000) == 7
+
+    emit.assert_called_once_with(stream_name="updates", data=b"\x13\x14\x87booking\x81\x14\x86status\x14\x84Paid\0")
+    headers = [("b", "c"), ("content-type", "application/octet-stream")]
+    request = context.HttpRequest(method="PUT", path="/a", headers=headers, body=b"d", timeout_ms=2000)
+    send.assert_called_once_with(kind="charge", request=request, state=b"\x81")
 
 
 def test_a_wrong_result_is_named(bindings: ModuleType) -> None:

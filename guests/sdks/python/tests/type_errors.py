@@ -1,11 +1,12 @@
 """Mistakes that mypy must find. It checks this file with `--strict`, where an unused `type: ignore` is an error."""
 
+import rooms
 import sampler
 import seats
 from sampler import BY_CUSTOMER, BY_PLACE, ORDERS, Order, OrderKey
 
 from zraft_service import ComputedIndex, Failure, Index, Service, Table
-from zraft_service.testing import Client
+from zraft_service.testing import Client, Cluster
 
 
 class Refused(Failure[int]):
@@ -36,6 +37,15 @@ def indexes() -> None:
 def timers_and_errors() -> None:
     seats.end_hold.set(1, 0, "one")  # type: ignore[arg-type]
     raise Refused("one")  # type: ignore[arg-type]
+
+
+def streams_and_requests(cluster: Cluster) -> str:
+    rooms.UPDATES.emit("paid")  # type: ignore[arg-type]
+    rooms.charge.send("one", "POST")  # type: ignore[arg-type]
+    rooms.charge.send(1, "OPTIONS")  # type: ignore[arg-type]
+    cluster.deliver(rooms.charge, "id")  # type: ignore[arg-type]
+    cluster.admin().events(rooms.UPDATES)[0].room  # type: ignore[attr-defined]  # noqa: B018
+    return cluster.requests(rooms.charge)[0].state  # type: ignore[return-value]
 
 
 def calls(client: Client) -> str:

@@ -25,16 +25,21 @@ from .callers import ADMINS, ANYBODY, HOST, USERS, Callers, claim
 from .errors import DeclarationError, Error, Failure, InvalidCursor, InvalidValue, KeyExists
 from .index import ComputedIndex, Index
 from .lifetime import Lifetime, Session, Until
+from .message import Headers
+from .request import Method, Outcome, Request, Response, Unknown
 from .rows import IndexRows, Page, Rows, Scan
 from .service import Service
+from .stream import Stream
 from .table import Duplicate, OldRow, Table
 from .timer import Timer
+from .webhook import Delivery, Webhook
 
 __all__ = [
     "ADMINS", "ANYBODY", "F32", "HOST", "S8", "S16", "S32", "S64", "S128", "U8", "U16", "U32", "U64", "U128", "USERS",
-    "Callers", "Char", "ComputedIndex", "DeclarationError", "Duplicate", "Error", "Failure", "Index", "IndexRows",
-    "InvalidCursor", "InvalidValue", "KeyExists", "Lifetime", "OldRow", "Page", "Places", "Rows", "Scan", "Service",
-    "Session", "Table", "Timer", "Until", "claim", "context", "store", "stored_as",
+    "Callers", "Char", "ComputedIndex", "DeclarationError", "Delivery", "Duplicate", "Error", "Failure", "Headers",
+    "Index", "IndexRows", "InvalidCursor", "InvalidValue", "KeyExists", "Lifetime", "Method", "OldRow", "Outcome",
+    "Page", "Places", "Request", "Response", "Rows", "Scan", "Service", "Session", "Stream", "Table", "Timer",
+    "Unknown", "Until", "Webhook", "claim", "context", "store", "stored_as",
 ]  # fmt: skip
 
 if sys.platform != "wasi":

@@ -3,7 +3,7 @@
 import json
 
 from ._codecs import ValueCodec
-from ._schema import FunctionSchema, Schema, TableSchema
+from ._schema import FunctionSchema, RequestSchema, Schema, StreamSchema, TableSchema, TimerSchema, WebhookSchema
 from ._types import model
 from ._types.model import Scalar, Type
 from ._types.names import wit_name
@@ -13,12 +13,17 @@ from .callers import Callers
 _KEYS_PREFIX = "\0zraft:keys\0"
 _TIMERS_PREFIX = "\0zraft:timers\0"
 
+# The host prescribes these types with "bytes", which `describe_type` writes as a list.
+_HEADERS = {"list": {"tuple": ["string", "string"]}}
+_RESPONSE = {"option": {"tuple": ["u16", _HEADERS, "bytes", "bool"]}}
+_DELIVERY = {"tuple": ["string", _HEADERS, "bytes"]}
+
 
 def describe(schema: Schema) -> str:
     """Returns the description in JSON."""
     description = {
         "tables": [_table(table) for table in schema.tables],
-        "timers": [{"name": timer.name, "data": describe_type(timer.data.type)} for timer in schema.timers.values()],
+        "timers": [_timer(timer) for timer in schema.timers.values()],
         "functions": [_function(function) for function in schema.functions],
         "claims": schema.claims,
         "raw": schema.is_raw,
@@ -26,6 +31,8 @@ def describe(schema: Schema) -> str:
     }
     if schema.migrations:
         description["migrations"] = list(schema.migrations)
+    if schema.streams:
+        description["streams"] = [_stream(stream) for stream in schema.streams.values()]
     return json.dumps(description, separators=(",", ":"))
 
 
@@ -119,7 +126,21 @@ def _table(table: TableSchema) -> object:
             {"name": index.name, "key": describe_type(index.keys.type, is_key=True), "version": index.version}
             for index in table.computed_indexes
         ],
+        **({} if table.changes is None else {"changes": _callers(table.changes)}),
     }
+
+
+def _timer(timer: TimerSchema) -> object:
+    if isinstance(timer, RequestSchema):
+        data = {"tuple": [describe_type(timer.state.type), _RESPONSE]}
+        return {"name": timer.name, "data": data, "endpoint": timer.endpoint}
+    if isinstance(timer, WebhookSchema):
+        return {"name": timer.name, "data": _DELIVERY, "webhook": {"secret": timer.secret, "headers": timer.headers}}
+    return {"name": timer.name, "data": describe_type(timer.data.type)}
+
+
+def _stream(stream: StreamSchema) -> object:
+    return {"name": stream.name, "data": describe_type(stream.data.type), "readers": _callers(stream.readers)}
 
 
 def _function(function: FunctionSchema) -> object:

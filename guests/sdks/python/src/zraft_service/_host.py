@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Literal, NoReturn, Protocol, TypeAlias, cast
+from typing import Literal, NamedTuple, NoReturn, Protocol, TypeAlias, cast
 
 from .lifetime import Lifetime
 
@@ -12,6 +12,14 @@ Entry: TypeAlias = tuple[bytes, bytes]
 
 Range: TypeAlias = tuple[bytes, bytes | None]
 """The keys from the first (inclusive) to the second (exclusive), which is None if there is no upper bound."""
+
+
+class HttpRequest(NamedTuple):
+    method: str
+    path: str
+    headers: list[tuple[str, str]]
+    body: bytes
+    timeout_ms: int
 
 
 class Host(Protocol):
@@ -36,6 +44,8 @@ class Host(Protocol):
     def config(self) -> bytes: ...
     def set_timer(self, name: str, at_ms: int, data: bytes, /) -> None: ...
     def cancel_timer(self, name: str, /) -> None: ...
+    def emit(self, stream: str, data: bytes, /) -> None: ...
+    def send(self, kind: str, request: HttpRequest, state: bytes, /) -> int: ...
     def log(self, level: LogLevel, message: str, /) -> None: ...
 
 
@@ -47,8 +57,8 @@ class _NoCall:
 
     def __getattr__(self, name: str) -> NoReturn:
         raise RuntimeError(
-            "tables, timers and the context work only during a call: move this into a function of the service, "
-            "and in a test use `client.call(function)` or `with cluster.transaction()`"
+            "tables, timers, streams, requests and the context work only during a call: move this into a function of "
+            "the service, and in a test use `client.call(function)` or `with cluster.transaction()`"
         )
 
 

@@ -17,7 +17,30 @@ MAX_MIGRATION_PIECES = 10_000
 MAX_MIGRATION_REPEATS = 10
 """A migration is stopped once this many pieces in a row have repeated their predecessor."""
 
+MAX_STREAMS = 64
+MAX_EVENT_BYTES = 1 << 20
+
+MAX_EMITTED_BYTES = 4 << 20
+"""What one call may emit, counting `EVENT_COST_BYTES` more for each event. More changes of a table end its cursors."""
+
+EVENT_COST_BYTES = 16
+
+MAX_PATH_BYTES = 4096
+MAX_HEADERS = 32
+MAX_HEADERS_BYTES = 8 << 10
+MAX_REQUEST_BYTES = 256 << 10
+MAX_REQUEST_STATE_BYTES = 64 << 10
+MIN_TIMEOUT_MS = 1000
+MAX_TIMEOUT_MS = 7 * 86_400_000
+
+MAX_PENDING_REQUESTS = 10_000
+"""For each endpoint."""
+
+MAX_RESPONSE_BYTES = 256 << 10
+MAX_WEBHOOK_BYTES = 512 << 10
+
 MAX_NAME_BYTES = 100
+MAX_PLAIN_NAME_BYTES = 64
 MAX_VERSION = 255
 MAX_KEY_CASES = 256
 MAX_FLAGS = 32

@@ -8,14 +8,24 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from ._codecs import KeyCodec, ValueCodec
-from ._limits import MAX_KEY_BYTES, MAX_VALUE_BYTES, MAX_VERSION
+from ._limits import MAX_KEY_BYTES, MAX_STREAMS, MAX_VALUE_BYTES, MAX_VERSION
 from ._signature import Signature
 from ._types import model
-from ._types.names import check_distinct, check_name
+from ._types.names import check_distinct, check_name, check_plain_name
 from .callers import Callers
 from .errors import DeclarationError, InvalidValue
 
 Migrate = Callable[[bytes, bytes | None], bytes | None]
+
+_HEADERS = model.List(model.Tuple((model.Scalar.STRING, model.Scalar.STRING)), list)
+
+RESPONSE = model.Option(
+    model.Tuple((model.Integer(16, is_signed=False), _HEADERS, model.Scalar.BYTES, model.Scalar.BOOL))
+)
+"""Follows the state in the timer of a request: the status, the headers, the body, and whether that is truncated."""
+
+DELIVERY = model.Tuple((model.Scalar.STRING, _HEADERS, model.Scalar.BYTES))
+"""The data of a webhook's timer: the ID of the delivery, the headers and the body."""
 
 
 @dataclass(eq=False)
@@ -26,6 +36,8 @@ class TableSchema:
     version: int
     convert: Callable[[bytes], object] | None
     """Reads a stored row of an older version."""
+    changes: Callers | None
+    """Who may read the stream of its changes, if it has one."""
     field_indexes: list[FieldIndexSchema] = field(default_factory=list)
     computed_indexes: list[ComputedIndexSchema] = field(default_factory=list)
 
@@ -99,6 +111,30 @@ class TimerSchema:
 
 
 @dataclass(eq=False)
+class RequestSchema(TimerSchema):
+    """A kind of request. The host delivers each outcome as a timer."""
+
+    endpoint: str
+    state: ValueCodec
+    timeout_ms: int
+
+
+@dataclass(eq=False)
+class WebhookSchema(TimerSchema):
+    """A kind of webhook. The host delivers each as a timer."""
+
+    secret: str
+    headers: tuple[str, ...]
+
+
+@dataclass(eq=False)
+class StreamSchema:
+    name: str
+    data: ValueCodec
+    readers: Callers
+
+
+@dataclass(eq=False)
 class FunctionSchema:
     run: Callable[..., Any]
     signature: Signature
@@ -118,6 +154,8 @@ class Schema:
     is_raw: bool
     tables: list[TableSchema] = field(default_factory=list)
     timers: dict[str, TimerSchema] = field(default_factory=dict)
+    """Includes the kinds of request and of webhook."""
+    streams: dict[str, StreamSchema] = field(default_factory=dict)
     functions: list[FunctionSchema] = field(default_factory=list)
     on_raw_timer: Callable[[str, bytes], None] | None = None
     on_session_ended: Callable[[int, list[bytes]], None] | None = None
@@ -131,6 +169,31 @@ class Schema:
         check_name(kind, name)
         check_distinct("tables or indexes", [*self._names, name])
         self._names.append(name)
+
+    def add_table(self, table: TableSchema) -> None:
+        if table.name in self.streams:
+            raise DeclarationError("a stream has the same name: rename one")
+        if table.changes is not None:
+            self._check_stream(table.name, "changes", table.changes)
+        self.tables.append(table)
+
+    def add_stream(self, stream: StreamSchema) -> None:
+        self._check_stream(stream.name, "readers", stream.readers)
+        check_distinct("streams", [*self.streams, stream.name])
+        if any(table.name == stream.name for table in self.tables):
+            raise DeclarationError("a table has the same name: rename one")
+        self.streams[stream.name] = stream
+
+    def _check_stream(self, name: str, parameter: str, readers: Callers) -> None:
+        check_plain_name("a stream", name)
+        if not isinstance(readers, Callers):
+            raise DeclarationError(f"say who may read: write `{parameter}=USERS`, or ANYBODY, ADMINS or claim(...)")
+        if len(self.streams) + sum(table.changes is not None for table in self.tables) >= MAX_STREAMS:
+            raise DeclarationError(f"a service has at most {MAX_STREAMS} streams, with those of its tables: merge some")
+
+    @property
+    def requests(self) -> dict[str, RequestSchema]:
+        return {name: timer for name, timer in self.timers.items() if isinstance(timer, RequestSchema)}
 
     @property
     def has_events(self) -> bool:

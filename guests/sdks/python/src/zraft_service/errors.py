@@ -33,4 +33,4 @@ class KeyExists(Exception):
 
 
 class DeclarationError(Exception):
-    """A table, an index, a timer or a function is declared in a way that cannot work."""
+    """A table, a function or another part of a service is declared in a way that cannot work."""

@@ -7,11 +7,13 @@ from typing import Any, TypeVar, overload
 from ._codecs import ValueCodec
 from ._schema import FunctionSchema, Schema, TimerSchema
 from ._signature import check_handler, parameter_names, parameter_type, signature_of
-from ._types.names import check_distinct, check_name, wit_name
+from ._types.names import check_distinct, check_name, check_plain_name, wit_name
 from ._types.resolve import declaring
 from .callers import Callers
 from .errors import DeclarationError, Failure
+from .request import DEFAULT_TIMEOUT_MS, Outcome, Request, request_schema
 from .timer import Timer
+from .webhook import Delivery, Webhook, webhook_schema
 
 F = TypeVar("F", bound=Callable[..., object])
 T = TypeVar("T")
@@ -23,7 +25,7 @@ _PACKAGE = re.compile(r"[a-z][a-z0-9]*(-[a-z][a-z0-9]*)*:[a-z][a-z0-9]*(-[a-z][a
 
 
 class Service:
-    """The tables, timers and functions of one component.
+    """The tables, streams, handlers and functions of one component.
 
     `package` names the service in generated clients. `claims` are those that the functions read, besides the ones in
     their rules. With `raw`, they may use the module `store` to write outside the tables.
@@ -59,13 +61,53 @@ class Service:
         check_name("timer", name)
 
         def declare(handler: Callable[[str, T], None]) -> Timer[T]:
-            check_distinct("timers", [*self._schema.timers, name])
+            self._check_new_kind(name)
             with declaring(f"the handler of the timer '{name}'"):
                 check_handler(handler, "id: str", "data: T")
                 data = parameter_type(handler, parameter_names(handler)[1])
             timer = TimerSchema(name, ValueCodec(data, f"the data of the timer '{name}'"), handler)
             self._schema.timers[name] = timer
             return Timer(timer)
+
+        return declare
+
+    def request(
+        self, name: str, *, endpoint: str, timeout_ms: int = DEFAULT_TIMEOUT_MS
+    ) -> Callable[[Callable[[T, Outcome], None]], Request[T]]:
+        """Declares a kind of HTTP request by its handler, which gets the state and the outcome of each request.
+
+        `endpoint` is a name in the configuration of the nodes. They retry a request for `timeout_ms`, by default an
+        hour, unless `Request.send` says otherwise.
+        """
+        if callable(name) or "/" in name:
+            raise DeclarationError('a request needs a name without a slash: write `@service.request("name", ...)`')
+        check_name("request", name)
+
+        def declare(handler: Callable[[T, Outcome], None]) -> Request[T]:
+            self._check_new_kind(name)
+            with declaring(f"the request '{name}'"):
+                request = request_schema(name, endpoint, timeout_ms, handler)
+            self._schema.timers[name] = request
+            return Request(request)
+
+        return declare
+
+    def webhook(
+        self, name: str, *, secret: str, headers: Iterable[str] = ()
+    ) -> Callable[[Callable[[Delivery], None]], Webhook]:
+        """Declares a kind of webhook by its handler. Providers post to `/v1/CLUSTER/webhooks/NAME`.
+
+        `secret` is a name in the configuration of the nodes, which verify each signature. The handler gets only the
+        `headers` that are named here.
+        """
+        check_plain_name("a webhook", name)
+
+        def declare(handler: Callable[[Delivery], None]) -> Webhook:
+            self._check_new_kind(name)
+            with declaring(f"the webhook '{name}'"):
+                webhook = webhook_schema(name, secret, headers, handler)
+            self._schema.timers[name] = webhook
+            return Webhook(webhook)
 
         return declare
 
@@ -98,6 +140,9 @@ class Service:
             check_name("migration", migrate)
             return lambda function: self._migration(migrate, function)
         return self._migration(None, migrate)
+
+    def _check_new_kind(self, name: str) -> None:
+        check_distinct("timers, requests or webhooks", [*self._schema.timers, name])
 
     def _migration(self, name: str | None, migrate: Migration) -> Migration:
         schema = self._schema

@@ -15,6 +15,7 @@ from ._source import Source, prefix_end, prefix_of
 from ._types.generic import Reified
 from ._types.names import check_name
 from ._types.resolve import declaring, resolve
+from .callers import Callers
 from .errors import DeclarationError, KeyExists
 from .lifetime import Lifetime
 from .rows import Rows, Scan
@@ -56,6 +57,8 @@ class Table(Reified, Generic[K, V]):
     pass a function that converts older rows. Only migrations use a `former` table. They must leave it empty, unless a
     current table has its name: then it reads the same rows by their old type.
 
+    With `changes`, the table has a stream of its name with every change of its rows, which these callers may read.
+
     A row that you read is a copy: changes to it are stored only by `put` or `update`. Methods raise `InvalidValue` for
     a key or a row that does not have its type, or is too large.
     """
@@ -68,6 +71,7 @@ class Table(Reified, Generic[K, V]):
         version: int = 1,
         convert: Callable[[OldRow], V] | None = None,
         former: bool = False,
+        changes: Callers | None = None,
     ) -> None:
         key, row = self._type_arguments("Key", "Row")
         if former:
@@ -78,14 +82,16 @@ class Table(Reified, Generic[K, V]):
             check_version(version)
             if (version > 1) != (convert is not None) and not former:
                 raise DeclarationError("pass `convert` together with a `version` above 1")
+            if former and changes is not None:
+                raise DeclarationError("a former table has no stream: remove `changes`")
             keys = KeyCodec(resolve(key), f"a key of the table '{name}'", prefix_of(name))
             rows = ValueCodec(resolve(row), f"a row of the table '{name}'", bytes([version]))
-        read_old = None if convert is None else lambda value: convert(OldRow(name, value))
-        self._schema = TableSchema(name, keys, rows, version, read_old)
+            read_old = None if convert is None else lambda value: convert(OldRow(name, value))
+            self._schema = TableSchema(name, keys, rows, version, read_old, changes)
+            if not former:
+                service._schema.add_table(self._schema)
         self._service = service
         self._source = Source.of_prefix(keys.prefix)
-        if not former:
-            service._schema.tables.append(self._schema)
 
     def __repr__(self) -> str:
         return f"Table({self._schema.name!r})"

@@ -3,11 +3,15 @@
 import re
 from collections.abc import Iterable
 
-from .._limits import MAX_NAME_BYTES
+from .._limits import MAX_NAME_BYTES, MAX_PLAIN_NAME_BYTES
 from ..errors import DeclarationError
 
 _WORD_BOUNDARY = re.compile(r"[-_]|(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])")
 _WIT_NAME = re.compile(r"[a-z][a-z0-9]*(-[a-z0-9]+)*")
+_PLAIN_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
+
+HEADER_NAME = re.compile(r"[A-Za-z0-9!#$%&'*+.^_`|~-]+")
+"""A token of HTTP."""
 
 
 def wit_name(name: str) -> str:
@@ -34,6 +38,15 @@ def check_name(kind: str, name: str) -> None:
     """Checks a name that appears in the description."""
     if not (isinstance(name, str) and name.isprintable() and 0 < len(name.encode()) <= MAX_NAME_BYTES):
         raise DeclarationError(f"{name!r} cannot name a {kind}: use 1 to {MAX_NAME_BYTES} bytes of printable text")
+
+
+def check_plain_name(what: str, name: str) -> None:
+    """Checks a name that also appears in URLs or in a node's configuration."""
+    if not (isinstance(name, str) and _PLAIN_NAME.fullmatch(name) and len(name) <= MAX_PLAIN_NAME_BYTES):
+        raise DeclarationError(
+            f"{name!r} cannot name {what}: use 1 to {MAX_PLAIN_NAME_BYTES} ASCII letters, digits, `-`, `_` or `.`, "
+            "and begin with a letter or a digit"
+        )
 
 
 def check_distinct(kinds: str, names: Iterable[str]) -> None:

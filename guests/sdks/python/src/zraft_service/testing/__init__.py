@@ -9,8 +9,13 @@
 It has no limits on fuel or memory.
 """
 
+from .changes import Deleted, Written
 from .client import Client
 from .cluster import Cluster
 from .errors import Aborted, Duplicate, Forbidden, NotEphemeral, ReadOnly, UpgradeRefused
+from .request import PendingRequest
 
-__all__ = ["Aborted", "Client", "Cluster", "Duplicate", "Forbidden", "NotEphemeral", "ReadOnly", "UpgradeRefused"]
+__all__ = [
+    "Aborted", "Client", "Cluster", "Deleted", "Duplicate", "Forbidden", "NotEphemeral", "PendingRequest", "ReadOnly",
+    "UpgradeRefused", "Written",
+]  # fmt: skip

@@ -7,10 +7,13 @@ from dataclasses import dataclass, field
 from typing import Literal, NoReturn
 
 from .. import _limits
-from .._host import CallerKind, Entry, LogLevel, Range
+from .._host import CallerKind, Entry, HttpRequest, LogLevel, Range
+from .._schema import RequestSchema, WebhookSchema
 from ..callers import Callers
 from ..errors import InvalidValue
 from ..lifetime import Lifetime, Session
+from . import _outside
+from ._request_rules import violations
 from ._state import PendingTimer, State, Stored
 from .errors import Aborted, ReadOnly
 
@@ -58,8 +61,17 @@ class Call:
     cluster_config: bytes
     abortion: Aborted | None = None
     _written_bytes: int = 0
+    _emitted_bytes: int = 0
+    _events: list[tuple[str, bytes]] = field(default_factory=list)
     _before: dict[bytes, Stored | None] = field(default_factory=dict)
     """What the keys that the call has changed held before it."""
+
+    def publish(self) -> None:
+        """Adds the events and the changes to their streams, once the call has committed."""
+        for stream, data in self._events:
+            self.state.events[stream].append(data)
+        changed = (key for key, before in self._before.items() if before or self.state.keys.get(key))
+        self.state.record_changes(changed, restart=self.kind == "migration")
 
     def get(self, key: bytes) -> bytes | None:
         stored = self._stored(key)
@@ -151,6 +163,7 @@ class Call:
         self._check_size("the name of a timer", name.encode(), _limits.MAX_TIMER_NAME_BYTES)
         self._check_size("the data of a timer", data, _limits.MAX_TIMER_DATA_BYTES)
         self._count_write(len(name.encode()) + len(data))
+        self._check_own_timer(name)
         kind, slash, _ = name.partition("/")
         if not (self.state.schema.is_raw or (slash and kind in self.state.schema.timers)):
             self._abort(Aborted(f"the timer '{name}' is of no declared kind: declare it, or use `Service(raw=True)`"))
@@ -159,7 +172,34 @@ class Call:
 
     def cancel_timer(self, name: str) -> None:
         self._count_write(len(name.encode()))
+        self._check_own_timer(name)
         self.state.timers.set(name.encode(), None)
+
+    def emit(self, stream: str, data: bytes) -> None:
+        self._check_may_publish("emit events")
+        if (declared := self.state.schema.streams.get(stream)) is None:
+            self._abort(Aborted(f"the service has no stream '{stream}': declare it"))
+        self._check_size(declared.data.what, data, _limits.MAX_EVENT_BYTES)
+        self._emitted_bytes += _limits.EVENT_COST_BYTES + len(data)
+        if self._emitted_bytes > _limits.MAX_EMITTED_BYTES:
+            limit = f"{_limits.MAX_EMITTED_BYTES >> 20} MiB, counting {_limits.EVENT_COST_BYTES} bytes for each event"
+            self._abort(Aborted(f"the call emits more than {limit}: do it in several calls"))
+        self._events.append((stream, data))
+
+    def send(self, kind: str, request: HttpRequest, state: bytes) -> int:
+        self._check_may_publish("send requests")
+        if (declared := self.state.schema.requests.get(kind)) is None:
+            self._abort(Aborted(f"the service has no request '{kind}': declare it"))
+        if violation := next(violations(request, state), None):
+            self._abort(Aborted(f"the request '{kind}' cannot be sent: {violation}"))
+        if _outside.count_requests(self.state, declared.endpoint) >= _limits.MAX_PENDING_REQUESTS:
+            pending = f"{_limits.MAX_PENDING_REQUESTS} pending requests"
+            self._abort(Aborted(f"the endpoint '{declared.endpoint}' has {pending}: wait until some have ended"))
+        self._count_write(len(request.body) + len(state))
+
+        id = self.next_id()
+        _outside.add_request(self.state, declared, id, request, state, self.time_ms)
+        return id
 
     def log(self, level: LogLevel, message: str) -> None:
         print(f"{level}: {message}", file=sys.stderr)
@@ -207,6 +247,16 @@ class Call:
     def _check_writable(self) -> None:
         if self.kind == "query":
             self._abort(ReadOnly("a query cannot write: declare the function with `@service.command`"))
+
+    def _check_may_publish(self, action: str) -> None:
+        self._check_writable()
+        if self.kind == "migration":
+            self._abort(Aborted(f"a migration cannot {action}: set a timer that does it after the upgrade"))
+
+    def _check_own_timer(self, name: str) -> None:
+        kind, slash, _ = name.partition("/")
+        if slash and isinstance(self.state.schema.timers.get(kind), RequestSchema | WebhookSchema):
+            self._abort(Aborted(f"only the host sets and cancels the timer '{name}': use another kind"))
 
     def _check_size(self, what: str, data: bytes, max_bytes: int) -> None:
         if len(data) > max_bytes:

@@ -41,6 +41,7 @@ class Replica:
                 raise call.abortion.with_traceback(error.__traceback__) from None
             if call.abortion:
                 raise call.abortion
+        call.publish()
 
     @contextmanager
     def call(self, kind: Kind, caller: Caller, *raises: type[Exception]) -> Iterator[None]:

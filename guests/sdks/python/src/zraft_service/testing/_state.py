@@ -1,13 +1,13 @@
-"""The replicated state of a test's cluster: keys, indexes on fields, timers and sessions."""
+"""The replicated state of a test's cluster: keys, indexes on fields, timers, sessions, streams and requests."""
 
 from bisect import bisect_left, insort
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Generic, NamedTuple, TypeVar
 
-from .._host import Entry, Range
-from .._limits import MAX_KEY_BYTES
+from .._host import Entry, HttpRequest, Range
+from .._limits import EVENT_COST_BYTES, MAX_EMITTED_BYTES, MAX_KEY_BYTES
 from .._schema import FieldIndexSchema, Schema, TableSchema, key_too_long
 from .._source import prefix_end
 from ..lifetime import Lifetime
@@ -26,6 +26,16 @@ class PendingTimer:
     at_ms: int
     data: bytes
     failures: int = 0
+
+
+@dataclass(frozen=True)
+class SentRequest:
+    id: int
+    kind: str
+    endpoint: str
+    http: HttpRequest
+    state: bytes
+    deadline_ms: int
 
 
 @dataclass
@@ -52,15 +62,22 @@ class SortedMap(Generic[V]):
         return self._values.get(key)
 
     def items(self, keys: Range = (b"", None)) -> list[tuple[bytes, V]]:
-        start, end = keys
-        last = len(self._keys) if end is None else bisect_left(self._keys, end)
-        return [(key, self._values[key]) for key in self._keys[bisect_left(self._keys, start) : last]]
+        first, last = self._positions(keys)
+        return [(key, self._values[key]) for key in self._keys[first:last]]
+
+    def count(self, keys: Range) -> int:
+        first, last = self._positions(keys)
+        return last - first
 
     def set(self, key: bytes, value: V | None) -> None:
         """None removes the key."""
         previous = self.get(key)
         self._journal.append(lambda: self._set(key, previous))
         self._set(key, value)
+
+    def _positions(self, keys: Range) -> tuple[int, int]:
+        start, end = keys
+        return bisect_left(self._keys, start), len(self._keys) if end is None else bisect_left(self._keys, end)
 
     def _set(self, key: bytes, value: V | None) -> None:
         if value is not None:
@@ -79,6 +96,14 @@ class State:
         self._journal: list[Callable[[], None]] = []
         self.keys = SortedMap[Stored](self._journal)
         self.timers = SortedMap[PendingTimer](self._journal)
+        self.requests = SortedMap[SentRequest](self._journal)
+        """The pending requests, by endpoint and ID."""
+        self.deliveries: dict[tuple[str, str], int] = {}
+        """When each webhook was accepted, by kind and delivery ID."""
+        self.events: dict[str, list[bytes]] = {name: [] for name in schema.streams}
+        self.changes: dict[TableSchema, list[tuple[bytes, Stored | None]]] = {
+            table: [] for table in schema.tables if table.changes
+        }
         self.sessions: set[int] = set()
         self.last_id = 0
         self.indexes = {
@@ -131,6 +156,17 @@ class State:
             for index, _, entry, _ in self._entries(key, stored.value):
                 self.indexes[index.name].set(entry, None)
             self.keys.set(key, None)
+
+    def record_changes(self, keys: Iterable[bytes], *, restart: bool = False) -> None:
+        """Adds the present state of these keys to the streams of their tables, or else restarts those streams."""
+        ordered = sorted(keys)
+        for table, stream in self.changes.items():
+            changes = [(key, self.keys.get(key)) for key in ordered if key.startswith(table.keys.prefix)]
+            size_bytes = sum(EVENT_COST_BYTES + len(key) + len(it.value if it else b"") for key, it in changes)
+            if changes and (restart or size_bytes > MAX_EMITTED_BYTES):
+                stream.clear()
+            else:
+                stream.extend(changes)
 
     def _entries(self, store_key: bytes, value: bytes) -> Iterator[tuple[FieldIndexSchema, bytes, bytes, bool]]:
         """Yields each index of a row, the row's key and entry in it, and whether no other row may have that key."""

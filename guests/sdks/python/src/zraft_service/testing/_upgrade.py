@@ -3,8 +3,9 @@
 from collections.abc import Iterable
 from dataclasses import replace
 
+from .._description import describe_type
 from .._limits import MAX_KEY_BYTES, MAX_MIGRATION_PIECES, MAX_MIGRATION_REPEATS
-from .._schema import Migrate, Schema, key_too_long
+from .._schema import Migrate, Schema, TableSchema, key_too_long
 from ..errors import Error
 from ._replica import HOST, Replica
 from ._state import Footprint, State, Stored
@@ -16,10 +17,14 @@ def upgraded(replica: Replica, schema: Schema, argument: bytes) -> State:
     old, new = replica.state, State(schema)
     new.sessions = old.sessions
     new.last_id = old.last_id
+    new.deliveries = old.deliveries
+    for key, request in old.requests.items():
+        new.requests.set(key, request)
     # A migration may remove the duplicates that a new unique index finds.
     new.checks_duplicates = False
     for name, timer in old.timers.items():
         new.timers.set(name, replace(timer, at_ms=replica.now_ms) if timer.failures else timer)
+    _copy_streams(old, new)
     old_entries = tuple(index.keys.prefix for table in old.schema.tables for index in table.computed_indexes)
     due = _due_migrations(old.schema, schema)
     upgrading = replace(replica, state=new)
@@ -45,6 +50,18 @@ def _due_migrations(old: Schema, new: Schema) -> list[Migrate]:
         if name not in listed:
             raise UpgradeRefused(f"the migration '{name}' has run: keep it, and add new ones after it")
     return [migrate for name, migrate in new.migrations.items() if name not in listed]
+
+
+def _copy_streams(old: State, new: State) -> None:
+    """The changes of a table start again if its types or its version differ."""
+
+    def identity(table: TableSchema) -> object:
+        return table.name, table.version, describe_type(table.keys.type), describe_type(table.rows.type)
+
+    for name, events in new.events.items():
+        events.extend(old.events.get(name, ()))
+    for table, changes in new.changes.items():
+        changes.extend(next((it for former, it in old.changes.items() if identity(former) == identity(table)), ()))
 
 
 def _copy(items: Iterable[tuple[bytes, Stored]], state: State) -> None:
@@ -96,13 +113,15 @@ def _migrate(replica: Replica, migrate: Migrate, argument: bytes) -> None:
 
 
 def _check(state: State) -> None:
-    """Checks the unique indexes, and that the service declares all keys and timers."""
+    """Checks the unique indexes, and that the service declares all keys, requests and timers."""
     state.checks_duplicates = True
     for key, stored in state.keys.items():
         if not (state.is_described(key) or state.schema.is_raw):
             name = key.partition(b"\0")[0].decode(errors="replace")
             raise UpgradeRefused(f"the table '{name}' still has rows: empty it in a migration")
         state.put(key, stored)
+    if removed := {request.kind for _, request in state.requests.items()} - state.schema.requests.keys():
+        raise UpgradeRefused(f"requests of the kind '{min(removed)}' are pending: keep it until they have ended")
     for timer_name, timer in state.timers.items():
         kind = timer_name.decode().partition("/")[0]
         if kind in state.schema.timers:

@@ -1,4 +1,4 @@
-"""Calls the functions of a service in a test."""
+"""Calls the functions of a service in a test, and reads its streams."""
 
 import inspect
 from collections.abc import Callable
@@ -8,12 +8,18 @@ from typing import ParamSpec, TypeVar, cast
 from .._codecs import ValueCodec
 from .._schema import FunctionSchema
 from .._types.model import Scalar, Type
+from ..callers import Callers
+from ..stream import Stream
+from ..table import Table
 from ._call import Caller, Kind
 from ._replica import Replica
+from .changes import Deleted, Written
 from .errors import Forbidden, NotEphemeral
 
 P = ParamSpec("P")
 T = TypeVar("T")
+K = TypeVar("K")
+V = TypeVar("V")
 
 
 class Client:
@@ -51,6 +57,33 @@ class Client:
                 failure.error = _pass(failure.error, signature.error or Scalar.UNIT, f"the error {of_function}")
                 raise
             return cast(T, _pass(result, signature.result, f"the result {of_function}"))
+
+    def events(self, stream: Stream[T]) -> list[T]:
+        """Returns all events of a stream, oldest first. Raises `Forbidden` unless this caller may read them."""
+        schema, state = stream._schema, self._replica.state
+        if state.schema.streams.get(schema.name) is not schema:
+            raise ValueError(f"{stream!r} is no stream of the cluster's service")
+        self._admit_reader(schema.name, schema.readers)
+        return [schema.data.decode(event) for event in state.events[schema.name]]
+
+    def changes(self, table: Table[K, V]) -> list[Written[K, V] | Deleted[K]]:
+        """Returns the changes of a table, oldest first. Raises `Forbidden` unless this caller may read them.
+
+        The list starts again where a node ends all cursors: after more than 4 MiB of changes at once, and after an
+        upgrade that changes the table's types or version, or whose migration writes to it.
+        """
+        schema, changes = table._schema, self._replica.state.changes
+        if schema.changes is None or schema not in changes:
+            raise ValueError(f"{table!r} is no table with `changes` of the cluster's service")
+        self._admit_reader(schema.name, schema.changes)
+        return [
+            Written(schema.key_at(key), schema.decode(it.value), it.lifetime) if it else Deleted(schema.key_at(key))
+            for key, it in changes[schema]
+        ]
+
+    def _admit_reader(self, stream: str, readers: Callers) -> None:
+        if not self._caller.is_among(readers):
+            raise Forbidden(f"this {self._caller.kind} caller may not read '{stream}'")
 
     def _declaration(self, function: Callable[..., object]) -> FunctionSchema:
         for declared in self._replica.state.schema.functions:

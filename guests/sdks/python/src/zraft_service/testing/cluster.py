@@ -2,12 +2,18 @@
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, suppress
+from typing import Any, TypeVar, overload
 
+from .._content import FormFields, HeaderFields, content
 from .._description import describe
+from .._schema import TimerSchema
 from .._wit import Wit
 from ..errors import DeclarationError
 from ..lifetime import Lifetime, Session, Until
+from ..request import Request
 from ..service import Service
+from ..webhook import Webhook
+from . import _outside
 from ._call import Caller
 from ._modules import trial_of
 from ._replica import HOST, Replica
@@ -15,6 +21,9 @@ from ._state import PendingTimer, State
 from ._upgrade import upgraded
 from .client import Client
 from .errors import Aborted
+from .request import PendingRequest
+
+S = TypeVar("S")
 
 START_MS = 1_780_000_000_000
 """A day in 2026."""
@@ -26,8 +35,8 @@ _LONGEST_RETRY_MS = 300_000
 class Cluster:
     """An empty cluster of a service. `config` is what `context.config` returns.
 
-    A handler of a timer or an event that fails raises `Aborted` in the test. With `allow_failing_handlers`, the test
-    continues as a node does: the timer is retried, and the event is dropped.
+    A handler that fails raises `Aborted` in the test. With `allow_failing_handlers`, the test continues as a node does:
+    the handler of a timer, a request or a webhook is retried, and that of an ended session is not.
     """
 
     def __init__(
@@ -60,7 +69,7 @@ class Cluster:
         return self._replica.now_ms
 
     def wait_ms(self, ms: int) -> None:
-        """Advances the clock. Rows expire and timers run along the way, each at its own time."""
+        """Advances the clock. Along the way, rows expire, timers run and requests reach their deadlines."""
         if ms < 0:
             raise ValueError("the clock never goes backwards")
         end_ms = self.now_ms + ms
@@ -69,6 +78,7 @@ class Cluster:
             # As on a node, timers that are due together share an entry.
             self._replica.index += 1
             self._delete(lambda lifetime: isinstance(lifetime, Until) and lifetime.time_ms <= self.now_ms)
+            _outside.expire_requests(self._replica.state, self.now_ms)
             timers = self._replica.state.timers.items()
             for _, name in sorted((timer.at_ms, name) for name, timer in timers if timer.at_ms <= self.now_ms):
                 with suppress(*self._tolerated):
@@ -78,6 +88,57 @@ class Cluster:
     def failing_timers(self) -> list[str]:
         """Returns the timers that have failed and wait for a retry, as `KIND/ID`."""
         return [name.decode() for name, timer in self._replica.state.timers.items() if timer.failures]
+
+    @overload
+    def requests(self, kind: Request[S]) -> list[PendingRequest[S]]: ...
+    @overload
+    def requests(self) -> list[PendingRequest[Any]]: ...
+    def requests(self, kind: Request[Any] | None = None) -> list[PendingRequest[Any]]:
+        """Returns the pending requests of one kind or of all, oldest first."""
+        if kind is not None:
+            self._check_declared(kind._schema)
+        return _outside.pending_requests(self._replica.state, kind._schema if kind else None)
+
+    def respond(
+        self,
+        request: PendingRequest[Any],
+        status: int = 200,
+        *,
+        headers: HeaderFields = (),
+        body: str | bytes | None = None,
+        json: object = None,
+        form: FormFields | None = None,
+    ) -> None:
+        """Answers a request in place of its endpoint, and runs the handler.
+
+        After a status that a node retries, which is 408, 409, 425, 429 or 5xx, the request stays pending instead.
+        """
+        fields, data = content(headers, body, json, form)
+        _outside.respond(self._replica.state, request, status, fields, data, self.now_ms)
+        self.wait_ms(0)
+
+    def deliver(
+        self,
+        webhook: Webhook,
+        id: str,
+        *,
+        headers: HeaderFields = (),
+        body: str | bytes | None = None,
+        json: object = None,
+        form: FormFields | None = None,
+    ) -> bool:
+        """Delivers a webhook as if its signature were valid, and runs the handler.
+
+        Returns False, and runs nothing, if this kind has had a delivery with this ID in the last 7 days.
+        """
+        self._check_declared(webhook._schema)
+        fields, data = content(headers, body, json, form)
+        replica = self._replica
+        replica.index += 1
+        is_new = _outside.deliver(replica.state, webhook._schema, id, fields, data, self.now_ms, replica.index)
+        if is_new:
+            self.wait_ms(0)
+        return is_new
 
     def open_session(self) -> int:
         """Opens a session, and returns its ID for `Client.in_session`."""
@@ -105,6 +166,10 @@ class Cluster:
         self._replica.index += 1
         self._replica.state = upgraded(self._replica, service._schema, argument)
 
+    def _check_declared(self, kind: TimerSchema) -> None:
+        if self._replica.state.schema.timers.get(kind.name) is not kind:
+            raise ValueError(f"'{kind.name}' is no request or webhook of the cluster's service")
+
     def _next_deadline_ms(self) -> int | None:
         state = self._replica.state
         expiries = [it.lifetime.time_ms for _, it in state.keys.items() if isinstance(it.lifetime, Until)]
@@ -115,6 +180,7 @@ class Cluster:
         keys = [key for key, stored in state.keys.items() if has_ended(stored.lifetime)]
         for key in keys:
             state.remove(key)
+        state.record_changes(keys)
         return keys
 
     def _run_timer(self, name: bytes) -> None:

@@ -2,7 +2,7 @@
 
 
 class Forbidden(Exception):
-    """The function's rule does not admit the caller."""
+    """The rule of the function or the stream does not admit the caller."""
 
 
 class NotEphemeral(Exception):
