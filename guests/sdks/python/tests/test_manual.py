@@ -35,5 +35,5 @@ def test_the_examples_pass_their_tests_and_only_the_mistakes_are_type_errors(tmp
     here = Path(__file__).parent
     for file in [TEMPLATE / "test_service.py", here / "type_errors.py", *(here.parent / "examples").glob("*.py")]:
         shutil.copy(file, tmp_path)
-    assert "8 passed" in run(tmp_path, "pytest")
+    assert "9 passed" in run(tmp_path, "pytest")
     run(tmp_path, "mypy", "--strict", ".")
