@@ -3,7 +3,7 @@
 import asyncio
 import inspect
 import threading
-from collections.abc import Awaitable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Iterator
 from contextlib import contextmanager
 from typing import Any, TypeVar, cast
 
@@ -32,15 +32,19 @@ class Loop:
         self._loop.close()
 
 
+def blocking_next(loop: Loop, items: AsyncIterator[T]) -> T:
+    try:
+        return loop.run(items.__anext__())
+    except StopAsyncIteration:
+        raise StopIteration from None
+
+
 class WaitingLive(LiveQuery[Any]):
     def __init__(self, loop: Loop, live: AsyncLiveQuery[Any]) -> None:
         self.loop, self.live = loop, live
 
     def __next__(self) -> Any:
-        try:
-            return self.loop.run(self.live.__anext__())
-        except StopAsyncIteration:
-            raise StopIteration from None
+        return blocking_next(self.loop, self.live)
 
     def close(self) -> None:
         self.loop.run(self.live.close())
@@ -62,6 +66,12 @@ class Waiting:
 
         member = self.loop.run(read())
         return (lambda *args, **options: self.loop.run(call(*args, **options))) if callable(member) else member
+
+    def __iter__(self) -> "Waiting":
+        return self
+
+    def __next__(self) -> Any:
+        return blocking_next(self.loop, self.inner)
 
     def __enter__(self) -> Any:
         return self._blocking(self.loop.run(self.inner.__aenter__()))

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from zraft_client import InvalidRequestError, UnavailableError
-from zraft_client._core.following import Following
+from zraft_client._core.following import QueryFollowing
 from zraft_client._core.requests import Core
 from zraft_client._core.steps import Answer, Lost, Outcome, Request, Steps, Wait
 
@@ -96,7 +96,7 @@ def test_a_node_that_hangs_leaves_time_for_another() -> None:
 
 def test_refusals_inside_of_streams_count_towards_the_timeout() -> None:
     world = World(lambda _: (0.1, DONE))
-    following: Following[Future[Any]] = Following(world.core, "seats", "free", {}, 10, Future)
+    following: QueryFollowing[Future[Any]] = QueryFollowing(world.core, "seats", "free", {}, 10, Future)
 
     def follow() -> None:
         for _ in range(100):

@@ -1,10 +1,12 @@
 """A client for zraft services and backends. Each call runs exactly once, even if nodes fail while it is in flight."""
 
+from zraft_client._core.streams import StreamEntry
 from zraft_client._core.tokens import Token
 from zraft_client._core.values import Arguments
 from zraft_client.async_client import AsyncClient, AsyncCluster
 from zraft_client.async_live import AsyncLiveQuery
 from zraft_client.async_session import AsyncSession
+from zraft_client.async_streams import AsyncEventStream
 from zraft_client.backends._kv import CompareAndSet, KvEntry, KvPage
 from zraft_client.backends._messages import Written
 from zraft_client.backends.async_backend import AsyncBackend, AsyncBackendSession
@@ -14,9 +16,19 @@ from zraft_client.backends.backend import Backend, BackendSession
 from zraft_client.backends.kv import Kv, KvSession
 from zraft_client.backends.locks import Lock, Locks
 from zraft_client.client import Client, Cluster
-from zraft_client.errors import FunctionError, InvalidRequestError, SessionEndedError, UnavailableError, ZraftError
+from zraft_client.errors import (
+    CursorExpiredError,
+    FunctionError,
+    InvalidRequestError,
+    NoSuchStreamError,
+    SessionEndedError,
+    StreamForbiddenError,
+    UnavailableError,
+    ZraftError,
+)
 from zraft_client.live import LiveQuery
 from zraft_client.session import Session
+from zraft_client.streams import EventStream
 
 __all__ = [
     "Arguments",
@@ -24,6 +36,7 @@ __all__ = [
     "AsyncBackendSession",
     "AsyncClient",
     "AsyncCluster",
+    "AsyncEventStream",
     "AsyncKv",
     "AsyncKvSession",
     "AsyncLiveQuery",
@@ -35,6 +48,8 @@ __all__ = [
     "Client",
     "Cluster",
     "CompareAndSet",
+    "CursorExpiredError",
+    "EventStream",
     "FunctionError",
     "InvalidRequestError",
     "Kv",
@@ -44,8 +59,11 @@ __all__ = [
     "LiveQuery",
     "Lock",
     "Locks",
+    "NoSuchStreamError",
     "Session",
     "SessionEndedError",
+    "StreamEntry",
+    "StreamForbiddenError",
     "Token",
     "UnavailableError",
     "Written",

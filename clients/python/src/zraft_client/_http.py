@@ -18,7 +18,7 @@ NODE_GRACE_S = 0.5
 """Extra time for the node's own timeout error to arrive, which is more informative than the client's."""
 
 LIMITS = httpx.Limits(max_connections=1_000, max_keepalive_connections=50)
-"""Each live query uses a separate connection."""
+"""Each live query and each stream of events uses a separate connection."""
 
 
 class Options(TypedDict):

@@ -10,13 +10,15 @@ import httpx
 
 from zraft_client import _http
 from zraft_client._core.conversation import DEFAULT_RESUME_TIMEOUT_S, Conversation
-from zraft_client._core.following import Following
+from zraft_client._core.following import QueryFollowing
 from zraft_client._core.requests import DEFAULT_TIMEOUT_S, Core, decode
 from zraft_client._core.steps import Answer, Outcome, Request, Steps, T, Wait
+from zraft_client._core.streams import StreamFollowing
 from zraft_client._core.tokens import Token
 from zraft_client._core.values import Arguments
 from zraft_client.async_live import AsyncHttpLiveQuery, AsyncLiveQuery
 from zraft_client.async_session import AsyncSession, connected, new_future
+from zraft_client.async_streams import AsyncEventStream
 from zraft_client.backends._locks import Locker
 from zraft_client.backends._messages import BYTES, JSON, Messages
 from zraft_client.backends.async_backend import AsyncBackend
@@ -83,7 +85,18 @@ class AsyncClient:
 
         `timeout` is how long to keep trying while no node is reachable. `math.inf` retries forever.
         """
-        return AsyncHttpLiveQuery(Following(self._core, cluster, function, args, timeout, new_future), self._open)
+        return AsyncHttpLiveQuery(QueryFollowing(self._core, cluster, function, args, timeout, new_future), self._open)
+
+    async def events(
+        self, cluster: str, stream: str, *, after: str = "now", timeout: float | None = None
+    ) -> AsyncEventStream:
+        """Follows a stream of a service or a backend. `after` is a cursor, `"start"` or `"now"`.
+
+        Returns once a node has accepted the position. `timeout` is how long to keep trying while no node is reachable.
+        Both this and the iterator can raise `CursorExpiredError`, `NoSuchStreamError` and `StreamForbiddenError`.
+        """
+        following = StreamFollowing(self._core, cluster, stream, after, timeout, new_future)
+        return await AsyncEventStream(following, self._open)._begin()
 
     @asynccontextmanager
     async def session(

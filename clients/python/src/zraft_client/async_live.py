@@ -9,7 +9,7 @@ from typing import Any, Generic, TypeVar
 import httpx
 
 from zraft_client._core.following import Following
-from zraft_client._core.mailbox import Mailbox, Update
+from zraft_client._core.mailbox import Inbox, Update
 from zraft_client._core.steps import Answer, Steps
 
 T = TypeVar("T")
@@ -35,7 +35,7 @@ class AsyncLiveQuery(AsyncIterator[T], Generic[T]):
 
 
 class AsyncHttpLiveQuery(AsyncLiveQuery[T]):
-    """A live query over HTTP, which fails over to another node."""
+    """A live query over HTTP, which fails over to another node. It also feeds an `AsyncEventStream`."""
 
     def __init__(
         self,
@@ -53,7 +53,7 @@ class AsyncHttpLiveQuery(AsyncLiveQuery[T]):
             if self._reader is None:
                 self._stream = await self._open_stream(self._following.open())
                 self._reader = asyncio.create_task(read(self._following, self._stream), name="zraft live query")
-            elif (update := await take(self._following.mailbox)) is None:
+            elif (update := await take(self._following.inbox)) is None:
                 self._reader = None
             else:
                 answer: T = update.unwrap()
@@ -69,7 +69,7 @@ class AsyncHttpLiveQuery(AsyncLiveQuery[T]):
             await asyncio.wait([self._reader])
             # A task that is cancelled before it starts does not run its cleanup.
             await self._stream.aclose()
-            self._following.mailbox.end()
+            self._following.inbox.end()
 
     def __del__(self) -> None:
         if self._reader is not None and not (loop := self._reader.get_loop()).is_closed():
@@ -85,13 +85,15 @@ async def read(following: Following[asyncio.Future[Any]], stream: httpx.Response
                 async for part in stream.aiter_bytes():
                     if not following.read(part):
                         break
+                    if (room := following.inbox.room()) is not None:
+                        await room
         was_closed = False
     finally:
         following.has_ended(was_closed=was_closed)
 
 
-async def take(mailbox: Mailbox[asyncio.Future[Any]]) -> Update | None:
+async def take(inbox: Inbox[asyncio.Future[Any]]) -> Update | None:
     """Waits for the next update. Returns None after the end."""
-    while isinstance(taken := mailbox.take(), asyncio.Future):
+    while isinstance(taken := inbox.take(), asyncio.Future):
         await taken
     return taken

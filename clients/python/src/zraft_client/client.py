@@ -11,9 +11,10 @@ import httpx
 
 from zraft_client import _http
 from zraft_client._core.conversation import DEFAULT_RESUME_TIMEOUT_S, Conversation
-from zraft_client._core.following import Following
+from zraft_client._core.following import QueryFollowing
 from zraft_client._core.requests import DEFAULT_TIMEOUT_S, Core, decode
 from zraft_client._core.steps import Answer, Outcome, Request, Steps, T, Wait
+from zraft_client._core.streams import StreamFollowing
 from zraft_client._core.tokens import Token
 from zraft_client._core.values import Arguments
 from zraft_client.backends._locks import Locker
@@ -23,6 +24,7 @@ from zraft_client.backends.kv import Kv
 from zraft_client.backends.locks import Locks
 from zraft_client.live import HttpLiveQuery, LiveQuery
 from zraft_client.session import Session, connected
+from zraft_client.streams import EventStream
 
 
 class Client:
@@ -84,7 +86,15 @@ class Client:
 
         `timeout` is how long to keep trying while no node is reachable. `math.inf` retries forever.
         """
-        return HttpLiveQuery(Following(self._core, cluster, function, args, timeout, Future), self._open)
+        return HttpLiveQuery(QueryFollowing(self._core, cluster, function, args, timeout, Future), self._open)
+
+    def events(self, cluster: str, stream: str, *, after: str = "now", timeout: float | None = None) -> EventStream:
+        """Follows a stream of a service or a backend. `after` is a cursor, `"start"` or `"now"`.
+
+        Returns once a node has accepted the position. `timeout` is how long to keep trying while no node is reachable.
+        Both this and the iterator can raise `CursorExpiredError`, `NoSuchStreamError` and `StreamForbiddenError`.
+        """
+        return EventStream(StreamFollowing(self._core, cluster, stream, after, timeout, Future), self._open)._begin()
 
     @contextmanager
     def session(

@@ -49,3 +49,15 @@ class UnavailableError(ZraftError):
 
 class SessionEndedError(ZraftError):
     """The session has ended, and its ephemeral data is gone. Open a new session."""
+
+
+class CursorExpiredError(ZraftError):
+    """The stream cannot continue at this cursor. Start again, for a table from an export."""
+
+
+class NoSuchStreamError(ZraftError):
+    """The component has no stream of this name."""
+
+
+class StreamForbiddenError(ZraftError):
+    """The stream is for other readers."""

@@ -5,13 +5,14 @@ from abc import abstractmethod
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from contextlib import closing, suppress
+from queue import SimpleQueue
 from typing import Any, Generic, TypeVar
 
 import httpx
 
 from zraft_client import _http
 from zraft_client._core.following import Following
-from zraft_client._core.mailbox import Mailbox, Update
+from zraft_client._core.mailbox import Inbox, Update
 from zraft_client._core.steps import Answer, Steps
 
 T = TypeVar("T")
@@ -37,7 +38,7 @@ class LiveQuery(Iterator[T], Generic[T]):
 
 
 class HttpLiveQuery(LiveQuery[T]):
-    """A live query over HTTP, which fails over to another node."""
+    """A live query over HTTP, which fails over to another node. It also feeds an `EventStream`."""
 
     def __init__(
         self, following: Following[Future[Any]], open_stream: Callable[[Steps[Answer]], httpx.Response]
@@ -51,7 +52,7 @@ class HttpLiveQuery(LiveQuery[T]):
         while not self._is_closed:
             if self._reader is None:
                 self._reader = Reader(self._following, self._open_stream(self._following.open()))
-            elif (update := take(self._following.mailbox)) is None:
+            elif (update := take(self._following.inbox)) is None:
                 self._reader = None
             else:
                 answer: T = update.unwrap()
@@ -76,11 +77,14 @@ class Reader:
         self._following = following
         self._stream = stream
         self._is_stopped = False
+        # Its `put` is reentrant, so the garbage collector can call `stop` at any time.
+        self._wakeups: SimpleQueue[object] = SimpleQueue()
         threading.Thread(target=self._read, name="zraft live query", daemon=True).start()
 
     def stop(self) -> None:
         """Interrupts the thread, which then closes the stream."""
         self._is_stopped = True
+        self._wakeups.put(None)
         # If the stream has ended, its connection might already be serving another request.
         if not self._stream.is_closed:
             _http.interrupt(self._stream.extensions["network_stream"].get_extra_info("socket"))
@@ -89,14 +93,21 @@ class Reader:
         try:
             with closing(self._stream), suppress(httpx.HTTPError):
                 for part in self._stream.iter_bytes():
-                    if not self._following.read(part):
+                    if not self._following.read(part) or not self._wait_for_room():
                         break
         finally:
             self._following.has_ended(was_closed=self._is_stopped)
 
+    def _wait_for_room(self) -> bool:
+        """Returns whether to keep reading."""
+        if (room := self._following.inbox.room()) is not None:
+            room.add_done_callback(self._wakeups.put)
+            self._wakeups.get()
+        return not self._is_stopped
 
-def take(mailbox: Mailbox[Future[Any]]) -> Update | None:
+
+def take(inbox: Inbox[Future[Any]]) -> Update | None:
     """Waits for the next update. Returns None after the end."""
-    while isinstance(taken := mailbox.take(), Future):
+    while isinstance(taken := inbox.take(), Future):
         taken.result()
     return taken

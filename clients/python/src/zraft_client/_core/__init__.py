@@ -3,12 +3,13 @@
 - `steps`: the I/O actions that a client performs for this package
 - `nodes`: node selection
 - `attempts`: the retry loop of one request
-- `requests`: calls, queries and sessions as HTTP requests
+- `requests`: calls, queries, streams and sessions as HTTP requests
 - `values`, `tokens`: validation and encoding of arguments and tokens
 - `limits`: timeouts
 - `events`: the parser for server-sent events
-- `following`: a live query that reconnects when its event stream ends
-- `mailbox`: the latest result of a live query
+- `following`: reconnection when an event stream ends, and live queries
+- `streams`: the entries and the cursor of a stream of events
+- `mailbox`: the latest result of a live query, and the unread messages of a stream
 - `conversation`: the protocol state of a session
 - `calls`: the sequence numbers of a session's calls
 - `link`, `dialer`: the current socket of a session, and reconnection

@@ -14,7 +14,16 @@ from zraft_client._core.limits import Limits
 from zraft_client._core.nodes import Nodes
 from zraft_client._core.steps import Answer, Lost, Outcome, Request, Steps, Wait, send
 from zraft_client._core.tokens import Token, token_of
-from zraft_client.errors import Applied, FunctionError, InvalidRequestError, UnavailableError, ZraftError
+from zraft_client.errors import (
+    Applied,
+    CursorExpiredError,
+    FunctionError,
+    InvalidRequestError,
+    NoSuchStreamError,
+    StreamForbiddenError,
+    UnavailableError,
+    ZraftError,
+)
 
 MAX_NODE_WAIT_S = 10.0
 """Maximum time that a node waits for the cluster."""
@@ -29,6 +38,13 @@ MAX_STRETCH = 4
 
 MAX_CONFLICTS = 3
 """Maximum attempts that may end in a conflict. Until a node learns of an upgrade, it refuses changed functions."""
+
+ERRORS: Mapping[str, type[ZraftError]] = {
+    "urn:zraft:problem:cursor-expired": CursorExpiredError,
+    "urn:zraft:problem:no-such-stream": NoSuchStreamError,
+    "urn:zraft:problem:stream-forbidden": StreamForbiddenError,
+}
+"""The problem types that have their own exception."""
 
 
 @dataclass(frozen=True)
@@ -142,7 +158,8 @@ class Attempts:
             raise error
         self._may_be_applied(error.applied == "maybe")
         error.applied = self._applied
-        if not self._may_succeed_later(node, outcome):
+        # Unlike the 404 of a node that lacks the cluster, a missing stream is missing at every node.
+        if isinstance(error, NoSuchStreamError) or not self._may_succeed_later(node, outcome):
             raise error
         pause_s = retry_after_s(outcome)
         self._context.nodes.mark_failed(node, None if pause_s is None else self._context.now() + pause_s)
@@ -206,7 +223,7 @@ def error_of_problem(
 ) -> ZraftError:
     """Converts a problem document to an error."""
     status = document.get("status", status)
-    kind = FunctionError if status == 422 else ZraftError
+    kind = FunctionError if status == 422 else ERRORS.get(str(document.get("type")), ZraftError)
     applied: Applied = "maybe" if document.get("applied") == "maybe" else "no"
     detail = str(document.get("detail", "unknown"))
     return kind(

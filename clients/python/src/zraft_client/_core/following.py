@@ -1,12 +1,13 @@
-"""A live query over HTTP, which reconnects when its event stream ends."""
+"""Follows server-sent events, and reconnects when a response ends."""
 
 import json
+from abc import ABC, abstractmethod
 from collections.abc import Callable
-from typing import Generic
+from typing import ClassVar, Generic
 
 from zraft_client._core.attempts import error_of_problem
 from zraft_client._core.events import Event, EventReader
-from zraft_client._core.mailbox import F, Mailbox, Update
+from zraft_client._core.mailbox import F, Inbox, Mailbox, Update
 from zraft_client._core.requests import MAX_ANSWER_BYTES, Core
 from zraft_client._core.steps import Answer, Steps
 from zraft_client._core.values import Arguments
@@ -16,27 +17,18 @@ STABLE_S = 5.0
 """A stream that ends sooner counts as a failed attempt, so that the backoff keeps growing."""
 
 FINAL = 400, 401, 403, 404, 413
-"""The statuses that reconnecting would not fix."""
+"""The statuses that end a live query, because reconnecting would not fix them."""
 
 
-class Following(Generic[F]):
-    """Fills a mailbox from successive streams. The mailbox is ended whenever a stream ends.
+class Following(ABC, Generic[F]):
+    """Fills an inbox from successive streams. The inbox is ended whenever a stream ends."""
 
-    The first event of each stream carries the current result, so no change is missed between streams.
-    """
+    KINDS: ClassVar[tuple[str, ...]]
+    """The kinds of events to decode. Others are ignored, so that later versions can add some."""
 
-    def __init__(
-        self,
-        core: Core,
-        cluster: str,
-        function: str,
-        args: Arguments,
-        timeout_s: float | None,
-        new_future: Callable[[], F],
-    ) -> None:
-        self.mailbox = Mailbox(new_future)
+    def __init__(self, core: Core, inbox: Inbox[F], timeout_s: float | None) -> None:
+        self.inbox = inbox
         self._core = core
-        self._query = cluster, function, args
         self._timeout_s = core.timeout_s if timeout_s is None else timeout_s
         self._events = EventReader(MAX_ANSWER_BYTES)
         self._node = ""
@@ -55,7 +47,7 @@ class Following(Generic[F]):
         if refusal is not None:
             left_s = max(left_s - (self._core.now() - refusal[1]), 0.001)
         try:
-            answer = yield from self._core.live(*self._query, left_s, failures)
+            answer = yield from self._request(left_s, failures)
         except UnavailableError:
             if refusal is None:
                 raise
@@ -64,13 +56,13 @@ class Following(Generic[F]):
         self._refusal, self._failures = refusal, failures
         self._events, self._has_answered, self._final = EventReader(MAX_ANSWER_BYTES), False, None
         self._node, self._opened_at = answer.node, self._core.now()
-        self.mailbox.reopen()
+        self.inbox.reopen()
         return answer
 
     def read(self, part: bytes) -> bool:
         """Processes a chunk of the stream. Returns whether to keep reading."""
         try:
-            return all(self._handle_event(event) for event in self._events.read(part))
+            return all(self._handle_event(event) for event in self._events.read(part) if event.kind in self.KINDS)
         except ValueError as error:
             self._final = ZraftError(f"the node has sent an event that cannot be read: {error}")
             return False
@@ -81,28 +73,64 @@ class Following(Generic[F]):
             self._core.nodes.mark_failed(self._node)
         is_stable = self._core.now() - self._opened_at > STABLE_S
         self._failures = 1 if is_stable else self._failures + 1
-        self.mailbox.end(self._final)
+        self.inbox.end(self._final)
+
+    @abstractmethod
+    def _request(self, timeout_s: float, failures: int) -> Steps[Answer]:
+        """Requests the next stream."""
+
+    @abstractmethod
+    def _decode(self, event: Event) -> Update | ZraftError:
+        """Returns the update in an event, or a problem that ends the stream. Raises `ValueError` if it is invalid."""
+
+    @abstractmethod
+    def _is_final(self, error: ZraftError) -> bool:
+        """Returns whether reconnecting would not fix a problem."""
 
     def _handle_event(self, event: Event) -> bool:
-        if event.kind == "message":
-            update = Update(result=json.loads(event.data))
-        elif event.kind == "problem":
-            error = error_of_problem(json.loads(event.data))
-            # A function that failed might succeed once the data changes.
-            if error.status not in (422, 500):
-                self._handle_refusal(error)
-                return False
-            update = Update(error=error)
-        else:
-            return True
+        decoded = self._decode(event)
+        if isinstance(decoded, ZraftError):
+            self._handle_refusal(decoded)
+            return False
         self._has_answered, self._refusal = True, None
-        self.mailbox.put(update)
+        self.inbox.put(decoded)
         return True
 
     def _handle_refusal(self, error: ZraftError) -> None:
         # The next stream might use a fresh token.
         has_expired = error.status == 401 and self._has_answered
-        if error.status in FINAL and not has_expired:
+        if self._is_final(error) and not has_expired:
             self._final, self._refusal = error, None
         elif not self._has_answered:
             self._refusal = error, self._core.now() if self._refusal is None else self._refusal[1]
+
+
+class QueryFollowing(Following[F]):
+    """Follows a live query. The first event of each stream carries the current result, so no change is missed."""
+
+    KINDS = "message", "problem"
+
+    def __init__(
+        self,
+        core: Core,
+        cluster: str,
+        function: str,
+        args: Arguments,
+        timeout_s: float | None,
+        new_future: Callable[[], F],
+    ) -> None:
+        super().__init__(core, Mailbox(new_future), timeout_s)
+        self._query = cluster, function, args
+
+    def _request(self, timeout_s: float, failures: int) -> Steps[Answer]:
+        return self._core.live(*self._query, timeout_s, failures)
+
+    def _decode(self, event: Event) -> Update | ZraftError:
+        if event.kind == "message":
+            return Update(result=json.loads(event.data))
+        error = error_of_problem(json.loads(event.data))
+        # A function that failed might succeed once the data changes.
+        return Update(error=error) if error.status in (422, 500) else error
+
+    def _is_final(self, error: ZraftError) -> bool:
+        return error.status in FINAL

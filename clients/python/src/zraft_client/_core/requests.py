@@ -1,4 +1,4 @@
-"""Calls, queries, live queries and sessions as HTTP requests."""
+"""Calls, queries, live queries, streams and sessions as HTTP requests."""
 
 import json
 import re
@@ -93,10 +93,12 @@ class Core:
         address = f"{where}?{urlencode(arguments)}" if arguments else where
         if len(address) > MAX_URL_BYTES:
             raise ZraftError("the arguments are too large for a URL: use a live query of a session", status=413)
-        # A compressing proxy might buffer events.
-        headers = {"accept": "text/event-stream", "accept-encoding": "identity", "cache-control": "no-store"}
-        spec = RequestSpec("GET", address, headers)
-        return (yield from self.attempts(spec, timeout_s, failures))
+        return (yield from self.attempts(RequestSpec("GET", address, EVENT_STREAM), timeout_s, failures))
+
+    def events(self, cluster: str, stream: str, after: str, timeout_s: float, failures: int) -> Steps[Answer]:
+        """Opens an event stream with the entries of a stream."""
+        address = f"{path(cluster, 'streams', stream)}?{urlencode({'after': after})}"
+        return self.attempts(RequestSpec("GET", address, EVENT_STREAM), timeout_s, failures)
 
     def session(self, cluster: str, timeout_s: float, failures: int, *, is_backend: bool) -> Steps[Answer]:
         """Opens the WebSocket of a session."""
@@ -130,6 +132,9 @@ class Core:
 
 
 JSON = {"content-type": "application/json"}
+
+EVENT_STREAM = {"accept": "text/event-stream", "accept-encoding": "identity", "cache-control": "no-store"}
+"""A compressing proxy might buffer events."""
 
 
 def path(cluster: str, *parts: str) -> str:
