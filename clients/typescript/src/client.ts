@@ -4,6 +4,7 @@ import { Kv } from "./backends/kv.js";
 import { Locks } from "./backends/locks.js";
 import { type Access, Dialer } from "./dialer.js";
 import { ZraftError } from "./error.js";
+import { eventStream } from "./following.js";
 import { byteLength, MAX_ARGUMENTS_BYTES, toJson, tooLarge } from "./json.js";
 import { LIMITS, type Limits } from "./limits.js";
 import { follow, readStreams, type Source } from "./live.js";
@@ -11,6 +12,7 @@ import { Nodes } from "./nodes.js";
 import { type Request, request } from "./requests.js";
 import { Session, type SessionOptions } from "./session.js";
 import { SharedSockets } from "./shared.js";
+import { EventStream, type EventStreamOptions } from "./streams.js";
 import type { Token } from "./token.js";
 
 const DEFAULT_TIMEOUT_MS = 10_000;
@@ -127,11 +129,7 @@ export class Zraft {
     }
     const given = Object.entries(args).filter(([, value]) => value !== undefined);
     const query = new URLSearchParams(given.map(([key, value]) => [key, toJson(value)]));
-    const spec = {
-      method: "GET",
-      path: `${path(cluster, "query", name)}?${query}`,
-      headers: { accept: "text/event-stream" },
-    } as const;
+    const spec = eventStream(`${path(cluster, "query", name)}?${query}`);
     if (spec.path.length > MAX_URL_BYTES) {
       throw new ZraftError(413, "the arguments are too large for a URL: use a live query of a session");
     }
@@ -141,6 +139,15 @@ export class Zraft {
     // The query is sent again after a failure, when the caller might have changed its arguments.
     const source = access && this.#shared.source({ cluster, name, args: JSON.parse(toJson(args)), streams }, access);
     yield* follow(source ?? streams, options) as AsyncGenerator<T, void>;
+  }
+
+  /**
+   * Follows a stream of a service or a backend. Resolves once a node has accepted the position, and keeps trying until
+   * then. Both this and the stream can fail with `CursorExpiredError`, `NoSuchStreamError` and `StreamForbiddenError`.
+   */
+  events<T = unknown>(cluster: string, stream: string, options: EventStreamOptions = {}): Promise<EventStream<T>> {
+    const { token, limits = LIMITS } = this.#options;
+    return EventStream.open(this.#nodes, path(cluster, "streams", stream), { token, limits }, options);
   }
 
   /** Opens a session, which offers ordered calls, ephemeral data, and any number of live queries on one connection. */

@@ -34,6 +34,28 @@ export class ZraftError extends Error {
   }
 }
 
+/** The stream cannot continue at this cursor. Start again, for a table from an export. */
+export class CursorExpiredError extends ZraftError {
+  declare readonly type: "urn:zraft:problem:cursor-expired";
+}
+
+/** The component has no stream of this name. */
+export class NoSuchStreamError extends ZraftError {
+  declare readonly type: "urn:zraft:problem:no-such-stream";
+}
+
+/** The stream is for other readers. */
+export class StreamForbiddenError extends ZraftError {
+  declare readonly type: "urn:zraft:problem:stream-forbidden";
+}
+
+/** The problem types that have their own class. */
+const ERRORS = new Map<unknown, typeof ZraftError>([
+  ["urn:zraft:problem:cursor-expired", CursorExpiredError],
+  ["urn:zraft:problem:no-such-stream", NoSuchStreamError],
+  ["urn:zraft:problem:stream-forbidden", StreamForbiddenError],
+]);
+
 /** Returns a copy of an error with some properties replaced. */
 export function amended(
   original: ZraftError,
@@ -48,7 +70,8 @@ export function readProblem(document: unknown): ZraftError | undefined {
   if (typeof document !== "object" || document === null) return undefined;
   const { status, detail, applied, error, type } = document as Record<string, unknown>;
   if (typeof status !== "number" || typeof detail !== "string") return undefined;
-  return new ZraftError(status, detail, applied === "maybe" ? "maybe" : "no", error, {
+  const Class = ERRORS.get(type) ?? ZraftError;
+  return new Class(status, detail, applied === "maybe" ? "maybe" : "no", error, {
     type: typeof type === "string" ? type : undefined,
   });
 }

@@ -4,6 +4,8 @@
  * - `client`: {@link Zraft}, with calls, queries and live queries over HTTP
  * - `session`: {@link Session}, over a WebSocket
  * - `live`, `shared`: live queries outside a session, on event streams or on a shared socket
+ * - `streams`: {@link EventStream}, which follows a stream of events
+ * - `following`, `events`: reconnection of event streams, and their parser
  * - `backends`: {@link Backend}, and the bundled {@link Kv} and {@link Locks}
  * - `service`, `codecs`: the run-time part of generated clients
  * - `calls`, `socket`, `dialer`: a session's sequence numbers, its current socket, and reconnection
@@ -24,7 +26,7 @@ export {
   type ZraftOptions,
 } from "./client.js";
 export * as codecs from "./codecs.js";
-export { type Applied, ZraftError } from "./error.js";
+export { type Applied, CursorExpiredError, NoSuchStreamError, StreamForbiddenError, ZraftError } from "./error.js";
 export {
   type CommandOptionsOf,
   type EphemeralCommandOptionsOf,
@@ -37,3 +39,4 @@ export {
   type Target,
 } from "./service.js";
 export type { Session, SessionCallOptions, SessionEvent, SessionOptions, SessionState } from "./session.js";
+export type { EventStream, EventStreamOptions, StreamEntry } from "./streams.js";

@@ -1,4 +1,4 @@
-import { type Applied, amended, describe, readProblem, ZraftError } from "./error.js";
+import { type Applied, amended, describe, NoSuchStreamError, readProblem, ZraftError } from "./error.js";
 import { parsed } from "./json.js";
 import type { Node, Nodes } from "./nodes.js";
 import { within } from "./time.js";
@@ -125,10 +125,15 @@ export async function request<T>(
       if (isUpgradeConflict(refusal)) conflicts += 1;
       if (error.isTransient || (isUpgradeConflict(refusal) && conflicts < MAX_CONFLICTS))
         nodes.failed(node, error.retryAfterMs);
-      else if (refusal.status === 404 && lacking.size < nodes.count - 1) lacking.add(node);
+      else if (mayBeElsewhere(refusal) && lacking.size < nodes.count - 1) lacking.add(node);
       else throw failure(refusal);
     }
   }
+}
+
+/** Whether only this node might lack what a request names. A missing stream is missing at every node. */
+export function mayBeElsewhere(problem: ZraftError): boolean {
+  return problem.status === 404 && !(problem instanceof NoSuchStreamError);
 }
 
 /**
