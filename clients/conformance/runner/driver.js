@@ -58,3 +58,16 @@ export class Driver {
     this.#process.kill();
   }
 }
+
+/**
+ * Fails if the work takes longer than `ms`.
+ *
+ * @param {Promise<unknown>} work
+ * @param {number} ms
+ */
+export function inTime(work, ms) {
+  return new Promise((resolve, reject) => {
+    const timer = setTimeout(() => reject(new Error("it did not happen")), ms);
+    work.then(resolve, reject).finally(() => clearTimeout(timer));
+  });
+}

@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
 
+import { inTime } from "./driver.js";
 import { Exchange, Handshake, Nodes, Socket } from "./nodes.js";
 import { check, expand, show } from "./values.js";
 
@@ -13,6 +14,9 @@ const STEP_TIMEOUT_MS = 30_000;
 
 /** No timeout expires unless a scenario shortens it, so a slow machine cannot change the outcome. */
 const LIMITS = { tickMs: 20, firstPauseMs: 2, silenceMs: 60_000, connectMs: 60_000, streamSilenceMs: 60_000 };
+
+/** The cursor and the time of a stream's entry are made of these and its index. */
+const [TIMELINE, EPOCH_MS] = ["5f0c2a9e41d7b386", 1_798_632_000_000];
 
 export class Run {
   #driver;
@@ -47,7 +51,7 @@ export class Run {
   async play(nodeCount, steps) {
     try {
       const nodes = await Promise.all(Array.from({ length: nodeCount }, () => this.#nodes.add()));
-      await inTime(this.#driver.run({ do: "begin", nodes }));
+      await inTime(this.#driver.run({ do: "begin", nodes, cluster: "seats" }), STEP_TIMEOUT_MS);
       await this.#steps([{ set: { ...LIMITS, token: "secret" } }, ...steps]);
       if (this.#isExact)
         check(
@@ -55,7 +59,7 @@ export class Run {
           [],
         );
       this.#checkAllReceived();
-      await inTime(this.#driver.run({ do: "finish" }));
+      await inTime(this.#driver.run({ do: "finish" }), STEP_TIMEOUT_MS);
     } finally {
       this.#nodes.stop();
     }
@@ -69,7 +73,7 @@ export class Run {
       } else if ("repeat" in step) {
         for (let round = 0; round < expand(step.repeat, this.#variables); round += 1) await this.#steps(step.steps);
       } else {
-        await inTime(this.#clientStep(expand(step, this.#variables))).catch((error) => {
+        await inTime(this.#clientStep(expand(step, this.#variables)), STEP_TIMEOUT_MS).catch((error) => {
           throw new Error(`at ${show(step)}: ${error.message}`);
         });
       }
@@ -84,6 +88,7 @@ export class Run {
       case "open":
       case "call":
       case "query":
+      case "follow":
       case "next":
         return this.#outcomes.set(value, this.#driver.start({ do: kind, name: value, ...members }));
       case "use":
@@ -100,7 +105,9 @@ export class Run {
         return check(outcome, members);
       }
       case "suspended":
-        return this.#untilSuspended(value);
+        return this.#untilResult({ do: kind }, value);
+      case "cursor":
+        return this.#untilResult({ do: kind, name: value }, members.is);
       default:
         return this.#nodeStep(kind, value, members);
     }
@@ -173,9 +180,14 @@ export class Run {
     }
   }
 
-  /** @param {boolean} isSuspended */
-  async #untilSuspended(isSuspended) {
-    while ((await this.#driver.run({ do: "suspended" })) !== isSuspended) await sleep(5, undefined, { ref: false });
+  /**
+   * Repeats a command until it has this result.
+   *
+   * @param {object} command
+   * @param {unknown} result
+   */
+  async #untilResult(command, result) {
+    while ((await this.#driver.run(command)) !== result) await sleep(5, undefined, { ref: false });
   }
 
   /**
@@ -232,9 +244,14 @@ export class Run {
   }
 }
 
-/** @param {{ result?: unknown, problem?: unknown, text?: string }} event */
-function eventText({ result, problem, text }) {
+/** @param {{ result?: unknown, problem?: unknown, text?: string, progress?: string, entry?: number }} event */
+function eventText({ result, problem, text, progress, entry, ...members }) {
   if (problem !== undefined) return `event: problem\ndata: ${JSON.stringify(problem)}\n\n`;
+  if (progress !== undefined) return `event: progress\nid: ${progress}\ndata: {"cursor":"${progress}"}\n\n`;
+  if (entry !== undefined) {
+    const message = { cursor: `${TIMELINE}-${entry}`, index: entry, time_ms: EPOCH_MS + entry, ...members };
+    return `id: ${message.cursor}\ndata: ${JSON.stringify(message)}\n\n`;
+  }
   return text ?? `id: 7\ndata: ${JSON.stringify(result)}\n\n`;
 }
 
@@ -247,12 +264,4 @@ function eventText({ result, problem, text }) {
 function checkElapsed(since, minMs) {
   const elapsedMs = performance.now() - since;
   assert.ok(elapsedMs >= minMs, `the client has waited only ${Math.floor(elapsedMs)} ms`);
-}
-
-/** @param {Promise<unknown>} work */
-function inTime(work) {
-  return new Promise((resolve, reject) => {
-    const timer = setTimeout(() => reject(new Error("it did not happen")), STEP_TIMEOUT_MS);
-    work.then(resolve, reject).finally(() => clearTimeout(timer));
-  });
 }

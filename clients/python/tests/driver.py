@@ -12,21 +12,21 @@ from typing import Any
 
 from clients import core_of, opened
 
-from zraft_client import Cluster, LiveQuery, Lock, Session, ZraftError
-
-CLUSTER = "seats"
+from zraft_client import Cluster, EventStream, LiveQuery, Lock, Session, ZraftError
 
 
 class Scenario:
     """The client of one scenario."""
 
-    def __init__(self, kind: str, nodes: list[str]) -> None:
+    def __init__(self, kind: str, nodes: list[str], cluster: str) -> None:
+        self._cluster = cluster
         self._token: str | None = None
         self._resources = ExitStack()
         self._client = self._resources.enter_context(opened(kind, nodes, token=self._get_token, timeout=60))
         self._session: Session | None = None
         self._wanted: dict[str, tuple[str, Any]] = {}
         self._live: dict[str, LiveQuery[Any]] = {}
+        self._streams: dict[str, EventStream] = {}
         self._backend: str | None = None
         """The method of the client that `use` has chosen."""
         self._locks: dict[str, Lock] = {}
@@ -35,7 +35,7 @@ class Scenario:
         kind, name = command.pop("do"), command.pop("name", "")
         asked = command.pop("function", ""), command.pop("arguments", ())
         options = dict(map(pythonic, command.items()))
-        target = self._session or Cluster(self._client, CLUSTER)
+        target = self._session or Cluster(self._client, self._cluster)
         match kind:
             case "use":
                 self._backend = snake_case(name)
@@ -46,13 +46,22 @@ class Scenario:
                 for limit, seconds in options.items():
                     setattr(core_of(self._client).limits, f"{limit}_s", seconds)
             case "open":
-                self._session = self._resources.enter_context(self._client.session(CLUSTER, **options))
+                self._session = self._resources.enter_context(self._client.session(self._cluster, **options))
             case "call":
                 return target.call(*asked, **options)
             case "query":
                 return target.query(*asked, **options)
             case "live":
                 self._wanted[name] = asked
+            case "follow":
+                stream = self._client.events(self._cluster, **options)
+                self._streams[name] = self._resources.enter_context(stream)
+            case "cursor":
+                return self._streams[name].cursor
+            case "next" if name in self._streams:
+                return next(self._streams[name], None)
+            case "cancel" if name in self._streams:
+                self._streams[name].close()
             case "next":
                 if name not in self._live:
                     function, args = self._wanted[name]
@@ -75,7 +84,7 @@ class Scenario:
 
     def _run_on_backend(self, backend: str, name: str, method: str, args: Any, options: dict[str, Any]) -> Any:
         """Without a method, opens a session."""
-        target: Any = self._session or getattr(self._client, backend)(CLUSTER)
+        target: Any = self._session or getattr(self._client, backend)(self._cluster)
         if backend == "kv" and options.pop("ephemeral", False):
             method += "_ephemeral"
         match method:
@@ -104,6 +113,10 @@ def snake_case(name: str) -> str:
     return re.sub("[A-Z]", r"_\g<0>", name).lower()
 
 
+def camel_case(name: str) -> str:
+    return re.sub("_([a-z])", lambda found: found[1].upper(), name)
+
+
 def pythonic(option: tuple[str, Any]) -> tuple[str, Any]:
     """Turns `resumeTimeoutMs` into `resume_timeout`, in seconds."""
     name, value = snake_case(option[0]), option[1]
@@ -124,7 +137,7 @@ def plain(value: Any) -> Any:
     """Encodes bytes as a string with one character for each, and dataclasses without their missing fields."""
     if isinstance(value, bytes):
         return value.decode("latin-1")
-    return {name: field for name, field in vars(value).items() if field is not None}
+    return {camel_case(name): field for name, field in vars(value).items() if field is not None}
 
 
 PRINTING = threading.Lock()
@@ -149,7 +162,7 @@ def main() -> None:
     for line in sys.stdin:
         command = json.loads(line, object_hook=revive)
         if command["do"] == "begin":
-            scenario = Scenario(sys.argv[1], command["nodes"])
+            scenario = Scenario(sys.argv[1], command["nodes"], command["cluster"])
             answer(command["id"], result=None)
         else:
             threading.Thread(target=run, args=[scenario, command.pop("id"), command], daemon=True).start()

@@ -9,8 +9,6 @@ import { LIMITS } from "../dist/limits.js";
 
 /** @typedef {Record<string, any>} Command */
 
-const CLUSTER = "seats";
-
 /** A live query that delivers errors, like results, through `next`. */
 class Live {
   #stopping = new AbortController();
@@ -46,17 +44,24 @@ class Live {
 class Scenario {
   #settings = { ...LIMITS, token: "" };
   #zraft;
+  #cluster;
   /** @type {import("../dist/index.js").Session | undefined} */
   #session;
   /** @type {Map<string, Live>} */
   #live = new Map();
+  /** @type {Map<string, import("../dist/index.js").EventStream>} */
+  #streams = new Map();
   /** @type {string | undefined} The method of the client that `use` has chosen. */
   #backend;
   /** @type {Map<string, import("../dist/index.js").Lock>} */
   #locks = new Map();
 
-  /** @param {string[]} nodes */
-  constructor(nodes) {
+  /**
+   * @param {string[]} nodes
+   * @param {string} cluster
+   */
+  constructor(nodes, cluster) {
+    this.#cluster = cluster;
     const token = () => {
       if (this.#settings.token === null) return Promise.reject(new Error("the identity provider does not answer"));
       return this.#settings.token === "anonymous" ? undefined : this.#settings.token;
@@ -66,7 +71,7 @@ class Scenario {
 
   /** @param {Command} command */
   async run({ do: kind, name, function: target, arguments: args, ...options }) {
-    const [zraft, session] = [this.#zraft, this.#session];
+    const [zraft, cluster, session, stream] = [this.#zraft, this.#cluster, this.#session, this.#streams.get(name)];
     if (this.#backend !== undefined && ["open", "call", "query", "live"].includes(kind)) {
       return this.#runOnBackend(this.#backend, kind, name, target, args ?? [], options);
     }
@@ -78,27 +83,33 @@ class Scenario {
         Object.assign(this.#settings, options);
         return;
       case "open":
-        this.#session = await zraft.session(CLUSTER, options);
+        this.#session = await zraft.session(cluster, options);
         return;
       case "call":
-        return session?.call(target, args, options) ?? zraft.call(CLUSTER, target, args, options);
+        return session?.call(target, args, options) ?? zraft.call(cluster, target, args, options);
       case "query":
-        return session?.query(target, args) ?? zraft.query(CLUSTER, target, args, options);
+        return session?.query(target, args) ?? zraft.query(cluster, target, args, options);
       case "live":
         this.#live.set(
           name,
-          new Live((how) => session?.live(target, args, how) ?? zraft.live(CLUSTER, target, args, how)),
+          new Live((how) => session?.live(target, args, how) ?? zraft.live(cluster, target, args, how)),
         );
         return;
+      case "follow":
+        this.#streams.set(name, await zraft.events(cluster, options.stream, { after: options.after }));
+        return;
+      case "cursor":
+        return stream?.cursor;
       case "next":
-        return this.#live.get(name)?.next();
+        return stream ? (await stream.next()).value : this.#live.get(name)?.next();
       case "cancel":
-        return this.#live.get(name)?.cancel();
+        return stream ? stream.close() : this.#live.get(name)?.cancel();
       case "suspended":
         return session?.state === "suspended";
       case "close":
         return session?.close();
       case "finish":
+        for (const each of this.#streams.values()) each.close();
         await Promise.all([...this.#live.values()].map((live) => live.cancel()));
         return session?.close();
       default:
@@ -115,7 +126,7 @@ class Scenario {
    * @param {Command} options
    */
   async #runOnBackend(backend, kind, name, method, args, options) {
-    const target = this.#session ?? (await /** @type {any} */ (this.#zraft)[backend](CLUSTER, options));
+    const target = this.#session ?? (await /** @type {any} */ (this.#zraft)[backend](this.#cluster, options));
     if (kind === "open") {
       this.#session = backend === "locks" ? target : await target.session(options);
       return;
@@ -174,7 +185,7 @@ let scenario;
 for await (const line of createInterface(process.stdin)) {
   const { id, ...command } = JSON.parse(line, revive);
   const answer = (/** @type {object} */ outcome) => console.log(JSON.stringify({ id, ...outcome }, plain));
-  if (command.do === "begin") scenario = new Scenario(command.nodes);
+  if (command.do === "begin") scenario = new Scenario(command.nodes, command.cluster);
   Promise.resolve(command.do === "begin" ? null : scenario?.run(command)).then(
     (result) => answer({ result: result ?? null }),
     (error) => answer({ error: { detail: String(error), ...error } }),
