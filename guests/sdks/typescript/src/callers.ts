@@ -23,6 +23,12 @@ export interface Claim extends ClaimRule {
   value(): string | undefined;
 }
 
+/** @internal `subject` begins the error message, and ends with the name of the option. */
+export function checkCallers(callers: Callers, subject: string): void {
+  if (typeof callers === "string" ? ["anybody", "users", "admins"].includes(callers) : callers?.name) return;
+  throw new TypeError(`${subject} is "anybody", "users", "admins" or a claim`);
+}
+
 /** Declares a claim that the service uses. A name that begins with `/` is a JSON Pointer. */
 export function claim(name: string): Claim {
   declare("a claim").claims.add(name);

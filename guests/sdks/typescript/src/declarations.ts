@@ -7,6 +7,7 @@
 import type { Key } from "./engine.js";
 import type { Failure } from "./failure.js";
 import type { TableStorage } from "./storage.js";
+import type { StreamDeclaration } from "./stream.js";
 import type { TimerKind } from "./timer.js";
 
 // biome-ignore lint/suspicious/noConfusingVoidType: a migration of one step needs no `return`.
@@ -16,7 +17,9 @@ export type MigrationStep = (progress: string | undefined, argument: Uint8Array)
 
 interface Declarations {
   tables: TableStorage[];
+  /** Includes the kinds of requests and webhooks. */
   timers: TimerKind[];
+  streams: StreamDeclaration[];
   claims: Set<string>;
   isRaw: boolean;
   sessionEnded?: (session: number, deleted: Key[]) => void;
@@ -30,6 +33,7 @@ interface Declarations {
 export const declarations: Declarations = {
   tables: [],
   timers: [],
+  streams: [],
   claims: new Set(),
   migrations: new Map(),
   isRaw: false,

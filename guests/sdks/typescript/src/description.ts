@@ -11,12 +11,17 @@ import { keyOf, toHex } from "./keys.js";
 import type { ExportedFunction } from "./service.js";
 import { type Field, integerName, type Shape } from "./shape.js";
 import type { TableStorage } from "./storage.js";
+import type { TimerKind } from "./timer.js";
 
 export function describe(functions: ExportedFunction[]): object {
   const inRules = functions.map(({ callers }) => typeof callers === "object" && callers.name);
+  const streams = declarations.streams.map(({ name, shape, readers }) => {
+    return { name, data: dataType(shape, false), readers: describeCallers(readers) };
+  });
   return {
     tables: declarations.tables.map(describeTable),
-    timers: declarations.timers.map(({ name, shape }) => ({ name, data: dataType(shape, false) })),
+    timers: declarations.timers.map(describeTimer),
+    streams: streams.length > 0 ? streams : undefined,
     functions: functions.map(({ name, kind, callers, isEphemeral }) => {
       return { name, kind, callers: describeCallers(callers), ephemeral: isEphemeral };
     }),
@@ -43,17 +48,25 @@ function describeTable(table: TableStorage): object {
     "computed-indexes": table.computedIndexes.map(({ name, keys, version }) => {
       return { name, key: dataType(keys.shape, true), version };
     }),
+    changes: table.changeReaders && describeCallers(table.changeReaders),
   };
 }
 
-function dataType(shape: Shape, isKey: boolean): unknown {
-  const of = (inner: Shape) => dataType(inner, isKey);
+function describeTimer({ name, shape, request, webhook }: TimerKind): object {
+  if (!request) return { name, data: dataType(shape, webhook !== undefined), webhook };
+  const data = { tuple: [dataType(request.state, false), dataType(request.outcome, true)] };
+  return { name, data, endpoint: request.endpoint };
+}
+
+/** Keys have `plainBytes`, and so do the values that the host writes. */
+function dataType(shape: Shape, plainBytes: boolean): unknown {
+  const of = (inner: Shape) => dataType(inner, plainBytes);
   switch (shape.kind) {
     case "integer":
       return integerName(shape);
     case "bytes":
       // As the Rust SDK describes a `Vec<u8>`. An upgrade would refuse the change from one form to the other.
-      return isKey ? "bytes" : { list: "u8" };
+      return plainBytes ? "bytes" : { list: "u8" };
     case "option":
       return { option: of(shape.inner) };
     case "list":

@@ -25,6 +25,17 @@ export type KeyRange = readonly [start: Key, end: Key | undefined];
 
 export type RawEntry = [key: Key, value: Uint8Array];
 
+export type HeaderList = [name: string, value: string][];
+
+/** A request as the host takes it. */
+export interface RawRequest {
+  method: string;
+  path: string;
+  headers: HeaderList;
+  body: Uint8Array;
+  timeoutMs: number;
+}
+
 /** How the rows of a table are encoded. */
 export interface TableLayout {
   prefix: Key;
@@ -82,4 +93,6 @@ export interface Engine {
   config(): Uint8Array;
   setTimer(name: string, atMs: number, data: Uint8Array): void;
   cancelTimer(name: string): void;
+  emit(stream: string, data: Uint8Array): void;
+  send(kind: string, request: RawRequest, state: Uint8Array): number;
 }

@@ -1,4 +1,4 @@
-import type { Callers } from "./callers.js";
+import { type Callers, checkCallers } from "./callers.js";
 import type { Failure } from "./failure.js";
 import type { Shape } from "./shape.js";
 import { record } from "./t.js";
@@ -70,9 +70,7 @@ function declareFunction<Args extends Fields, Result, E>(
   const { callers, args = {}, returns, errors, ephemeral = false, ...others } = options;
   const [unknown] = Object.keys(others);
   if (unknown) throw new TypeError(`a ${kind} has no option ${unknown}: it has callers, args, returns and errors`);
-  if (!(typeof callers === "string" ? ["anybody", "users", "admins"].includes(callers) : callers?.name)) {
-    throw new TypeError(`a ${kind} must say who may call it: callers is "anybody", "users", "admins" or a claim`);
-  }
+  checkCallers(callers, `a ${kind} must say who may call it: callers`);
   if (typeof typedHandler !== "function") throw new TypeError(`a ${kind} needs a function as its second argument`);
   const handler = typedHandler as (args: unknown) => unknown;
   // A function of its own, since several declarations can share a handler.

@@ -11,5 +11,8 @@ export const MAX_VALUE_BYTES = 1 << 20;
 export const MAX_WRITTEN_BYTES = 16 << 20;
 export const WRITE_COST = 64;
 
+/** Maximum number of streams, including those of tables. */
+export const MAX_STREAMS = 64;
+
 /** Maximum nesting of a type. */
 export const MAX_TYPE_DEPTH = 32;

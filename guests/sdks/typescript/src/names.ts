@@ -29,6 +29,13 @@ export function pascalCase(name: string): string {
     .join("");
 }
 
+/** Checks a name that appears in URLs or in the configuration of nodes. */
+export function checkPlainName(what: string, name: string): void {
+  if (typeof name === "string" && /^[A-Za-z0-9][\w.-]{0,63}$/.test(name)) return;
+  const rule = "use 1 to 64 ASCII letters, digits, hyphens, underscores or dots, and begin with a letter or a digit";
+  throw new TypeError(`${JSON.stringify(name)} cannot name ${what}: ${rule}`);
+}
+
 export function checkDistinct(what: string, names: readonly string[]): void {
   const twice = names.find((name, at) => names.indexOf(name) !== at);
   if (twice !== undefined) throw new TypeError(`two ${what} are named ${JSON.stringify(twice)}`);

@@ -7,6 +7,7 @@
 import { declarations, type MigrationStep } from "./declarations.js";
 import { Failure } from "./failure.js";
 import { type FunctionDeclaration, functionDeclarations } from "./functions.js";
+import { MAX_STREAMS } from "./limits.js";
 import { checkDistinct, kebabCase } from "./names.js";
 import type { Shape } from "./shape.js";
 
@@ -32,7 +33,15 @@ export function functionsOf(module: object): ExportedFunction[] {
   const names = (all: { name: string }[]) => all.map((it) => it.name);
   checkDistinct("functions", names(functions));
   checkDistinct("tables or indexes", names([...declarations.tables, ...indexes]));
-  checkDistinct("timers", names(declarations.timers));
+  checkDistinct("timers, requests or webhooks", names(declarations.timers));
+  checkDistinct("tables or streams", names([...declarations.tables, ...declarations.streams]));
+
+  const streams = declarations.streams.length + declarations.tables.filter((table) => table.changeReaders).length;
+  if (streams > MAX_STREAMS) {
+    throw new RangeError(
+      `the service has ${streams} streams, including those of tables, and the limit is ${MAX_STREAMS}`,
+    );
+  }
   return functions;
 }
 

@@ -5,6 +5,7 @@
  */
 
 import { engine } from "#engine";
+import type { Callers } from "./callers.js";
 import type { Codec, Key, Lifetime, RowAccess } from "./engine.js";
 import { journal } from "./journal.js";
 import { MAX_KEY_BYTES, MAX_VALUE_BYTES } from "./limits.js";
@@ -45,6 +46,8 @@ export class TableStorage {
   readonly fieldIndexes: FieldIndex[] = [];
   readonly computedIndexes: ComputedIndex[] = [];
   readonly access: RowAccess;
+  /** Who may read the stream of its changes, if it has one. */
+  changeReaders: Callers | undefined;
   #fastestPut: RowAccess["put"];
   #recordedPut: RowAccess["put"];
   readonly #convert: ((version: number, row: Uint8Array) => unknown) | undefined;

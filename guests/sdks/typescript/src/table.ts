@@ -1,9 +1,11 @@
 import { engine } from "#engine";
+import { type Callers, checkCallers } from "./callers.js";
 import { declare } from "./declarations.js";
 import type { Codec, Key, Lifetime, RowAccess } from "./engine.js";
 import { columnOf, type FieldPath, Index, type KeyOfFields } from "./indexes.js";
 import { keyOf, rangeOf } from "./keys.js";
 import { MAX_KEY_BYTES, MAX_WRITTEN_BYTES, WRITE_COST } from "./limits.js";
+import { checkPlainName } from "./names.js";
 import { type Bounds, KeySpace, type Prefix } from "./ranges.js";
 import { Rows, type Source } from "./rows.js";
 import type { Shape } from "./shape.js";
@@ -48,19 +50,27 @@ export interface TableOptions<K, V> {
    * has the name of a current table, it reads the same rows by their old type.
    */
   former?: boolean;
+  /** Gives the table a stream of its changes, with the table's name, and says who may read it. */
+  changes?: Callers;
 }
 
 /** Declares a table. Its name is part of every stored key, so it must never change. */
 export function table<K, V>(name: string, options: TableOptions<K, V>): Table<K, V> {
-  const { version = 1, convert, former = false } = options;
+  const { version = 1, convert, former = false, changes } = options;
   const label = `the table "${name}"`;
   const { tables } = declare(label);
   if (!Number.isInteger(version) || version < 1 || version > 255)
     throw new TypeError(`${label}: versions are 1 to 255`);
   if (version > 1 && !convert && !former)
     throw new TypeError(`${label} has version ${version}, so it needs \`convert\``);
+  if (changes !== undefined) {
+    checkPlainName("a table with changes", name);
+    checkCallers(changes, `${label} must say who may read its changes: changes`);
+  }
+
   const shapes = { key: shapeOf(options.key, `the key of ${label}`), row: shapeOf(options.row, `the row of ${label}`) };
   const storage = new TableStorage(name, shapes, version, convert && converter(label, convert));
+  storage.changeReaders = changes;
   if (!former) tables.push(storage);
   return new Table(storage);
 }
@@ -106,6 +116,11 @@ export class Table<K, V> {
     this.#access = storage.access;
     this.#keys = storage.keys;
     this.#source = sourceOf(storage) as Source<Entry<K, V>>;
+  }
+
+  /** @internal */
+  get storage(): TableStorage {
+    return this.#storage;
   }
 
   get(key: Readonly<K>): V | undefined {

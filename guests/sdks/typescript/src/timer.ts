@@ -1,5 +1,6 @@
 import { engine } from "#engine";
 import { declare } from "./declarations.js";
+import type { Codec } from "./engine.js";
 import type { Shape } from "./shape.js";
 import { shapeOf, type Type } from "./type.js";
 
@@ -15,8 +16,20 @@ export interface Timer<T> {
 export interface TimerKind {
   name: string;
   shape: Shape;
+  codec: Codec;
   decode(data: Uint8Array): unknown;
   run(id: string, data: Uint8Array): unknown;
+  /** Only the host sets the timers of a kind that has one of these. */
+  request?: RequestSource;
+  webhook?: { secret: string; headers: string[] };
+}
+
+/** @internal The data of such a timer is a tuple of `state` and `outcome`. */
+export interface RequestSource {
+  endpoint: string;
+  state: Shape;
+  stateCodec: Codec;
+  outcome: Shape;
 }
 
 /**
@@ -29,7 +42,7 @@ export function timer<T>(name: string, data: Type<T>, handler: (data: T, id: str
   const codec = engine.codec(shape, label);
   const decode = (bytes: Uint8Array) => engine.decodeRow(codec, bytes, 0) as T;
   const run = (id: string, bytes: Uint8Array) => handler(decode(bytes), id);
-  declare(`the timer "${name}"`).timers.push({ name, shape, decode, run });
+  declare(`the timer "${name}"`).timers.push({ name, shape, codec, decode, run });
   const noId = () => {
     throw new TypeError(`the timer "${name}" needs an ID: check for a missing value first`);
   };

@@ -30,7 +30,7 @@ function build(files: Record<string, string>, project = ".") {
 
 test("what the engine lacks is refused with its place and with advice", () => {
   const refused: [string, RegExp][] = [
-    ['\r\nexport const a = () =>\r\n  fetch("/");', /no fetch.*service\.ts:3:2.*live query/s],
+    ['\r\nexport const a = () =>\r\n  fetch("/");', /no fetch.*service\.ts:3:2.*a kind of request/s],
     ["globalThis.setTimeout(() => {});", /no setTimeout.*service\.ts:1:0.*Declare a timer/s],
     ['import { readFileSync } from "node:fs"; readFileSync("a");', /"node:fs", which is a module of Node.*in a table/s],
     ["export const a = () => crypto.subtle;", /no crypto\.subtle.*@noble/s],

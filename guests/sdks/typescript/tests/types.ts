@@ -1,6 +1,6 @@
 /** Wrong arguments are errors of the compiler. It checks this file, which never runs. */
 
-import { command, fail, query, t, table, timer } from "zraft-service";
+import { command, fail, query, request, stream, t, table, timer, webhook } from "zraft-service";
 import { Cluster } from "zraft-service/testing";
 
 const Order = t.record({ cents: t.u32, note: t.option(t.string), to: t.record({ city: t.string }) });
@@ -67,3 +67,30 @@ cluster.call(order, { id: 1 }).toUpperCase();
 cluster.call(order, { id: "1" });
 // @ts-expect-error: a missing argument
 cluster.call(order);
+
+const states = stream("states", { data: State, readers: "users" });
+cluster.events(states)[0]?.toUpperCase();
+cluster.changes(orders)[0]?.row?.cents.toFixed();
+// @ts-expect-error: an event
+states.emit("closed");
+// @ts-expect-error: the readers
+stream("states", { data: State });
+
+const charge = request("charge", { endpoint: "payments", state: State }, (state, response) => {
+  states.emit(state);
+  // @ts-expect-error: the outcome can be unknown
+  response.status;
+});
+cluster.requests(charge)[0]?.state.toUpperCase();
+// @ts-expect-error: the state
+charge.send({ method: "GET" }, "closed");
+// @ts-expect-error: two bodies
+charge.send({ method: "POST", json: 1, form: {} }, "open");
+
+webhook("github", { secret: "github", headers: ["X-GitHub-Event"] }, ({ headers }) => {
+  headers["x-github-event"]?.toUpperCase();
+  // @ts-expect-error: a header that is not declared
+  headers.cookie;
+});
+// @ts-expect-error: a kind of request
+cluster.deliver(charge, { id: "a" });

@@ -9,8 +9,8 @@ import { type Message, type PartialMessage, transform } from "esbuild";
 import type { Origin, Output } from "./output.js";
 
 const OUTSIDE =
-  "Every replica runs each call, so a service cannot reach the outside. Write the request to a table, and let a client " +
-  "follow that table with a live query and send it.";
+  "Every replica runs each call, so a call cannot reach the outside. Declare a kind of request with `request` from " +
+  "zraft-service: the cluster sends it after the call, and passes the response to a handler.";
 const LATER = "Declare a timer with `timer` from zraft-service, which survives restarts and runs once for the cluster.";
 const SYNCHRONOUS = "A call is synchronous: do the work at once, or set a timer from zraft-service.";
 const FILES = "Keep data in a table, and import constant data as a JSON file.";

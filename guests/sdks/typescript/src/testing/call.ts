@@ -5,16 +5,22 @@
  */
 
 import { declarations } from "../declarations.js";
-import type { CallerKind, Key, KeyRange, Lifetime, RawEntry } from "../engine.js";
-import { afterPrefix, prefixOf } from "../keys.js";
+import type { CallerKind, Key, KeyRange, Lifetime, RawEntry, RawRequest } from "../engine.js";
+import { afterPrefix, prefixOf, rangeOf } from "../keys.js";
 import { MAX_KEY_BYTES, MAX_VALUE_BYTES, MAX_WRITTEN_BYTES, WRITE_COST } from "../limits.js";
 import type { Host } from "./engine.js";
-import { Refusal } from "./refusal.js";
-import { type State, type Stored, tableOf } from "./state.js";
+import { checkSize, Refusal } from "./refusal.js";
+import { checkRequest } from "./request-rules.js";
+import { requestKey, type State, type Stored, type StoredRequest, tableOf } from "./state.js";
+import { EVENT_COST, MAX_EMITTED_BYTES } from "./streams.js";
 
 const MAX_PAGE_BYTES = 1 << 20;
 const MAX_TIMER_NAME_BYTES = 256;
 const MAX_TIMER_DATA_BYTES = 64 << 10;
+const MAX_EVENT_BYTES = 1 << 20;
+const MAX_REQUEST_STATE_BYTES = 64 << 10;
+/** For each endpoint. */
+const MAX_PENDING_REQUESTS = 10_000;
 
 /** As on a node, IDs never fall behind a clock that starts in 2026 and runs at this rate. */
 const ID_EPOCH_MS = 1_767_225_600_000;
@@ -47,6 +53,7 @@ export class Call implements Host {
   /** What the keys that it has written were before the call. */
   readonly #before = new Map<Key, Stored | undefined>();
   #writtenBytes = 0;
+  #emittedBytes = 0;
 
   constructor(state: State, context: CallContext) {
     this.#state = state;
@@ -145,6 +152,43 @@ export class Call implements Host {
     this.#state.timers.set(name, undefined);
   }
 
+  emit(stream: string, data: Uint8Array): void {
+    this.#checkMayPublish("emit an event");
+    checkSize("an event", data.length, MAX_EVENT_BYTES);
+    this.#emittedBytes += EVENT_COST + data.length;
+    if (this.#emittedBytes > MAX_EMITTED_BYTES) {
+      throw new Refusal(
+        "limit",
+        `the call emits more than ${MAX_EMITTED_BYTES >> 20} MiB of events: use several calls`,
+      );
+    }
+    this.#state.streams.emit(stream, data);
+  }
+
+  send(name: string, request: RawRequest, state: Uint8Array): number {
+    this.#checkMayPublish("send a request");
+    checkRequest(request);
+    checkSize("the state of a request", state.length, MAX_REQUEST_STATE_BYTES);
+    const kind = declarations.timers.find((it) => it.name === name) as StoredRequest["kind"];
+    const { endpoint } = kind.request;
+    if (this.#state.requests.count(rangeOf(prefixOf(endpoint))) >= MAX_PENDING_REQUESTS) {
+      throw new Refusal("limit", `the endpoint "${endpoint}" already has ${MAX_PENDING_REQUESTS} pending requests`);
+    }
+
+    this.#countWrite(WRITE_COST + request.body.length + state.length);
+    const [id, deadlineMs] = [this.nextId(), this.now() + request.timeoutMs];
+    const copy = { ...request, body: Uint8Array.from(request.body) };
+    this.#state.requests.set(requestKey(endpoint, id), { id, kind, request: copy, state, deadlineMs });
+    return id;
+  }
+
+  #checkMayPublish(what: string): void {
+    const { kind } = this.#context;
+    if (kind === "query" || kind === "migration") {
+      throw new Refusal("read-only", `a ${kind} cannot ${what}: do that in a command or a timer`);
+    }
+  }
+
   #lifetimeAfterPut(key: Key): Lifetime | undefined {
     const { kind, session } = this.#context;
     if (kind === "migration") return this.lifetimeOf(key);
@@ -181,8 +225,4 @@ export class Call implements Host {
 export function isDeclared(key: Key): boolean {
   const computed = declarations.tables.flatMap((table) => table.computedIndexes);
   return tableOf(key) !== undefined || computed.some((index) => key.startsWith(index.keys.prefix));
-}
-
-function checkSize(what: string, bytes: number, maxBytes: number): void {
-  if (bytes > maxBytes) throw new Refusal("limit", `${what} has ${bytes} bytes, and the limit is ${maxBytes}`);
 }

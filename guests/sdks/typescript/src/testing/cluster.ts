@@ -1,8 +1,10 @@
 import type { Callers } from "../callers.js";
 import { declarations } from "../declarations.js";
 import { describe } from "../description.js";
+import type { CallerKind } from "../engine.js";
 import { Failure } from "../failure.js";
 import { interfaceOf } from "../interface.js";
+import type { RequestKind } from "../request.js";
 import {
   type ExportedFunction,
   functionsOf,
@@ -13,14 +15,19 @@ import {
   runTimer,
 } from "../service.js";
 import type { Shape } from "../shape.js";
+import type { Stream } from "../stream.js";
+import type { Table } from "../table.js";
+import type { WebhookKind } from "../webhook.js";
 import { Call, type CallContext } from "./call.js";
 import { inUtc } from "./clock.js";
 import { codecs } from "./codecs.js";
 import { withHost } from "./engine.js";
 import { withGlobals } from "./globals.js";
+import { Outside, type PendingRequest, type TestDelivery, type TestResponse } from "./outside.js";
 import { synchronously } from "./promises.js";
 import { Refusal } from "./refusal.js";
 import { State } from "./state.js";
+import type { Change } from "./streams.js";
 import { upgrade } from "./upgrade.js";
 
 /** A day in 2026. */
@@ -62,16 +69,30 @@ export interface Client {
    * @throws the function's `Failure`, the cluster's `Refusal`, or whatever the function has thrown
    */
   call<Args, Result>(called: (args: Args) => Result, ...args: Given<NoInfer<Args>>): Exclude<Result, Failure>;
+  /**
+   * Returns all events of a stream, oldest first.
+   *
+   * @throws a `Refusal` if the client is none of the stream's readers
+   */
+  events<T>(stream: Stream<T>): T[];
+  /**
+   * Returns the changes of a table, oldest first, and those of one call in the order of their keys. The list starts again
+   * where a node would end all cursors: after an upgrade that writes the table, or a call with over 4 MiB of changes.
+   *
+   * @throws a `Refusal` if the table has no `changes`, or if the client may not read them
+   */
+  changes<K, V>(table: Table<K, V>): Change<K, V>[];
 }
 
 /**
- * A cluster of one replica. Its own `call` is an administrator's. Unlike on a node, the variables of a module keep
- * their values from one call to the next, and there is no limit on fuel.
+ * A cluster of one replica. As a client, it is an administrator. Unlike on a node, the variables of a module keep
+ * their values from one call to the next, streams keep all their events, and there is no limit on fuel.
  */
 export class Cluster implements Client {
   readonly #functions: Map<unknown, ExportedFunction>;
   readonly #options: ClusterOptions;
   readonly #state = new State();
+  readonly #outside = new Outside(this.#state);
   #index = 0;
   #nowMs: number;
   #appliedMigrations: readonly string[];
@@ -104,9 +125,46 @@ export class Cluster implements Client {
     return this.as({ admin: true }).call(called, ...args);
   }
 
-  /** Returns another client. The cluster checks its calls against `callers`. */
+  events<T>(stream: Stream<T>): T[] {
+    return this.as({ admin: true }).events(stream);
+  }
+
+  changes<K, V>(table: Table<K, V>): Change<K, V>[] {
+    return this.as({ admin: true }).changes(table);
+  }
+
+  /** Returns another client. The cluster checks it against the rules of functions and streams. */
   as(identity: Identity): Client {
-    return { call: (called, ...[args]) => this.#call(called, args ?? {}, identity) as never };
+    return {
+      call: (called, ...[args]) => this.#call(called, args ?? {}, identity) as never,
+      events: ({ name }) => this.#events(name, identity) as never,
+      changes: ({ storage }) => {
+        checkReader(storage.name, storage.changeReaders, identity);
+        return this.#state.streams.changes(storage) as never;
+      },
+    };
+  }
+
+  /** Returns the requests that have no outcome yet, oldest first: all of them, or those of one kind. */
+  requests<State = unknown>(kind?: RequestKind<State>): PendingRequest<State>[] {
+    return this.#outside.requests(kind?.name) as PendingRequest<State>[];
+  }
+
+  /**
+   * Answers a request as its endpoint, and runs its handler. Returns false, and leaves the request pending, for a status
+   * after which a node retries: 408, 409, 425, 429 or 5xx.
+   */
+  respond(request: PendingRequest | undefined, response: TestResponse = {}): boolean {
+    if (request === undefined) throw new RangeError("there is no request to respond to");
+    return this.#handle(this.#outside.respond(request, response, this.#nowMs));
+  }
+
+  /**
+   * Delivers a webhook as if its signature were valid, and runs its handler. Returns false, and does nothing, if this kind
+   * has had a delivery with the same ID within 7 days.
+   */
+  deliver(kind: WebhookKind, delivery: TestDelivery): boolean {
+    return this.#handle(this.#outside.deliver(kind.name, delivery, this.#nowMs, this.#index + 1));
   }
 
   /**
@@ -118,7 +176,7 @@ export class Cluster implements Client {
     return this.#state.transaction(() => this.#enter({ kind: "fixture", caller: "administrator" }, code));
   }
 
-  /** Advances the clock. Timers run and rows expire on the way, each at its own time. */
+  /** Advances the clock. Timers run, rows expire and requests reach their deadlines, each at its own time. */
   wait(ms: number): void {
     if (!Number.isSafeInteger(ms) || ms < 0) throw new RangeError("wait takes whole milliseconds, and none below zero");
     const endMs = this.#nowMs + ms;
@@ -126,6 +184,7 @@ export class Cluster implements Client {
       this.#nowMs = Math.max(this.#nowMs, dueMs);
       this.#index++;
       this.#state.expire((lifetime) => "until" in lifetime && lifetime.until <= this.#nowMs);
+      this.#outside.expire(this.#nowMs);
       for (const [name] of this.#state.timers.entries()) this.#runIfDue(name);
     }
     this.#nowMs = endMs;
@@ -166,11 +225,7 @@ export class Cluster implements Client {
     if (declared === undefined) throw new TypeError("the service does not export this function");
     const { exported, kind, isEphemeral } = declared;
     const { user, session, ephemeral } = identity;
-    const caller = identity.admin ? "administrator" : user === undefined ? "anonymous" : "user";
-    const claims = new Map(Object.entries(identity.claims ?? {}).map(([name, values]) => [name, [values].flat()]));
-    if (caller !== "user" && (user !== undefined || claims.size > 0)) {
-      throw new TypeError("only a user has a name and claims, and an administrator is no user");
-    }
+    const { caller, claims } = callerOf(identity);
     if (ephemeral && session === undefined) throw new TypeError("an ephemeral call needs a session");
     if (!admits(declared.callers, caller, claims))
       throw new Refusal("forbidden", `this caller may not call ${exported}`);
@@ -185,6 +240,20 @@ export class Cluster implements Client {
       if (tag === "err") throw new Failure(value);
       return value;
     });
+  }
+
+  #events(name: string, identity: Identity): unknown[] {
+    const stream = declarations.streams.find((it) => it.name === name);
+    checkReader(name, stream?.readers, identity);
+    return this.#state.streams.events(name).map((data) => stream && codecs.decodeRow(stream.codec, data, 0));
+  }
+
+  /** Runs the timer of a response or a webhook, and returns whether there is one. */
+  #handle(timer: string | undefined): boolean {
+    if (timer === undefined) return false;
+    this.#index++;
+    this.#runIfDue(timer);
+    return true;
   }
 
   #enter<T>(context: Omit<CallContext, "index" | "nowMs" | "config">, code: () => T): T {
@@ -208,7 +277,8 @@ export class Cluster implements Client {
     const rows = this.#state.rows.entries().map(([, { lifetime }]) => lifetime);
     const expiries = rows.flatMap((lifetime) => (lifetime && "until" in lifetime ? [lifetime.until] : []));
     const timers = this.#state.timers.entries().map(([, timer]) => timer.atMs);
-    return [...expiries, ...timers].reduce((first, ms) => Math.min(first, ms), Number.POSITIVE_INFINITY);
+    const requests = this.#state.requests.entries().map(([, request]) => request.deadlineMs);
+    return [...expiries, ...timers, ...requests].reduce((first, ms) => Math.min(first, ms), Number.POSITIVE_INFINITY);
   }
 
   #runIfDue(name: string): void {
@@ -227,6 +297,22 @@ export class Cluster implements Client {
       if (!this.#options.allowFailingTimers) throw error;
     }
   }
+}
+
+function callerOf(identity: Identity): { caller: CallerKind; claims: Map<string, string[]> } {
+  const caller = identity.admin ? "administrator" : identity.user === undefined ? "anonymous" : "user";
+  const claims = new Map(Object.entries(identity.claims ?? {}).map(([name, values]) => [name, [values].flat()]));
+  if (caller !== "user" && (identity.user !== undefined || claims.size > 0)) {
+    throw new TypeError("only a user has a name and claims, and an administrator is no user");
+  }
+  return { caller, claims };
+}
+
+function checkReader(stream: string, readers: Callers | undefined, identity: Identity): void {
+  if (readers === undefined) throw new Refusal("undeclared", `the service has no stream "${stream}"`);
+  const { caller, claims } = callerOf(identity);
+  if (!admits(readers, caller, claims))
+    throw new Refusal("forbidden", `this client may not read the stream "${stream}"`);
 }
 
 function admits(callers: Callers, caller: string, claims: Map<string, string[]>): boolean {

@@ -83,4 +83,6 @@ export const engine: Engine = {
   config: forward("config"),
   setTimer: forward("setTimer"),
   cancelTimer: forward("cancelTimer"),
+  emit: forward("emit"),
+  send: forward("send"),
 };

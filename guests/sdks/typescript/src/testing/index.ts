@@ -19,7 +19,9 @@ import { useUtc } from "./clock.js";
 import { redirectDateFormats } from "./globals.js";
 
 export { type Client, Cluster, type ClusterOptions, type Identity } from "./cluster.js";
+export type { PendingRequest, TestDelivery, TestResponse } from "./outside.js";
 export { Refusal } from "./refusal.js";
+export type { Change } from "./streams.js";
 
 useUtc();
 redirectDateFormats();

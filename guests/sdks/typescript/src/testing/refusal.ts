@@ -9,3 +9,8 @@ export class Refusal extends Error {
     this.kind = kind;
   }
 }
+
+/** @internal */
+export function checkSize(what: string, bytes: number, maxBytes: number): void {
+  if (bytes > maxBytes) throw new Refusal("limit", `${what} has ${bytes} bytes, and the limit is ${maxBytes}`);
+}

@@ -5,10 +5,13 @@
  */
 
 import { declarations } from "../declarations.js";
-import type { Key, KeyRange, Lifetime } from "../engine.js";
+import type { Key, KeyRange, Lifetime, RawRequest } from "../engine.js";
+import { prefixOf } from "../keys.js";
 import { MAX_KEY_BYTES } from "../limits.js";
 import { isExempt, keyInIndex, type TableStorage } from "../storage.js";
+import type { RequestSource, TimerKind } from "../timer.js";
 import { Refusal } from "./refusal.js";
+import { Streams } from "./streams.js";
 
 export interface Stored {
   value: Uint8Array;
@@ -19,6 +22,19 @@ export interface PendingTimer {
   atMs: number;
   data: Uint8Array;
   failures: number;
+}
+
+export interface StoredRequest {
+  id: number;
+  kind: TimerKind & { request: RequestSource };
+  request: RawRequest;
+  state: Uint8Array;
+  deadlineMs: number;
+}
+
+/** The requests to one endpoint share a prefix, so that they can be counted. */
+export function requestKey(endpoint: string, id: number): Key {
+  return prefixOf(endpoint) + id;
 }
 
 /** A map in the order of its keys. Each change records how to undo it. */
@@ -43,18 +59,27 @@ export class SortedMap<V> {
   }
 
   /** Up to `limit` entries, from the start of the range or from its end. */
-  entries([start, end]: KeyRange = ["", undefined], limit = Number.POSITIVE_INFINITY, isReversed = false): [Key, V][] {
-    const [first, last] = [this.#position(start), end === undefined ? this.#keys.length : this.#position(end)];
+  entries(range: KeyRange = ["", undefined], limit = Number.POSITIVE_INFINITY, isReversed = false): [Key, V][] {
+    const [first, last] = this.#positions(range);
     const keys = isReversed
       ? this.#keys.slice(Math.max(first, last - limit), last).reverse()
       : this.#keys.slice(first, Math.min(last, first + limit));
     return keys.map((key) => [key, this.#values.get(key) as V]);
   }
 
+  count(range: KeyRange): number {
+    const [first, last] = this.#positions(range);
+    return last - first;
+  }
+
   #replace(key: Key, value: V | undefined): void {
     const added = value === undefined ? [] : [key];
     this.#keys.splice(this.#position(key), Number(this.#values.delete(key)), ...added);
     if (value !== undefined) this.#values.set(key, value);
+  }
+
+  #positions([start, end]: KeyRange): [first: number, last: number] {
+    return [this.#position(start), end === undefined ? this.#keys.length : this.#position(end)];
   }
 
   /** The position of the first key that is not below this one. */
@@ -75,18 +100,23 @@ export class State {
   readonly timers = new SortedMap<PendingTimer>(this.#undo);
   /** Maps the entries of all indexes on fields, each with its name, to the keys of their rows. */
   readonly entries = new SortedMap<Key>(this.#undo);
+  readonly requests = new SortedMap<StoredRequest>(this.#undo);
+  readonly streams = new Streams();
   readonly sessions = new Set<number>();
   #lastId = 0;
 
   /** Keeps the changes of `change`, unless it throws. */
   transaction<T>(change: () => T): T {
     try {
-      return change();
+      const result = change();
+      this.streams.commit();
+      return result;
     } catch (error) {
       for (const undo of this.#undo.toReversed()) undo();
       throw error;
     } finally {
       this.#undo.length = 0;
+      this.streams.endTransaction();
     }
   }
 
@@ -102,10 +132,11 @@ export class State {
     return id;
   }
 
-  /** Writes or deletes a key, and updates the indexes. */
+  /** Writes or deletes a key, and updates the indexes and the table's stream. */
   write(key: Key, stored: Stored | undefined): void {
     const table = tableOf(key);
     for (const { entry } of table ? entriesOf(table, key, this.rows.get(key)) : []) this.entries.set(entry, undefined);
+    if (table?.changeReaders) this.streams.recordWrite(table, key, this.rows.get(key), stored);
     this.rows.set(key, stored);
     for (const { index, start, entry, isUnique } of table ? entriesOf(table, key, stored) : []) {
       if (entry.length - index.keys.prefix.length > MAX_KEY_BYTES) {

@@ -42,6 +42,7 @@ export function upgrade(state: State, done: readonly string[], argument: Uint8Ar
 
   const [left] = state.rows.entries().find(([key]) => !isRaw && !isDeclared(key)) ?? [];
   if (left) throw new Refusal("undeclared", `the migration has left rows in the table "${left.split("\0")[0]}"`);
+  state.streams.restartWrittenTables();
   return steps;
 }
 
