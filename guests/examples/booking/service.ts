@@ -1,0 +1,163 @@
+/** Bookings of slots. A payment provider with Stripe's API charges each one, and a mail provider confirms it. */
+
+import { claim, command, context, fail, type Infer, query, request, stream, t, table, webhook } from "zraft-service";
+
+/** For how long the node retries a charge. It must be less than the day for which the provider keeps idempotency keys. */
+export const CHARGE_TIMEOUT_MS = 15 * 60_000;
+export const CONFIRMATION_TIMEOUT_MS = 12 * 3_600_000;
+
+const MAX_SLOT_CHARS = 100;
+const MAX_EMAIL_CHARS = 254;
+
+/**
+ * - `pending`: the provider has not answered the charge yet.
+ * - `processing`: it has accepted the charge, and will report the outcome in a webhook.
+ * - `unknown`: it may or may not have charged. The slot stays held until a webhook arrives, or staff call `resolve`.
+ * - `declined`: the slot is free again.
+ * - `refund-due`: the payment has succeeded after the slot was freed.
+ */
+export const Status = t.enum(["pending", "processing", "unknown", "paid", "declined", "refund-due"]);
+
+/** `payment` is the provider's ID of the payment. */
+export const Booking = t.record({
+  slot: t.string,
+  customer: t.string,
+  email: t.string,
+  cents: t.u32,
+  status: Status,
+  payment: t.option(t.string),
+  isConfirmed: t.bool,
+});
+type Booking = Infer<typeof Booking>;
+
+/** What this service reads of the provider's events. */
+interface StripeEvent {
+  type: string;
+  data: { object: { id: string; metadata?: { booking?: string } } };
+}
+
+const staff = claim("role").is("staff");
+
+const slots = table("slots", { key: t.string, row: t.record({ cents: t.u32, isHeld: t.bool }) });
+export const bookings = table("bookings", { key: t.uint, row: Booking, changes: staff });
+
+export const sales = stream("sales", {
+  data: t.record({ booking: t.uint, slot: t.string, cents: t.u32 }),
+  readers: staff,
+});
+
+/** Offers a slot for a price. */
+export const offer = command(
+  { callers: staff, args: { slot: t.string, cents: t.u32 }, errors: t.string },
+  ({ slot, cents }) => {
+    if (slot === "" || slot.length > MAX_SLOT_CHARS) return fail(`a slot needs 1 to ${MAX_SLOT_CHARS} characters`);
+    if (slots.has(slot)) return fail("this slot already exists");
+    slots.insert(slot, { cents, isHeld: false });
+  },
+);
+
+/** Holds a slot, and charges a payment method that the provider has issued. Returns the ID of the booking. */
+export const book = command(
+  { callers: "users", args: { slot: t.string, email: t.string, method: t.string }, returns: t.uint, errors: t.string },
+  ({ slot, email, method }) => {
+    if (email.length > MAX_EMAIL_CHARS || !/^[^\s@]+@[^\s@]+$/.test(email)) return fail("this is not an email address");
+    if (!/^pm_\w{1,100}$/.test(method)) return fail("this is not the ID of a payment method");
+    const offered = slots.get(slot);
+    if (!offered) return fail("there is no such slot");
+    if (offered.isHeld) return fail("this slot is taken");
+
+    const id = context.nextId();
+    const { cents } = offered;
+    slots.put(slot, { cents, isHeld: true });
+    bookings.insert(id, { slot, customer: customer(), email, cents, status: "pending", isConfirmed: false });
+
+    const form = { amount: cents, currency: "eur", payment_method: method, confirm: true, "metadata[booking]": id };
+    charge.send({ method: "POST", path: "/payment_intents", form }, id);
+    return id;
+  },
+);
+
+/** Returns a booking of the caller. Staff can read all bookings from the stream `bookings`. */
+export const booking = query({ callers: "users", args: { id: t.uint }, returns: t.option(Booking) }, ({ id }) => {
+  const row = bookings.get(id);
+  return row && (row.customer === customer() || context.caller() === "administrator") ? row : null;
+});
+
+/** Decides a booking that has no outcome, after a person has looked up its payment at the provider. */
+export const resolve = command(
+  { callers: staff, args: { id: t.uint, isPaid: t.bool }, errors: t.string },
+  ({ id, isPaid }) => {
+    const row = bookings.get(id);
+    if (!row) return fail("there is no such booking");
+    if (row.status === "pending") return fail("the charge is still being sent: wait for its outcome");
+    if (!isOpen(row)) return fail(`this booking is already ${row.status}`);
+    if (isPaid) markPaid(id, row);
+    else decline(id, row);
+  },
+);
+
+export const charge = request(
+  "charge",
+  { endpoint: "payments", state: t.uint, timeoutMs: CHARGE_TIMEOUT_MS },
+  (id, response) => {
+    const row = bookings.get(id);
+    // The webhook can arrive first.
+    if (row?.status !== "pending") return;
+
+    if (response !== "unknown" && response.ok) {
+      bookings.put(id, { ...row, status: "processing", payment: response.json<{ id: string }>().id });
+    } else if (response !== "unknown" && [400, 402].includes(response.status)) {
+      decline(id, row);
+    } else {
+      // Even after a 401, an earlier attempt may have charged.
+      bookings.put(id, { ...row, status: "unknown" });
+    }
+  },
+);
+
+export const stripe = webhook("stripe", { secret: "stripe" }, (delivery) => {
+  const { type, data } = delivery.json<StripeEvent>();
+  const isPaid = type === "payment_intent.succeeded";
+  if (!isPaid && type !== "payment_intent.payment_failed") return;
+
+  // The account can also have payments that are not for bookings.
+  const id = Number(data.object.metadata?.booking);
+  const found = Number.isSafeInteger(id) && id > 0 ? bookings.get(id) : undefined;
+  if (!found) return;
+
+  const row = { ...found, payment: data.object.id };
+  if (isOpen(row) && isPaid) markPaid(id, row);
+  else if (isOpen(row)) decline(id, row);
+  else if (row.status === "declined" && isPaid) bookings.put(id, { ...row, status: "refund-due" });
+});
+
+export const confirmation = request(
+  "confirmation",
+  { endpoint: "mail", state: t.uint, timeoutMs: CONFIRMATION_TIMEOUT_MS },
+  (id, response) => {
+    if (response !== "unknown" && response.ok) bookings.update(id, (row) => ({ ...row, isConfirmed: true }));
+    else
+      console.warn(`the booking ${id} may lack its confirmation:`, response === "unknown" ? response : response.status);
+  },
+);
+
+function markPaid(id: number, row: Booking): void {
+  const { slot, email, cents } = row;
+  bookings.put(id, { ...row, status: "paid" });
+  sales.emit({ booking: id, slot, cents });
+  confirmation.send({ method: "POST", path: "/messages", json: { to: email, subject: `You have booked ${slot}` } }, id);
+}
+
+function decline(id: number, row: Booking): void {
+  bookings.put(id, { ...row, status: "declined" });
+  slots.update(row.slot, (slot) => ({ ...slot, isHeld: false }));
+}
+
+function isOpen({ status }: Booking): boolean {
+  return status === "pending" || status === "processing" || status === "unknown";
+}
+
+/** The caller's name. Administrators have none, and no client can have this one. */
+function customer(): string {
+  return context.user() ?? "(administrator)";
+}
