@@ -15,6 +15,7 @@ type StepResult = string | null | undefined | void | Failure<string>;
 
 export type MigrationStep = (progress: string | undefined, argument: Uint8Array) => StepResult;
 
+/** @internal */
 interface Declarations {
   tables: TableStorage[];
   /** Includes the kinds of requests and webhooks. */
@@ -30,6 +31,7 @@ interface Declarations {
   isClosed: boolean;
 }
 
+/** @internal */
 export const declarations: Declarations = {
   tables: [],
   timers: [],
@@ -40,7 +42,7 @@ export const declarations: Declarations = {
   isClosed: false,
 };
 
-/** Returns the declarations, for adding one. */
+/** @internal Returns the declarations, for adding one. */
 export function declare(what: string): Declarations {
   if (declarations.isClosed) throw new Error(`declare ${what} at the top level of a module, not in a call`);
   return declarations;
