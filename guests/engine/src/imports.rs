@@ -3,7 +3,7 @@
 use rquickjs::convert::List;
 use rquickjs::{Ctx, FromJs, IntoJs, Object, Result, Value};
 
-use crate::bindings::zraft::service::context::{self, CallerKind, LogLevel};
+use crate::bindings::zraft::service::context::{self, CallerKind, HttpRequest, LogLevel};
 use crate::bindings::zraft::service::indexes;
 use crate::bindings::zraft::service::store::{self, Lifetime, Order, Range};
 use crate::native::{self, Bytes, Key};
@@ -52,6 +52,10 @@ fn define_context(engine: &Object<'static>) -> Result<()> {
         in_call(|| context::set_timer(&name, at_ms, &data))
     })?;
     native::define(engine, "cancelTimer", |name: String| in_call(|| context::cancel_timer(&name)))?;
+    native::define(engine, "emit", |stream: String, Bytes(data)| in_call(|| context::emit(&stream, &data)))?;
+    native::define(engine, "send", |kind: String, request: HttpRequest, Bytes(state)| {
+        in_call(|| context::send(&kind, &request, &state))
+    })?;
     native::define(engine, "log", |level: String, message: rquickjs::String<'_>| -> Result<()> {
         let level = match level.as_str() {
             "debug" => LogLevel::Debug,
@@ -76,6 +80,21 @@ fn scan(index: Option<String>, range: &Range, is_reversed: bool, limit: u32) -> 
     };
     let entries = page.entries.into_iter().map(|(key, value)| List((Key(key), Bytes(value))));
     List((entries.collect(), page.rest.map(|rest| List((Key(rest.start), rest.end.map(Key))))))
+}
+
+/// A request is a `RawRequest`.
+impl<'js> FromJs<'js> for HttpRequest {
+    fn from_js(context: &Ctx<'js>, value: Value<'js>) -> Result<Self> {
+        let object = Object::from_js(context, value)?;
+        let headers: Vec<List<(String, String)>> = object.get("headers")?;
+        Ok(Self {
+            method: object.get("method")?,
+            path: object.get("path")?,
+            headers: headers.into_iter().map(|List(header)| header).collect(),
+            body: object.get::<_, Bytes>("body")?.0,
+            timeout_ms: object.get("timeoutMs")?,
+        })
+    }
 }
 
 /// A lifetime is `{ session }` or `{ until }`.
