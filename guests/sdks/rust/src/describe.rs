@@ -1,6 +1,6 @@
 //! The macro [`describe!`](crate::describe!) and its helpers.
 
-/// Declares the tables, indexes, timers and functions of the service to the host. Use it once per crate.
+/// Declares the tables, indexes, timers, streams and functions of the service to the host. Use it once per crate.
 ///
 /// With a description, the host maintains indexes, checks who may call each function, refuses upgrades that would
 /// misread rows, and can show the data.
@@ -32,18 +32,20 @@
 ///
 /// | statement | declares |
 /// |---|---|
-/// | `const NAME: TYPE = VALUE;` | a [`Table`](crate::Table), an [`Index`](crate::Index) or a [`Timer`](crate::Timer), and defines that constant |
+/// | `const NAME: TYPE = VALUE;` | a [`Table`](crate::Table), an [`Index`](crate::Index), a [`Timer`](crate::Timer), or a stream or a kind of request or webhook from [`outside`](crate::outside), and defines that constant |
 /// | `include NAME, module::NAME;` | such constants that are defined elsewhere |
 /// | `query NAME: CALLERS;` | a function that only reads |
 /// | `command NAME: CALLERS;` | a function that writes |
 /// | `ephemeral command NAME: CALLERS;` | a command that takes ephemeral calls |
+/// | `stream NAME: CALLERS;` | who may read a [`Stream`](crate::outside::Stream) |
+/// | `changes NAME: CALLERS;` | that the changes of a table are a stream of its name, and who may read it |
 /// | `claims "NAME", "NAME";` | claims that [`context::claim`](crate::context::claim) reads, besides those in `CALLERS` |
 /// | `migrations "NAME" => FUNCTION, "NAME" => FUNCTION;` | all [migrations](#migrations), oldest first |
 /// | `raw;` | that the service writes keys outside its tables, or sets timers of other kinds |
 ///
 /// List every function of the interface, by its Rust name. A statement can have doc comments and `#[cfg]`.
 ///
-/// | `CALLERS` | who may call |
+/// | `CALLERS` | who may call or read |
 /// |---|---|
 /// | `anybody` | also anonymous clients, if the cluster admits them |
 /// | `users` | clients with a certificate or a token |
@@ -118,6 +120,8 @@ macro_rules! describe {
         $(query $query:ident: $query_callers:ident $(($($query_claim:expr),+))?)?
         $(command $command:ident: $command_callers:ident $(($($command_claim:expr),+))?)?
         $(ephemeral command $ephemeral:ident: $ephemeral_callers:ident $(($($ephemeral_claim:expr),+))?)?
+        $(stream $($stream:ident)::+: $stream_readers:ident $(($($stream_claim:expr),+))?)?
+        $(changes $($changed:ident)::+: $changes_readers:ident $(($($changes_claim:expr),+))?)?
         $(include $($($included:ident)::+),+)?
         $(claims $($claim:literal),+)?
         $(migrations $($migration:literal => $($migrate:ident)::+),+)?
@@ -153,6 +157,8 @@ macro_rules! describe {
                         $crate::__private::FunctionKind::EphemeralCommand,
                         $crate::__callers!($ephemeral_callers $($($ephemeral_claim),+)?),
                     ),)?
+                    $($($stream)::+.stream_declaration($crate::__callers!($stream_readers $($($stream_claim),+)?)),)?
+                    $($($changed)::+.changes_declaration($crate::__callers!($changes_readers $($($changes_claim),+)?)),)?
                     $($($($included)::+.declaration(),)+)?
                     $($($crate::__private::Declaration::Claim($claim),)+)?
                     $($($crate::__private::Declaration::Migration($migration, $($migrate)::+),)+)?

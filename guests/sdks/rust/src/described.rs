@@ -23,6 +23,12 @@ pub(crate) fn write<T: Serialize>(value: &T, start: &[u8]) -> Result<Vec<u8>, Er
     Ok(encoder.bytes)
 }
 
+/// Joins two encoded values into a tuple. The second must have no names, because their positions would shift.
+#[cfg(not(target_arch = "wasm32"))]
+pub(crate) fn pair(first: &[u8], second: &[u8]) -> Vec<u8> {
+    [&[format::tag::SEQ], first, second, &[format::tag::END]].concat()
+}
+
 /// Decodes a value.
 pub(crate) fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     decoder::read(bytes)

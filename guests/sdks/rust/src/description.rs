@@ -5,6 +5,7 @@ mod function;
 mod json;
 mod names;
 pub(crate) mod schema;
+mod timer;
 
 use std::fmt;
 
@@ -13,7 +14,8 @@ pub use declaration::Declaration;
 #[cfg(not(target_arch = "wasm32"))]
 pub(crate) use function::Migrate;
 pub use function::{Callers, FunctionKind};
-use schema::{FunctionSchema, Schema};
+use schema::{FunctionSchema, Schema, StreamSchema, TimerSchema};
+pub use timer::TimerSource;
 
 /// Begins the argument of a named migration. The name, a zero and the operator's data follow.
 const MIGRATION_PREFIX: &[u8] = b"\0zraft:migration\0";
@@ -22,8 +24,9 @@ const MIGRATION_PREFIX: &[u8] = b"\0zraft:migration\0";
 const KEYS_PREFIX: &str = "\0zraft:keys\0";
 const TIMERS_PREFIX: &str = "\0zraft:timers\0";
 
-/// The description of a service: its tables, indexes, timers and functions. [`describe!`](crate::describe!) defines it
-/// as the constant `DESCRIPTION`, which tests pass to `testing::Cluster::of`.
+/// The description of a service: its tables, indexes, timers, streams and functions.
+/// [`describe!`](crate::describe!) defines it as the constant `DESCRIPTION`, which tests pass to
+/// `testing::Cluster::of`.
 #[derive(Clone, Copy)]
 pub struct Description {
     /// The declarations of each statement of the macro.
@@ -73,7 +76,7 @@ impl Description {
 
     fn check_timers(&self, kind: &str, values: &[Vec<u8>]) {
         let read = self.declarations().find_map(|declaration| match declaration {
-            Declaration::Timer(name, _, read) if name == kind => Some(read),
+            Declaration::Timer(name, _, read, _) if name == kind => Some(read),
             _ => None,
         });
         let read = read.unwrap_or_else(|| panic!("the description has no timer '{kind}'"));
@@ -103,12 +106,19 @@ impl Description {
     }
 
     pub(crate) fn schema(&self) -> Schema {
-        let (mut schema, mut indexes) = (Schema::default(), Vec::new());
+        let (mut schema, mut indexes, mut streams) = (Schema::default(), Vec::new(), Vec::new());
         for declaration in self.declarations() {
             match declaration {
                 Declaration::Table(_, table) => schema.tables.push(table.schema()),
                 Declaration::Index(name) => indexes.push(name),
-                Declaration::Timer(name, data, _) => schema.timers.push((name, data())),
+                Declaration::Timer(name, data, _, source) => {
+                    schema.timers.push(TimerSchema { name, data: data(), source })
+                }
+                Declaration::StreamName(name) => streams.push(name),
+                Declaration::Stream(name, data, readers) => {
+                    schema.streams.push(StreamSchema { name, data: data(), readers })
+                }
+                Declaration::Changes(table, readers) => schema.changes.push((table, readers)),
                 Declaration::Function(name, kind, callers) => {
                     schema.functions.push(FunctionSchema { name: schema::wit_name(name), kind, callers });
                 }
@@ -118,6 +128,7 @@ impl Description {
             }
         }
         schema.check(&indexes);
+        schema.check_streams(&streams);
         schema
     }
 

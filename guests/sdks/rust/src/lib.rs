@@ -53,6 +53,7 @@
 //! - [`describe!`] declares the tables to the host, and says who may call each function.
 //! - [`Table`] stores rows ordered by a [`Key`]. An [`Index`] finds rows by other values. Both return a [`Page`] at a time.
 //! - [`Timer`] schedules a call for a given time.
+//! - [`outside`] has streams of events, requests to HTTP endpoints, and webhooks.
 //! - [`log!`] writes to the log of the nodes.
 //! - [`store`] and [`context`] expose the low-level host API.
 //! - `testing` runs your functions in `cargo test`, with an in-memory store and a clock that the test controls.
@@ -72,6 +73,7 @@ mod description;
 mod index;
 mod key;
 mod keyspace;
+pub mod outside;
 mod page;
 pub mod store;
 mod table;

@@ -69,7 +69,7 @@ pub use unique::Duplicate;
 /// Methods panic if a stored row cannot be decoded as `V`, or if a row or key exceeds its limit. The call then fails,
 /// and its writes are rolled back.
 pub struct Table<K: 'static, V: 'static> {
-    name: &'static str,
+    pub(crate) name: &'static str,
     version: u8,
     convert: Option<fn(OldRow<'_>) -> V>,
     indexes: &'static [&'static dyn IndexOf<K, V>],

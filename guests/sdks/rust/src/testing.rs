@@ -28,15 +28,24 @@
 //!
 //! The clock advances only when the test calls [`Cluster::wait_ms`].
 //!
+//! There is no network. The test reads events, answers requests and delivers webhooks, as [`outside`](crate::outside)
+//! shows.
+//!
 //! A test calls Rust functions directly, so the rules of who may call do not stop it. [`Client::may_call`] checks them.
 
 mod caller;
+mod event_log;
 mod fields;
 pub(crate) mod host;
+mod http;
+mod outbox;
+mod request_rules;
 mod runaway;
+mod streams;
 mod tables;
 mod upgrade;
 
+use std::collections::BTreeMap;
 use std::panic::{self, AssertUnwindSafe};
 
 use crate::Description;
@@ -46,6 +55,7 @@ use crate::description::{FunctionKind, Migrate};
 use crate::store::Lifetime;
 use caller::Caller;
 use host::{Call, CallKind, State};
+pub use outbox::PendingRequest;
 use tables::Tables;
 
 /// The initial time: a day in 2026.
@@ -73,6 +83,8 @@ pub struct Cluster {
     session_ended: Option<OnSessionEnded>,
     migration: Option<Migrate>,
     allows_failing_timers: bool,
+    /// When each webhook was accepted, by its kind and its ID.
+    deliveries: BTreeMap<(&'static str, String), u64>,
 }
 
 impl Default for Cluster {
@@ -106,6 +118,7 @@ impl Cluster {
             session_ended: None,
             migration: None,
             allows_failing_timers: false,
+            deliveries: BTreeMap::new(),
         }
     }
 
@@ -190,7 +203,8 @@ impl Cluster {
         }
     }
 
-    /// Advances the clock by `ms` milliseconds. Timers fire and keys expire along the way, each at its scheduled time.
+    /// Advances the clock by `ms` milliseconds. Along the way, timers fire, keys expire and requests reach their
+    /// deadlines, each at its scheduled time.
     ///
     /// A timer that panics is retried as on a node: after 1 s, 2 s, 4 s and so on, with at most 5 minutes between attempts.
     ///
@@ -202,6 +216,7 @@ impl Cluster {
             self.now_ms = self.now_ms.max(deadline_ms);
             self.index += 1;
             self.delete(|lifetime| matches!(lifetime, Lifetime::Until(until_ms) if until_ms <= deadline_ms));
+            self.expire_requests();
             let timers = self.state.timers.iter().filter(|(_, timer)| timer.at_ms <= deadline_ms);
             let mut due: Vec<_> = timers.map(|(name, timer)| (timer.at_ms, name.clone())).collect();
             due.sort_unstable();
@@ -222,13 +237,14 @@ impl Cluster {
         self.state.timers.iter().filter(|(_, timer)| timer.failures > 0).map(|(name, _)| name.clone()).collect()
     }
 
-    /// Returns the time of the next expiry or timer.
+    /// Returns the time of the next expiry, timer or deadline of a request.
     fn next_deadline_ms(&self) -> Option<u64> {
         let lifetimes = self.state.keys.values().filter_map(|(_, lifetime)| match lifetime {
             Some(Lifetime::Until(until_ms)) => Some(*until_ms),
             _ => None,
         });
-        lifetimes.chain(self.state.timers.values().map(|timer| timer.at_ms)).min()
+        let requests = self.state.outbox.iter().map(|request| request.deadline_ms);
+        lifetimes.chain(self.state.timers.values().map(|timer| timer.at_ms)).chain(requests).min()
     }
 
     /// Deletes the keys whose lifetime has ended, and returns them.
@@ -236,6 +252,7 @@ impl Cluster {
         let ended = self.state.keys.iter().filter(|(_, (_, lifetime))| lifetime.is_some_and(&has_ended));
         let keys: Vec<_> = ended.map(|(key, _)| key.clone()).collect();
         keys.iter().for_each(|key| self.state.remove(key));
+        self.state.publish_changes();
         keys
     }
 

@@ -5,7 +5,7 @@ use std::fmt::{self, Display};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::description::Declaration;
+use crate::description::{Declaration, TimerSource};
 use crate::types::type_of;
 use crate::{context, described};
 
@@ -90,20 +90,28 @@ impl<T: Serialize + DeserializeOwned> Timer<T> {
     /// Panics if the data cannot be decoded as a `T`.
     #[must_use]
     pub fn due(&self, name: &str, data: &[u8]) -> Option<T> {
-        name.strip_prefix(self.name)?.strip_prefix('/')?;
-        let data = described::read(data);
-        Some(data.unwrap_or_else(|error| panic!("the data of the timer '{name}' cannot be read: {error}")))
+        due_data(self.name, name, data)
     }
 
     #[doc(hidden)]
     #[must_use]
     pub const fn declaration(&self) -> Declaration {
-        Declaration::Timer(self.name, type_of::<T>, |data| {
-            described::read::<T>(data).map(drop).map_err(|it| it.to_string())
-        })
+        Declaration::Timer(self.name, type_of::<T>, check_data::<T>, TimerSource::Service)
     }
 
     fn named(&self, id: impl Display) -> String {
         format!("{}/{id}", self.name)
     }
+}
+
+/// Decodes the data of a timer, if it is of the given kind.
+pub(crate) fn due_data<T: DeserializeOwned>(kind: &str, name: &str, data: &[u8]) -> Option<T> {
+    name.strip_prefix(kind)?.strip_prefix('/')?;
+    let data = described::read(data);
+    Some(data.unwrap_or_else(|error| panic!("the data of the timer '{name}' cannot be read: {error}")))
+}
+
+/// Says why the data of a timer is no `T`.
+pub(crate) fn check_data<T: DeserializeOwned>(data: &[u8]) -> Result<(), String> {
+    described::read::<T>(data).map(drop).map_err(|error| error.to_string())
 }

@@ -2,6 +2,7 @@
 
 use super::function::{Callers, FunctionKind, Migrate};
 use super::schema::TableSchema;
+use super::timer::TimerSource;
 use crate::types::Type;
 
 /// One thing that a service declares.
@@ -11,8 +12,15 @@ pub enum Declaration {
     Table(&'static str, &'static dyn AnyTable),
     /// The name of an index. Its table describes it.
     Index(&'static str),
-    /// The name of a kind of timer, a function that returns the type of its data, and one that tries to read such data.
-    Timer(&'static str, fn() -> Type, fn(&[u8]) -> Result<(), String>),
+    /// The name of a kind of timer, a function that returns the type of its data, one that tries to read such data, and
+    /// who sets it.
+    Timer(&'static str, fn() -> Type, fn(&[u8]) -> Result<(), String>, TimerSource),
+    /// The name of a stream. The statement `stream` describes it.
+    StreamName(&'static str),
+    /// The name of a stream, a function that returns the type of its events, and its readers.
+    Stream(&'static str, fn() -> Type, Callers),
+    /// The name of a table, and the readers of its changes.
+    Changes(&'static str, Callers),
     /// A function by its Rust name.
     Function(&'static str, FunctionKind, Callers),
     /// A claim that the service reads.

@@ -11,7 +11,7 @@ pub enum FunctionKind {
     EphemeralCommand,
 }
 
-/// Who may call a function.
+/// Who may call a function, or read a stream.
 #[derive(Clone, Copy, Debug)]
 pub enum Callers {
     /// Anonymous clients, users and administrators.

@@ -1,37 +1,42 @@
 //! Writes a description in the JSON format that the host reads.
 
 use super::function::{Callers, FunctionKind};
-use super::schema::{FunctionSchema, IndexKind, IndexSchema, Schema, TableSchema};
+use super::schema::{FunctionSchema, IndexKind, IndexSchema, Schema, StreamSchema, TableSchema, TimerSchema};
+use super::timer::TimerSource;
 use crate::described::hex;
 use crate::types::{Field, Type};
 
 pub(super) fn write(schema: &Schema) -> String {
-    let timer = |(name, data): &(&str, Type)| object([("name", string(name)), ("data", ty(data))]);
     let mut members = vec![
         ("checks-imports", true.to_string()),
-        ("tables", array(schema.tables.iter().map(table))),
+        ("tables", array(schema.tables.iter().map(|it| table(it, &schema.changes)))),
         ("timers", array(schema.timers.iter().map(timer))),
         ("functions", array(schema.functions.iter().map(function))),
         ("claims", strings(&schema.claims)),
         ("raw", schema.is_raw.to_string()),
     ];
+    if !schema.streams.is_empty() {
+        members.push(("streams", array(schema.streams.iter().map(stream))));
+    }
     if !schema.migrations.is_empty() {
         members.push(("migrations", array(schema.migrations.iter().map(|(name, _)| string(name)))));
     }
     object(members)
 }
 
-fn table(table: &TableSchema) -> String {
+fn table(table: &TableSchema, changes: &[(&str, Callers)]) -> String {
     let (host, computed) = table.indexes.iter().partition(|index| matches!(index.kind, IndexKind::Host { .. }));
     let indexes = |indexes: Vec<&IndexSchema>| array(indexes.into_iter().map(index));
-    object([
+    let members = [
         ("name", string(table.name)),
         ("version", table.version.to_string()),
         ("key", ty(&table.key)),
         ("row", ty(&table.row)),
         ("indexes", indexes(host)),
         ("computed-indexes", indexes(computed)),
-    ])
+    ];
+    let changes = changes.iter().find(|(name, _)| *name == table.name).map(|(_, readers)| ("changes", rule(*readers)));
+    object(members.into_iter().chain(changes))
 }
 
 fn index(index: &IndexSchema) -> String {
@@ -44,8 +49,23 @@ fn index(index: &IndexSchema) -> String {
     }
 }
 
-fn function(function: &FunctionSchema) -> String {
-    let callers = match function.callers {
+fn timer(timer: &TimerSchema) -> String {
+    let source = match timer.source {
+        TimerSource::Service => None,
+        TimerSource::Endpoint(endpoint) => Some(("endpoint", string(endpoint))),
+        TimerSource::Webhook { secret, headers } => {
+            Some(("webhook", object([("secret", string(secret)), ("headers", strings(headers))])))
+        }
+    };
+    object([("name", string(timer.name)), ("data", ty(&timer.data))].into_iter().chain(source))
+}
+
+fn stream(stream: &StreamSchema) -> String {
+    object([("name", string(stream.name)), ("data", ty(&stream.data)), ("readers", rule(stream.readers))])
+}
+
+fn rule(callers: Callers) -> String {
+    match callers {
         Callers::Anybody => string("anybody"),
         Callers::Users => string("users"),
         Callers::Admins => string("admins"),
@@ -54,7 +74,11 @@ fn function(function: &FunctionSchema) -> String {
             let values = (!values.is_empty()).then(|| ("values", strings(values)));
             object([("claim", object([("name", string(name))].into_iter().chain(values)))])
         }
-    };
+    }
+}
+
+fn function(function: &FunctionSchema) -> String {
+    let callers = rule(function.callers);
     let kind = string(if function.kind == FunctionKind::Query { "query" } else { "command" });
     let ephemeral = (function.kind == FunctionKind::EphemeralCommand).then(|| ("ephemeral", true.to_string()));
     object([("name", string(&function.name)), ("kind", kind), ("callers", callers)].into_iter().chain(ephemeral))

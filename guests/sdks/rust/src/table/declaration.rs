@@ -5,8 +5,8 @@ use serde::de::DeserializeOwned;
 
 use super::Table;
 use crate::Key;
-use crate::description::schema::TableSchema;
-use crate::description::{AnyTable, Declaration};
+use crate::description::schema::{TableSchema, check_public_name};
+use crate::description::{AnyTable, Callers, Declaration};
 use crate::types::type_of;
 
 impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
@@ -14,6 +14,13 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     #[must_use]
     pub const fn declaration(&'static self) -> Declaration {
         Declaration::Table(self.name, self)
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn changes_declaration(&self, readers: Callers) -> Declaration {
+        check_public_name(self.name);
+        Declaration::Changes(self.name, readers)
     }
 }
 

@@ -61,7 +61,7 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
         Some(self.encode_key(key)).filter(|store_key| store_key.len() <= MAX_KEY_BYTES)
     }
 
-    pub(super) fn key_at(&self, store_key: &[u8]) -> K {
+    pub(crate) fn key_at(&self, store_key: &[u8]) -> K {
         let mut rest = &store_key[self.name.len() + 1..];
         let key = K::read(&mut rest).filter(|_| rest.is_empty());
         key.unwrap_or_else(|| {
@@ -81,7 +81,7 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
         bytes
     }
 
-    pub(super) fn decode(&self, bytes: &[u8]) -> V {
+    pub(crate) fn decode(&self, bytes: &[u8]) -> V {
         let (version, bytes) = bytes.split_first().unwrap_or((&0, bytes));
         let row = OldRow { table: self.name, version: *version, bytes };
         match self.convert {

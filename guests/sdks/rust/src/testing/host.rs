@@ -3,13 +3,17 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 use std::ops::Bound;
+use std::sync::Arc;
 
 use super::caller::Caller;
+use super::event_log::EventLog;
+use super::outbox::Outbox;
 use super::runaway::Footprint;
 use super::tables::Tables;
-use crate::bindings::zraft::service::context::{CallerKind, LogLevel};
+use crate::bindings::zraft::service::context::{CallerKind, HttpRequest, LogLevel};
 use crate::bindings::zraft::service::store::{Lifetime, Order, Page, Range};
 use crate::description::Callers;
+use crate::description::schema::Schema;
 use crate::keyspace::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES, MAX_WRITTEN_BYTES, WRITE_COST};
 
 /// Maximum size of a page, in bytes. This limit and the following ones match those of a node.
@@ -32,6 +36,8 @@ pub(super) struct State {
     pub(super) timers: BTreeMap<String, PendingTimer>,
     pub(super) sessions: BTreeSet<u64>,
     pub(super) last_id: u64,
+    pub(super) event_log: EventLog,
+    pub(super) outbox: Outbox,
     /// Present if the service has a description.
     pub(super) tables: Option<Tables>,
     /// Present during a piece of a migration.
@@ -53,9 +59,33 @@ impl State {
         if let Some(footprint) = &mut self.footprint {
             footprint.written.push(key.to_vec());
         }
-        if let (Some((value, _)), Some(tables)) = (self.keys.remove(key), &mut self.tables) {
+        let removed = self.keys.remove(key);
+        self.event_log.note_write(key, removed.is_some());
+        if let (Some((value, _)), Some(tables)) = (removed, &mut self.tables) {
             tables.remove(key, &value);
         }
+    }
+
+    pub(super) fn next_id(&mut self, index: u64, now_ms: u64) -> u64 {
+        let of_clock = now_ms.saturating_sub(ID_EPOCH_MS) * IDS_PER_MS;
+        self.last_id = of_clock.max(self.last_id.max(index) + 1);
+        self.last_id
+    }
+
+    pub(super) fn set_timer(&mut self, name: &str, at_ms: u64, data: Vec<u8>) {
+        self.timers.insert(name.to_owned(), PendingTimer { at_ms, data, failures: 0 });
+    }
+
+    /// Turns the writes since the last call of this function into the changes of tables.
+    pub(super) fn publish_changes(&mut self) {
+        let schema = self.tables.as_ref().map(|tables| Arc::clone(&tables.schema)).unwrap_or_default();
+        self.event_log.end_call(&schema, |key| self.keys.get(key).map(|(row, _)| row.clone()));
+    }
+
+    /// Returns the description, which streams, requests and webhooks need.
+    pub(super) fn schema(&self) -> Arc<Schema> {
+        let tables = self.tables.as_ref().expect("the cluster has no description: use `Cluster::of(DESCRIPTION)`");
+        Arc::clone(&tables.schema)
     }
 }
 
@@ -152,8 +182,9 @@ pub(super) fn run<R>(call: Call, function: impl FnOnce() -> R) -> (R, State) {
     }
     let end = End;
     let result = function();
-    let state = with(|call| std::mem::take(&mut call.state));
+    let mut state = with(|call| std::mem::take(&mut call.state));
     drop(end);
+    state.publish_changes();
     (result, state)
 }
 
@@ -299,11 +330,7 @@ fn page<'a>(
 /// Returns a new ID, which is greater than all earlier ones and below 2^53. A query cannot take one.
 #[must_use]
 pub fn next_id() -> u64 {
-    write(|call| {
-        let of_clock = call.now_ms.saturating_sub(ID_EPOCH_MS) * IDS_PER_MS;
-        call.state.last_id = of_clock.max(call.state.last_id.max(call.index) + 1);
-        call.state.last_id
-    })
+    write(|call| call.state.next_id(call.index, call.now_ms))
 }
 
 /// Returns the log index of the command. In a query, returns the index of the last applied command.
@@ -378,7 +405,7 @@ pub fn set_timer(name: &str, at_ms: u64, data: &[u8]) {
         }
         // Otherwise a timer that reschedules itself for the current time would loop without the clock advancing.
         let at_ms = at_ms.max(call.now_ms + 1);
-        call.state.timers.insert(name.to_owned(), PendingTimer { at_ms, data: data.to_vec(), failures: 0 });
+        call.state.set_timer(name, at_ms, data.to_vec());
     });
 }
 
@@ -386,6 +413,32 @@ pub fn set_timer(name: &str, at_ms: u64, data: &[u8]) {
 pub fn cancel_timer(name: &str) {
     write(|call| {
         call.count_write(name.len());
+        if let Some(tables) = &call.state.tables {
+            tables.check_own_timer(name);
+        }
         call.state.timers.remove(name);
     });
+}
+
+/// Adds an event to a stream.
+pub(crate) fn emit(stream: &str, data: &[u8]) {
+    write(|call| {
+        assert!(!matches!(call.kind, CallKind::Migration), "a migration cannot emit events");
+        let schema = call.state.schema();
+        call.state.event_log.emit(&schema, stream, data);
+    });
+}
+
+/// Records a request, and returns its ID.
+pub(crate) fn send(kind: &str, request: &HttpRequest, state: &[u8]) -> u64 {
+    let id = next_id();
+    write(|call| {
+        assert!(!matches!(call.kind, CallKind::Migration), "a migration cannot send requests");
+        let header_bytes: usize = request.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
+        call.count_write(request.path.len() + header_bytes + request.body.len() + state.len());
+
+        let schema = call.state.schema();
+        call.state.outbox.add(&schema, id, call.now_ms, kind, request, state);
+    });
+    id
 }

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use super::fields;
 use super::host::Stored;
 use crate::described;
-use crate::description::schema::{IndexKind, Schema, TableSchema};
+use crate::description::TimerSource;
+use crate::description::schema::{IndexKind, Schema, TableSchema, TimerSchema};
 use crate::index::fields::{columns, index_key, is_exempt};
 use crate::keyspace::limits::check_key;
 use crate::keyspace::prefix_of;
@@ -116,10 +117,18 @@ impl Tables {
 
     /// Panics unless the service may set a timer of this name.
     pub(super) fn check_timer(&self, name: &str) {
-        let kind = name.split_once('/').map(|(kind, _)| kind);
+        self.check_own_timer(name);
         assert!(
-            self.schema.is_raw || self.schema.timers.iter().any(|(own, _)| Some(*own) == kind),
+            self.schema.is_raw || self.kind_of(name).is_some(),
             "the timer '{name}' is of no kind in the description: add it to `describe!`, or add `raw;`"
+        );
+    }
+
+    /// Panics if only the host may set or cancel a timer of this name.
+    pub(super) fn check_own_timer(&self, name: &str) {
+        assert!(
+            self.kind_of(name).is_none_or(|kind| kind.source == TimerSource::Service),
+            "the timer '{name}' is of a kind of request or webhook, which only the host sets and cancels"
         );
     }
 
@@ -142,6 +151,10 @@ impl Tables {
         for IndexKey { index, entry, .. } in self.index_keys(store_key, value) {
             self.indexes.entry(index).or_default().remove(&entry);
         }
+    }
+
+    fn kind_of(&self, timer: &str) -> Option<&TimerSchema> {
+        self.schema.timer(timer.split_once('/')?.0)
     }
 
     fn is_declared(&self, store_key: &[u8]) -> bool {

@@ -32,6 +32,7 @@ impl Cluster {
         let mut migrated = self.clone();
         migrated.upgrade();
         let pieces = migrated.run_migration(argument, migrate)?;
+        migrated.end_streams(self);
         *self = migrated;
         Ok(pieces)
     }
@@ -68,6 +69,7 @@ impl Cluster {
         if let Some(tables) = &mut next.state.tables {
             tables.finish_upgrade(&next.state.keys)?;
         }
+        next.end_streams(self);
         *self = next;
         Ok(())
     }
@@ -83,6 +85,13 @@ impl Cluster {
             return Err(format!("the migration '{name}' has run: keep it, and add new ones after it"));
         }
         Ok(due.to_vec())
+    }
+
+    /// Drops the events that the upgrade from `before` has made unreadable.
+    fn end_streams(&mut self, before: &Self) {
+        self.state.publish_changes();
+        let [old, new] = [before, self].map(|cluster| cluster.state.tables.as_ref().map(|it| Arc::clone(&it.schema)));
+        self.state.event_log.end_upgrade(&before.state.event_log, &old.unwrap_or_default(), &new.unwrap_or_default());
     }
 
     /// Changes the state with the help of converters or index functions, which can read the store and the context.

@@ -1,0 +1,107 @@
+//! Plays the endpoints and the senders of webhooks in a test.
+
+use super::Cluster;
+use super::outbox::PendingRequest;
+use crate::described;
+use crate::description::TimerSource;
+use crate::outside::message::{Body, Headers};
+use crate::outside::{Delivery, Response, WebhookKind};
+
+/// Where the body of a response is cut off. This limit and the following ones match those of a node.
+const MAX_RESPONSE_BYTES: usize = 256 << 10;
+const MAX_WEBHOOK_BYTES: usize = 512 << 10;
+
+/// For how long the ID of a delivery is remembered.
+const DEDUPLICATION_MS: u64 = 7 * 86_400_000;
+
+impl Cluster {
+    /// Returns the requests that have no outcome yet, oldest first. End one with [`respond`](Self::respond), or let
+    /// it reach its deadline with [`wait_ms`](Self::wait_ms).
+    #[must_use]
+    pub fn requests(&self) -> Vec<PendingRequest> {
+        self.state.outbox.iter().cloned().collect()
+    }
+
+    /// Answers a pending request, and runs its handler, which is the function of [`on_timer`](Self::on_timer).
+    ///
+    /// After the statuses 408, 409, 425, 429 and 5xx, the request stays pending instead, because a node would retry
+    /// it. A body is cut off at 256 KiB.
+    ///
+    /// # Panics
+    /// Panics if no such request is pending. Panics if the handler does, unless
+    /// [`allow_failing_timers`](Self::allow_failing_timers) is set.
+    pub fn respond(&mut self, id: u64, response: Response) {
+        let Response { status, headers, mut body, is_truncated } = response;
+        assert!(self.state.outbox.iter().any(|request| request.id == id), "no request with the ID {id} is pending");
+        if matches!(status, 408 | 409 | 425 | 429 | 500..600) {
+            return;
+        }
+
+        let is_truncated = is_truncated || body.len() > MAX_RESPONSE_BYTES;
+        body.truncate(MAX_RESPONSE_BYTES);
+        let response = Some((status, in_lower_case(headers), Body(body), is_truncated));
+        if let Some(timer) = self.end_request(id, response) {
+            self.index += 1;
+            self.run_timer(timer);
+        }
+    }
+
+    /// Delivers a webhook as if its signature were valid, and runs its handler, which is the function of
+    /// [`on_timer`](Self::on_timer). That gets only the declared headers. Returns false, and does nothing, if a
+    /// delivery of this kind has had the same ID within 7 days.
+    ///
+    /// # Panics
+    /// Panics if the description lacks the kind, or if the body exceeds 512 KiB. Panics if the handler does, unless
+    /// [`allow_failing_timers`](Self::allow_failing_timers) is set.
+    pub fn deliver(&mut self, kind: &WebhookKind, delivery: Delivery) -> bool {
+        let (kind, Delivery { id, headers, body }) = (kind.name, delivery);
+        let Some(TimerSource::Webhook { headers: declared, .. }) = self.state.schema().timer(kind).map(|it| it.source)
+        else {
+            panic!("the description has no kind of webhook '{kind}': add it to `describe!`")
+        };
+        let bytes = body.len();
+        assert!(
+            bytes <= MAX_WEBHOOK_BYTES,
+            "the body of a webhook has {bytes} bytes; the limit is {MAX_WEBHOOK_BYTES}"
+        );
+
+        let key = (kind, id.clone());
+        if self.deliveries.get(&key).is_some_and(|at_ms| self.now_ms < at_ms + DEDUPLICATION_MS) {
+            return false;
+        }
+        self.deliveries.insert(key, self.now_ms);
+
+        let mut headers = in_lower_case(headers);
+        headers.retain(|(name, _)| declared.contains(&name.as_str()));
+        let data = described::write(&(id, headers, Body(body)), &[]).expect("a delivery has an encoding");
+        self.index += 1;
+        let timer = format!("{kind}/webhook-{}", self.state.next_id(self.index, self.now_ms));
+        self.state.set_timer(&timer, self.now_ms, data);
+        self.run_timer(timer);
+        true
+    }
+
+    /// Ends the requests that have reached their deadline. Their timers become due.
+    pub(super) fn expire_requests(&mut self) {
+        let expired = self.state.outbox.iter().filter(|request| request.deadline_ms <= self.now_ms);
+        for id in expired.map(|request| request.id).collect::<Vec<_>>() {
+            self.end_request(id, None);
+        }
+    }
+
+    /// Replaces a request with a timer that is due, and returns the name of that.
+    fn end_request(&mut self, id: u64, response: Option<(u16, Headers, Body, bool)>) -> Option<String> {
+        let PendingRequest { kind, state, .. } = self.state.outbox.remove(id)?;
+        let timer = format!("{kind}/request-{id}");
+        let response = described::write(&response, &[]).expect("a response has an encoding");
+        self.state.set_timer(&timer, self.now_ms, described::pair(&state, &response));
+        Some(timer)
+    }
+}
+
+fn in_lower_case(headers: Headers) -> Headers {
+    headers.into_iter().map(|(name, value)| (name.to_ascii_lowercase(), value)).collect()
+}
+
+#[cfg(test)]
+mod tests;

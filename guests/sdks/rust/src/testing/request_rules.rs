@@ -1,0 +1,98 @@
+//! Checks an HTTP request by the rules of a node.
+
+use std::ops::RangeInclusive;
+
+use crate::bindings::zraft::service::context::HttpRequest;
+use crate::description::schema::is_header_name;
+
+const METHODS: [&str; 6] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE"];
+const MAX_PATH_BYTES: usize = 4096;
+const MAX_HEADERS: usize = 32;
+const MAX_HEADER_BYTES: usize = 8 << 10;
+const MAX_BODY_BYTES: usize = 256 << 10;
+const TIMEOUTS_MS: RangeInclusive<u64> = 1_000..=7 * 86_400_000;
+
+/// The visible characters that a path must encode.
+const UNSAFE_CHARACTERS: &str = "\"#<>\\^`{|}";
+
+/// The headers that the node controls, or that could route a request elsewhere.
+const RESERVED_PREFIXES: [&str; 3] = ["proxy-", "webhook-", "x-forwarded-"];
+const RESERVED_HEADERS: [&str; 17] = [
+    "accept-encoding",
+    "connection",
+    "content-length",
+    "expect",
+    "forwarded",
+    "host",
+    "idempotency-key",
+    "keep-alive",
+    "range",
+    "te",
+    "trailer",
+    "transfer-encoding",
+    "upgrade",
+    "x-host",
+    "x-http-method-override",
+    "x-original-url",
+    "x-rewrite-url",
+];
+
+/// Panics if a node would refuse the request.
+pub(super) fn check(request: &HttpRequest) {
+    let HttpRequest { method, path, headers, body, timeout_ms } = request;
+    assert!(METHODS.contains(&method.as_str()), "the method of a request is {method:?}: use one of {METHODS:?}");
+    check_path(path);
+    check_headers(headers);
+    assert!(
+        body.len() <= MAX_BODY_BYTES,
+        "the body of a request has {} bytes; the limit is {MAX_BODY_BYTES}",
+        body.len()
+    );
+    assert!(TIMEOUTS_MS.contains(timeout_ms), "the timeout of a request is {timeout_ms} ms: use a second to 7 days");
+}
+
+fn check_path(path: &str) {
+    assert!(
+        path.len() <= MAX_PATH_BYTES,
+        "the path of a request has {} bytes; the limit is {MAX_PATH_BYTES}",
+        path.len()
+    );
+    assert!(
+        path.is_empty() || path.starts_with(['/', '?']) && !path.starts_with("//"),
+        "the path {path:?} must be empty, or begin with '?' or a single '/'"
+    );
+    if let Some(character) = path.chars().find(|it| !it.is_ascii_graphic() || UNSAFE_CHARACTERS.contains(*it)) {
+        panic!("the path {path:?} contains {character:?}: percent-encode it");
+    }
+
+    let before_query = path.split('?').next().unwrap_or_default().to_ascii_lowercase();
+    assert!(
+        !before_query.contains("%25") && !before_query.contains("%5c"),
+        "the path {path:?} contains %25 or %5C: move that value to the query or the body"
+    );
+    // No other escape decodes to a part of such a segment, or to its end.
+    let decoded = before_query.replace("%2e", ".").replace("%2f", "/").replace("%3b", ";");
+    assert!(
+        !decoded.split('/').any(|segment| segment == "." || segment == ".." || segment.starts_with("..;")),
+        "the path {path:?} has a segment of dots, which could leave the endpoint: remove it"
+    );
+}
+
+fn check_headers(headers: &[(String, String)]) {
+    assert!(headers.len() <= MAX_HEADERS, "a request has {} headers; the limit is {MAX_HEADERS}", headers.len());
+    let bytes: usize = headers.iter().map(|(name, value)| name.len() + value.len()).sum();
+    assert!(bytes <= MAX_HEADER_BYTES, "the headers of a request have {bytes} bytes; the limit is {MAX_HEADER_BYTES}");
+
+    for (name, value) in headers {
+        let name = name.to_ascii_lowercase();
+        assert!(is_header_name(&name), "{name:?} is not a valid name of a header");
+        assert!(
+            !RESERVED_HEADERS.contains(&name.as_str()) && !RESERVED_PREFIXES.iter().any(|it| name.starts_with(it)),
+            "the header '{name}' is reserved: remove it"
+        );
+        assert!(
+            value.bytes().all(|byte| byte.is_ascii_graphic() || byte == b' ' || byte == b'\t'),
+            "the value of the header '{name}' may have only visible ASCII characters, spaces and tabs"
+        );
+    }
+}
