@@ -1,6 +1,6 @@
 //! The trait that a backend implements.
 
-use crate::{Apply, Decode, Encode, Origin, Query, Snapshot};
+use crate::{Apply, Decode, Encode, Origin, Query, Readers, Snapshot};
 
 /// A replicated state machine. The implementing type is the state.
 ///
@@ -9,6 +9,12 @@ use crate::{Apply, Decode, Encode, Origin, Query, Snapshot};
 pub trait Backend: Snapshot {
     /// Identifies the snapshot format. Change it whenever older snapshots would be misread.
     const VERSION: &'static str;
+
+    /// The name of each stream of events, and its readers. There are none by default. [`Readers`] has an example.
+    ///
+    /// A backend has up to 64 streams. A name has 1 to 64 ASCII letters, digits, `-`, `_` or `.`, and begins with a
+    /// letter or a digit.
+    const STREAMS: &'static [(&'static str, Readers)] = &[];
 
     /// The encoding of messages: [`Bincode`](crate::Bincode), `Json` (feature `json`), or [`Raw`](crate::Raw) for plain
     /// bytes.

@@ -5,13 +5,12 @@ use crate::{Apply, Backend, Decode, Encode, Query};
 /// A reply, or a refusal.
 pub(crate) type Reply = Result<Vec<u8>, String>;
 
-/// Applies a command. Returns the reply and the keys that changed.
-pub(crate) fn apply<B: Backend>(backend: &mut B, command: Vec<u8>, mut at: Apply) -> (Reply, Vec<Vec<u8>>) {
-    let reply = B::Codec::decode(command)
+/// Applies a command, and returns its reply.
+pub(crate) fn apply<B: Backend>(backend: &mut B, command: Vec<u8>, at: &mut Apply) -> Reply {
+    B::Codec::decode(command)
         .map_err(|error| format!("malformed command: {error}"))
-        .and_then(|command| backend.apply(command, &mut at))
-        .and_then(|reply| B::Codec::encode(&reply));
-    (reply, at.into_changed())
+        .and_then(|command| backend.apply(command, at))
+        .and_then(|reply| B::Codec::encode(&reply))
 }
 
 /// Runs a query. Returns the reply and the keys that it depends on.

@@ -1,14 +1,20 @@
-//! The context of a call: its position in the log, its caller, and the keys that it reports for triggers.
+//! The context of a call: its position in the log, its caller, the keys that it reports for triggers, and its events.
 
 use crate::{Caller, memory};
 
-/// The context of a command: its position in the log, its caller, and the keys that it reports as changed.
+/// The name of a stream, and an event for it.
+pub(crate) type Emitted = (String, Vec<u8>);
+
+/// The context of a command: its position in the log, its caller, the keys that it reports as changed, and its events.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Apply {
     index: u64,
     time_ms: u64,
     session: Option<u64>,
     changed: Vec<Vec<u8>>,
+    /// A component passes its events straight to the host, so it has that import only if it emits.
+    #[cfg(not(target_arch = "wasm32"))]
+    events: Vec<Emitted>,
     /// Overrides the cluster's memory budget in tests.
     memory_budget_bytes: Option<u64>,
     /// Set only in tests.
@@ -91,6 +97,26 @@ impl Apply {
     /// Reports that the data under `key` has changed. Triggers on this key fire.
     pub fn changed(&mut self, key: impl Into<Vec<u8>>) {
         self.changed.push(key.into());
+    }
+
+    /// Adds an event to one of the backend's [`STREAMS`](crate::Backend::STREAMS). If the command is refused, its
+    /// events are dropped. [`Readers`](crate::Readers) has an example.
+    ///
+    /// A node terminates the instance if the stream is not declared, or if the call emits more than 1 MiB, counting 16
+    /// bytes more for each event.
+    pub fn emit(&mut self, stream: &str, data: impl AsRef<[u8]>) {
+        #[cfg(target_arch = "wasm32")]
+        crate::imports::zraft::backend::events::emit(self.index, stream, data.as_ref());
+        #[cfg(not(target_arch = "wasm32"))]
+        self.events.push((stream.to_owned(), data.as_ref().to_vec()));
+    }
+
+    /// Removes and returns the events that no host has taken.
+    pub(crate) fn take_events(&mut self) -> Vec<Emitted> {
+        #[cfg(target_arch = "wasm32")]
+        return Vec::new();
+        #[cfg(not(target_arch = "wasm32"))]
+        std::mem::take(&mut self.events)
     }
 
     /// Returns the keys reported as changed.

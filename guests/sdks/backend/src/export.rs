@@ -88,9 +88,9 @@ impl<B: Backend> machine::Guest for Component<B> {
 }
 
 fn apply<B: Backend>(backend: &mut B, command: machine::Command) -> machine::Outcome {
-    let at = Apply::at(command.index, command.time_ms).ephemeral(command.session);
-    let (reply, changed) = calls::apply(backend, command.data, at);
-    machine::Outcome { reply, changed }
+    let mut at = Apply::at(command.index, command.time_ms).ephemeral(command.session);
+    let reply = calls::apply(backend, command.data, &mut at);
+    machine::Outcome { reply, changed: at.into_changed() }
 }
 
 /// The resource from which the host reads a snapshot.
@@ -116,4 +116,5 @@ impl<B: Backend> machine::GuestSnapshotWriter for SnapshotWriter<B> {
     }
 }
 
+pub mod streams;
 pub mod timers;

@@ -7,6 +7,7 @@ wit_bindgen::generate!({
 
         world imports {
             import zraft:backend/context@0.1.0;
+            import zraft:backend/events@0.1.0;
             import zraft:backend/logging@0.1.0;
         }
     ",

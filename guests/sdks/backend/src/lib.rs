@@ -55,9 +55,9 @@
 //!
 //! # Testing
 //!
-//! [`testing::Cluster`] runs a backend in `cargo test`, with callers, sessions, time, triggers and restarts, and checks
-//! that it is deterministic. `zraft component check` does the same for the built component, and can use the commands of a test
-//! as its samples: see [`testing::Cluster::samples`].
+//! [`testing::Cluster`] runs a backend in `cargo test`, with callers, sessions, time, triggers, events and restarts, and
+//! checks that it is deterministic. `zraft component check` does the same for the built component, and can use the
+//! commands of a test as its samples: see [`testing::Cluster::samples`].
 //!
 //! # Evolving the state
 //!
@@ -136,6 +136,7 @@ mod imports;
 mod memory;
 mod output;
 mod snapshot;
+mod streams;
 pub mod testing;
 mod timers;
 
@@ -149,6 +150,7 @@ pub use context::{Apply, Origin, Query};
 pub use described::Described;
 pub use output::{LogLevel, log};
 pub use snapshot::{RecordReader, RecordWriter, SerdeReader, Snapshot};
+pub use streams::{Readers, check_streams};
 pub use timers::Timers;
 
 /// Writes a formatted message to the log of each node that runs the call, at the level `Debug`, `Info`, `Warn` or
@@ -165,26 +167,46 @@ macro_rules! log {
     };
 }
 
-/// Exports a [`Backend`] as the crate's component: `zraft_backend::export!(MyType);`. Use it once per crate. If the
-/// backend implements [`Timers`], write `zraft_backend::export!(MyType, timers);`.
+/// Exports a [`Backend`] as the crate's component: `zraft_backend::export!(MyType);`. Use it once per crate. Add
+/// `timers` if the backend implements [`Timers`], and then `streams` if it has [`STREAMS`](Backend::STREAMS):
+/// `zraft_backend::export!(MyType, timers, streams);`.
 ///
-/// Does nothing on targets other than wasm32.
+/// The build fails if the backend has streams that are invalid or not exported. On targets other than wasm32, the macro
+/// does nothing else.
 #[macro_export]
 macro_rules! export {
     ($backend:ty) => {
-        #[cfg(target_arch = "wasm32")]
-        const _: () = {
-            type Component = $crate::export::Component<$backend>;
-    $crate::export::bindings::export_backend!(Component with_types_in $crate::export::bindings);
-        };
+        const _: () = ::std::assert!(
+            <$backend as $crate::Backend>::STREAMS.is_empty(),
+            "the backend has streams: add `streams` to `export!`"
+        );
+        $crate::__export!($backend, export_backend);
     };
     ($backend:ty, timers) => {
         $crate::export!($backend);
+        $crate::__export!($backend, export_timers in timers);
+    };
+    ($backend:ty, streams) => {
+        const _: () = $crate::check_streams(<$backend as $crate::Backend>::STREAMS);
+        $crate::__export!($backend, export_backend);
+        $crate::__export!($backend, export_streams in streams);
+    };
+    ($backend:ty, timers, streams) => {
+        $crate::export!($backend, streams);
+        $crate::__export!($backend, export_timers in timers);
+    };
+}
+
+/// Exports one interface, with the macro that its bindings define.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __export {
+    ($backend:ty, $export:ident $(in $module:ident)?) => {
         #[cfg(target_arch = "wasm32")]
         const _: () = {
             type Component = $crate::export::Component<$backend>;
-            $crate::export::timers::bindings::export_timers!(
-                Component with_types_in $crate::export::timers::bindings
+            $crate::export::$($module::)?bindings::$export!(
+                Component with_types_in $crate::export::$($module::)?bindings
             );
         };
     };

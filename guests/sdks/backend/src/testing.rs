@@ -39,12 +39,14 @@
 //! Messages go through the backend's codec, like those of clients. Commands are not batched, because the SDK always
 //! passes them to the backend one at a time.
 
+mod events;
 mod timers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
-use crate::{Apply, Backend, Caller, Decode, Encode, Origin, Query, calls};
+use crate::{Apply, Backend, Caller, Decode, Encode, Origin, Query, calls, check_streams};
+use events::Effects;
 use timers::TimerFunctions;
 
 /// The chunk sizes with which snapshots are tested, in bytes.
@@ -71,10 +73,12 @@ pub struct Cluster<B> {
     caller: Caller,
     /// The caller that opened each session.
     owners: BTreeMap<u64, Caller>,
-    history: Vec<Event>,
+    history: Vec<Record>,
     triggers: Vec<BTreeSet<Vec<u8>>>,
     fired: BTreeSet<usize>,
     changed: Vec<Vec<u8>>,
+    /// By the name of the stream.
+    events: BTreeMap<String, Vec<Vec<u8>>>,
     timers: Option<TimerFunctions<B>>,
 }
 
@@ -96,7 +100,7 @@ pub struct Trigger(usize);
 
 /// A recorded call to the backend, with its result.
 #[derive(Clone, Debug)]
-struct Event {
+struct Record {
     index: u64,
     time_ms: u64,
     memory_budget_bytes: u64,
@@ -105,11 +109,11 @@ struct Event {
 
 #[derive(Clone, Debug)]
 enum Action {
-    Apply { caller: Caller, session: Option<u64>, data: Vec<u8>, outcome: (calls::Reply, Vec<Vec<u8>>) },
+    Apply { caller: Caller, session: Option<u64>, data: Vec<u8>, outcome: (calls::Reply, Effects) },
     Query { request: Vec<u8> },
     ActAs(Caller),
-    End { session: u64, changed: Vec<Vec<u8>> },
-    Due { due_ms: u64, changed: Vec<Vec<u8>> },
+    End { session: u64, effects: Effects },
+    Due { due_ms: u64, effects: Effects },
     Open,
     Wait { ms: u64 },
 }
@@ -123,6 +127,7 @@ where
     /// # Errors
     /// Returns the backend's error if it refuses the configuration.
     pub fn start(config: &[u8]) -> Result<Self, String> {
+        check_streams(B::STREAMS);
         Ok(Self {
             backend: B::init(config)?,
             config: config.to_vec(),
@@ -135,6 +140,7 @@ where
             triggers: Vec::new(),
             fired: BTreeSet::new(),
             changed: Vec::new(),
+            events: BTreeMap::new(),
             timers: None,
         })
     }
@@ -186,8 +192,8 @@ where
     /// Ends a session, as if its client had closed it or it had expired.
     pub fn end_session(&mut self, Session(session): Session) {
         let at = self.next_entry();
-        let changed = end(&mut self.backend, session, at);
-        self.record_changes(Action::End { session, changed: changed.clone() }, changed);
+        let effects = end(&mut self.backend, session, at);
+        self.record_effects(Action::End { session, effects: effects.clone() }, effects);
     }
 
     /// Runs a query.
@@ -217,6 +223,16 @@ where
     #[must_use]
     pub fn changed(&self) -> &[Vec<u8>] {
         &self.changed
+    }
+
+    /// Returns all events of a stream, oldest first. Those of refused commands are not among them.
+    ///
+    /// # Panics
+    /// Panics if the backend has no such stream.
+    #[must_use]
+    pub fn events(&self, stream: &str) -> &[Vec<u8>] {
+        events::check_declared::<B>(stream);
+        self.events.get(stream).map_or(&[], Vec::as_slice)
     }
 
     /// Returns the log index of the last entry.
@@ -264,18 +280,18 @@ where
     /// once with a restore before each entry.
     ///
     /// # Panics
-    /// Panics if any result or the final state differs from the original run.
+    /// Panics if any result, any event or the final state differs from the original run.
     pub fn check(&self) {
         let last = written(&self.backend);
         let init = || B::init(&self.config).expect("a config that was accepted is accepted again");
         for restarts in [false, true] {
             let how = if restarts { "restored before each entry" } else { "without the queries" };
             let mut backend = init();
-            for event in &self.history {
+            for record in &self.history {
                 if restarts {
                     backend = restored(&backend, &self.config);
                 }
-                event.replay(&mut backend, self.timers.as_ref(), how);
+                record.replay(&mut backend, self.timers.as_ref(), how);
             }
             assert!(written(&backend) == last, "{how}, the final snapshot differs");
         }
@@ -285,7 +301,7 @@ where
     #[must_use]
     pub fn samples(&self) -> String {
         let mut lines = String::new();
-        for Event { index, action, .. } in &self.history {
+        for Record { index, action, .. } in &self.history {
             // Writing to a string cannot fail.
             let _ = match action {
                 Action::Apply { session: None, data, .. } => writeln!(lines, "write {}", as_data(data)),
@@ -309,9 +325,9 @@ where
     fn apply(&mut self, session: Option<u64>, data: Vec<u8>) -> Result<B::Reply, String> {
         let caller = session.and_then(|session| self.owners.get(&session)).unwrap_or(&self.caller).clone();
         let at = self.next_entry().ephemeral(session).with_caller(caller.clone());
-        let outcome = calls::apply(&mut self.backend, data.clone(), at);
-        let (reply, changed) = outcome.clone();
-        self.record_changes(Action::Apply { caller, session, data, outcome }, changed);
+        let outcome = apply(&mut self.backend, data.clone(), at);
+        let (reply, effects) = outcome.clone();
+        self.record_effects(Action::Apply { caller, session, data, outcome }, effects);
         reply.map(decode::<B>)
     }
 
@@ -321,48 +337,58 @@ where
         Apply::at(self.index, self.time_ms).with_memory_budget(self.memory_budget_bytes)
     }
 
-    fn record_changes(&mut self, action: Action, changed: Vec<Vec<u8>>) {
+    fn record_effects(&mut self, action: Action, Effects { changed, events }: Effects) {
         let is_affected = |watched: &BTreeSet<Vec<u8>>| changed.iter().any(|key| watched.contains(key));
         let affected = self.triggers.iter().enumerate().filter(|(_, watched)| is_affected(watched));
         self.fired.extend(affected.map(|(trigger, _)| trigger));
         self.changed = changed;
+
+        for (stream, event) in events {
+            self.events.entry(stream).or_default().push(event);
+        }
         self.record(action);
     }
 
     fn record(&mut self, action: Action) {
         let Self { index, time_ms, memory_budget_bytes, .. } = *self;
-        self.history.push(Event { index, time_ms, memory_budget_bytes, action });
+        self.history.push(Record { index, time_ms, memory_budget_bytes, action });
     }
 }
 
-impl Event {
+impl Record {
     fn replay<B: Backend>(&self, backend: &mut B, timers: Option<&TimerFunctions<B>>, how: &str) {
         let Self { index, time_ms, memory_budget_bytes, action } = self;
         let at = Apply::at(*index, *time_ms).with_memory_budget(*memory_budget_bytes);
         match action {
             Action::Apply { caller, session, data, outcome } => {
-                let again = calls::apply(backend, data.clone(), at.ephemeral(*session).with_caller(caller.clone()));
+                let again = apply(backend, data.clone(), at.ephemeral(*session).with_caller(caller.clone()));
                 assert!(again == *outcome, "{how}, the command at {index} returned {again:?} instead of {outcome:?}");
             }
             Action::Query { .. } | Action::ActAs(_) | Action::Open | Action::Wait { .. } => {}
-            Action::End { session, changed } => {
+            Action::End { session, effects } => {
                 let again = end(backend, *session, at);
-                assert!(
-                    again == *changed,
-                    "{how}, the end of session {session} changed {again:?} instead of {changed:?}"
-                );
+                assert!(again == *effects, "{how}, the end of session {session} had {again:?} instead of {effects:?}");
             }
-            Action::Due { due_ms, changed } => {
-                timers.into_iter().for_each(|timers| timers.replay(backend, at.clone(), (*due_ms, changed), how));
+            Action::Due { due_ms, effects } => {
+                timers.into_iter().for_each(|timers| timers.replay(backend, at.clone(), (*due_ms, effects), how));
             }
         }
     }
 }
 
-fn end<B: Backend>(backend: &mut B, session: u64, at: Apply) -> Vec<Vec<u8>> {
+fn apply<B: Backend>(backend: &mut B, command: Vec<u8>, mut at: Apply) -> (calls::Reply, Effects) {
+    let reply = calls::apply(backend, command, &mut at);
+    let mut effects = Effects::of::<B>(at);
+    if reply.is_err() {
+        effects.events.clear();
+    }
+    (reply, effects)
+}
+
+fn end<B: Backend>(backend: &mut B, session: u64, at: Apply) -> Effects {
     let mut at = at.with_caller(Caller::Host);
     backend.expire_session(session, &mut at);
-    at.into_changed()
+    Effects::of::<B>(at)
 }
 
 fn encode<B: Backend, T>(message: &T) -> Vec<u8>

@@ -1,5 +1,6 @@
 //! Timers in the test cluster.
 
+use super::events::Effects;
 use super::{Action, Cluster};
 use crate::{Apply, Backend, Caller, Decode, Encode, Timers};
 
@@ -33,8 +34,8 @@ where
             self.index += 1;
             self.time_ms = self.time_ms.max(due_ms);
             let at = Apply::at(self.index, self.time_ms).with_memory_budget(self.memory_budget_bytes);
-            let changed = self.timers.as_ref().map(|timers| timers.call(&mut self.backend, at)).unwrap_or_default();
-            self.record_changes(Action::Due { due_ms, changed: changed.clone() }, changed);
+            let effects = self.timers.as_ref().map(|timers| timers.call(&mut self.backend, at)).unwrap_or_default();
+            self.record_effects(Action::Due { due_ms, effects: effects.clone() }, effects);
         }
     }
 
@@ -43,20 +44,20 @@ where
     }
 }
 
-impl<B> TimerFunctions<B> {
-    fn call(&self, backend: &mut B, at: Apply) -> Vec<Vec<u8>> {
+impl<B: Backend> TimerFunctions<B> {
+    fn call(&self, backend: &mut B, at: Apply) -> Effects {
         let mut at = at.with_caller(Caller::Host);
         (self.due)(backend, &mut at);
-        at.into_changed()
+        Effects::of::<B>(at)
     }
 
     /// Replays a `due` call. Also checks the deadline, because any replica might become the leader that schedules the
     /// call.
-    pub(super) fn replay(&self, backend: &mut B, at: Apply, (due_ms, changed): (u64, &[Vec<u8>]), how: &str) {
+    pub(super) fn replay(&self, backend: &mut B, at: Apply, (due_ms, effects): (u64, &Effects), how: &str) {
         let next = (self.next_due_ms)(backend);
         assert!(next == Some(due_ms), "{how}, {next:?} is due next and not {due_ms} ms");
         let again = self.call(backend, at);
-        assert!(again == changed, "{how}, the timer at {due_ms} ms changed {again:?} instead of {changed:?}");
+        assert!(again == *effects, "{how}, the timer at {due_ms} ms had {again:?} instead of {effects:?}");
     }
 }
 

@@ -1,0 +1,132 @@
+//! Events in the test cluster, by the rules of a node.
+
+use crate::context::Emitted;
+use crate::{Apply, Backend};
+
+/// The most that one entry may emit, counting [`EVENT_COST`] bytes more for each event.
+const MAX_EMITTED_BYTES: usize = 1 << 20;
+const EVENT_COST: usize = 16;
+
+/// What an entry has reported besides its reply.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Effects {
+    pub(super) changed: Vec<Vec<u8>>,
+    pub(super) events: Vec<Emitted>,
+}
+
+impl Effects {
+    /// Returns the effects of a call that has ended. Panics if a node would have trapped on one of its events.
+    pub(super) fn of<B: Backend>(mut at: Apply) -> Self {
+        let events = at.take_events();
+        events.iter().for_each(|(stream, _)| check_declared::<B>(stream));
+        let bytes: usize = events.iter().map(|(_, data)| EVENT_COST + data.len()).sum();
+        assert!(
+            bytes <= MAX_EMITTED_BYTES,
+            "the call emits {bytes} bytes, counting {EVENT_COST} for each event; the limit is {MAX_EMITTED_BYTES}"
+        );
+        Self { changed: at.into_changed(), events }
+    }
+}
+
+pub(super) fn check_declared<B: Backend>(stream: &str) {
+    let is_declared = B::STREAMS.iter().any(|(name, _)| *name == stream);
+    assert!(is_declared, "the backend has no stream '{stream}': add it to `Backend::STREAMS`");
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::testing::Cluster;
+    use crate::{Apply, Backend, Bincode, Query, Readers, Timers};
+
+    /// A command names a stream and the events for it. It is refused if one of them is "no".
+    #[derive(serde::Serialize, serde::Deserialize)]
+    struct Radio {
+        due_ms: Option<u64>,
+        #[serde(skip)]
+        is_original: bool,
+    }
+
+    impl Backend for Radio {
+        const VERSION: &'static str = "radio 1";
+        const STREAMS: &[(&str, Readers)] = &[("news", Readers::Users), ("music", Readers::Anybody)];
+        type Codec = Bincode;
+        type Command = (String, Vec<String>);
+        type Query = ();
+        type Reply = ();
+
+        fn init(config: &[u8]) -> Result<Self, String> {
+            Ok(Self { due_ms: None, is_original: config == b"forgetful" })
+        }
+
+        fn apply(&mut self, (stream, events): Self::Command, at: &mut Apply) -> Result<(), String> {
+            events.iter().for_each(|event| at.emit(&stream, event));
+            if events.iter().any(|event| event == "no") {
+                return Err("no".to_owned());
+            }
+            self.due_ms = Some(at.time_ms() + 10);
+            Ok(())
+        }
+
+        fn query(&self, (): (), _at: &mut Query) -> Result<(), String> {
+            Ok(())
+        }
+
+        fn expire_session(&mut self, _session: u64, at: &mut Apply) {
+            at.emit("news", if self.is_original { "bye" } else { "end" });
+        }
+    }
+
+    impl Timers for Radio {
+        fn next_due_ms(&self) -> Option<u64> {
+            self.due_ms
+        }
+
+        fn due(&mut self, at: &mut Apply) {
+            self.due_ms = None;
+            at.emit("news", "due");
+        }
+    }
+
+    fn emit(cluster: &mut Cluster<Radio>, stream: &str, events: &[&str]) -> Result<(), String> {
+        cluster.write(&(stream.to_owned(), events.iter().map(|event| (*event).to_owned()).collect()))
+    }
+
+    #[test]
+    fn commands_sessions_and_timers_emit_unless_refused() {
+        let mut cluster = Cluster::<Radio>::start(b"").unwrap().with_timers();
+        emit(&mut cluster, "news", &["one", "two"]).unwrap();
+        emit(&mut cluster, "news", &["lost", "no"]).unwrap_err();
+        emit(&mut cluster, "music", &["song"]).unwrap();
+        let session = cluster.open_session();
+        cluster.end_session(session);
+        cluster.restart();
+        cluster.wait_ms(10);
+
+        assert_eq!(cluster.events("news"), [b"one", b"two", b"end", b"due"]);
+        assert_eq!(cluster.events("music"), [b"song"]);
+        cluster.check();
+    }
+
+    #[test]
+    #[should_panic(expected = "restored before each entry, the end of session 1")]
+    fn events_that_differ_between_replicas_are_detected() {
+        let mut cluster = Cluster::<Radio>::start(b"forgetful").unwrap();
+        let session = cluster.open_session();
+        cluster.end_session(session);
+        cluster.check();
+    }
+
+    #[test]
+    #[should_panic(expected = "no stream 'sports'")]
+    fn even_a_refused_command_may_emit_only_into_declared_streams() {
+        let _ = emit(&mut Cluster::start(b"").unwrap(), "sports", &["no"]);
+    }
+
+    #[test]
+    #[should_panic(expected = "emits 1048577 bytes")]
+    fn the_events_of_a_command_are_limited() {
+        let (cluster, large) = (&mut Cluster::start(b"").unwrap(), "x".repeat((1 << 20) - 32));
+        emit(cluster, "news", &[&large, ""]).unwrap();
+        let _ = emit(cluster, "news", &[&large, "x"]);
+    }
+}
