@@ -33,3 +33,10 @@ pub enum Reply {
     Top { bid: Option<u32>, ask: Option<u32> },
     Orders(Vec<u64>),
 }
+
+/// An event of the stream `trades`.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Trade {
+    pub price: u32,
+    pub size: u32,
+}

@@ -4,15 +4,18 @@ pub mod api;
 
 use std::collections::BTreeMap;
 
-use api::{Command, Question, Reply, Side};
+use api::{Command, Question, Reply, Side, Trade};
 use serde::{Deserialize, Serialize};
-use zraft_backend::{Apply, Backend, Json, Query, Timers, log};
+use zraft_backend::{Apply, Backend, Encode, Json, Query, Readers, Timers, log};
 
 /// This book searches its orders one by one, so it must stay small.
 const MAX_ORDERS: usize = 1000;
 
 /// The key for triggers. Every query watches it, and every change reports it.
 const ORDERS: &str = "orders";
+
+/// The stream in which the book publishes its trades.
+const TRADES: &str = "trades";
 
 #[derive(Default, Serialize, Deserialize)]
 pub struct Book {
@@ -51,6 +54,7 @@ impl Book {
             order.size -= size;
             waiting.size -= size;
             log!(Info, "{} trades {size} at {price} with {}", order.owner, waiting.owner);
+            at.emit(TRADES, Json::encode(&Trade { price, size }).expect("a trade is two numbers"));
             if waiting.size == 0 {
                 self.orders.remove(&id);
             }
@@ -77,6 +81,7 @@ impl Book {
 
 impl Backend for Book {
     const VERSION: &'static str = "book 1";
+    const STREAMS: &[(&str, Readers)] = &[(TRADES, Readers::Users)];
     type Codec = Json;
     type Command = Command;
     type Query = Question;
@@ -133,7 +138,7 @@ impl Timers for Book {
     }
 }
 
-zraft_backend::export!(Book, timers);
+zraft_backend::export!(Book, timers, streams);
 
 #[test]
 fn an_order_ends_with_its_session_or_at_its_time() {
@@ -156,4 +161,14 @@ fn an_order_ends_with_its_session_or_at_its_time() {
     let placed = cluster.act_as(Caller::user("bob")).write(&order(Side::Buy, 102, None));
     assert!(matches!(placed, Ok(Reply::Placed { left: 10, .. })));
     cluster.check();
+}
+
+#[test]
+fn trades_are_published_at_the_prices_of_the_waiting_orders() {
+    let mut cluster = zraft_backend::testing::Cluster::<Book>::start(b"").unwrap();
+    cluster.act_as(zraft_backend::Caller::user("ann"));
+    for (side, price, size) in [(Side::Sell, 102, 5), (Side::Sell, 101, 3), (Side::Buy, 105, 4)] {
+        cluster.write(&Command::Place { side, price, size, ttl_ms: None }).unwrap();
+    }
+    assert_eq!(cluster.events(TRADES), [br#"{"price":101,"size":3}"#, br#"{"price":102,"size":1}"#]);
 }

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use book::api::{Command, Question, Reply, Side};
-use zraft::client::{Api, Client, Json, LightSession, Session, Typed};
+use book::api::{Command, Question, Reply, Side, Trade};
+use zraft::client::{Api, Client, Codec, Json, LightSession, Session, Start, Typed};
 use zraft::transport::{Credentials, TlsFiles};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
@@ -50,5 +50,11 @@ async fn main() -> Result<()> {
     bob.apply(&Command::Place { side: Side::Buy, price: 99, size: 1, ttl_ms: Some(3000) }).await?;
     println!("bob bids:     {:?}", top.next().await?.value);
     println!("it expires:   {:?}", top.next().await?.value);
+
+    // The cluster has kept Bob's trade.
+    let mut trades = bob.session().events("trades", Start::Oldest).await?;
+    for event in trades.next().await?.events {
+        println!("it traded:    {:?}", Json::decode::<Trade>(&event)?);
+    }
     Ok(screen.session().close().await?)
 }
