@@ -40,43 +40,43 @@ const MAX_NODES: usize = 1024;
 type Offset = i128;
 
 /// The clocks that a node's clusters take their time from.
-pub(in crate::node) struct Clocks {
+pub(crate) struct Clocks {
     /// For clusters with peers on other nodes.
-    pub(in crate::node) compared: Clock,
+    pub(crate) compared: Clock,
     /// For single-node clusters, while no other node confirms a time. It never receives the times of other nodes.
     lone: Clock,
 }
 
 /// One moment, as the two kinds of clusters see it.
 #[derive(Clone, Copy)]
-pub(in crate::node) struct Times {
+pub(crate) struct Times {
     /// The time of clusters with peers on other nodes.
-    pub(in crate::node) compared: Now,
+    pub(crate) compared: Now,
     /// The time of single-node clusters.
-    pub(in crate::node) lone: Now,
+    pub(crate) lone: Now,
 }
 
 impl Clocks {
     /// See [`Clock::new`] for `logged_ms`.
-    pub(in crate::node) fn new(node: &NodeAddr, clocks: Now, logged_ms: Option<u64>) -> Self {
+    pub(crate) fn new(node: &NodeAddr, clocks: Now, logged_ms: Option<u64>) -> Self {
         Self { compared: Clock::new(node.clone(), clocks, logged_ms), lone: Clock::new(node.clone(), clocks, None) }
     }
 
     /// Returns the times to use, given the readings of this node's clocks.
-    pub(in crate::node) fn correct(&mut self, clocks: Now) -> Times {
+    pub(crate) fn correct(&mut self, clocks: Now) -> Times {
         let (compared, lone) = (self.compared.correct(clocks), self.lone.correct(clocks));
         Times { compared, lone: if self.compared.is_agreed { compared } else { lone } }
     }
 
     /// Like [`Clock::find_wrong`], but logs that are older than the local clock are not enough to report it as wrong.
-    pub(in crate::node) fn find_wrong(&mut self, monotonic_ms: u64) -> Vec<(NodeAddr, Option<Offset>)> {
+    pub(crate) fn find_wrong(&mut self, monotonic_ms: u64) -> Vec<(NodeAddr, Option<Offset>)> {
         let trusted = if self.compared.others.is_empty() { self.lone.trusted } else { self.compared.trusted };
         self.compared.find_wrong(monotonic_ms, trusted)
     }
 }
 
 /// This node's clock, compared with those of other nodes.
-pub(in crate::node) struct Clock {
+pub(crate) struct Clock {
     node: NodeAddr,
     /// The offset of the local clock.
     own: Offset,
@@ -191,7 +191,7 @@ impl Clock {
 
     /// Records a node's reported time. Reports from this node are ignored: it connects to itself if it has hosted two
     /// peers of a cluster.
-    pub(in crate::node) fn received(&mut self, node: &NodeAddr, wall_ms: u64, monotonic_ms: u64) {
+    pub(crate) fn received(&mut self, node: &NodeAddr, wall_ms: u64, monotonic_ms: u64) {
         self.checked = None;
         if *node != self.node && (self.others.len() < MAX_NODES || self.others.contains_key(node)) {
             self.others.insert(node.clone(), Reading { offset: offset(wall_ms, monotonic_ms), at_ms: monotonic_ms });
@@ -199,7 +199,7 @@ impl Clock {
     }
 
     /// Whether it is time to send the time to other nodes. If so, also restarts the interval.
-    pub(in crate::node) fn is_send_due(&mut self, monotonic_ms: u64) -> bool {
+    pub(crate) fn is_send_due(&mut self, monotonic_ms: u64) -> bool {
         let is_due = self.sent_at_ms.is_none_or(|at_ms| monotonic_ms.saturating_sub(at_ms) >= SEND_INTERVAL_MS);
         if is_due {
             self.sent_at_ms = Some(monotonic_ms);
@@ -223,19 +223,19 @@ impl Clock {
     }
 
     /// Returns how far the local clock is ahead of the majority, in milliseconds, or `None` if there is no majority.
-    pub(in crate::node) fn ahead_of_majority_ms(&self, monotonic_ms: u64) -> Option<i64> {
+    pub(crate) fn ahead_of_majority_ms(&self, monotonic_ms: u64) -> Option<i64> {
         let ahead = self.own - self.majority(monotonic_ms)?;
         Some(i64::try_from(ahead).unwrap_or(if ahead > 0 { i64::MAX } else { i64::MIN }))
     }
 
     /// The warnings for `zraft status`.
-    pub(in crate::node) fn warnings(&self) -> Vec<String> {
+    pub(crate) fn warnings(&self) -> Vec<String> {
         self.wrong.iter().map(|(node, ahead)| warning(node, *ahead)).collect()
     }
 }
 
 /// Formats the warning for a node whose clock is `ahead` milliseconds fast, or slow if that is negative.
-pub(in crate::node) fn warning(node: &NodeAddr, ahead: Offset) -> String {
+pub(crate) fn warning(node: &NodeAddr, ahead: Offset) -> String {
     let direction = if ahead > 0 { "ahead" } else { "behind" };
     format!(
         "the clock of {node} is {} s {direction}: set it, and keep it synchronized with NTP",

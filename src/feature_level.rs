@@ -75,6 +75,8 @@ impl FeatureLevel {
     pub const EMPTIED_TABLES: Self = Self(7);
     /// The refusal of an upgrade names the row that cannot be converted.
     pub const NAMED_ROWS: Self = Self(7);
+    /// Components can have streams, and services can send requests and take webhooks.
+    pub const EVENTS: Self = Self(7);
     /// The newest level that this version supports.
     pub const NEWEST: Self = Self(7);
 

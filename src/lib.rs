@@ -63,6 +63,8 @@ mod check;
 #[doc(hidden)]
 pub mod cli;
 #[cfg(feature = "server")]
+mod clocks;
+#[cfg(feature = "server")]
 mod comparison;
 #[cfg(feature = "server")]
 mod config;
@@ -70,6 +72,8 @@ mod config;
 mod data;
 #[cfg(feature = "server")]
 mod discovery;
+#[cfg(feature = "server")]
+mod feed;
 #[cfg(feature = "server")]
 mod fleet;
 #[cfg(feature = "server")]
@@ -81,7 +85,11 @@ mod local;
 #[cfg(feature = "server")]
 pub mod node;
 #[cfg(feature = "server")]
+mod outbound;
+#[cfg(feature = "server")]
 mod project;
+#[cfg(feature = "server")]
+mod store_histories;
 #[cfg(feature = "server")]
 mod telemetry;
 #[cfg(feature = "server")]

@@ -13,6 +13,7 @@ pub(crate) mod archive;
 mod canary;
 mod data;
 mod error;
+pub(crate) mod events;
 #[cfg(feature = "client")]
 pub(crate) mod extension;
 mod fault;
@@ -25,6 +26,7 @@ pub(crate) mod location;
 mod logs;
 mod membership;
 mod multiplexed;
+pub(crate) mod outbound;
 mod peer_failure;
 mod probe;
 mod refusal;
@@ -41,6 +43,11 @@ use serde::{Deserialize, Serialize};
 pub use canary::{CanaryDifference, CanaryEnd, CanaryReport, MAX_CANARY_DIFFERENCES, MAX_CANARY_MS, RunCanary};
 pub use data::{DataItem, DataPart, DataRead, DataWrite, DataWritten, Lifetime, TableSize, UpgradePlan, UpgradeTarget};
 pub use error::RequestError;
+pub use events::{
+    Cursor, Expiry, MAX_PLAIN_NAME_BYTES, MAX_STREAMS, ParseCursorError, Start, StreamInfo, StreamRefusal, Streams,
+};
+#[doc(hidden)]
+pub use events::{Page, ReadEvents, Record};
 pub use fault::{BackendFault, CommandError, CommandReply, GuestFault};
 pub use functions::FunctionUsage;
 pub use import::{Condition, ImportItem, Imported, MAX_IMPORT_BYTES, MAX_LISTED_SKIPS, SkipCause, Skipped};
@@ -51,6 +58,12 @@ pub use membership::{ChangeMembers, ChangeRefusal, Membership};
 pub use multiplexed::{MAX_MULTIPLEXED_REQUESTS, MAX_MULTIPLEXED_STREAMS, MultiplexedRequest};
 #[allow(deprecated, reason = "these are the names of released versions")]
 pub use multiplexed::{MAX_NUMBERED, MAX_NUMBERED_STREAMS, NumberedRequest};
+#[doc(hidden)]
+pub use outbound::{Delivery, Headers, HttpRequest, HttpResponse};
+pub use outbound::{
+    MAX_HTTP_BODY_BYTES, MAX_HTTP_HEADER_BYTES, MAX_HTTP_HEADERS, MAX_HTTP_PATH_BYTES, MAX_PUSHES, MAX_WEBHOOK_BYTES,
+    OutboundChange, OutboundStatus, PushInfo, RequestInfo, Retry, SendFailure,
+};
 pub use peer_failure::PeerFailure;
 pub(crate) use peer_failure::format_failures;
 pub use probe::ProbeResult;

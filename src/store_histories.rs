@@ -43,9 +43,9 @@ const MAX_WARNINGS: usize = 64;
 
 /// This node's own history, and the processes that represent other nodes. Clones share the state.
 #[derive(Clone)]
-pub(in crate::node) struct StoreHistories {
+pub(crate) struct StoreHistories {
     node: NodeAddr,
-    pub(in crate::node) rollback_detector: RollbackDetector,
+    pub(crate) rollback_detector: RollbackDetector,
     state: Arc<Mutex<HistoriesState>>,
 }
 
@@ -81,11 +81,11 @@ struct Warning {
 }
 
 /// A connection's messages are accepted while this exists.
-pub(in crate::node) struct Admission {
+pub(crate) struct Admission {
     state: Arc<Mutex<HistoriesState>>,
     number: u64,
     /// Whether the node has a different store than before, in which case its former peers might be lost.
-    pub(in crate::node) has_begun_anew: bool,
+    pub(crate) has_begun_anew: bool,
 }
 
 impl Drop for Admission {
@@ -96,7 +96,7 @@ impl Drop for Admission {
 
 /// Why a connection was not admitted.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::node) enum Declined {
+pub(crate) enum Declined {
     #[error("its history is invalid")]
     Malformed,
     #[error("its files were put back to an older copy: its peers are to be replaced")]
@@ -120,28 +120,28 @@ pub(in crate::node) enum Declined {
 }
 
 impl StoreHistories {
-    pub(in crate::node) fn new(node: NodeAddr, rollback_detector: RollbackDetector) -> Self {
+    pub(crate) fn new(node: NodeAddr, rollback_detector: RollbackDetector) -> Self {
         Self { node, rollback_detector, state: Arc::default() }
     }
 
     /// Encodes the history of this node's store, which is sent first on each connection.
-    pub(in crate::node) fn greeting(&self) -> Vec<u8> {
+    pub(crate) fn greeting(&self) -> Vec<u8> {
         codec::encode(&self.rollback_detector.history())
     }
 
     /// Whether a peer of this node has forgotten votes and entries.
-    pub(in crate::node) fn is_outdated(&self, peer: Incarnation) -> bool {
+    pub(crate) fn is_outdated(&self, peer: Incarnation) -> bool {
         self.rollback_detector.is_outdated(peer)
     }
 
     /// Whether a peer was alone in its cluster when the files were found to be an older copy.
-    pub(in crate::node) fn was_alone(&self, peer: Incarnation) -> bool {
+    pub(crate) fn was_alone(&self, peer: Incarnation) -> bool {
         self.rollback_detector.was_alone(peer)
     }
 
     /// Decides whether to accept the messages of a new connection. Any state that the decision depends on is durable
     /// when this returns. Nodes that send no history are always accepted.
-    pub(in crate::node) async fn admit(&self, receiver: &PeerReceiver) -> Result<Option<Admission>, Declined> {
+    pub(crate) async fn admit(&self, receiver: &PeerReceiver) -> Result<Option<Admission>, Declined> {
         let (node, connection) = (receiver.sender(), receiver.connection());
         let Some(greeting) = receiver.greeting().filter(|greeting| !greeting.is_empty()) else { return Ok(None) };
         // While a peer is being replaced on its own node, two members of a cluster live there, and the node dials
@@ -250,7 +250,7 @@ impl StoreHistories {
     }
 
     /// Sets the warning about a node for `zraft status`, replacing any earlier one.
-    pub(in crate::node) fn warn(&self, node: &NodeAddr, text: String) {
+    pub(crate) fn warn(&self, node: &NodeAddr, text: String) {
         let mut state = lock(&self.state);
         if state.warnings.len() < MAX_WARNINGS || state.warnings.contains_key(node) {
             state.warnings.insert(node.clone(), Warning { text, at: Instant::now() });
@@ -258,7 +258,7 @@ impl StoreHistories {
     }
 
     /// The warnings for `zraft status`.
-    pub(in crate::node) fn warnings(&self) -> Vec<String> {
+    pub(crate) fn warnings(&self) -> Vec<String> {
         let state = lock(&self.state);
         let text = |warning: &Warning| format!("{} ({} s ago)", warning.text, warning.at.elapsed().as_secs());
         state.warnings.values().map(text).collect()
@@ -266,7 +266,7 @@ impl StoreHistories {
 }
 
 /// Random numbers for an opening of the store.
-pub(in crate::node) fn seeds() -> Result<Seeds, getrandom::Error> {
+pub(crate) fn seeds() -> Result<Seeds, getrandom::Error> {
     let random_u128 = || Ok::<_, getrandom::Error>(u128::from(getrandom::u64()?) << 64 | u128::from(getrandom::u64()?));
     Ok(Seeds { store: random_u128()?, secret: random_u128()?, opening: getrandom::u64()? })
 }

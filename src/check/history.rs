@@ -96,6 +96,7 @@ impl History {
                 | Command::ChangeSettings { .. }
                 | Command::ChangeTimer { .. }
                 | Command::Import { .. }
+                | Command::Outside { .. }
                 | Command::WriteData { .. }
                 | Command::WithClaims { .. },
             )

@@ -17,10 +17,14 @@ use crate::client::multiplexed::{OnSilence, ReplyError, ReplyFuture};
 use crate::client::node_connection::{NodeConnection, StreamHandle};
 use crate::client::path::Path;
 use crate::codec::{self, DecodeError};
-use crate::protocol::extension::{Wire, WireRequest};
+use crate::protocol::extension::{EventsRequest, ExtensionRequest, Wire, WireRequest};
 use crate::protocol::{MAX_FRAME_BYTES, NodeRefusal, Reply, Request, RequestError};
+use crate::sys::clock::to_ms;
 use crate::transport::{ConnectError, FrameError, FrameReader, FrameWriter};
-use crate::types::NodeAddr;
+use crate::types::{NodeAddr, PeerId};
+
+/// A node that holds a poll is probed if nothing has arrived from it for this long.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maximum size of one frame of a body, in bytes.
 pub(super) const BODY_CHUNK_BYTES: usize = 256 << 10;
@@ -187,6 +191,32 @@ impl Client {
             Ok(request) => self.call_encoded(node, &request, body, timeout).await,
             Err(error) => Ok(Reply::Failed(error)),
         }
+    }
+
+    /// Sends a request about events, also on behalf of another client. The node may hold it for `wait`, unless it falls
+    /// silent.
+    pub(super) async fn call_events(
+        &self,
+        peer: &PeerId,
+        request: EventsRequest,
+        (timeout, wait): (Duration, Duration),
+    ) -> Result<Reply, CallError> {
+        let (node, name, timeout_ms) = (peer.node(), self.name_of(peer), to_ms(timeout) * 9 / 10);
+        let late = |_| CallError::Timeout { node: node.clone(), after: timeout + wait };
+        if let Some(local) = self.local(node) {
+            return tokio::time::timeout(timeout + wait, local.events(name, request, timeout_ms)).await.map_err(late);
+        }
+
+        let principal = self.on_behalf_of.as_ref().map(|it| (it.identity.clone(), it.claims.clone()));
+        let request =
+            WireRequest::from(ExtensionRequest::Events { peer: name, principal, request, timeout_ms }).encode();
+        let connection = self.node_connection(node, timeout).await?;
+        let exchange = async {
+            let exchanged = self.exchange(&connection.connection, &request, &Bytes::new()).await;
+            exchanged.map_err(|error| error.into_call_error(node, timeout))
+        };
+        let answer = connection.while_available(PROBE_INTERVAL, exchange);
+        tokio::time::timeout(timeout + wait, answer).await.map_err(late)?
     }
 
     pub(super) fn encode_wire(&self, request: &WireRequest) -> Result<Vec<u8>, RequestError> {

@@ -3,6 +3,8 @@
 //! Reads, and writes with a request ID, are retried until they succeed or time out. They fail over as soon as a node is
 //! silent, since it might be frozen. Other writes are retried only if they were certainly not applied.
 
+mod events;
+
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -364,7 +366,8 @@ impl LightSession {
         // cache.
         Box::pin(async move {
             let mut attempts = Attempts::default();
-            let result = self.run_attempts(request, kind, (started, peer, result), &mut attempts).await;
+            let attempt = |peer, times| self.attempt(peer, &request, times, kind);
+            let result = self.run_attempts(attempt, kind, (started, peer, result), &mut attempts).await;
             result.map_err(|error| match attempts.may_have_run {
                 true => SessionError::Unknown(format!("an attempt got no answer, and the last one failed: {error}")),
                 false => error,
@@ -379,10 +382,11 @@ impl LightSession {
         chosen.ok_or(SessionError::NoPeers)
     }
 
-    /// Continues a call that has `started` at a peer. `first` is that peer's result, if the request was sent.
-    async fn run_attempts(
+    /// Continues a call that has `started` at a peer. `first` is that peer's result, if the request was sent. `attempt` gets
+    /// its timeout and the call's deadline.
+    async fn run_attempts<F: Future<Output = Result<Reply, CallError>>>(
         &self,
-        request: impl Fn(&PeerId, u64) -> Request,
+        attempt: impl Fn(PeerId, (Duration, Instant)) -> F,
         kind: CallKind,
         (started, mut peer, mut first): (Instant, PeerId, Option<Result<Reply, CallError>>),
         attempts: &mut Attempts,
@@ -400,7 +404,7 @@ impl LightSession {
             let result = match first.take() {
                 Some(result) => result,
                 None => match self.connect_to(&mut peer, timeout, &mut attempts.reasons).await {
-                    Ok(()) => self.attempt(&peer, &request, (timeout, deadline), kind).await,
+                    Ok(()) => attempt(peer.clone(), (timeout, deadline)).await,
                     Err(error) => Err(error),
                 },
             };
@@ -455,7 +459,7 @@ impl LightSession {
 
     async fn attempt(
         &self,
-        peer: &PeerId,
+        peer: PeerId,
         request: impl Fn(&PeerId, u64) -> Request,
         (mut timeout, deadline): (Duration, Instant),
         kind: CallKind,
@@ -468,7 +472,7 @@ impl LightSession {
             }
             timeout = timeout.max(deadline.saturating_duration_since(Instant::now()));
         }
-        let request = &request(peer, node_timeout_ms(timeout));
+        let request = &request(&peer, node_timeout_ms(timeout));
         if is_remote && request.may_be_multiplexed() {
             self.client.ask(peer.node(), request, timeout, kind.on_silence()).await?.await
         } else {

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use crate::client::CallError;
+use crate::protocol::extension::EventsRequest;
 use crate::protocol::{Reply, Request, RequestError, SessionRequest, SessionStart};
 use crate::types::NodeAddr;
 
@@ -24,6 +25,9 @@ pub(crate) trait LocalNode: Send + Sync {
 
     /// Executes a request that has one answer and no body.
     fn call(&self, request: Request, timeout: Duration) -> BoxFuture<'_, Result<Reply, CallError>>;
+
+    /// Executes a request about events, and answers like [`call`](Self::call).
+    fn events(&self, peer: String, request: EventsRequest, timeout_ms: u64) -> BoxFuture<'_, Reply>;
 
     /// Starts a live query at a peer, and returns its answers.
     fn live(

@@ -20,6 +20,7 @@
 //! - [`Locks`] and [`Election`] grant a [`Lease`], which has a fencing token and reports its loss.
 //! - [`Service`] calls the functions of a service, and has [live queries](Live). `zraft generate rust` writes a
 //!   [typed client](generated) for one.
+//! - [`Events`] follows a stream of events, from a [`Cursor`].
 //! - [`Logs`] follows what a component logs, and why its calls fail.
 //!
 //! # Reading and writing
@@ -115,6 +116,7 @@ mod coordination;
 mod creation;
 mod data;
 mod drain;
+mod events;
 mod exchange;
 pub mod fleet;
 pub mod generated;
@@ -132,6 +134,7 @@ mod membership;
 mod multiplexed;
 mod node_activity;
 mod node_connection;
+mod outbound;
 mod path;
 mod peers;
 mod planned_upgrade;
@@ -151,6 +154,7 @@ mod typed;
 #[cfg(feature = "server")]
 pub(crate) mod upstream;
 
+pub use crate::protocol::{Cursor, Start};
 pub use archive::ArchiveRequestError;
 pub use backup::{BackupDownload, BackupUpload};
 pub use calls::CallError;
@@ -159,6 +163,7 @@ pub use connection::Client;
 pub use coordination::{Election, Lease, LeaseError, Locks};
 pub use creation::{CreateError, Created, NewCluster};
 pub use data::{DataDownload, DataWriter, Tables};
+pub use events::{EventEntry, Events, EventsError};
 pub use indexed::Indexed;
 pub use kv::{CompareAndSet, Kv, KvError, KvPage};
 pub use kv_api::{KvCommand, KvEntry, KvExpected, KvQuery, KvReply};

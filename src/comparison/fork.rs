@@ -97,7 +97,13 @@ impl Fork {
             return Effect::apply(&mut self.machine, entry, &ruled(Some(Ruling::Skip(fault))), components);
         }
         let outcome = Outcome::Written(Err(CommandError::Fault(fault)));
-        let applied = Applied { position: entry.position(), outcome, changed: Vec::new(), chain: self.machine.chain() };
+        let applied = Applied {
+            position: entry.position(),
+            outcome,
+            changed: Vec::new(),
+            events: Vec::new(),
+            chain: self.machine.chain(),
+        };
         Ok(Effect::of(applied, &mut self.machine))
     }
 

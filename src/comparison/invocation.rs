@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::JsonCall;
 use crate::access::client_of;
 use crate::interface::{Call, Interface};
-use crate::machine::{Caller, Command, Machine};
+use crate::machine::{Caller, Command, Machine, OutsideCommand};
 use crate::protocol::DataWrite;
 use crate::raft::{Entry, Payload};
 use crate::types::Index;
@@ -65,7 +65,11 @@ impl Invocation {
             Command::ChangeSettings { by, .. } => ("settings", by),
             Command::ChangeTimer { by, .. } => ("change-timer", by),
             Command::WriteData { by, write: DataWrite::Import(_) } | Command::Import { by, .. } => ("import", by),
-            Command::WriteData { write: DataWrite::Prepare(_), .. }
+            Command::Outside { by, command } if !matches!(*command, OutsideCommand::Pushed { .. }) => {
+                (command.name(), by)
+            }
+            Command::Outside { .. }
+            | Command::WriteData { write: DataWrite::Prepare(_), .. }
             | Command::OpenSession(_)
             | Command::RaiseLevel { .. }
             | Command::SetSeed { .. }
@@ -110,6 +114,7 @@ pub(crate) fn call_of(command: &mut Command) -> Option<&mut Bytes> {
         | Command::ChangeSettings { .. }
         | Command::ChangeTimer { .. }
         | Command::Import { .. }
+        | Command::Outside { .. }
         | Command::WriteData { .. } => None,
     }
 }

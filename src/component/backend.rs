@@ -4,8 +4,8 @@
 use bytes::Bytes;
 
 use crate::component::{
-    BackendAnswer, BackendCommand, BackendOutcome, Budget, Fault, Key, Moment, Origin, Seed, SnapshotError, StartError,
-    StateReader, copy_state,
+    BackendAnswer, BackendCommand, BackendOutcome, Budget, Event, Fault, Key, Moment, Origin, Seed, SnapshotError,
+    StartError, StateReader, Stream, copy_state,
 };
 use crate::feature_level::FeatureLevel;
 use crate::settings::Budgets;
@@ -103,6 +103,17 @@ pub trait Backend: Send {
     /// Whether its commands need their [caller](BackendCommand::caller).
     fn reads_caller(&self) -> bool {
         false
+    }
+
+    /// The streams that it emits into. They never change.
+    fn streams(&self) -> &[Stream] {
+        &[]
+    }
+
+    /// Removes and returns the events that the entry with this index has emitted. The machine asks for each entry in
+    /// order, after the calls for its batch.
+    fn take_events(&mut self, _index: u64) -> Vec<Event> {
+        Vec::new()
     }
 
     /// Ends a session: removes its ephemeral data and returns the changed keys.

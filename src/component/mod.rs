@@ -5,6 +5,7 @@
 
 mod backend;
 mod call;
+mod events;
 mod read_set;
 mod seed;
 mod state_reader;
@@ -14,6 +15,7 @@ pub use call::{
     BackendAnswer, BackendCommand, BackendOutcome, BackendReply, Budget, Caller, CallerKind, Fault, Key, Moment,
     Origin, StartError,
 };
+pub use events::{Event, Stream};
 pub use read_set::ReadSet;
 pub use seed::Seed;
 pub(crate) use state_reader::copy_state;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::archive::Location;
 use crate::config::archive_targets::TargetLocations;
+use crate::outbound::Endpoints;
 use crate::store::DEFAULT_STATE_CACHE_BYTES;
 use crate::types::NodeAddr;
 use crate::wasm::DEFAULT_INSTANCE_CACHE_BYTES;
@@ -21,6 +22,7 @@ const MAX_DEFAULT_IO_THREADS: usize = 16;
 #[derive(Clone, Debug)]
 pub struct NodeOptions {
     pub(crate) archive_targets: TargetLocations,
+    pub(crate) endpoints: Endpoints,
     pub(crate) seed_nodes: BTreeSet<NodeAddr>,
     pub(crate) zone: Option<String>,
     pub(crate) ready_grace: Duration,
@@ -33,6 +35,7 @@ impl Default for NodeOptions {
     fn default() -> Self {
         Self {
             archive_targets: TargetLocations::new(),
+            endpoints: Endpoints::default(),
             seed_nodes: BTreeSet::new(),
             zone: None,
             ready_grace: Duration::from_secs(10),
@@ -53,6 +56,12 @@ impl NodeOptions {
     #[must_use]
     pub fn archive_targets(self, archive_targets: TargetLocations) -> Self {
         Self { archive_targets, ..self }
+    }
+
+    /// Sets the endpoints that clusters can call, and the secrets of their webhooks. Default: none.
+    #[must_use]
+    pub fn endpoints(self, endpoints: Endpoints) -> Self {
+        Self { endpoints, ..self }
     }
 
     /// Makes the node join the fleet of these nodes: advertised addresses, or a DNS name that several share. The list may

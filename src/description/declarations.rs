@@ -28,6 +28,22 @@ pub struct Description {
     // Only the node needs to know, and clients of 0.2.0 would refuse the key.
     #[serde(rename = "checks-imports", skip_serializing)]
     pub checks_imports: bool,
+    /// The streams that it emits into.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub streams: Vec<StreamDeclaration>,
+}
+
+/// A stream of events.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct StreamDeclaration {
+    /// Its name.
+    pub name: String,
+    /// The type of its events.
+    pub data: DataType,
+    /// Who may read it.
+    pub readers: Callers,
 }
 
 /// A table of a service.
@@ -50,6 +66,9 @@ pub struct Table {
     /// The indexes that the service keeps.
     #[serde(default)]
     pub computed_indexes: Vec<ComputedIndex>,
+    /// Who may read the stream of its changes, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub changes: Option<Callers>,
 }
 
 /// An index on a list of fields.
@@ -91,6 +110,24 @@ pub struct TimerKind {
     pub name: String,
     /// The type of their data.
     pub data: DataType,
+    /// Set if they carry the outcomes of requests to this endpoint.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub endpoint: Option<String>,
+    /// Set if they carry webhooks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub webhook: Option<WebhookDeclaration>,
+}
+
+/// How a kind of webhook arrives.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct WebhookDeclaration {
+    /// The name of its secret in the configuration of the nodes.
+    pub secret: String,
+    /// The headers that its handler gets.
+    #[serde(default)]
+    pub headers: Vec<String>,
 }
 
 /// A function with its [rule](FunctionRule).
@@ -144,18 +181,24 @@ impl Description {
 
     /// Whether the service uses this claim.
     pub(crate) fn names_claim(&self, claim: &str) -> bool {
-        let needs_it = |it: &FunctionDeclaration| matches!(&it.callers, Callers::Claim { name, .. } if name == claim);
-        self.claims.iter().any(|name| name == claim) || self.functions.iter().any(needs_it)
+        self.claims.iter().chain(self.claims_of_rules()).any(|name| name == claim)
+    }
+
+    /// The claims that decide who may call a function or read a stream.
+    fn claims_of_rules(&self) -> impl Iterator<Item = &String> {
+        let callers = self.functions.iter().map(|function| &function.callers);
+        callers.chain(self.readers().map(|(_, readers)| readers)).filter_map(|callers| match callers {
+            Callers::Claim { name, .. } => Some(name),
+            _ => None,
+        })
     }
 
     /// The part that clients may know.
     #[must_use]
     pub fn rules(&self) -> Rules {
-        let mut rules = Rules { claims: self.claims.iter().cloned().collect(), ..Rules::default() };
+        let claims = self.claims.iter().chain(self.claims_of_rules()).cloned().collect();
+        let mut rules = Rules { claims, ..Rules::default() };
         for FunctionDeclaration { name, kind, callers, ephemeral } in self.functions.iter().cloned() {
-            if let Callers::Claim { name, .. } = &callers {
-                rules.claims.insert(name.clone());
-            }
             rules.functions.insert(name, FunctionRule { kind, callers, ephemeral });
         }
         rules

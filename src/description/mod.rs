@@ -9,6 +9,7 @@
 //! - `agreement` compares the values that two builds have stored.
 //! - `index` finds the key that a row has in an index.
 //! - `json` and `items` convert stored data to JSON and back, and `lines` adds what an import must know about it.
+//! - `streams` converts events to JSON, and `outside` encodes responses and webhooks.
 //! - [`UpgradeArgument`] carries an operator's consent to lose data.
 
 #[cfg(feature = "server")]
@@ -24,7 +25,9 @@ mod items;
 mod json;
 mod key;
 mod lines;
+pub(crate) mod outside;
 mod row_format;
+pub(crate) mod streams;
 #[cfg(test)]
 mod tests;
 mod types;
@@ -33,7 +36,9 @@ mod validate;
 #[cfg(feature = "server")]
 pub(crate) use agreement::Agreement;
 pub use argument::UpgradeArgument;
-pub use declarations::{ComputedIndex, Description, FunctionDeclaration, HostIndex, Table, TimerKind};
+pub use declarations::{
+    ComputedIndex, Description, FunctionDeclaration, HostIndex, StreamDeclaration, Table, TimerKind, WebhookDeclaration,
+};
 pub(crate) use declarations::{prefix_of, split_name};
 pub(crate) use index::{IndexLayout, StoredRow};
 pub use items::guess_json;

@@ -8,6 +8,8 @@ use super::key::is_key_type;
 use super::{DataType, Description, Table};
 use crate::access::{Callers, FunctionKind, is_subject};
 use crate::interface::{Interface, quoted};
+use crate::protocol::MAX_STREAMS;
+use crate::protocol::events::check_plain_name;
 
 /// Maximum size of a description in JSON, in bytes.
 pub const MAX_DESCRIPTION_BYTES: usize = 256 << 10;
@@ -85,19 +87,43 @@ impl Description {
         }
         for timer in &self.timers {
             let checked = if timer.name.contains('/') { Err("its name has a slash".to_owned()) } else { Ok(()) };
-            checked.and(check_type(&timer.data, 0)).map_err(|reason| format!("the timer {}: {reason}", timer.name))?;
+            let checked = checked.and(check_type(&timer.data, 0)).and(timer.check_outside());
+            checked.map_err(|reason| format!("the timer {}: {reason}", timer.name))?;
         }
+        self.check_streams()?;
         for function in &self.functions {
             let name = quoted(&function.name);
             if function.ephemeral && function.kind == FunctionKind::Query {
                 return Err(format!("the function {name} is a query, so it cannot be ephemeral"));
             }
-            if matches!(&function.callers, Callers::Claim { values, .. } if !values.iter().all(|it| is_subject(it))) {
+            if has_unprintable_value(&function.callers) {
                 return Err(format!("the function {name} needs a claim whose value is not printable text"));
             }
         }
         Ok(())
     }
+
+    fn check_streams(&self) -> Result<(), String> {
+        if self.readers().count() > MAX_STREAMS {
+            return Err(format!("it has more than {MAX_STREAMS} streams, including those of tables"));
+        }
+        for (name, readers) in self.readers() {
+            check_plain_name("a stream", name)?;
+            if has_unprintable_value(readers) {
+                return Err(format!("the stream {name} needs a claim whose value is not printable text"));
+            }
+        }
+
+        let names = self.streams.iter().map(|stream| &stream.name);
+        check_distinct("streams or tables", names.chain(self.tables.iter().map(|table| &table.name)))?;
+        self.streams.iter().try_for_each(|stream| {
+            check_type(&stream.data, 0).map_err(|reason| format!("the stream {}: {reason}", stream.name))
+        })
+    }
+}
+
+fn has_unprintable_value(callers: &Callers) -> bool {
+    matches!(callers, Callers::Claim { values, .. } if !values.iter().all(|it| is_subject(it)))
 }
 
 fn check_table(table: &Table) -> Result<(), String> {

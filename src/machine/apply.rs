@@ -91,11 +91,11 @@ impl Machine {
                 // The new backend takes over the state after all earlier entries.
                 self.run(std::mem::take(&mut batch), applied)?;
                 let (outcome, changed) = self.upgrade(at, upgrade, budget, components)?;
-                self.record(entry, outcome, changed, None, applied);
+                self.record(entry, outcome, changed, None, applied)?;
             } else if let Step::ChangeSettings(changes) = step {
                 self.run(std::mem::take(&mut batch), applied)?;
                 let outcome = self.change_settings(at, changes, budget, components)?;
-                self.record(entry, outcome, Vec::new(), None, applied);
+                self.record(entry, outcome, Vec::new(), None, applied)?;
             } else {
                 let is_level = matches!(step, Step::Level(_));
                 let ends_batch = is_kept || step.ends_batch(self.kind());
@@ -186,6 +186,7 @@ impl Machine {
                 self.decide_as_admin(by.as_deref(), Step::ChangeTimer { name, action }, skipped())
             }
             Command::Import { by, batch } => self.decide_as_admin(by.as_deref(), Step::Import(batch), skipped()),
+            Command::Outside { by, command } => self.decide_as_admin(by.as_deref(), Step::Outside(command), skipped()),
             Command::WriteData { by, write } => self.decide_as_admin(by.as_deref(), Step::WriteData(write), skipped()),
         };
         Ok((step, None))
@@ -337,7 +338,7 @@ impl Machine {
         self.sessions.prefetch(batch.steps.iter().filter_map(|(_, _, cursor)| Some((*cursor)?.session)));
         for (entry, step, cursor) in batch.steps {
             let (outcome, changed) = self.complete(entry, step, cursor, &mut outcomes)?;
-            self.record(entry, outcome, changed, cursor, applied);
+            self.record(entry, outcome, changed, cursor, applied)?;
         }
         assert!(outcomes.next().is_none(), "each command belongs to a step");
         Ok(())
@@ -413,6 +414,10 @@ impl Machine {
             },
             Step::Import(batch) => return self.instance.import(at, batch).map(with_encoded_reply),
             Step::WriteData(write) => return self.instance.write_data(at, &write).map(with_encoded_reply),
+            Step::Outside(command) => match self.apply_outside(at, *command)? {
+                Ok(changed) => return Ok((Outcome::Written(Ok(Bytes::new())), changed)),
+                Err(reason) => Outcome::Written(Err(CommandError::Refused(reason))),
+            },
             Step::NotAllowed(denied) => Outcome::Denied(denied),
             Step::Access(set) => set.map_or_else(Outcome::AccessNotSet, Outcome::AccessSet),
             Step::Level(level) => Outcome::Level(level),
@@ -452,7 +457,7 @@ impl Machine {
         }
     }
 
-    /// Adds an applied entry to the hash chain and to `applied`.
+    /// Adds an applied entry to the streams, to the hash chain and to `applied`.
     fn record(
         &mut self,
         entry: &Entry,
@@ -460,12 +465,15 @@ impl Machine {
         changed: Vec<Key>,
         cursor: Option<SessionCursor>,
         applied: &mut Vec<Applied>,
-    ) {
+    ) -> Result<(), Fault> {
         assert_eq!(entry.index, self.applied.index.next(), "entries are applied in order and without gaps");
+        let events = self.keep_events(entry)?;
         self.chain.extend(entry, &outcome, &changed, cursor);
+        self.chain.add_events(&events);
         self.applied = entry.position();
         self.time_ms = entry.time_ms;
-        applied.push(Applied { position: entry.position(), outcome, changed, chain: self.chain });
+        applied.push(Applied { position: entry.position(), outcome, changed, events, chain: self.chain });
+        Ok(())
     }
 
     /// Applies commands in one call of the backend.

@@ -4,7 +4,7 @@ use twox_hash::XxHash3_128;
 
 use crate::codec;
 use crate::machine::session::SessionCursor;
-use crate::machine::{Command, Key, Outcome};
+use crate::machine::{Command, Event, Key, Outcome};
 use crate::raft::{Entry, Payload};
 use crate::types::HashChain;
 
@@ -19,6 +19,13 @@ impl HashChain {
         let redacted = redact_seed(entry, outcome);
         let link = (*self, redacted.as_ref().unwrap_or(entry), outcome, changed, cursor);
         codec::with_encoded(&link, |bytes| self.0 = XxHash3_128::oneshot(bytes));
+    }
+
+    /// Adds the events of that entry. Without any, the chain stays as it is in versions that have none.
+    pub(super) fn add_events(&mut self, events: &[Event]) {
+        for Event { stream, data } in events {
+            codec::with_encoded(&(*self, &**stream, data), |bytes| self.0 = XxHash3_128::oneshot(bytes));
+        }
     }
 }
 

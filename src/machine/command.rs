@@ -11,7 +11,7 @@ use crate::codec::{self, DecodeError};
 use crate::component::{Fault, Seed};
 use crate::feature_level::FeatureLevel;
 use crate::machine::SessionTerms;
-use crate::protocol::{DataWrite, ImportBatch, TimerAction};
+use crate::protocol::{DataWrite, Delivery, HttpResponse, ImportBatch, OutboundChange, TimerAction};
 use crate::settings::Setting;
 use crate::types::{Index, SessionId};
 
@@ -133,6 +133,46 @@ pub enum Command {
         /// The items.
         batch: ImportBatch,
     },
+    /// Changes what the cluster sends, or brings in what an endpoint has sent. The reply is empty, or a refusal.
+    Outside {
+        /// The requesting client; `None` for nodes and administrators.
+        by: Option<String>,
+        /// What to do.
+        command: Box<OutsideCommand>,
+    },
+}
+
+/// The contents of [`Command::Outside`]. Only add variants at the end.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OutsideCommand {
+    /// An operator's change.
+    Change(OutboundChange),
+    /// The responses to the requests with these IDs. Those that are no longer pending are ignored.
+    Responses(Vec<(u64, HttpResponse)>),
+    /// A verified webhook.
+    Webhook(Delivery),
+    /// A push has delivered all events up to an entry.
+    Pushed {
+        /// The name of the push.
+        name: String,
+        /// [`Push::set_at`](super::Push::set_at), which is different if the push was moved since.
+        set_at: Index,
+        /// The entry.
+        through: Index,
+    },
+}
+
+impl OutsideCommand {
+    /// A word for it, in listings of the log.
+    #[must_use]
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Change(_) => "outbound",
+            Self::Responses(_) => "responses",
+            Self::Webhook(_) => "webhook",
+            Self::Pushed { .. } => "pushed",
+        }
+    }
 }
 
 impl Command {

@@ -40,7 +40,10 @@ impl Machine {
 
         let backend_version = instance.version()?;
         instance.set_level(self.level);
+        let mut outside = self.outside.clone();
+        outside.upgrade(at, &self.instance, &instance);
         Ok(Ok(Self {
+            outside,
             genesis: Genesis { component, ..self.genesis.clone() },
             sessions: self.sessions.clone(),
             request_ids: self.request_ids.clone(),

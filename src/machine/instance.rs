@@ -6,8 +6,9 @@ use bytes::Bytes;
 
 use crate::component::{
     Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, Budget, Caller, Fault, Key, Moment, Origin,
-    Seed, SnapshotError, StartError, StateReader,
+    Seed, SnapshotError, StartError, StateReader, Stream,
 };
+use crate::description::Description;
 use crate::feature_level::FeatureLevel;
 use crate::protocol::{DataWrite, DataWritten, ImportBatch, Imported};
 use crate::service::{self, Service, ServiceFactory, State, ViewAnswer};
@@ -178,6 +179,18 @@ impl Instance {
                 .view()
                 .query(at, &Caller::default(), &Bytes::copy_from_slice(request))
                 .map(ViewAnswer::into_answer),
+        }
+    }
+
+    pub(super) fn streams(&self) -> &[Stream] {
+        either!(self, it => it.streams())
+    }
+
+    /// Whether the component needs [`FeatureLevel::EVENTS`].
+    pub(super) fn has_events_or_calls(&self) -> bool {
+        match self {
+            Self::Backend(backend) => !backend.streams().is_empty(),
+            Self::Service(service) => service.description().is_some_and(Description::has_events_or_calls),
         }
     }
 

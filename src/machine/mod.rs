@@ -16,6 +16,7 @@
 //! - `fork`: machines that leave their cluster's history.
 //! - `timeline`: why indexes and IDs rise across restores.
 //! - `settings`: changes of the cluster's settings.
+//! - `events`: how streams are kept. `outside`: pushes, responses and webhooks.
 //! - `deadline`: how a component runs work at a given time.
 //! - `transactional`: why a service survives a fault, and where its batches end.
 //! - [`MachineView`]: the state of a service, for concurrent queries.
@@ -26,10 +27,13 @@ mod apply;
 mod chain;
 mod command;
 mod deadline;
+mod events;
 mod fork;
 mod genesis;
 mod instance;
 mod outcome;
+mod outside;
+mod outside_state;
 #[cfg(feature = "server")]
 mod prefetch;
 mod request_ids;
@@ -51,13 +55,16 @@ use bytes::Bytes;
 
 pub use crate::component::{
     Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, BackendReply, Budget, Caller, CallerKind,
-    Fault, Key, MemoryUse, Moment, Origin, ReadSet, Seed, SnapshotError, StartError, StateReader,
+    Event, Fault, Key, MemoryUse, Moment, Origin, ReadSet, Seed, SnapshotError, StartError, StateReader, Stream,
 };
 pub use crate::service::{StateUsage, ViewAnswer};
-pub use command::Command;
+pub use command::{Command, OutsideCommand};
+pub use events::{StreamAccess, StreamView};
 pub use genesis::Genesis;
 pub use instance::{Chunks, ComponentSource, Factory, Instance, Instantiate, Kind, NoOtherBackends};
 pub use outcome::{Applied, Outcome};
+pub use outside::OutboundView;
+pub use outside_state::Push;
 #[cfg(feature = "server")]
 pub(crate) use prefetch::TrialCalls;
 pub use request_ids::RequestIdChanges;
@@ -93,10 +100,11 @@ use crate::settings::ExtendedSettings;
 use crate::types::{ClusterId, Digest, HashChain, Index, LogPosition, SessionId};
 use crate::util::fault_injection::{self, Bug};
 use deadline::Postponed;
+use outside_state::Outside;
 use request_ids::RequestIds;
 use session::Sessions;
 use signatures::FormerSignatures;
-use snapshot::{HostPartRef, split};
+use snapshot::{HostPartRef, OptionalParts, split};
 
 /// One replica's machine.
 ///
@@ -121,6 +129,7 @@ pub struct Machine {
     level: FeatureLevel,
     /// `None` below [`FeatureLevel::SECRET_SEED`].
     seed: Option<Seed>,
+    outside: Outside,
     backend_version: String,
     instance: Instance,
     postponed: Postponed,
@@ -149,6 +158,7 @@ impl Machine {
             signatures: Arc::default(),
             level: FeatureLevel::FIRST,
             seed: None,
+            outside: Outside::default(),
             backend_version,
             instance,
             postponed: Postponed::default(),
@@ -242,6 +252,7 @@ impl Machine {
             signatures: Arc::new(head.host.signatures),
             level,
             seed: head.host.seed,
+            outside: head.host.outside,
             backend_version,
             instance,
             postponed: Postponed::default(),
@@ -303,6 +314,7 @@ impl Machine {
             extended: self.extended,
             signatures: (*self.signatures).clone(),
             seed: self.seed,
+            outside: self.outside.clone(),
         };
         SnapshotHead { meta, cluster, backend: component, chain: self.chain, host }
     }
@@ -331,7 +343,8 @@ impl Machine {
             access: &self.access,
             level: self.level,
         };
-        part.encode(request_ids, self.extended, &self.signatures, self.seed)
+        let Self { extended, signatures, seed, outside, .. } = self;
+        part.encode(OptionalParts { request_ids, extended: *extended, signatures, seed: *seed, outside })
     }
 
     /// Writes the component's part of a snapshot of the current state.

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::{AccessControl, AccessDenied, AccessRefusal};
 use crate::feature_level::FeatureLevel;
-use crate::machine::{Key, SessionTerms};
+use crate::machine::{Event, Key, SessionTerms};
 use crate::protocol::{BackendFault, CommandReply, SessionEnd, SessionRefusal, UpgradeRefusal};
 use crate::settings::Setting;
 use crate::types::{Digest, HashChain, Index, LogPosition, SessionId};
@@ -18,6 +18,8 @@ pub struct Applied {
     pub outcome: Outcome,
     /// The keys whose data changed.
     pub changed: Vec<Key>,
+    /// What it has added to the streams.
+    pub events: Vec<Event>,
     /// The hash chain after it.
     pub chain: HashChain,
 }

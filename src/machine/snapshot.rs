@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::access::AccessControl;
 use crate::codec::{self, DecodeError};
 use crate::feature_level::FeatureLevel;
+use crate::machine::outside_state::Outside;
 use crate::machine::request_ids::{RequestIdChanges, RequestIds};
 use crate::machine::session::Sessions;
 use crate::machine::signatures::FormerSignatures;
@@ -92,9 +93,21 @@ pub struct HostPart {
     /// Encoded after the settings, and omitted if empty.
     #[serde(skip)]
     pub(super) signatures: FormerSignatures,
-    /// Encoded last, if there is one.
+    /// Encoded after the signatures, if there is one. Zeros stand for none if more follows.
     #[serde(skip)]
     pub(super) seed: Option<Seed>,
+    /// Encoded last, with whether there is a seed, and omitted if unused.
+    #[serde(skip)]
+    pub(super) outside: Outside,
+}
+
+/// The parts that follow the others.
+pub(super) struct OptionalParts<'a> {
+    pub(super) request_ids: &'a RequestIds,
+    pub(super) extended: ExtendedSettings,
+    pub(super) signatures: &'a FormerSignatures,
+    pub(super) seed: Option<Seed>,
+    pub(super) outside: &'a Outside,
 }
 
 /// A borrowed [`HostPart`] for encoding. It avoids copying the sessions, which can be many, while commands are blocked.
@@ -118,16 +131,18 @@ impl HostPart {
     /// Encodes the host part for the snapshot's header.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        with_optional_parts(codec::encode(self), &self.request_ids, self.extended, &self.signatures, self.seed)
+        self.encode_with(&self.request_ids)
+    }
+
+    fn encode_with(&self, request_ids: &RequestIds) -> Bytes {
+        let Self { extended, signatures, seed, outside, .. } = self;
+        OptionalParts { request_ids, extended: *extended, signatures, seed: *seed, outside }.after(codec::encode(self))
     }
 
     /// Encodes it for a new database, as [`Machine::split_host_part`](super::Machine::split_host_part) does.
     #[must_use]
     pub fn split(&self) -> (Bytes, RequestIdChanges) {
-        let encode = |request_ids: &RequestIds| {
-            with_optional_parts(codec::encode(self), request_ids, self.extended, &self.signatures, self.seed)
-        };
-        split(self.level, &self.request_ids, Index::ZERO, encode)
+        split(self.level, &self.request_ids, Index::ZERO, |request_ids| self.encode_with(request_ids))
     }
 
     /// Replaces the request IDs with those in these [rows](RequestIdChanges::added).
@@ -155,7 +170,13 @@ impl HostPart {
         let rest = &rest[used..];
         let (signatures, used) = if rest.is_empty() { Default::default() } else { codec::decode_prefix(rest)? };
         let rest = &rest[used..];
-        let seed = if rest.is_empty() { None } else { Some(codec::decode(rest)?) };
+        let (seed, used) = if rest.is_empty() {
+            (None, 0)
+        } else {
+            codec::decode_prefix(rest).map(|(seed, used)| (Some(seed), used))?
+        };
+        let rest = &rest[used..];
+        let (has_seed, outside) = if rest.is_empty() { (true, Outside::default()) } else { codec::decode(rest)? };
 
         let mut settings = ClusterSettings::default();
         changes.into_iter().for_each(|setting| settings.set(setting));
@@ -164,7 +185,8 @@ impl HostPart {
             request_ids,
             extended: settings.extended,
             signatures,
-            seed,
+            seed: seed.filter(|_| has_seed),
+            outside,
             ..part
         })
     }
@@ -172,14 +194,8 @@ impl HostPart {
 
 impl HostPartRef<'_> {
     /// Encodes it as a [`HostPart`].
-    pub(super) fn encode(
-        &self,
-        request_ids: &RequestIds,
-        extended: ExtendedSettings,
-        signatures: &FormerSignatures,
-        seed: Option<Seed>,
-    ) -> Bytes {
-        with_optional_parts(codec::encode(self), request_ids, extended, signatures, seed)
+    pub(super) fn encode(&self, optional: OptionalParts<'_>) -> Bytes {
+        optional.after(codec::encode(self))
     }
 }
 
@@ -197,28 +213,30 @@ pub(super) fn split(
     (encode(&RequestIds::default()), request_ids.changes_since(stored_at))
 }
 
-/// Appends the parts up to the last one that is not empty.
-fn with_optional_parts(
-    mut part: Vec<u8>,
-    request_ids: &RequestIds,
-    extended: ExtendedSettings,
-    signatures: &FormerSignatures,
-    seed: Option<Seed>,
-) -> Bytes {
-    let changes = extended.changes();
-    let has_signatures = !signatures.is_empty() || seed.is_some();
-    let has_changes = !changes.is_empty() || has_signatures;
-    if !request_ids.is_empty() || has_changes {
-        codec::encode_into(request_ids, &mut part);
+impl OptionalParts<'_> {
+    /// Appends the parts up to the last one that is not empty.
+    fn after(self, mut part: Vec<u8>) -> Bytes {
+        let Self { request_ids, extended, signatures, seed, outside } = self;
+        let changes = extended.changes();
+        let has_seed = seed.is_some() || !outside.is_unused();
+        let has_signatures = !signatures.is_empty() || has_seed;
+        let has_changes = !changes.is_empty() || has_signatures;
+
+        if !request_ids.is_empty() || has_changes {
+            codec::encode_into(request_ids, &mut part);
+        }
+        if has_changes {
+            codec::encode_into(&changes, &mut part);
+        }
+        if has_signatures {
+            codec::encode_into(signatures, &mut part);
+        }
+        if has_seed {
+            codec::encode_into(&seed.unwrap_or(Seed::FIXED), &mut part);
+        }
+        if !outside.is_unused() {
+            codec::encode_into(&(seed.is_some(), outside), &mut part);
+        }
+        part.into()
     }
-    if has_changes {
-        codec::encode_into(&changes, &mut part);
-    }
-    if has_signatures {
-        codec::encode_into(signatures, &mut part);
-    }
-    if let Some(seed) = seed {
-        codec::encode_into(&seed, &mut part);
-    }
-    part.into()
 }

@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 use crate::access::{AccessControl, AccessDenied, AccessRefusal};
 use crate::feature_level::FeatureLevel;
 use crate::machine::session::SessionCursor;
-use crate::machine::{BackendCommand, Kind, SessionTerms};
+use crate::machine::{BackendCommand, Kind, OutsideCommand, SessionTerms};
 use crate::protocol::{
     BackendFault, CommandReply, DataWrite, HostRefusal, ImportBatch, SessionEnd, SessionRefusal, TimerAction,
     UpgradeRefusal,
@@ -97,6 +97,8 @@ pub(super) enum Step {
     WriteData(DataWrite),
     /// Import into a service. Always the last step of its batch.
     Import(ImportBatch),
+    /// Apply a command about the outside. Always the last step of its batch.
+    Outside(Box<OutsideCommand>),
 }
 
 impl Step {
@@ -105,8 +107,9 @@ impl Step {
         match self {
             Self::End { .. } | Self::Orphan { .. } | Self::RunOnce { .. } => true,
             Self::AdvanceTime | Self::SkipDue(_) | Self::Level(_) | Self::ChangeTimer { .. } => true,
-            Self::WriteData(_) | Self::Import(_) => true,
-            Self::Open(_) => kind == Kind::Service,
+            Self::WriteData(_) | Self::Import(_) | Self::Outside(_) => true,
+            // The machine takes a service's events after each call.
+            Self::Open(_) | Self::Run | Self::RunInSession { .. } => kind == Kind::Service,
             _ => false,
         }
     }

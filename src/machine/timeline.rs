@@ -18,7 +18,8 @@ impl Machine {
     /// has one. The state was the cluster's latest at `known_ms`.
     ///
     /// No session can be resumed afterwards, since the lost entries may have run its commands, or ended it and passed its
-    /// locks on. It stays open until it expires, which gives its client the time to notice.
+    /// locks on. It stays open until it expires, which gives its client the time to notice. Cursors end, and nothing
+    /// is sent to endpoints until an operator allows it.
     ///
     /// # Errors
     /// [`Fault::Host`] if this node cannot read the state.
@@ -31,6 +32,7 @@ impl Machine {
         self.seed = self.seed.and(Some(seed));
         self.instance.set_seed(self.seed);
         self.sessions.revoke_all();
+        self.leave_timeline(&seed.derive(b"timeline"));
 
         // IDs follow the index, unless an import has put them ahead of it.
         if let Some(service) = self.service_mut() {

@@ -64,6 +64,12 @@ impl Machine {
             Err(reason) => return Ok((Outcome::NotUpgraded(UpgradeRefusal::Refused(reason)), Vec::new())),
         };
 
+        if self.level < FeatureLevel::EVENTS && instance.has_events_or_calls() {
+            let reason = "streams, requests and webhooks need feature level 7: upgrade zraft on all nodes of the \
+                          cluster, and remove the setting feature_level";
+            return Ok((Outcome::NotUpgraded(UpgradeRefusal::Refused(reason.to_owned())), Vec::new()));
+        }
+
         let version = instance.version()?;
         instance.set_budget(budget);
         instance.set_level(self.level);
@@ -79,6 +85,7 @@ impl Machine {
 
         // Nothing fails from here on, so a fault has left a service as it was.
         self.sessions.forget_orphans();
+        self.outside.upgrade(at, &self.instance, &instance);
         if let Instance::Service(old) = std::mem::replace(&mut self.instance, instance)
             && self.level >= FeatureLevel::FORMER_SIGNATURES
         {

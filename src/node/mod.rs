@@ -53,7 +53,7 @@
 //! | `backup` | a backup from the files of a running peer |
 //! | `archiving` | the tasks with which leaders upload to the archives of their clusters |
 //! | `snapshot_transfer` | sending snapshots to other nodes |
-//! | `safety` | guards against wrong clocks, full disks, rolled-back files and damaged data |
+//! | `safety` | guards against full disks and damaged data |
 //! | `offline` | inspecting and repairing the files of a stopped node |
 //!
 //! The crate's modules `config`, `discovery`, `fleet`, `http`, `telemetry` and `workers` serve a node, and know nothing of
@@ -93,6 +93,7 @@ pub use crate::config::{
     Config, ConfigError, HttpConfig, HttpTls, Isolation, Listen, LogFormat, Tuning, default_snapshot_dir,
 };
 pub(crate) use crate::http::possible_connections;
+pub use crate::outbound::{Endpoints, EndpointsError};
 pub use error::NodeError;
 pub use messages::wire::{Introduction, PeerRecord};
 pub(crate) use offline::backup::backup_header;

@@ -30,7 +30,7 @@ pub(super) struct Network {
     endpoint: Endpoint,
     /// Drives the links.
     runtime: Handle,
-    /// The history of this node's store, sent first on each link: see `safety::store_histories`.
+    /// The history of this node's store, sent first on each link: see `crate::store_histories`.
     greeting: Bytes,
     links: HashMap<NodeAddr, PeerLink>,
     events: mpsc::Sender<Event>,

@@ -4,14 +4,16 @@
 //! has one more variant, with the tag [`TAG`], which holds the private enum of this module. Add new variants at the end
 //! of those enums. Nodes that lack a request answer [`RequestError::Invalid`](super::RequestError::Invalid).
 
+use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::access::Claims;
 use crate::codec::{self, DecodeError};
 use crate::protocol::archive::{ArchiveAnswer, ArchiveRequest};
 use crate::protocol::fleet::{FleetReply, FleetRequest};
 use crate::protocol::location::{Location, Survey, SurveyAnswer};
-use crate::protocol::{ImportBatch, Reply, Request, UpgradeCluster};
+use crate::protocol::{Headers, ImportBatch, OutboundChange, ReadEvents, Reply, Request, Retry, UpgradeCluster};
 use crate::settings::Setting;
 use crate::types::{Digest, PeerId};
 
@@ -55,6 +57,43 @@ pub(crate) enum ExtensionRequest {
     UpgradeFrom { peer: String, from: Digest, upgrade: UpgradeCluster, timeout_ms: u64 },
     /// Only a node with `seed_nodes` accepts these.
     Fleet(FleetRequest),
+    /// The answer is [`Reply::Answered`], with the encoding of what [`EventsRequest`] names.
+    Events {
+        peer: String,
+        /// The client on whose behalf a node or an administrator asks.
+        principal: Option<(String, Claims)>,
+        request: EventsRequest,
+        timeout_ms: u64,
+    },
+}
+
+/// A request about the streams of a cluster, or about its calls to and from the outside.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum EventsRequest {
+    /// Any peer answers with the [`Streams`](super::Streams).
+    Streams,
+    /// Any peer answers with a [`Page`](super::Page), or a [`StreamRefusal`](super::StreamRefusal).
+    Read(ReadEvents),
+    /// The leader's node verifies a webhook, and answers with a [`WebhookOutcome`]. Open to all: the signature decides.
+    Webhook { kind: String, headers: Headers, body: Bytes },
+    /// The leader answers an administrator with an [`OutboundStatus`](super::OutboundStatus), which has the requests after
+    /// this ID.
+    Status { after: u64 },
+    /// The leader answers an administrator with nothing, or with why nothing has changed.
+    Change(OutboundChange),
+    /// The leader answers an administrator with whether anything was waiting.
+    Retry(Retry),
+}
+
+/// What has become of a webhook.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum WebhookOutcome {
+    /// It is in the log, now or from an earlier attempt.
+    Accepted,
+    /// It is not authentic, or nothing expects it. Only the node's log says which.
+    Unverified,
+    /// The cluster cannot take it now, for this reason.
+    Refused(String),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

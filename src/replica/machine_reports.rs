@@ -22,7 +22,7 @@ impl Replica {
         let Some((last, chain)) = applied.last().map(|last| (last.position.index, last.chain)) else { return };
 
         let mut settled = Vec::new();
-        for Applied { position, outcome, changed, chain } in applied {
+        for Applied { position, outcome, changed, chain, .. } in applied {
             self.divergence.applied(position.index, chain);
             self.streams.events.advance_to(position.index);
             self.upgrade_outcome(position.index, &outcome);

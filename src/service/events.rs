@@ -9,7 +9,9 @@ use crate::service::call::changes::Changed;
 use crate::service::call::component::written;
 use crate::service::call::overlay::Overlay;
 use crate::service::call::timers::Timer;
-use crate::service::limits::{MAX_TIMER_ENTRY_FUEL, MAX_TIMERS_PER_ENTRY, MAX_WRITTEN_BYTES, TIMER_FUEL};
+use crate::service::limits::{
+    MAX_EMITTED_BYTES, MAX_TIMER_ENTRY_FUEL, MAX_TIMERS_PER_ENTRY, MAX_WRITTEN_BYTES, TIMER_FUEL,
+};
 use crate::service::state::layout;
 use crate::service::{Invocation, Service};
 
@@ -46,7 +48,8 @@ impl Service {
         let mut fuel = 0;
         for _ in 0..limit {
             let is_due = self.state.summary().timer_ms.is_some_and(|timer_ms| timer_ms <= at.time_ms);
-            if !is_due || self.retries_timers() && fuel >= MAX_TIMER_ENTRY_FUEL {
+            let has_emitted_enough = fuel > 0 && self.emitted.size_bytes() >= MAX_EMITTED_BYTES / 2;
+            if !is_due || has_emitted_enough || self.retries_timers() && fuel >= MAX_TIMER_ENTRY_FUEL {
                 break;
             }
             let Some(timer) = self.change(&mut changed, |overlay| overlay.take_due_timer(at.time_ms))? else { break };

@@ -8,6 +8,7 @@ use crate::component::{Moment, Origin, StartError};
 use crate::description::Description;
 use crate::feature_level::FeatureLevel;
 use crate::service::call::component::Component;
+use crate::service::outside::emitted::streams_of;
 use crate::service::state::snapshot;
 use crate::service::upgrade::FailingTimers;
 use crate::service::{Functions, Service, State, upgrade};
@@ -34,10 +35,8 @@ impl ServiceFactory {
     pub fn start(&self, config: Bytes, state: State) -> Service {
         let Self { functions, max_state_bytes } = self.clone();
         let description = functions.description().cloned();
-        Service::new(
-            Component { functions, description, config, max_state_bytes, level: FeatureLevel::FIRST, seed: None },
-            state,
-        )
+        let (streams, level) = (description.as_deref().map(streams_of).unwrap_or_default(), FeatureLevel::FIRST);
+        Service::new(Component { functions, description, streams, config, max_state_bytes, level, seed: None }, state)
     }
 
     /// Starts a service from the chunks of a snapshot. `chunks` returns `None` after the last one.
@@ -80,7 +79,8 @@ impl ServiceFactory {
     pub fn fork(&self, at: Moment, previous: &Service, argument: &Bytes) -> Result<Service, StartError> {
         let mut service = self.succeed(previous);
         let old = previous.component.description.as_deref();
-        service.state = upgrade::switch(&service.component, old, at, argument, service.state, FailingTimers::Keep)?;
+        (service.state, _) =
+            upgrade::switch(&service.component, old, at, argument, service.state, FailingTimers::Keep)?;
         Ok(service)
     }
 
@@ -102,7 +102,8 @@ fn migrate(
     argument: Option<&Bytes>,
 ) -> Result<Service, StartError> {
     if let Some(argument) = argument {
-        service.state = upgrade::switch(&service.component, old, at, argument, service.state, FailingTimers::RetryNow)?;
+        (service.state, service.emitted) =
+            upgrade::switch(&service.component, old, at, argument, service.state, FailingTimers::RetryNow)?;
     }
     Ok(service)
 }

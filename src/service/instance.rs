@@ -5,9 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::component::{
-    BackendAnswer, BackendCommand, BackendOutcome, Budget, Caller, Fault, Key, Moment, Seed, SnapshotError,
-    StateReader, copy_state,
+    BackendAnswer, BackendCommand, BackendOutcome, Budget, Caller, Event, Fault, Key, Moment, Seed, SnapshotError,
+    StateReader, Stream, copy_state,
 };
+use crate::description::Description;
 use crate::feature_level::FeatureLevel;
 use crate::interface::Interface;
 use crate::protocol::TimerAction;
@@ -15,6 +16,7 @@ use crate::service::call::changes::Changed;
 use crate::service::call::component::{Called, Component};
 use crate::service::call::overlay::{Overlay, Writes};
 use crate::service::data::catalog::Catalog;
+use crate::service::outside::emitted::Emitted;
 use crate::service::state::snapshot::Reader;
 use crate::service::{State, StoreError, Trace, View, ViewAnswer};
 use crate::settings::Budgets;
@@ -32,6 +34,8 @@ pub struct Service {
     pub(super) budget: Budget,
     /// Set once a change of settings has replaced the factory's budgets.
     pub(super) budgets: Option<Budgets>,
+    /// The events of the current entry, until the machine takes them.
+    pub(super) emitted: Emitted,
     work: u64,
     /// Set while the writes are traced.
     trace: Option<Trace>,
@@ -51,7 +55,8 @@ pub struct StateUsage {
 impl Service {
     pub(super) fn new(component: Component, mut state: State) -> Self {
         state.set_default_catalog(|| Catalog::initial(component.description.as_deref()));
-        Self { component, state, budget: Budget::Configured, budgets: None, work: 0, trace: None }
+        let emitted = Emitted::default();
+        Self { component, state, budget: Budget::Configured, budgets: None, emitted, work: 0, trace: None }
     }
 
     /// The functions that clients can call.
@@ -80,9 +85,24 @@ impl Service {
     /// The size of the state.
     #[must_use]
     pub fn usage(&self) -> StateUsage {
-        let counters = self.state.counters();
         let failing_timers = self.state.summary().failing_timers;
-        StateUsage { bytes: counters.bytes, timers: counters.timers, failing_timers }
+        StateUsage { bytes: self.state.size_bytes(), timers: self.state.counters().timers, failing_timers }
+    }
+
+    /// The streams that it emits into.
+    #[must_use]
+    pub fn streams(&self) -> &Arc<[Stream]> {
+        &self.component.streams
+    }
+
+    /// Removes and returns the events of the entry that it has just applied.
+    pub fn take_events(&mut self) -> Vec<Event> {
+        self.emitted.take()
+    }
+
+    /// Its description, if it has one.
+    pub(crate) fn description(&self) -> Option<&Description> {
+        self.component.description.as_deref()
     }
 
     /// The work of all entries so far, as the number of bytes that would take as long to write.
@@ -214,9 +234,10 @@ impl Service {
     }
 
     /// Applies writes to the state.
-    pub(super) fn commit(&mut self, writes: Writes, changed: &mut Changed) -> Result<(), Fault> {
+    pub(super) fn commit(&mut self, mut writes: Writes, changed: &mut Changed) -> Result<(), Fault> {
         assert!(writes.is_based_on(&self.state), "nothing is committed during a transaction");
         let before_bytes = self.state.written_bytes();
+        self.emitted.add(&mut writes, &self.state, &self.component.streams)?;
         if let Some(trace) = &mut self.trace {
             trace.writes.push(writes.clone());
         }
@@ -253,6 +274,7 @@ impl Service {
         let traced = self.trace.as_ref().map_or(0, |trace| trace.writes.len());
         run(self).inspect_err(|_| {
             self.state = before;
+            self.emitted = Emitted::default();
             self.trace.iter_mut().for_each(|trace| trace.writes.truncate(traced));
         })
     }

@@ -101,3 +101,21 @@ pub const PREPARATION_TTL_MS: u64 = 1_800_000;
 /// For this long after a piece, the preparation of another upgrade is refused. Otherwise two could restart each other
 /// forever.
 pub const PREPARATION_LEASE_MS: u64 = 5_000;
+
+/// Maximum size of an event, in bytes.
+pub const MAX_EVENT_BYTES: usize = 1 << 20;
+
+/// Maximum size of the events of a call, in bytes. An entry starts no further timer once it has half as much.
+pub const MAX_EMITTED_BYTES: usize = 4 << 20;
+
+/// Maximum number of pending requests to one endpoint. Each endpoint has its own, so that a dead one blocks no other.
+pub const MAX_PENDING_REQUESTS: u64 = 10_000;
+
+/// The shortest time for which a request is retried.
+pub const MIN_REQUEST_TIMEOUT_MS: u64 = 1_000;
+
+/// The longest time for which a request is retried.
+pub const MAX_REQUEST_TIMEOUT_MS: u64 = 7 * 86_400_000;
+
+/// How long the ID of a webhook is remembered. Providers retry for up to three days.
+pub const DELIVERY_TTL_MS: u64 = 7 * 86_400_000;

@@ -6,6 +6,7 @@
 //! - `state`: the ordered keys and values, with copy-on-write snapshots.
 //! - `call`: one command or query, and its transaction, within `limits`.
 //! - `data`: indexes, exports and imports, for a service with a description.
+//! - `outside`: events, requests to endpoints, and webhooks.
 //! - `upgrade`: takes over the data of an earlier version.
 //! - `factory` starts a service, `instance` applies its commands, and `view` answers its queries. `events` expires keys
 //!   and fires timers.
@@ -21,6 +22,7 @@ mod factory;
 mod housekeeping;
 mod instance;
 pub mod limits;
+mod outside;
 mod state;
 #[doc(hidden)]
 pub mod testing;
@@ -31,6 +33,7 @@ mod view;
 mod tests;
 
 pub use crate::protocol::{INTERFACE_CHANGED, Lifetime};
+pub(crate) use call::authorization::admits;
 pub use call::changes::{DIGEST, split_changes};
 pub use call::component::ViewAnswer;
 pub use call::functions::{Completed, Functions, Invocation, Returned};
@@ -41,6 +44,7 @@ pub use data::reads::DataSink;
 pub use error::StoreError;
 pub use factory::{ServiceFactory, VERSION};
 pub use instance::{Service, StateUsage};
+pub use outside::requests::PendingRequest;
 pub use state::State;
 pub use state::base::{Base, Change, Scratch};
 pub use state::key_range::{KeyRange, Order};

@@ -39,6 +39,12 @@ pub struct ExtendedSettings {
     /// How long new entries wait for their upload to the archive, in milliseconds. A longer interval costs fewer
     /// requests, and loses more writes in a disaster. Changing it needs feature level 7.
     pub archive_interval_ms: u64,
+    /// How long events are kept at least, in milliseconds of log time, unless there are too many. Changing it needs
+    /// feature level 7.
+    pub event_retention_ms: u64,
+    /// How many bytes of events all streams keep together. A backend keeps at most
+    /// [`MAX_BACKEND_EVENT_BYTES`](Self::MAX_BACKEND_EVENT_BYTES). Changing it needs feature level 7.
+    pub event_retention_bytes: u64,
 }
 
 impl ExtendedSettings {
@@ -60,6 +66,20 @@ impl ExtendedSettings {
     pub const MIN_ARCHIVE_INTERVAL_MS: u64 = 1_000;
     /// The maximum interval of an archive: five minutes.
     pub const MAX_ARCHIVE_INTERVAL_MS: u64 = 300_000;
+    /// The default of [`event_retention_ms`](Self::event_retention_ms): a week.
+    pub const DEFAULT_EVENT_RETENTION_MS: u64 = 7 * 86_400_000;
+    /// The minimum retention of events: a second.
+    pub const MIN_EVENT_RETENTION_MS: u64 = 1_000;
+    /// The maximum retention of events: about a century.
+    pub const MAX_EVENT_RETENTION_MS: u64 = 36_500 * 86_400_000;
+    /// The default of [`event_retention_bytes`](Self::event_retention_bytes).
+    pub const DEFAULT_EVENT_RETENTION_BYTES: u64 = 256 << 20;
+    /// The minimum of [`event_retention_bytes`](Self::event_retention_bytes).
+    pub const MIN_EVENT_RETENTION_BYTES: u64 = 64 << 10;
+    /// The maximum of [`event_retention_bytes`](Self::event_retention_bytes).
+    pub const MAX_EVENT_RETENTION_BYTES: u64 = 1 << 40;
+    /// How many bytes of events a backend keeps at most. They are in its memory, and in each of its snapshots.
+    pub const MAX_BACKEND_EVENT_BYTES: u64 = 8 << 20;
 
     /// The settings that differ from their defaults.
     pub(crate) fn changes(self) -> Vec<Setting> {
@@ -67,7 +87,7 @@ impl ExtendedSettings {
         pairs.filter(|(own, default)| own != default).map(|(own, _)| own).collect()
     }
 
-    fn list(self) -> [Setting; 6] {
+    fn list(self) -> [Setting; 8] {
         [
             Setting::RequestIdTtlMs(self.request_id_ttl_ms),
             Setting::EphemeralCalls(self.ephemeral_calls),
@@ -75,6 +95,8 @@ impl ExtendedSettings {
             Setting::ArchiveTarget(self.archive_target),
             Setting::ArchiveRetentionMs(self.archive_retention_ms),
             Setting::ArchiveIntervalMs(self.archive_interval_ms),
+            Setting::EventRetentionMs(self.event_retention_ms),
+            Setting::EventRetentionBytes(self.event_retention_bytes),
         ]
     }
 }
@@ -88,6 +110,8 @@ impl Default for ExtendedSettings {
             archive_target: None,
             archive_retention_ms: Self::DEFAULT_ARCHIVE_RETENTION_MS,
             archive_interval_ms: Self::DEFAULT_ARCHIVE_INTERVAL_MS,
+            event_retention_ms: Self::DEFAULT_EVENT_RETENTION_MS,
+            event_retention_bytes: Self::DEFAULT_EVENT_RETENTION_BYTES,
         }
     }
 }
@@ -128,6 +152,10 @@ pub enum Setting {
     ArchiveRetentionMs(u64),
     /// [`ExtendedSettings::archive_interval_ms`].
     ArchiveIntervalMs(u64),
+    /// [`ExtendedSettings::event_retention_ms`].
+    EventRetentionMs(u64),
+    /// [`ExtendedSettings::event_retention_bytes`].
+    EventRetentionBytes(u64),
 }
 
 impl Setting {
@@ -151,6 +179,8 @@ impl Setting {
             Self::ArchiveTarget(_) => "archive_target",
             Self::ArchiveRetentionMs(_) => "archive_retention_ms",
             Self::ArchiveIntervalMs(_) => "archive_interval_ms",
+            Self::EventRetentionMs(_) => "event_retention_ms",
+            Self::EventRetentionBytes(_) => "event_retention_bytes",
         }
     }
 
@@ -159,6 +189,7 @@ impl Setting {
     pub fn level(self) -> FeatureLevel {
         match self {
             Self::ArchiveIntervalMs(_) => FeatureLevel::ARCHIVE_INTERVAL,
+            Self::EventRetentionMs(_) | Self::EventRetentionBytes(_) => FeatureLevel::EVENTS,
             _ => FeatureLevel::SETTINGS,
         }
     }
@@ -178,7 +209,9 @@ impl Setting {
             | Self::MaxUnacknowledged(number)
             | Self::RequestIdTtlMs(number)
             | Self::ArchiveRetentionMs(number)
-            | Self::ArchiveIntervalMs(number) => number.to_string(),
+            | Self::ArchiveIntervalMs(number)
+            | Self::EventRetentionMs(number)
+            | Self::EventRetentionBytes(number) => number.to_string(),
             Self::EphemeralCalls(is_on) | Self::Timers(is_on) => is_on.to_string(),
             Self::ArchiveTarget(name) => name.map_or("null".to_owned(), |name| format!("\"{name}\"")),
         }
@@ -259,6 +292,8 @@ impl ClusterSettings {
             Setting::ArchiveTarget(name) => extended.archive_target = name,
             Setting::ArchiveRetentionMs(ms) => extended.archive_retention_ms = ms,
             Setting::ArchiveIntervalMs(ms) => extended.archive_interval_ms = ms,
+            Setting::EventRetentionMs(ms) => extended.event_retention_ms = ms,
+            Setting::EventRetentionBytes(bytes) => extended.event_retention_bytes = bytes,
         }
     }
 
@@ -267,7 +302,8 @@ impl ClusterSettings {
         use ExtendedSettings as Extended;
         self.base.check()?;
         let Extended { request_id_ttl_ms, archive_retention_ms, archive_interval_ms, .. } = self.extended;
-        for (setting, ms, least, most) in [
+        let Extended { event_retention_ms, event_retention_bytes, .. } = self.extended;
+        for (setting, value, least, most) in [
             ("request_id_ttl_ms", request_id_ttl_ms, Extended::MIN_REQUEST_ID_TTL_MS, Extended::MAX_REQUEST_ID_TTL_MS),
             (
                 "archive_retention_ms",
@@ -281,8 +317,20 @@ impl ClusterSettings {
                 Extended::MIN_ARCHIVE_INTERVAL_MS,
                 Extended::MAX_ARCHIVE_INTERVAL_MS,
             ),
+            (
+                "event_retention_ms",
+                event_retention_ms,
+                Extended::MIN_EVENT_RETENTION_MS,
+                Extended::MAX_EVENT_RETENTION_MS,
+            ),
+            (
+                "event_retention_bytes",
+                event_retention_bytes,
+                Extended::MIN_EVENT_RETENTION_BYTES,
+                Extended::MAX_EVENT_RETENTION_BYTES,
+            ),
         ] {
-            if !(least..=most).contains(&ms) {
+            if !(least..=most).contains(&value) {
                 return Err(SettingsError { setting, least, most });
             }
         }
@@ -320,6 +368,8 @@ mod tests {
             Setting::ArchiveTarget(Some("vault".parse().unwrap())),
             Setting::ArchiveRetentionMs(200_011),
             Setting::ArchiveIntervalMs(200_012),
+            Setting::EventRetentionMs(200_013),
+            Setting::EventRetentionBytes(200_014),
         ];
         let default = ClusterSettings::default();
         assert_eq!(default.with(&changes).unwrap().list(), changes);

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use crate::outbound::SenderMetrics;
 use crate::protocol::{ProbeResult, ServiceUsage};
 use crate::types::PeerId;
 
@@ -58,6 +59,8 @@ pub(crate) struct ClusterMetrics {
     pub(crate) rolled_back_calls: u64,
     /// `None` unless the cluster runs a service.
     pub(crate) service: Option<ServiceUsage>,
+    /// Set only on the leader of a cluster that can have requests or pushes.
+    pub(crate) sender: Option<SenderMetrics>,
     /// Set only on the leader of a cluster with an archive.
     pub(crate) archive_lag_ms: Option<u64>,
 }

@@ -32,7 +32,7 @@ pub(crate) enum Refused {
     Snapshot,
     /// A bulk transfer.
     Transfer,
-    /// A connection from a node whose files are a copy, or were rolled back (`safety::store_histories`).
+    /// A connection from a node whose files are a copy, or were rolled back (`crate::store_histories`).
     History,
 }
 

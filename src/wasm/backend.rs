@@ -11,6 +11,7 @@ use super::checks::{TypeCheck, check_parts, check_type, export_names};
 use super::contract::BackendPre;
 use super::contract::exports::zraft::backend::machine;
 use super::error::ComponentError;
+use super::events::StreamsExport;
 use super::host_state::HostState;
 use super::imports::{self, Import};
 use super::instance::WasmFactory;
@@ -47,6 +48,7 @@ pub struct WasmBackend {
     one_by_one: bool,
     reads_caller: bool,
     timers: Option<TimerExports>,
+    streams: Option<StreamsExport>,
 }
 
 impl WasmBackend {
@@ -68,8 +70,8 @@ impl WasmBackend {
         let pre = linker.instantiate_pre(&component).map_err(wrong_type)?;
         check_exports(engine, &component)?;
         let pre = BackendPre::new(pre).map_err(wrong_type)?;
-        let timers = TimerExports::of(&component)?;
-        Ok(Self { digest, pre, watchdog, one_by_one, reads_caller, timers })
+        let (timers, streams) = (TimerExports::of(&component)?, StreamsExport::of(&component)?);
+        Ok(Self { digest, pre, watchdog, one_by_one, reads_caller, timers, streams })
     }
 
     /// The digest of the component's bytes, which identifies the backend.
@@ -92,6 +94,7 @@ impl WasmBackend {
     pub fn factory(&self, cluster: ClusterId, budgets: Budgets) -> WasmFactory {
         WasmFactory::new(self.pre.clone(), self.watchdog.clone(), self.one_by_one, cluster, budgets)
             .with_timers(self.timers)
+            .with_streams(self.streams)
             .with_callers(self.reads_caller)
     }
 }

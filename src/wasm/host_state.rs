@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use rand_chacha::ChaCha12Rng;
 use rand_chacha::rand_core::RngCore;
 
+use super::events::Emitter;
 use super::limits::InstanceLimits;
 use super::meter::Meter;
 use super::output::line_buffer::{LineBuffer, MAX_LINE_BYTES};
@@ -54,6 +55,8 @@ pub(super) struct HostState {
     pub(super) transaction: Option<Transaction>,
     /// The caller that a backend sees.
     pub(super) caller: Caller,
+    /// The streams and events of a backend.
+    pub(super) emitter: Emitter,
     /// The meter of a backend's peer, which keeps its output.
     pub(super) meter: Option<Arc<Meter>>,
     /// Whether WASI calls cost fuel. They do in services, and in backends from [`FeatureLevel::WASI_FUEL`] on. A
@@ -158,6 +161,7 @@ impl HostState {
             timers: Timers::default(),
             transaction: None,
             caller: Caller::host(),
+            emitter: Emitter::default(),
             meter: None,
             charges_for_wasi: false,
             has_called_host: false,

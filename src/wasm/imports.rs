@@ -2,14 +2,14 @@
 
 use wasmtime::Engine;
 use wasmtime::component::types::ComponentItem;
-use wasmtime::component::{Component, Linker};
+use wasmtime::component::{Component, Linker, LinkerInstance};
 
 use super::error::ComponentError;
 use super::host_state::HostState;
 use super::service::host;
 use super::wasi::{self, Support};
 use super::world::{World, is_of_contract};
-use super::{caller, logging};
+use super::{caller, emit, logging};
 
 /// The interface that holds the contract's types, without its version.
 const TYPES: &str = "zraft:backend/types";
@@ -78,6 +78,19 @@ pub(super) fn link(
     Ok((linker, imports))
 }
 
+/// Links a function of an interface. Returns false if there is no such function.
+type Define = fn(&mut LinkerInstance<'_, HostState>, &str) -> wasmtime::Result<bool>;
+
+/// Finds an optional import of backends.
+fn optional_import(name: &str) -> Option<Define> {
+    match name {
+        _ if caller::is_provided(name) => Some(caller::define),
+        _ if logging::is_provided(name) => Some(logging::define),
+        _ if emit::is_provided(name) => Some(emit::define),
+        _ => None,
+    }
+}
+
 fn link_import(
     linker: &mut Linker<HostState>,
     world: World,
@@ -100,8 +113,10 @@ fn link_import(
             }
             ImportSupport::All
         }
-        (name, _) if world == World::Backend && (caller::is_provided(name) || logging::is_provided(name)) => {
-            let define = if caller::is_provided(name) { caller::define } else { logging::define };
+        (name, _)
+            if world == World::Backend
+                && let Some(define) = optional_import(name) =>
+        {
             let mut instance = linker.instance(name)?;
             for (item, ty) in items {
                 if !matches!(ty, ComponentItem::Type(_)) && !define(&mut instance, item)? {

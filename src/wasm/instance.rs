@@ -10,15 +10,17 @@ use wasmtime::component::ResourceAny;
 use super::call::{broken, fault, fault_and_cause, prepare};
 use super::contract::exports::zraft::backend::machine;
 use super::contract::{Backend as Exports, BackendPre};
+use super::events::StreamsExport;
 use super::host_state::HostState;
 use super::limits::{InstanceLimits, MAX_HANDLES};
 use super::meter::{Meter, Usage};
 use super::timers::{TimerExports, Timers};
+use super::wasi::Forbidden;
 use super::watchdog::Watchdog;
 use crate::feature_level::FeatureLevel;
 use crate::machine::{
-    Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, Budget, Caller, Fault, GuestFault, Key,
-    MemoryUse, Moment, Origin, Seed, StartError, StateReader,
+    Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, Budget, Caller, Event, Fault, GuestFault,
+    Key, MemoryUse, Moment, Origin, Seed, StartError, StateReader, Stream,
 };
 use crate::settings::Budgets;
 use crate::types::ClusterId;
@@ -72,6 +74,7 @@ pub struct WasmFactory {
     budgets: Budgets,
     meter: Option<Arc<Meter>>,
     timers: Option<TimerExports>,
+    streams: Option<StreamsExport>,
 }
 
 impl WasmFactory {
@@ -82,12 +85,27 @@ impl WasmFactory {
         cluster: ClusterId,
         budgets: Budgets,
     ) -> Self {
-        Self { pre, watchdog, one_by_one, reads_caller: false, cluster, budgets, meter: None, timers: None }
+        Self {
+            pre,
+            watchdog,
+            one_by_one,
+            reads_caller: false,
+            cluster,
+            budgets,
+            meter: None,
+            timers: None,
+            streams: None,
+        }
     }
 
     /// Enables timers, if the component exports them.
     pub(super) fn with_timers(self, timers: Option<TimerExports>) -> Self {
         Self { timers, ..self }
+    }
+
+    /// Enables events, if the component declares streams.
+    pub(super) fn with_streams(self, streams: Option<StreamsExport>) -> Self {
+        Self { streams, ..self }
     }
 
     /// Sets whether the component imports its caller.
@@ -134,10 +152,15 @@ impl WasmFactory {
     }
 
     fn instantiate(&self, store: &mut Store<HostState>) -> wasmtime::Result<(Exports, Option<Timers>)> {
-        let Some(timers) = &self.timers else { return Ok((self.pre.instantiate(store)?, None)) };
+        if self.timers.is_none() && self.streams.is_none() {
+            return Ok((self.pre.instantiate(store)?, None));
+        }
         let instance = self.pre.instance_pre().instantiate(&mut *store)?;
-        let timers = timers.load(store, &instance)?;
-        Ok((Exports::new(store, &instance)?, Some(timers)))
+        let timers = self.timers.map(|timers| timers.load(store, &instance)).transpose()?;
+        if let Some(streams) = self.streams {
+            store.data_mut().emitter = streams.declare(&mut *store, &instance)?.map_err(Forbidden)?;
+        }
+        Ok((Exports::new(store, &instance)?, timers))
     }
 }
 
@@ -310,6 +333,20 @@ impl Instance {
         self.call("restore", at, self.budgets.chunk_fuel, 1, |machine, store| machine.call_restore(store, origin))
     }
 
+    /// Runs an entry that no client has sent, and returns the changed keys.
+    fn run_for_host(
+        &mut self,
+        name: &'static str,
+        at: Moment,
+        run: impl FnOnce(&machine::Guest, &mut Store<HostState>) -> wasmtime::Result<Vec<Vec<u8>>>,
+    ) -> Result<Vec<Key>, Fault> {
+        self.store.data_mut().emitter.open([at.index].into_iter());
+        let changed = self.call(name, at, fuel(self.budgets.apply_fuel, self.budget), 1, run)?;
+        self.store.data_mut().emitter.close(|_| true);
+        self.update_deadline(at)?;
+        Ok(to_keys(changed))
+    }
+
     /// Applies commands in one call, and appends their outcomes.
     fn apply_batch(&mut self, batch: &[BackendCommand], outcomes: &mut Vec<BackendOutcome>) -> Result<(), Fault> {
         let (Some(first), Some(last)) = (batch.first(), batch.last()) else { return Ok(()) };
@@ -317,6 +354,7 @@ impl Instance {
         let fuel = fuel(self.budgets.apply_fuel, self.budget).saturating_mul(batch.len() as u64);
         let call = |machine: &machine::Guest, store: &mut Store<HostState>| {
             store.data_mut().set_last_entry(last.at);
+            store.data_mut().emitter.open(batch.iter().map(|command| command.at.index));
             machine.call_apply(store, &commands)
         };
         let caller = || first.caller.as_deref().cloned().unwrap_or_default();
@@ -325,6 +363,7 @@ impl Instance {
             let message = format!("it returned {} outcomes for {} commands", returned.len(), batch.len());
             return Err(self.fail_broken_contract(message));
         }
+        self.store.data_mut().emitter.close(|position| returned[position].reply.is_ok());
         outcomes.extend(returned.into_iter().map(from_guest));
         Ok(())
     }
@@ -378,6 +417,14 @@ impl Backend for Instance {
         self.reads_caller
     }
 
+    fn streams(&self) -> &[Stream] {
+        self.store.data().emitter.streams()
+    }
+
+    fn take_events(&mut self, index: u64) -> Vec<Event> {
+        self.store.data_mut().emitter.take(index)
+    }
+
     fn query(&mut self, at: Moment, request: &[u8]) -> Result<BackendAnswer, Fault> {
         self.query_repeatably(at, None, request)
     }
@@ -399,13 +446,10 @@ impl Backend for Instance {
     }
 
     fn expire_session(&mut self, at: Moment, session: u64) -> Result<Vec<Key>, Fault> {
-        let fuel = fuel(self.budgets.apply_fuel, self.budget);
         let Moment { index, time_ms } = at;
-        let changed = self.call("expire-session", at, fuel, 1, |machine, store| {
+        self.run_for_host("expire-session", at, |machine, store| {
             machine.call_expire_session(store, index, time_ms, session)
-        })?;
-        self.update_deadline(at)?;
-        Ok(to_keys(changed))
+        })
     }
 
     fn next_deadline_ms(&self) -> Option<u64> {
@@ -414,10 +458,7 @@ impl Backend for Instance {
 
     fn advance_time(&mut self, at: Moment) -> Result<Vec<Key>, Fault> {
         let Some(timers) = self.timers else { return Ok(Vec::new()) };
-        let fuel = fuel(self.budgets.apply_fuel, self.budget);
-        let changed = self.call("due", at, fuel, 1, |_, store| timers.due(store, at))?;
-        self.update_deadline(at)?;
-        Ok(to_keys(changed))
+        self.run_for_host("due", at, |_, store| timers.due(store, at))
     }
 
     fn read_state(&mut self, at: Moment, budget: Budget) -> Result<Box<dyn StateReader + '_>, Fault> {

@@ -7,6 +7,7 @@ use tokio::sync::oneshot;
 
 use crate::access::AccessControl;
 use crate::feature_level::FeatureLevel;
+use crate::feed::Inspection;
 use crate::machine::{Applied, ApplyFailure, MachineView, SessionTerms};
 use crate::raft::SnapshotMeta;
 use crate::replica::{Job, Query, QueryAnswer};
@@ -49,6 +50,8 @@ pub(crate) enum MachineJob {
     Backup(oneshot::Sender<Result<BackupState, StoreError>>),
     /// Returns a view of a service, or `None` for a backend. Drops the sender if there is no machine.
     View(oneshot::Sender<Option<MachineView>>),
+    /// Looks at the machine. It is dropped if there is none.
+    Inspect(Inspection),
     /// Another thread is done with a query machine.
     Returned(Box<Returned>),
     /// A job for live queries.
@@ -60,7 +63,7 @@ impl MachineJob {
     pub(super) fn needs_state(&self) -> bool {
         match self {
             Self::Replica(job) => !matches!(job, Job::Restore(_) | Job::Rewind(..)),
-            job => matches!(job, Self::Backup(_) | Self::View(_)),
+            job => matches!(job, Self::Backup(_) | Self::View(_) | Self::Inspect(_)),
         }
     }
 }
@@ -134,6 +137,8 @@ pub(crate) enum MachineEvent {
     Deadline(Option<u64>),
     /// The time at which live queries that read the clock must run again has changed.
     LiveDeadline(Option<u64>),
+    /// Whether the cluster can have anything to send has changed.
+    MaySend(bool),
     /// The machine runs a service.
     RunsService,
     /// Enough changes have accumulated that a snapshot is due.

@@ -23,8 +23,8 @@ const LAYERS: [&[&str]; 16] = [
     &["replica", "comparison"],
     &["sys"],
     &["permission", "temporary", "https", "cache", "rate_limit"],
-    &["store", "wasm", "transport"],
-    &["load", "archive", "client", "token", "cert_dir", "project", "check"],
+    &["store", "wasm", "transport", "feed", "clocks"],
+    &["load", "archive", "client", "token", "cert_dir", "project", "check", "outbound", "store_histories"],
     &["config", "telemetry", "data", "discovery", "fleet"],
     // The HTTP listener is a client of the cluster.
     &["workers", "http"],

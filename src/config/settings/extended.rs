@@ -1,6 +1,8 @@
 //! The settings that were added after version 0.2.0. [`Settings`] is public and exhaustive, so it cannot get fields.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::mem::take;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::num::NonZeroUsize;
 use std::ops::RangeInclusive;
@@ -14,6 +16,7 @@ use crate::config::options::NodeOptions;
 use crate::config::settings::{Settings, keys_of};
 use crate::config::written::{self, in_file};
 use crate::config::{Config, ConfigError};
+use crate::outbound::{EndpointSettings, Endpoints, WebhookSettings};
 use crate::transport::IssuerFiles;
 use crate::types::NodeAddr;
 use crate::wasm::Compiler;
@@ -34,6 +37,9 @@ pub(crate) struct AllSettings {
     pub(crate) base: Settings,
     #[command(flatten)]
     added: AddedSettings,
+    /// Only a file has them.
+    #[arg(skip)]
+    endpoints: Option<Endpoints>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, clap::Args)]
@@ -70,6 +76,10 @@ struct AddedSettings {
     #[arg(long, env = "ZRAFT_STATE_CACHE_BYTES", value_name = "BYTES", value_parser = written::size::<usize>)]
     #[serde(deserialize_with = "in_file::size")]
     state_cache_bytes: Option<usize>,
+    #[arg(skip)]
+    endpoints: BTreeMap<String, EndpointSettings>,
+    #[arg(skip)]
+    webhooks: BTreeMap<String, WebhookSettings>,
 }
 
 impl AllSettings {
@@ -80,7 +90,10 @@ impl AllSettings {
             let invalid = |reason| ConfigError::Parse { path: path.to_owned(), reason: format!("issuer: {reason}") };
             *issuer = written::path_in(path.parent().unwrap_or(Path::new("")), issuer).map_err(invalid)?;
         }
-        Ok(Self { base, added })
+        let dir = std::path::absolute(path).ok().and_then(|path| Some(path.parent()?.to_owned())).unwrap_or_default();
+        let endpoints = Endpoints::new(take(&mut added.endpoints), take(&mut added.webhooks), &dir, None);
+        let endpoints = endpoints.map_err(|reason| ConfigError::Parse { path: path.to_owned(), reason })?;
+        Ok(Self { base, added, endpoints: Some(endpoints) })
     }
 
     /// Fills in the settings that are not set from `fallback`.
@@ -94,13 +107,14 @@ impl AllSettings {
             io_threads: self.added.io_threads.or(fallback.added.io_threads),
             instance_cache_bytes: self.added.instance_cache_bytes.or(fallback.added.instance_cache_bytes),
             state_cache_bytes: self.added.state_cache_bytes.or(fallback.added.state_cache_bytes),
+            ..AddedSettings::default()
         };
-        Self { base: self.base.or(fallback.base), added }
+        Self { base: self.base.or(fallback.base), added, endpoints: self.endpoints.or(fallback.endpoints) }
     }
 
     /// Like [`Settings::into_config`].
     pub(crate) fn into_config(self, compiler: Compiler) -> Result<Config, ConfigError> {
-        let Self { mut base, added } = self;
+        let Self { mut base, added, .. } = self;
         let has_certificate = base.cert.as_ref().is_some_and(|cert| cert.exists());
         // The packages name both files, and an error is about the one that the operator is more likely to mean.
         let issuer = added.issuer.filter(|issuer| !has_certificate && (base.cert.is_none() || issuer.exists()));
@@ -120,6 +134,7 @@ impl AllSettings {
     /// Validates the settings that are not part of a [`Config`].
     pub(crate) fn options(&self) -> Result<NodeOptions, ConfigError> {
         let mut options = NodeOptions::default().archive_targets(self.base.target_locations()?);
+        options = options.endpoints(self.endpoints.clone().unwrap_or_default());
         if let Some(List(nodes)) = &self.added.seed_nodes {
             options = options.seed_nodes(nodes.iter().cloned());
         }

@@ -23,7 +23,7 @@ use crate::http::api::error::ApiError;
 use crate::http::api::identity::Identity;
 use crate::http::api::limits::Limits;
 use crate::http::api::remote::{Remote, RemoteClusters};
-use crate::http::api::visitors::Visitors;
+use crate::http::api::visitors::{Visit, Visitors};
 use crate::http::state::HttpState;
 use crate::interface::Interface;
 use crate::machine::Kind;
@@ -157,11 +157,16 @@ impl Gateway {
     /// Admits a request without credentials. A final refusal is the same whether or not the cluster exists.
     pub(super) async fn admit_anonymous(&self, name: &str, address: Option<IpAddr>) -> Result<Identity, ApiError> {
         match self.admission(name).await.map(|admission| admission.borrow().admits_anonymous) {
-            Ok(Some(true)) => Ok(Identity::anonymous(self.0.visitors.admit(address)?)),
+            Ok(Some(true)) => Ok(Identity::anonymous(self.visit(address)?)),
             Ok(None) => Err(ApiError::replaying()),
             Err(error) if error.status() == StatusCode::SERVICE_UNAVAILABLE && !self.is_unheard_of(name) => Err(error),
             _ => Err(ApiError::no_credentials()),
         }
+    }
+
+    /// Counts a request without credentials against its address.
+    pub(super) fn visit(&self, address: Option<IpAddr>) -> Result<Option<Visit>, ApiError> {
+        self.0.visitors.admit(address)
     }
 
     /// Whether no node of the fleet had this name at its last answer. While one is down, such a name must look like a

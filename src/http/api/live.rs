@@ -35,7 +35,7 @@ use crate::types::Index;
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
 /// The reconnection delay that clients are asked to use.
-const RETRY_MS: u32 = 500;
+pub(super) const RETRY_MS: u32 = 500;
 
 /// The minimum reconnection delay after a refusal. Jitter of up to the same amount spreads out browsers that were
 /// refused together.
@@ -53,7 +53,6 @@ struct Answers {
     limits: Limits,
     identity: Identity,
     claims: StreamClaims,
-    /// Completes when the token becomes invalid, the claims are outdated, or the connection should close.
     ending: Pin<Box<dyn Future<Output = ()> + Send>>,
     _stream: OpenStream,
     _permit: StreamPermit,
@@ -76,19 +75,23 @@ pub(super) async fn events(
     let (live, first) = target.in_time(false, beginning).await?;
     let limits = target.route.limits.clone();
     let first = answer_event(first, Some(RETRY_MS), &limits)?;
+    let (identity, claims, ending) = (target.identity.clone(), target.stream_claims(), ending(target, &stream));
+    let answers = Answers { live, limits, identity, claims, ending, _stream: stream, _permit: permit };
+    let later = stream::unfold(Some(answers), |answers| async { next(answers?).await });
+    Ok(respond(stream::iter([first]).chain(later)))
+}
+
+/// Completes when the caller's token becomes invalid, its claims are outdated, or the connection should close.
+pub(super) fn ending(target: &ClusterRequest, stream: &OpenStream) -> Pin<Box<dyn Future<Output = ()> + Send>> {
     let (ended, expired) = (stream.ending(), target.identity.expiry());
     let (identity, claims) = (target.identity.clone(), target.stream_claims());
-    let ending = Box::pin(async move {
+    Box::pin(async move {
         tokio::select! {
             () = ended => {}
             _ = expired => {}
             () = claims.outdated(|| identity.clone()) => {}
         }
-    });
-    let (identity, claims) = (target.identity.clone(), target.stream_claims());
-    let answers = Answers { live, limits, identity, claims, ending, _stream: stream, _permit: permit };
-    let later = stream::unfold(Some(answers), |answers| async { next(answers?).await });
-    Ok(respond(stream::iter([first]).chain(later)))
+    })
 }
 
 /// Whether a request for an event stream appears to come from a browser's `EventSource`. An `EventSource` cannot set
@@ -114,7 +117,7 @@ pub(super) fn retry_by_event(error: ApiError) -> Result<Response, ApiError> {
     Ok(response)
 }
 
-fn respond(events: impl Stream<Item = Bytes> + Send + 'static) -> Response {
+pub(super) fn respond(events: impl Stream<Item = Bytes> + Send + 'static) -> Response {
     let headers = [
         (header::CONTENT_TYPE, "text/event-stream"),
         (header::CACHE_CONTROL, "no-store"),
@@ -164,7 +167,7 @@ fn answer_event(answer: Answer, retry_ms: Option<u32>, limits: &Limits) -> Resul
     Ok(charged(event, charge))
 }
 
-fn problem_event(error: &ApiError, retry_ms: Option<u32>) -> Bytes {
+pub(super) fn problem_event(error: &ApiError, retry_ms: Option<u32>) -> Bytes {
     encode(("event", PROBLEM), &error.to_json().to_string(), retry_ms)
 }
 

@@ -9,7 +9,7 @@
 //! - `request`, `headers`: what all handlers read from a request, and how they respond
 //! - `accept`: whether a query is answered once or with an event stream
 //! - `limits`, `visitors`: per-caller limits, and per-address limits for anonymous callers
-//! - `calls`, `live`, `socket`: the handlers
+//! - `calls`, `live`, `events`, `socket`: the handlers
 //! - `error`: problem documents, which say whether the command might have been applied
 
 mod accept;
@@ -18,6 +18,7 @@ mod body;
 mod calls;
 mod claims;
 mod error;
+mod events;
 mod gateway;
 mod headers;
 mod identity;
@@ -62,6 +63,8 @@ pub(super) fn routes(http: &HttpState) -> Router<HttpState> {
         .route("/v1/{cluster}/write", post(calls::write))
         .route("/v1/{cluster}/query", post(calls::raw_query))
         .route("/v1/{cluster}/openapi.json", get(calls::openapi))
+        .route("/v1/{cluster}/streams/{function}", get(events::streams::follow))
+        .route("/v1/{cluster}/webhooks/{kind}", post(events::webhooks::receive))
         .route("/v1/{cluster}/session", get(socket::open))
         .layer(CompressionLayer::new().quality(CompressionLevel::Fastest).compress_when(compressed));
     let routes = if http.origins().is_empty() { routes } else { routes.layer(cors(http.origins().clone())) };

@@ -32,7 +32,7 @@ pub(super) struct ClusterRequest {
     gateway: Gateway,
     pub(super) identity: Identity,
     pub(super) route: Arc<Route>,
-    /// Empty on routes without a function.
+    /// The name of the function or the stream. Empty on routes without one.
     pub(super) function: String,
     /// The connection's slot for a long-lived response, if the request asks for one.
     stream: Option<OpenStream>,
@@ -117,9 +117,10 @@ impl ClusterRequest {
 }
 
 /// Whether a request asks for an event stream or a WebSocket.
-fn is_long_lived(Parts { method, headers, .. }: &Parts) -> bool {
+fn is_long_lived(Parts { method, uri, headers, .. }: &Parts) -> bool {
+    let is_stream = uri.path().split('/').nth(3) == Some("streams");
     let is_socket = headers.get(header::UPGRADE).is_some_and(|to| to.as_bytes().eq_ignore_ascii_case(b"websocket"));
-    matches!(*method, Method::GET | Method::HEAD) && (is_socket || accept::prefers_events(headers))
+    matches!(*method, Method::GET | Method::HEAD) && (is_socket || is_stream || accept::prefers_events(headers))
 }
 
 fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, ApiError> {

@@ -88,7 +88,7 @@ const INSTANCES: Family = counter(
 type ClusterValue = fn(&ClusterMetrics) -> Option<f64>;
 
 /// The per-cluster metrics and their getters. Those that only the leader knows are absent on other nodes.
-const BY_CLUSTER: [(Family, ClusterValue); 24] = [
+const BY_CLUSTER: [(Family, ClusterValue); 29] = [
     (gauge("zraft_cluster_ready", "1 if this node serves the cluster, as in `/readyz`."), |cluster| {
         Some(flag(cluster.not_ready.is_none()))
     }),
@@ -154,6 +154,25 @@ const BY_CLUSTER: [(Family, ClusterValue); 24] = [
     (
         gauge("zraft_cluster_archive_lag_seconds", "Leaders only: age of the oldest entry that the archive lacks."),
         |cluster| cluster.archive_lag_ms.map(seconds),
+    ),
+    (
+        gauge("zraft_cluster_sending_paused", "Leaders only: 1 while requests and pushes wait for an operator."),
+        |cluster| Some(flag(cluster.sender?.is_paused)),
+    ),
+    (
+        gauge("zraft_cluster_pending_requests", "Leaders only: requests to endpoints that have no outcome yet."),
+        |cluster| number(cluster.sender?.pending_requests),
+    ),
+    (
+        gauge("zraft_cluster_failing_requests", "Leaders only: pending requests whose last attempt has failed."),
+        |cluster| number(cluster.sender?.failing_requests),
+    ),
+    (gauge("zraft_cluster_failing_pushes", "Leaders only: pushes whose last attempt has failed."), |cluster| {
+        number(cluster.sender?.failing_pushes)
+    }),
+    (
+        gauge("zraft_cluster_stopped_pushes", "Leaders only: pushes that have stopped, and need an operator."),
+        |cluster| number(cluster.sender?.stopped_pushes),
     ),
 ];
 
@@ -311,7 +330,7 @@ pub(in crate::http) mod tests {
     use crate::types::PeerId;
 
     /// Maximum size of a scrape with a thousand clusters.
-    const MAX_BYTES: usize = 2_950_000;
+    const MAX_BYTES: usize = 3_500_000;
 
     /// A healthy cluster that has a value for every metric.
     pub(in crate::http) fn cluster(name: &str) -> ClusterMetrics {
@@ -337,6 +356,7 @@ pub(in crate::http) mod tests {
             fresh_calls: 12,
             rolled_back_calls: 98_765_420,
             archive_lag_ms: Some(1_250),
+            sender: Some(crate::outbound::SenderMetrics::default()),
             service: Some(ServiceUsage {
                 state_bytes: 123_456_789,
                 quota_bytes: 1 << 30,

@@ -1,11 +1,11 @@
-//! Exchanges the time with other nodes and reports clock skew. `safety::clock` decides which time to use. Nodes
+//! Exchanges the time with other nodes and reports clock skew. `clocks` decides which time to use. Nodes
 //! announce their CPU architecture in the same exchange.
 
 use std::collections::BTreeSet;
 
+use crate::clocks::warning;
 use crate::node::event_loop::state::EventLoop;
 use crate::node::messages::wire::NodeFrame;
-use crate::node::safety::clock::warning;
 use crate::sys::clock::wall_clock_ms;
 use crate::telemetry::architectures;
 use crate::telemetry::recent::Severity;
@@ -21,7 +21,7 @@ impl EventLoop {
     /// Every few seconds, sends the time to the nodes that share a cluster with this one, and compares all clocks.
     ///
     /// The first exchange happens right after startup, so these nodes immediately learn this store's new history (see
-    /// `safety::store_histories`), even if this node has nothing else to send them.
+    /// `crate::store_histories`), even if this node has nothing else to send them.
     pub(super) fn exchange_time(&mut self) {
         let monotonic_ms = self.now().monotonic_ms;
         if !self.clocks.compared.is_send_due(monotonic_ms) {

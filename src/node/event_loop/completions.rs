@@ -6,6 +6,7 @@ use crate::machine::{Applied, Outcome};
 use crate::node::event_loop::state::EventLoop;
 use crate::node::peer::HostedPeer;
 use crate::node::peer::archive::PeerArchive;
+use crate::node::peer::outside::PeerOutside;
 use crate::protocol::{CommandError, RequestError};
 use crate::raft::{Entry, LogRead, WriteToken};
 use crate::store::{Completion, StoreError};
@@ -75,6 +76,7 @@ impl EventLoop {
                     applied.iter().any(|it| matches!(it.outcome, Outcome::AccessSet(_) | Outcome::Upgraded { .. }));
                 peer.replica.applied(applied);
                 peer.live_clients.make_visible(peer.replica.machine().0);
+                peer.outside.make_visible(peer.replica.machine().0);
                 match peer.replica.only_answers() {
                     Some(answers) => answers.into_iter().for_each(|answer| self.answer_client(answer)),
                     None => drop(self.touched.insert(incarnation)),
@@ -117,6 +119,7 @@ impl EventLoop {
             MachineEvent::SnapshotDeclined => peer.replica.snapshot_declined(),
             MachineEvent::ChangesFull(is_full) => peer.replica.changes_full(is_full),
             MachineEvent::LiveDeadline(at_ms) => peer.replica.live_queries_need_time(at_ms),
+            MachineEvent::MaySend(may_send) => peer.may_send = may_send,
             MachineEvent::RunsService => peer.replica.runs_service(),
             MachineEvent::SnapshotWanted => peer.replica.want_snapshot(),
             MachineEvent::Deadline(next_ms) => {
@@ -153,6 +156,7 @@ impl EventLoop {
         );
         peer.stopped = Some(reason.to_owned());
         peer.archive = PeerArchive::default();
+        peer.outside = PeerOutside::default();
         self.parts.workers.remove(incarnation);
         self.startup_progress.done(incarnation, Instant::now());
         self.fail_clients(incarnation, &RequestError::PeerStopped { reason: reason.to_owned() });

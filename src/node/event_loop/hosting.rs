@@ -17,6 +17,7 @@ use crate::node::peer::directory::PeerDirectory;
 use crate::node::peer::live_clients::LiveClients;
 use crate::node::peer::log_holds::LogHolds;
 use crate::node::peer::membership_change::MembershipChangeState;
+use crate::node::peer::outside::PeerOutside;
 use crate::node::peer::usage::PeerUsage;
 use crate::node::timing::ELECTION_TICKS;
 use crate::protocol::fleet::NodeState;
@@ -93,6 +94,8 @@ impl EventLoop {
             log_holds: LogHolds::default(),
             archive: PeerArchive::default(),
             live_clients: LiveClients::default(),
+            outside: PeerOutside::default(),
+            may_send: false,
             membership_change: MembershipChangeState::default(),
             leader_transfer: None,
             counted_term: Term::ZERO,

@@ -10,7 +10,7 @@
 //!
 //! `state` defines the state. Most other files add methods to it:
 //!
-//! - clients: `requests`, `sessions`, `live_queries`, `abandoned_queries`, `locations`, `status`, `metrics`, `probes`
+//! - clients: `requests`, `sessions`, `live_queries`, `outside`, `abandoned_queries`, `locations`, `status`, `metrics`, `probes`
 //! - replicas: `effects` carries out their effects, `completions` reports the results, `peer_messages` delivers
 //!   messages
 //! - peers on this node: `hosting`, `removal_check`, `replacement`, `recovery`, `surveys`
@@ -41,6 +41,7 @@ pub(super) mod liveness;
 mod locations;
 pub(super) mod membership;
 pub(super) mod metrics;
+mod outside;
 pub(super) mod peer_messages;
 mod probes;
 pub(super) mod quiescence;
@@ -115,6 +116,7 @@ impl EventLoop {
             for incarnation in std::mem::take(&mut self.touched) {
                 while self.carry_out_effects(incarnation) {}
                 self.publish_admission(incarnation);
+                self.update_outside(incarnation);
                 // Changes and transfers are rare, and checking for them costs as much as handling some messages, so
                 // only check on ticks.
                 if is_tick {
@@ -238,6 +240,9 @@ impl EventLoop {
                 drop(reply.send(self.component_of(&peer, client.as_deref())));
             }
             Event::View { peer, reply } => self.send_view(&peer, reply),
+            Event::Feed { peer, reader, usage, reply } => {
+                drop(reply.send(self.feed_of(&peer, reader.as_deref(), usage)))
+            }
             Event::Meter { peer, client, reply } => drop(reply.send(self.meter_of(&peer, client.as_deref()))),
             Event::WatchLive { peer, caller, client, request, known, updates } => {
                 self.watch_live(&peer, caller, client, request, known, updates);

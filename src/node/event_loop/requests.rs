@@ -201,9 +201,9 @@ impl EventLoop {
         let reply = result.map_or_else(Reply::Failed, |(index, reply)| match client.request {
             RequestKind::Write
             | RequestKind::WriteOnce
-            | RequestKind::AdminWrite(AdminChange::Data(_) | AdminChange::Import | AdminChange::Seed) => {
-                Reply::Written { index, reply }
-            }
+            | RequestKind::AdminWrite(
+                AdminChange::Data(_) | AdminChange::Import | AdminChange::Seed | AdminChange::Outside,
+            ) => Reply::Written { index, reply },
             RequestKind::Timers => {
                 let timers = reply.ok().and_then(|encoded| codec::decode(&encoded).ok());
                 Reply::Timers(timers.expect("this node has encoded the timers"))

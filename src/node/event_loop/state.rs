@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::{mpsc, oneshot};
 
+use crate::clocks::{Clocks, Times};
 use crate::config::Isolation;
 use crate::discovery::Discovery;
 use crate::feature_level::FeatureLevel;
@@ -22,16 +23,16 @@ use crate::node::messages::session_events::SessionSender;
 use crate::node::messages::wire::{ClusterSpec, PeerRecord};
 use crate::node::network::Network;
 use crate::node::peer::{HostedPeer, RestoredPeer};
-use crate::node::safety::clock::{Clocks, Times};
 use crate::node::safety::disk_space::FullDisks;
-use crate::node::safety::store_histories::StoreHistories;
 use crate::node::snapshot_transfer::SnapshotTransfers;
+use crate::outbound::Endpoints;
 use crate::protocol::fleet::split_qualified;
 use crate::protocol::{Reply, RequestError};
 use crate::raft;
 use crate::raft::Write;
 use crate::replica::{Now, SessionStreamId, Ticket};
 use crate::store::Store;
+use crate::store_histories::StoreHistories;
 use crate::sys::clock::wall_clock_ms;
 use crate::telemetry::architectures::Architectures;
 use crate::telemetry::latencies::{Counted, Latencies, OpenRequests};
@@ -73,6 +74,7 @@ pub(in crate::node) struct Parts {
     pub(in crate::node) snapshot_transfers: SnapshotTransfers,
     pub(in crate::node) coordinator: Coordinator,
     pub(in crate::node) archiving: Arc<Archiving>,
+    pub(in crate::node) endpoints: Endpoints,
     pub(in crate::node) drain: ConnectionDrain,
     pub(in crate::node) refusal_log: RefusalLog,
     pub(in crate::node) latencies: Latencies,

@@ -1,4 +1,4 @@
-//! Reacts to files that were rolled back to an older copy, on this node or another one. `safety::store_histories`
+//! Reacts to files that were rolled back to an older copy, on this node or another one. `crate::store_histories`
 //! detects the rollback.
 //!
 //! Local peers whose cluster has members on other nodes then count as rolled back. Their leaders are woken, and replace
@@ -14,8 +14,8 @@ use crate::node::error::NodeError;
 use crate::node::event_loop::state::EventLoop;
 use crate::node::messages::event::{Event, HistoryEvent};
 use crate::node::messages::wire::NodeFrame;
-use crate::node::safety::store_histories::seeds;
 use crate::store::{RollbackDetector, SeenOpening};
+use crate::store_histories::seeds;
 use crate::types::{Incarnation, NodeAddr};
 
 /// How long a lone peer waits to hear from another leader when its files might be an older copy. Other nodes need at

@@ -3,12 +3,15 @@
 //!
 //! This module imports no handler, so every sender of events can depend on it.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::access::{AccessList, SharedClaims};
 use crate::client::survey::Findings;
 use crate::feature_level::FeatureLevel;
+use crate::feed::Feed;
 use crate::http::admissions::Admissions;
 use crate::machine::{Caller, Command, MachineView};
 use crate::node::messages::plan::{
@@ -17,6 +20,7 @@ use crate::node::messages::plan::{
 use crate::node::messages::replies::ReplyTo;
 use crate::node::messages::session_events::SessionSender;
 use crate::node::messages::wire::{ClusterSpec, PeerFrame, RemovalCheckFrame};
+use crate::outbound::SenderHandle;
 use crate::protocol::archive::{ArchiveAnswer, ArchiveRequest};
 use crate::protocol::location::{Location, Survey, SurveyAnswer};
 use crate::protocol::{
@@ -79,6 +83,13 @@ pub(in crate::node) enum Event {
     Component { peer: String, client: Option<String>, reply: oneshot::Sender<Result<Digest, RequestError>> },
     /// Returns a view of a peer's service, or `None` for a backend. Drops the sender if the peer has no machine.
     View { peer: String, reply: oneshot::Sender<Option<MachineView>> },
+    /// Returns the feed of a peer. If `reader` is set, it must have read access.
+    Feed {
+        peer: String,
+        reader: Option<String>,
+        usage: FeedUse,
+        reply: oneshot::Sender<Result<PeerFeed, RequestError>>,
+    },
     /// Returns the meter of a peer, if the peer's own access list makes the client an admin.
     Meter { peer: String, client: Option<String>, reply: oneshot::Sender<Result<MeteredPeer, RequestError>> },
     /// Sends a client the result of a query whenever it changes. `known` is the result that the client already has.
@@ -263,6 +274,25 @@ impl Event {
     }
 }
 
+/// What a feed is needed for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::node) enum FeedUse {
+    /// A read that has followed a read barrier.
+    Read,
+    /// A read without one, for which the peer must have caught up.
+    Poll,
+    /// Something that only the leader does.
+    Leader,
+}
+
+/// The reply to [`Event::Feed`].
+pub(in crate::node) struct PeerFeed {
+    /// The peer's name, without the ID of its cluster.
+    pub(in crate::node) name: String,
+    pub(in crate::node) feed: Arc<Feed>,
+    pub(in crate::node) sender: Option<SenderHandle>,
+}
+
 /// The reply to [`Event::Locate`].
 pub(in crate::node) type WatchedLocation = (Option<Location>, Option<watch::Receiver<(Index, bool)>>);
 
@@ -282,6 +312,7 @@ pub(in crate::node) enum AdminChange {
     Data(FeatureLevel),
     Seed,
     Import,
+    Outside,
 }
 
 impl AdminChange {
@@ -292,6 +323,7 @@ impl AdminChange {
             Self::Timer => FeatureLevel::TIMER_RETRIES,
             Self::Seed => FeatureLevel::SECRET_SEED,
             Self::Import => FeatureLevel::CHECKED_IMPORTS,
+            Self::Outside => FeatureLevel::EVENTS,
         }
     }
 }
@@ -350,7 +382,7 @@ pub(in crate::node) enum BackupEvent {
     Begin { peer: String, reply: oneshot::Sender<Result<BackupPlan, RequestError>> },
 }
 
-/// An event about the history of a node's store: see `safety::store_histories`.
+/// An event about the history of a node's store: see `crate::store_histories`.
 pub(in crate::node) enum HistoryEvent {
     /// Another node's files lack an opening that this node has seen, and that node must be notified.
     Tell { node: NodeAddr, seen: SeenOpening },

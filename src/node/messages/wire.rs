@@ -42,9 +42,9 @@ pub(in crate::node) enum NodeFrame {
         /// As in [`PeerFrame`].
         is_disk_full: bool,
     },
-    /// The receiver's files lack an opening that the sender has seen: see `safety::store_histories`.
+    /// The receiver's files lack an opening that the sender has seen: see `crate::store_histories`.
     Outdated(SeenOpening),
-    /// The time on the sender's own clock: see `safety::clock`.
+    /// The time on the sender's own clock: see `clocks`.
     Clock {
         /// In milliseconds since the Unix epoch.
         wall_ms: u64,

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use crate::clocks::Times;
 use crate::node::messages::plan::MembershipPlan;
 use crate::node::peer::HostedPeer;
 use crate::node::peer::membership_change::WaitingChange;
-use crate::node::safety::clock::Times;
 use crate::protocol::{ChangeMembers, ChangeRefusal, Membership};
 use crate::raft::Configuration;
 use crate::replica::Now;

@@ -40,6 +40,7 @@ impl HostedPeer {
             fresh_calls: usage.meter.fresh_calls(),
             rolled_back_calls: usage.meter.rolled_back_calls(),
             service: self.service_usage(),
+            sender: self.outside.sender.as_ref().map(|sender| sender.1.handle.metrics()),
             archive_lag_ms: self.archive_status(now_ms).map(|status| status.lag_ms),
         }
     }

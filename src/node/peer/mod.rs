@@ -13,6 +13,7 @@
 //! - `log_holds`: backups that need the peer's log.
 //! - `archive`: the leader's archiver, and how far it has come.
 //! - `live_clients`: the clients of its live queries.
+//! - `outside`: the feed of its streams, and the leader's sender.
 
 pub(super) mod archive;
 pub(super) mod components;
@@ -24,6 +25,7 @@ pub(super) mod log_holds;
 pub(super) mod membership;
 pub(super) mod membership_change;
 pub(super) mod metrics;
+pub(super) mod outside;
 pub(super) mod removal_check;
 pub(super) mod status;
 pub(super) mod usage;
@@ -41,6 +43,7 @@ use crate::node::peer::directory::PeerDirectory;
 use crate::node::peer::live_clients::LiveClients;
 use crate::node::peer::log_holds::LogHolds;
 use crate::node::peer::membership_change::MembershipChangeState;
+use crate::node::peer::outside::PeerOutside;
 use crate::node::peer::usage::PeerUsage;
 use crate::protocol::RequestError;
 use crate::raft::WriteToken;
@@ -86,6 +89,9 @@ pub(in crate::node) struct HostedPeer {
     pub(in crate::node) log_holds: LogHolds,
     pub(in crate::node) archive: PeerArchive,
     pub(in crate::node) live_clients: LiveClients,
+    pub(in crate::node) outside: PeerOutside,
+    /// Whether the cluster can have requests or pushes to send.
+    pub(in crate::node) may_send: bool,
     /// The membership change that this peer performs as leader.
     pub(in crate::node) membership_change: MembershipChangeState,
     /// The client that is waiting for a leadership transfer.

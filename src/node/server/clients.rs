@@ -243,7 +243,7 @@ async fn read_request(
 
 /// Returns the client on whose behalf a request is sent: by a node, which has verified the client's certificate or
 /// token, or by an administrator, who may do more than any client.
-fn client_behind(sender: &Role, client: &str, claims: &Claims) -> Result<Role, RequestError> {
+pub(super) fn client_behind(sender: &Role, client: &str, claims: &Claims) -> Result<Role, RequestError> {
     let denied = || RequestError::PermissionDenied { identity: sender.to_string() };
     if let Role::Client(_) = sender {
         return Err(denied());
@@ -264,7 +264,7 @@ fn client_behind(sender: &Role, client: &str, claims: &Claims) -> Result<Role, R
     }
 }
 
-async fn refuse(mut writer: FrameWriter, error: RequestError) -> Result<(), FrameError> {
+pub(super) async fn refuse(mut writer: FrameWriter, error: RequestError) -> Result<(), FrameError> {
     writer.write(&codec::encode(&Reply::Failed(error))).await?;
     writer.finish();
     Ok(())

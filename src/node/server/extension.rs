@@ -1,12 +1,16 @@
 //! Serves the requests of [`protocol::extension`](crate::protocol::extension).
 
+mod events;
+
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::access::Claims;
 use crate::node::messages::event::Event;
 use crate::node::server::Listener;
+use crate::node::server::clients::{client_behind, refuse};
 use crate::node::server::quota::Quota;
-use crate::protocol::extension::{ExtensionReply, ExtensionRequest, WireReply};
+use crate::protocol::extension::{EventsRequest, ExtensionReply, ExtensionRequest, WireReply};
 use crate::protocol::fleet::FleetRequest;
 use crate::protocol::location::Location;
 use crate::protocol::{MAX_REQUEST_TIMEOUT_MS, Reply, RequestError};
@@ -19,15 +23,27 @@ impl Listener {
     pub(super) async fn serve_extension(
         &self,
         (identity, quota): (&Role, &Arc<Quota>),
-        request: ExtensionRequest,
+        mut request: ExtensionRequest,
         (mut reader, mut writer): (FrameReader, FrameWriter),
     ) -> Result<(), FrameError> {
+        let (identity, quota, claims) = match &mut request {
+            ExtensionRequest::Events { principal: principal @ Some(_), .. } => {
+                let (client, claims) = principal.take().unwrap_or_default();
+                match client_behind(identity, &client, &claims) {
+                    Ok(client) => (client.clone(), self.quotas.of(&client), claims),
+                    Err(error) => return refuse(writer, error).await,
+                }
+            }
+            _ => (identity.clone(), Arc::clone(quota), Claims::default()),
+        };
+
         // A shutdown does not wait for what can be retried: those clients ask another node.
         let is_retryable = matches!(
             request,
             ExtensionRequest::Locate { .. }
                 | ExtensionRequest::Survey(_)
                 | ExtensionRequest::Archive { .. }
+                | ExtensionRequest::Events { request: EventsRequest::Read(_) | EventsRequest::Streams, .. }
                 | ExtensionRequest::Fleet(
                     FleetRequest::Poll(_)
                         | FleetRequest::Nodes
@@ -37,7 +53,7 @@ impl Listener {
         );
         let _drain_guard = (!is_retryable).then(|| self.drain.request());
         let answer = tokio::select! {
-            answer = self.answer_extension((identity, quota), request, &mut reader) => answer,
+            answer = self.answer_extension((&identity, &quota), claims, request, &mut reader) => answer,
             () = writer.abandoned(), if is_retryable => return Ok(()),
         };
 
@@ -56,6 +72,7 @@ impl Listener {
     async fn answer_extension(
         &self,
         (identity, quota): (&Role, &Arc<Quota>),
+        claims: Claims,
         request: ExtensionRequest,
         reader: &mut FrameReader,
     ) -> Result<WireReply, RequestError> {
@@ -85,6 +102,10 @@ impl Listener {
                     .await
                     .map(ExtensionReply::Survey)
                     .map(WireReply::Extension)
+            }
+            ExtensionRequest::Events { peer, request, timeout_ms, .. } => {
+                let _permit = quota.permit().ok_or(RequestError::Overloaded)?;
+                self.answer_events((identity, claims), peer, request, timeout_ms).await.map(WireReply::Public)
             }
             ExtensionRequest::Import { .. } if identity.is_node() => denied(),
             ExtensionRequest::Import { peer, batch, timeout_ms } => {

@@ -18,6 +18,7 @@ use crate::node::server::data_requests::{DataRequest, session_event};
 use crate::node::server::limits::{check_reply_size, too_many_live_queries};
 use crate::node::server::live::{LiveAnswers, LiveRequest};
 use crate::node::server::quota::{Quota, RequestPermits};
+use crate::protocol::extension::EventsRequest;
 use crate::protocol::{Reply, Request, RequestError, SessionRequest, SessionStart};
 use crate::transport::{Charge, Role};
 use crate::types::NodeAddr;
@@ -140,6 +141,14 @@ impl LocalNode for LocalCaller {
                 Err(_) => Err(CallError::Timeout { node: self.address.clone(), after: timeout }),
             }
         })
+    }
+
+    fn events(&self, peer: String, request: EventsRequest, timeout_ms: u64) -> BoxFuture<'_, Reply> {
+        let answering = async move {
+            let _held = self.admit(0)?;
+            self.listener.answer_events((&self.identity, self.claims.to_claims()), peer, request, timeout_ms).await
+        };
+        Box::pin(async { answering.await.unwrap_or_else(Reply::Failed) })
     }
 
     fn live(

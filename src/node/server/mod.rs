@@ -6,7 +6,7 @@
 //! and a coordinator's requests ([`transfers`]). Snapshots have a separate endpoint
 //! ([`snapshot_transfer`](crate::node::snapshot_transfer)). [`backups`] sends and receives backups, [`services`] tells
 //! their interfaces, [`live`] serves each live query on its own stream, and [`administration`] handles settings,
-//! timers, rows and logs.
+//! timers, rows and logs. [`extension`] serves the newer requests, such as those about events.
 //!
 //! Nodes also forward the requests of their HTTP clients, and a node's own HTTP listener calls it directly ([`handle`],
 //! [`local`]). Such requests have the client's rights and quota. So have the streams that a node relays for a client that
@@ -30,22 +30,24 @@ pub(super) mod services;
 pub(super) mod stream_slots;
 mod transfers;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use crate::node::coordinator::Coordinator;
 use crate::node::messages::drain::ConnectionDrain;
 use crate::node::messages::event::Event;
-use crate::node::safety::store_histories::StoreHistories;
 use crate::node::server::quota::Quotas;
+use crate::outbound::Endpoints;
 use crate::protocol::{ProbeResult, RequestError};
 use crate::replica::SessionStreamId;
+use crate::store_histories::StoreHistories;
 use crate::telemetry::recent::Recent;
 use crate::telemetry::refusals::RefusalLog;
 use crate::transport::{CloseCode, Incoming, Protocol, Role, Runtimes};
 use crate::types::NodeAddr;
+use crate::util::log_rate_limit::LogRateLimit;
 
 /// Maximum number of components in memory for each purpose: uploads from clients, uploads from other nodes, and
 /// downloads by other nodes. The purposes are counted separately, so that two nodes that create clusters at the same
@@ -69,6 +71,9 @@ pub(super) struct Listener {
     /// The node's history of the last few minutes.
     recent: Recent,
     quotas: Quotas,
+    endpoints: Endpoints,
+    /// Anybody can send a webhook, so the reasons for refusing them are logged at a limited rate.
+    webhook_warnings: Arc<Mutex<LogRateLimit<String>>>,
     /// For components that clients upload.
     client_upload_slots: Arc<Semaphore>,
     /// For components that other nodes send.
@@ -89,6 +94,7 @@ impl Listener {
         store_histories: StoreHistories,
         refusal_log: RefusalLog,
         recent: Recent,
+        endpoints: Endpoints,
     ) -> Self {
         let slots = || Arc::new(Semaphore::new(MAX_COMPONENTS_IN_MEMORY));
         Self {
@@ -101,6 +107,8 @@ impl Listener {
             refusal_log,
             recent,
             quotas: Quotas::default(),
+            endpoints,
+            webhook_warnings: Arc::default(),
             client_upload_slots: slots(),
             node_upload_slots: slots(),
             node_download_slots: slots(),

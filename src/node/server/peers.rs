@@ -3,8 +3,8 @@
 use crate::codec;
 use crate::node::messages::event::{ArchiveEvent, Event, HistoryEvent};
 use crate::node::messages::wire::NodeFrame;
-use crate::node::safety::store_histories::Declined;
 use crate::node::server::Listener;
+use crate::store_histories::Declined;
 use crate::telemetry::refusals::Refused;
 use crate::transport::{CloseCode, Connection, PeerReceiver};
 use crate::types::NodeAddr;

@@ -2,7 +2,7 @@
 //!
 //! The order matters. The node binds its ports and then locks its directories before anything else, so a second process
 //! with the same configuration changes nothing. It reads the store's history before it sends anything, since each
-//! connection starts with it (`safety::store_histories`).
+//! connection starts with it (`crate::store_histories`).
 
 use std::net::UdpSocket;
 use std::path::Path;
@@ -32,7 +32,6 @@ use crate::node::network::Network;
 use crate::node::peer::RestoredPeer;
 use crate::node::safety::disk_space;
 use crate::node::safety::scrub;
-use crate::node::safety::store_histories::{StoreHistories, seeds};
 use crate::node::server::Listener;
 use crate::node::snapshot_transfer::{SnapshotTransferParts, SnapshotTransferThread, SnapshotTransfers};
 use crate::node::startup::certificates;
@@ -40,6 +39,7 @@ use crate::node::startup::store_events::StoreEvents;
 use crate::node::timing::{ELECTION_TICKS, HEARTBEAT_TICKS, QUIESCE_TICKS};
 use crate::raft;
 use crate::store::{COMPILED_FOLDER, HintFile, RollbackDetector, Store, StoreError, StoreOptions, StoredPeer};
+use crate::store_histories::{StoreHistories, seeds};
 use crate::telemetry::latencies::Latencies;
 use crate::telemetry::recent::Recent;
 use crate::telemetry::refusals::RefusalLog;
@@ -89,6 +89,7 @@ pub(in crate::node) async fn run(
         parts.store_histories.clone(),
         parts.refusal_log.clone(),
         parts.recent.clone(),
+        parts.endpoints.clone(),
     );
     let (archiving, fleet) = (Arc::clone(&parts.archiving), parts.coordinator.fleet.clone());
     let polling = fleet.clone().map(|fleet| fleet.run(hint_file.of_fleet()));
@@ -201,6 +202,7 @@ fn start_parts(
         snapshot_transfers,
         coordinator,
         archiving,
+        endpoints: options.endpoints.clone(),
         drain: ConnectionDrain::new(),
         refusal_log,
         events,

@@ -291,7 +291,7 @@ impl Harness {
     fn apply(&mut self, entries: &[Entry]) {
         let applied = |entry: &Entry| {
             let (outcome, changed) = outcome(entry);
-            Applied { position: entry.position(), outcome, changed, chain: chain_at(entry.index) }
+            Applied { position: entry.position(), outcome, changed, events: vec![], chain: chain_at(entry.index) }
         };
         if entries.iter().any(|entry| deadlines::is_advance(&entry.payload)) {
             self.replica.deadline_changed(None);
@@ -372,6 +372,7 @@ fn outcome(entry: &Entry) -> (Outcome, Vec<Key>) {
             | Command::WriteOnce { .. }
             | Command::WithClaims { .. }
             | Command::Import { .. }
+            | Command::Outside { .. }
             | Command::WriteData { .. },
         )
         | Err(_) => (Outcome::Written(Ok(data.clone())), vec![data.clone()]),

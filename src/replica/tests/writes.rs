@@ -58,7 +58,13 @@ fn a_refusal_is_an_outcome() {
     harness.settle();
     let position = LogPosition::new(Term(harness.term()), harness.last());
     let outcome = Outcome::Written(Err(CommandError::Refused("no".to_owned())));
-    harness.replica.applied(vec![Applied { position, outcome, changed: vec![], chain: HashChain::default() }]);
+    harness.replica.applied(vec![Applied {
+        position,
+        outcome,
+        changed: vec![],
+        events: vec![],
+        chain: HashChain::default(),
+    }]);
     harness.settle();
     assert_eq!(harness.answer(1), Some(&Ok((position.index, Err("no".to_owned())))));
 }

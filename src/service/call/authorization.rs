@@ -16,11 +16,19 @@ pub(in crate::service) fn check_caller(
 ) -> Result<(), String> {
     // A service without a description cannot tell an anonymous caller from an administrator.
     let callers = rule(interface, function).map_or(&Callers::Users, |rule| &rule.callers);
-    let is_allowed = match (callers, caller.kind()) {
+    match caller.kind() {
+        _ if admits(callers, caller, level) => Ok(()),
+        CallerKind::Anonymous if *callers != Callers::Host => Err(HostRefusal::Unauthenticated.encode()),
+        _ => Err(HostRefusal::Forbidden { callers: &callers.to_string() }.encode()),
+    }
+}
+
+/// Whether the rule of a function or a stream admits a caller.
+pub(crate) fn admits(callers: &Callers, caller: &Caller, level: FeatureLevel) -> bool {
+    match (callers, caller.kind()) {
         (_, CallerKind::Host) | (Callers::Anybody, _) => true,
-        (Callers::Host, _) => false,
+        (Callers::Host, _) | (_, CallerKind::Anonymous) | (Callers::Admins, CallerKind::User) => false,
         (_, CallerKind::Administrator) | (Callers::Users, CallerKind::User) => true,
-        (_, CallerKind::Anonymous) => return Err(HostRefusal::Unauthenticated.encode()),
         (Callers::Claim { name, values }, CallerKind::User) => {
             let is_set = |value: &str| {
                 if level >= FeatureLevel::CLAIM_VALUES {
@@ -31,10 +39,7 @@ pub(in crate::service) fn check_caller(
             };
             caller.claims.values(name).iter().any(|value| values.contains(value) || values.is_empty() && is_set(value))
         }
-        (Callers::Admins, CallerKind::User) => false,
-    };
-
-    if is_allowed { Ok(()) } else { Err(HostRefusal::Forbidden { callers: &callers.to_string() }.encode()) }
+    }
 }
 
 /// Checks a call against the rule of its function, and keeps a query that runs as a command from writing.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::component::{BackendAnswer, BackendReply, Budget, Caller, Fault, Moment, ReadSet, Seed};
+use crate::component::{BackendAnswer, BackendReply, Budget, Caller, Fault, Moment, ReadSet, Seed, Stream};
 use crate::description::Description;
 use crate::feature_level::FeatureLevel;
 use crate::interface::{Call, Function, Interface, MAX_FUNCTION_NAME_BYTES, Value};
@@ -18,6 +18,8 @@ use crate::service::{CallContext, Completed, Functions, Invocation, Returned, St
 pub(in crate::service) struct Component {
     pub(in crate::service) functions: Arc<dyn Functions>,
     pub(in crate::service) description: Option<Arc<Description>>,
+    /// Those of tables come last.
+    pub(in crate::service) streams: Arc<[Stream]>,
     pub(in crate::service) config: Bytes,
     pub(in crate::service) max_state_bytes: u64,
     pub(in crate::service) level: FeatureLevel,

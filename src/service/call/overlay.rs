@@ -8,7 +8,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 use twox_hash::XxHash3_128;
 
-use crate::component::Key;
+use crate::component::{Event, Key};
 use crate::service::call::reads;
 use crate::service::state::layout::{self, Counters};
 use crate::service::state::map::Path;
@@ -43,6 +43,8 @@ pub(in crate::service) struct Overlay {
     /// False only if no key has a lifetime.
     pub(in crate::service) may_have_lifetimes: bool,
     pub(in crate::service) work: Work,
+    /// What the call has emitted.
+    pub(in crate::service) events: Vec<Event>,
 }
 
 /// What a write needs to know about its key in the state.
@@ -87,12 +89,18 @@ impl Overlay {
             unmerged: Vec::new(),
             last_read: None,
             work: Work::default(),
+            events: Vec::new(),
         }
     }
 
     /// The underlying state, without the changes.
     pub(in crate::service) fn state(&self) -> &State {
         &self.state
+    }
+
+    /// [`State::size_bytes`] with the changes.
+    pub(in crate::service) fn size_bytes(&self) -> u64 {
+        self.counters.bytes.saturating_sub(self.state.summary().segment_bytes)
     }
 
     pub(in crate::service) fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
@@ -218,7 +226,7 @@ impl Overlay {
         // The stable sort merges the two sorted runs in linear time.
         entries.sort_by(|(key, _), (other, _)| key.cmp(other));
         debug_assert!(entries.is_sorted_by(|(key, _), (next, _)| key < next), "no key is both set and deleted");
-        Writes { entries, before: self.state.counters(), counters: self.counters }
+        Writes { entries, before: self.state.counters(), counters: self.counters, events: self.events }
     }
 
     fn changed(&self, key: &[u8]) -> Option<Option<Bytes>> {
@@ -258,6 +266,8 @@ pub(in crate::service) struct Writes {
     /// The counters of the state that the transaction has read.
     before: Counters,
     counters: Counters,
+    /// What the transaction has emitted. It is not part of the digest.
+    pub(in crate::service) events: Vec<Event>,
 }
 
 impl Writes {
@@ -288,6 +298,19 @@ impl Writes {
     /// The keys that are set or deleted, in order.
     pub(in crate::service) fn keys(&self) -> impl Iterator<Item = &Key> {
         self.entries.iter().map(|(key, _)| key)
+    }
+
+    /// The component's keys that are set or deleted, in order, with their new values.
+    pub(in crate::service) fn data(&self) -> impl Iterator<Item = (Key, Option<&Bytes>)> {
+        let data = self.entries.iter().filter(|(key, _)| key[0] == layout::DATA);
+        data.map(|(key, write)| (key.slice(1..), write.value.as_ref()))
+    }
+
+    /// The new lifetime of a key of the component, if that is set or removed.
+    pub(in crate::service) fn lifetime(&self, key: &[u8]) -> Option<Option<&Bytes>> {
+        let place = layout::named(layout::LIFETIME, key);
+        let position = self.entries.binary_search_by(|(key, _)| key.cmp(&place)).ok()?;
+        Some(self.entries[position].1.value.as_ref())
     }
 
     /// The names of the timers that are set or removed.

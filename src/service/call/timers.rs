@@ -39,7 +39,20 @@ impl Overlay {
         self.set(layout::named(TIMER, name.as_bytes()), Some(layout::encode_timer(at_ms, data)))
     }
 
-    /// Removes a timer, and returns it if there was one.
+    /// Replaces only the data of a timer, so that the request that it waits for stays pending.
+    pub(in crate::service) fn replace_timer_data(
+        &mut self,
+        name: &str,
+        at_ms: u64,
+        data: &[u8],
+    ) -> Result<(), StoreError> {
+        if !self.has_request(name)? || self.failure_of(name)?.is_some() {
+            return self.set_timer(name, at_ms, data);
+        }
+        self.set(layout::named(TIMER, name.as_bytes()), Some(layout::encode_timer(at_ms, data)))
+    }
+
+    /// Removes a timer, and returns it if there was one. That ends the request that it waits for, if any.
     pub(in crate::service) fn remove_timer(&mut self, name: &str) -> Result<Option<Timer>, StoreError> {
         let place = layout::named(TIMER, name.as_bytes());
         let Some(timer) = self.get(&place)? else { return Ok(None) };
@@ -47,6 +60,7 @@ impl Overlay {
         self.set(layout::numbered_and_named(TIMER_TIME, at_ms, name.as_bytes()), None)?;
         self.set(place, None)?;
         self.counters.timers = self.counters.timers.saturating_sub(1);
+        self.remove_request(name)?;
         let failure = self.failure_of(name)?;
         if failure.is_some() {
             self.set(layout::timer_failure(name), None)?;
@@ -157,7 +171,11 @@ impl Overlay {
     }
 
     /// Updates the count under `key`. A count of zero is stored as no entry.
-    fn change_count(&mut self, key: Key, change: impl FnOnce(u64) -> u64) -> Result<(), StoreError> {
+    pub(in crate::service) fn change_count(
+        &mut self,
+        key: Key,
+        change: impl FnOnce(u64) -> u64,
+    ) -> Result<(), StoreError> {
         let count = change(layout::count_or_zero(self.get_for_update(key.clone())?.as_ref())?);
         self.set(key, (count > 0).then(|| layout::encode_count(count)))
     }

@@ -3,6 +3,7 @@
 //! A failed operation aborts the call: later operations fail too, and the transaction is rolled back whatever the call
 //! returns.
 
+mod outside;
 mod scans;
 
 use std::sync::Arc;
@@ -68,6 +69,7 @@ struct Writing {
     /// The state may grow to this size, even if that exceeds the quota.
     allowed_bytes: u64,
     written_bytes: usize,
+    emitted_bytes: usize,
 }
 
 /// The lifetime that [`Transaction::put`] gives to a key.
@@ -108,7 +110,7 @@ impl Transaction {
     pub fn command(state: State, context: CallContext, owner: Option<u64>, max_state_bytes: u64) -> Self {
         let puts = owner.map_or(Puts::Permanent, Puts::Ephemeral);
         Self {
-            writing: Some(Writing { puts, max_state_bytes, allowed_bytes: 0, written_bytes: 0 }),
+            writing: Some(Writing { puts, max_state_bytes, allowed_bytes: 0, written_bytes: 0, emitted_bytes: 0 }),
             ..Self::query(state, context)
         }
     }
@@ -175,7 +177,7 @@ impl Transaction {
         // The quota applies to the call as a whole, so it can add before it deletes, even if the state exceeds a
         // lowered quota.
         if self.context.level >= FeatureLevel::SETTINGS {
-            self.check_quota(self.overlay.state().counters().bytes, HostRefusal::state_full)?;
+            self.check_quota(self.overlay.state().size_bytes(), HostRefusal::state_full)?;
         }
         Ok(self.overlay.into_writes())
     }
@@ -412,6 +414,7 @@ impl Transaction {
             if call.declarations().is_some_and(|description| description.timer_kind(name).is_none()) {
                 return Err(undeclared("kind of timer", name.split('/').next().unwrap_or_default().as_bytes()));
             }
+            call.check_own_timer(name)?;
             call.charge(name.len() + data.len())?;
             // A timer that is due immediately could otherwise fire forever within one entry.
             let at_ms = at_ms.max(call.context.at.time_ms + 1);
@@ -426,6 +429,7 @@ impl Transaction {
     pub fn cancel_timer(&mut self, name: &str) -> Result<(), StoreError> {
         self.write(|call| {
             check_size("the name of a timer", name.len(), MAX_TIMER_NAME_BYTES)?;
+            call.check_own_timer(name)?;
             call.charge(name.len())?;
             call.overlay.remove_timer(name).map(|_| ())
         })
@@ -512,7 +516,7 @@ impl Transaction {
                 return Err(StoreError::Refused(reason.to_owned()));
             }
 
-            let before_bytes = call.overlay.counters.bytes;
+            let before_bytes = call.overlay.size_bytes();
             let work = call.overlay.work;
             let result = run(call)?;
 
@@ -541,7 +545,7 @@ impl Transaction {
     fn check_quota(&self, before_bytes: u64, refusal: fn(u64) -> HostRefusal<'static>) -> Result<(), StoreError> {
         match self.writing {
             Some(Writing { max_state_bytes, allowed_bytes, .. })
-                if self.overlay.counters.bytes > max_state_bytes.max(before_bytes).max(allowed_bytes) =>
+                if self.overlay.size_bytes() > max_state_bytes.max(before_bytes).max(allowed_bytes) =>
             {
                 Err(StoreError::Refused(refusal(max_state_bytes).encode()))
             }

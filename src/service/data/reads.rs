@@ -43,7 +43,7 @@ impl<'a> DataReader<'a> {
             }
             DataRead::All => {
                 self.keys(&KeyRange::default(), Order::Ascending, u64::MAX, sink)?;
-                self.timers(Bytes::new(), u64::MAX, sink)
+                self.timers(Bytes::new(), u64::MAX, &mut |part| sink(self.without_timers_of_host(part)))
             }
             DataRead::Plan(target) => sink(DataPart::Plan(self.plan(target)?)),
         }
@@ -101,6 +101,14 @@ impl<'a> DataReader<'a> {
             sink(DataPart::Items(timers))?;
         }
         Ok(())
+    }
+
+    /// Responses and webhooks are no data: after an import, their handlers would run a second time.
+    fn without_timers_of_host(&self, mut part: DataPart) -> DataPart {
+        if let (DataPart::Items(items), Some(description)) = (&mut part, self.description) {
+            items.retain(|item| !matches!(item, DataItem::Timer { name, .. } if description.is_timer_of_host(name)));
+        }
+        part
     }
 
     fn plan(

@@ -161,7 +161,7 @@ impl Service {
             };
 
             let quota_bytes = self.component.max_state_bytes;
-            let is_full = !pending.indexes.is_empty() && overlay.counters.bytes > quota_bytes;
+            let is_full = !pending.indexes.is_empty() && overlay.size_bytes() > quota_bytes;
             let full =
                 || format!("the new indexes do not fit, since {}", HostRefusal::state_full(quota_bytes).encode());
             written = match failure.or_else(|| is_full.then(full)) {

@@ -17,7 +17,13 @@
 //! | 8, 3, table | how far that table is prepared for an upgrade |
 //! | 8, 4, ID, key in the index, key of the row | an entry of that index: the length of the first key, in 2 bytes |
 //! | 8, 5, import, part | the size of an unfinished import up to that part; with a further number, a chunk of its items |
+//! | 8, 6, stream, 0, index, part | a part of the segment of events that ends at that entry (`segments`) |
+//! | 8, 7, endpoint | how many requests to that endpoint are pending |
+//! | 8, 8, ID | a pending request (`requests`) |
 //! | 8, 9 | the last ID (`ids`) |
+//! | 8, 10 | the size of all segments of events, which the quota does not count |
+//! | 8, 11, digest | nothing: a webhook with that kind and ID has arrived (`webhooks`) |
+//! | 8, 12, time, digest | nothing: it has arrived at that time |
 //! | 9 | the [`Counters`] |
 //!
 //! Sessions, times and counts are big-endian 64-bit numbers, so their keys sort numerically. An ID has 32 bits.
@@ -49,6 +55,12 @@ pub(in crate::service) const INDEX_ENTRY: &[u8] = &[OTHER, 4];
 /// The size of what precedes the keys in an entry of an index.
 pub(in crate::service) const INDEX_PREFIX_BYTES: usize = INDEX_ENTRY.len() + size_of::<u32>();
 pub(in crate::service) const LAST_ID: Key = Key::from_static(&[OTHER, 9]);
+pub(in crate::service) const SEGMENT: &[u8] = &[OTHER, 6];
+pub(in crate::service) const PENDING_COUNT: &[u8] = &[OTHER, 7];
+pub(in crate::service) const REQUEST: &[u8] = &[OTHER, 8];
+pub(in crate::service) const SEGMENT_BYTES: Key = Key::from_static(&[OTHER, 10]);
+pub(in crate::service) const DELIVERY: &[u8] = &[OTHER, 11];
+pub(in crate::service) const DELIVERY_TIME: &[u8] = &[OTHER, 12];
 /// The size of a kind and a number.
 pub(in crate::service) const NUMBERED_BYTES: usize = 1 + size_of::<u64>();
 /// The size of the entry of an open session.
@@ -209,7 +221,11 @@ pub(in crate::service) fn check(key: &Key, value: &Bytes) -> Result<(), StoreErr
         Some(&(SESSION_KEY | EXPIRY | TIMER_TIME)) if value.is_empty() => number_and_name(key).map(|_| ()),
         Some(&TIMER) if std::str::from_utf8(&key[1..]).is_ok() => decode_timer(value).map(|_| ()),
         Some(&SESSION) if key.len() == 9 => decode_count(value).map(|_| ()),
-        Some(&OTHER) if [LONE_TIMERS, FAILING_TIMERS, LAST_ID].contains(key) => decode_count(value).map(|_| ()),
+        Some(&OTHER) if [LONE_TIMERS, FAILING_TIMERS, LAST_ID, SEGMENT_BYTES].contains(key) => {
+            decode_count(value).map(|_| ())
+        }
+        Some(&OTHER) if key.starts_with(PENDING_COUNT) => decode_count(value).map(|_| ()),
+        Some(&OTHER) if [SEGMENT, REQUEST, DELIVERY, DELIVERY_TIME].iter().any(|it| key.starts_with(it)) => Ok(()),
         Some(&OTHER) if key[1] == TIMER_FAILURE[1] && std::str::from_utf8(&key[2..]).is_ok() => {
             decode_failure(value).map(|_| ())
         }
@@ -225,6 +241,6 @@ pub(in crate::service) fn damaged(what: &str) -> StoreError {
     StoreError::Host(format!("{what} of the service's state is damaged"))
 }
 
-fn number(bytes: &[u8], at: usize) -> Option<u64> {
+pub(in crate::service) fn number(bytes: &[u8], at: usize) -> Option<u64> {
     bytes.get(at..at + 8)?.try_into().ok().map(u64::from_be_bytes)
 }

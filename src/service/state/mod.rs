@@ -91,6 +91,8 @@ pub(super) struct Summary {
     /// When the first timer is due.
     pub(super) timer_ms: Option<u64>,
     pub(super) failing_timers: u64,
+    /// The size of the segments of events.
+    pub(super) segment_bytes: u64,
     /// False only if no key has a lifetime. Unlike the other fields, it may differ between replicas.
     pub(super) may_have_lifetimes: bool,
 }
@@ -186,9 +188,16 @@ impl State {
         self.top.memory_bytes() + sealed.sum::<u64>()
     }
 
-    /// The size of all keys and values in bytes, including the host's entries for lifetimes and timers.
+    /// The size of all keys and values in bytes, including the host's entries for lifetimes and timers. This is what the
+    /// quota limits, so it excludes events, which have a limit of their own.
     #[must_use]
     pub fn size_bytes(&self) -> u64 {
+        self.counters.bytes.saturating_sub(self.summary.segment_bytes)
+    }
+
+    /// The same, with the events.
+    #[must_use]
+    pub fn stored_bytes(&self) -> u64 {
         self.counters.bytes
     }
 
@@ -320,6 +329,7 @@ impl State {
     fn summarized(mut self) -> Result<Self, StoreError> {
         self.summary.may_have_lifetimes = self.first_key(layout::LIFETIME)?.is_some();
         self.summary.failing_timers = layout::count_or_zero(self.get(&layout::FAILING_TIMERS)?.as_ref())?;
+        self.summary.segment_bytes = layout::count_or_zero(self.get(&layout::SEGMENT_BYTES)?.as_ref())?;
         self.catalog = self.get(&layout::CATALOG)?.map(|value| Catalog::decode(&value)).transpose()?.map(Arc::new);
         self.find_deadlines()?;
         Ok(self)
@@ -400,6 +410,8 @@ impl Summary {
                 self.may_have_lifetimes |= kind == layout::LIFETIME;
                 if *key == layout::FAILING_TIMERS {
                     self.failing_timers = layout::count_or_zero(value)?;
+                } else if *key == layout::SEGMENT_BYTES {
+                    self.segment_bytes = layout::count_or_zero(value)?;
                 }
                 return Ok(true);
             }

@@ -12,6 +12,7 @@ use crate::service::call::component::Component;
 use crate::service::call::overlay::Overlay;
 use crate::service::data::catalog::{Progress, layouts};
 use crate::service::limits::MAX_PIECE_ENTRIES;
+use crate::service::outside::emitted::Emitted;
 use crate::service::state::layout::{self, DATA};
 use crate::service::upgrade::preparation::Needs;
 use crate::service::{KeyRange, State, StoreError};
@@ -26,7 +27,7 @@ pub(in crate::service) enum FailingTimers {
     Keep,
 }
 
-/// Returns the state for a new component. `old` is the description of the previous one.
+/// Returns the state for a new component, and the changes of its tables. `old` is the description of the previous one.
 pub(in crate::service) fn switch(
     component: &Component,
     old: Option<&Description>,
@@ -34,7 +35,7 @@ pub(in crate::service) fn switch(
     argument: &Bytes,
     state: State,
     timers: FailingTimers,
-) -> Result<State, StartError> {
+) -> Result<(State, Emitted), StartError> {
     let new = component.description.as_deref();
     let mut work = Workspace::new(component, at, state);
     let UpgradeArgument { drop, migration } = if component.level >= FeatureLevel::DESCRIPTIONS {
@@ -64,7 +65,7 @@ pub(in crate::service) fn switch(
     if timers == FailingTimers::RetryNow {
         work.change_failing_timers(|overlay, name| overlay.reschedule_timer(name, at.time_ms).map(|_| ()))?;
     }
-    Ok(work.state)
+    Ok((work.state, work.emitted))
 }
 
 impl Workspace<'_> {
@@ -295,7 +296,7 @@ impl Workspace<'_> {
                         name.escape_debug()
                     ))
                 })?;
-                self.change(|overlay| overlay.set_timer(&name, at_ms, &data))?;
+                self.change(|overlay| overlay.replace_timer_data(&name, at_ms, &data))?;
             }
         }
         Ok(())

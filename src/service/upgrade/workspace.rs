@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use crate::component::{Fault, Moment, StartError};
 use crate::service::call::component::Component;
 use crate::service::call::overlay::{Overlay, Writes};
+use crate::service::outside::emitted::Emitted;
 use crate::service::{Scratch, State, StoreError};
 
 /// An upgrade spills its changes to disk when they use this much memory.
@@ -21,13 +22,15 @@ pub(super) struct Workspace<'a> {
     pub(super) pieces: u64,
     /// The declared tables that those pieces have written.
     pub(super) migrated: BTreeSet<&'a str>,
+    pub(super) emitted: Emitted,
     scratch: Option<Box<dyn Scratch>>,
 }
 
 impl<'a> Workspace<'a> {
     pub(super) fn new(component: &'a Component, at: Moment, state: State) -> Self {
         let max_interim_bytes = component.max_state_bytes.max(state.size_bytes()).saturating_mul(2);
-        Self { component, at, state, max_interim_bytes, pieces: 0, migrated: BTreeSet::new(), scratch: None }
+        let (migrated, emitted) = (BTreeSet::new(), Emitted::default());
+        Self { component, at, state, max_interim_bytes, pieces: 0, migrated, emitted, scratch: None }
     }
 
     pub(super) fn read(&self) -> Overlay {
@@ -43,8 +46,9 @@ impl<'a> Workspace<'a> {
         self.apply(overlay.into_writes()).map(|()| result)
     }
 
-    pub(super) fn apply(&mut self, writes: Writes) -> Result<(), StartError> {
+    pub(super) fn apply(&mut self, mut writes: Writes) -> Result<(), StartError> {
         assert!(writes.is_based_on(&self.state), "nothing is committed during a step of an upgrade");
+        self.emitted.add(&mut writes, &self.state, &self.component.streams)?;
         writes.apply(&mut self.state, drop)?;
         Ok(self.state.spill(&mut self.scratch, MAX_MEMORY_BYTES)?)
     }

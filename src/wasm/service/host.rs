@@ -9,6 +9,7 @@ use wasmtime::StoreContextMut;
 use wasmtime::component::{ComponentType, Lift, LinkerInstance, Lower};
 
 use crate::machine::CallerKind;
+use crate::protocol::HttpRequest;
 use crate::service::{KeyRange, Lifetime, Order, Page, StoreError, Transaction};
 use crate::util::text::shorten;
 use crate::wasm::call::MAX_FAULT_MESSAGE_BYTES;
@@ -174,6 +175,26 @@ fn define_context(linker: &mut LinkerInstance<'_, HostState>, function: &str) ->
             charge_write(&mut context, name.len())?;
             operate(&mut context, |store| store.cancel_timer(&name))
         })?,
+        _ => return define_outside(linker, function),
+    }
+    Ok(true)
+}
+
+fn define_outside(linker: &mut LinkerInstance<'_, HostState>, function: &str) -> wasmtime::Result<bool> {
+    match function {
+        "emit" => linker.func_wrap(function, |mut context: Context<'_>, (stream, data): (String, Vec<u8>)| {
+            charge_write(&mut context, stream.len() + data.len())?;
+            operate(&mut context, |store| store.emit(&stream, data.into()))
+        })?,
+        "send" => linker.func_wrap(
+            function,
+            |mut context: Context<'_>, (kind, request, state): (String, WitHttpRequest, Vec<u8>)| {
+                let WitHttpRequest { method, path, headers, body, timeout_ms } = request;
+                let request = HttpRequest { method, path, headers, body: body.into() };
+                charge_write(&mut context, kind.len() + request.size_bytes() + state.len())?;
+                Ok((operate(&mut context, |store| store.send(&kind, request, timeout_ms, &state))?,))
+            },
+        )?,
         _ => return Ok(false),
     }
     Ok(true)
@@ -310,6 +331,18 @@ impl From<CallerKind> for WitCallerKind {
             CallerKind::Host => Self::Host,
         }
     }
+}
+
+/// `context.http-request`
+#[derive(ComponentType, Lift)]
+#[component(record)]
+struct WitHttpRequest {
+    method: String,
+    path: String,
+    headers: Vec<(String, String)>,
+    body: Vec<u8>,
+    #[component(name = "timeout-ms")]
+    timeout_ms: u64,
 }
 
 /// `store.page`

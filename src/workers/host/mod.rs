@@ -39,6 +39,8 @@ pub(crate) struct MachineHost {
     capture_budget: CaptureBudget,
     /// The machine's next deadline, as last reported.
     deadline_ms: Option<u64>,
+    /// Whether the cluster can have anything to send, as last reported.
+    may_send: bool,
     memory_bytes: Arc<AtomicU64>,
     state_usage: SharedUsage,
 }
@@ -65,6 +67,7 @@ impl MachineHost {
             isolation,
             capture_budget,
             deadline_ms: None,
+            may_send: false,
             memory_bytes: Arc::default(),
             state_usage: SharedUsage::default(),
         }
@@ -173,6 +176,7 @@ impl MachineHost {
                 | MachineJob::Canary(_)
                 | MachineJob::Backup(_)
                 | MachineJob::View(_)
+                | MachineJob::Inspect(_)
                 | MachineJob::Unload),
                 _,
                 Some(_),
@@ -213,6 +217,7 @@ impl MachineHost {
                     let _ = reply.send(machine.view());
                 }
             }
+            MachineJob::Inspect(inspect) => runner.machine().map_or((), inspect),
             MachineJob::Unload => {
                 runner.unload();
                 match &mut self.runtime {
@@ -360,7 +365,10 @@ impl MachineHost {
         }
         let Some(machine) = common.machine() else { return };
         self.state_usage.set(machine.service().map(Service::usage));
-        let deadline_ms = machine.next_deadline_ms();
+        let (deadline_ms, may_send) = (machine.next_deadline_ms(), machine.may_send());
+        if std::mem::replace(&mut self.may_send, may_send) != may_send {
+            common.events.push(MachineEvent::MaySend(may_send));
+        }
         if std::mem::replace(&mut self.deadline_ms, deadline_ms) != deadline_ms {
             // It precedes the entries that changed it, or the leader would act on the old deadline once more.
             common.events.insert(first_event, MachineEvent::Deadline(deadline_ms));

@@ -57,7 +57,7 @@ impl CommitTask {
     fn commit(&self) -> Result<Committed, StoreError> {
         let checkpoint = self.before.commit(&self.state, &self.header, &self.request_ids)?;
         let snapshots = self.source.store.snapshots();
-        let checkpoint = snapshots.shrink_state(self.source.incarnation, checkpoint, self.state.size_bytes())?;
+        let checkpoint = snapshots.shrink_state(self.source.incarnation, checkpoint, self.state.stored_bytes())?;
         Ok(Committed {
             size_bytes: checkpoint.size_bytes()?,
             checkpoint: Arc::new(checkpoint),

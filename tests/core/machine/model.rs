@@ -145,6 +145,7 @@ impl Model {
             Command::ChangeSettings { .. }
             | Command::ChangeTimer { .. }
             | Command::Import { .. }
+            | Command::Outside { .. }
             | Command::WriteData { .. } => {
                 unreachable!("the stories in tests/machine have this command")
             }

@@ -115,6 +115,8 @@ fn command_as_text(command: &Command) -> String {
         Command::ChangeTimer { by, name, action } => {
             format!("{action} timer '{}' by {}", name.escape_debug(), by.as_deref().unwrap_or("an admin"))
         }
+        Command::Outside { by: Some(by), command } => format!("{} by {by}", command.name()),
+        Command::Outside { by: None, command } => command.name().to_owned(),
         Command::Import { by, batch } => {
             format!("import of {} items by {}", batch.items.len(), by.as_deref().unwrap_or("an admin"))
         }
@@ -168,6 +170,10 @@ fn command_as_json(command: &Command, json: &mut Value) {
             ("set_seed", None)
         }
         Command::AdvanceTime => ("advance_time", None),
+        Command::Outside { by, command } => {
+            json["client"] = json!(by);
+            (command.name(), None)
+        }
         Command::Import { by, .. } => {
             json["client"] = json!(by);
             ("import", None)

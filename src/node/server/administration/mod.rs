@@ -90,7 +90,7 @@ impl Listener {
     }
 
     /// Proposes a command, and returns its reply or the reason why it changed nothing.
-    async fn write_as_admin(&self, write: AdminWrite) -> Result<Result<Reply, String>, RequestError> {
+    pub(super) async fn write_as_admin(&self, write: AdminWrite) -> Result<Result<Reply, String>, RequestError> {
         let AdminWrite { peer, client, command, kind, timeout_ms } = write;
         let (start, timeout_ms) = (Instant::now(), timeout_ms.min(MAX_REQUEST_TIMEOUT_MS));
         // This keeps unauthorized commands out of the log. It also ensures that a new leader knows the cluster's level.
@@ -136,11 +136,11 @@ fn check_timer_name(name: &str) -> Result<(), RequestError> {
 }
 
 /// A command that needs admin access.
-struct AdminWrite {
-    peer: String,
+pub(super) struct AdminWrite {
+    pub(super) peer: String,
     /// `None` for administrators.
-    client: Option<String>,
-    command: Command,
-    kind: AdminChange,
-    timeout_ms: u64,
+    pub(super) client: Option<String>,
+    pub(super) command: Command,
+    pub(super) kind: AdminChange,
+    pub(super) timeout_ms: u64,
 }

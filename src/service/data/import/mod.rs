@@ -100,7 +100,7 @@ impl Service {
             None => Vec::new(),
         };
         items.extend(batch.items);
-        let before_bytes = overlay.counters.bytes;
+        let before_bytes = overlay.size_bytes();
         if batch.last_id > 0 {
             overlay.raise_ids(batch.last_id)?;
         }
@@ -114,7 +114,7 @@ impl Service {
 
     fn check_growth(&self, overlay: &Overlay, before_bytes: u64) -> Result<(), Failure> {
         let quota_bytes = self.component.max_state_bytes;
-        if overlay.counters.bytes > quota_bytes.max(before_bytes) {
+        if overlay.size_bytes() > quota_bytes.max(before_bytes) {
             return Err(refused(HostRefusal::state_full(quota_bytes).encode()));
         }
         Ok(())
@@ -349,6 +349,9 @@ fn check(description: &Description, item: &DataItem) -> Result<(), Failure> {
             check_size("a key", key.len(), MAX_KEY_BYTES)?;
             check_size("a value", value.len(), MAX_VALUE_BYTES)?;
             description.table_of(key).map(|(table, key)| table.check_imported(key, value))
+        }
+        DataItem::Timer { name, .. } if description.is_timer_of_host(name) => {
+            return Err(refused("it is a response or a webhook, whose handler would run a second time"));
         }
         DataItem::Timer { name, data, .. } => {
             check_size("the name of a timer", name.len(), MAX_TIMER_NAME_BYTES)?;

@@ -1,0 +1,84 @@
+//! The streams of a service, and the JSON of their events.
+//!
+//! Events are stored with a *format*: a description of only their own stream or table. So an old event keeps the form in
+//! which it was emitted, whatever upgrades follow.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value as Json, json};
+
+use super::conform::check_encoded;
+use super::{Description, StreamDeclaration, Table, json, key};
+use crate::access::Callers;
+use crate::codec;
+use crate::interface::ValueError;
+use crate::protocol::{DataItem, Lifetime};
+
+/// An event in the stream of a table.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct RowChange {
+    /// The row's key in the store.
+    pub(crate) key: Bytes,
+    /// `None` if the row was deleted.
+    pub(crate) row: Option<(Bytes, Option<Lifetime>)>,
+}
+
+/// Converts the stored events of one stream to JSON.
+#[derive(Debug)]
+pub(crate) struct EventFormat(Description);
+
+impl Description {
+    /// The name of each stream with its readers. Those of tables come last.
+    pub(crate) fn readers(&self) -> impl Iterator<Item = (&String, &Callers)> + Clone {
+        let of_tables = self.tables.iter().filter_map(|table| Some((&table.name, table.changes.as_ref()?)));
+        self.streams.iter().map(|stream| (&stream.name, &stream.readers)).chain(of_tables)
+    }
+
+    /// The format of a stream's events. It changes only if their JSON does.
+    pub(crate) fn format_of(&self, name: &str) -> Bytes {
+        let stream = |it: &StreamDeclaration| StreamDeclaration { readers: Callers::Host, ..it.clone() };
+        let table =
+            |it: &Table| Table { indexes: Vec::new(), computed_indexes: Vec::new(), changes: None, ..it.clone() };
+        let streams = self.streams.iter().filter(|it| it.name == name).map(stream).collect();
+        let tables = self.table(name).map(table).into_iter().collect();
+        Self { streams, tables, ..Self::default() }.to_json().into()
+    }
+}
+
+impl StreamDeclaration {
+    pub(crate) fn check_data(&self, data: &[u8]) -> Result<(), ValueError> {
+        check_encoded(data, &self.data, &self.name, &[])
+    }
+}
+
+impl EventFormat {
+    /// Returns `None` for the empty format of a backend.
+    pub(crate) fn parse(format: &[u8]) -> Result<Option<Self>, String> {
+        if format.is_empty() {
+            return Ok(None);
+        }
+        let description = Description::parse(&String::from_utf8_lossy(format));
+        description
+            .map(|it| Some(Self(it)))
+            .map_err(|error| format!("the format of the events cannot be read: {error}"))
+    }
+
+    /// An event of a table looks like a line of an export, or has `deleted` instead of `row`.
+    pub(crate) fn to_json(&self, event: &[u8]) -> Result<Json, String> {
+        let converted = match self.0.streams.first() {
+            Some(stream) => json::decode(event, &stream.data).map_err(|error| error.to_string()),
+            None => codec::decode(event).map(|change| self.change_to_json(change)).map_err(|error| error.to_string()),
+        };
+        converted.map_err(|reason| format!("an event cannot be read: {reason}"))
+    }
+
+    fn change_to_json(&self, RowChange { key, row }: RowChange) -> Json {
+        if let Some((value, lifetime)) = row {
+            return self.0.item_to_json(&DataItem::Key { key, value, lifetime });
+        }
+        let typed = self.0.table_of(&key).and_then(|(table, key)| {
+            Some(json!({ "table": table.name, "key": key::to_json(key, &table.key).ok()?, "deleted": true }))
+        });
+        typed.unwrap_or_else(|| json!({ "raw_key": data_encoding::BASE64.encode(&key), "deleted": true }))
+    }
+}

@@ -1,0 +1,173 @@
+//! The latest pages of a stream, which all consumers that are up to date share.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+
+use crate::machine::StreamAccess;
+use crate::protocol::{Cursor, Page, Record, Start};
+use crate::types::Index;
+
+/// Older pages are dropped beyond this size.
+const MAX_TAIL_BYTES: usize = 2 << 20;
+
+/// The memory of a page, besides its records and its format.
+const PAGE_OVERHEAD_BYTES: usize = 128;
+
+/// The least time between two reads. Each waiting consumer adds [`PAUSE_PER_CONSUMER`], so that many consumers get larger
+/// pages instead of taking the node's time from the writes.
+const MIN_PAUSE: Duration = Duration::from_millis(1);
+const PAUSE_PER_CONSUMER: Duration = Duration::from_micros(20);
+const MAX_PAUSE: Duration = Duration::from_millis(100);
+
+/// Consumers learn at most this often that the log has grown without events for them.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A tail ends if nobody has polled for about this long.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Consecutive pages.
+#[derive(Default)]
+pub(super) struct Tail {
+    /// `None` until the first read.
+    range: Option<Range>,
+    /// Only those that have events.
+    pages: VecDeque<Page>,
+    size_bytes: usize,
+    is_used: AtomicBool,
+}
+
+/// What a tail covers.
+struct Range {
+    access: StreamAccess,
+    after: Cursor,
+    through: Index,
+}
+
+impl Tail {
+    /// Adds the next page. Returns whether waiting consumers must look at once.
+    fn push(&mut self, access: StreamAccess, page: Page) -> bool {
+        let is_news = !page.records.is_empty() || self.range.as_ref().is_none_or(|range| range.access != access);
+        let mut after = self.range.as_ref().map_or(page.after, |range| range.after);
+        let through = page.through;
+        if !page.records.is_empty() {
+            self.size_bytes += size_bytes(&page);
+            self.pages.push_back(page);
+        }
+
+        while self.size_bytes > MAX_TAIL_BYTES
+            && self.pages.len() > 1
+            && let Some(oldest) = self.pages.pop_front()
+        {
+            self.size_bytes -= size_bytes(&oldest);
+            after = after.at(oldest.through);
+        }
+        self.range = Some(Range { access, after, through });
+        is_news
+    }
+
+    /// The page after a cursor. `None` if the tail does not reach back to it.
+    fn page_after(&self, range: &Range, cursor: Cursor) -> Option<Page> {
+        if cursor.timeline != range.after.timeline || cursor.index < range.after.index {
+            return None;
+        }
+        let mut later = self.pages.range(self.pages.partition_point(|page| page.through <= cursor.index)..).peekable();
+        let (format_id, format) = later.peek().map_or((0, Bytes::new()), |page| (page.format_id, page.format.clone()));
+
+        let (mut parts, mut size_bytes, mut through) = (Vec::new(), 0, cursor.index);
+        while let Some(page) = later.next_if(|page| page.format_id == format_id && size_bytes < Page::FULL_BYTES) {
+            let mut records = page.records.clone();
+            while let Some((_, record_bytes)) = Record::peek(&records).filter(|(index, _)| *index <= cursor.index) {
+                records = records.slice(record_bytes..);
+            }
+            (size_bytes, through) = (size_bytes + records.len(), page.through);
+            parts.push(records);
+        }
+
+        let through = if later.peek().is_none() { through.max(range.through) } else { through };
+        let records = if parts.len() == 1 { parts.remove(0) } else { parts.concat().into() };
+        Some(Page { after: cursor, through, format_id, format, records })
+    }
+}
+
+/// Waits for events after a cursor, or for progress. Returns `None` if the consumer must read from the machine.
+pub(super) async fn wait(
+    mut tail: watch::Receiver<Tail>,
+    cursor: Cursor,
+    max_wait: Duration,
+) -> Option<(StreamAccess, Page)> {
+    let deadline = Instant::now() + max_wait;
+    let (mut was_woken, mut is_over) = (false, false);
+    loop {
+        {
+            let tail = tail.borrow_and_update();
+            tail.is_used.store(true, Ordering::Relaxed);
+            if let Some(range) = &tail.range {
+                let page = tail.page_after(range, cursor)?;
+                let has_progress = page.through > cursor.index && (was_woken || page.through < range.through);
+                if !page.records.is_empty() || has_progress || is_over {
+                    return Some((range.access.clone(), page));
+                }
+            } else if is_over {
+                return None;
+            }
+        }
+        match timeout_at(deadline, tail.changed()).await {
+            Ok(changed) => was_woken = changed.ok().map(|()| true)?,
+            Err(_) => is_over = true,
+        }
+    }
+}
+
+/// Fills a tail, until it is unused, the feed ends, or `read` returns no page. Its consumers then learn the reason from the
+/// machine.
+pub(super) async fn follow<F: Future<Output = Option<(StreamAccess, Page)>>>(
+    mut visible: watch::Receiver<Index>,
+    read: impl Fn(Start) -> F,
+    tail: watch::Sender<Tail>,
+) {
+    let (mut start, mut announced) = (Start::Now, (Instant::now(), Index::ZERO));
+    let mut checked_at = Instant::now();
+    loop {
+        let began = Instant::now();
+        let Some((access, page)) = read(start).await else { return };
+        let (through, is_full) = (page.through, page.records.len() >= Page::FULL_BYTES);
+        start = Start::After(page.after.at(through));
+
+        let waiting = u32::try_from(tail.receiver_count()).unwrap_or(u32::MAX);
+        let is_progress_due = announced.0.elapsed() >= PROGRESS_INTERVAL;
+        if tail.send_if_modified(|tail| tail.push(access, page) || is_progress_due) {
+            announced = (Instant::now(), through);
+        }
+        if !is_full {
+            sleep_until(began + MAX_PAUSE.min(MIN_PAUSE + PAUSE_PER_CONSUMER.saturating_mul(waiting))).await;
+        }
+
+        loop {
+            if checked_at.elapsed() >= IDLE_TIMEOUT {
+                if !tail.borrow().is_used.swap(false, Ordering::Relaxed) {
+                    return;
+                }
+                checked_at = Instant::now();
+            }
+            let max_wait = if announced.1 < through { PROGRESS_INTERVAL } else { IDLE_TIMEOUT };
+            match timeout(max_wait, visible.wait_for(|visible| *visible > through)).await.map(|grown| grown.is_ok()) {
+                Ok(true) => break,
+                Ok(false) => return,
+                Err(_) if announced.1 < through => {
+                    tail.send_modify(|_| ());
+                    announced = (Instant::now(), through);
+                }
+                Err(_) => {}
+            }
+        }
+    }
+}
+
+fn size_bytes(page: &Page) -> usize {
+    PAGE_OVERHEAD_BYTES + page.records.len() + page.format.len()
+}

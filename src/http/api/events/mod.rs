@@ -1,0 +1,4 @@
+//! Events that leave a cluster, and webhooks that arrive at it.
+
+pub(super) mod streams;
+pub(super) mod webhooks;

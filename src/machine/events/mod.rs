@@ -1,0 +1,145 @@
+//! The events that a cluster keeps for its consumers.
+//!
+//! A stream is a series of *segments*, each with the [records](Record) of some whole entries. Events are appended to the
+//! open segment, which is in the host's part of the machine, so an event costs little more than a copy. A full segment is
+//! sealed: a service moves it into its state, and a backend keeps it in memory. Retention deletes whole segments.
+//!
+//! A stream has all events after its *floor*, and refuses older cursors. Raising the floor is also how it tells its readers
+//! to start again. The machine knows nothing of them, so none can hold it up.
+//!
+//! - `stream` has the segments of one stream, and `view` reads them on another thread.
+
+mod stream;
+#[cfg(test)]
+mod tests;
+mod view;
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+pub use view::{StreamAccess, StreamView};
+
+use crate::component::{Event, Fault, Moment, Stream};
+use crate::protocol::Expiry;
+#[cfg(doc)]
+use crate::protocol::Record;
+use crate::service::Service;
+use crate::types::Index;
+use stream::StoredStream;
+
+/// An entry deletes no further segment once it has deleted this much more than it has added. The next entry continues.
+const MAX_TRIMMED_BYTES: u64 = 1 << 20;
+
+/// How much is kept.
+#[derive(Clone, Copy)]
+pub(super) struct Retention {
+    pub(super) age_ms: u64,
+    pub(super) bytes: u64,
+}
+
+/// The events of all streams.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct EventLog {
+    /// Lacks the streams of a cluster's first component until they have events.
+    streams: BTreeMap<String, StoredStream>,
+}
+
+impl EventLog {
+    pub(super) fn is_empty(&self) -> bool {
+        self.streams.is_empty()
+    }
+
+    /// Adds the events of an entry, and deletes those that are no longer kept. `service` is `None` for a backend.
+    pub(super) fn append(
+        &mut self,
+        at: Moment,
+        events: &[Event],
+        declared: &[Stream],
+        retention: Retention,
+        mut service: Option<&mut Service>,
+    ) -> Result<(), Fault> {
+        let mut added_bytes = 0;
+        for stream in declared.iter().filter(|_| !events.is_empty()) {
+            let own = events.iter().filter(|event| event.stream == stream.name);
+            let size_bytes: usize = own.clone().map(Event::size_bytes).sum();
+            if size_bytes == 0 {
+                continue;
+            }
+
+            let stored = self.stream_mut(&stream.name);
+            if size_bytes > Event::MAX_ENTRY_BYTES {
+                stored.restart(Index(at.index), Expiry::TooLarge);
+            } else {
+                stored.append(stream, at, own.map(|event| &event.data), retention.age_ms, service.as_deref_mut())?;
+                added_bytes += size_bytes as u64;
+            }
+        }
+        self.trim(at, retention, MAX_TRIMMED_BYTES + 2 * added_bytes, service)
+    }
+
+    /// Follows an upgrade from a component with the streams `old` to one with `new`.
+    pub(super) fn upgrade(&mut self, index: Index, old: &[Stream], new: &[Stream]) {
+        for dropped in old.iter().filter(|old| !new.iter().any(|new| new.name == old.name)) {
+            let stored = self.stream_mut(&dropped.name);
+            stored.restart(index, Expiry::Upgrade);
+            stored.is_declared = false;
+        }
+
+        for stream in new {
+            // Old events keep their own format, but a copy of a table would be left with rows of the former types.
+            let former = old.iter().find(|old| old.name == stream.name);
+            let continues =
+                former.is_some_and(|former| !former.is_table && !stream.is_table || former.format == stream.format);
+            if !continues {
+                let stored = self.stream_mut(&stream.name);
+                stored.restart(index, Expiry::Upgrade);
+                stored.is_declared = true;
+            }
+        }
+    }
+
+    /// The oldest position at which a stream can continue.
+    pub(super) fn floor(&self, stream: &str) -> (Index, Expiry) {
+        self.streams.get(stream).map_or_else(Default::default, |stream| (stream.floor, stream.floor_cause))
+    }
+
+    pub(super) fn size_bytes(&self, stream: &str) -> u64 {
+        self.streams.get(stream).map_or(0, StoredStream::size_bytes)
+    }
+
+    fn stream_mut(&mut self, name: &str) -> &mut StoredStream {
+        if !self.streams.contains_key(name) {
+            self.streams.insert(name.to_owned(), StoredStream::new());
+        }
+        self.streams.get_mut(name).expect("the stream was just added")
+    }
+
+    /// Deletes segments that are too old, and then those of the largest stream, so that a busy stream does not displace a
+    /// quiet one. The events of the current entry always stay.
+    fn trim(
+        &mut self,
+        at: Moment,
+        retention: Retention,
+        mut budget_bytes: u64,
+        mut service: Option<&mut Service>,
+    ) -> Result<(), Fault> {
+        let oldest_ms = at.time_ms.saturating_sub(retention.age_ms);
+        while budget_bytes > 0 {
+            let is_full = self.streams.values().map(StoredStream::size_bytes).sum::<u64>() > retention.bytes;
+            let candidates = self.streams.iter_mut().filter_map(|(name, stream)| {
+                let (last, last_ms) = stream.oldest().filter(|(last, _)| last.0 < at.index)?;
+                let is_outdated = last <= stream.floor || last_ms < oldest_ms;
+                (is_outdated || is_full).then_some((is_outdated, name, stream))
+            });
+            let chosen = candidates.max_by_key(|(is_outdated, _, stream)| (*is_outdated, stream.size_bytes()));
+            let Some((_, name, stream)) = chosen else { break };
+            budget_bytes = budget_bytes.saturating_sub(stream.delete_oldest(name, service.as_deref_mut())?);
+        }
+
+        if self.streams.values().any(StoredStream::is_obsolete) {
+            self.streams.retain(|_, stream| !stream.is_obsolete());
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,189 @@
+//! The machine's part in what a cluster exchanges with the outside: its events, its pushes, and whether it may send.
+//!
+//! The machine never sends anything. The leader's node does (`crate::outbound`), and reports back with entries. So a replay,
+//! a canary or a check has no way to reach an endpoint.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::Serialize;
+use twox_hash::XxHash3_64;
+
+use crate::codec;
+use crate::component::{Event, Fault, Key, Moment};
+use crate::feature_level::FeatureLevel;
+use crate::machine::events::Retention;
+use crate::machine::{Instance, Kind, Machine, OutsideCommand, Push};
+use crate::protocol::events::check_plain_name;
+use crate::protocol::outbound::check_path;
+use crate::protocol::{Cursor, Expiry, MAX_PUSHES, OutboundChange, Start};
+use crate::raft::{Entry, Raft};
+use crate::service::{Service, State};
+use crate::settings::ExtendedSettings;
+use crate::types::{Index, LogPosition};
+
+/// What the leader's node needs to send. An immutable snapshot.
+pub struct OutboundView {
+    /// The last entry applied.
+    pub applied: LogPosition,
+    /// Its time.
+    pub time_ms: u64,
+    /// Whether nothing may be sent.
+    pub is_paused: bool,
+    /// The pushes by name.
+    pub pushes: BTreeMap<String, Push>,
+    /// The state of a service, which has its requests.
+    pub state: Option<State>,
+}
+
+impl Machine {
+    /// The position after the last entry.
+    #[must_use]
+    pub fn cursor(&self) -> Cursor {
+        let timeline = XxHash3_64::oneshot(&codec::encode(&(self.genesis.cluster, self.outside.timeline)));
+        Cursor { timeline, index: self.applied.index }
+    }
+
+    /// Whether the cluster can have anything to send.
+    #[must_use]
+    pub fn may_send(&self) -> bool {
+        let mut kinds = self.service().and_then(Service::description).into_iter().flat_map(|it| &it.timers);
+        !self.outside.pushes.is_empty() || kinds.any(|kind| kind.endpoint.is_some())
+    }
+
+    /// What the cluster has to send.
+    #[must_use]
+    pub fn outbound(&self) -> OutboundView {
+        let push =
+            |(name, push): (&String, &Push)| (name.clone(), Push { cursor: self.cursor_of(push), ..push.clone() });
+        OutboundView {
+            applied: self.applied,
+            time_ms: self.time_ms,
+            is_paused: self.outside.is_paused,
+            pushes: self.outside.pushes.iter().map(push).collect(),
+            state: self.service().map(|service| service.state().clone()),
+        }
+    }
+
+    /// After a restore, a push continues with the events that the cluster now has. But the receiver of a table might have
+    /// changes that the table has lost, so its cursor stays in the old timeline, and stops it.
+    fn cursor_of(&self, push: &Push) -> Cursor {
+        let is_table = self.instance.streams().iter().any(|it| it.is_table && *it.name == push.stream);
+        if is_table { push.cursor } else { self.cursor().at(push.cursor.index) }
+    }
+
+    /// Ends all cursors, and sends nothing until an operator allows it. `origin` is unique to the new timeline.
+    pub(super) fn leave_timeline(&mut self, origin: &impl Serialize) {
+        // Nodes of earlier versions must be able to read the snapshots of a cluster that they can run.
+        if self.level >= FeatureLevel::EVENTS || self.instance.has_events_or_calls() {
+            self.outside.timeline = XxHash3_64::oneshot(&codec::encode(&(self.outside.timeline, origin)));
+            self.outside.is_paused = true;
+        }
+    }
+
+    /// Takes the events that an entry has emitted, and keeps them.
+    pub(super) fn keep_events(&mut self, entry: &Entry) -> Result<Vec<Event>, Fault> {
+        // The first entry of a recovered cluster names its new peer, whose ID is random.
+        if self.applied.index > Index::ZERO && Raft::is_recovered_between(self.applied.term, entry.term) {
+            self.leave_timeline(entry);
+        }
+        if self.outside.events.is_empty() && self.instance.streams().is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let at = Moment { index: entry.index.0, time_ms: entry.time_ms };
+        let mut retention =
+            Retention { age_ms: self.extended.event_retention_ms, bytes: self.extended.event_retention_bytes };
+        match &mut self.instance {
+            Instance::Backend(backend) => {
+                retention.bytes = retention.bytes.min(ExtendedSettings::MAX_BACKEND_EVENT_BYTES);
+                let events = backend.take_events(at.index);
+                self.outside.events.append(at, &events, backend.streams(), retention, None).map(|()| events)
+            }
+            Instance::Service(service) => {
+                let (events, streams) = (service.take_events(), Arc::clone(service.streams()));
+                self.outside.events.append(at, &events, &streams, retention, Some(service)).map(|()| events)
+            }
+        }
+    }
+
+    /// Applies a command. Returns the changed keys, or why nothing has changed.
+    pub(super) fn apply_outside(
+        &mut self,
+        at: Moment,
+        command: OutsideCommand,
+    ) -> Result<Result<Vec<Key>, String>, Fault> {
+        match (command, self.service_mut()) {
+            (OutsideCommand::Responses(responses), Some(service)) => {
+                let outcomes = responses.iter().map(|(id, response)| (*id, Some(response)));
+                Ok(Ok(service.end_requests(at, outcomes)?.1))
+            }
+            (OutsideCommand::Change(OutboundChange::DropRequest { id }), Some(service)) => {
+                let (ended, changed) = service.end_requests(at, [(id, None)].into_iter())?;
+                Ok(if ended > 0 { Ok(changed) } else { Err(format!("no request with the ID {id} is pending")) })
+            }
+            (OutsideCommand::Webhook(delivery), Some(service)) => service.deliver(at, &delivery),
+            (OutsideCommand::Responses(_) | OutsideCommand::Webhook(_), None) => Ok(Err(ONLY_SERVICES.to_owned())),
+            (OutsideCommand::Change(change), _) => Ok(self.change_outbound(at, change).map(|()| Vec::new())),
+            (OutsideCommand::Pushed { name, set_at, through }, _) => {
+                if let Some(push) = self.outside.pushes.get_mut(&name).filter(|push| push.set_at == set_at) {
+                    push.cursor.index = push.cursor.index.max(through);
+                }
+                Ok(Ok(Vec::new()))
+            }
+        }
+    }
+
+    fn change_outbound(&mut self, at: Moment, change: OutboundChange) -> Result<(), String> {
+        let set_at = Index(at.index);
+        let no_such_push = || "the cluster has no push of that name".to_owned();
+        match change {
+            OutboundChange::Pause => self.outside.is_paused = true,
+            OutboundChange::Resume => self.outside.is_paused = false,
+            OutboundChange::DropRequest { .. } => {
+                debug_assert_eq!(self.kind(), Kind::Backend, "a service drops its requests itself");
+                return Err(ONLY_SERVICES.to_owned());
+            }
+            OutboundChange::AddPush { name, stream, endpoint, path, start } => {
+                check_plain_name("a push", &name)?;
+                check_plain_name("an endpoint", &endpoint)?;
+                check_path(&path)?;
+                if self.outside.pushes.contains_key(&name) {
+                    return Err(format!("the cluster already has a push named {name}"));
+                }
+                if self.outside.pushes.len() >= MAX_PUSHES {
+                    return Err(format!("the cluster has {MAX_PUSHES} pushes, which is the limit"));
+                }
+                let cursor = self.position(&stream, start)?;
+                let salt = XxHash3_64::oneshot(&codec::encode(&(cursor.timeline, set_at)));
+                self.outside.pushes.insert(name, Push { stream, endpoint, path, salt, set_at, cursor });
+            }
+            OutboundChange::MovePush { name, start } => {
+                let push = self.outside.pushes.get(&name).ok_or_else(no_such_push)?;
+                let moved = Push { cursor: self.position(&push.stream, start)?, set_at, ..push.clone() };
+                self.outside.pushes.insert(name, moved);
+            }
+            OutboundChange::RemovePush { name } => drop(self.outside.pushes.remove(&name).ok_or_else(no_such_push)?),
+        }
+        Ok(())
+    }
+
+    /// The cursor at which a push of this stream begins.
+    fn position(&self, stream: &str, start: Start) -> Result<Cursor, String> {
+        if !self.instance.streams().iter().any(|it| &*it.name == stream) {
+            return Err("the component has no stream of that name".to_owned());
+        }
+        let (now, (floor, cause)) = (self.cursor(), self.outside.events.floor(stream));
+        match start {
+            Start::Oldest => Ok(now.at(floor)),
+            Start::Now => Ok(now),
+            Start::After(it) if it.timeline != now.timeline || it.index > now.index => {
+                Err(Expiry::Timeline.to_string())
+            }
+            Start::After(it) if it.index < floor => Err(cause.to_string()),
+            Start::After(cursor) => Ok(cursor),
+        }
+    }
+}
+
+const ONLY_SERVICES: &str = "the cluster runs a backend, which has neither requests nor webhooks";

@@ -1,0 +1,75 @@
+//! When a failed attempt is retried.
+
+use std::time::Duration;
+
+use crate::protocol::SendFailure;
+use crate::sys::clock::{since_epoch, to_ms, wall_clock_ms};
+
+/// The pause after the first failure. It doubles with each further one.
+const FIRST_PAUSE: Duration = Duration::from_millis(500);
+
+/// The longest pause that the node chooses itself.
+const MAX_PAUSE: Duration = Duration::from_secs(300);
+
+/// The longest pause that an endpoint can ask for.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(86_400);
+
+/// A failed attempt.
+#[derive(Debug)]
+pub(super) struct Failed {
+    pub(super) reason: String,
+    pub(super) retry_after: Option<Duration>,
+}
+
+impl From<String> for Failed {
+    fn from(reason: String) -> Self {
+        Self { reason, retry_after: None }
+    }
+}
+
+impl Failed {
+    /// Adds it to the earlier failures, and returns the pause before the next attempt.
+    pub(super) fn record(self, failure: &mut Option<SendFailure>) -> Duration {
+        let earlier = failure.as_ref().map_or(0, |failure| failure.attempts);
+        let backoff = FIRST_PAUSE.saturating_mul(1 << earlier.min(16)).min(MAX_PAUSE);
+        // Requests that have failed together must not return together.
+        let jitter = f64::from(getrandom::u32().unwrap_or(0)) / f64::from(u32::MAX);
+        let pause = backoff.mul_f64(1.0 - jitter / 2.0).max(self.retry_after.unwrap_or_default().min(MAX_RETRY_AFTER));
+
+        let retry_at_ms = wall_clock_ms().saturating_add(to_ms(pause));
+        *failure = Some(SendFailure { attempts: earlier.saturating_add(1), reason: self.reason, retry_at_ms });
+        pause
+    }
+}
+
+/// Whether a later attempt might get another status. A provider answers 409 while an earlier attempt with the key runs.
+pub(super) fn is_temporary(status: u16) -> bool {
+    matches!(status, 408 | 409 | 425 | 429 | 500..)
+}
+
+/// Reads the header `Retry-After`, which has seconds or a date.
+pub(super) fn retry_after(value: &str) -> Option<Duration> {
+    let date = || {
+        let at_s = chrono::DateTime::parse_from_rfc2822(value.trim()).ok()?.timestamp();
+        Some(Duration::from_secs(at_s.try_into().ok()?).saturating_sub(since_epoch()))
+    };
+    value.trim().parse().ok().map(Duration::from_secs).or_else(date)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pauses_double_up_to_a_limit_and_are_never_shorter_than_the_endpoint_asks() {
+        let mut failure = None;
+        for attempt in 0..40 {
+            let most = FIRST_PAUSE.saturating_mul(1 << attempt.min(20)).min(MAX_PAUSE);
+            assert!((most / 2..=most).contains(&Failed::from(String::new()).record(&mut failure)), "{attempt}");
+        }
+        let asking = |value| Failed { reason: String::new(), retry_after: retry_after(value) }.record(&mut None);
+        assert_eq!(asking(" 7"), Duration::from_secs(7));
+        assert_eq!(asking("Fri, 31 Dec 9999 23:59:59 GMT"), MAX_RETRY_AFTER);
+        assert!(["Sun, 06 Nov 1994 08:49:37 GMT", "-1", "soon"].map(asking).iter().all(|pause| *pause <= FIRST_PAUSE));
+    }
+}

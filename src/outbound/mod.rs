@@ -1,0 +1,26 @@
+//! Calls to and from the outside.
+//!
+//! A node's configuration names its [`Endpoints`] and the secrets of its webhooks. The leader of a cluster that can have
+//! anything to send runs a [`Sender`]. Nothing else in zraft sends, so replays, canaries and checks cannot.
+//!
+//! - `config` validates the settings. `secrets` reads their files, and keeps their contents out of the log.
+//! - `endpoint` makes one attempt, and `backoff` decides when the next is due.
+//! - `sender` follows the machine, and drives `requests` and `pushes`. `leader` is their way back into the log.
+//! - `signatures` signs what is sent, and verifies the `webhooks` that arrive.
+
+mod backoff;
+mod config;
+mod endpoint;
+mod leader;
+mod pushes;
+mod requests;
+mod secrets;
+mod sender;
+mod signatures;
+mod webhooks;
+
+pub(crate) use config::{EndpointSettings, WebhookSettings};
+pub use config::{Endpoints, EndpointsError};
+pub(crate) use leader::Leader;
+pub(crate) use sender::{Sender, SenderHandle, SenderMetrics, read_status};
+pub(crate) use webhooks::Webhook;

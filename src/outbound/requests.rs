@@ -1,0 +1,232 @@
+//! Sends the pending requests of a service, and commits their responses.
+//!
+//! Each endpoint has a queue of its own, so a dead one delays no other. A queue has only IDs: an attempt reads its request
+//! from the machine, and so learns whether that is still pending.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
+
+use super::backoff::{Failed, is_temporary};
+use super::endpoint::failure_of;
+use super::leader::Leader;
+use crate::machine::{Machine, OutboundView, OutsideCommand};
+use crate::protocol::outbound::header_bytes;
+use crate::protocol::{HttpResponse, SendFailure};
+
+/// An entry takes no further response once it has this many bytes.
+const MAX_BATCH_BYTES: usize = 512 << 10;
+
+/// The bytes that a response takes in an entry, besides its headers and its body.
+const RESPONSE_OVERHEAD_BYTES: usize = 256;
+
+/// The requests of one cluster.
+pub(super) struct Requests {
+    leader: Arc<Leader>,
+    state: Mutex<State>,
+    changed: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    is_paused: bool,
+    /// As the machine counts them.
+    pending: u64,
+    /// The highest ID that was found.
+    last_id: u64,
+    /// Up to the machine's limit for each endpoint, and those that have ended since their last attempt.
+    tracked: BTreeMap<u64, Tracked>,
+    queues: BTreeMap<String, Queue>,
+}
+
+struct Tracked {
+    endpoint: String,
+    /// The machine's own deadline is no later than this.
+    expires_at: Instant,
+    failure: Option<SendFailure>,
+}
+
+#[derive(Default)]
+struct Queue {
+    /// By the time of their next attempt.
+    waiting: BTreeSet<(Instant, u64)>,
+    /// The attempts in progress, and the responses that are not committed yet.
+    busy: usize,
+}
+
+/// How an attempt has ended.
+enum Attempt {
+    Answered(HttpResponse),
+    Failed(Failed),
+    /// The request is no longer pending.
+    Gone,
+}
+
+impl Requests {
+    pub(super) fn new(leader: Arc<Leader>) -> Self {
+        Self { leader, state: Mutex::default(), changed: Notify::new() }
+    }
+
+    pub(super) fn last_id(&self) -> u64 {
+        self.state().last_id
+    }
+
+    /// Whether sending is paused, and the numbers of pending and of failing requests.
+    pub(super) fn counts(&self) -> (bool, u64, u64) {
+        let state = self.state();
+        let failing = state.tracked.values().filter(|request| request.failure.is_some()).count() as u64;
+        (state.is_paused, state.pending, failing.min(state.pending))
+    }
+
+    pub(super) fn failure(&self, id: u64) -> Option<SendFailure> {
+        self.state().tracked.get(&id)?.failure.clone()
+    }
+
+    /// Takes what the machine has now. A new request has its ID, its endpoint, and the time until its deadline.
+    pub(super) fn update(&self, is_paused: bool, pending: u64, new: Vec<(u64, String, Duration)>) {
+        let (mut state, now) = (self.state(), Instant::now());
+        if !new.is_empty() || is_paused != state.is_paused {
+            self.changed.notify_one();
+        }
+        (state.is_paused, state.pending) = (is_paused, pending);
+        for (id, endpoint, time_left) in new {
+            state.last_id = id;
+            state.queues.entry(endpoint.clone()).or_default().waiting.insert((now, id));
+            state.tracked.insert(id, Tracked { endpoint, expires_at: now + time_left, failure: None });
+        }
+    }
+
+    /// Makes one request due now, or all. Returns whether any was waiting.
+    pub(super) fn retry(&self, only: Option<u64>) -> bool {
+        let (mut state, now) = (self.state(), Instant::now());
+        let mut was_waiting = false;
+        for queue in state.queues.values_mut() {
+            let due: Vec<_> = queue.waiting.extract_if(.., |(_, id)| only.is_none_or(|only| only == *id)).collect();
+            was_waiting |= !due.is_empty();
+            queue.waiting.extend(due.into_iter().map(|(due_at, id)| (due_at.min(now), id)));
+        }
+        self.changed.notify_one();
+        was_waiting
+    }
+
+    /// Runs the attempts. Never returns.
+    pub(super) async fn run(&self) {
+        let (mut attempts, mut commits) = (JoinSet::new(), JoinSet::new());
+        let mut responses = Vec::new();
+        loop {
+            let wake_at = self.start_due(&mut attempts);
+            if commits.is_empty() && !responses.is_empty() {
+                commits.spawn(commit(Arc::clone(&self.leader), take_batch(&mut responses)));
+            }
+
+            tokio::select! {
+                Some(ended) = attempts.join_next() => match ended {
+                    Ok((id, Attempt::Answered(response))) => responses.push((id, response)),
+                    Ok((id, Attempt::Failed(failed))) => self.postpone(id, failed),
+                    Ok((id, Attempt::Gone)) => self.forget(id),
+                    Err(_) => {}
+                },
+                Some(committed) = commits.join_next() => committed.into_iter().flatten().for_each(|id| self.forget(id)),
+                () = self.changed.notified() => {}
+                () = sleep_until(wake_at.unwrap_or_else(Instant::now)), if wake_at.is_some() => {}
+            }
+        }
+    }
+
+    /// Starts the attempts that are due and have room. Returns when the next one is due.
+    fn start_due(&self, attempts: &mut JoinSet<(u64, Attempt)>) -> Option<Instant> {
+        let (mut state, now) = (self.state(), Instant::now());
+        let State { is_paused: false, tracked, queues, .. } = &mut *state else { return None };
+
+        let mut wake_at = None;
+        for (name, queue) in queues {
+            // As many responses as attempts can wait for their entry, so that no connection idles meanwhile.
+            let endpoint = self.leader.endpoints.endpoint(&self.leader.name, name);
+            let max_busy = endpoint.map_or(1, |endpoint| 2 * endpoint.max_concurrency);
+            while let Some(&(due_at, id)) = queue.waiting.first() {
+                if due_at > now {
+                    wake_at = Some(wake_at.map_or(due_at, |earlier: Instant| earlier.min(due_at)));
+                    break;
+                }
+                if tracked.get(&id).is_none_or(|request| request.expires_at <= now) {
+                    tracked.remove(&id);
+                } else if queue.busy < max_busy {
+                    queue.busy += 1;
+                    let (leader, name) = (Arc::clone(&self.leader), name.clone());
+                    attempts
+                        .spawn(async move { (id, attempt(&leader, &name, id).await.unwrap_or_else(Attempt::Failed)) });
+                } else {
+                    break;
+                }
+                queue.waiting.pop_first();
+            }
+        }
+        wake_at
+    }
+
+    fn postpone(&self, id: u64, failed: Failed) {
+        let State { tracked, queues, .. } = &mut *self.state();
+        let request = tracked.get_mut(&id).expect("a request is tracked during its attempt");
+        self.leader.warn(&request.endpoint, &failed.reason);
+
+        let due_at = request.expires_at.min(Instant::now() + failed.record(&mut request.failure));
+        let queue = queues.get_mut(&request.endpoint).expect("a tracked request has a queue");
+        queue.busy -= 1;
+        queue.waiting.insert((due_at, id));
+    }
+
+    fn forget(&self, id: u64) {
+        let mut state = self.state();
+        let request = state.tracked.remove(&id).expect("a request is tracked during its attempt");
+        state.queues.get_mut(&request.endpoint).expect("a tracked request has a queue").busy -= 1;
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+async fn attempt(leader: &Leader, endpoint: &str, id: u64) -> Result<Attempt, Failed> {
+    let endpoint = leader.endpoints.endpoint(&leader.name, endpoint);
+    let slot = match endpoint {
+        Ok(endpoint) => Ok(endpoint.slot().await),
+        Err(reason) => Err(reason),
+    };
+
+    let read = move |view: OutboundView| {
+        let request = view.state.map(|state| state.request(id)).transpose();
+        // The request outlives its deadline while the cluster's timers are off.
+        request.map(|request| (view.is_paused, request.flatten().filter(|it| it.deadline_ms > view.time_ms)))
+    };
+    let (is_paused, request) = leader.feed.read_view(Machine::outbound, read).await.map_err(|it| it.to_string())?;
+    let Some(request) = request else { return Ok(Attempt::Gone) };
+    if is_paused {
+        return Err("sending is paused".to_owned().into());
+    }
+
+    let response = slot?.send(&request.request, &request.key).await?;
+    if is_temporary(response.status) { Err(failure_of(&response)) } else { Ok(Attempt::Answered(response)) }
+}
+
+/// Removes the responses for the next entry.
+fn take_batch(responses: &mut Vec<(u64, HttpResponse)>) -> Vec<(u64, HttpResponse)> {
+    let mut size_bytes = 0;
+    let fits = |(_, response): &&(u64, HttpResponse)| {
+        let has_room = size_bytes < MAX_BATCH_BYTES;
+        size_bytes += RESPONSE_OVERHEAD_BYTES + header_bytes(&response.headers) + response.body.len();
+        has_room
+    };
+    let count = responses.iter().take_while(fits).count();
+    responses.drain(..count).collect()
+}
+
+/// Returns the IDs of the requests, once their responses are in the log.
+async fn commit(leader: Arc<Leader>, responses: Vec<(u64, HttpResponse)>) -> Vec<u64> {
+    let ids = responses.iter().map(|(id, _)| *id).collect();
+    leader.commit(OutsideCommand::Responses(responses)).await;
+    ids
+}

@@ -1,0 +1,179 @@
+//! Secrets in files, which can be replaced while the node runs.
+
+use std::fmt;
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use data_encoding::{BASE64, BASE64_NOPAD};
+
+use crate::util::permission;
+use crate::util::text_file;
+
+/// A file is read again once its contents are this old.
+const MAX_AGE: Duration = Duration::from_secs(1);
+
+/// Maximum size of a file, in bytes.
+pub(super) const MAX_SECRET_FILE_BYTES: usize = 16 << 10;
+
+/// Maximum number of keys in a file. Each costs a signature.
+const MAX_KEYS: usize = 8;
+
+/// Shorter text would be guessed, and redacting it would damage responses.
+const MIN_SECRET_BYTES: usize = 8;
+
+/// Begins a secret of Standard Webhooks.
+const KEY_PREFIX: &str = "whsec_";
+
+/// What a file contains.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum SecretFormat {
+    /// One line, for a header.
+    HeaderValue,
+    /// A key in each line, as text.
+    Text,
+    /// A key in each line, as Standard Webhooks writes it.
+    Base64,
+}
+
+/// The contents of a file.
+pub(super) struct Secrets {
+    /// The lines as they are written.
+    pub(super) lines: Vec<String>,
+    pub(super) keys: Vec<Vec<u8>>,
+}
+
+/// A file with secrets.
+pub(super) struct SecretFile {
+    path: PathBuf,
+    format: SecretFormat,
+    cache: Mutex<(Instant, Arc<Secrets>)>,
+}
+
+impl SecretFile {
+    /// Reads the file for the first time. Blocks on the file system.
+    pub(super) fn new(path: PathBuf, format: SecretFormat) -> Result<Self, String> {
+        let cache = Mutex::new((Instant::now(), Arc::new(read(&path, format)?)));
+        Ok(Self { path, format, cache })
+    }
+
+    /// The current secrets. Those of a file that has become unreadable are not used: an operator might have revoked them.
+    pub(super) async fn get(&self) -> Result<Arc<Secrets>, String> {
+        let cache = || self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        let (read_at, secrets) = cache().clone();
+        if read_at.elapsed() < MAX_AGE {
+            return Ok(secrets);
+        }
+
+        let (path, format, read_at) = (self.path.clone(), self.format, Instant::now());
+        let reading = tokio::task::spawn_blocking(move || read(&path, format));
+        let secrets = Arc::new(reading.await.map_err(|_| "the node is stopping".to_owned())??);
+        *cache() = (read_at, Arc::clone(&secrets));
+        Ok(secrets)
+    }
+}
+
+impl fmt::Debug for SecretFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SecretFile").field("path", &self.path).finish_non_exhaustive()
+    }
+}
+
+fn read(path: &Path, format: SecretFormat) -> Result<Secrets, String> {
+    let parse = || {
+        let mut bytes = Vec::new();
+        let read =
+            std::fs::File::open(path).and_then(|it| it.take(MAX_SECRET_FILE_BYTES as u64 + 1).read_to_end(&mut bytes));
+        if read.map_err(|error| permission::explain(path, error).to_string())? > MAX_SECRET_FILE_BYTES {
+            return Err(format!("it has more than {MAX_SECRET_FILE_BYTES} bytes"));
+        }
+        parse(&text_file::decode(&bytes)?, format)
+    };
+    parse().map_err(|reason| format!("the secret in {} cannot be used: {reason}", path.display()))
+}
+
+fn parse(text: &str, format: SecretFormat) -> Result<Secrets, String> {
+    let lines: Vec<_> = text.lines().map(str::trim).filter(|line| !line.is_empty()).map(str::to_owned).collect();
+    let max_lines = if matches!(format, SecretFormat::HeaderValue) { 1 } else { MAX_KEYS };
+    if lines.is_empty() || lines.len() > max_lines {
+        return Err(format!("it has {} lines, and needs at least one and at most {max_lines}", lines.len()));
+    }
+
+    let key = |line: &String| match format {
+        _ if line.len() < MIN_SECRET_BYTES => Err(format!("a secret needs at least {MIN_SECRET_BYTES} characters")),
+        SecretFormat::HeaderValue if !line.bytes().all(|byte| byte.is_ascii_graphic() || byte == b' ') => {
+            Err("a header can have only visible ASCII characters and spaces".to_owned())
+        }
+        SecretFormat::HeaderValue | SecretFormat::Text => Ok(line.clone().into_bytes()),
+        SecretFormat::Base64 => {
+            let encoded = line.strip_prefix(KEY_PREFIX).unwrap_or(line).as_bytes();
+            let key = BASE64.decode(encoded).or_else(|_| BASE64_NOPAD.decode(encoded)).ok();
+            key.filter(|key| key.len() >= MIN_SECRET_BYTES).ok_or_else(|| {
+                format!("write {KEY_PREFIX} and a key in base64, such as the output of `openssl rand -base64 32`")
+            })
+        }
+    };
+    Ok(Secrets { keys: lines.iter().map(key).collect::<Result<_, _>>()?, lines })
+}
+
+/// Overwrites secrets in a response, for servers that repeat a request in an error or a log.
+pub(super) struct Redactor(Vec<Vec<u8>>);
+
+impl Redactor {
+    /// The longest form in which a secret is recognized, in bytes.
+    pub(super) const MAX_PATTERN_BYTES: usize = 3 * MAX_SECRET_FILE_BYTES;
+
+    /// Recognizes each line, and its parts after a scheme such as `Basic`: as they are, and as JSON and URLs escape them.
+    pub(super) fn new<'a>(lines: impl Iterator<Item = &'a String>) -> Self {
+        let words = lines.flat_map(|line| line.split(' ').chain([line.trim_start_matches(KEY_PREFIX)]));
+        let forms = words.filter(|word| word.len() >= MIN_SECRET_BYTES).flat_map(|word| {
+            let json = serde_json::json!(word).to_string();
+            let json = &json[1..json.len() - 1];
+            let encode = |byte: u8| match byte {
+                _ if byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte) => char::from(byte).to_string(),
+                _ => format!("%{byte:02X}"),
+            };
+            [word.to_owned(), json.to_owned(), json.replace('/', "\\/"), word.bytes().map(encode).collect()]
+        });
+
+        let mut patterns: Vec<_> = forms.map(String::into_bytes).collect();
+        patterns.sort_unstable_by(|a, b| b.len().cmp(&a.len()).then_with(|| a.cmp(b)));
+        patterns.dedup();
+        Self(patterns)
+    }
+
+    /// Keeps the length, and with it the structure of the text.
+    pub(super) fn redact(&self, text: &mut [u8]) {
+        for pattern in &self.0 {
+            let mut rest = &mut *text;
+            while let Some(at) = rest.windows(pattern.len()).position(|it| it[0] == pattern[0] && it == pattern) {
+                let (found, later) = rest[at..].split_at_mut(pattern.len());
+                found.fill(b'*');
+                rest = later;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_secret_is_redacted_in_the_forms_in_which_servers_repeat_it() {
+        let lines = ["Basic abc/def+gh=".to_owned(), "sk_test_123".to_owned()];
+        let mut text = br#"abc/def+gh= "abc\/def+gh=" ?k=abc%2Fdef%2Bgh%3D sk_test_123sk_test_123 Basic"#.to_vec();
+        Redactor::new(lines.iter()).redact(&mut text);
+        assert_eq!(text, br#"*********** "************" ?k=***************** ********************** Basic"#);
+    }
+
+    #[test]
+    fn keys_are_read_as_people_save_them() {
+        let secrets = parse(" whsec_MTIzNDU2Nzg=\r\n\nMTIzNDU2Nzg5MA\n", SecretFormat::Base64).unwrap();
+        assert_eq!(secrets.keys, [&b"12345678"[..], b"1234567890"]);
+        for wrong in ["", "short", "one-secret\nanother-one", "secret\u{1}secret"] {
+            assert!(parse(wrong, SecretFormat::HeaderValue).is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! The optional export `zraft:backend/streams`, and the events that a backend emits through the import in `emit`.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use wasmtime::component::types::ComponentItem;
+use wasmtime::component::{Component, ComponentExportIndex, ComponentType, Instance, Lift};
+use wasmtime::{AsContextMut, Result};
+
+use super::checks::check_type;
+use super::error::ComponentError;
+use crate::access::Callers;
+use crate::machine::{Event, Stream};
+use crate::protocol::MAX_STREAMS;
+use crate::protocol::events::check_plain_name;
+
+/// The name of the exported interface.
+const STREAMS: &str = "zraft:backend/streams@0.1.0";
+
+/// Maximum size of the events of one command, end of a session or call of `due`, in bytes.
+pub const MAX_BACKEND_EMITTED_BYTES: usize = 1 << 20;
+
+type Declared = (Vec<(String, WitReaders)>,);
+
+/// The location of `streams.declare` in a component.
+#[derive(Clone, Copy)]
+pub(super) struct StreamsExport(ComponentExportIndex);
+
+/// What an instance emits.
+#[derive(Debug, Default)]
+pub(super) struct Emitter {
+    streams: Vec<Stream>,
+    /// The entries for which the current call may emit, in order, each with the size of its events.
+    open: Vec<(u64, usize)>,
+    /// The events of the current call, with the positions of their entries in `open`.
+    current: Vec<(usize, Event)>,
+    /// The events of earlier calls by their entries, until the machine takes them.
+    finished: VecDeque<(u64, Event)>,
+}
+
+impl StreamsExport {
+    /// Finds the function. `None` if the component does not export its interface.
+    pub(super) fn of(component: &Component) -> Result<Option<Self>, ComponentError> {
+        let Some(interface) = component.get_export_index(None, STREAMS) else { return Ok(None) };
+        let name = format!("{STREAMS} declare");
+        let Some((ComponentItem::ComponentFunc(function), index)) = component.get_export(Some(&interface), "declare")
+        else {
+            return Err(ComponentError::MissingExports { missing: vec![name], found: Vec::new() });
+        };
+        let checked = check_type::<(), Declared>(&function, &component.component_type());
+        checked.map_err(|error| ComponentError::WrongType(format!("{name}: {error:#}")))?;
+        Ok(Some(Self(index)))
+    }
+
+    /// Calls the function. The inner error says why its result is invalid.
+    pub(super) fn declare(self, mut store: impl AsContextMut, instance: &Instance) -> Result<Result<Emitter, String>> {
+        let (declared,) = instance.get_typed_func::<(), Declared>(&mut store, self.0)?.call(&mut store, ())?;
+        Ok(Emitter::new(declared))
+    }
+}
+
+impl Emitter {
+    fn new(declared: Vec<(String, WitReaders)>) -> Result<Self, String> {
+        if declared.len() > MAX_STREAMS {
+            return Err(format!("it declares more than {MAX_STREAMS} streams"));
+        }
+        let mut streams: Vec<Stream> = Vec::new();
+        for (name, readers) in declared {
+            check_plain_name("a stream", &name)?;
+            if streams.iter().any(|stream| *stream.name == name) {
+                return Err(format!("it declares the stream {name} twice"));
+            }
+            streams.push(Stream { name: name.into(), readers: readers.into(), is_table: false, format: Bytes::new() });
+        }
+        Ok(Self { streams, ..Self::default() })
+    }
+
+    pub(super) fn streams(&self) -> &[Stream] {
+        &self.streams
+    }
+
+    /// Lets the next call emit for these entries.
+    pub(super) fn open(&mut self, indexes: impl Iterator<Item = u64>) {
+        if !self.streams.is_empty() {
+            self.open.extend(indexes.map(|index| (index, 0)));
+        }
+    }
+
+    /// Adds an event, or returns the rule that it breaks.
+    pub(super) fn emit(&mut self, index: u64, stream: &str, data: Bytes) -> Result<(), String> {
+        let Some(stream) = self.streams.iter().find(|known| &*known.name == stream) else {
+            check_plain_name("a stream", stream)?;
+            return Err(format!("it emitted into the stream {stream}, which it does not declare"));
+        };
+        let Ok(position) = self.open.binary_search_by_key(&index, |(index, _)| *index) else {
+            return Err("it emitted an event outside of a command, the end of a session or a timer".to_owned());
+        };
+
+        let event = Event { stream: Arc::clone(&stream.name), data };
+        self.open[position].1 += event.size_bytes();
+        if self.open[position].1 > MAX_BACKEND_EMITTED_BYTES {
+            return Err(format!("it emitted more than {MAX_BACKEND_EMITTED_BYTES} bytes for one entry"));
+        }
+        self.current.push((position, event));
+        Ok(())
+    }
+
+    /// Ends a call. `is_kept` gets the position of an entry among those of the call.
+    pub(super) fn close(&mut self, is_kept: impl Fn(usize) -> bool) {
+        self.current.sort_by_key(|(position, _)| *position);
+        let kept = self.current.drain(..).filter(|(position, _)| is_kept(*position));
+        self.finished.extend(kept.map(|(position, event)| (self.open[position].0, event)));
+        self.open.clear();
+    }
+
+    /// Removes the events up to an entry, and returns those of that entry.
+    pub(super) fn take(&mut self, index: u64) -> Vec<Event> {
+        let count = self.finished.iter().take_while(|(of, _)| *of <= index).count();
+        self.finished.drain(..count).filter(|(of, _)| *of == index).map(|(_, event)| event).collect()
+    }
+}
+
+/// `streams.readers`. Only the engine constructs the variants, from the guest's discriminants.
+#[allow(dead_code)]
+#[derive(Clone, Copy, ComponentType, Lift)]
+#[component(enum)]
+#[repr(u8)]
+enum WitReaders {
+    #[component(name = "anybody")]
+    Anybody,
+    #[component(name = "users")]
+    Users,
+    #[component(name = "admins")]
+    Admins,
+}
+
+impl From<WitReaders> for Callers {
+    fn from(readers: WitReaders) -> Self {
+        match readers {
+            WitReaders::Anybody => Self::Anybody,
+            WitReaders::Users => Self::Users,
+            WitReaders::Admins => Self::Admins,
+        }
+    }
+}
