@@ -13,13 +13,13 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::client::Client;
 use crate::client::drain::silence_timeout;
+use crate::client::light_session::node_timeout_ms;
 use crate::client::multiplexed::{OnSilence, ReplyError, ReplyFuture};
 use crate::client::node_connection::{NodeConnection, StreamHandle};
 use crate::client::path::Path;
 use crate::codec::{self, DecodeError};
 use crate::protocol::extension::{EventsRequest, ExtensionRequest, Wire, WireRequest};
 use crate::protocol::{MAX_FRAME_BYTES, NodeRefusal, Reply, Request, RequestError};
-use crate::sys::clock::to_ms;
 use crate::transport::{ConnectError, FrameError, FrameReader, FrameWriter};
 use crate::types::{NodeAddr, PeerId};
 
@@ -201,7 +201,7 @@ impl Client {
         request: EventsRequest,
         (timeout, wait): (Duration, Duration),
     ) -> Result<Reply, CallError> {
-        let (node, name, timeout_ms) = (peer.node(), self.name_of(peer), to_ms(timeout) * 9 / 10);
+        let (node, name, timeout_ms) = (peer.node(), self.name_of(peer), node_timeout_ms(timeout));
         let late = |_| CallError::Timeout { node: node.clone(), after: timeout + wait };
         if let Some(local) = self.local(node) {
             return tokio::time::timeout(timeout + wait, local.events(name, request, timeout_ms)).await.map_err(late);

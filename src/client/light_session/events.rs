@@ -12,7 +12,6 @@ use crate::client::outbound::NO_EVENTS;
 use crate::codec;
 use crate::protocol::Reply;
 use crate::protocol::extension::EventsRequest;
-use crate::sys::clock::to_ms;
 
 impl LightSession {
     /// Returns a session with the same cluster that prefers no leader, so that consumers spread over the peers.
@@ -33,7 +32,8 @@ impl LightSession {
         let peer = self.choose()?;
         let first = if !max_wait.is_zero() && self.client.is_connected(peer.node()) {
             let times = (self.options.attempt_timeout, max_wait);
-            Some(self.client.call_events(&peer, request(to_ms(max_wait)), times).await)
+            let wait_ms = max_wait.as_millis().try_into().unwrap_or(u64::MAX);
+            Some(self.client.call_events(&peer, request(wait_ms), times).await)
         } else {
             None
         };
