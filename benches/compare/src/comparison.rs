@@ -9,7 +9,7 @@ use crate::table::Table;
 use crate::{DURATION, KEYS, VALUE_BYTES, WARM_UP};
 
 /// The duration of a run with `--quick`.
-const QUICK_DURATION: Duration = Duration::from_secs(2);
+pub const QUICK_DURATION: Duration = Duration::from_secs(2);
 
 /// Every system is first warmed up for this long, because the JVM compiles hot code and early snapshots cost more than
 /// later ones.

@@ -1,4 +1,4 @@
-//! Runs three nodes of the etcd in `PATH`, with default settings. Clients connect to the leader.
+//! Runs three nodes of the etcd in `PATH`, with default settings. Writers and readers connect to the leader.
 
 use std::process::Command;
 
@@ -19,8 +19,9 @@ const MOST_DATA_BYTES: &str = "8589934592";
 
 pub struct Etcd {
     nodes: Vec<ChildProcess>,
-    endpoints: Vec<String>,
-    version: String,
+    /// The client URLs of the members.
+    pub endpoints: Vec<String>,
+    pub version: String,
 }
 
 fn version() -> Option<String> {

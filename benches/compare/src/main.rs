@@ -2,14 +2,16 @@
 //! same load generator.
 //!
 //! ```text
-//! cargo run --release --manifest-path benches/compare/Cargo.toml              # the next four; 45 minutes
+//! cargo run --release --manifest-path benches/compare/Cargo.toml              # the next five; 50 minutes
 //! cargo run --release --manifest-path benches/compare/Cargo.toml -- systems   # writes and reads; 20 minutes
 //! cargo run --release --manifest-path benches/compare/Cargo.toml -- services  # functions, kv and etcd; ten minutes
 //! cargo run --release --manifest-path benches/compare/Cargo.toml -- languages # TypeScript and Python; ten minutes
 //! cargo run --release --manifest-path benches/compare/Cargo.toml -- http      # HTTP and etcd's gateway; 3 minutes
+//! cargo run --release --manifest-path benches/compare/Cargo.toml -- watch     # events and etcd's watch; 3 minutes
 //! cargo run --release --manifest-path benches/compare/Cargo.toml -- --quick   # one short run of each
 //! cargo run --release --manifest-path benches/compare/Cargo.toml -- --own sessions,lone,clusters,growth,memory
 //! cargo run --release --manifest-path benches/compare/Cargo.toml -- --own threads,connections,users,cold
+//! cargo run --release --manifest-path benches/compare/Cargo.toml -- --own events,stalled
 //! ```
 //!
 //! Each system is driven in the way that suits it best: at its leader, after a warm-up, and where clients share
@@ -28,6 +30,8 @@ mod own;
 mod processes;
 mod services;
 mod table;
+mod ticker;
+mod watch;
 mod zookeeper;
 mod zraft_nodes;
 
@@ -63,7 +67,7 @@ const SEPARATE_TARGETS: [Target; 2] =
 #[derive(Parser)]
 struct Arguments {
     /// What to compare.
-    #[arg(value_enum, default_values = ["systems", "services", "languages", "http"])]
+    #[arg(value_enum, default_values = ["systems", "services", "languages", "http", "watch"])]
     subjects: Vec<Subject>,
     /// The number of runs of each scenario. Results are medians.
     #[arg(long, default_value = "5")]
@@ -74,6 +78,12 @@ struct Arguments {
     /// Run only scenarios whose name contains this.
     #[arg(long, default_value = "")]
     only: String,
+    /// With `watch`, the number of consumers.
+    #[arg(long, default_value = "1000")]
+    consumers: NonZeroUsize,
+    /// With `watch`, the number of writers.
+    #[arg(long, default_value = "64")]
+    writers: NonZeroUsize,
     /// Skip these systems: etcd, zookeeper.
     #[arg(long, value_delimiter = ',')]
     without: Vec<String>,
@@ -104,6 +114,8 @@ enum Subject {
     Languages,
     /// Calls over HTTP, and etcd's JSON gateway.
     Http,
+    /// Events for many consumers, and etcd's watch.
+    Watch,
 }
 
 fn main() -> ExitCode {
@@ -127,6 +139,7 @@ fn main() -> ExitCode {
         Subject::Services => services::compare(&arguments, &RunDir::new(), &binary),
         Subject::Languages => languages::compare(&arguments, &RunDir::new(), &binary),
         Subject::Http => http::compare(&arguments, &RunDir::new(), &binary),
+        Subject::Watch => watch::compare(&arguments, &RunDir::new(), &binary),
     };
     let tables = arguments.subjects.iter().map(compare).collect::<Vec<_>>().join("\n");
     if let Some(out) = &arguments.out

@@ -99,11 +99,11 @@ impl Medians {
 }
 
 /// Formats a figure with at least two digits and at most one decimal place.
-fn short(figure: f64) -> String {
+pub fn short(figure: f64) -> String {
     if figure < 10.0 { format!("{figure:.1}") } else { format!("{figure:.0}") }
 }
 
-fn with_commas(figure: f64) -> String {
+pub fn with_commas(figure: f64) -> String {
     let digits = format!("{figure:.0}");
     let mut text = String::new();
     for (at, digit) in digits.chars().enumerate() {

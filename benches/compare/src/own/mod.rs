@@ -4,10 +4,12 @@ pub mod builds;
 mod clusters;
 mod cold;
 mod connections;
+mod events;
 mod growth;
 mod lone;
 mod memory;
 mod sessions;
+mod stalled;
 mod threads;
 mod users;
 
@@ -53,6 +55,10 @@ pub enum Section {
     Users,
     /// Random updates of 4 million rows that are not in the page cache. Takes `--beside`.
     Cold,
+    /// Commands that emit one event each, compared with the same commands without it.
+    Events,
+    /// The memory of a node while a consumer of events has stopped reading.
+    Stalled,
 }
 
 impl Section {
@@ -69,6 +75,8 @@ impl Section {
             Self::Connections => connections::measure(binary),
             Self::Users => users::measure(binary),
             Self::Cold => cold::measure(binary, beside),
+            Self::Events => events::measure(&start()),
+            Self::Stalled => stalled::measure(binary),
         }
     }
 }
