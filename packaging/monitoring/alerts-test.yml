@@ -18,6 +18,15 @@ tests:
       - { series: 'zraft_cluster_state_bytes{cluster="shop",instance="a"}', values: '790x80' }
       - { series: 'zraft_cluster_quota_bytes{cluster="shop",instance="a"}', values: '1000x80' }
       - { series: 'zraft_cluster_failing_timers{cluster="shop",instance="a"}', values: '0x80' }
+      - { series: 'zraft_cluster_sending_paused{cluster="shop",instance="a"}', values: '0x80' }
+      - { series: 'zraft_cluster_pending_requests{cluster="shop",instance="a"}', values: '5x80' }
+      - { series: 'zraft_cluster_writes_total{cluster="shop",instance="a"}', values: '0+1x80' }
+      - { series: 'zraft_cluster_failing_requests{cluster="shop",instance="a"}', values: '0x80' }
+      - { series: 'zraft_cluster_failing_pushes{cluster="shop",instance="a"}', values: '0x80' }
+      - { series: 'zraft_cluster_stopped_pushes{cluster="shop",instance="a"}', values: '0x80' }
+      - { series: 'zraft_cluster_sending_paused{cluster="copy",instance="a"}', values: '1x80' }
+      - { series: 'zraft_cluster_pending_requests{cluster="copy",instance="a"}', values: '0x80' }
+      - { series: 'zraft_cluster_writes_total{cluster="copy",instance="a"}', values: '7x80' }
       - { series: 'zraft_disk_free_bytes{folder="log_dir",instance="a"}', values: '50000000000x80' }
       - { series: 'zraft_disk_size_bytes{folder="log_dir",instance="a"}', values: '100000000000x80' }
       - { series: 'zraft_disk_min_free_bytes{instance="a"}', values: '67108864x80' }
@@ -190,6 +199,50 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, cluster: shop }
             exp_annotations: { summary: "2 timers of service shop are failing" }
+
+  - name: requests and pushes fail, also after a change of the leader
+    interval: 15s
+    input_series:
+      - { series: 'zraft_cluster_failing_requests{cluster="shop",instance="a"}', values: '3x20 stale' }
+      - { series: 'zraft_cluster_failing_requests{cluster="shop",instance="b"}', values: '_x21 4x40' }
+      - { series: 'zraft_cluster_failing_pushes{cluster="shop",instance="a"}', values: '2x60' }
+      - { series: 'zraft_cluster_stopped_pushes{cluster="prod",exported_cluster="kv",instance="a"}', values: '2x60' }
+    alert_rule_test:
+      - alertname: ZraftRequestsFail
+        eval_time: 9m
+        exp_alerts: []
+      - alertname: ZraftRequestsFail
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: shop }
+            exp_annotations: { summary: "4 requests of service shop are failing" }
+      - alertname: ZraftPushesFail
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: shop }
+            exp_annotations: { summary: "2 pushes of cluster shop are failing" }
+      - alertname: ZraftPushStopped
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: prod, exported_cluster: kv }
+            exp_annotations: { summary: "2 pushes of cluster kv have stopped" }
+
+  - name: sending is paused, with a pending request or with writes
+    interval: 15s
+    input_series:
+      - { series: 'zraft_cluster_sending_paused{cluster="shop",instance="a"}', values: '1x60' }
+      - { series: 'zraft_cluster_pending_requests{cluster="shop",instance="a"}', values: '1x60' }
+      - { series: 'zraft_cluster_sending_paused{cluster="prod",exported_cluster="kv",instance="a"}', values: '1x60' }
+      - { series: 'zraft_cluster_pending_requests{cluster="prod",exported_cluster="kv",instance="a"}', values: '0x60' }
+      - { series: 'zraft_cluster_writes_total{cluster="prod",exported_cluster="kv",instance="a"}', values: '0+1x60' }
+    alert_rule_test:
+      - alertname: ZraftSendingPaused
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: shop }
+            exp_annotations: { summary: "Cluster shop sends no requests or pushes until an operator allows it" }
+          - exp_labels: { severity: warning, cluster: prod, exported_cluster: kv }
+            exp_annotations: { summary: "Cluster kv sends no requests or pushes until an operator allows it" }
 
   - name: Prometheus has added its own label cluster, and renamed zraft's
     interval: 15s

@@ -91,6 +91,39 @@ groups:
         annotations:
           summary: "{{ $value }} timers of service {{ or $labels.exported_cluster $labels.cluster }} are failing"
 
+      - alert: ZraftRequestsFail
+        expr: max by (cluster, exported_cluster) (zraft_cluster_failing_requests) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} requests of service {{ or $labels.exported_cluster $labels.cluster }} are failing"
+
+      - alert: ZraftPushesFail
+        expr: max by (cluster, exported_cluster) (zraft_cluster_failing_pushes) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} pushes of cluster {{ or $labels.exported_cluster $labels.cluster }} are failing"
+
+      - alert: ZraftPushStopped
+        expr: max by (cluster, exported_cluster) (zraft_cluster_stopped_pushes) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} pushes of cluster {{ or $labels.exported_cluster $labels.cluster }} have stopped"
+
+      # No metric counts the events that wait for a paused push, so writes stand in for them.
+      - alert: ZraftSendingPaused
+        expr: max by (cluster, exported_cluster) (zraft_cluster_sending_paused) == 1 and (max by (cluster, exported_cluster) (zraft_cluster_pending_requests) > 0 or max by (cluster, exported_cluster) (increase(zraft_cluster_writes_total[30m])) > 0)
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Cluster {{ or $labels.exported_cluster $labels.cluster }} sends no requests or pushes until an operator allows it"
+
       - alert: ZraftDiskNearlyFull
         expr: zraft_disk_free_bytes / zraft_disk_size_bytes < 0.1 or zraft_disk_free_bytes < on (cluster, instance) group_left () 4 * zraft_disk_min_free_bytes
         for: 5m
