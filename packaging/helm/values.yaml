@@ -18,7 +18,7 @@ imagePullSecrets: []
 issuerSecret: zraft-issuer
 # Holds admin.pem and admin-key.pem, for commands that you run with `kubectl exec`. It need not exist.
 adminSecret: zraft-admin
-# Hold further files, such as the keys that verify tokens.
+# Hold further files, such as the keys that verify tokens, and the secrets of endpoints and webhooks.
 extraSecrets: []
 
 # Further settings of the nodes, as the contents of /etc/zraft/zraft.toml.
