@@ -10,10 +10,14 @@ from rules import Fact
 
 # Users get instances of these classes from methods, so their constructors are not API.
 NOT_CONSTRUCTED = {
-    *(f"zraft_client.{kind}{name}" for kind in ("", "Async") for name in ("Cluster", "LiveQuery", "Session")),
+    *(
+        f"zraft_client.{kind}{name}"
+        for kind in ("", "Async")
+        for name in ("Cluster", "EventStream", "LiveQuery", "Session")
+    ),
     *(
         f"zraft_service.{name}"
-        for name in ("Callers", "IndexRows", "OldRow", "Rows", "Scan", "Timer", "testing.Client")
+        for name in ("Callers", "IndexRows", "OldRow", "Request", "Rows", "Scan", "Timer", "Webhook", "testing.Client")
     ),
 }
 
