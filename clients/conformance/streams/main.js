@@ -40,7 +40,7 @@ const SCENARIOS = {
     await begin("courier");
     await follow("items", "items");
     await run({ do: "call", function: "put", arguments: ["a", 7] });
-    check(await run({ do: "next", name: "items" }), { events: [{ table: "items", key: "a", row: 7 }] });
+    check(await run({ do: "next", name: "items" }), { events: [{ table: "items", key: "a", row: { value: 7 } }] });
   },
 
   async "a backend's events are bytes"() {
