@@ -4,7 +4,13 @@ import { fail, migration, query, t, table } from "zraft-service";
 import { Cluster } from "zraft-service/testing";
 
 const euros = table("prices", { key: t.u8, row: t.u32, former: true });
-const cents = table("prices", { key: t.u8, row: t.u32, version: 2, convert: (old) => old.read(t.u32) * 100 });
+const cents = table("prices", {
+  key: t.u8,
+  row: t.u32,
+  version: 2,
+  convert: (old) => old.read(t.u32) * 100,
+  changes: "users",
+});
 const byCents = cents.index("prices.cents", ["$row"]);
 const byHalf = cents.computedIndex("prices.half", { key: t.u32 }, (row) => [row / 2]);
 const copies = table("copies", { key: t.u8, row: t.u32 });
@@ -36,6 +42,13 @@ test("named migrations run once, in order, and before conversions", () => {
     assert.throws(() => euros.get(0), /has version 2/);
   });
   assert.equal(withEuros("copy").migrate(), 1);
+});
+
+test("the changes of a table start again after its conversion", () => {
+  const cluster = withEuros();
+  cluster.migrate();
+  cluster.run(() => cents.put(1, 4));
+  assert.deepEqual(cluster.changes(cents), [{ key: 1, row: 4 }]);
 });
 
 test("a refused upgrade changes and records nothing", () => {

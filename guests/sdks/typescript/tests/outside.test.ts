@@ -127,6 +127,22 @@ test("a response is cut off at 256 KiB", () => {
   }
 });
 
+test("a handler gets only what a node keeps of a response", () => {
+  const { cluster, send } = start();
+  for (const [method, status] of [
+    ["HEAD", 200],
+    ["GET", 204],
+    ["GET", 304],
+  ] as const) {
+    cluster.respond(send({ method }), { status, body: "a" });
+    assert.equal(lastResponse().text(), "");
+  }
+
+  const long = "x".repeat((8 << 10) - 3);
+  cluster.respond(send(GET), { headers: { "Set-Cookie": "a", A: long, b: "é", c: "1" } });
+  assert.deepEqual(lastResponse().headers, { a: long, c: "1" });
+});
+
 test("the outcome is unknown at the deadline", () => {
   const { cluster, send } = start();
   const [first, second] = [send(GET, "a"), send({ ...GET, timeoutMs: 1000 }, "b")];

@@ -120,16 +120,25 @@ test("expiries and ended sessions are changes", () => {
   ]);
 });
 
-test("the changes start again after a migration that writes the table, or a call that changes too much", () => {
+test("the writes of a migration are changes like any other", () => {
   const { cluster, inCommand, inMigration } = start();
-  inCommand(() => {
-    stock.put("a", 1);
-    prices.put("a", "1");
-  });
-  inMigration(() => stock.put("b", 2));
-  assert.deepEqual([cluster.changes(stock), cluster.changes(prices).length], [[], 1]);
+  inCommand(() => stock.put("b", 1));
+  inMigration(() => stock.put("a", 2));
+  assert.deepEqual(cluster.changes(stock), [
+    { key: "b", row: 1 },
+    { key: "a", row: 2 },
+  ]);
+});
 
-  inCommand(() => [..."abcde"].forEach((key) => prices.put(key, "a".repeat(1_000_000))));
+test("the changes start again after more than 8 MiB at once", () => {
+  const { cluster, inCommand, inMigration } = start();
+  const put = (keys: string) => () => [...keys].forEach((key) => prices.put(key, "a".repeat(1_000_000)));
+  for (const inCall of [inCommand, inMigration]) {
+    inCall(put("abcdefgh"));
+    assert.equal(cluster.changes(prices).length, 8);
+    inCall(put("abcdefghi"));
+    assert.equal(cluster.changes(prices).length, 0);
+  }
   inCommand(() => prices.delete("a"));
   assert.deepEqual(cluster.changes(prices), [{ key: "a", deleted: true }]);
 });

@@ -13,7 +13,7 @@ const MAX_EVENT_BYTES: usize = 1 << 20;
 /// The most bytes that one call may emit.
 const MAX_CALL_BYTES: usize = 4 << 20;
 
-/// A table's stream starts again after a call with more bytes of changes than this.
+/// A table's stream starts again after a call or an upgrade with more bytes of changes than this.
 const MAX_CHANGED_BYTES: usize = 8 << 20;
 
 /// What each event counts besides its data.
@@ -32,6 +32,10 @@ pub(super) struct EventLog {
     emitted_bytes: usize,
     /// The keys that the current call has written or deleted, and whether each existed before it.
     written: BTreeMap<Vec<u8>, bool>,
+    /// The size of each table's changes in the current log entry.
+    changed_bytes: BTreeMap<&'static str, usize>,
+    /// All calls of an upgrade belong to one log entry.
+    is_upgrading: bool,
 }
 
 impl EventLog {
@@ -72,17 +76,29 @@ impl EventLog {
             let changes: Vec<_> = changes.collect();
 
             let size = |(key, row): &Change| EVENT_COST + key.len() + row.as_ref().map_or(0, Vec::len);
-            if changes.iter().map(size).sum::<usize>() > MAX_CHANGED_BYTES {
+            let bytes = self.changed_bytes.entry(table).or_default();
+            *bytes += changes.iter().map(size).sum::<usize>();
+            if *bytes > MAX_CHANGED_BYTES {
                 self.changes.remove(table);
             } else {
                 self.changes.entry(table).or_default().extend(changes);
             }
         }
+        if !self.is_upgrading {
+            self.changed_bytes.clear();
+        }
     }
 
-    /// Ends an upgrade. `before` is the log at its start. The changes of a table start again if the upgrade has
-    /// written the table or changed its description, and what is no longer declared is dropped.
-    pub(super) fn end_upgrade(&mut self, before: &Self, old: &Schema, new: &Schema) {
+    pub(super) fn begin_upgrade(&mut self) {
+        self.is_upgrading = true;
+    }
+
+    /// Ends an upgrade. The changes of a table start again if its types or its version differ, and what is no longer
+    /// declared is dropped.
+    pub(super) fn end_upgrade(&mut self, old: &Schema, new: &Schema) {
+        self.is_upgrading = false;
+        self.changed_bytes.clear();
+
         let is_unchanged = |name: &str| {
             let [old, new] = [old, new].map(|schema| {
                 let table = schema.tables.iter().find(|table| table.name == name);
@@ -90,7 +106,7 @@ impl EventLog {
             });
             old == new
         };
-        self.changes.retain(|table, changes| is_unchanged(table) && before.changes.get(table) == Some(changes));
+        self.changes.retain(|table, _| is_unchanged(table));
         self.events.retain(|name, _| new.streams.iter().any(|stream| stream.name == *name));
     }
 }

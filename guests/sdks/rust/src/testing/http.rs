@@ -9,6 +9,7 @@ use crate::outside::{Delivery, Response, WebhookKind};
 
 /// Where the body of a response is cut off. This limit and the following ones match those of a node.
 const MAX_RESPONSE_BYTES: usize = 256 << 10;
+const MAX_HEADER_BYTES: usize = 8 << 10;
 const MAX_WEBHOOK_BYTES: usize = 512 << 10;
 
 /// For how long the ID of a delivery is remembered.
@@ -25,21 +26,25 @@ impl Cluster {
     /// Answers a pending request, and runs its handler, which is the function of [`on_timer`](Self::on_timer).
     ///
     /// After the statuses 408, 409, 425, 429 and 5xx, the request stays pending instead, because a node would retry
-    /// it. A body is cut off at 256 KiB.
+    /// it. As on a node, the handler gets no `Set-Cookie`, only the headers that fit into 8 KiB, and the first 256 KiB
+    /// of the body. A response to `HEAD`, or with the status 204 or 304, has no body.
     ///
     /// # Panics
     /// Panics if no such request is pending. Panics if the handler does, unless
     /// [`allow_failing_timers`](Self::allow_failing_timers) is set.
     pub fn respond(&mut self, id: u64, response: Response) {
-        let Response { status, headers, mut body, is_truncated } = response;
-        assert!(self.state.outbox.iter().any(|request| request.id == id), "no request with the ID {id} is pending");
+        let Response { status, headers, body, is_truncated } = response;
+        let request = self.state.outbox.iter().find(|request| request.id == id);
+        let request = request.unwrap_or_else(|| panic!("no request with the ID {id} is pending"));
         if matches!(status, 408 | 409 | 425 | 429 | 500..600) {
             return;
         }
 
-        let is_truncated = is_truncated || body.len() > MAX_RESPONSE_BYTES;
+        let has_body = request.method != "HEAD" && !matches!(status, 204 | 304);
+        let is_truncated = has_body && (is_truncated || body.len() > MAX_RESPONSE_BYTES);
+        let mut body = if has_body { body } else { Vec::new() };
         body.truncate(MAX_RESPONSE_BYTES);
-        let response = Some((status, in_lower_case(headers), Body(body), is_truncated));
+        let response = Some((status, kept_headers(headers), Body(body), is_truncated));
         if let Some(timer) = self.end_request(id, response) {
             self.index += 1;
             self.run_timer(timer);
@@ -97,6 +102,21 @@ impl Cluster {
         self.state.set_timer(&timer, self.now_ms, described::pair(&state, &response));
         Some(timer)
     }
+}
+
+/// The headers of a response that a node passes on. It skips one that does not fit, and tries the next.
+fn kept_headers(headers: Headers) -> Headers {
+    let mut left_bytes = MAX_HEADER_BYTES;
+    let mut headers = in_lower_case(headers);
+    headers.retain(|(name, value)| {
+        let bytes = name.len() + value.len();
+        let is_kept = name != "set-cookie" && bytes <= left_bytes;
+        if is_kept {
+            left_bytes -= bytes;
+        }
+        is_kept
+    });
+    headers
 }
 
 fn in_lower_case(headers: Headers) -> Headers {

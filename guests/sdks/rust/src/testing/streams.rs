@@ -27,8 +27,8 @@ impl Cluster {
     /// Returns the changes of a table, oldest first: each is a key and its row, or `None` if the row was deleted or has
     /// expired. A call causes one change for each row, in the order of the keys.
     ///
-    /// The list starts again where a node would tell its readers to: after an upgrade that writes the table or changes
-    /// its types or version, and after a call with more than 8 MiB of changes.
+    /// The list starts again where a node would tell its readers to: after an upgrade that changes the table's types
+    /// or version, and after a call or an upgrade with more than 8 MiB of changes.
     ///
     /// # Panics
     /// Panics if the description lacks the statement `changes` for the table.

@@ -29,8 +29,7 @@ impl Cluster {
     /// # Errors
     /// Returns the error from `migrate`, or says that it makes no progress. The cluster is then unchanged.
     pub fn migrate(&mut self, argument: &[u8], migrate: Migrate) -> Result<usize, String> {
-        let mut migrated = self.clone();
-        migrated.upgrade();
+        let mut migrated = self.begin_upgrade();
         let pieces = migrated.run_migration(argument, migrate)?;
         migrated.end_streams(self);
         *self = migrated;
@@ -53,8 +52,7 @@ impl Cluster {
         let schema = Arc::clone(&tables.schema);
         let due = self.due_migrations(&schema)?;
 
-        let mut next = self.clone();
-        next.upgrade();
+        let mut next = self.begin_upgrade();
         next.change(|state| state.replace_tables(tables, description));
         for (name, migrate) in due {
             next.run_migration(argument, migrate).map_err(|error| format!("{name}: {error}"))?;
@@ -87,11 +85,19 @@ impl Cluster {
         Ok(due.to_vec())
     }
 
+    /// Returns the copy that an upgrade changes, so that a failure leaves this cluster as it is.
+    fn begin_upgrade(&self) -> Self {
+        let mut next = self.clone();
+        next.upgrade();
+        next.state.event_log.begin_upgrade();
+        next
+    }
+
     /// Drops the events that the upgrade from `before` has made unreadable.
     fn end_streams(&mut self, before: &Self) {
         self.state.publish_changes();
         let [old, new] = [before, self].map(|cluster| cluster.state.tables.as_ref().map(|it| Arc::clone(&it.schema)));
-        self.state.event_log.end_upgrade(&before.state.event_log, &old.unwrap_or_default(), &new.unwrap_or_default());
+        self.state.event_log.end_upgrade(&old.unwrap_or_default(), &new.unwrap_or_default());
     }
 
     /// Changes the state with the help of converters or index functions, which can read the store and the context.

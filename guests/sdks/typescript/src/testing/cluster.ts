@@ -77,7 +77,8 @@ export interface Client {
   events<T>(stream: Stream<T>): T[];
   /**
    * Returns the changes of a table, oldest first, and those of one call in the order of their keys. The list starts again
-   * where a node would end all cursors: after an upgrade that writes the table, or a call with over 4 MiB of changes.
+   * where a node would end all cursors: after an upgrade that converts rows of an older version, and after a call or an
+   * upgrade with over 8 MiB of changes.
    *
    * @throws a `Refusal` if the table has no `changes`, or if the client may not read them
    */
@@ -153,6 +154,9 @@ export class Cluster implements Client {
   /**
    * Answers a request as its endpoint, and runs its handler. Returns false, and leaves the request pending, for a status
    * after which a node retries: 408, 409, 425, 429 or 5xx.
+   *
+   * As on a node, the handler gets no `Set-Cookie`, only the headers that fit into 8 KiB, and the first 256 KiB of the
+   * body. A response to `HEAD`, or with the status 204 or 304, has no body.
    */
   respond(request: PendingRequest | undefined, response: TestResponse = {}): boolean {
     if (request === undefined) throw new RangeError("there is no request to respond to");
@@ -212,9 +216,11 @@ export class Cluster implements Client {
   migrate(argument: Uint8Array = new Uint8Array()): number {
     this.#index++;
     const steps = this.#state.transaction(() =>
-      upgrade(this.#state, this.#appliedMigrations, argument, (code, piece) =>
-        this.#enter({ kind: "migration", caller: "host", piece }, code),
-      ),
+      upgrade(this.#state, this.#appliedMigrations, argument, (code, piece) => {
+        const result = this.#enter({ kind: "migration", caller: "host", piece }, code);
+        this.#state.streams.endCall();
+        return result;
+      }),
     );
     this.#appliedMigrations = [...declarations.migrations.keys()];
     return steps;

@@ -4,6 +4,7 @@
  * @module
  */
 
+import { Buffer } from "node:buffer";
 import { declarations } from "../declarations.js";
 import type { HeaderList } from "../engine.js";
 import { type Content, encodeContent, headersOf, type ReceivedBody, receivedBody } from "../http.js";
@@ -11,6 +12,7 @@ import { type HttpMethod, type RawResponse, REQUEST_PREFIX } from "../request.js
 import type { TimerKind } from "../timer.js";
 import { codecs } from "./codecs.js";
 import { checkSize, Refusal } from "./refusal.js";
+import { MAX_HEADER_BYTES } from "./request-rules.js";
 import { requestKey, type State, type StoredRequest } from "./state.js";
 
 const MAX_RESPONSE_BYTES = 256 << 10;
@@ -21,6 +23,7 @@ const DELIVERY_RETENTION_MS = 7 * 24 * 3_600_000;
 
 /** Besides these statuses, a node retries after all from 500 on. */
 const RETRIED_STATUSES = [408, 409, 425, 429];
+const BODILESS_STATUSES = [204, 304];
 
 /** A request that has no outcome yet, without what the node adds. */
 export interface PendingRequest<State = unknown> extends ReceivedBody {
@@ -78,9 +81,10 @@ export class Outside {
     if (status >= 500 || RETRIED_STATUSES.includes(status)) return undefined;
 
     const content = encodeContent(response);
-    const body = stored.request.method === "HEAD" ? new Uint8Array() : content.body;
+    const hasBody = stored.request.method !== "HEAD" && !BODILESS_STATUSES.includes(status);
+    const body = hasBody ? content.body : new Uint8Array();
     const kept = body.subarray(0, MAX_RESPONSE_BYTES);
-    return this.#end(stored, [status, inLowerCase(content.headers), kept, kept.length < body.length], nowMs);
+    return this.#end(stored, [status, keptHeaders(content.headers), kept, kept.length < body.length], nowMs);
   }
 
   /** Ends the requests that have reached their deadline, with an unknown outcome. */
@@ -124,6 +128,17 @@ export class Outside {
     this.#state.timers.set(name, { atMs, data: codecs.encodeRow(kind.codec, data, undefined), failures: 0 });
     return name;
   }
+}
+
+/** The headers of a response that a node passes on. It skips one that does not fit, and tries the next. */
+function keptHeaders(headers: HeaderList): HeaderList {
+  let leftBytes = MAX_HEADER_BYTES;
+  return inLowerCase(headers).filter(([name, value]) => {
+    const bytes = Buffer.byteLength(name + value);
+    const isKept = name !== "set-cookie" && bytes <= leftBytes;
+    if (isKept) leftBytes -= bytes;
+    return isKept;
+  });
 }
 
 function inLowerCase(headers: HeaderList): HeaderList {

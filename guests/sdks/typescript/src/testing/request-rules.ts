@@ -10,7 +10,7 @@ import { checkSize, Refusal } from "./refusal.js";
 
 const MAX_PATH_BYTES = 4096;
 const MAX_HEADERS = 32;
-const MAX_HEADER_BYTES = 8 << 10;
+export const MAX_HEADER_BYTES = 8 << 10;
 const MAX_BODY_BYTES = 256 << 10;
 
 const METHODS = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE"];

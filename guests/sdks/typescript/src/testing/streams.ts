@@ -8,9 +8,12 @@ import type { Key, Lifetime } from "../engine.js";
 import type { TableStorage } from "../storage.js";
 import type { Stored } from "./state.js";
 
-/** A call may emit this many bytes, and change as many in one table. Each event counts {@link EVENT_COST} more. */
+/** A call may emit this many bytes. Each event counts {@link EVENT_COST} more. */
 export const MAX_EMITTED_BYTES = 4 << 20;
 export const EVENT_COST = 16;
+
+/** A table's stream starts again after a call or an upgrade with more bytes of changes than this. */
+const MAX_CHANGED_BYTES = 8 << 20;
 
 /** A row as a call has left it. Only a row that expires has a `lifetime`. */
 export type Change<K, V> =
@@ -22,8 +25,9 @@ type StoredChange = [key: Key, after: Stored | undefined];
 export class Streams {
   readonly #events = new Map<string, Uint8Array[]>();
   readonly #changes = new Map<TableStorage, StoredChange[]>();
-  /** What the open transaction has emitted, and the rows that it has written. */
+  /** What the open transaction has emitted, what its finished calls have changed, and what the current one has written. */
   readonly #emitted: [stream: string, data: Uint8Array][] = [];
+  readonly #changed = new Map<TableStorage, StoredChange[]>();
   readonly #written = new Map<TableStorage, Map<Key, { existed: boolean; after: Stored | undefined }>>();
 
   events(stream: string): readonly Uint8Array[] {
@@ -47,25 +51,33 @@ export class Streams {
     rows.set(key, { existed: rows.get(key)?.existed ?? before !== undefined, after });
   }
 
-  /** Drops the changes of the tables that the open transaction has written, as a node ends their cursors in an upgrade. */
-  restartWrittenTables(): void {
-    for (const table of this.#written.keys()) this.#changes.delete(table);
-    this.#written.clear();
-  }
-
-  commit(): void {
-    for (const [stream, data] of this.#emitted) ensure(this.#events, stream, () => []).push(data);
-
+  /** Adds one change for each row that a call has written. The transaction of an upgrade has several calls. */
+  endCall(): void {
     for (const [table, rows] of this.#written) {
       const changes = [...rows]
         .filter(([, { existed, after }]) => existed || after)
         .map(([key, { after }]): StoredChange => [key, after])
         .sort(([one], [other]) => (one < other ? -1 : 1));
+      for (const change of changes) ensure(this.#changed, table, () => []).push(change);
+    }
+    this.#written.clear();
+  }
+
+  /** Drops all changes of a table, including those of the open transaction, as a node ends its cursors. */
+  restart(table: TableStorage): void {
+    for (const byTable of [this.#changes, this.#changed, this.#written]) byTable.delete(table);
+  }
+
+  commit(): void {
+    for (const [stream, data] of this.#emitted) ensure(this.#events, stream, () => []).push(data);
+
+    this.endCall();
+    for (const [table, changes] of this.#changed) {
       const bytes = changes.reduce(
         (sum, [key, after]) => sum + EVENT_COST + key.length + (after?.value.length ?? 0),
         0,
       );
-      if (bytes > MAX_EMITTED_BYTES) this.#changes.delete(table);
+      if (bytes > MAX_CHANGED_BYTES) this.restart(table);
       else for (const change of changes) ensure(this.#changes, table, () => []).push(change);
     }
   }
@@ -73,6 +85,7 @@ export class Streams {
   /** Follows each transaction, whether it has committed or not. */
   endTransaction(): void {
     this.#emitted.length = 0;
+    this.#changed.clear();
     this.#written.clear();
   }
 }

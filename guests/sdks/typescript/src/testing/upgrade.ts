@@ -42,7 +42,8 @@ export function upgrade(state: State, done: readonly string[], argument: Uint8Ar
 
   const [left] = state.rows.entries().find(([key]) => !isRaw && !isDeclared(key)) ?? [];
   if (left) throw new Refusal("undeclared", `the migration has left rows in the table "${left.split("\0")[0]}"`);
-  state.streams.restartWrittenTables();
+  // Only older rows tell that the version of a table has changed.
+  for (const table of outdated) state.streams.restart(table);
   return steps;
 }
 

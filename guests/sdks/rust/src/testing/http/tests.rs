@@ -91,6 +91,22 @@ fn a_request_has_one_outcome() {
 }
 
 #[test]
+fn a_handler_gets_only_what_a_node_keeps_of_a_response() {
+    let mut cluster = start();
+    let [first, second, third] = [1, 2, 3].map(|id| charge(&mut cluster, id));
+    let head = cluster.run(|| CHARGES.send(Request::new("HEAD", ""), &Order { id: 4 }));
+    for (id, status) in [(first, 204), (second, 304), (head, 200)] {
+        cluster.respond(id, Response::new(status).with_body(vec![0; (256 << 10) + 1]));
+    }
+    assert_eq!(logged(&mut cluster), ["1 204 [] 0 false", "2 304 [] 0 false", "4 200 [] 0 false"]);
+
+    let long = "x".repeat((8 << 10) - 3);
+    let response = Response::new(200).with_header("Set-Cookie", "a").with_header("A", &long);
+    cluster.respond(third, response.with_header("b", "é").with_header("c", "1"));
+    assert_eq!(logged(&mut cluster)[3], format!(r#"3 200 [("a", "{long}"), ("c", "1")] 0 false"#));
+}
+
+#[test]
 #[should_panic(expected = "is pending")]
 fn a_request_cannot_be_answered_after_its_deadline() {
     let mut cluster = start();

@@ -100,7 +100,17 @@ fn changes_start_again_where_a_node_ends_its_cursors() {
 
     let mut migrated = cluster.clone();
     migrated.migrate(b"", |_, _| Ok(ITEMS.rewrite(None, 10))).unwrap();
-    assert_eq!((changes(&migrated).as_str(), migrated.events(&NOTES).len()), ("", 1));
+    assert_eq!((changes(&migrated).as_str(), migrated.events(&NOTES).len()), ("1=a 1=a", 1));
+
+    // The steps of a migration count together, and the last one comes after the limit.
+    let flood = |_, progress: Option<Vec<u8>>| {
+        let step = progress.map_or(0, |progress| progress[0]);
+        put(step, &"x".repeat(900 << 10));
+        Ok((step < 10).then(|| vec![step + 1]))
+    };
+    migrated.migrate(b"", flood).unwrap();
+    migrated.run(|| put(7, "later"));
+    assert_eq!(changes(&migrated), "7=later");
 
     let mut flooded = cluster.clone();
     flooded.run(|| (0..10).for_each(|key| put(key, &"x".repeat(900 << 10))));
