@@ -79,12 +79,8 @@ impl Endpoints {
     pub fn load(path: &Path) -> Result<Self, EndpointsError> {
         let load = || {
             let bytes = std::fs::read(path).map_err(|error| permission::explain(path, error).to_string())?;
-            // The full error would quote the line, where somebody might have put a secret.
             let text = text_file::decode(&bytes)?;
-            let File { endpoints, webhooks } = toml::from_str(&text).map_err(|error| {
-                let line = error.span().map_or(1, |span| 1 + text[..span.start].matches('\n').count());
-                format!("line {line}: {}", error.message())
-            })?;
+            let File { endpoints, webhooks } = toml::from_str(&text).map_err(|error| without_values(&error, &text))?;
             Self::new(endpoints, webhooks, path.parent().unwrap_or(Path::new("")), Some("*"))
         };
         load().map_err(|reason| EndpointsError(format!("{}: {reason}", path.display())))
@@ -124,6 +120,13 @@ impl Endpoints {
         })
     }
 
+    /// Names the endpoints and the secrets of webhooks.
+    pub(crate) fn summary(&self) -> String {
+        let listed = |names: Vec<&str>| if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+        let endpoints = listed(self.endpoints.keys().map(String::as_str).collect());
+        format!("endpoints: {endpoints}; webhooks: {}", listed(self.webhooks.keys().map(String::as_str).collect()))
+    }
+
     /// Checks that a cluster can push a stream to an endpoint.
     pub(crate) fn check_push(&self, cluster: &str, endpoint: &str) -> Result<(), String> {
         check_plain_name("an endpoint", endpoint)?;
@@ -139,6 +142,17 @@ impl Endpoints {
 
     pub(super) fn webhook(&self, cluster: &str, name: &str) -> Result<&WebhookSecret, String> {
         find(&self.webhooks, "webhooks", cluster, name)
+    }
+}
+
+/// Describes an error in a text without its line or its value, where somebody might have put a secret.
+pub(crate) fn without_values(error: &toml::de::Error, text: &str) -> String {
+    let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+    let (line, message) = (1 + before.matches('\n').count(), error.message());
+    let has_value = ["invalid type", "invalid value", "unknown variant"].iter().any(|it| message.starts_with(it));
+    match message.rsplit_once(", expected ").filter(|_| has_value) {
+        Some((_, expected)) => format!("line {line}: the value is wrong, expected {expected}"),
+        None => format!("line {line}: {message}"),
     }
 }
 

@@ -19,7 +19,7 @@ mod sender;
 mod signatures;
 mod webhooks;
 
-pub(crate) use config::{EndpointSettings, WebhookSettings};
+pub(crate) use config::{EndpointSettings, WebhookSettings, without_values};
 pub use config::{Endpoints, EndpointsError};
 pub(crate) use leader::Leader;
 pub(crate) use sender::{Sender, SenderHandle, SenderMetrics, read_status};

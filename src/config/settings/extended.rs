@@ -21,6 +21,9 @@ use crate::transport::IssuerFiles;
 use crate::types::NodeAddr;
 use crate::wasm::Compiler;
 
+/// The settings that have no flag.
+const TABLES: [&str; 2] = ["endpoints", "webhooks"];
+
 const MAX_ZONE_BYTES: usize = 63;
 
 const IO_THREADS: RangeInclusive<usize> = 1..=256;
@@ -85,7 +88,8 @@ struct AddedSettings {
 impl AllSettings {
     /// Like [`Settings::load`].
     pub(crate) fn load(path: &Path) -> Result<Self, ConfigError> {
-        let (base, mut added): (_, AddedSettings) = Settings::load_beside(path, &keys_of::<AddedSettings>())?;
+        let keys = [keys_of::<AddedSettings>(), TABLES.map(str::to_owned).to_vec()].concat();
+        let (base, mut added): (_, AddedSettings) = Settings::load_beside(path, &keys)?;
         if let Some(issuer) = &mut added.issuer {
             let invalid = |reason| ConfigError::Parse { path: path.to_owned(), reason: format!("issuer: {reason}") };
             *issuer = written::path_in(path.parent().unwrap_or(Path::new("")), issuer).map_err(invalid)?;

@@ -13,7 +13,7 @@ const ARCHIVE_SETTINGS: [&str; 6] =
 const STORE_OPTIONS: [&str; 4] = ["endpoint", "region", "access_key_id", "secret_access_key"];
 
 /// These settings have names that targets, claims and the settings of token issuers may have too.
-const COMMON_WORDS: [&str; 2] = ["issuer", "zone"];
+const COMMON_WORDS: [&str; 4] = ["issuer", "zone", "endpoints", "webhooks"];
 
 /// Explains the first key that is misplaced. `settings` are the keys of the top level.
 pub(super) fn find(file: &Table, settings: &[String]) -> Option<String> {
@@ -46,6 +46,19 @@ pub(super) fn find(file: &Table, settings: &[String]) -> Option<String> {
         if let Some((key, _)) = entries(issuer.get("required_claims")).find(|(key, _)| is_setting(key)) {
             let problem = not_on_top(key, &format!("{table}.required_claims"));
             return Some(format!("{problem}, or write a claim of that name as \"/{key}\""));
+        }
+    }
+
+    for kind in ["endpoints", "webhooks"] {
+        for (name, table) in entries(file.get(kind)) {
+            let name = format!("{kind}.{}", name.escape_debug());
+            if let Some((key, _)) = entries(Some(table)).find(|(key, _)| is_setting(key)) {
+                return Some(not_on_top(key, &name));
+            }
+            if let Some((key, _)) = entries(table.get("header_files")).find(|(key, _)| is_setting(key)) {
+                let problem = not_on_top(key, &format!("{name}.header_files"));
+                return Some(format!("{problem}, or write a header of that name in upper case"));
+            }
         }
     }
     None

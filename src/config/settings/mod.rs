@@ -25,6 +25,7 @@ pub(crate) use crate::config::written::{
 };
 use crate::config::{Config, ConfigError, HttpConfig, HttpTls, Isolation, Listen, LogFormat, Tuning};
 use crate::feature_level::FeatureLevel;
+use crate::outbound::without_values;
 use crate::token::TokenRules;
 use crate::transport::{Credentials, IssuerFiles, TlsFiles};
 use crate::types::NodeAddr;
@@ -222,10 +223,12 @@ impl Settings {
         let invalid = |reason: String| ConfigError::Parse { path: path.to_owned(), reason };
         let text = text_file::decode(&bytes).map_err(|reason| invalid(reason.to_owned()))?;
         let known = [&Self::keys(), other_keys].concat();
+        let discreet =
+            |error: &toml::de::Error| may_quote_secret(error, &text).then(|| invalid(without_values(error, &text)));
         let parse_error = |error: toml::de::Error| {
             let correction =
                 error.span().and_then(|span| suggest_correction(&text, span.start, &known)).unwrap_or_default();
-            invalid(format!("{}{correction}", error.to_string().trim_end()))
+            discreet(&error).unwrap_or_else(|| invalid(format!("{}{correction}", error.to_string().trim_end())))
         };
         let table: toml::Table = toml::from_str(&text).map_err(parse_error)?;
         if let Some(key) = table.keys().find(|key| !known.contains(key)) {
@@ -239,7 +242,7 @@ impl Settings {
         // Parse the text again instead of converting the table, so that errors have line numbers.
         let wrong_value = |mut error: toml::de::Error| {
             error.set_input(Some(&text));
-            invalid(error.to_string().trim_end().to_owned())
+            discreet(&error).unwrap_or_else(|| invalid(error.to_string().trim_end().to_owned()))
         };
         let others = toml::from_str(&text).map_err(wrong_value)?;
         let mut own = toml::de::DeTable::parse(&text).map_err(wrong_value)?;
@@ -425,6 +428,17 @@ impl Settings {
 fn keys_of<T: clap::Args>() -> Vec<String> {
     let flags = T::augment_args(clap::Command::new("settings"));
     flags.get_arguments().map(|flag| flag.get_id().to_string()).collect()
+}
+
+/// Whether an error is in or below the settings of an endpoint or a webhook. The text might not be TOML, so this guesses
+/// from the beginnings of its lines.
+fn may_quote_secret(error: &toml::de::Error, text: &str) -> bool {
+    let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or(text);
+    let mut lines = text.lines().take(1 + before.matches('\n').count());
+    lines.any(|line| {
+        let key = line.trim_start_matches(|c: char| c.is_whitespace() || "[\"'".contains(c)).to_lowercase();
+        key.starts_with("endpoint") || key.starts_with("webhook")
+    })
 }
 
 /// Suggests a correction for the invalid TOML line at `position`. Usually its value has no quotes, or the wrong kind.

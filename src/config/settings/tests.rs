@@ -165,3 +165,30 @@ fn targets_and_claims_can_have_the_names_of_a_fleets_settings() {
     std::fs::write(&file, text).unwrap();
     extended::AllSettings::load(file.path()).unwrap();
 }
+
+#[test]
+fn a_file_can_have_endpoints_and_no_error_repeats_a_secret_in_them() {
+    let load = |text: &str| {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, format!("node = 'h:7400'\n{text}\n")).unwrap();
+        let settings = extended::AllSettings::load(file.path()).map_err(|error| error.to_string())?;
+        Ok::<_, String>(settings.options().unwrap().endpoints.summary())
+    };
+    let valid = "[endpoints.a]\nurl = 'http://127.0.0.1:1'\nclusters = ['*']";
+    assert_eq!(load(valid).unwrap(), "endpoints: a; webhooks: none");
+
+    for (text, expected) in [
+        (format!("{valid}\ntoken = 'hunter2'"), "line 5: unknown field `token`"),
+        (format!("{valid}\nkey = hunter2"), "line 5"),
+        (format!("{valid}\nheader_files = 'hunter2'"), "line 5: the value is wrong"),
+        (format!("{valid}\nlog_dir = 'data'"), "`log_dir` is inside the table [endpoints.a]"),
+        (format!("{valid}\n[endpoints.a.header_files]\ncrl = 'crl.pem'"), "move it above all tables"),
+        ("[endpoints.a]\nurl = http://u:hunter2@h".to_owned(), "line 3"),
+        ("[endpoints]\na = 'http://u:hunter2@h'".to_owned(), "[endpoints.NAME]"),
+        ("endpoints = { a = { url = 'http://u:hunter2@h', cluster = 1 } }".to_owned(), "line 2"),
+        ("[webhooks.a]\nsecret = 'hunter2".to_owned(), "line 3"),
+    ] {
+        let error = load(&text).unwrap_err();
+        assert!(error.contains(expected) && !error.contains("hunter2"), "{error}");
+    }
+}

@@ -15,8 +15,8 @@ const EXAMPLE: &str = include_str!("../../../../docs/zraft.toml");
 
 #[derive(Debug, Subcommand)]
 pub(in crate::cli) enum ConfigCommand {
-    /// Validate a node's settings, and test what `zraft serve` would need: certificates, directories, addresses and
-    /// memory.
+    /// Validate a node's settings, and test what `zraft serve` would need: certificates, secrets, directories,
+    /// addresses and memory.
     Check {
         /// TOML file with the settings.
         #[arg(value_name = "FILE", env = "ZRAFT_CONFIG", value_parser = path_parser())]
@@ -50,6 +50,7 @@ impl ConfigCommand {
                 let Config { node, http, log_dir, snapshot_dir, tuning, .. } = config;
                 let target = |(name, location)| format!("archive_targets.{name} = \"{location}\"\n");
                 let targets: String = options.archive_targets.into_iter().map(target).collect();
+                let endpoints = options.endpoints.summary();
                 let added = format!(
                     "seed_nodes = {}\nzone = {}\nready_grace_ms = {}\nio_threads = {}\ninstance_cache_bytes = {}\nstate_cache_bytes = {}\n",
                     json!(options.seed_nodes),
@@ -62,7 +63,7 @@ impl ConfigCommand {
                 let running = if is_running { "\nthe node runs now, so its log was not checked" } else { "" };
                 let http = http.map(|http| format!("{http}\n")).unwrap_or_default();
                 let text = format!(
-                    "{} is valid for node {node}{running}\nlog_dir = \"{}\"\nsnapshot_dir = \"{}\"\n{added}{targets}{http}{tuning}",
+                    "{} is valid for node {node}{running}\nlog_dir = \"{}\"\nsnapshot_dir = \"{}\"\n{added}{targets}{endpoints}\n{http}{tuning}",
                     path.display(),
                     log_dir.display(),
                     snapshot_dir.display(),
