@@ -15,7 +15,7 @@ use crate::machine::{Machine, OutboundView};
 use crate::outbound::leader::Leader;
 use crate::protocol::{OutboundStatus, RequestError, RequestInfo, Retry};
 use crate::service::{PendingRequest, StoreError};
-use crate::types::{Index, Term};
+use crate::types::{Index, PeerId, Term};
 
 /// The least time between two looks at the machine.
 const MIN_PAUSE: Duration = Duration::from_millis(5);
@@ -49,6 +49,32 @@ pub(crate) struct SenderMetrics {
     pub(crate) failing_requests: u64,
     pub(crate) failing_pushes: u64,
     pub(crate) stopped_pushes: u64,
+}
+
+impl SenderMetrics {
+    /// Warnings for an operator, one sentence each.
+    pub(crate) fn warnings(&self, peer: &PeerId) -> Vec<String> {
+        let Self { is_paused, pending_requests, failing_requests, failing_pushes, stopped_pushes } = *self;
+        let paused = is_paused.then(|| {
+            format!(
+                "sending is paused at {peer}, with {pending_requests} pending requests: `zraft outbound {peer} --resume` \
+                 allows it"
+            )
+        });
+        let requests = (failing_requests > 0).then(|| {
+            format!(
+                "{failing_requests} of the requests of {peer} failed and will be retried: `zraft requests {peer} \
+                 --failing` shows why"
+            )
+        });
+        let pushes = (failing_pushes + stopped_pushes > 0).then(|| {
+            format!(
+                "of the pushes of {peer}, {stopped_pushes} have stopped and {failing_pushes} are failing: `zraft push \
+                 list {peer}` shows why"
+            )
+        });
+        [paused, requests, pushes].into_iter().flatten().collect()
+    }
 }
 
 impl Sender {

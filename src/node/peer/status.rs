@@ -125,7 +125,8 @@ impl HostedPeer {
             has_timers_off.then(|| format!("the timers of {peer} are off: `zraft settings {peer} --timers on`"));
         let deletion = self.missed_deletion().map(|advice| format!("{peer}: {advice}"));
         let of_peer = [snapshot, stalled, quarantine, level, timers, deletion];
-        of_peer.into_iter().flatten().chain(of_service).collect()
+        let of_sender = self.outside.sender.iter().flat_map(|sender| sender.1.handle.metrics().warnings(peer));
+        of_peer.into_iter().flatten().chain(of_service).chain(of_sender).collect()
     }
 
     /// What to do about a member that a forced deletion did not reach. It might hold the last copy of the data, so only
