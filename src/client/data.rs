@@ -9,12 +9,12 @@ use tokio::time::Instant;
 
 use crate::client::calls::{explained, is_unknown_request};
 use crate::client::exchange::Exchange;
-use crate::client::{CallError, ClusterAdmin, MembershipError, SessionError, SessionOptions};
+use crate::client::{CallError, ClusterAdmin, LightSession, MembershipError, SessionError, SessionOptions};
 use crate::codec;
 use crate::description::{Description, guess_json};
 use crate::protocol::extension::{ExtensionRequest, WireRequest};
 use crate::protocol::{
-    DataItem, DataPart, DataRead, DataWrite, DataWritten, ImportBatch, ImportItem, ImportPart, Imported,
+    Cursor, DataItem, DataPart, DataRead, DataWrite, DataWritten, ImportBatch, ImportItem, ImportPart, Imported,
     MAX_DATA_BYTES, Reply, Request, RequestError, Skipped, TableSize, UpgradePlan, UpgradeTarget,
 };
 use crate::types::{Index, PeerId};
@@ -27,6 +27,7 @@ pub struct DataDownload {
     exchange: Exchange,
     index: Index,
     description: Option<Description>,
+    cursor: Option<Cursor>,
     has_ended: bool,
 }
 
@@ -61,6 +62,30 @@ impl ClusterAdmin {
         self.read_data_at(&peer, read, timeout).await
     }
 
+    /// Like [`read_data`](Self::read_data), and also finds the [cursor](DataDownload::cursor) at which the changes of the
+    /// tables continue.
+    ///
+    /// # Errors
+    /// See [`read_data`](Self::read_data). It also fails if the cluster is restored or recovered meanwhile.
+    pub async fn read_data_with_cursor(&self, read: DataRead, timeout: Duration) -> Result<DataDownload, SessionError> {
+        let description = self.tables(0, timeout).await?.description;
+        if description.is_none_or(|it| it.tables.iter().all(|table| table.changes.is_none())) {
+            return self.read_data(read, timeout).await;
+        }
+
+        // The data has only an index, which belongs to a timeline if that is the same before and after.
+        let options = SessionOptions { request_timeout: timeout, ..SessionOptions::default() };
+        let session = LightSession::with_options(self.client.clone(), self.given.clone(), options);
+        let before = session.streams().await?.now;
+        let download = self.read_data(read, timeout).await?;
+        let cursor = session.streams().await?.now.at(download.index);
+        if cursor != before.at(download.index) {
+            let reason = "the cluster has just been restored or recovered: try again".to_owned();
+            return Err(SessionError::Failed(RequestError::Invalid { reason }));
+        }
+        Ok(DataDownload { cursor: Some(cursor), ..download })
+    }
+
     async fn read_data_at(
         &self,
         peer: &PeerId,
@@ -76,7 +101,7 @@ impl ClusterAdmin {
             (exchange, Reply::DataFollows { index, description }) => {
                 let description =
                     description.as_deref().map(Description::parse).transpose().map_err(|_| mismatched())?;
-                Ok(DataDownload { exchange, index, description, has_ended: false })
+                Ok(DataDownload { exchange, index, description, cursor: None, has_ended: false })
             }
             (_, Reply::Failed(error)) => Err(SessionError::Failed(explained(error, node, NO_DATA))),
             _ => Err(mismatched()),
@@ -140,6 +165,13 @@ impl DataDownload {
     #[must_use]
     pub fn index(&self) -> Index {
         self.index
+    }
+
+    /// The stream of a table has exactly the changes since that entry after this cursor. `None` unless the download is from
+    /// [`ClusterAdmin::read_data_with_cursor`], and one of the service's tables has a stream.
+    #[must_use]
+    pub fn cursor(&self) -> Option<Cursor> {
+        self.cursor
     }
 
     /// The service's description at that entry, if it has one.

@@ -11,7 +11,7 @@ use super::metadata::Metadata;
 use super::tables::find_table;
 use super::writer::{Print, Writer};
 use crate::description::{DataType, Description, LineWriter, Marks};
-use crate::protocol::{Condition, DataItem, Lifetime};
+use crate::protocol::{Condition, Cursor, DataItem, Lifetime};
 use crate::service::View;
 
 /// Where an export goes.
@@ -32,12 +32,14 @@ pub(crate) struct Exporter {
     exported: Exported,
 }
 
-/// The numbers of items in an export.
+/// What an export contains.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Exported {
     pub(crate) items: u64,
     /// The rows that were left out, because their sessions mean nothing elsewhere.
     pub(crate) of_sessions: u64,
+    /// Where the streams of the tables continue.
+    pub(crate) cursor: Option<Cursor>,
 }
 
 impl Exporter {
@@ -76,6 +78,12 @@ impl Exporter {
         let last_id =
             view.last_id().map_err(|error| DataError::Failed(format!("the state cannot be read: {error}")))?;
         Self::new(destination, if has_conditions { columns.map(Columns::with_condition) } else { columns }, last_id)
+    }
+
+    /// Makes the export state where the streams of its tables continue.
+    pub(crate) fn with_cursor(mut self, cursor: Option<Cursor>) -> Self {
+        self.exported.cursor = cursor;
+        self
     }
 
     pub(crate) fn writer(&self) -> &Writer {
@@ -124,15 +132,15 @@ impl Exporter {
 
     /// Completes the export. Only then does a file appear under its name.
     pub(crate) fn finish(mut self) -> Result<Exported, DataError> {
-        let items = Some(self.exported.items);
+        let (items, cursor) = (Some(self.exported.items), self.exported.cursor.map(|cursor| cursor.to_string()));
         if let Some(mut last) = self.held {
-            Marks { items, ..Marks::default() }.add_to(&mut last);
+            Marks { items, cursor: cursor.clone(), ..Marks::default() }.add_to(&mut last);
             self.writer.write(&last)?;
         }
         self.writer.finish()?;
 
         if let Some((csv, mut metadata)) = self.metadata {
-            metadata.marks.items = items;
+            metadata.marks = Marks { items, cursor, ..metadata.marks };
             metadata.save(&csv).map_err(DataError::Metadata)?;
         }
         Ok(self.exported)

@@ -50,6 +50,9 @@ pub struct Marks {
     /// The number of items in the export that ends with this line.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub items: Option<u64>,
+    /// Where the streams of the tables continue after that export.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cursor: Option<String>,
 }
 
 /// The items that share a type.
@@ -85,7 +88,7 @@ pub struct LineReader<'a> {
 }
 
 impl Marks {
-    pub(super) const NAMES: [&str; 6] = ["version", "migration", "type", "last_id", "if", "items"];
+    pub(super) const NAMES: [&str; 7] = ["version", "migration", "type", "last_id", "if", "items", "cursor"];
 
     /// Adds the marks to an item.
     pub fn add_to(&self, item: &mut Json) {
@@ -158,6 +161,7 @@ impl LineWriter {
                 Condition::Unchanged(digest) => Some(Encoded(digest.to_vec()).into()),
             },
             items: None,
+            cursor: None,
         };
         (json, marks)
     }

@@ -32,14 +32,19 @@ pub(super) fn show_count(progress: &mut Progress, writer: &Writer, items: u64) {
 /// Completes an export, and reports it as of an entry.
 pub(in crate::cli) fn finish(exporter: Exporter, index: Index, output: Output) -> Result<(), Failure> {
     let is_file = exporter.writer().is_file();
-    let Exported { items, of_sessions } = exporter.finish()?;
+    let Exported { items, of_sessions, cursor } = exporter.finish()?;
 
     let mut text = format!("exported {} as of entry {index}", counted(items));
     if of_sessions > 0 {
         text.push_str(&format!(", and left out {of_sessions} that would end with a session"));
     }
+    let mut json = json!({ "items": items, "index": index.0, "of_sessions": of_sessions });
+    if let Some(cursor) = cursor {
+        text.push_str(&format!("\nthe changes of its tables continue after the cursor {cursor}"));
+        json["cursor"] = json!(cursor.to_string());
+    }
     if is_file {
-        output.result(text, &json!({ "items": items, "index": index.0, "of_sessions": of_sessions }));
+        output.result(text, &json);
     } else {
         complain(text);
     }

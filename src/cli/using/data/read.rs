@@ -1,6 +1,7 @@
 //! The commands that read data.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Args;
 use futures_util::future::OptionFuture;
@@ -8,15 +9,15 @@ use serde_json::json;
 
 use super::arguments::{STANDARD, Source};
 use super::export;
-use crate::cli::common::output::{Failure, Output, print_text};
+use crate::cli::common::output::{Failure, Output, complain, print_text};
 use crate::cli::common::printable::in_line;
 use crate::cli::common::progress::Progress;
 use crate::cli::common::signals::Signals;
 use crate::cli::common::units::size;
-use crate::client::{Client, DataDownload};
+use crate::client::{Client, ClusterAdmin, DataDownload};
 use crate::data::{Columns, DataError, Exporter, Format, Writer, encode_key, find_table};
-use crate::description::{DataType, Table, prefix_of};
-use crate::protocol::{DataItem, DataRead, TableSize};
+use crate::description::{DataType, Description, Table, prefix_of};
+use crate::protocol::{DataItem, DataRead, TableSize, TimerPage};
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Tables {
@@ -181,19 +182,24 @@ pub(in crate::cli) struct Export {
 impl Export {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
         let client = self.source.identity.client()?;
+        let (admin, timeout) = (self.source.peers.admin(&client), self.source.timeout());
         let (columns, mut download) = match (&self.table, self.format.unwrap_or_else(|| Format::of_file(&self.file))) {
             (Some(table), format) => {
                 let selection = Selection::of(&self.source, &client, table).await?;
                 let read = DataRead::prefix(&prefix_of(table), u64::MAX);
-                (selection.columns(format)?, selection.read(&self.source, &client, read).await?)
+                (selection.columns(format)?, selection.check(admin.read_data_with_cursor(read, timeout).await?)?)
             }
-            (None, Format::Jsonl) => (None, self.source.read(&client, DataRead::All).await?),
+            (None, Format::Jsonl) => (None, admin.read_data_with_cursor(DataRead::All, timeout).await?),
             (None, Format::Csv) => return Err(DataError::CsvNeedsTable.into()),
         };
 
         // It is read after the state, so it covers all IDs in that.
-        let last_id = self.source.peers.admin(&client).last_id(self.source.timeout()).await?;
-        let mut exporter = Exporter::new(export::destination(&self.file), columns, last_id)?;
+        let last_id = admin.last_id(timeout).await?;
+        if let Some(description) = download.description().filter(|_| self.table.is_none()) {
+            warn_of_omitted_calls(&admin, description, timeout).await?;
+        }
+        let exporter = Exporter::new(export::destination(&self.file), columns, last_id)?;
+        let mut exporter = exporter.with_cursor(download.cursor());
         let index = download.index();
         let mut progress = export::progress();
 
@@ -215,6 +221,24 @@ impl Export {
         drop(progress);
         export::finish(exporter, index, output)
     }
+}
+
+/// Warns of the requests and webhooks whose handlers have yet to run. Each of them has a timer.
+async fn warn_of_omitted_calls(
+    admin: &ClusterAdmin,
+    description: &Description,
+    timeout: Duration,
+) -> Result<(), Failure> {
+    for kind in description.timers.iter().filter(|kind| kind.endpoint.is_some() || kind.webhook.is_some()) {
+        let prefix = format!("{}/", kind.name);
+        let page = TimerPage { after: Some(prefix.clone()), only_failing: false, limit: 1 };
+        if admin.timers(&page, timeout).await?.iter().any(|timer| timer.name.starts_with(&prefix)) {
+            let what = if kind.endpoint.is_some() { "pending requests" } else { "unhandled webhooks" };
+            let kind = in_line(kind.name.as_bytes());
+            complain(format_args!("warning: the export omits the {what} of the kind {kind}; a backup has them"));
+        }
+    }
+    Ok(())
 }
 
 /// The table that a command reads. `None` if the service does not describe it.
@@ -241,7 +265,11 @@ impl Selection {
     }
 
     async fn read(&self, source: &Source, client: &Client, read: DataRead) -> Result<DataDownload, Failure> {
-        let download = source.read(client, read).await?;
+        self.check(source.read(client, read).await?)
+    }
+
+    /// Fails unless the download has the table as it was selected.
+    fn check(&self, download: DataDownload) -> Result<DataDownload, Failure> {
         match &self.0 {
             Some(table) if download.description().and_then(|now| now.table(&table.name)) != Some(table) => {
                 Err(Failure::failed("an upgrade has just changed the table: try again"))
