@@ -11,7 +11,7 @@ use super::error::LocalError;
 use crate::cert_dir::{self, OverwritePolicy};
 use crate::client::Client;
 use crate::node::{
-    ArchiveLocation, Config, HttpConfig, HttpTls, Listen, Node, NodeOptions, TargetLocations, Tuning,
+    ArchiveLocation, Config, Endpoints, HttpConfig, HttpTls, Listen, Node, NodeOptions, TargetLocations, Tuning,
     possible_connections,
 };
 use crate::token::{SigningKey, TokenClaims, TokenKeys, TokenRules};
@@ -43,6 +43,7 @@ pub(crate) struct LocalCluster {
     /// `None` for stopped nodes.
     nodes: Vec<Option<Node>>,
     http: LocalHttp,
+    endpoints: Endpoints,
     compiler: Compiler,
 }
 
@@ -52,6 +53,7 @@ impl LocalCluster {
         dir: &Path,
         sockets: Vec<UdpSocket>,
         http: LocalHttp,
+        endpoints: Endpoints,
         compiler: Compiler,
     ) -> Result<Self, LocalError> {
         let address = |socket: &UdpSocket| {
@@ -61,7 +63,7 @@ impl LocalCluster {
         };
         let addresses = sockets.iter().map(address).collect::<Result<_, _>>()?;
         let nodes = sockets.iter().map(|_| None).collect();
-        let mut local = Self { dir: dir.to_owned(), addresses, nodes, http, compiler };
+        let mut local = Self { dir: dir.to_owned(), addresses, nodes, http, endpoints, compiler };
 
         for (number, socket) in sockets.into_iter().enumerate() {
             local.start_node_on(number, Listen::Socket(socket))?;
@@ -103,7 +105,7 @@ impl LocalCluster {
         };
         // No rollout waits for these nodes.
         let options = NodeOptions::default().archive_targets(self.archive_targets()?).ready_grace(Duration::ZERO);
-        self.nodes[number] = Some(Node::start_with(config, options)?);
+        self.nodes[number] = Some(Node::start_with(config, options.endpoints(self.endpoints.clone()))?);
         Ok(())
     }
 

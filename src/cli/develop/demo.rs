@@ -20,7 +20,7 @@ use crate::cli::common::signals::Signals;
 use crate::cli::compile;
 use crate::client::{Client, Kv, KvError, LightSession, NewCluster, SessionError, SessionOptions};
 use crate::local::{LocalCluster, LocalHttp, bind_any};
-use crate::node::LogFormat;
+use crate::node::{Endpoints, LogFormat};
 use crate::protocol::PeerStatus;
 use crate::settings::Settings;
 use crate::sys::files::disk_size;
@@ -87,7 +87,7 @@ impl DemoRun {
 
         let started = Instant::now();
         let sockets = (0..NODES).map(|_| bind_any()).collect::<Result<_, _>>()?;
-        let local = LocalCluster::start(dir, sockets, LocalHttp::Off, compile::compiler()?)?;
+        let local = LocalCluster::start(dir, sockets, LocalHttp::Off, Endpoints::default(), compile::compiler()?)?;
         Ok(Self { output, local, started })
     }
 

@@ -1,6 +1,7 @@
 //! `zraft dev`: local clusters for development.
 
 mod deployment;
+mod endpoints;
 mod printer;
 
 use std::net::{TcpListener, UdpSocket};
@@ -17,6 +18,7 @@ use crate::cli::common::runtime::runtime;
 use crate::cli::common::signals::Signals;
 use crate::cli::compile;
 use crate::cli::develop::dev::deployment::{Deployment, cluster_names, create_or_upgrade};
+use crate::cli::develop::dev::endpoints::EndpointsFile;
 use crate::cli::develop::dev::printer::Printer;
 use crate::client::NewCluster;
 use crate::local::{ADMIN, LocalCluster, LocalHttp, PEER_NAME, bind};
@@ -57,6 +59,10 @@ pub(in crate::cli) struct Dev {
     /// this host.
     #[arg(long, value_name = "DIR")]
     page: Option<PathBuf>,
+    /// A file with the tables `[endpoints.NAME]` and `[webhooks.NAME]` of a node's configuration. [default:
+    /// `endpoints.toml` in the project]
+    #[arg(long, value_name = "FILE")]
+    endpoints: Option<PathBuf>,
 }
 
 /// A component to run, or the directory of its project.
@@ -109,12 +115,16 @@ impl Dev {
         let components: Vec<_> = components.collect::<Result<_, Failure>>()?;
         let project = self.project.as_ref().map(|named| Project::open(&named.file).map(|it| (named.name.as_str(), it)));
         let project = project.transpose()?;
+        let file = EndpointsFile::load(self.endpoints.as_deref(), self.project.as_ref().map(|named| &*named.file))?;
 
         let sockets = self.bind().map_err(|failure| failure.with_advice("choose other ports with --port"))?;
         let http = self.http(&sockets)?;
         let has_http = http != LocalHttp::Off;
         let mut printer = Printer::install();
-        let local = LocalCluster::start(&self.data, sockets, http, compile::compiler()?)?;
+        let local = LocalCluster::start(&self.data, sockets, http, file.endpoints.clone(), compile::compiler()?)?;
+        if let Some(path) = file.used() {
+            output.say(format_args!("the nodes use {}: {}", path.display(), file.endpoints.summary()));
+        }
 
         let runtime = runtime()?;
         let served = runtime.block_on(async {
@@ -150,6 +160,7 @@ impl Dev {
                 () = signals.received() => Ok(()),
                 served = serve => served,
                 never = printer.run(&client, local.addresses()) => never,
+                never = file.watch() => never,
             }
         });
 
