@@ -26,9 +26,9 @@ Exit codes:
   6  `zraft replay --with` has found differences";
 
 /// The headings of the help, each with its commands. Every visible command is in exactly one group.
-pub(super) const GROUPS: [(&str, &[&str]); 6] = [
+pub(super) const GROUPS: [(&str, &[&str]); 7] = [
     ("Develop", &["demo", "dev", "component", "generate", "completions"]),
-    ("Use", &["call", "query", "write", "session", "kv", "data", "timers", "bench"]),
+    ("Use", &["call", "query", "write", "session", "kv", "data", "events", "timers", "bench"]),
     (
         "Operate",
         &[
@@ -51,6 +51,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 6] = [
             "backup",
         ],
     ),
+    ("Outside", &["requests", "push", "outbound"]),
     ("Fleet", &["nodes", "drain", "rebalance", "forget"]),
     ("History", &["archive", "replay", "bisect"]),
     ("Repair", &["replace", "store"]),

@@ -82,13 +82,22 @@ enum Command {
     Members(operate::members::Members),
     /// Show or change the access list of a cluster.
     Access(operate::access::AccessCommand),
-    /// Show or change the settings of a cluster: quota, fuel, snapshots, sessions, request IDs, timers.
+    /// Show or change the settings of a cluster: quota, fuel, snapshots, sessions, request IDs, timers, events.
     Settings(operate::settings::SettingsCommand),
     /// Replace the secret seed of a cluster's random numbers.
     RotateSeed(operate::rotate_seed::RotateSeed),
     /// Show, export or import the rows and timers of a service.
     #[command(subcommand)]
     Data(using::data::Data),
+    /// List the streams of a cluster, or print or follow the events of one.
+    Events(using::events::Events),
+    /// List the pending requests of a service to endpoints, or retry or drop them.
+    Requests(operate::outbound::requests::Requests),
+    /// Push streams of events to endpoints.
+    #[command(subcommand)]
+    Push(operate::outbound::push::Push),
+    /// Show whether a cluster sends its requests and pushes, or pause or resume that.
+    Outbound(operate::outbound::pause::Outbound),
     /// List the timers of a service, or run or drop one.
     Timers(using::timers::Timers),
     /// List the clusters that nodes host.
@@ -170,6 +179,10 @@ pub fn run(arguments: Arguments) -> ExitCode {
         Command::Settings(settings) => settings.run(output),
         Command::RotateSeed(rotate) => rotate.run(output),
         Command::Data(data) => data.run(output),
+        Command::Events(events) => events.run(output),
+        Command::Requests(requests) => requests.run(output),
+        Command::Push(push) => push.run(output),
+        Command::Outbound(outbound) => outbound.run(output),
         Command::Timers(timers) => timers.run(output),
         Command::List(list) => list.run(output),
         Command::Nodes(nodes) => nodes.run(output),

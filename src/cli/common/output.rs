@@ -11,13 +11,15 @@ use crate::cert_dir::CertDirError;
 use crate::check::CheckError;
 use crate::cli::common::printable;
 use crate::client::fleet::FleetError;
-use crate::client::{CallError, CreateError, KvError, MembershipError, ServiceError, SessionError, SessionFailure};
+use crate::client::{
+    CallError, CreateError, EventsError, KvError, MembershipError, ServiceError, SessionError, SessionFailure,
+};
 use crate::data::DataError;
 use crate::history::HistoryError;
 use crate::local::LocalError;
 use crate::node::{ConfigError, NodeError};
 use crate::project::ProjectError;
-use crate::protocol::{NodeRefusal, PeerFailure, RequestError};
+use crate::protocol::{NodeRefusal, PeerFailure, RequestError, StreamRefusal};
 use crate::service;
 use crate::transport::{TlsError, TransportError};
 
@@ -364,6 +366,20 @@ impl From<ServiceError> for Failure {
             | ServiceError::InterfaceChanged
             | ServiceError::RequestIdReused
             | ServiceError::Malformed(_) => Self::failed(error.to_string()),
+        }
+    }
+}
+
+impl From<EventsError> for Failure {
+    fn from(error: EventsError) -> Self {
+        match error {
+            EventsError::Session(error) => error.into(),
+            EventsError::Refused(StreamRefusal::Expired(expiry)) => Self::absent(format!(
+                "the cursor has expired: {expiry}; start again with `--after start` or `--after now`, or for a table \
+                 with `zraft data export`"
+            )),
+            EventsError::Refused(StreamRefusal::NoSuchStream) => Self::absent(error.to_string()),
+            EventsError::Refused(_) => Self::failed(error.to_string()),
         }
     }
 }

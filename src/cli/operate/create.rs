@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::access::AccessList;
 use crate::cli::common::component_file::{COMPILING, component_progress, read_component};
-use crate::cli::common::connect::Identity;
+use crate::cli::common::connect::{Identity, Peers};
 use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::common::progress;
 use crate::cli::common::runtime::block_on;
@@ -21,7 +21,7 @@ use crate::cli::operate::backup::restore::Restore;
 use crate::cli::operate::create::existing::{Outcome, Wanted};
 use crate::cli::operate::create::target::Target;
 use crate::cli::operate::namesakes::warn_of_namesakes;
-use crate::cli::operate::settings::{SettingFlags, change_after_creation};
+use crate::cli::operate::settings::{SettingFlags, change_after_creation, warn_of_moot_retention};
 use crate::client::{Created, NewCluster};
 use crate::history::Point;
 use crate::protocol::PeerStatus;
@@ -37,8 +37,8 @@ pub(in crate::cli) struct Create {
     #[arg(long, visible_alias = "service", value_name = "FILE", required_unless_present = "from")]
     backend: Option<PathBuf>,
     /// Restore a backup or an archive, with its state, sessions, access list, settings and component; `-` reads a backup
-    /// from standard input. Flags for settings override the restored ones. A copy of a node's snapshot also needs
-    /// --service or --backend.
+    /// from standard input. Flags for settings override the restored ones. The cluster sends no requests or pushes until
+    /// `zraft outbound --resume`. A copy of a node's snapshot also needs --service or --backend.
     #[arg(long, value_name = "SOURCE", conflicts_with_all = ["config", "grant", "default_access", "anonymous"])]
     from: Option<PathBuf>,
     /// Restore the state as of this moment: an entry's index, a time such as "2026-03-01 14:30 +01:00" or "10 minutes
@@ -157,6 +157,7 @@ impl Create {
             change_after_creation(&client, &new.peers[0], &settings.extended.changes()).await?;
             complete_list(&client, &new.peers[0], &list).await?;
             warn_of_namesakes(&client, &new.peers).await;
+            warn_of_moot_retention(&client, &Peers(new.peers.clone()), &wanted.changes).await;
             Ok(created)
         };
         report(&wanted.create(true, || block_on(attempt()))?, new.peers.len(), None, output);

@@ -11,6 +11,7 @@ pub(super) mod logs;
 pub(super) mod members;
 pub(super) mod namesakes;
 pub(super) mod node;
+pub(super) mod outbound;
 pub(super) mod rotate_seed;
 pub(super) mod settings;
 pub(super) mod status;

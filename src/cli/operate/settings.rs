@@ -6,13 +6,15 @@ use clap::Args;
 use serde_json::Value;
 
 use crate::cli::common::connect::{Identity, Peers};
-use crate::cli::common::output::{Failure, Output};
+use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::common::runtime::block_on;
 use crate::cli::common::selection::Selection;
 use crate::cli::common::units;
-use crate::client::Client;
+use crate::cli::history::parse_duration;
+use crate::client::{Client, SessionError};
 use crate::node::{parse_millis, parse_size, parse_switch};
-use crate::settings::{ClusterSettings, Setting};
+use crate::protocol::RequestError;
+use crate::settings::{ClusterSettings, ExtendedSettings, Setting};
 use crate::types::PeerId;
 
 /// The default timeout of a change. A backend may have to move a large state to a new instance.
@@ -82,6 +84,20 @@ pub(in crate::cli) struct SettingFlags {
     /// Whether timers run. [initially: on, but off in a cluster from a past moment]
     #[arg(long, value_name = "on|off", value_parser = parse_switch)]
     timers: Option<bool>,
+    /// How long events are kept, such as 36h or 30d, unless there are too many. [initially: 7d]
+    #[arg(long, value_name = "TIME", value_parser = parse_retention)]
+    event_retention: Option<u64>,
+    /// How many bytes of events all streams keep together. A backend keeps at most 8MiB. [initially: 256MiB]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size::<u64>)]
+    event_retention_bytes: Option<u64>,
+}
+
+/// Needs a clear unit, because a retention that is too short deletes events at once.
+fn parse_retention(text: &str) -> Result<u64, String> {
+    if text.chars().filter(char::is_ascii_alphabetic).eq(['m']) {
+        return Err("`m` might mean months: write `min` for minutes, or a number of days, such as 180d".to_owned());
+    }
+    parse_duration(text)
 }
 
 impl SettingFlags {
@@ -101,6 +117,8 @@ impl SettingFlags {
             self.request_id_ttl.map(Setting::RequestIdTtlMs),
             self.ephemeral_calls.map(Setting::EphemeralCalls),
             self.timers.map(Setting::Timers),
+            self.event_retention.map(Setting::EventRetentionMs),
+            self.event_retention_bytes.map(Setting::EventRetentionBytes),
         ];
         let changes: Vec<_> = given.into_iter().flatten().collect();
         // The same exit code as if the node had refused them.
@@ -119,6 +137,7 @@ impl SettingsCommand {
                 let json: Value =
                     settings.iter().map(|setting| (setting.name(), setting.value().parse::<Value>().ok())).collect();
                 output.result(settings.into_iter().map(as_text).collect::<Vec<_>>().join("\n"), &json);
+                warn_of_moot_retention(&client, peers, &changes).await;
                 Ok(())
             };
             self.selection.run((self.peers.as_ref(), &client), output, change).await
@@ -143,6 +162,20 @@ pub(in crate::cli) async fn change_after_creation(
     })
 }
 
+/// Warns if a backend was told to keep more events than it can.
+pub(in crate::cli) async fn warn_of_moot_retention(client: &Client, peers: &Peers, changes: &[Setting]) {
+    const MAX_BYTES: u64 = ExtendedSettings::MAX_BACKEND_EVENT_BYTES;
+    if !changes.iter().any(|change| matches!(change, Setting::EventRetentionBytes(bytes) if *bytes > MAX_BYTES)) {
+        return;
+    }
+    // That is how a peer says that it has no interface.
+    let service = peers.admin(client).current_service(Duration::from_millis(TIMEOUT_MS)).await;
+    if matches!(service, Err(SessionError::Failed(RequestError::Invalid { .. }))) {
+        let most = units::size(MAX_BYTES);
+        complain(format_args!("warning: {peers} runs a backend, which keeps at most {most} of events"));
+    }
+}
+
 /// Formats a setting as the name of its flag and its value.
 fn as_text(setting: Setting) -> String {
     let (flag, value) = match setting {
@@ -154,6 +187,8 @@ fn as_text(setting: Setting) -> String {
         Setting::ArchiveTarget(name) => ("archive-target".to_owned(), name.map_or("none".to_owned(), String::from)),
         Setting::ArchiveRetentionMs(ms) => ("archive-retention".to_owned(), units::exact_time(ms)),
         Setting::ArchiveIntervalMs(ms) => ("archive-interval".to_owned(), units::exact_time(ms)),
+        Setting::EventRetentionMs(ms) => ("event-retention".to_owned(), units::exact_time(ms)),
+        Setting::EventRetentionBytes(bytes) => ("event-retention-bytes".to_owned(), units::size(bytes)),
         _ => (setting.name().replace('_', "-"), setting.value()),
     };
     format!("{flag:<27}{value}")

@@ -19,6 +19,7 @@ use crate::cli::common::progress;
 use crate::cli::common::runtime::block_on;
 use crate::cli::common::selection::{Selected, Selection};
 use crate::cli::common::units::exact_time;
+use crate::cli::operate::outbound::pause::warn_if_paused;
 use crate::cli::operate::upgrade::waves::Waves;
 use crate::client::{Client, ClusterAdmin, MembershipError, SessionError};
 use crate::description::UpgradeArgument;
@@ -184,6 +185,9 @@ impl Upgrade {
         }
         let index = self.upgrade(client, &admin, &preview, new.component.clone(), new.migration.clone()).await?;
         report(peers, new.digest, index, &preview, output);
+        if new.described.is_some() {
+            warn_if_paused(client, peers).await;
+        }
         Ok(())
     }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use crate::cli::common::component_file::read_component;
-use crate::cli::common::connect::Identity;
+use crate::cli::common::connect::{Identity, Peers};
 use crate::cli::common::output::{Failure, complain};
 use crate::cli::common::progress::{self, Progress, amount};
 use crate::cli::common::runtime::block_on;
@@ -16,7 +16,8 @@ use crate::cli::operate::backup::contents::Contents;
 use crate::cli::operate::backup::files::{CHUNKS_AHEAD, Input};
 use crate::cli::operate::members;
 use crate::cli::operate::namesakes::warn_of_namesakes;
-use crate::cli::operate::settings::change_after_creation;
+use crate::cli::operate::outbound::pause::warn_if_paused;
+use crate::cli::operate::settings::{change_after_creation, warn_of_moot_retention};
 use crate::client::{Client, Created};
 use crate::settings::Setting;
 use crate::store::BackupError;
@@ -55,6 +56,11 @@ impl Restore {
             let leader = progress::during(serving_leader(&client, &first), waiting).await;
             change_after_creation(&client, &first, &late_changes).await?;
             warn_of_namesakes(&client, &self.peers).await;
+            if leader.is_some() {
+                let peers = Peers(self.peers.clone());
+                warn_of_moot_retention(&client, &peers, &self.changes).await;
+                warn_if_paused(&client, &peers).await;
+            }
             Ok(Created { cluster, leader })
         })
     }

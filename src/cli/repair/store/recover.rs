@@ -59,6 +59,7 @@ impl Recover {
             ));
         }
         output.say("start the node, and add peers with `zraft members --set`");
+        output.say("sending is paused: any requests and pushes wait for `zraft outbound CLUSTER --resume`");
         Ok(())
     }
 }

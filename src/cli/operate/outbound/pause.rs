@@ -1,0 +1,72 @@
+//! `zraft outbound`: shows whether a cluster sends, or pauses or resumes that.
+
+use std::time::Duration;
+
+use clap::Args;
+use serde_json::json;
+
+use super::target::{NO_REQUESTS, Target, paused};
+use crate::cli::common::connect::Peers;
+use crate::cli::common::output::{Failure, Output, complain};
+use crate::cli::common::runtime::block_on;
+use crate::client::Client;
+use crate::protocol::{OutboundChange, OutboundStatus};
+
+/// How long another command waits to learn whether sending is paused.
+const HINT_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Outbound {
+    #[command(flatten)]
+    target: Target,
+    /// Send no further requests and pushes. The deadlines of requests still pass.
+    #[arg(long, conflicts_with = "resume")]
+    pause: bool,
+    /// Allow sending, after a pause, a restore or a forced recovery.
+    #[arg(long)]
+    resume: bool,
+}
+
+impl Outbound {
+    pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
+        block_on(async {
+            let cluster = self.target.connect()?;
+            if self.pause || self.resume {
+                cluster.change(if self.pause { OutboundChange::Pause } else { OutboundChange::Resume }).await?;
+            }
+
+            let status = cluster.status(NO_REQUESTS).await;
+            let OutboundStatus { is_paused, pending, pushes, .. } = status.map_err(|failure| {
+                if !self.pause && !self.resume {
+                    return failure;
+                }
+                Failure::unfinished(format!("the change was made, but {failure}"))
+            })?;
+            let stopped = pushes.iter().filter(|push| push.stopped.is_some()).count();
+            let state = if is_paused { paused(&cluster.peers) } else { "sending is allowed".to_owned() };
+            output.result(
+                format_args!("{state}\npending requests {pending}  pushes {}, {stopped} stopped", pushes.len()),
+                &json!({
+                    "paused": is_paused, "pending_requests": pending, "pushes": pushes.len(), "stopped_pushes": stopped,
+                }),
+            );
+            Ok(())
+        })
+    }
+}
+
+/// Warns if a cluster can have something to send, but is paused. The command that calls this has already succeeded, so
+/// errors are ignored.
+pub(in crate::cli) async fn warn_if_paused(client: &Client, peers: &Peers) {
+    let admin = peers.admin(client);
+    let Ok(OutboundStatus { is_paused: true, pushes, .. }) = admin.outbound(NO_REQUESTS, HINT_TIMEOUT).await else {
+        return;
+    };
+    let has_requests = async || {
+        let description = admin.tables(0, HINT_TIMEOUT).await.ok().and_then(|tables| tables.description);
+        description.is_some_and(|description| description.timers.iter().any(|kind| kind.endpoint.is_some()))
+    };
+    if !pushes.is_empty() || has_requests().await {
+        complain(format_args!("warning: {}", paused(peers)));
+    }
+}

@@ -1,0 +1,162 @@
+//! `zraft push`: manages the streams that a cluster pushes to endpoints.
+
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+
+use super::target::{Cluster, NO_REQUESTS, Target, failure_as_json, failure_as_text};
+use crate::cli::common::output::{Failure, Output};
+use crate::cli::common::printable::in_line;
+use crate::cli::common::runtime::block_on;
+use crate::protocol::{OutboundChange, PushInfo, Retry, Start};
+
+#[derive(Debug, Subcommand)]
+pub(in crate::cli) enum Push {
+    /// Begin to push a stream to an endpoint, as signed webhooks.
+    Add(Add),
+    /// List the pushes, with their cursors and failures.
+    List(List),
+    /// Make a failing or stopped push try again now, or move it to another position.
+    Retry(Resume),
+    /// Remove a push.
+    Remove(Named),
+}
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Named {
+    #[command(flatten)]
+    target: Target,
+    /// The name of the push.
+    #[arg(id = "push", value_name = "NAME")]
+    name: String,
+}
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Add {
+    #[command(flatten)]
+    named: Named,
+    /// The stream to push.
+    #[arg(long, value_name = "NAME")]
+    stream: String,
+    /// The endpoint, as the nodes' configuration names it. It needs a signing secret.
+    #[arg(long, value_name = "NAME")]
+    endpoint: String,
+    /// What follows the endpoint's URL, such as /orders.
+    #[arg(long)]
+    path: Option<String>,
+    /// Where to begin: after a cursor, at the `start` of what is kept, or `now`.
+    #[arg(long, value_name = "CURSOR", default_value = "now")]
+    after: Start,
+}
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct List {
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Resume {
+    #[command(flatten)]
+    named: Named,
+    /// Continue after this cursor, at the `start` of what is kept, or `now`. That can skip or repeat events.
+    #[arg(long, value_name = "CURSOR")]
+    after: Option<Start>,
+}
+
+impl Push {
+    pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
+        block_on(async {
+            match self {
+                Self::Add(add) => add.run(output).await,
+                Self::List(list) => list.run(output).await,
+                Self::Retry(resume) => resume.run(output).await,
+                Self::Remove(named) => named.remove(output).await,
+            }
+        })
+    }
+}
+
+impl Add {
+    async fn run(self, output: Output) -> Result<(), Failure> {
+        let Self { named: Named { target, name }, stream, endpoint, path, after: start } = self;
+        let cluster = target.connect()?;
+        cluster.status_with_warning(NO_REQUESTS).await?;
+
+        let text = format!("added push '{name}', of the stream {stream} to the endpoint {endpoint}");
+        let json = json!({ "name": name, "action": "add" });
+        let path = path.unwrap_or_default();
+        cluster.change(OutboundChange::AddPush { name, stream, endpoint, path, start }).await?;
+        output.result(text, &json);
+        Ok(())
+    }
+}
+
+impl List {
+    async fn run(self, output: Output) -> Result<(), Failure> {
+        let cluster = self.target.connect()?;
+        for push in cluster.status_with_warning(NO_REQUESTS).await?.pushes {
+            output.result(as_text(&push), &as_json(&push));
+            if push.stopped.is_some() {
+                output.say(format_args!(
+                    "  `zraft push retry {} {}` tries again, and --after moves it",
+                    cluster.peers,
+                    in_line(push.name.as_bytes())
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Resume {
+    async fn run(self, output: Output) -> Result<(), Failure> {
+        let (cluster, name) = (self.named.find().await?, &self.named.name);
+        if let Some(start) = self.after {
+            cluster.change(OutboundChange::MovePush { name: name.clone(), start }).await?;
+            output.result(format_args!("moved push '{name}'"), &json!({ "name": name, "action": "move" }));
+            return Ok(());
+        }
+
+        let was_waiting = cluster.retry(Retry::Push(name.clone())).await?;
+        let state = if was_waiting { "tries again now" } else { "was not waiting for a retry" };
+        output.result(
+            format_args!("push '{name}' {state}"),
+            &json!({ "name": name, "action": "retry", "was_waiting": was_waiting }),
+        );
+        Ok(())
+    }
+}
+
+impl Named {
+    /// Returns the cluster, if it has this push.
+    async fn find(&self) -> Result<Cluster, Failure> {
+        let cluster = self.target.connect()?;
+        if cluster.status_with_warning(NO_REQUESTS).await?.pushes.iter().any(|push| push.name == self.name) {
+            return Ok(cluster);
+        }
+        let shown = in_line(self.name.as_bytes());
+        Err(Failure::absent(format!("there is no push '{shown}'; `zraft push list {}` lists them", cluster.peers)))
+    }
+
+    async fn remove(self, output: Output) -> Result<(), Failure> {
+        let name = &self.name;
+        self.find().await?.change(OutboundChange::RemovePush { name: name.clone() }).await?;
+        output.result(format_args!("removed push '{name}'"), &json!({ "name": name, "action": "remove" }));
+        Ok(())
+    }
+}
+
+/// Formats a push as one line.
+fn as_text(PushInfo { name, stream, endpoint, path, cursor, failure, stopped, .. }: &PushInfo) -> String {
+    let mut text = format!("{name}  {stream} to {endpoint}{path}  delivered up to {cursor}");
+    text.extend(failure.as_ref().map(failure_as_text));
+    text.extend(stopped.as_ref().map(|reason| format!("  STOPPED: {reason}")));
+    in_line(text.as_bytes())
+}
+
+fn as_json(PushInfo { name, stream, endpoint, path, cursor, failure, stopped, .. }: &PushInfo) -> Value {
+    json!({
+        "name": name, "stream": stream, "endpoint": endpoint, "path": path, "cursor": cursor.to_string(),
+        "failure": failure.as_ref().map(failure_as_json), "stopped": stopped,
+    })
+}
