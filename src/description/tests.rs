@@ -162,3 +162,99 @@ fn every_function_needs_a_rule() {
     assert!(check(&[]).unwrap_err().contains("who may call the function \"f\""));
     assert!(check(&["f", "g"]).unwrap_err().contains("\"g\", which the interface lacks"));
 }
+
+#[test]
+fn invalid_streams_requests_and_webhooks_are_refused_with_their_mistake() {
+    let stream = |name: &str| json!({ "name": name, "data": "u8", "readers": "users" });
+    let streams = |count: usize| Vec::from_iter((0..count).map(|number| stream(&format!("s{number}"))));
+    let with = |key: &str, value: Json| {
+        let mut stream = stream("s");
+        stream[key] = value;
+        json!({ "streams": [stream] })
+    };
+    let followed = |name: &str| json!({ "name": name, "key": "u8", "row": "u8", "changes": "users" });
+
+    let headers = json!({ "list": { "tuple": ["string", "string"] } });
+    let response = json!({ "tuple": ["u16", headers, "bytes", "bool"] });
+    let (outcome, delivery) =
+        (json!({ "tuple": ["u8", { "option": response }] }), json!({ "tuple": ["string", headers, "bytes"] }));
+    let request =
+        |endpoint: &str, data: &Json| json!({ "timers": [{ "name": "r", "data": data, "endpoint": endpoint }] });
+    let webhook = |name: &str, data: &Json, webhook: Json| json!({ "timers": [{ "name": name, "data": data, "webhook": webhook }] });
+    let reading = |headers: Vec<&str>| webhook("w", &delivery, json!({ "secret": "s", "headers": headers }));
+    let mut both = request("e", &outcome);
+    both["timers"][0]["webhook"] = json!({ "secret": "s" });
+
+    let valid = [
+        json!({ "streams": streams(63), "tables": [followed("t")] }),
+        with("name", json!("0-_.".repeat(16))),
+        request("e", &outcome),
+        reading(vec!["x-a"; 32]),
+    ];
+    valid.iter().for_each(|description| drop(Description::parse(&description.to_string()).unwrap()));
+
+    let cases = [
+        (json!({ "streams": streams(64), "tables": [followed("t")] }), "more than 64 streams"),
+        (json!({ "streams": [stream("s"), stream("s")] }), "two streams or tables are named \"s\""),
+        (
+            json!({ "streams": [stream("t")], "tables": [{ "name": "t", "key": "u8", "row": "u8" }] }),
+            "two streams or tables are named \"t\"",
+        ),
+        (json!({ "tables": [followed("a b")] }), "\"a b\" cannot name a stream"),
+        (json!({ "streams": [{ "name": "s", "data": "u8" }] }), "missing field `readers`"),
+        (with("name", json!("")), "cannot name a stream"),
+        (with("name", json!("..")), "cannot name a stream"),
+        (with("name", json!("a/b")), "cannot name a stream"),
+        (with("name", json!("a".repeat(65))), "cannot name a stream"),
+        (with("retention", json!(1)), "unknown field `retention`"),
+        (with("readers", json!({ "claim": { "name": "role", "values": ["\n"] } })), "the stream s needs a claim"),
+        (with("readers", json!({ "claim": { "name": "\n", "values": [] } })), "is not a name"),
+        (
+            with("data", (0..40).fold(json!("u8"), |inner, _| json!({ "list": inner }))),
+            "the stream s: a type is nested",
+        ),
+        (request("https://a.test", &outcome), "the timer r: \"https://a.test\" cannot name an endpoint"),
+        (request("e", &json!("u8")), "lacks the type that the host delivers"),
+        (request("e", &json!({ "tuple": ["u8", response] })), "lacks the type that the host delivers"),
+        (request("e", &json!({ "tuple": ["u8", { "option": response }, "u8"] })), "lacks the type"),
+        (both, "both an endpoint and a webhook"),
+        (webhook("w", &outcome, json!({ "secret": "s" })), "the timer w: its data lacks the type"),
+        (webhook("a b", &delivery, json!({ "secret": "s" })), "cannot name a kind of webhook"),
+        (webhook("w", &delivery, json!({ "secret": "../s" })), "cannot name a secret"),
+        (webhook("w", &delivery, json!({})), "missing field `secret`"),
+        (reading(vec!["a:b"]), "up to 32 valid names"),
+        (reading(vec!["x-a"; 33]), "up to 32 valid names"),
+    ];
+    for (description, mistake) in cases {
+        let error = Description::parse(&description.to_string()).expect_err(mistake).to_string();
+        assert!(error.contains(mistake), "{mistake}: {error}");
+    }
+}
+
+/// Nodes and clients of version 0.2.0 refuse keys that they do not know.
+#[test]
+fn a_description_has_the_keys_of_streams_requests_and_webhooks_only_if_it_uses_them() {
+    let released = json!({
+        "tables": [{ "name": "t", "version": 1, "key": "u8", "row": "u8", "indexes": [], "computed-indexes": [] }],
+        "timers": [{ "name": "k", "data": "u8" }],
+        "functions": [{ "name": "f", "kind": "query", "callers": "users", "ephemeral": false }],
+        "claims": [],
+        "raw": false,
+    });
+    let rewrite = |description: &Json| Description::parse(&description.to_string()).unwrap().to_json();
+    assert_eq!(rewrite(&released), released.to_string());
+
+    let mut description = released.clone();
+    description["streams"] = json!([]);
+    assert_eq!(rewrite(&description), released.to_string());
+
+    let headers = json!({ "list": { "tuple": ["string", "string"] } });
+    let response = json!({ "option": { "tuple": ["u16", headers, "bytes", "bool"] } });
+    description["streams"] = json!([{ "name": "s", "data": "u8", "readers": "anybody" }]);
+    description["tables"][0]["changes"] = json!("admins");
+    description["timers"] = json!([
+        { "name": "r", "data": { "tuple": ["u8", response] }, "endpoint": "e" },
+        { "name": "w", "data": { "tuple": ["string", headers, "bytes"] }, "webhook": { "secret": "s", "headers": ["a"] } },
+    ]);
+    assert_eq!(serde_json::from_str::<Json>(&rewrite(&description)).unwrap(), description);
+}

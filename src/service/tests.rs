@@ -4,6 +4,7 @@ mod described;
 mod events;
 mod layers;
 mod lifetimes;
+mod outside;
 mod replicas;
 mod timers;
 mod transactions;
