@@ -229,13 +229,23 @@ def test_a_response_is_handled_once(cluster: Cluster) -> None:
         cluster.respond(request, status)
     assert (cluster.requests(), handled) == ([request], [])
 
-    cluster.respond(request, 302, headers=[("Set-Cookie", "a"), ("set-cookie", "b")], json={"to": "é"})
+    cluster.respond(request, 302, headers=[("Vary", "a"), ("vary", "b")], json={"to": "é"})
     with pytest.raises(ValueError, match="not pending"):
         cluster.respond(request)
     cluster.wait_ms(WEEK_MS)
     ((state, response),) = handled
     assert (state, response.status, response.ok, response.json()) == ("s", 302, False, {"to": "é"})
-    assert (response.headers["SET-COOKIE"], response.headers.get_all("Set-Cookie")) == ("a, b", ["a", "b"])
+    assert (response.headers["VARY"], response.headers.get_all("Vary")) == ("a, b", ["a", "b"])
+
+
+def test_a_handler_gets_only_what_a_node_keeps_of_a_response(cluster: Cluster) -> None:
+    long = "x" * ((8 << 10) - 3)
+    cluster.respond(send(cluster), headers={"Set-Cookie": "a", "A": long, "b": "é", "c": "1"})
+    for status in (204, 304):
+        cluster.respond(send(cluster), status, body="1")
+    full, *empty = (response for _, response in handled)
+    assert dict(full.headers) == {"a": long, "c": "1"}
+    assert [response.body for response in empty] == [b"", b""]
 
 
 def test_a_long_response_is_truncated(cluster: Cluster) -> None:

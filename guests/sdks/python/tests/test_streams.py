@@ -156,15 +156,34 @@ def test_the_end_of_a_lifetime_is_a_change() -> None:
 def test_too_many_changes_at_once_restart_the_stream() -> None:
     cluster = Cluster(service)
     cluster.admin().call(trade, "before", 1)
-    with cluster.transaction():
-        for key in "abcde":
-            NOTES.put(key, "a" * 1_000_000)
+    for keys, count in (("abcdefgh", 9), ("abcdefghi", 0)):
+        with cluster.transaction():
+            for key in keys:
+                NOTES.put(key, "a" * 1_000_000)
+        assert len(cluster.admin().changes(NOTES)) == count
     cluster.admin().call(trade, "after", 1)
     assert cluster.admin().changes(NOTES) == [Written("after", "traded")]
 
 
-@pytest.mark.parametrize("difference", [None, "version", "type", "migration"])
-def test_an_upgrade_keeps_the_changes_unless_it_touches_the_table(difference: str | None) -> None:
+@pytest.mark.parametrize(("pieces", "count"), [(8, 9), (9, 0), (10, 0)])
+def test_the_pieces_of_a_migration_count_together(pieces: int, count: int) -> None:
+    second = Service()
+    notes = Table[str, str](second, "notes", changes=ADMINS)
+
+    @second.migration
+    def migrate(_argument: bytes, progress: bytes | None) -> bytes | None:
+        done = (progress or b"") + b"."
+        notes.put(done.decode(), "a" * 1_000_000)
+        return done if len(done) < pieces else None
+
+    cluster = Cluster(service)
+    cluster.admin().call(trade, "a", 1)
+    cluster.upgrade(second)
+    assert len(cluster.admin().changes(notes)) == count
+
+
+@pytest.mark.parametrize("difference", [None, "version", "type"])
+def test_a_migration_continues_the_changes_unless_the_table_differs(difference: str | None) -> None:
     second = Service()
     trades = Stream[Trade](second, "trades", readers=ADMINS)
     notes: Table[str, str] | Table[str, str | None]
@@ -177,14 +196,14 @@ def test_an_upgrade_keeps_the_changes_unless_it_touches_the_table(difference: st
 
     @second.migration
     def migrate(_argument: bytes, _progress: bytes | None) -> None:
-        if difference == "migration":
-            notes.put("b", "migrated")
+        notes.put("b", "migrated")
 
     cluster = Cluster(service)
     cluster.admin().call(trade, "a", 1)
     cluster.upgrade(second)
     assert cluster.admin().events(trades) == [Trade("a", 1)]
-    assert cluster.admin().changes(notes) == ([] if difference else [Written("a", "traded")])  # type: ignore[misc]
+    expected = [] if difference else [Written("a", "traded"), Written("b", "migrated")]
+    assert cluster.admin().changes(notes) == expected  # type: ignore[misc]
 
 
 @pytest.mark.parametrize(

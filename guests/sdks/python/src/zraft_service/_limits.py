@@ -21,7 +21,10 @@ MAX_STREAMS = 64
 MAX_EVENT_BYTES = 1 << 20
 
 MAX_EMITTED_BYTES = 4 << 20
-"""What one call may emit, counting `EVENT_COST_BYTES` more for each event. More changes of a table end its cursors."""
+"""What one call may emit, counting `EVENT_COST_BYTES` more for each event."""
+
+MAX_CHANGED_BYTES = 8 << 20
+"""A table's stream starts again after a call or an upgrade with more bytes of changes than this."""
 
 EVENT_COST_BYTES = 16
 

@@ -27,7 +27,7 @@ class Headers(Mapping[str, str]):
         return f"Headers({list(self.items())!r})"
 
     def get_all(self, name: str) -> list[str]:
-        """Returns each value of a header, for those that cannot be joined, such as `Set-Cookie`."""
+        """Returns each value of a header, for those that cannot be joined with commas."""
         return list(self._values.get(name.lower(), ()))
 
 

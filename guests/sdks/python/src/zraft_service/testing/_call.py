@@ -71,7 +71,7 @@ class Call:
         for stream, data in self._events:
             self.state.events[stream].append(data)
         changed = (key for key, before in self._before.items() if before or self.state.keys.get(key))
-        self.state.record_changes(changed, restart=self.kind == "migration")
+        self.state.record_changes(changed, is_upgrading=self.kind == "migration")
 
     def get(self, key: bytes) -> bytes | None:
         stored = self._stored(key)

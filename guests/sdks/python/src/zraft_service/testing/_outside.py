@@ -4,7 +4,7 @@ from typing import Any
 
 from .._codecs import ValueCodec, tags
 from .._host import HttpRequest
-from .._limits import MAX_RESPONSE_BYTES, MAX_WEBHOOK_BYTES
+from .._limits import MAX_HEADERS_BYTES, MAX_RESPONSE_BYTES, MAX_WEBHOOK_BYTES
 from .._schema import RESPONSE, RequestSchema, WebhookSchema
 from ..message import Headers
 from ._state import PendingTimer, SentRequest, State
@@ -55,7 +55,7 @@ def respond(
 
     if request.http.method == "HEAD" or status in (204, 304):
         body = b""
-    response = status, _lowered(headers), body[:MAX_RESPONSE_BYTES], len(body) > MAX_RESPONSE_BYTES
+    response = status, _kept(headers), body[:MAX_RESPONSE_BYTES], len(body) > MAX_RESPONSE_BYTES
     _set_outcome(state, request, now_ms, response)
     state.requests.set(key, None)
 
@@ -84,6 +84,18 @@ def _set_outcome(state: State, request: SentRequest, at_ms: int, response: objec
     """The state keeps its bytes, which an earlier build of the service may have written."""
     data = bytes([tags.LIST]) + request.state + _RESPONSE.encode(response) + bytes([tags.END])
     state.timers.set(f"{request.kind}/request-{request.id}".encode(), PendingTimer(at_ms, data))
+
+
+def _kept(headers: list[tuple[str, str]]) -> list[tuple[str, str]]:
+    """Returns the headers of a response that a node passes on. It skips one that does not fit, and tries the next."""
+    kept = []
+    left_bytes = MAX_HEADERS_BYTES
+    for name, value in _lowered(headers):
+        size_bytes = len((name + value).encode())
+        if name != "set-cookie" and size_bytes <= left_bytes:
+            kept.append((name, value))
+            left_bytes -= size_bytes
+    return kept
 
 
 def _lowered(headers: list[tuple[str, str]]) -> list[tuple[str, str]]:

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Generic, NamedTuple, TypeVar
 
 from .._host import Entry, HttpRequest, Range
-from .._limits import EVENT_COST_BYTES, MAX_EMITTED_BYTES, MAX_KEY_BYTES
+from .._limits import EVENT_COST_BYTES, MAX_CHANGED_BYTES, MAX_KEY_BYTES
 from .._schema import FieldIndexSchema, Schema, TableSchema, key_too_long
 from .._source import prefix_end
 from ..lifetime import Lifetime
@@ -88,6 +88,11 @@ class SortedMap(Generic[V]):
             del self._keys[bisect_left(self._keys, key)]
 
 
+def fit_into_entry(changes: Iterable[tuple[bytes, Stored | None]]) -> bool:
+    """Returns whether a table's stream continues after one log entry has made these changes."""
+    return sum(EVENT_COST_BYTES + len(key) + len(it.value if it else b"") for key, it in changes) <= MAX_CHANGED_BYTES
+
+
 class State:
     """Keys are deleted as soon as they expire, so reads do not have to filter them."""
 
@@ -157,16 +162,15 @@ class State:
                 self.indexes[index.name].set(entry, None)
             self.keys.set(key, None)
 
-    def record_changes(self, keys: Iterable[bytes], *, restart: bool = False) -> None:
-        """Adds the present state of these keys to the streams of their tables, or else restarts those streams."""
+    def record_changes(self, keys: Iterable[bytes], *, is_upgrading: bool = False) -> None:
+        """Adds the present state of these keys to the streams of their tables. An upgrade checks their size itself."""
         ordered = sorted(keys)
         for table, stream in self.changes.items():
             changes = [(key, self.keys.get(key)) for key in ordered if key.startswith(table.keys.prefix)]
-            size_bytes = sum(EVENT_COST_BYTES + len(key) + len(it.value if it else b"") for key, it in changes)
-            if changes and (restart or size_bytes > MAX_EMITTED_BYTES):
-                stream.clear()
-            else:
+            if is_upgrading or fit_into_entry(changes):
                 stream.extend(changes)
+            else:
+                stream.clear()
 
     def _entries(self, store_key: bytes, value: bytes) -> Iterator[tuple[FieldIndexSchema, bytes, bytes, bool]]:
         """Yields each index of a row, the row's key and entry in it, and whether no other row may have that key."""

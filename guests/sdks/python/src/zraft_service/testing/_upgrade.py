@@ -8,7 +8,7 @@ from .._limits import MAX_KEY_BYTES, MAX_MIGRATION_PIECES, MAX_MIGRATION_REPEATS
 from .._schema import Migrate, Schema, TableSchema, key_too_long
 from ..errors import Error
 from ._replica import HOST, Replica
-from ._state import Footprint, State, Stored
+from ._state import Footprint, State, Stored, fit_into_entry
 from .errors import UpgradeRefused
 
 
@@ -24,7 +24,6 @@ def upgraded(replica: Replica, schema: Schema, argument: bytes) -> State:
     new.checks_duplicates = False
     for name, timer in old.timers.items():
         new.timers.set(name, replace(timer, at_ms=replica.now_ms) if timer.failures else timer)
-    _copy_streams(old, new)
     old_entries = tuple(index.keys.prefix for table in old.schema.tables for index in table.computed_indexes)
     due = _due_migrations(old.schema, schema)
     upgrading = replace(replica, state=new)
@@ -40,6 +39,7 @@ def upgraded(replica: Replica, schema: Schema, argument: bytes) -> State:
         _check(new)
     except Exception as error:
         raise UpgradeRefused(str(error)) from error
+    _continue_streams(old, new)
     return new
 
 
@@ -52,8 +52,8 @@ def _due_migrations(old: Schema, new: Schema) -> list[Migrate]:
     return [migrate for name, migrate in new.migrations.items() if name not in listed]
 
 
-def _copy_streams(old: State, new: State) -> None:
-    """The changes of a table start again if its types or its version differ."""
+def _continue_streams(old: State, new: State) -> None:
+    """The changes of a table start again if its types or its version differ, or the migrations have made too many."""
 
     def identity(table: TableSchema) -> object:
         return table.name, table.version, describe_type(table.keys.type), describe_type(table.rows.type)
@@ -61,7 +61,8 @@ def _copy_streams(old: State, new: State) -> None:
     for name, events in new.events.items():
         events.extend(old.events.get(name, ()))
     for table, changes in new.changes.items():
-        changes.extend(next((it for former, it in old.changes.items() if identity(former) == identity(table)), ()))
+        earlier = next((it for former, it in old.changes.items() if identity(former) == identity(table)), None)
+        changes[:] = earlier + changes if earlier is not None and fit_into_entry(changes) else []
 
 
 def _copy(items: Iterable[tuple[bytes, Stored]], state: State) -> None:

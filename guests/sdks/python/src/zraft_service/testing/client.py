@@ -69,8 +69,8 @@ class Client:
     def changes(self, table: Table[K, V]) -> list[Written[K, V] | Deleted[K]]:
         """Returns the changes of a table, oldest first. Raises `Forbidden` unless this caller may read them.
 
-        The list starts again where a node ends all cursors: after more than 4 MiB of changes at once, and after an
-        upgrade that changes the table's types or version, or whose migration writes to it.
+        The list starts again where a node ends all cursors: after more than 8 MiB of changes at once, and after an
+        upgrade that changes the table's types or version.
         """
         schema, changes = table._schema, self._replica.state.changes
         if schema.changes is None or schema not in changes:

@@ -112,6 +112,8 @@ class Cluster:
         """Answers a request in place of its endpoint, and runs the handler.
 
         After a status that a node retries, which is 408, 409, 425, 429 or 5xx, the request stays pending instead.
+        As on a node, the handler gets no `Set-Cookie`, only the headers that fit into 8 KiB, and the first 256 KiB of
+        the body. A response to `HEAD`, or with the status 204 or 304, has no body.
         """
         fields, data = content(headers, body, json, form)
         _outside.respond(self._replica.state, request, status, fields, data, self.now_ms)
