@@ -8,7 +8,8 @@ use std::path::Path;
 use crate::root;
 
 /// Each page that shows a program, and the name of that program's module.
-const PROGRAMS: [(&str, &str); 2] = [("README.md", "readme"), ("docs/guides/rust-client.md", "rust_client")];
+const PROGRAMS: [(&str, &str); 3] =
+    [("README.md", "readme"), ("docs/guides/events.md", "events"), ("docs/guides/rust-client.md", "rust_client")];
 
 macro_rules! program {
     ($name:ident) => {
@@ -24,6 +25,7 @@ macro_rules! program {
     };
 }
 
+program!(events);
 program!(readme);
 program!(rust_client);
 
