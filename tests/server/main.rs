@@ -27,6 +27,7 @@ mod demo;
 mod dev_output;
 mod disaster;
 mod event_streams;
+mod events_cli;
 mod faults;
 mod fleet;
 mod former_members;
