@@ -1,6 +1,6 @@
 //! The node processes. Each runs the real binary with its own namespace, disk and clock. The settings are the defaults,
-//! except that nodes have one wasm worker, serve HTTP, share an archive target, name their seed nodes, and get more
-//! time to compile.
+//! except that nodes have one wasm worker, serve HTTP, share an archive target, name their seed nodes and the mock
+//! endpoints, and get more time to compile.
 
 use std::cell::{RefCell, RefMut};
 use std::fs;
@@ -21,6 +21,7 @@ use crate::archive::target::ArchiveTarget;
 use crate::disk::Disk;
 use crate::net::Network;
 use crate::program::Program;
+use crate::work::mock::Mock;
 
 /// The number of reserve nodes. The workloads' clusters are there only during a move, and no fault damages them.
 pub const RESERVES: usize = 3;
@@ -40,6 +41,8 @@ pub struct Nodes {
     scratch: PathBuf,
     program: Program,
     archive_target: ArchiveTarget,
+    /// The settings for the mock endpoints.
+    endpoints: String,
 }
 
 struct Node {
@@ -64,6 +67,7 @@ impl Nodes {
         network: &Network,
         count: usize,
         program: Program,
+        mock: &Mock,
         dir: &Path,
         scratch: &Path,
     ) -> Result<Self, String> {
@@ -78,7 +82,8 @@ impl Nodes {
             });
         }
         let archive_target = ArchiveTarget::mount_new(scratch)?;
-        let nodes = Self { nodes, dir: dir.to_owned(), scratch: scratch.to_owned(), program, archive_target };
+        let (endpoints, dir, scratch) = (mock.settings(dir)?, dir.to_owned(), scratch.to_owned());
+        let nodes = Self { nodes, dir, scratch, program, archive_target, endpoints };
         nodes.make_certificates()?;
         nodes.set("")?;
         Ok(nodes)
@@ -123,8 +128,9 @@ impl Nodes {
         let required = node_config(self.nodes[number].address.as_str(), data, Path::new("certs"));
         let text = format!(
             "{required}guest_threads = 1\ncompile_deadline_ms = {COMPILE_DEADLINE_MS}\n\
-             archive_targets = {{ shared = \"{}\" }}\n{more}",
+             archive_targets = {{ shared = \"{}\" }}\n{}{more}",
             self.archive_target.path().display(),
+            self.endpoints,
         );
         fs::write(to, text).map_err(|error| format!("a node's configuration: {error}"))
     }

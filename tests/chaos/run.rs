@@ -26,6 +26,7 @@ use crate::net::{self, Network};
 use crate::nodes::{Nodes, RESERVES};
 use crate::program::Program;
 use crate::scratch::{self, Scratch};
+use crate::work::mock::Mock;
 use crate::work::{ClusterInfo, Target};
 use crate::world::{Cluster, World};
 use crate::{Options, poison, verdict};
@@ -42,6 +43,7 @@ pub struct Stage {
     pub nodes: Nodes,
     pub network: Network,
     pub admin: Admin,
+    pub mock: Mock,
     pub scratch: Scratch,
     /// The report directory.
     pub dir: PathBuf,
@@ -56,16 +58,17 @@ impl Stage {
         let count = usize::from(options.nodes) + RESERVES;
         let network = Network::make(count, seed)?;
         let program = Program::with_copy(&options.binary, options.planted.clone(), scratch.path())?;
-        let nodes = Nodes::prepare(&network, count, program, &dir, scratch.path())?;
+        let mock = Mock::bind(network.clients_ip())?;
+        let nodes = Nodes::prepare(&network, count, program, &mock, &dir, scratch.path())?;
         let admin = Admin::new(&nodes.admin(), nodes.addresses(nodes.all()))?;
-        Ok(Self { nodes, network, admin, scratch, dir })
+        Ok(Self { nodes, network, admin, mock, scratch, dir })
     }
 }
 
 /// Executes one run and returns whether it passed.
 pub async fn run(options: &Options, seed: u64) -> Result<bool, String> {
     let mut kinds = if options.only.is_empty() { Kind::ALL.to_vec() } else { options.only.clone() };
-    let Stage { nodes, network, admin, scratch, dir } = Stage::prepare(options, seed)?;
+    let Stage { nodes, network, admin, mock, scratch, dir } = Stage::prepare(options, seed)?;
     if (0..nodes.count()).any(|node| !nodes.disk(node).is_device()) {
         report_skipped(&format!("{} and {} need loop devices", Kind::PowerCut.name(), Kind::ThinDisk.name()))?;
         kinds.retain(|kind| !matches!(kind, Kind::PowerCut | Kind::ThinDisk));
@@ -96,6 +99,7 @@ pub async fn run(options: &Options, seed: u64) -> Result<bool, String> {
         admin: nodes.admin(),
         token: nodes.token()?,
         seats: options.seats.clone(),
+        mock,
     };
     let poisoned = poison::create(&admin, &target).await?;
     let clients = Clients::start(target, seed, recorder.clone()).await?;

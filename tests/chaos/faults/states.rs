@@ -18,9 +18,9 @@ use super::{AppliedFault, FaultContext, FaultResult};
 use crate::admin::until_some;
 use crate::disk::Disk;
 use crate::nodes::Nodes;
-use crate::work::{MAX_LOG_COUNT, expiry};
+use crate::work::{MAX_LOG_COUNT, courier, expiry};
 
-const SERVICES: [&str; 2] = ["seats", expiry::CLUSTER];
+const SERVICES: [&str; 3] = ["seats", expiry::CLUSTER, courier::CLUSTER];
 /// How long to wait for a node to detect damage. The scrub pauses for 30 seconds between passes.
 const NOTICE_DAMAGE: Duration = Duration::from_secs(150);
 /// Maximum time to keep a disk full while waiting for a checkpoint to fail.

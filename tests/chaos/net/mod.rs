@@ -46,7 +46,7 @@ impl Network {
             places.push(network.add_namespace(&runtime, network.ip(node))?);
         }
         let device = format!("zc{process}c");
-        let clients = network.subnet.ip(CLIENTS_HOST);
+        let clients = network.clients_ip();
         places.push((clients, tun(&runtime, &device)?));
         shell::run("ip", &["address", "add", &format!("{clients}/24"), "dev", &device])?;
         shell::run("ip", &["link", "set", &device, "up"])?;
@@ -82,6 +82,11 @@ impl Network {
     /// Returns the address that a node advertises.
     pub fn address(&self, node: usize) -> NodeAddr {
         format!("{}:{PORT}", self.ip(node)).parse().expect("an IP address and a port")
+    }
+
+    /// Returns the address of the clients' place.
+    pub fn clients_ip(&self) -> Ipv4Addr {
+        self.subnet.ip(CLIENTS_HOST)
     }
 
     /// Returns the router's rules.

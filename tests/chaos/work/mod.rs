@@ -9,23 +9,29 @@
 //! | `expiry` | a service with rows that expire and timers that fail, and its client |
 //! | `journal`, `socket`, `http` | a service with lists, and its clients over HTTP |
 //! | `component` | builds these two services |
+//! | `courier`, `ticker` | clients that make a service and a backend emit events, and the service send requests |
+//! | `consumer`, `mock` | the consumers of those events, and the endpoints of those requests |
 
 mod bank;
 #[path = "../../guests/bank/src/api.rs"]
 mod bank_api;
 pub mod component;
+mod consumer;
 mod counter;
+pub mod courier;
 mod ephemeral;
 pub mod expiry;
 pub mod http;
 pub mod journal;
 mod list;
 mod live;
+pub mod mock;
 pub mod outcome;
 mod presence;
 mod register;
 mod seats;
 mod socket;
+mod ticker;
 mod trigger;
 mod worker;
 
@@ -35,13 +41,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use zraft::client::{Client, NewCluster};
-use zraft::settings::Settings;
+use zraft::client::{Client, ClusterAdmin, NewCluster};
+use zraft::settings::{ExtendedSettings, Setting, Settings};
 use zraft::transport::{Credentials, TlsFiles};
 use zraft::types::{NodeAddr, PeerId};
 use zraft_test_support::chaos::check::bank::{ACCOUNTS, INITIAL_BALANCE};
 use zraft_test_support::chaos::history::{History, Recorder, Workload};
 
+use consumer::Route;
+use mock::Mock;
 use worker::{Stage, WorkerContext};
 
 /// The number of nodes on which each cluster is created.
@@ -52,6 +60,9 @@ pub const MAX_LOG_COUNT: u64 = 200;
 
 /// How long to wait for all clients to finish. Each client times out much earlier.
 const MAX_END: Duration = Duration::from_secs(240);
+
+/// The timeout of a change to a new cluster.
+const SETUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The nodes, and the certificates to use.
 #[derive(Clone)]
@@ -68,6 +79,8 @@ pub struct Target {
     pub token: String,
     /// Builds of `seats` that replace the Rust ones.
     pub seats: Vec<PathBuf>,
+    /// The endpoints that the nodes are configured with.
+    pub mock: Mock,
 }
 
 /// A cluster that clients use.
@@ -90,6 +103,8 @@ pub struct Workloads {
     clients: JoinSet<()>,
     /// Read-only clients, which finish after all the others.
     followers: JoinSet<()>,
+    /// The mock endpoint, which serves until this is dropped.
+    _mock: JoinSet<()>,
     stage: watch::Sender<Stage>,
 }
 
@@ -105,6 +120,12 @@ impl Workloads {
         for cluster in &clusters {
             create(&admin, cluster).await.map_err(|why| format!("{}: {why}", cluster.name))?;
         }
+        for cluster in [courier::CLUSTER, ticker::CLUSTER] {
+            keep_all_events(&admin.admin(target.peers(cluster))).await.map_err(|why| format!("{cluster}: {why}"))?;
+        }
+        let outbound = admin.admin(target.peers(courier::CLUSTER));
+        courier::add_push(&outbound).await.map_err(|why| format!("{}: {why}", courier::CLUSTER))?;
+
         let (stage, current) = watch::channel(Stage::Work);
         let shared = WorkerContext::new(target, recorder, seed, current);
         let (mut clients, mut followers) = (JoinSet::new(), JoinSet::new());
@@ -127,7 +148,16 @@ impl Workloads {
         clients.spawn(trigger::change(shared.worker(Workload::Trigger)?));
         clients.spawn(expiry::run(shared.worker(Workload::Expiry)?));
         clients.spawn(journal::call_with_keys(shared.worker(Workload::Journal)?));
-        Ok(Self { shared, clusters, clients, followers, stage })
+
+        let mut mock = JoinSet::new();
+        mock.spawn(shared.target.mock.clone().serve(shared.worker(Workload::Courier)?));
+        clients.spawn(courier::run(shared.worker(Workload::Courier)?, outbound, shared.target.mock.clone()));
+        clients.spawn(ticker::run(shared.worker(Workload::Ticker)?));
+        for route in [Route::RustClient, Route::ServerSentEvents] {
+            followers.spawn(consumer::run(shared.worker(Workload::Courier)?, courier::NOTES, route));
+        }
+        followers.spawn(consumer::run(shared.worker(Workload::Ticker)?, ticker::TICKS, Route::RustClient));
+        Ok(Self { shared, clusters, clients, followers, _mock: mock, stage })
     }
 
     #[must_use]
@@ -160,6 +190,9 @@ impl Workloads {
                 Workload::Ephemeral => ephemeral::list_until_gone(worker).await,
                 Workload::Seats => seats::read_all(worker).await,
                 Workload::Journal => journal::read_all(worker).await,
+                // A new consumer reads what the peers have stored, where the others mostly got recent events.
+                Workload::Courier => consumer::run(worker, courier::NOTES, Route::RustClient).await,
+                Workload::Ticker => consumer::run(worker, ticker::TICKS, Route::RustClient).await,
                 // These clients do their final reads before they finish.
                 Workload::Trigger | Workload::Presence | Workload::Expiry => {}
             }
@@ -190,6 +223,9 @@ pub fn clusters(target: &Target) -> Result<Vec<ClusterInfo>, String> {
         cluster("seats", seats.remove(0), seats),
         cluster(expiry::CLUSTER, expiry::component().map_err(|error| format!("expiry.wat: {error}"))?, vec![]),
         cluster(journal::CLUSTER, journal, vec![other_journal]),
+        // `courier-2` raises the version of a table, so no upgrade leads back from it.
+        cluster(courier::CLUSTER, read("tests/components/courier.wasm")?, vec![]),
+        cluster(ticker::CLUSTER, read("tests/components/ticker.wasm")?, vec![]),
     ])
 }
 
@@ -211,6 +247,12 @@ impl Target {
 /// short absence.
 fn settings() -> Settings {
     Settings { max_log_count: MAX_LOG_COUNT, kept_log_count: 20, min_log_percent: 0, ..Settings::default() }
+}
+
+/// Clock faults can advance log time by weeks, which would end the cursors of consumers.
+async fn keep_all_events(cluster: &ClusterAdmin) -> Result<(), String> {
+    let retention = Setting::EventRetentionMs(ExtendedSettings::MAX_EVENT_RETENTION_MS);
+    cluster.change_settings(&[retention], SETUP_TIMEOUT).await.map(drop).map_err(|error| error.to_string())
 }
 
 /// Creates a cluster.

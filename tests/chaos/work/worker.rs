@@ -89,6 +89,11 @@ impl Worker {
         *self.shared.stage.borrow() > Stage::Work
     }
 
+    /// Returns whether all writes have stopped.
+    pub fn is_quiet(&self) -> bool {
+        *self.shared.stage.borrow() == Stage::Quiet
+    }
+
     /// Waits until all writes have stopped.
     pub fn until_quiet(&self) -> impl Future<Output = ()> + use<> {
         let mut stage = self.shared.stage.clone();

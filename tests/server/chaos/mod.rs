@@ -4,6 +4,7 @@
 //! These tests are part of `tests/server`, so that other tests can run while they wait.
 
 mod brute_force;
+mod events;
 mod plain;
 mod plans;
 mod reported;

@@ -4,6 +4,7 @@
 //! planted --test server planted`. Without the feature, the same disturbances must not violate any guarantee. Each test
 //! writes a report to `target/tmp`.
 
+use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
@@ -15,6 +16,7 @@ use zraft_test_support::chaos::history::{History, Outcome as Ended, Recorder, Wo
 use zraft_test_support::chaos::report::{self, RunInfo};
 use zraft_test_support::chaos::timeline::FaultRecord;
 
+use super::work::mock::Mock;
 use super::work::{Target, Workloads, clusters};
 use crate::harness::{Nodes, runtime, until};
 
@@ -32,14 +34,17 @@ type Disturbance = (&'static str, fn(&mut Nodes, Start<'_>));
 type Start<'a> = &'a dyn Fn(&mut Nodes, usize);
 
 /// Starts a node that serves HTTP, under the wrapper `program` if one is given.
-fn start_under(nodes: &mut Nodes, program: &[&str], number: usize) {
+fn start_under(nodes: &mut Nodes, program: &[&str], number: usize, endpoints: &str) {
     let http = format!("http_addr = \"{}\"\nhttp_token_keys = \"certs/token.pem\"", nodes.address(number));
-    nodes.start_node_under(program, number, &http);
+    nodes.start_node_under(program, number, &format!("{endpoints}{http}"));
 }
 
 /// Starts three nodes and runs the clients through all disturbances. Returns the history and the checkers' verdicts.
-fn work(name: &str, disturbances: &[Disturbance], start: Start<'_>) -> (History, Vec<Verdict>) {
+fn work(name: &str, disturbances: &[Disturbance], program: &[&str]) -> (History, Vec<Verdict>) {
     let nodes = &mut Nodes::prepare(3);
+    let mock = Mock::bind(Ipv4Addr::LOCALHOST).unwrap();
+    let endpoints = mock.settings(&nodes.certs()).unwrap();
+    let start: Start<'_> = &|nodes, number| start_under(nodes, program, number, &endpoints);
     nodes.run_ok(&["cert", "token-key"]);
     (0..3).for_each(|number| start(nodes, number));
     let addresses: Vec<_> = (0..3).map(|number| nodes.address(number).clone()).collect();
@@ -50,6 +55,7 @@ fn work(name: &str, disturbances: &[Disturbance], start: Start<'_>) -> (History,
         tls: TlsFiles::in_folder(&nodes.certs(), "alice"),
         admin: TlsFiles::in_folder(&nodes.certs(), "admin"),
         token: nodes.run_ok(&["token", "alice"]),
+        mock,
     };
     clusters(&target).unwrap().iter().for_each(|cluster| nodes.provide_compiled(&cluster.backend));
     let (started, has_started) = mpsc::channel();
@@ -118,10 +124,6 @@ const STOP_LEADER: Disturbance = ("leader stopped", stop_leader);
 mod sound {
     use super::*;
 
-    fn start(nodes: &mut Nodes, number: usize) {
-        start_under(nodes, &[], number);
-    }
-
     fn assert_valid(verdicts: &[Verdict]) {
         for verdict in verdicts {
             assert!(matches!(verdict.outcome, Outcome::Valid { .. }), "{verdict:?}");
@@ -131,7 +133,7 @@ mod sound {
     #[test]
     #[ignore = "long: each cluster must take several snapshots"]
     fn everything_is_valid_when_nothing_fails() {
-        let (history, verdicts) = work("quiet", &[], &start);
+        let (history, verdicts) = work("quiet", &[], &[]);
         for workload in Workload::ALL {
             let (all, ok) = count(&history, workload);
             // The journal's clients deliberately send some malformed calls.
@@ -148,7 +150,7 @@ mod sound {
     #[test]
     fn everything_is_valid_when_nodes_are_killed_and_stopped() {
         let disturbances = [STOP_LEADER, KILL_LEADER, KILL_ALL];
-        let (_, verdicts) = work("disturbed", &disturbances, &start);
+        let (_, verdicts) = work("disturbed", &disturbances, &[]);
         assert_valid(&verdicts);
     }
 }
@@ -162,8 +164,7 @@ mod planted {
 
     fn is_found(bug: &str, workload: Workload, disturbance: Disturbance) {
         let variable = format!("ZRAFT_PLANTED={bug}");
-        let start = |nodes: &mut Nodes, number| start_under(nodes, &["env", &variable], number);
-        let (_, verdicts) = work(bug, &[disturbance; DISTURBANCES], &start);
+        let (_, verdicts) = work(bug, &[disturbance; DISTURBANCES], &["env", &variable]);
         verdicts.iter().for_each(|verdict| eprintln!("{bug}: {verdict:?}"));
         let found = verdicts.iter().find(|verdict| verdict.workload == workload.name()).unwrap();
         assert!(matches!(found.outcome, Outcome::Violation(_)), "{bug} is not seen by {}", workload.name());

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-/// Maximum number of events in a history. Longer histories are truncated. A one-hour run produces about half as many.
+/// Maximum number of events in a history. Longer histories are truncated. A one-hour run produces about 60% as many.
 pub const MAX_EVENTS: usize = 1 << 20;
 
 /// The kinds of clients.
@@ -40,10 +40,14 @@ pub enum Workload {
     Expiry,
     /// `journal`, a service over HTTP: calls with keys, and sessions over WebSockets.
     Journal,
+    /// `courier`, a service: consumers and a push of its stream, and its requests to a mock endpoint.
+    Courier,
+    /// `ticker`, a backend: consumers of its stream.
+    Ticker,
 }
 
 impl Workload {
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 12] = [
         Self::Register,
         Self::List,
         Self::Counter,
@@ -54,6 +58,8 @@ impl Workload {
         Self::Presence,
         Self::Expiry,
         Self::Journal,
+        Self::Courier,
+        Self::Ticker,
     ];
 
     #[must_use]
@@ -69,6 +75,8 @@ impl Workload {
             Self::Presence => "presence",
             Self::Expiry => "expiry",
             Self::Journal => "journal",
+            Self::Courier => "courier",
+            Self::Ticker => "ticker",
         }
     }
 }
@@ -187,6 +195,39 @@ pub enum Call {
     CountRuns {
         timer: u64,
     },
+    /// Emits `count` events, whose IDs begin at `first`.
+    Emit {
+        first: u64,
+        count: u64,
+    },
+    /// Emits an event, and sends a request with the same ID to the mock endpoint.
+    Ship {
+        id: u64,
+        timeout_ms: u64,
+    },
+    /// Sends a request to the dead endpoint.
+    Mail {
+        id: u64,
+        timeout_ms: u64,
+    },
+    /// Emits an event, in a service also sends a request, and then fails on purpose.
+    Fail {
+        id: u64,
+    },
+    /// Reads on in a stream. Each client is one consumer, which begins at the oldest event.
+    Consume,
+    /// Reads the outcomes of recent requests.
+    PollOutcomes,
+    /// Reads the outcomes of all requests, at the end of a run.
+    ReadOutcomes,
+    /// An attempt of a request arrives at the mock endpoint.
+    ReceiveRequest {
+        id: u64,
+    },
+    /// A pushed event arrives at the mock endpoint.
+    ReceivePush {
+        id: u64,
+    },
 }
 
 /// Selects which seats of an event to count.
@@ -265,8 +306,39 @@ pub enum Answer {
         now_ms: u64,
         end_ms: Option<u64>,
     },
+    /// The next entries of a stream, and the log index of the consumer's cursor after them.
+    Entries {
+        entries: Vec<StreamEntry>,
+        through: u64,
+    },
+    Outcomes(Vec<RequestOutcome>),
+    /// The idempotency key of a request or the ID of a pushed message, and the mock's status unless it hung up.
+    Received {
+        key: String,
+        status: Option<u16>,
+    },
     /// The service failed, which it never does on its own, or a node violated a protocol.
     Broken(String),
+}
+
+/// The events of one log entry.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StreamEntry {
+    pub index: u64,
+    pub time_ms: u64,
+    pub ids: Vec<u64>,
+}
+
+/// What the handler of a request has recorded.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RequestOutcome {
+    pub id: u64,
+    /// `None` if the outcome is unknown.
+    pub status: Option<u16>,
+    /// The mock endpoint answers with the ID of the request.
+    pub body: String,
+    /// How often the handler has committed.
+    pub runs: u32,
 }
 
 /// The outcome of an operation.

@@ -10,6 +10,8 @@
 //! | `presence` | data that a service keeps for the lifetime of a session |
 //! | `expiry` | rows that are visible until they expire, and timers that succeed once |
 //! | `journal` | HTTP calls, which run at most once and in order |
+//! | `streams` | events, which each consumer sees once and in order |
+//! | `requests`, `pushes` | what arrives at an endpoint, and the outcomes that handlers record |
 //!
 //! A checker reports a violation only if no correct cluster could have given the same answers.
 
@@ -23,8 +25,11 @@ pub mod list;
 pub mod live;
 pub mod order;
 pub mod presence;
+mod pushes;
 pub mod register;
+pub mod requests;
 pub mod seats;
+mod streams;
 pub mod trigger;
 
 use crate::chaos::history::{History, Operation, SessionNotice, Workload};
@@ -57,6 +62,7 @@ pub fn check(history: &History) -> Vec<Verdict> {
 fn outcome(history: &History, workload: Workload) -> Outcome {
     let operations: Vec<&Operation> = history.of(workload).collect();
     let notices: Vec<&SessionNotice> = history.notices.iter().filter(|notice| notice.workload == workload).collect();
+    let valid = Outcome::Valid { operations: operations.len() };
     let found = match workload {
         Workload::Register => register::check(&operations),
         Workload::List => list::check(&operations),
@@ -68,6 +74,8 @@ fn outcome(history: &History, workload: Workload) -> Outcome {
         Workload::Presence => presence::check(&operations, &notices),
         Workload::Expiry => expiry::check(&operations),
         Workload::Journal => journal::check(&operations),
+        Workload::Courier => check_courier(&operations).err().unwrap_or(valid),
+        Workload::Ticker => streams::check(&operations).err().unwrap_or(valid),
     };
     match found {
         Outcome::Valid { .. } if history.is_cut => Outcome::Unknown("the history is incomplete".to_owned()),
@@ -75,6 +83,17 @@ fn outcome(history: &History, workload: Workload) -> Outcome {
         Outcome::Violation(why) if history.is_cut => Outcome::Unknown(format!("the history is incomplete ({why})")),
         found => found,
     }
+}
+
+fn check_courier(operations: &[&Operation]) -> Result<(), Outcome> {
+    let stream = streams::check(operations)?;
+    requests::check(operations, &stream)?;
+    pushes::check(operations, &stream)
+}
+
+/// Reports a violation, with the operation that shows it.
+fn violation<T>(what: &str, operation: &Operation) -> Result<T, Outcome> {
+    Err(Outcome::Violation(format!("{what}: {}", describe(operation))))
 }
 
 /// Describes an operation so that it can be found in the history.
