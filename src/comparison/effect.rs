@@ -1,4 +1,4 @@
-//! What an entry has done: its outcome, and the rows and timers that it has changed.
+//! What an entry has done: its outcome, the rows and timers that it has changed, its events and its requests.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,10 +8,10 @@ use bytes::Bytes;
 use super::{Invocation, JsonAnswer, interface_of};
 use crate::component::Moment;
 use crate::interface::Interface;
-use crate::machine::{Applied, ComponentSource, Fault, Machine, Outcome, Rulings};
+use crate::machine::{Applied, ComponentSource, Event, Fault, Machine, Outcome, Rulings, Stream};
 use crate::protocol::{CommandError, CommandReply, DataItem, DataPart, DataRead, LogRecord};
 use crate::raft::Entry;
-use crate::service::{Service, StoreError, Trace, View, split_changes};
+use crate::service::{PendingRequest, Service, StoreError, Trace, View, split_changes};
 
 /// What a machine has made of an entry.
 pub(crate) struct Effect {
@@ -28,6 +28,8 @@ pub(crate) struct Effect {
     pub(super) trace: Trace,
     /// The interface by which the reply is encoded.
     pub(crate) interface: Option<Arc<Interface>>,
+    /// The streams that the component itself emits into. Those of tables only repeat the changes of rows.
+    pub(crate) streams: Vec<Stream>,
 }
 
 /// What names a [`DataItem`].
@@ -56,7 +58,9 @@ impl Effect {
         let timers = trace.timers().collect();
         let fired = trace.fired.clone();
         let interface = interface_of(machine);
-        Self { applied, views: None, timers, fired, crashes: Vec::new(), at: machine.moment(), trace, interface }
+        let streams = machine.declared_streams().iter().filter(|stream| !stream.is_table).cloned().collect();
+        let at = machine.moment();
+        Self { applied, views: None, timers, fired, crashes: Vec::new(), at, trace, interface, streams }
     }
 
     /// Applies an entry. After a [`Fault::Guest`], a service is as it was before.
@@ -114,6 +118,18 @@ impl Effect {
         };
         let keys = keys.into_iter().map(|key| ItemId::Key(Bytes::copy_from_slice(key)));
         keys.chain(self.timers.iter().cloned().map(ItemId::Timer))
+    }
+
+    /// What the component has emitted into a stream. Consumers cannot see the order between streams.
+    pub(crate) fn events<'a>(&'a self, stream: &'a str) -> impl Iterator<Item = &'a Bytes> {
+        let events = self.applied.events.iter().filter(move |event| &*event.stream == stream);
+        events.map(|Event { data, .. }| data)
+    }
+
+    /// The requests that a service has recorded, in order. It takes the views.
+    pub(crate) fn requests(&self) -> Result<Vec<PendingRequest>, StoreError> {
+        let Some((before, after)) = &self.views else { return Ok(Vec::new()) };
+        after.requests_after(before.last_id()?)
     }
 
     /// The items of a service that are different after the entry, among those that `is_wanted` selects.

@@ -2,9 +2,11 @@
 
 use std::mem::{discriminant, take};
 
+use super::events::{EventId, compare_events, has_same_events};
 use super::fork::last_id;
 use super::lagging_view::LaggingView;
-use super::text::{describe_item, describe_keys, shown};
+use super::requests::Requests;
+use super::text::{describe_event, describe_item, describe_keys, describe_request, shown};
 use super::writes::{compare_items, has_same_bytes};
 use super::{Answer, Answers, Effect, Fork, Invocation, ItemId};
 use crate::description::Agreement;
@@ -28,9 +30,19 @@ pub(crate) struct Compared {
     pub(crate) old: Effect,
     pub(crate) new: Effect,
     pub(crate) has_same_answer: bool,
+    /// Of the rows, timers, requests and events.
     pub(crate) writes: Agreement,
-    /// The first row or timer that differs.
-    item: Option<ItemId>,
+    first_difference: Option<Part>,
+    /// Empty unless the effects have views.
+    requests: Requests,
+}
+
+/// A part of an effect.
+enum Part {
+    Item(ItemId),
+    /// The request at this position.
+    Request(usize),
+    Event(EventId),
 }
 
 impl Comparison {
@@ -69,7 +81,9 @@ impl Comparison {
             Some(invocation) => answers(invocation, &old, &new).agree(),
             None => old.is_retry() || discriminant(&old.applied.outcome) == discriminant(&new.applied.outcome),
         };
-        let (writes, item) = if has_same_answer && has_same_bytes(&old, &new) {
+        let mut requests = Requests::default();
+        let is_identical = has_same_answer && has_same_bytes(&old, &new) && has_same_events(&old, &new);
+        let (writes, first_difference) = if is_identical {
             (Agreement::Same, None)
         } else {
             old.views = self.old_view.around_last()?;
@@ -77,11 +91,20 @@ impl Comparison {
             if let (Some((_, old)), Some((_, new))) = (&old.views, &new.views) {
                 self.last_ids = [old.last_id()?, new.last_id()?];
             }
-            compare_items(&old, &new)?
+            requests = Requests::of(&old, &new)?;
+            compare_parts(&old, &new, &requests)?
         };
 
-        self.is_stale |= !has_same_answer || writes.is_different() || new.is_fatal();
-        Ok(invocation.map(|invocation| Compared { invocation, old, new, has_same_answer, writes, item }))
+        self.is_stale |= !has_same_answer || writes.is_different() || new.is_fatal() || !requests.has_same_ids();
+        Ok(invocation.map(|invocation| Compared {
+            invocation,
+            old,
+            new,
+            has_same_answer,
+            writes,
+            first_difference,
+            requests,
+        }))
     }
 }
 
@@ -95,24 +118,53 @@ impl Compared {
     }
 
     /// What the old and the new build have done, in a line each: the answer, and the keys that a backend has changed.
-    /// If the answers of services agree, the first item that does not follows.
+    /// If the answers agree, the first item, request or event that does not follows.
     pub(crate) fn describe(&self) -> Result<[String; 2], StoreError> {
         let mut lines = self.answers().describe();
-        let item = self.item.as_ref().filter(|_| self.has_same_answer);
-        for (line, effect) in lines.iter_mut().zip([&self.old, &self.new]) {
+        let part = self.first_difference.as_ref().filter(|_| self.has_same_answer);
+        for ((line, effect), requests) in lines.iter_mut().zip([&self.old, &self.new]).zip(&self.requests.0) {
             if effect.interface.is_none() {
                 *line += &describe_keys(&effect.applied.changed);
-            } else if let Some((id, (_, state))) = item.zip(effect.views.as_ref()) {
-                *line += &describe_item(id.read(state)?.as_ref(), state.description());
+            }
+            match (part, &effect.views) {
+                (Some(Part::Item(id)), Some((_, state))) => {
+                    *line += &describe_item(id.read(state)?.as_ref(), state.description());
+                }
+                (Some(&Part::Request(position)), Some((_, state))) => {
+                    let request = requests.get(position);
+                    *line += &describe_request(position, request.map(|it| &it.pending));
+                    line.extend(request.map(|it| describe_item(it.timer.as_ref(), state.description())));
+                }
+                (Some(Part::Event(EventId { stream, position })), _) => {
+                    let event = effect.events(stream).nth(*position).map(|event| &event[..]);
+                    let declared = effect.streams.iter().find(|it| it.name == *stream);
+                    line.extend(declared.map(|stream| describe_event(stream, *position, event)));
+                }
+                _ => {}
             }
         }
-        if let (Some(_), Agreement::Different(path)) = (item, &self.writes)
+        if let (Some(_), Agreement::Different(path)) = (part, &self.writes)
             && !path.is_empty()
         {
             lines[1] += &format!(" ({} differs)", shown(path));
         }
         Ok(lines)
     }
+}
+
+/// Compares all but the answers, and also returns the first part that differs.
+fn compare_parts(old: &Effect, new: &Effect, requests: &Requests) -> Result<(Agreement, Option<Part>), StoreError> {
+    let (of_items, item) = compare_items(old, new, &requests.timers())?;
+    let ((of_requests, request), (of_events, event)) = (requests.compare(), compare_events(old, new));
+    let parts = [
+        (of_items, item.map(Part::Item)),
+        (of_requests, request.map(Part::Request)),
+        (of_events, event.map(Part::Event)),
+    ];
+    let worse = |first: (Agreement, _), next: (Agreement, _)| {
+        if first.0.is_different() || first.0 >= next.0 { first } else { next }
+    };
+    Ok(parts.into_iter().fold((Agreement::Same, None), worse))
 }
 
 fn answers<'a>(invocation: &'a Invocation, old: &'a Effect, new: &'a Effect) -> Answers<'a> {

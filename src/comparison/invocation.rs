@@ -24,6 +24,8 @@ pub(crate) struct Invocation {
     pub(crate) data: Option<Bytes>,
     /// That of the service which gets the call.
     pub(crate) interface: Option<Arc<Interface>>,
+    /// Whether it brings responses or a webhook. Their handlers run in a later entry, as timers.
+    is_delivery: bool,
 }
 
 impl Invocation {
@@ -32,7 +34,8 @@ impl Invocation {
         let interface = interface_of(machine);
         let (index, time_ms) = (entry.index, entry.time_ms);
         let (function, caller) = ("(upgrade)".to_owned(), Caller::default());
-        let mut invocation = Self { index, time_ms, function, caller, request_id: None, data: None, interface };
+        let mut invocation =
+            Self { index, time_ms, function, caller, request_id: None, data: None, interface, is_delivery: false };
         let mut command = match &entry.payload {
             Payload::Data(data) => Command::decode(data).ok()?,
             Payload::Upgrade(_) => return Some(invocation),
@@ -65,11 +68,15 @@ impl Invocation {
             Command::ChangeSettings { by, .. } => ("settings", by),
             Command::ChangeTimer { by, .. } => ("change-timer", by),
             Command::WriteData { by, write: DataWrite::Import(_) } | Command::Import { by, .. } => ("import", by),
-            Command::Outside { by, command } if !matches!(*command, OutsideCommand::Pushed { .. }) => {
-                (command.name(), by)
-            }
-            Command::Outside { .. }
-            | Command::WriteData { write: DataWrite::Prepare(_), .. }
+            Command::Outside { by, command } => match *command {
+                OutsideCommand::Change(_) => (command.name(), by),
+                OutsideCommand::Responses(_) | OutsideCommand::Webhook(_) => {
+                    (invocation.caller, invocation.is_delivery) = (Caller::host(), true);
+                    (command.name(), None)
+                }
+                OutsideCommand::Pushed { .. } => return None,
+            },
+            Command::WriteData { write: DataWrite::Prepare(_), .. }
             | Command::OpenSession(_)
             | Command::RaiseLevel { .. }
             | Command::SetSeed { .. }
@@ -83,7 +90,7 @@ impl Invocation {
     }
 
     pub(crate) fn runs_component(&self) -> bool {
-        self.data.is_some() || self.caller.is_host
+        self.data.is_some() || self.caller.is_host && !self.is_delivery
     }
 
     pub(crate) fn runs_timers(&self) -> bool {

@@ -5,21 +5,23 @@
 //! difference does not cause thousands.
 //!
 //! A service reports all its writes, so a difference is found at its own entry. The host cannot see into a backend, so
-//! there it is found at the first entry whose reply or changed keys show it.
+//! there it is found at the first entry whose reply, changed keys or events show it.
 //!
 //! - [`Invocation`] is what an entry asks for, and [`Effect`] what a build has made of it.
-//! - [`Comparison`] compares two effects, by their `answers` and their `writes`.
+//! - [`Comparison`] compares two effects, by their `answers`, `writes`, `requests` and `events`.
 //! - [`Lockstep`] runs both builds in turn. A replay runs them on two threads instead.
 //! - `json` converts calls between signatures, and `text` formats bounded, printable reports.
 
 mod answers;
 mod effect;
 mod entries;
+mod events;
 mod fork;
 mod invocation;
 mod json;
 mod lagging_view;
 mod lockstep;
+mod requests;
 #[cfg(test)]
 pub(crate) mod tests;
 mod text;

@@ -1,4 +1,4 @@
-//! Formats calls, answers and writes for reports. They contain users' text, so they are cut and escaped.
+//! Formats calls, answers and effects for reports. They contain users' text, so they are cut and escaped.
 
 use std::fmt::{self, Write as _};
 
@@ -6,9 +6,11 @@ use serde_json::Value as Json;
 
 use super::{JsonAnswer, JsonCall};
 use crate::codegen::escape::is_misleading;
-use crate::component::Key;
+use crate::component::{Key, Stream};
+use crate::description::streams::EventFormat;
 use crate::description::{Description, guess_json};
-use crate::protocol::{BackendFault, CommandError, CommandReply, DataItem};
+use crate::protocol::{BackendFault, CommandError, CommandReply, DataItem, HttpRequest};
+use crate::service::PendingRequest;
 
 /// Maximum size of the arguments of a call, of a value, or of a refusal, in bytes.
 const MAX_VALUE_BYTES: usize = 400;
@@ -65,6 +67,24 @@ pub(super) fn describe_item(item: Option<&DataItem>, description: Option<&Descri
     // The parts are cut one by one, so that a long row does not hide the name of its table.
     let parts = json.as_object().into_iter().flatten().map(|(name, value)| format!("\"{name}\":{}", shown(value)));
     format!(", left {{{}}}", parts.collect::<Vec<_>>().join(","))
+}
+
+/// Continues an answer with the event at a position in a stream.
+pub(super) fn describe_event(stream: &Stream, position: usize, event: Option<&[u8]>) -> String {
+    let (name, number) = (&stream.name, position + 1);
+    let Some(event) = event else { return format!(", emitted no event {number} into {name}") };
+    let json = EventFormat::parse(&stream.format).ok().flatten().and_then(|format| format.to_json(event).ok());
+    format!(", emitted {} as event {number} into {name}", json.map_or_else(|| quote(event), |json| shown(&json)))
+}
+
+/// Continues an answer with the request at a position.
+pub(super) fn describe_request(position: usize, request: Option<&PendingRequest>) -> String {
+    let Some(PendingRequest { endpoint, request, .. }) = request else {
+        return format!(", sent no request {}", position + 1);
+    };
+    let HttpRequest { method, path, headers, body } = request;
+    let headers = shown(&serde_json::json!(headers));
+    format!(", sent {method} {} to {endpoint} with the headers {headers} and the body {}", shown(path), quote(body))
 }
 
 fn quote(bytes: &[u8]) -> String {

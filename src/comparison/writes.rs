@@ -16,10 +16,15 @@ pub(super) fn has_same_bytes(old: &Effect, new: &Effect) -> bool {
     old_keys.eq(new_keys)
 }
 
-/// Compares each item that either service has written, and also returns the first that differs. A backend only reports
-/// keys.
-pub(super) fn compare_items(old: &Effect, new: &Effect) -> Result<(Agreement, Option<ItemId>), StoreError> {
-    let [old_ids, new_ids] = [old, new].map(|effect| effect.written().collect::<BTreeSet<_>>());
+/// Compares each item that either service has written, except those that are `skipped`, and also returns the first that
+/// differs. A backend only reports keys.
+pub(super) fn compare_items(
+    old: &Effect,
+    new: &Effect,
+    skipped: &BTreeSet<ItemId>,
+) -> Result<(Agreement, Option<ItemId>), StoreError> {
+    let [old_ids, new_ids] =
+        [old, new].map(|effect| effect.written().filter(|id| !skipped.contains(id)).collect::<BTreeSet<_>>());
     let (Some((_, old_state)), Some((_, new_state))) = (&old.views, &new.views) else {
         return Ok((Agreement::same_if(old_ids == new_ids), None));
     };

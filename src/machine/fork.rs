@@ -8,7 +8,7 @@ use crate::feature_level::FeatureLevel;
 use crate::machine::deadline::Postponed;
 use crate::machine::instance::Instance;
 use crate::machine::upgrade::refusal_as_value;
-use crate::machine::{Budget, ComponentSource, Factory, Fault, Genesis, Machine};
+use crate::machine::{Budget, ComponentSource, Factory, Fault, Genesis, Machine, Stream};
 use crate::service::Service;
 use crate::types::{Digest, Index};
 
@@ -62,6 +62,12 @@ impl Machine {
             Instance::Backend(_) => None,
             Instance::Service(service) => Some(service),
         }
+    }
+
+    /// The streams that the component declares.
+    #[must_use]
+    pub fn declared_streams(&self) -> &[Stream] {
+        self.instance.streams()
     }
 
     /// Prepares the state for a new cluster that might run beside the original. Its entries follow `after`, which must

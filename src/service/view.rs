@@ -10,7 +10,7 @@ use crate::service::call::component::Component;
 use crate::service::call::overlay::Overlay;
 use crate::service::call::{authorization, reads};
 use crate::service::data::reads::{DataReader, DataSink};
-use crate::service::{KeyRange, State, StoreError, Trace, ViewAnswer};
+use crate::service::{KeyRange, PendingRequest, State, StoreError, Trace, ViewAnswer};
 
 /// An immutable snapshot of a service's state. Any number of threads can use it at the same time.
 #[derive(Clone)]
@@ -110,6 +110,14 @@ impl View {
         let names =
             KeyRange { start: Bytes::copy_from_slice(name.as_bytes()), end: Some(reads::after(name.as_bytes())) };
         Ok(Overlay::new(self.state.clone()).timer_items(&names, 1)?.0.pop())
+    }
+
+    /// The pending requests with higher IDs than this, in order.
+    ///
+    /// # Errors
+    /// [`StoreError`] if this node cannot read the state.
+    pub fn requests_after(&self, id: u64) -> Result<Vec<PendingRequest>, StoreError> {
+        self.state.requests_after(id).collect()
     }
 
     /// Converts a row of an earlier version of its table, as an upgrade would. `None` for any other item.

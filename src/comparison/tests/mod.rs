@@ -2,6 +2,7 @@
 
 mod answers;
 mod differences;
+mod outside;
 mod sequences;
 
 use std::sync::Arc;
