@@ -119,7 +119,9 @@ impl DeletedItems {
             self.supersede(id);
             self.unsaved.remove(id);
         }
-        for change in effect.changes(&|id| !fired.contains(id))? {
+        // An import refuses the timers of requests and webhooks.
+        let is_of_host = |id: &ItemId| matches!(id, ItemId::Timer(name) if description.is_timer_of_host(name));
+        for change in effect.changes(&|id| !fired.contains(id) && !is_of_host(id))? {
             if keys.contains(&change.id) {
                 self.add(change, description);
             } else {

@@ -42,8 +42,19 @@ impl Filter {
 
     /// The functions that the filter names, but that neither the machine's service nor the host has.
     pub(crate) fn unknown_functions(&self, machine: &Machine) -> Vec<&str> {
-        const OF_HOST: [&str; 8] =
-            ["command", "timers", "session-end", "import", "upgrade", "settings", "access", "change-timer"];
+        const OF_HOST: [&str; 11] = [
+            "command",
+            "timers",
+            "session-end",
+            "import",
+            "upgrade",
+            "settings",
+            "access",
+            "change-timer",
+            "responses",
+            "webhook",
+            "outbound",
+        ];
         let is_known = |name: &str| {
             OF_HOST.contains(&host_name(name))
                 || machine.service().is_some_and(|it| it.interface().find(name).is_some())

@@ -235,7 +235,7 @@ impl Replay {
         let head = self.machine().snapshot_head(self.restored.meta(Configuration::default()));
         let component = self.components.bytes(head.backend).expect("the machine runs it").clone();
         let machine = &mut self.restored.machine;
-        let state_bytes = machine.service().map(|service| service.usage().bytes);
+        let state_bytes = machine.service().map(|service| service.state().stored_bytes());
         let state_bytes = state_bytes.or(machine.memory().map(|memory| memory.used_bytes)).unwrap_or(0);
         let header = BackupHeader {
             peer: None,

@@ -18,7 +18,7 @@ impl Replay {
     }
 
     /// Applies the [upcoming](Self::upcoming) entry, and returns what it did if `invocation` is given. Retries, and
-    /// entries of the host that change nothing in a service, are left out.
+    /// timers and ends of sessions that change nothing in a service, are left out.
     pub(crate) fn step(&mut self, invocation: Option<Invocation>) -> Result<Option<Step>, HistoryError> {
         let Some(invocation) = invocation else { return self.apply_next().map(|_| None) };
         let before = self.machine().service().map(Service::view);
@@ -26,7 +26,10 @@ impl Replay {
         effect.views = before.zip(self.machine().service().map(Service::view));
         // A backend need not report what it changes.
         let is_known_to_be_idle = effect.views.is_some() && effect.applied.changed.is_empty();
-        let is_idle = invocation.caller.is_host && is_known_to_be_idle && effect.crashes.is_empty();
+        let is_idle = invocation.caller.is_host
+            && invocation.runs_component()
+            && is_known_to_be_idle
+            && effect.crashes.is_empty();
         Ok((!is_idle && !effect.is_retry()).then_some(Step { invocation, effect }))
     }
 

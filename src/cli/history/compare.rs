@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::moment::progress;
 use super::records;
-use super::text::{call_as_text, effect_as_text};
+use super::text::{LISTS, call_as_text, effect_as_text};
 use crate::cli::common::output::{Failure, Output, print_next};
 use crate::cli::common::printable::in_line;
 use crate::comparison::Compared;
@@ -80,22 +80,25 @@ fn as_json(Compared { invocation, old, new, .. }: &Compared) -> Result<Value, Fa
 fn as_text(json: &Value) -> String {
     let mut lines = vec![call_as_text(json)];
     for (build, other) in [("old", "new"), ("new", "old")] {
-        // Only the first changes are shown, so those that both builds have made come last.
-        let others = json[other]["changes"].as_array().into_iter().flatten();
-        let (mut effect, others) = (json[build].clone(), others.map(gist).collect::<BTreeSet<_>>());
-        if let Value::Array(changes) = &mut effect["changes"] {
-            changes.sort_by_cached_key(|change| others.contains(&gist(change)));
+        // Only the beginning of each list is shown, so what both builds have done comes last.
+        let mut effect = json[build].clone();
+        for (name, _) in LISTS {
+            let others: BTreeSet<_> = json[other][name].as_array().into_iter().flatten().map(gist).collect();
+            if let Some(Value::Array(list)) = effect.get_mut(name) {
+                list.sort_by_cached_key(|item| others.contains(&gist(item)));
+            }
         }
         lines.push(format!("  {build}: {}", effect_as_text(&effect, "       ")));
     }
     lines.join("\n") + "\n"
 }
 
-/// What the builds must agree on about a change.
-fn gist(change: &Value) -> String {
-    let after = change.get("converted").unwrap_or(&change["after"]);
-    let others = ["table", "key", "key_base64", "raw_key", "timer", "expires_ms_after", "session_after"];
-    json!([others.map(|name| &change[name]), after]).to_string()
+/// What the builds must agree on about a change, an event or a request.
+fn gist(item: &Value) -> String {
+    let after = item.get("converted").unwrap_or(&item["after"]);
+    let of_change = ["table", "key", "key_base64", "raw_key", "timer", "expires_ms_after", "session_after"];
+    let others = ["stream", "data", "kind", "endpoint", "method", "path", "headers", "body"];
+    json!([of_change.map(|name| &item[name]), others.map(|name| &item[name]), after]).to_string()
 }
 
 fn summary_as_json(summary: &FunctionSummary) -> Value {
@@ -138,5 +141,17 @@ mod tests {
         };
         let text = as_text(&json!({ "old": build(7), "new": build(8) }));
         assert!(text.contains("t 30: null -> 7") && text.contains("t 30: null -> 8"), "{text}");
+    }
+
+    #[test]
+    fn so_are_the_event_and_the_request_that_differ() {
+        let build = |last: u64| {
+            let value = |position: u64| if position == 30 { last } else { 0 };
+            let event = |position| json!({ "stream": "s", "data": value(position) });
+            let request = |position| json!({ "id": last + position, "kind": "k", "endpoint": "e", "method": "PUT", "path": value(position) });
+            json!({ "events": (1..=30).map(event).collect::<Value>(), "requests": (1..=30).map(request).collect::<Value>() })
+        };
+        let text = as_text(&json!({ "old": build(7), "new": build(108) }));
+        assert!(text.contains("event in s: 7") && text.contains("request k to e: PUT 108"), "{text}");
     }
 }

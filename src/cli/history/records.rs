@@ -1,4 +1,4 @@
-//! Formats calls, outcomes and changed rows as JSON.
+//! Formats calls, outcomes, changed rows, events and requests as JSON.
 
 use serde_json::{Map, Value, json};
 
@@ -6,13 +6,14 @@ use crate::cli::common::output::{Failure, bytes_as_json};
 use crate::cli::common::units::utc;
 use crate::comparison::{JsonAnswer, reply_of};
 use crate::description::guess_json;
+use crate::description::streams::EventFormat;
 use crate::history::{Change, Effect, Invocation, ItemId, Step, caller_kind};
 use crate::machine::Outcome;
-use crate::protocol::{CommandError, DataItem, LogCaller, LogRecord};
-use crate::service::View;
+use crate::protocol::{CommandError, DataItem, HttpRequest, LogCaller, LogRecord};
+use crate::service::{PendingRequest, View};
 
 /// The keys of a record and of its changes, as people read them. JSON objects are otherwise printed in alphabetical order.
-const ORDER: [&str; 16] = [
+const ORDER: [&str; 19] = [
     "index",
     "time",
     "function",
@@ -22,6 +23,8 @@ const ORDER: [&str; 16] = [
     "outcome",
     "crashes",
     "changes",
+    "events",
+    "requests",
     "old",
     "table",
     "key",
@@ -29,12 +32,13 @@ const ORDER: [&str; 16] = [
     "before",
     "after",
     "converted",
+    "stream",
 ];
 
 /// Formats a record as one line.
 pub(super) fn line(record: &Value) -> String {
     let field = |(name, value): (&String, &Value)| match &**name {
-        "crashes" | "changes" | "old" | "new" => format!("{}:{}", json!(name), line(value)),
+        "crashes" | "changes" | "events" | "old" | "new" => format!("{}:{}", json!(name), line(value)),
         _ => format!("{}:{value}", json!(name)),
     };
     match record {
@@ -90,9 +94,14 @@ pub(super) fn effect(
         Some(views) => effect.changes(is_wanted)?.iter().map(|it| change(it, (&views.0, &views.1))).collect(),
         None => effect.written().filter(is_wanted).filter_map(key_of_backend).collect(),
     };
-    let crashes = (!effect.crashes.is_empty()).then(|| ("crashes", effect.crashes.iter().map(crash).collect()));
+    let lists = [
+        ("crashes", effect.crashes.iter().map(crash).collect()),
+        ("events", events(effect)?),
+        ("requests", effect.requests()?.iter().map(request).collect()),
+    ];
+    let lists = lists.into_iter().filter(|(_, list)| !list.is_empty()).map(|(name, list)| (name, Value::Array(list)));
     let always = [("outcome", outcome(invocation, effect)), ("changes", changes)];
-    Ok(always.into_iter().chain(crashes).map(|(name, value)| (name.to_owned(), value)).collect())
+    Ok(always.into_iter().chain(lists).map(|(name, value)| (name.to_owned(), value)).collect())
 }
 
 fn crash(LogRecord { function, caller, text, .. }: &LogRecord) -> Value {
@@ -101,6 +110,27 @@ fn crash(LogRecord { function, caller, text, .. }: &LogRecord) -> Value {
         json["timer"] = json!(name);
     }
     json
+}
+
+/// The events of each stream, as consumers get them.
+fn events(effect: &Effect) -> Result<Vec<Value>, Failure> {
+    let mut events = Vec::new();
+    for stream in effect.streams.iter().filter(|stream| effect.events(&stream.name).next().is_some()) {
+        let format = EventFormat::parse(&stream.format).map_err(Failure::failed)?;
+        for event in effect.events(&stream.name) {
+            let data = format.as_ref().map_or_else(|| Ok(bytes_as_json(event)), |format| format.to_json(event));
+            events.push(json!({ "stream": &*stream.name, "data": data.map_err(Failure::failed)? }));
+        }
+    }
+    Ok(events)
+}
+
+fn request(PendingRequest { id, kind, endpoint, key, deadline_ms, request, .. }: &PendingRequest) -> Value {
+    let HttpRequest { method, path, headers, body } = request;
+    json!({
+        "id": id, "kind": kind, "endpoint": endpoint, "method": method, "path": path, "headers": headers,
+        "body": bytes_as_json(body), "idempotency_key": key, "deadline_ms": deadline_ms,
+    })
 }
 
 fn key_of_backend(id: ItemId) -> Option<Value> {
