@@ -6,6 +6,7 @@ use bytes::Bytes;
 use rand::Rng;
 use rand_chacha::ChaCha12Rng;
 
+use super::events::Emitted;
 use super::history::{History, Message, order_hint, shorten, unordered_sum};
 use super::promises::{CheckAbort, Finding, Promise};
 use crate::access::{ANONYMOUS, Access, AccessList};
@@ -228,7 +229,8 @@ impl ReferenceRun {
         } else if first.changed != other.changed {
             format!("it changed {}, but {} on the first instance", other.changed, first.changed)
         } else {
-            "the hash chain differs from the first instance".to_owned()
+            let of_events = first.emitted.difference(&other.emitted);
+            of_events.unwrap_or_else(|| "the hash chain differs from the first instance".to_owned())
         };
         Some(difference + order_hint(first.unordered_sum == other.unordered_sum))
     }
@@ -257,7 +259,8 @@ pub(super) struct AppliedEntry {
     chain: HashChain,
     outcome: String,
     changed: String,
-    /// The digest of the reply and the keys.
+    emitted: Emitted,
+    /// The digest of the reply, the keys and the events.
     unordered_sum: u64,
 }
 
@@ -268,11 +271,13 @@ impl AppliedEntry {
             Some(Err(CommandError::Refused(reason))) => reason.as_bytes(),
             _ => &[],
         };
+        let events = applied.events.iter().flat_map(|event| &event.data);
         Self {
             chain: applied.chain,
             outcome: outcome_as_text(applied),
             changed: changed_as_text(applied),
-            unordered_sum: unordered_sum(reply.iter().chain(applied.changed.iter().flatten())),
+            emitted: Emitted::of(&applied.events),
+            unordered_sum: unordered_sum(reply.iter().chain(applied.changed.iter().flatten()).chain(events)),
         }
     }
 }

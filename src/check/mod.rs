@@ -10,6 +10,7 @@ mod batches;
 mod calls;
 mod context;
 mod error;
+mod events;
 mod history;
 mod plan;
 mod promises;

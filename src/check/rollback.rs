@@ -40,7 +40,7 @@ pub(super) fn check(
             &mut runners,
             || history.describe(entry.index),
             |context, runner| {
-                // The hash chain covers the reply and all writes.
+                // The hash chain covers the reply, all writes and all events.
                 Ok(context.apply(runner, entry, &first.rulings)?.map(|applied| applied.chain))
             },
         )?;

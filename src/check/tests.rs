@@ -220,3 +220,86 @@ fn samples_run_as_their_callers_and_those_that_never_pass_are_named() {
         assert!(sample.contains(price) && sample.contains("only users can trade"), "{sample}");
     }
 }
+
+/// The minimal backend, whose commands each emit a digit into the stream `s`. `digit` is the code that computes it.
+fn emitting(digit: &str) -> &'static [u8] {
+    const PARAMETERS: &str = r#"(param "index" u64) (param "stream-name" string) (param "data" (list u8))"#;
+    let apply = format!(
+        "(loop $each
+          (global.set $seen (i32.add (global.get $seen) (i32.const 1)))
+          (call $emit (i64.load (local.get $commands)) (i32.const 10) (i32.const 1)
+            (i32.rem_u {digit} (i32.const 10)) (i32.const 1))
+          (local.set $commands (i32.add (local.get $commands) (i32.const 40)))
+          (local.set $done (i32.add (local.get $done) (i32.const 1)))
+          (br_if $each (i32.lt_u (local.get $done) (local.get $count))))"
+    );
+    // Each edit inserts its code before a part of the source.
+    let edits = [
+        ("(component $machine", format!(r#"(import "zraft:backend/events@0.1.0" (instance $events (export "emit" (func {PARAMETERS}))))"#)),
+        (
+            "(type $reader-rep (resource",
+            format!(
+                r#"(import "emit" (func $emit {PARAMETERS}))
+                (core module $texts (memory (export "memory") 1) (data (i32.const 0) "0123456789s"))
+                (core instance $texts (instantiate $texts))
+                (alias core export $texts "memory" (core memory $texts))
+                (core func $emit (canon lower (func $emit) (memory $texts)))"#
+            ),
+        ),
+        (r#"(import "host" "new-reader""#, r#"(import "host" "emit" (func $emit (param i64 i32 i32 i32 i32)))"#.to_owned()),
+        (r#"(export "new-reader""#, r#"(export "emit" (func $emit))"#.to_owned()),
+        ("(;apply;)", format!("(local $done i32) {apply}")),
+        (
+            "(;functions;)",
+            r#"(global $seen (mut i32) (i32.const 0))
+            (data (i32.const 128) "\88\00\00\00\01\00\00\00\94\00\00\00\01\00\00\00\00\00\00\00s")
+            (func (export "declare") (result i32) (i32.const 128))"#
+                .to_owned(),
+        ),
+        (
+            r#"(export "version" (func $version))"#,
+            r#"(type $readers-enum (enum "anybody" "users" "admins"))
+            (export $readers "readers" (type $readers-enum))
+            (func $declare (result (list (tuple string $readers))) (canon lift (core func $i "declare") (memory $memory)))
+            (export "declare" (func $declare))"#
+                .to_owned(),
+        ),
+        (r#"(export "zraft:backend/machine"#, r#"(export "zraft:backend/streams@0.1.0" (instance $exported))"#.to_owned()),
+    ];
+    let source = include_str!("../../tests/components/minimal.wat")
+        .replace("(instantiate $machine)", r#"(instantiate $machine (with "emit" (func $events "emit")))"#);
+    let source = edits.iter().fold(source, |source, (part, code)| source.replace(part, &format!("{code} {part}")));
+    wat::parse_str(source).unwrap().leak()
+}
+
+const ONE_OF_EACH: Option<&str> = Some("write a\nquery a");
+
+#[test]
+fn events_that_depend_on_batches_or_on_unsaved_state_are_found() {
+    assert_eq!(report_of(emitting("(i32.const 7)"), "", ONE_OF_EACH).findings, []);
+    for (digit, promise) in [("(local.get $done)", Promise::Batches), ("(global.get $seen)", Promise::Restore)] {
+        let report = report_of(emitting(digit), "", ONE_OF_EACH);
+        assert_eq!(broken_promises(&report), [promise], "{:?}", report.findings);
+        let message = &report.findings[0].message;
+        assert!(message.contains("it emitted '1' into s, but '") && !message.contains("hash table"), "{message}");
+    }
+}
+
+#[test]
+fn other_events_of_a_backend_are_a_difference_after_an_upgrade() {
+    let differences = |new, old| report_of_upgrade(new, Some(old), "", ONE_OF_EACH).upgrades.unwrap().other_writes;
+    let [seven, eight] = ["(i32.const 7)", "(i32.const 8)"].map(emitting);
+    let first = &differences(eight, seven)[0];
+    assert!(first.contains(r#"emitted "8" as event 1 into s, and "", emitted "7" as"#), "{first}");
+
+    let without_streams = wat::parse_str(include_str!("../../tests/components/minimal.wat")).unwrap().leak();
+    assert_eq!(differences(seven, without_streams), [""; 0]);
+}
+
+#[test]
+fn a_service_emits_and_records_requests_in_a_check() {
+    const COURIER: &[u8] = include_bytes!("../../tests/components/courier.wasm");
+    let report = report_of(COURIER, "", Some("write ship [1, \"/parcels\", 60000]\nquery outcome [1]"));
+    assert_eq!(report.findings, []);
+    assert_eq!(report.run.unwrap().refused, 0);
+}

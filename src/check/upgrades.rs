@@ -34,7 +34,7 @@ pub(crate) struct UpgradeSummary {
     pub(crate) calls: usize,
     /// The answers that differ from those of the earlier component. The difference might be intended.
     pub(crate) other_answers: Vec<String>,
-    /// Likewise, the commands that have the same answer, but write something else.
+    /// Likewise, the commands that have the same answer, but write, emit or send something else.
     pub(crate) other_writes: Vec<String>,
 }
 
