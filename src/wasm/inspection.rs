@@ -23,7 +23,7 @@ use super::watchdog::Watchdog;
 use super::world::World;
 use crate::description::Description;
 use crate::interface::Interface;
-use crate::machine::{Backend, Budget, Moment, StartError};
+use crate::machine::{Backend, Budget, Moment, StartError, Stream};
 use crate::settings::Budgets;
 use crate::types::{ClusterId, Digest};
 
@@ -91,6 +91,8 @@ pub struct InitialResources {
 pub struct FirstCalls {
     /// The backend's name for the format of its state.
     pub version: Option<String>,
+    /// The streams that the backend declares.
+    pub streams: Vec<Stream>,
     /// The calls that returned, in order.
     pub calls: Vec<CallUse>,
     /// The size of a snapshot of the empty state, in bytes.
@@ -199,6 +201,7 @@ impl FirstCalls {
     fn run(&mut self, factory: &WasmFactory, config: &[u8]) -> Result<(), StartError> {
         let mut instance = factory.start(Moment::default(), Budget::Configured)?;
         self.record("start", &instance);
+        self.streams = instance.streams().to_vec();
         instance.init(Moment::default(), config)?;
         self.record("init", &instance);
         self.version = Some(instance.version()?);

@@ -61,6 +61,11 @@ pub(crate) fn is_timers(export: &str) -> bool {
     is_of_contract(export, "zraft:backend/timers")
 }
 
+/// Whether an export is the streams of a backend.
+pub(crate) fn is_streams(export: &str) -> bool {
+    is_of_contract(export, "zraft:backend/streams")
+}
+
 /// Whether an export is the description of a service.
 #[must_use]
 pub fn is_description(export: &str) -> bool {

@@ -1,12 +1,15 @@
-//! Formats the tables, indexes and timers that a service declares in its description.
+//! Formats the tables, indexes, streams, timers, requests and webhooks that a service declares in its description.
 
 use crate::cli::common::printable::in_line;
-use crate::description::{DataType, Description, Table};
+use crate::description::{DataType, Description, StreamDeclaration, Table, TimerKind, WebhookDeclaration};
 
 /// Formats everything except the functions, one item per line.
 pub(super) fn lines(description: &Description) -> Vec<String> {
     let mut lines: Vec<_> = description.tables.iter().flat_map(table_lines).collect();
-    lines.extend(description.timers.iter().map(|timer| format!("timer    {}: {}", timer.name, text(&timer.data))));
+    for StreamDeclaration { name, data, readers } in &description.streams {
+        lines.push(format!("stream   {name}: {}, read by {readers}", text(data)));
+    }
+    lines.extend(description.timers.iter().map(timer_line));
     let claims = description.rules().claims;
     if !claims.is_empty() {
         lines.push(format!("claims   {}", Vec::from_iter(claims).join(", ")));
@@ -30,7 +33,22 @@ fn table_lines(table: &Table) -> Vec<String> {
     lines.extend(table.computed_indexes.iter().map(|index| {
         format!("  index  {}: {}, computed by the service, version {}", index.name, text(&index.key), index.version)
     }));
+    lines.extend(table.changes.iter().map(|readers| format!("  stream of its changes, read by {readers}")));
     lines
+}
+
+/// Leaves out the types that the host prescribes for responses and webhooks.
+fn timer_line(TimerKind { name, data, endpoint, webhook }: &TimerKind) -> String {
+    match (endpoint, webhook, data) {
+        (Some(endpoint), _, DataType::Tuple(parts)) if let Some(state) = parts.first() => {
+            format!("request  {name}: {}, to the endpoint {endpoint}", text(state))
+        }
+        (_, Some(WebhookDeclaration { secret, headers }), _) => {
+            let with = if headers.is_empty() { "" } else { ", with the headers " };
+            format!("webhook  {name}, verified by the secret {secret}{with}{}", headers.join(", "))
+        }
+        _ => format!("timer    {name}: {}", text(data)),
+    }
 }
 
 /// Formats a type in full. Its `Display` omits the types of fields and cases.
@@ -90,5 +108,24 @@ mod tests {
             "claims   tenant",
         ];
         assert_eq!(lines(&serde_json::from_value(description).unwrap()), expected);
+    }
+
+    #[test]
+    fn streams_have_their_readers_and_requests_their_endpoints() {
+        let description = json!({
+            "tables": [{ "name": "t", "key": "u8", "row": "u8", "changes": "admins" }],
+            "streams": [{ "name": "trades", "data": "u64", "readers": "users" }],
+            "timers": [
+                { "name": "charge", "data": { "tuple": ["u32", "any"] }, "endpoint": "payments" },
+                { "name": "paid", "data": "any", "webhook": { "secret": "stripe", "headers": ["a", "b"] } },
+            ],
+        });
+        let expected = [
+            "  stream of its changes, read by administrators",
+            "stream   trades: u64, read by users",
+            "request  charge: u32, to the endpoint payments",
+            "webhook  paid, verified by the secret stripe, with the headers a, b",
+        ];
+        assert_eq!(lines(&serde_json::from_value(description).unwrap())[3..], expected);
     }
 }

@@ -9,10 +9,11 @@ use super::{declarations, signatures};
 use crate::cli::common::component_file::read_component;
 use crate::cli::common::output::{Failure, Output};
 use crate::cli::common::units::size;
+use crate::machine::Stream;
 use crate::settings::Settings;
 use crate::wasm::{
     CALL_MEMORY_BYTES, CallUse, Compiled, FirstCalls, Import, ImportSupport, Inspection, Kind, MAX_MEMORIES,
-    MAX_TABLES, is_machine, is_timers,
+    MAX_TABLES, is_machine, is_streams, is_timers,
 };
 
 #[derive(Debug, Args)]
@@ -99,7 +100,7 @@ fn compiled_as_text(compiled: &Compiled, inspection: &Inspection, lines: &mut Ve
             (true, None) => "fits the contract",
             (true, Some(_)) => "required by the contract",
             (false, _) if is_service && export.starts_with("zraft:service/") => "called by zraft",
-            (false, _) if !is_service && is_timers(export) => "called by zraft",
+            (false, _) if !is_service && (is_timers(export) || is_streams(export)) => "called by zraft",
             (false, _) if is_service && !export.starts_with("wasi:") => "can be called",
             (false, _) => "not used",
         };
@@ -132,6 +133,9 @@ fn first_calls_as_text(first_calls: &FirstCalls, memory_budget_bytes: u64, lines
     if let Some(version) = &first_calls.version {
         lines.push(format!("version  {version}"));
     }
+    for Stream { name, readers, .. } in &first_calls.streams {
+        lines.push(format!("stream   {name}, read by {readers}"));
+    }
     for CallUse { call, fuel, fuel_budget, memory_bytes } in &first_calls.calls {
         lines.push(format!(
             "{call:<8} used {fuel} of {fuel_budget} fuel; {} of {} memory in use",
@@ -153,10 +157,19 @@ fn as_json(inspection: &Inspection, memory_budget_bytes: u64) -> Value {
         "component": inspection.compiled.as_ref().map(compiled_as_json),
         "interface": inspection.interface.as_deref(),
         "description": inspection.description.as_deref(),
+        "streams": streams_as_json(inspection),
         "rollback_obstacle": inspection.rollback_obstacle,
         "first_calls": inspection.first_calls.as_ref().map(|calls| first_calls_as_json(calls, memory_budget_bytes)),
         "refused": failure(inspection),
     })
+}
+
+/// The streams of either kind of component, including those of tables.
+fn streams_as_json(inspection: &Inspection) -> Value {
+    let of_service =
+        inspection.description.iter().flat_map(|it| it.readers()).map(|(name, readers)| (&**name, readers));
+    let of_backend = inspection.first_calls.iter().flat_map(|it| &it.streams).map(|it| (&*it.name, &it.readers));
+    of_service.chain(of_backend).map(|(name, readers)| json!({ "name": name, "readers": readers })).collect()
 }
 
 fn compiled_as_json(compiled: &Compiled) -> Value {
