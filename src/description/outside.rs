@@ -22,7 +22,8 @@ impl Description {
 }
 
 impl TimerKind {
-    fn is_set_by_host(&self) -> bool {
+    /// Whether it is a kind of request or webhook.
+    pub(crate) fn is_set_by_host(&self) -> bool {
         self.endpoint.is_some() || self.webhook.is_some()
     }
 

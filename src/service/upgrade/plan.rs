@@ -385,7 +385,7 @@ impl<'a> Plan<'a> {
             if old.is_none() && stored.is_some() {
                 self.changes.push(format!("the data of the timers {name} is checked against its description"));
                 self.checked_timers.push(new);
-            } else if old != Some(new) {
+            } else if old != Some(new) && !new.is_set_by_host() {
                 self.changes.push(format!("the timers {name} have data of type {}", new.data));
             }
             return Ok(());

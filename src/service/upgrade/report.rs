@@ -16,6 +16,7 @@ impl Plan<'_> {
     ) -> Result<UpgradePlan, StoreError> {
         self.refusals.extend(self.check_level(current.level).err());
         self.report_migrations(current.level);
+        self.report_outside(state, current.level)?;
 
         let needs = self.needs(state, true);
         let is_displacing = state.catalog().is_some_and(|catalog| catalog.has_other_pending(&needs));

@@ -5,6 +5,7 @@ mod data;
 mod import;
 mod indexes;
 mod migrations;
+mod outside_plan;
 mod switch_costs;
 
 use std::sync::Arc;
