@@ -11,6 +11,7 @@ use zraft::types::{Incarnation, Index};
 
 use super::backend::{HandOver, hand_over, version_of};
 use super::clients::ClientRequest;
+use super::outside::FIRST_EMITTING;
 use super::seats::{self, guests};
 use super::{HEALED_STEPS, Sim};
 
@@ -32,7 +33,8 @@ impl Sim {
     pub(super) fn describe_service(&mut self) {
         self.step_until(HEALED_STEPS, |sim| sim.leaders().into_iter().any(|leader| sim.takes_claims(leader)));
         let Some(leader) = self.leaders().into_iter().find(|leader| self.takes_claims(*leader)) else { return };
-        self.version = guests::FIRST_DESCRIBED;
+        let may_emit = self.nodes[&leader].replica.feature_level() >= FeatureLevel::EVENTS;
+        self.version = if may_emit { FIRST_EMITTING } else { guests::FIRST_DESCRIBED };
         self.upgrade_to(leader, self.version);
         self.step_until(HEALED_STEPS, |sim| sim.waiting.is_empty());
     }
@@ -80,13 +82,16 @@ impl Sim {
     fn any_setting(&mut self) -> Setting {
         // Clients and the checks of liveness rely on the first settings as bounds.
         let first = self.plan.genesis.settings;
-        match self.rng.random_range(0..9) {
+        match self.rng.random_range(0..11) {
             0 => Setting::MaxLogCount(self.rng.random_range(5..=first.max_log_count)),
             1 => Setting::MaxLogCount(0),
             2 => Setting::KeptLogCount(self.rng.random_range(0..6)),
             3 => Setting::MaxSessions(first.max_sessions + self.rng.random_range(0..2)),
             4 => Setting::MaxUnacknowledged(first.max_unacknowledged + self.rng.random_range(0..2)),
             5 => Setting::Timers(!self.promises.settings().extended.timers),
+            6..8 if self.oracle.level() >= FeatureLevel::EVENTS => {
+                Setting::EventRetentionMs(self.rng.random_range(1_000..4_000))
+            }
             _ => Setting::ArchiveTarget(self.rng.random_bool(0.85).then(|| "vault".parse().expect("a name"))),
         }
     }
@@ -113,9 +118,12 @@ impl Sim {
     fn continue_upgrade(&mut self, leader: Incarnation) {
         let Some(version) = self.administrator.preparing else {
             if self.rng.random_bool(0.1) {
-                let is_named = self.oracle.level() >= FeatureLevel::NAMED_MIGRATIONS && self.rng.random_bool(0.2);
-                self.version =
-                    self.version.max(if is_named { guests::FIRST_NAMED } else { guests::FIRST_DESCRIBED }) + 1;
+                let least = match self.rng.random_range(0..5) {
+                    0 if self.oracle.level() >= FeatureLevel::NAMED_MIGRATIONS => guests::FIRST_NAMED,
+                    1..3 if self.oracle.level() >= FeatureLevel::EVENTS => FIRST_EMITTING,
+                    _ => guests::FIRST_DESCRIBED,
+                };
+                self.version = self.version.max(least) + 1;
                 while hand_over(self.version) != HandOver::Taken && self.rng.random_bool(0.8) {
                     self.version += 1;
                 }
@@ -159,7 +167,9 @@ impl Sim {
     pub(super) fn administer(&mut self, leader: Incarnation, command: Command) {
         let request = ClientRequest::Administer { position: self.administrator.sent.len() };
         let (ticket, deadline_ms) = self.ask(0, leader, request);
-        let level = match command {
+        let level = match &command {
+            Command::ChangeSettings { changes, .. } => changes.iter().map(|it| it.level()).max().expect("a change"),
+            Command::Outside { .. } => FeatureLevel::EVENTS,
             Command::SetSeed { .. } => FeatureLevel::SECRET_SEED,
             Command::Import { .. } => FeatureLevel::CHECKED_IMPORTS,
             _ => FeatureLevel::SETTINGS,
@@ -199,7 +209,7 @@ impl Sim {
             self.administer(leader, command);
             self.step_until(HEALED_STEPS, |sim| sim.waiting.is_empty());
         }
-        if self.version < guests::FIRST_DESCRIBED {
+        if !self.plan.runs_service || self.version < guests::FIRST_DESCRIBED {
             return;
         }
 

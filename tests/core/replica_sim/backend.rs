@@ -1,18 +1,21 @@
 //! An in-process backend that appends numbers to keys. Some numbers are owned by a session and are removed when it
 //! ends. Some numbers are refused, and some crash the backend. The cost of a number depends on the instance's history.
+//! Some versions emit the numbers that they append.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
+use zraft::access::Callers;
 use zraft::machine::{
-    Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, BackendReply, Budget, Factory, Fault,
-    GuestFault, Key, Moment, Origin, StartError, StateReader,
+    Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, BackendReply, Budget, Event, Factory,
+    Fault, GuestFault, Key, Moment, Origin, StartError, StateReader, Stream,
 };
 use zraft::service::ServiceFactory;
 use zraft::types::Digest;
 
+use super::outside::streams_of;
 use super::seats::{self, Seats};
 
 /// Every command has a unique number. Multiples of this one are refused.
@@ -63,6 +66,9 @@ pub struct Numbers {
     is_broken: bool,
     items: Vec<Item>,
     keys: [KeyState; ALL_KEYS.len()],
+    streams: Vec<Stream>,
+    /// The events of the current batch, with their entries.
+    emitted: Vec<(u64, Event)>,
 }
 
 #[derive(Clone, Copy)]
@@ -163,6 +169,13 @@ pub fn key_of(number: u64, is_owned: bool) -> u8 {
 
 pub fn is_refused(number: u64) -> bool {
     number.is_multiple_of(REFUSED)
+}
+
+/// Returns the events that a version emits when it appends a number. Some numbers have two, in an order that matters.
+pub fn events_of(version: u64, number: u64) -> Vec<Event> {
+    let data = [Some(bytes(&[number])), number.is_multiple_of(3).then(|| bytes(&[number, version]))];
+    let Some(stream) = streams_of(false, version).first() else { return Vec::new() };
+    data.into_iter().flatten().map(|data| Event { stream: (*stream).into(), data }).collect()
 }
 
 pub fn words(bytes: &[u8]) -> Vec<u64> {
@@ -266,6 +279,17 @@ fn name_of(version: u64) -> String {
 }
 
 impl Numbers {
+    fn new(VersionFactory { factory, version }: &VersionFactory, wear: u64) -> Self {
+        let stream = |name: &&str| Stream {
+            name: (*name).into(),
+            readers: Callers::Users,
+            is_table: false,
+            format: Bytes::new(),
+        };
+        let streams = streams_of(false, *version).iter().map(stream).collect();
+        Self { factory: factory.clone(), version: *version, wear, streams, ..Self::default() }
+    }
+
     fn check_cost(&mut self, number: u64) -> Result<(), Fault> {
         if self.is_broken {
             return Err(Fault::Guest { kind: GuestFault::Trap, message: "the backend is broken".to_owned() });
@@ -296,7 +320,7 @@ impl Numbers {
 
 impl BackendFactory for VersionFactory {
     fn init(&self, _at: Moment, _config: &[u8]) -> Result<Box<dyn Backend>, StartError> {
-        Ok(Box::new(Numbers { factory: self.factory.clone(), version: self.version, ..Numbers::default() }))
+        Ok(Box::new(Numbers::new(self, 0)))
     }
 
     fn restore(
@@ -305,7 +329,7 @@ impl BackendFactory for VersionFactory {
         origin: &Origin,
         chunks: &mut dyn FnMut() -> Result<Option<Bytes>, String>,
     ) -> Result<Box<dyn Backend>, StartError> {
-        let Self { factory, version } = self;
+        let version = &self.version;
         if let Some(migration) = &origin.migration {
             assert_eq!(number(migration), *version, "the migration data of another version");
             match hand_over(*version) {
@@ -319,7 +343,7 @@ impl BackendFactory for VersionFactory {
         } else {
             assert_eq!(origin.version, name_of(*version), "a snapshot is opened by the version that wrote it");
         }
-        let mut numbers = Numbers { wear: at.index, factory: factory.clone(), version: *version, ..Numbers::default() };
+        let mut numbers = Numbers::new(self, at.index);
         while let Some(chunk) = chunks().map_err(StartError::Source)? {
             for item in words(&chunk).chunks(2) {
                 numbers.push(Item { number: item[0], owner: item[1] }).map_err(StartError::Refused)?;
@@ -338,6 +362,14 @@ impl Backend for Numbers {
         self.budget = budget;
     }
 
+    fn streams(&self) -> &[Stream] {
+        &self.streams
+    }
+
+    fn take_events(&mut self, index: u64) -> Vec<Event> {
+        self.emitted.extract_if(.., |(of, _)| *of == index).map(|(_, event)| event).collect()
+    }
+
     /// The reply is the new state of the number's key.
     fn apply(&mut self, commands: &[BackendCommand]) -> Result<Vec<BackendOutcome>, Fault> {
         self.wear += 1;
@@ -351,6 +383,10 @@ impl Backend for Numbers {
                 self.is_broken = item.number.is_multiple_of(2);
             }
             let reply = self.push(item);
+            if reply.is_ok() {
+                let events = events_of(self.version, item.number);
+                self.emitted.extend(events.into_iter().map(|event| (command.at.index, event)));
+            }
             let changed = if reply.is_ok() { vec![Key::copy_from_slice(&[item.key()])] } else { vec![] };
             Ok(BackendOutcome { reply, changed })
         };

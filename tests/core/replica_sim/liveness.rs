@@ -25,6 +25,7 @@ impl Sim {
         let configuration = self.nodes[&leader].replica.raft().configuration();
         let members: Vec<_> = configuration.members().into_iter().collect();
         self.check_new_requests(leader, &members);
+        self.check_all_is_sent();
         self.check_deadlines_are_met();
         self.step_until(SETTLED_STEPS, Self::is_archive_complete);
         assert!(self.is_archive_complete(), "the archive stays behind; {}", self.describe_nodes());
@@ -33,6 +34,7 @@ impl Sim {
         for (number, _) in std::mem::take(&mut self.unanswered) {
             self.oracle.unknown(number);
         }
+        self.check_consumers(&members);
         let members = || members.iter().map(|node| &self.nodes[node]);
         self.oracle.check_end(members(), &self.promises);
         for node in members() {

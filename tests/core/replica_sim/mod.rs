@@ -1,7 +1,7 @@
 //! Simulates random clusters of complete replicas (Raft, pending requests, sessions and machine) under random faults,
-//! with clients that write, read and use sessions. Every answer is checked immediately against the cluster's history
-//! ([`Oracle`]), and some runs are also checked for linearizability. A seed determines the whole run. To run any range
-//! of seeds:
+//! with clients that write, read and use sessions, and with consumers and endpoints ([`outside`]). Every answer is
+//! checked immediately against the cluster's history ([`Oracle`]), and some runs are also checked for linearizability.
+//! A seed determines the whole run. To run any range of seeds:
 //!
 //! ```text
 //! REPLICA_SIM_FROM=0 REPLICA_SIM_SEEDS=20000 REPLICA_SIM_STEPS=10000 \
@@ -23,6 +23,7 @@ mod membership;
 mod network;
 mod node;
 mod oracle;
+mod outside;
 mod promises;
 mod quiescence;
 mod required_events;
@@ -56,6 +57,7 @@ use history::{History, OperationId};
 use network::InFlight;
 use node::{File, Node, Plan};
 use oracle::Oracle;
+use outside::Outside;
 use promises::SessionPromises;
 use quiescence::Quiet;
 use required_events::MUST_OCCUR;
@@ -142,6 +144,7 @@ struct Sim {
     rollbacks: Rollbacks,
     administrator: Administrator,
     archive: Archive,
+    outside: Outside,
 }
 
 impl Sim {
@@ -196,6 +199,7 @@ impl Sim {
             rollbacks: Rollbacks::new(seed),
             administrator: Administrator::default(),
             archive: Archive::default(),
+            outside: Outside::new(seed),
         };
         for id in (1..=count).map(Incarnation) {
             let mut disk = MemStorage::default();
@@ -253,6 +257,7 @@ impl Sim {
         self.now += 1;
         if is_faulty {
             self.inject_faults();
+            self.run_outside();
             if !self.are_clients_quiet() {
                 (0..CLIENTS).for_each(|client| self.run_client(client));
             }
@@ -330,6 +335,7 @@ fn run(seed: u64, steps: u64) -> Sim {
     }
     (0..steps).for_each(|_| sim.step(true));
     sim.check_liveness();
+    sim.counts.extend(&sim.oracle.streams.counts);
     if let Some(seats) = &sim.oracle.seats {
         sim.counts.extend(&seats.counts);
     }

@@ -15,9 +15,10 @@ use zraft::settings::{Budgets, ClusterSettings};
 use zraft::types::{Digest, HashChain, Index, Term};
 
 use super::backend::{
-    ALL_KEYS, Factories, KeyState, OWNERS, QUERY_HEAD_BYTES, command, number, number_of, version_of, words,
+    ALL_KEYS, Factories, KeyState, OWNERS, QUERY_HEAD_BYTES, command, events_of, number, number_of, version_of, words,
 };
 use super::node::{Node, Plan};
+use super::outside::{StreamModel, Summary};
 use super::promises::SessionPromises;
 use super::seats;
 
@@ -32,6 +33,7 @@ struct Record {
     /// The size of a service's state, which includes the indexes that no query can read yet.
     usage: Option<StateUsage>,
     is_preparing: bool,
+    outside: Summary,
 }
 
 /// The history of the cluster. It grows whenever the first replica reports an entry as applied.
@@ -42,6 +44,7 @@ pub struct Oracle {
     versions: AllVersions,
     /// The model of the cluster's service, if it runs one.
     pub seats: Option<seats::Model>,
+    pub streams: StreamModel,
     /// The component that runs the next entries.
     component: Digest,
     /// The applied entries. The entry with log index `i` is stored at `i - 1`.
@@ -67,8 +70,10 @@ pub struct Oracle {
 impl Oracle {
     pub fn new(Plan { genesis, runs_service, .. }: &Plan) -> Self {
         let factories = Factories::new(*runs_service);
+        let machine = Machine::start(genesis.clone(), &factories.of(genesis.component)).expect("numbers start");
         Self {
-            machine: Machine::start(genesis.clone(), &factories.of(genesis.component)).expect("numbers start"),
+            streams: StreamModel::new(&machine),
+            machine,
             versions: AllVersions(factories),
             seats: runs_service.then(seats::Model::default),
             component: genesis.component,
@@ -166,19 +171,28 @@ impl Oracle {
             let state = query(key).split_off(QUERY_HEAD_BYTES);
             self.states.entry(key.clone()).or_default().push((entry.index, state));
         }
-        if let Outcome::Written(Ok(reply)) | Outcome::Answered { index: _, reply: Ok(reply), .. } = &applied.outcome
-            && !matches!(&applied.outcome, Outcome::Answered { index, .. } if *index != entry.index)
+        let mut events = Vec::new();
+        if let Some(number) = self.follow_command(entry, &applied, promises, now_ms)
+            && let Outcome::Written(Ok(reply)) | Outcome::Answered { reply: Ok(reply), .. } = &applied.outcome
         {
-            let version = words(reply).last().copied();
-            assert_eq!(version, Some(version_of(self.component)), "entry {} is run by another version", entry.index);
+            let version = version_of(self.component);
+            assert_eq!(words(reply).last(), Some(&version), "entry {} is run by another version", entry.index);
+            events = events_of(version, number);
         }
-        self.follow_command(entry, &applied, promises, now_ms);
+        assert_eq!(applied.events, events, "the events of entry {}", entry.index);
         let answer = self.machine.query(&OWNERS).expect("numbers do not die");
         promises.check_owned(&answer.reply.expect("numbers refuse no query"));
         self.record_applied(entry, ruling, applied, promises.settings());
     }
 
-    fn follow_command(&mut self, entry: &Entry, applied: &Applied, promises: &mut SessionPromises, now_ms: u64) {
+    /// Returns the number that the entry has placed in the log, if any.
+    fn follow_command(
+        &mut self,
+        entry: &Entry,
+        applied: &Applied,
+        promises: &mut SessionPromises,
+        now_ms: u64,
+    ) -> Option<u64> {
         if let Outcome::Upgraded { component, .. } = &applied.outcome {
             self.component = *component;
             promises.upgraded(entry.index);
@@ -194,14 +208,19 @@ impl Oracle {
                 | Command::SessionWrite { data, .. },
             ) = (has_run, &command.without_claims())
             {
-                self.record_write(number_of(data), entry.index);
+                let number = number_of(data);
+                self.record_write(number, entry.index);
+                return Some(number);
             }
         }
+        None
     }
 
     fn record_applied(&mut self, entry: &Entry, ruling: Option<&Ruling>, applied: Applied, settings: ClusterSettings) {
         assert_eq!(self.machine.settings(), settings, "the settings at {}", entry.index);
         self.archiving_since = settings.extended.archive_target.map(|_| self.archiving_since.unwrap_or(entry.index));
+        let outside = Summary::of(&self.machine);
+        self.streams.follow(entry, &applied, &self.machine, &outside);
         self.records.push(Record {
             entry: entry.clone(),
             outcome: applied.outcome,
@@ -211,6 +230,7 @@ impl Oracle {
             settings,
             usage: self.machine.service().map(Service::usage),
             is_preparing: self.seats.as_ref().is_some_and(|seats| seats.guests.is_preparing()),
+            outside,
         });
     }
 
@@ -380,7 +400,8 @@ impl Oracle {
     pub fn check_restored(&self, machine: &Machine) {
         let applied = machine.applied().index;
         assert_eq!(machine.chain(), self.chain_at(applied), "a restored machine at {applied} has a wrong hash chain");
-        let Record { settings, usage, .. } = self.record(applied);
+        let Record { settings, usage, outside, .. } = self.record(applied);
+        assert_eq!(Summary::of(machine), *outside, "at {applied}");
         assert_eq!((machine.settings(), machine.service().map(Service::usage)), (*settings, *usage), "at {applied}");
         if let Some(view) = machine.view() {
             let answer = view.query(&Caller::default(), &seats::request(&ALL_KEYS)).expect("no query dies");
@@ -430,6 +451,7 @@ impl Oracle {
             assert_eq!(node.runner.machine().map(Machine::component), Some(self.component), "{}", node.id);
             let state = node.runner.machine().and_then(service_state);
             assert!(state == service_state(&self.machine), "{} has another state", node.id);
+            assert_eq!(node.runner.machine().map(Summary::of), Some(Summary::of(&self.machine)), "{}", node.id);
         }
         for number in self.placed.keys() {
             let fates = [self.acknowledged.contains_key(number), self.unknown.contains(number)];

@@ -121,6 +121,10 @@ impl SessionPromises {
                 assert!(self.level >= FeatureLevel::CHECKED_IMPORTS, "entry {index} is one that not all peers know");
                 assert_eq!(matches!(outcome, Outcome::Denied(_)), by.is_some(), "at {index}: {outcome:?}");
             }
+            Command::Outside { by, .. } => {
+                assert!(self.level >= FeatureLevel::EVENTS, "entry {index} is one that not all peers know");
+                assert_eq!(matches!(outcome, Outcome::Denied(_)), by.is_some(), "at {index}: {outcome:?}");
+            }
             Command::SetSeed { by: None, .. } => {
                 self.level = self.level.max(FeatureLevel::SECRET_SEED);
                 assert_eq!(*outcome, Outcome::Level(self.level), "at {index}");
@@ -155,6 +159,7 @@ impl SessionPromises {
                 Setting::MaxUnacknowledged(count) => base.max_unacknowledged = count,
                 Setting::Timers(are_on) => extended.timers = are_on,
                 Setting::ArchiveTarget(target) => extended.archive_target = target,
+                Setting::EventRetentionMs(ms) => extended.event_retention_ms = ms,
                 other => panic!("the model lacks {other:?}"),
             }
         }

@@ -128,6 +128,7 @@ impl Sim {
         }
         assert_eq!(self.oracle.next_deadline_ms(), None, "something is due, and nothing happens");
         assert!(self.oracle.seats.as_ref().is_none_or(|seats| !seats.has_holds()), "seats are held for ever");
+        assert!(self.oracle.seats.as_ref().is_none_or(|seats| !seats.outside.has_unhandled()), "a handler never runs");
     }
 
     /// Occasionally unloads the machine of a quiesced replica.

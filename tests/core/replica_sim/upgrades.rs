@@ -3,6 +3,7 @@
 
 use rand::Rng;
 use rand::seq::IteratorRandom;
+use zraft::feature_level::FeatureLevel;
 use zraft::machine::Outcome;
 use zraft::protocol::UpgradeRefusal;
 use zraft::raft::{Entry, Payload, Upgrade};
@@ -11,6 +12,7 @@ use zraft::types::{Digest, Incarnation};
 use super::Sim;
 use super::backend::{HandOver, command, component, hand_over, version_of};
 use super::clients::ClientRequest;
+use super::outside::{FIRST_EMITTING, streams_of};
 
 impl Sim {
     /// Asks a leader to upgrade to a new version that a majority of the nodes already has.
@@ -18,6 +20,10 @@ impl Sim {
         let leads = |id: &Incarnation| !self.down.contains(id) && self.nodes[id].replica.raft().is_leader();
         let Some(leader) = self.nodes.keys().copied().filter(leads).choose(&mut self.rng) else { return };
         self.version += 1;
+        // The administrator decides when a service gets streams. A backend is sometimes too early for them.
+        if !self.plan.runs_service && (self.oracle.level() >= FeatureLevel::EVENTS || self.rng.random_bool(0.02)) {
+            self.version = self.version.max(FIRST_EMITTING);
+        }
         self.upgrade_to(leader, self.version);
     }
 
@@ -46,6 +52,10 @@ impl Sim {
             }
             // The model of a service checks the refusals that depend on its rows.
             UpgradeRefusal::Refused(_) if self.plan.runs_service => {}
+            UpgradeRefusal::Refused(reason) if reason.contains("feature level") => {
+                assert!(!streams_of(false, version_of(to)).is_empty(), "{reason}");
+                self.count("upgrade: too early for streams");
+            }
             UpgradeRefusal::Refused(_) => assert_eq!(hand_over(version_of(to)), HandOver::Refused),
             // The new component can also crash on data that ended sessions have left behind.
             UpgradeRefusal::Fault(_) => assert_ne!(hand_over(version_of(to)), HandOver::Refused),

@@ -11,7 +11,9 @@ use zraft::service::limits::MAX_EXPIRED_KEYS;
 use zraft::service::{Completed, Functions, Invocation, KeyRange, Lifetime, Order, Returned, StoreError, Transaction};
 
 use super::super::backend::{Factories, HandOver, check_cost, hand_over, number};
+use super::super::outside::FIRST_EMITTING;
 use super::guests::{self, Guest, TABLES};
+use super::outside::{self, NOTICES, Subject};
 use super::{
     CAPACITY, FAILS_FOR_MS, HOLD_MS, INTERFACE, WORDS, is_mass_expiry, reads_clock, team_of, timer_fails, timer_of,
 };
@@ -67,7 +69,7 @@ impl Functions for Seats {
                     // Use enough fuel to end the batch.
                     fuel = 16 * Machine::MAX_BATCH_WORK;
                 }
-                let returned = match (function, &arguments[..]) {
+                let mut returned = match (function, &arguments[..]) {
                     ("hold", [_, Value::U8(seats), _]) => hold(store, event, *seats, tag),
                     ("sell", _) => sell(store, event),
                     ("refund", _) => refund(store, event),
@@ -75,12 +77,27 @@ impl Functions for Seats {
                     ("present", _) => present(store, event, tag),
                     other => panic!("no function {other:?}"),
                 };
+                if self.version >= FIRST_EMITTING {
+                    returned = returned.and_then(|value| outside::publish(store, tag).map(|()| value));
+                }
                 // A refused call would roll the divergence back.
                 let takes_effect = !matches!(returned, Err(_) | Ok(Some(Value::Result(Err(_)))));
                 let phantom = key(b"junk", &[]);
                 let diverged =
                     if takes_effect && self.factory.diverges() { store.put(phantom, Bytes::new()) } else { Ok(()) };
                 diverged.and(returned).map(Returned::Value)
+            }
+            Invocation::Timer { name, data } if let Some((subject, notice)) = outside::read_timer(name, data) => {
+                let (Subject { number, since_ms }, now_ms) = (subject, store.context().at.time_ms);
+                if now_ms < since_ms + FAILS_FOR_MS {
+                    dies_of(!number)?;
+                }
+                let emitted = store.emit(NOTICES, notice.encode(subject)).map(|()| Returned::Value(None));
+                if timer_fails(number, since_ms, now_ms) {
+                    Err(StoreError::Refused("not yet".to_owned()))
+                } else {
+                    emitted
+                }
             }
             Invocation::Timer { name, data } => {
                 let (event, id) = read_timer(name);

@@ -205,6 +205,11 @@ impl GuestModel {
         }
     }
 
+    /// Returns the rows of a table by their keys.
+    pub fn rows_of(&self, table: usize) -> BTreeMap<u8, Guest> {
+        self.rows.range((table, 0)..(table + 1, 0)).map(|((_, key), guest)| (*key, *guest)).collect()
+    }
+
     pub fn is_preparing(&self) -> bool {
         self.preparation.is_some()
     }

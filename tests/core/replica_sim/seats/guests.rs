@@ -8,6 +8,9 @@ use zraft::machine::{Key, Seed};
 use zraft::protocol::{DataItem, UpgradeTarget};
 use zraft::service::limits::MAX_PIECE_BYTES;
 
+use super::super::outside::FIRST_EMITTING;
+use super::outside;
+
 /// The versions from this one on have a description.
 pub const FIRST_DESCRIBED: u64 = 1_000;
 /// Each version after this one lists one more named migration.
@@ -136,7 +139,7 @@ pub fn target(version: u64) -> UpgradeTarget {
         })
     };
     let describe = || {
-        json!({
+        let mut description = json!({
             "tables": [table(0), table(1)],
             "functions": [
                 { "name": "hold", "kind": "command", "callers": "users" },
@@ -150,7 +153,11 @@ pub fn target(version: u64) -> UpgradeTarget {
             "claims": ["team"],
             "raw": true,
             "migrations": Vec::from_iter((FIRST_NAMED..version).map(|number| number.to_string())),
-        })
+        });
+        if version >= FIRST_EMITTING {
+            outside::declare(&mut description);
+        }
+        description
     };
     let description = (version >= FIRST_DESCRIBED).then(|| describe().to_string());
     UpgradeTarget { description, has_migration: true, drop: Vec::new() }

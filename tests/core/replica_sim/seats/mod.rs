@@ -9,6 +9,8 @@
 //! | `register` | writes or deletes a row of the [`guests`] |
 //! | `present` | marks a client as present at a place until its session ends |
 //!
+//! In later versions, each command also emits an event, and some send a request: see [`outside`].
+//!
 //! The `look` query returns one event or place for each key of [`super::backend`], in the same format, and each number
 //! represents one command. All clients of the simulation therefore work with both components.
 
@@ -16,6 +18,8 @@ mod functions;
 mod guest_model;
 pub mod guests;
 mod model;
+pub mod outside;
+mod outside_model;
 
 use std::sync::{Arc, LazyLock};
 
@@ -140,7 +144,7 @@ fn is_mass_expiry(number: u64) -> bool {
     number % 1_000 == 65
 }
 
-/// Returns whether the timer of a hold fails at `now_ms`.
+/// Returns whether the timer of a hold, a response or a webhook fails at `now_ms`.
 fn timer_fails(id: u64, until_ms: u64, now_ms: u64) -> bool {
     id.is_multiple_of(4) && now_ms < until_ms + FAILS_FOR_MS
 }

@@ -8,18 +8,23 @@ use zraft::access::Claims;
 use zraft::codec;
 use zraft::feature_level::FeatureLevel;
 use zraft::interface::Value;
-use zraft::machine::{Applied, Caller, Command, Key, Machine, Outcome, ReadSet, Seed};
-use zraft::protocol::{CommandError, DataWrite, TimerAction, UpgradeRefusal};
+use zraft::machine::{Applied, Caller, Command, Key, Machine, Outcome, OutsideCommand, ReadSet, Seed};
+use zraft::protocol::{CommandError, DataWrite, OutboundChange, TimerAction, UpgradeRefusal};
 use zraft::raft::{Entry, Payload};
 use zraft::service::limits::{
     FIRST_TIMER_RETRY_MS, MAX_TIMER_ENTRY_FUEL, MAX_TIMER_RETRY_MS, MAX_TIMERS_PER_ENTRY, TIMER_FUEL,
 };
 use zraft::types::SessionId;
 
-use super::super::backend::{ALL_KEYS, HandOver, QUERY_HEAD_BYTES, hand_over, version_of};
+use super::super::backend::{ALL_KEYS, HandOver, QUERY_HEAD_BYTES, hand_over, number, version_of};
+use super::super::outside::FIRST_EMITTING;
 use super::guest_model::GuestModel;
 use super::guests::{FIRST_DESCRIBED, FIRST_NAMED, receipt};
-use super::{CAPACITY, HOLD_MS, WORDS, answer, decode, is_mass_expiry, request, team_of, timer_fails, timer_of};
+use super::outside::{Notice, SECRET, Subject, timeout_ms};
+use super::outside_model::{Handler, OutsideModel};
+use super::{
+    CAPACITY, HOLD_MS, INTERFACE, WORDS, answer, decode, is_mass_expiry, request, team_of, timer_fails, timer_of,
+};
 
 /// A hold or a sale: its event, the entry that created the hold, and its number of seats.
 #[derive(Clone, Copy)]
@@ -30,8 +35,31 @@ struct Ticket {
     until_ms: u64,
 }
 
-/// The timers by due time and name, each with its hold and its failure count.
-type Timers = BTreeMap<(u64, String), (Ticket, u32)>;
+/// What a timer is for.
+#[derive(Clone, Copy)]
+enum Timer {
+    Hold(Ticket),
+    Outside(Handler),
+}
+
+/// The timers by due time and name, each with its failure count.
+type Timers = BTreeMap<(u64, String), (Timer, u32)>;
+
+impl Timer {
+    fn name(self) -> String {
+        match self {
+            Self::Hold(ticket) => timer_of(ticket.event, ticket.id),
+            Self::Outside(handler) => handler.timer(),
+        }
+    }
+
+    fn fails(self, now_ms: u64) -> bool {
+        match self {
+            Self::Hold(ticket) => timer_fails(ticket.id, ticket.until_ms, now_ms),
+            Self::Outside(Handler { subject, .. }) => timer_fails(subject.number, subject.since_ms, now_ms),
+        }
+    }
+}
 
 /// The client that is present at a place.
 struct Presence {
@@ -72,6 +100,7 @@ pub struct Model {
     left: u64,
     version: u64,
     pub guests: GuestModel,
+    pub outside: OutsideModel,
     watched: BTreeMap<u8, Watched>,
     /// The keys whose watchers learn of a hidden hold only when it is deleted.
     untold: BTreeSet<u8>,
@@ -92,6 +121,8 @@ impl Model {
         }
         let has_hidden = self.held.len() < held;
         self.apply(entry, applied, machine);
+        self.outside.check(applied, machine, &self.guests);
+        std::mem::take(&mut self.outside.events).into_iter().for_each(|event| self.count(event));
         std::mem::take(&mut self.guests.events).into_iter().for_each(|event| self.count(event));
         let failing = self.timers.values().filter(|(_, failures)| *failures > 0).count() as u64;
         let usage = machine.service().map(|service| service.usage()).expect("a service has a usage");
@@ -177,6 +208,12 @@ impl Model {
             Outcome::Upgraded { component, .. } => {
                 self.version = version_of(*component);
                 self.guests.upgraded(self.version);
+                if self.version >= FIRST_EMITTING {
+                    if self.outside.pending().next().is_some() {
+                        self.count("request: pending at an upgrade");
+                    }
+                    self.outside.turn_on(&self.guests);
+                }
                 let failing: Vec<_> = self.timers.extract_if(.., |_, (_, failures)| *failures > 0).collect();
                 self.timers.extend(failing.into_iter().map(|((_, name), timer)| ((entry.time_ms, name), timer)));
                 let orphaned = std::mem::take(&mut self.orphaned);
@@ -206,6 +243,11 @@ impl Model {
                 let imported = codec::decode(reply.as_ref().expect("a result")).expect("a result as it was written");
                 self.guests.import_batch(entry, batch, &imported);
             }
+            Command::Outside { command, .. } => {
+                if let Some(is_accepted) = self.apply_outside(entry, *command) {
+                    assert_eq!(reply.is_ok(), is_accepted, "at {}: {reply:?}", entry.index);
+                }
+            }
             call => {
                 let (sender, data) = sender_of(call);
                 match (self.run(entry, &sender, &data), reply) {
@@ -213,8 +255,78 @@ impl Model {
                     (Err(cause), Err(CommandError::Refused(reason))) if reason.contains(cause) => {}
                     (expected, reply) => panic!("the reply of entry {} is {reply:?}, not {expected:?}", entry.index),
                 }
+                if let Ok(reply) = reply
+                    && self.outside.is_on()
+                {
+                    self.publish(entry, &data, reply);
+                }
             }
         }
+    }
+
+    /// Follows what a call has emitted and sent, unless it has returned an error.
+    fn publish(&mut self, entry: &Entry, data: &Bytes, reply: &[u8]) {
+        let (function, _) = decode(data);
+        if matches!(INTERFACE.functions[&function].decode_result(reply), Ok(Some(Value::Result(Err(_))))) {
+            return self.count("events: rolled back with their call");
+        }
+        let subject = Subject { number: super::number_of(data), since_ms: entry.time_ms };
+        self.outside.called(subject);
+        if let Some(deadline_ms) = timeout_ms(subject.number).map(|ms| entry.time_ms + ms) {
+            let handler = self.outside.sent(entry, self.guests.next_id(entry), subject, deadline_ms);
+            self.set_handler(deadline_ms, handler);
+        }
+    }
+
+    /// Returns whether the command must be accepted, or `None` if it is not for the service.
+    fn apply_outside(&mut self, entry: &Entry, command: OutsideCommand) -> Option<bool> {
+        match command {
+            OutsideCommand::Responses(responses) => {
+                for (id, response) in responses {
+                    if self.outside.end(id) {
+                        self.respond(id, Notice::Answered(number(&response.body)), entry.time_ms);
+                    } else {
+                        self.count("request: a late response is ignored");
+                    }
+                }
+            }
+            OutsideCommand::Change(OutboundChange::DropRequest { id }) => {
+                if !self.outside.cut_short(id) {
+                    return Some(false);
+                }
+                self.count("request: dropped");
+                self.respond(id, Notice::Unknown, entry.time_ms);
+            }
+            OutsideCommand::Webhook(delivery) if !self.outside.is_on() || delivery.secret != SECRET => {
+                self.count("webhook: refused");
+                return Some(false);
+            }
+            OutsideCommand::Webhook(delivery) => {
+                let subject = Subject::decode(&delivery.body);
+                if self.outside.is_new_webhook(subject) {
+                    let handler = self.outside.accepted(self.guests.next_id(entry), subject);
+                    self.set_handler(entry.time_ms, handler);
+                } else {
+                    self.count("webhook: duplicate");
+                }
+            }
+            OutsideCommand::Change(_) | OutsideCommand::Pushed { .. } => return None,
+        }
+        Some(true)
+    }
+
+    /// Makes the handler of a request due with its outcome.
+    fn respond(&mut self, id: u64, notice: Notice, now_ms: u64) {
+        let is_its =
+            |_: &_, (timer, _): &mut (Timer, u32)| matches!(timer, Timer::Outside(handler) if handler.id == id);
+        let Some((_, (Timer::Outside(handler), _))) = self.timers.extract_if(.., is_its).next() else {
+            panic!("request {id} has no timer")
+        };
+        self.set_handler(now_ms, Handler { notice, ..handler });
+    }
+
+    fn set_handler(&mut self, at_ms: u64, handler: Handler) {
+        self.timers.insert((at_ms, handler.timer()), (Timer::Outside(handler), 0));
     }
 
     fn not_upgraded(&mut self, entry: &Entry, reason: &str) {
@@ -231,6 +343,13 @@ impl Model {
     /// Returns whether the timer exists.
     fn change_timer(&mut self, name: String, action: TimerAction, now_ms: u64) -> bool {
         let Some((_, timer)) = self.timers.extract_if(.., |(_, other), _| *other == name).next() else { return false };
+        if let (Timer::Outside(Handler { id, .. }), _) = timer {
+            self.count("timer: that of a handler is changed");
+            self.outside.cut_short(id);
+            if action == TimerAction::Drop {
+                self.outside.discard(id);
+            }
+        }
         match action {
             TimerAction::Run => {
                 self.count("timer: made due");
@@ -276,7 +395,7 @@ impl Model {
                     let until_ms = entry.time_ms + HOLD_MS;
                     let ticket = Ticket { event, id: entry.index.0, seats: *seats, until_ms };
                     self.held.push(ticket);
-                    self.timers.insert((until_ms, timer_of(event, entry.index.0)), (ticket, 0));
+                    self.timers.insert((until_ms, timer_of(event, entry.index.0)), (Timer::Hold(ticket), 0));
                     if is_mass_expiry(tag) && self.level >= FeatureLevel::PRESENT_TIME {
                         self.count("service: mass expiry");
                     }
@@ -287,7 +406,7 @@ impl Model {
                 Some(place) => {
                     self.count("service: sold");
                     let ticket = self.held.remove(place);
-                    self.timers.retain(|_, (other, _)| other.id != ticket.id);
+                    self.timers.retain(|_, (timer, _)| !matches!(timer, Timer::Hold(other) if other.id == ticket.id));
                     // Sales are kept in the order of their holds.
                     let place = self.sold.partition_point(|sold| sold.id < ticket.id);
                     self.sold.insert(place, ticket);
@@ -332,12 +451,15 @@ impl Model {
         let most = if self.lone_timers == 0 { self.timers_per_entry() } else { 1 };
         let mut called = 0;
         while called < most
-            && let Some((ticket, failures)) = self.take_due(now_ms)
+            && let Some((timer, failures)) = self.take_due(now_ms)
         {
-            if timer_fails(ticket.id, ticket.until_ms, now_ms) {
-                self.failed(ticket, failures, now_ms);
+            if timer.fails(now_ms) {
+                self.failed(timer, failures, now_ms);
             } else {
-                self.lapsed[usize::from(ticket.event)] += u64::from(ticket.seats);
+                match timer {
+                    Timer::Hold(ticket) => self.lapsed[usize::from(ticket.event)] += u64::from(ticket.seats),
+                    Timer::Outside(handler) => self.outside.handled(handler, now_ms),
+                }
                 if failures > 0 {
                     self.count("service: the retry of a timer succeeds");
                 }
@@ -356,22 +478,29 @@ impl Model {
             self.lone_timers = due;
         } else {
             self.count("service: a timer overflows the stack");
-            self.take_due(now_ms).into_iter().for_each(|(ticket, failures)| self.failed(ticket, failures, now_ms));
+            self.take_due(now_ms).into_iter().for_each(|(timer, failures)| self.failed(timer, failures, now_ms));
         }
     }
 
-    fn failed(&mut self, ticket: Ticket, failures: u32, now_ms: u64) {
+    fn failed(&mut self, timer: Timer, failures: u32, now_ms: u64) {
         if self.level < FeatureLevel::TIMER_RETRIES {
             return self.count("service: a timer is dropped");
         }
+        if matches!(timer, Timer::Outside(_)) {
+            self.count("timer: a handler fails");
+        }
         let at_ms = now_ms + backoff_ms(failures);
-        self.timers.insert((at_ms, timer_of(ticket.event, ticket.id)), (ticket, failures + 1));
+        self.timers.insert((at_ms, timer.name()), (timer, failures + 1));
     }
 
-    fn take_due(&mut self, now_ms: u64) -> Option<(Ticket, u32)> {
+    fn take_due(&mut self, now_ms: u64) -> Option<(Timer, u32)> {
         let timer = self.timers.first_entry().filter(|timer| timer.key().0 <= now_ms)?;
         self.lone_timers = self.lone_timers.saturating_sub(1);
-        Some(timer.remove())
+        let (timer, failures) = timer.remove();
+        if let Timer::Outside(handler) = timer {
+            self.outside.end(handler.id);
+        }
+        Some((timer, failures))
     }
 
     fn end(&mut self, session: SessionId, now_ms: u64) {
