@@ -54,6 +54,7 @@ mod names;
 mod object_store;
 #[cfg(target_os = "linux")]
 mod other_systems;
+mod outside;
 mod poison;
 mod probes;
 mod quiescence;
