@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::{Semaphore, oneshot, watch};
+use tokio::time::Instant;
 
 use crate::machine::{Caller, Machine, StreamAccess, StreamView};
 use crate::protocol::{MAX_STREAMS, Page, ReadEvents, RequestError, Start, StreamRefusal};
@@ -25,6 +26,9 @@ const MAX_READS: usize = 4;
 
 /// Maximum number of tails. It exceeds the number of streams, because an upgrade can replace them.
 const MAX_TAILS: usize = 2 * MAX_STREAMS;
+
+/// For this long after a read barrier, a feed without progress is taken to be idle rather than stuck.
+const CONFIRMED_FOR: Duration = Duration::from_secs(10);
 
 /// Looks at a machine between two of its entries, and must return quickly.
 pub(crate) type Inspection = Box<dyn FnOnce(&Machine) + Send>;
@@ -40,11 +44,23 @@ pub(crate) struct Feed {
     visible: watch::Receiver<Index>,
     reads: Semaphore,
     tails: Mutex<BTreeMap<String, watch::Receiver<Tail>>>,
+    confirmed_at: Mutex<Option<Instant>>,
 }
 
 impl Feed {
     pub(crate) fn new(visible: watch::Receiver<Index>, inspect: impl Fn(Inspection) + Send + Sync + 'static) -> Self {
-        Self { inspect: Box::new(inspect), visible, reads: Semaphore::new(MAX_READS), tails: Mutex::default() }
+        let (inspect, reads) = (Box::new(inspect), Semaphore::new(MAX_READS));
+        Self { inspect, visible, reads, tails: Mutex::default(), confirmed_at: Mutex::default() }
+    }
+
+    /// Notes that the peer has just passed a read barrier.
+    pub(crate) fn confirm(&self) {
+        *self.confirmed_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+    }
+
+    /// Whether the peer has passed a read barrier lately.
+    pub(crate) fn is_confirmed(&self) -> bool {
+        self.confirmed_at.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|at| at.elapsed() < CONFIRMED_FOR)
     }
 
     /// Subscribes to the last entry whose effects are final. A later inspection sees at least that entry.
@@ -85,7 +101,7 @@ impl Feed {
         };
         let (access, page) = match from_tail {
             Some((access, page)) => (access, Ok(page)),
-            None => match self.read(&request.stream, request.start).await? {
+            None => match self.read(&request.stream, request.start, caller.clone()).await? {
                 Some(read) => read,
                 None => return Ok(Err(StreamRefusal::NoSuchStream)),
             },
@@ -97,17 +113,19 @@ impl Feed {
         }))
     }
 
-    /// Reads a page from the machine. `None` if there is no such stream.
+    /// Reads a page from the machine. `None` if there is no such stream. The page of a caller who may not read it is empty.
     async fn read(
         &self,
         stream: &str,
         start: Start,
+        caller: Caller,
     ) -> Result<Option<(StreamAccess, Result<Page, StreamRefusal>)>, RequestError> {
         // A feed that has ended might be that of a stale or diverged peer.
         self.visible.has_changed().map_err(|_| RequestError::NoLeader)?;
         let (stream, visible) = (stream.to_owned(), *self.visible.borrow());
         let read = move |view: Option<StreamView>| {
             let Some(view) = view else { return Ok(None) };
+            let start = if view.access().check(&caller) == Ok(Ok(())) { start } else { Start::Now };
             view.read(start, visible).map(|page| Some((view.access().clone(), page.map_err(StreamRefusal::Expired))))
         };
         self.read_view(move |machine| machine.stream(&stream), read).await
@@ -130,7 +148,7 @@ impl Feed {
         let read = move |start| {
             let (feed, name) = (Arc::clone(&feed), name.clone());
             async move {
-                let (access, page) = feed.read(&name, start).await.ok()??;
+                let (access, page) = feed.read(&name, start, Caller::host()).await.ok()??;
                 Some((access, page.ok()?))
             }
         };

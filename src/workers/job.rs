@@ -139,6 +139,8 @@ pub(crate) enum MachineEvent {
     LiveDeadline(Option<u64>),
     /// Whether the cluster can have anything to send has changed.
     MaySend(bool),
+    /// An inspection has loaded the machine again.
+    Reloaded,
     /// The machine runs a service.
     RunsService,
     /// Enough changes have accumulated that a snapshot is due.

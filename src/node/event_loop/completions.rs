@@ -120,6 +120,7 @@ impl EventLoop {
             MachineEvent::ChangesFull(is_full) => peer.replica.changes_full(is_full),
             MachineEvent::LiveDeadline(at_ms) => peer.replica.live_queries_need_time(at_ms),
             MachineEvent::MaySend(may_send) => peer.may_send = may_send,
+            MachineEvent::Reloaded => peer.has_machine = true,
             MachineEvent::RunsService => peer.replica.runs_service(),
             MachineEvent::SnapshotWanted => peer.replica.want_snapshot(),
             MachineEvent::Deadline(next_ms) => {

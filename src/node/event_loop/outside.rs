@@ -33,18 +33,18 @@ impl EventLoop {
         if peer.replica.quarantine().is_some() {
             return Err(RequestError::Quarantined);
         }
-        if peer.replica.leader().is_none() || usage == FeedUse::Poll && !peer.has_caught_up {
+        let lags = || !peer.has_caught_up || peer.limitation().is_some();
+        if peer.replica.leader().is_none() || usage == FeedUse::Poll && lags() {
             return Err(RequestError::NoLeader);
         }
         let list = &peer.replica.access().list;
         reader.map_or(Ok(()), |reader| list.check_client(reader, Access::Read)).map_err(RequestError::AccessDenied)?;
 
-        // Other polls are answered from memory, and let an idle machine stay unloaded.
-        peer.has_machine |= usage != FeedUse::Poll;
         Ok(PeerFeed {
             name: peer.record.peer.name().to_owned(),
             feed: peer.outside.feed(incarnation, peer.replica.machine().0, &workers),
             sender: peer.outside.sender.as_ref().map(|sender| sender.1.handle.clone()),
+            is_quiescent: peer.is_quiescent(),
         })
     }
 

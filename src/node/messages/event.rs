@@ -291,6 +291,7 @@ pub(in crate::node) struct PeerFeed {
     pub(in crate::node) name: String,
     pub(in crate::node) feed: Arc<Feed>,
     pub(in crate::node) sender: Option<SenderHandle>,
+    pub(in crate::node) is_quiescent: bool,
 }
 
 /// The reply to [`Event::Locate`].

@@ -190,7 +190,11 @@ impl MachineHost {
 
     /// Runs a job that needs the main machine. All other jobs that arrive here are obsolete.
     fn run_on_machine(&mut self, job: MachineJob) -> Result<(), HostError> {
-        let Common { runner: Some(runner), source, .. } = &mut self.common else { return Ok(()) };
+        let Common { runner: Some(runner), source, events, .. } = &mut self.common else { return Ok(()) };
+        if runner.is_unloaded() && matches!(job, MachineJob::Inspect(_)) {
+            // The event loop gives all other jobs itself.
+            events.push(MachineEvent::Reloaded);
+        }
         if job.needs_state()
             && let Err(error) = runner.reload(source)
         {

@@ -74,8 +74,14 @@ impl Listener {
         if read.wait_ms > 0 {
             let PeerFeed { feed, .. } = self.feed(peer.clone(), caller.client.clone(), FeedUse::Poll).await?;
             // A peer that lags might refuse what a current one would not.
-            if let page @ Ok(_) = feed.poll(caller, &read).await? {
-                return Ok(page);
+            if let Ok(page) = feed.poll(caller, &read).await? {
+                // A follower whose disk or machine is stuck looks idle, and would keep its consumers waiting for ever.
+                let is_alive = page.through > page.after.index
+                    || feed.is_confirmed()
+                    || self.feed(peer.clone(), caller.client.clone(), FeedUse::Poll).await?.is_quiescent;
+                if is_alive {
+                    return Ok(Ok(page));
+                }
             }
             read.wait_ms = 0;
         }
@@ -145,7 +151,7 @@ impl Listener {
         let barrier = self.ask(|reply| Event::ReadBarrier { peer: peer.clone(), timeout_ms, reply: reply.into() });
         match barrier.await? {
             Reply::Failed(error) => Err(error),
-            _ => self.feed(peer, caller.client.clone(), FeedUse::Read).await,
+            _ => self.feed(peer, caller.client.clone(), FeedUse::Read).await.inspect(|it| it.feed.confirm()),
         }
     }
 
