@@ -110,6 +110,11 @@ pub trait Backend: Send {
         &[]
     }
 
+    /// Whether it can emit at all. Earlier versions of zraft run a backend that cannot, whatever streams it declares.
+    fn may_emit(&self) -> bool {
+        !self.streams().is_empty()
+    }
+
     /// Removes and returns the events that the entry with this index has emitted. The machine asks for each entry in
     /// order, after the calls for its batch.
     fn take_events(&mut self, _index: u64) -> Vec<Event> {

@@ -189,7 +189,7 @@ impl Instance {
     /// Whether the component needs [`FeatureLevel::EVENTS`].
     pub(super) fn has_events_or_calls(&self) -> bool {
         match self {
-            Self::Backend(backend) => !backend.streams().is_empty(),
+            Self::Backend(backend) => backend.may_emit(),
             Self::Service(service) => service.description().is_some_and(Description::has_events_or_calls),
         }
     }

@@ -85,7 +85,10 @@ impl Machine {
 
         // Nothing fails from here on, so a fault has left a service as it was.
         self.sessions.forget_orphans();
-        self.outside.upgrade(at, &self.instance, &instance);
+        if self.level >= FeatureLevel::EVENTS || !self.outside.is_unused() {
+            // Otherwise, nodes of earlier versions must be able to read the next snapshot.
+            self.outside.upgrade(at, &self.instance, &instance);
+        }
         if let Instance::Service(old) = std::mem::replace(&mut self.instance, instance)
             && self.level >= FeatureLevel::FORMER_SIGNATURES
         {

@@ -10,6 +10,7 @@ use super::caller;
 use super::checks::{TypeCheck, check_parts, check_type, export_names};
 use super::contract::BackendPre;
 use super::contract::exports::zraft::backend::machine;
+use super::emit;
 use super::error::ComponentError;
 use super::events::StreamsExport;
 use super::host_state::HostState;
@@ -70,7 +71,8 @@ impl WasmBackend {
         let pre = linker.instantiate_pre(&component).map_err(wrong_type)?;
         check_exports(engine, &component)?;
         let pre = BackendPre::new(pre).map_err(wrong_type)?;
-        let (timers, streams) = (TimerExports::of(&component)?, StreamsExport::of(&component)?);
+        let imports_emit = imports.iter().any(|import| emit::is_provided(&import.name));
+        let (timers, streams) = (TimerExports::of(&component)?, StreamsExport::of(&component, imports_emit)?);
         Ok(Self { digest, pre, watchdog, one_by_one, reads_caller, timers, streams })
     }
 

@@ -23,14 +23,18 @@ pub const MAX_BACKEND_EMITTED_BYTES: usize = 1 << 20;
 
 type Declared = (Vec<(String, WitReaders)>,);
 
-/// The location of `streams.declare` in a component.
+/// The function `streams.declare` of a component.
 #[derive(Clone, Copy)]
-pub(super) struct StreamsExport(ComponentExportIndex);
+pub(super) struct StreamsExport {
+    index: ComponentExportIndex,
+    imports_emit: bool,
+}
 
 /// What an instance emits.
 #[derive(Debug, Default)]
 pub(super) struct Emitter {
     streams: Vec<Stream>,
+    pub(super) is_imported: bool,
     /// The entries for which the current call may emit, in order, each with the size of its events.
     open: Vec<(u64, usize)>,
     /// The events of the current call, with the positions of their entries in `open`.
@@ -41,7 +45,7 @@ pub(super) struct Emitter {
 
 impl StreamsExport {
     /// Finds the function. `None` if the component does not export its interface.
-    pub(super) fn of(component: &Component) -> Result<Option<Self>, ComponentError> {
+    pub(super) fn of(component: &Component, imports_emit: bool) -> Result<Option<Self>, ComponentError> {
         let Some(interface) = component.get_export_index(None, STREAMS) else { return Ok(None) };
         let name = format!("{STREAMS} declare");
         let Some((ComponentItem::ComponentFunc(function), index)) = component.get_export(Some(&interface), "declare")
@@ -50,13 +54,13 @@ impl StreamsExport {
         };
         let checked = check_type::<(), Declared>(&function, &component.component_type());
         checked.map_err(|error| ComponentError::WrongType(format!("{name}: {error:#}")))?;
-        Ok(Some(Self(index)))
+        Ok(Some(Self { index, imports_emit }))
     }
 
     /// Calls the function. The inner error says why its result is invalid.
     pub(super) fn declare(self, mut store: impl AsContextMut, instance: &Instance) -> Result<Result<Emitter, String>> {
-        let (declared,) = instance.get_typed_func::<(), Declared>(&mut store, self.0)?.call(&mut store, ())?;
-        Ok(Emitter::new(declared))
+        let (declared,) = instance.get_typed_func::<(), Declared>(&mut store, self.index)?.call(&mut store, ())?;
+        Ok(Emitter::new(declared).map(|emitter| Emitter { is_imported: self.imports_emit, ..emitter }))
     }
 }
 

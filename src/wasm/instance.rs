@@ -421,6 +421,10 @@ impl Backend for Instance {
         self.store.data().emitter.streams()
     }
 
+    fn may_emit(&self) -> bool {
+        self.store.data().emitter.is_imported
+    }
+
     fn take_events(&mut self, index: u64) -> Vec<Event> {
         self.store.data_mut().emitter.take(index)
     }
