@@ -22,14 +22,17 @@ use crate::machine::request_ids::{Lookup, Retention};
 use crate::machine::session::{Admission, Admitted, SessionCursor};
 use crate::machine::step::{Batch, PerEntry, Step};
 use crate::machine::{
-    Applied, BackendCommand, BackendOutcome, Budget, Caller, Command, ComponentSource, Fault, GuestFault, Instance,
-    Key, Kind, Machine, Moment, Outcome, Ruling, Rulings, Seed, SessionTerms,
+    Applied, BackendCommand, BackendOutcome, Budget, Caller, Command, ComponentSource, Event, Fault, GuestFault,
+    Instance, Key, Kind, Machine, Moment, Outcome, Ruling, Rulings, Seed, SessionTerms,
 };
 use crate::protocol::{
     BackendFault, CommandError, CommandReply, HostRefusal, SessionEnd, SessionRefusal, UpgradeRefusal,
 };
 use crate::raft::{Entry, Payload, Upgrade};
 use crate::types::{Index, SessionId};
+
+/// Bounds the [events in the outcomes](Applied::events) of one call. Small entries can emit much.
+const MAX_REPORTED_EVENT_BYTES: usize = 64 << 20;
 
 impl Machine {
     /// Maximum number of entries in a batch. An entry occupies almost a kilobyte as it passes through the host and the
@@ -52,8 +55,16 @@ impl Machine {
     ) -> Result<Vec<Applied>, Fault> {
         self.instance.set_budget(rulings.budget);
         let mut applied = Vec::with_capacity(entries.len());
+        let mut event_bytes = 0;
         for entries in entries.chunks(Self::MAX_BATCH_ENTRIES) {
+            let first = applied.len();
             self.apply_chunk(entries, rulings, components, &mut applied)?;
+            for applied in &mut applied[first..] {
+                if event_bytes > MAX_REPORTED_EVENT_BYTES {
+                    applied.events = Vec::new();
+                }
+                event_bytes += applied.events.iter().map(Event::size_bytes).sum::<usize>();
+            }
         }
         Ok(applied)
     }

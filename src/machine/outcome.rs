@@ -18,7 +18,7 @@ pub struct Applied {
     pub outcome: Outcome,
     /// The keys whose data changed.
     pub changed: Vec<Key>,
-    /// What it has added to the streams.
+    /// What it has added to the streams, unless earlier entries of the same call have added more than 64 MiB.
     pub events: Vec<Event>,
     /// The hash chain after it.
     pub chain: HashChain,

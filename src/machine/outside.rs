@@ -30,6 +30,8 @@ pub struct OutboundView {
     pub time_ms: u64,
     /// Whether nothing may be sent.
     pub is_paused: bool,
+    /// Whether responses that no handler has taken yet have filled the state, so that no request may be sent.
+    pub is_full: bool,
     /// The pushes by name.
     pub pushes: BTreeMap<String, Push>,
     /// The state of a service, which has its requests.
@@ -60,6 +62,7 @@ impl Machine {
             applied: self.applied,
             time_ms: self.time_ms,
             is_paused: self.outside.is_paused,
+            is_full: self.service().is_some_and(Service::lacks_room_for_responses),
             pushes: self.outside.pushes.iter().map(push).collect(),
             state: self.service().map(|service| service.state().clone()),
         }

@@ -108,9 +108,8 @@ impl Step {
             Self::End { .. } | Self::Orphan { .. } | Self::RunOnce { .. } => true,
             Self::AdvanceTime | Self::SkipDue(_) | Self::Level(_) | Self::ChangeTimer { .. } => true,
             Self::WriteData(_) | Self::Import(_) | Self::Outside(_) => true,
-            // The machine takes a service's events after each call.
-            Self::Open(_) | Self::Run | Self::RunInSession { .. } => kind == Kind::Service,
-            _ => false,
+            // Any entry can seal or delete segments in a service's state, which must precede the next call.
+            _ => kind == Kind::Service,
         }
     }
 }

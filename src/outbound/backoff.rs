@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use chrono::NaiveDateTime;
+
 use crate::protocol::SendFailure;
 use crate::sys::clock::{since_epoch, to_ms, wall_clock_ms};
 
@@ -13,6 +15,9 @@ const MAX_PAUSE: Duration = Duration::from_secs(300);
 
 /// The longest pause that an endpoint can ask for.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(86_400);
+
+/// The three forms of a date that a recipient must accept (RFC 9110, 5.6.7).
+const HTTP_DATES: [&str; 3] = ["%a, %d %b %Y %T GMT", "%A, %d-%b-%y %T GMT", "%a %b %e %T %Y"];
 
 /// A failed attempt.
 #[derive(Debug)]
@@ -50,7 +55,8 @@ pub(super) fn is_temporary(status: u16) -> bool {
 /// Reads the header `Retry-After`, which has seconds or a date.
 pub(super) fn retry_after(value: &str) -> Option<Duration> {
     let date = || {
-        let at_s = chrono::DateTime::parse_from_rfc2822(value.trim()).ok()?.timestamp();
+        let mut dates = HTTP_DATES.iter().map(|format| NaiveDateTime::parse_from_str(value.trim(), format));
+        let at_s = dates.find_map(Result::ok)?.and_utc().timestamp();
         Some(Duration::from_secs(at_s.try_into().ok()?).saturating_sub(since_epoch()))
     };
     value.trim().parse().ok().map(Duration::from_secs).or_else(date)
@@ -69,7 +75,8 @@ mod tests {
         }
         let asking = |value| Failed { reason: String::new(), retry_after: retry_after(value) }.record(&mut None);
         assert_eq!(asking(" 7"), Duration::from_secs(7));
-        assert_eq!(asking("Fri, 31 Dec 9999 23:59:59 GMT"), MAX_RETRY_AFTER);
+        let dates = ["Fri, 31 Dec 9999 23:59:59 GMT", "Thursday, 01-Jan-65 00:00:00 GMT", "Thu Jan  1 00:00:00 2065"];
+        assert_eq!(dates.map(asking), [MAX_RETRY_AFTER; 3]);
         assert!(["Sun, 06 Nov 1994 08:49:37 GMT", "-1", "soon"].map(asking).iter().all(|pause| *pause <= FIRST_PAUSE));
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::backoff::{Failed, is_temporary};
 use super::endpoint::failure_of;
@@ -17,12 +17,16 @@ use super::leader::Leader;
 use crate::machine::{Machine, OutboundView, OutsideCommand};
 use crate::protocol::outbound::header_bytes;
 use crate::protocol::{HttpResponse, SendFailure};
+use crate::service::StoreError;
 
 /// An entry takes no further response once it has this many bytes.
 const MAX_BATCH_BYTES: usize = 512 << 10;
 
 /// The bytes that a response takes in an entry, besides its headers and its body.
 const RESPONSE_OVERHEAD_BYTES: usize = 256;
+
+/// How long an attempt waits for its machine. Meanwhile it holds a slot that the node's other clusters want too.
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The requests of one cluster.
 pub(super) struct Requests {
@@ -200,12 +204,18 @@ async fn attempt(leader: &Leader, endpoint: &str, id: u64) -> Result<Attempt, Fa
     let read = move |view: OutboundView| {
         let request = view.state.map(|state| state.request(id)).transpose();
         // The request outlives its deadline while the cluster's timers are off.
-        request.map(|request| (view.is_paused, request.flatten().filter(|it| it.deadline_ms > view.time_ms)))
+        let request = request?.flatten().filter(|it| it.deadline_ms > view.time_ms);
+        Ok::<_, StoreError>((view.is_paused, view.is_full, request))
     };
-    let (is_paused, request) = leader.feed.read_view(Machine::outbound, read).await.map_err(|it| it.to_string())?;
+    let reading = timeout(READ_TIMEOUT, leader.feed.read_view(Machine::outbound, read));
+    let read = reading.await.map_err(|_| "the machine was too busy to return the request".to_owned())?;
+    let (is_paused, is_full, request) = read.map_err(|error| error.to_string())?;
     let Some(request) = request else { return Ok(Attempt::Gone) };
     if is_paused {
         return Err("sending is paused".to_owned().into());
+    }
+    if is_full {
+        return Err("the state is over its quota, and has no room for the response".to_owned().into());
     }
 
     let response = slot?.send(&request.request, &request.key).await?;

@@ -132,7 +132,8 @@ impl SenderHandle {
             match self.look(term, through).await {
                 Ok(has_more) if has_more => continue,
                 Ok(_) => sleep(MIN_PAUSE).await,
-                Err(_) => {
+                Err(error) => {
+                    tracing::debug!(cluster = self.leader.name, %error, "the sender cannot read the machine");
                     sleep(FAILURE_PAUSE).await;
                     visible.mark_changed();
                 }

@@ -119,3 +119,6 @@ pub const MAX_REQUEST_TIMEOUT_MS: u64 = 7 * 86_400_000;
 
 /// How long the ID of a webhook is remembered. Providers retry for up to three days.
 pub const DELIVERY_TTL_MS: u64 = 7 * 86_400_000;
+
+/// A response is stored even if that exceeds the quota. No request is sent while the state exceeds it by more than this.
+pub const RESPONSE_HEADROOM_BYTES: u64 = 16 << 20;

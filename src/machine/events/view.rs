@@ -77,6 +77,9 @@ impl StreamView {
                 through = visible;
                 break;
             };
+            if segment.last <= through {
+                return Err(damaged(&self.name));
+            }
             if !records.is_empty() && segment.format != format {
                 break;
             }

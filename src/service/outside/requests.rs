@@ -12,7 +12,7 @@ use crate::description::outside::with_response;
 use crate::protocol::{HttpRequest, HttpResponse};
 use crate::service::call::changes::Changed;
 use crate::service::call::overlay::Overlay;
-use crate::service::limits::MAX_PENDING_REQUESTS;
+use crate::service::limits::{MAX_PENDING_REQUESTS, RESPONSE_HEADROOM_BYTES};
 use crate::service::state::layout::{self, PENDING_COUNT, REQUEST, TIMER};
 use crate::service::{KeyRange, Order, Service, State, StoreError};
 use crate::types::Index;
@@ -40,7 +40,8 @@ pub struct PendingRequest {
 }
 
 impl PendingRequest {
-    fn timer(&self) -> String {
+    /// The name of the timer that runs its handler.
+    pub(crate) fn timer(&self) -> String {
         format!("{}{INFIX}{}", self.kind, self.id)
     }
 
@@ -50,6 +51,11 @@ impl PendingRequest {
 }
 
 impl Service {
+    /// Whether no further request may be sent.
+    pub(crate) fn lacks_room_for_responses(&self) -> bool {
+        self.state.size_bytes() > self.component.max_state_bytes.saturating_add(RESPONSE_HEADROOM_BYTES)
+    }
+
     /// Makes the handlers of requests due, each with its response or without one. Returns how many of the requests were
     /// still pending, and the changed keys.
     pub(crate) fn end_requests<'a>(
