@@ -107,7 +107,7 @@ impl Checkpoint {
     /// # Errors
     /// [`StoreError::DiskFull`] or [`StoreError::Io`]. Nothing was changed.
     pub fn check_room(&self, state: &State, request_ids: &RequestIdChanges) -> Result<(), StoreError> {
-        let unused_bytes = self.size_bytes()?.saturating_sub(3 * state.size_bytes() + SMALL_FILE_BYTES);
+        let unused_bytes = self.size_bytes()?.saturating_sub(3 * state.stored_bytes() + SMALL_FILE_BYTES);
         let has_room =
             state.frozen_bytes() + request_ids.added_bytes() <= self.free_bytes()?.saturating_add(unused_bytes);
         if has_room { Ok(()) } else { Err(StoreError::DiskFull { path: self.database.path.clone() }) }
@@ -150,7 +150,7 @@ impl Checkpoint {
         header: &SnapshotHeader,
         request_ids: &RequestIdChanges,
     ) -> Result<Self, StoreError> {
-        let peak_bytes = self.peak_bytes.max(state.size_bytes() + self.request_ids_bytes());
+        let peak_bytes = self.peak_bytes.max(state.stored_bytes() + self.request_ids_bytes());
         let changes = state.frozen().map(|change| change.map_err(|error| error.to_string()));
 
         // If a reader were dropped during the commit, redb would free its pages in a follow-up commit that stays in the

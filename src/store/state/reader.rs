@@ -20,7 +20,8 @@ pub(in crate::store) struct CheckpointReader {
 impl CheckpointReader {
     pub(in crate::store) fn new(checkpoint: Arc<Checkpoint>) -> Self {
         let state = BaseReader::new(Arc::clone(&checkpoint) as Arc<dyn Base>);
-        let left_bytes = State::of_base(Arc::clone(&checkpoint) as Arc<dyn Base>).map_or(0, |state| state.size_bytes());
+        let left_bytes =
+            State::of_base(Arc::clone(&checkpoint) as Arc<dyn Base>).map_or(0, |state| state.stored_bytes());
         let left_bytes = left_bytes + checkpoint.request_ids_bytes();
         Self { checkpoint, state, left_bytes }
     }
