@@ -142,8 +142,15 @@ impl Events {
         }
 
         self.cursor = self.cursor.at(if rest.is_empty() { self.through } else { index });
-        self.records = rest;
+        // Even an empty slice can keep its page in memory.
+        self.records = if rest.is_empty() { Bytes::new() } else { rest };
         Ok(Some(EventEntry { index, time_ms, cursor: self.cursor.at(index), events, is_json: self.format.is_some() }))
+    }
+
+    /// The size of the entries that have arrived and were not returned yet.
+    #[cfg(feature = "server")]
+    pub(crate) fn buffered_bytes(&self) -> usize {
+        self.records.len()
     }
 
     fn begin_page(&mut self, page: Page) -> Result<(), EventsError> {

@@ -74,7 +74,7 @@ pub(crate) enum EventsRequest {
     Streams,
     /// Any peer answers with a [`Page`](super::Page), or a [`StreamRefusal`](super::StreamRefusal).
     Read(ReadEvents),
-    /// The leader's node verifies a webhook, and answers with a [`WebhookOutcome`]. Open to all: the signature decides.
+    /// The leader's node verifies a webhook, and answers with a `WebhookOutcome`. Open to all: the signature decides.
     Webhook { kind: String, headers: Headers, body: Bytes },
     /// The leader answers an administrator with an [`OutboundStatus`](super::OutboundStatus), which has the requests after
     /// this ID.
@@ -86,6 +86,7 @@ pub(crate) enum EventsRequest {
 }
 
 /// What has become of a webhook.
+#[cfg(feature = "server")]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum WebhookOutcome {
     /// It is in the log, now or from an earlier attempt.

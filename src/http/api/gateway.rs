@@ -56,6 +56,8 @@ struct Shared {
     admissions: OnceCell<Admissions>,
     remote: RemoteClusters,
     visitors: Visitors,
+    /// Apart from those of anonymous callers, who must not crowd out a provider.
+    webhook_limits: Limits,
 }
 
 /// A caller with the claims that it has in one cluster. Tokens of one client share a route only if these are equal.
@@ -121,7 +123,12 @@ impl Gateway {
             admissions: OnceCell::new(),
             remote: RemoteClusters::default(),
             visitors: Visitors::default(),
+            webhook_limits: Limits::of(&Role::anonymous()),
         }))
+    }
+
+    pub(super) fn webhook_limits(&self) -> &Limits {
+        &self.0.webhook_limits
     }
 
     pub(super) fn http(&self) -> &HttpState {

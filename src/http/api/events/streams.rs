@@ -23,6 +23,7 @@ use crate::http::api::request::ClusterRequest;
 use crate::http::listener::connections::OpenStream;
 use crate::http::problem_type::ProblemType;
 use crate::protocol::{ParseCursorError, StreamRefusal};
+use crate::transport::Charge;
 
 /// A chunk of the response takes no further message once it has this size.
 const FULL_CHUNK_BYTES: usize = 64 << 10;
@@ -31,6 +32,8 @@ const FULL_CHUNK_BYTES: usize = 64 << 10;
 struct Follower {
     events: Events,
     limits: Limits,
+    /// For the rest of the page that `events` holds.
+    buffered: Charge,
     identity: Identity,
     claims: StreamClaims,
     ending: Pin<Box<dyn Future<Output = ()> + Send>>,
@@ -62,6 +65,7 @@ async fn begin(mut target: ClusterRequest, start: Start) -> Result<Response, Api
 
     let first = format!("retry: {RETRY_MS}\n{}", progress(events.cursor()));
     let follower = Follower {
+        buffered: target.route.limits.bytes(events.buffered_bytes())?,
         events,
         limits: target.route.limits.clone(),
         identity: target.identity.clone(),
@@ -88,7 +92,11 @@ impl Follower {
             return None;
         }
 
-        let charge = |chunk: Bytes| self.limits.bytes(chunk.len()).map(|charge| charged(chunk, charge));
+        self.buffered.clear();
+        let charge = |chunk: Bytes| {
+            self.buffered = self.limits.bytes(self.events.buffered_bytes())?;
+            self.limits.bytes(chunk.len()).map(|charge| charged(chunk, charge))
+        };
         Some(match chunk.map_err(ApiError::from).and_then(charge) {
             Ok(chunk) => (chunk, Some(self)),
             Err(error) => (problem_event(&error, None), None),

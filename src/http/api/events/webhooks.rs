@@ -23,14 +23,14 @@ pub(in crate::http::api) async fn receive(
     request: Request,
 ) -> Result<StatusCode, ApiError> {
     let _visit = gateway.visit(request.extensions().get::<Caller>().and_then(|caller| caller.address))?;
-    // A stranger learns nothing about which clusters exist.
-    let hide = |error: ApiError| if error.status() == StatusCode::NOT_FOUND { unverified() } else { error };
-    let route = gateway.route(&cluster, &(Arc::new(Role::anonymous()), SharedClaims::default())).await.map_err(hide)?;
-
     let (head, body) = request.into_parts();
     let text = |(name, value): (&HeaderName, &HeaderValue)| Some((name.to_string(), value.to_str().ok()?.to_owned()));
     let headers: Headers = head.headers.iter().filter_map(text).collect();
-    let (body, _permit) = body::read(body, MAX_WEBHOOK_BYTES, &route.limits).await?;
+    let (body, _permit) = body::read(body, MAX_WEBHOOK_BYTES, gateway.webhook_limits()).await?;
+
+    // A stranger learns nothing about which clusters exist.
+    let hide = |error: ApiError| if error.status() == StatusCode::NOT_FOUND { unverified() } else { error };
+    let route = gateway.route(&cluster, &(Arc::new(Role::anonymous()), SharedClaims::default())).await.map_err(hide)?;
 
     let webhook = |_| EventsRequest::Webhook { kind: kind.clone(), headers: headers.clone(), body: body.clone() };
     match route.session().ask_events(webhook, Duration::ZERO).await {
