@@ -90,7 +90,18 @@ fn read(path: &Path, format: SecretFormat) -> Result<Secrets, String> {
         }
         parse(&text_file::decode(&bytes)?, format)
     };
-    parse().map_err(|reason| format!("the secret in {} cannot be used: {reason}", path.display()))
+    parse().map_err(|reason| {
+        if looks_like_a_secret(path) && !path.exists() {
+            return "the setting must name a file that holds the secret, and there is no such file".to_owned();
+        }
+        format!("the secret in {} cannot be used: {reason}", path.display())
+    })
+}
+
+/// Whether somebody might have written the secret itself in place of the name of its file.
+fn looks_like_a_secret(path: &Path) -> bool {
+    let is_random = |part: &str| part.len() >= 16 && part.contains(|c: char| c.is_ascii_digit());
+    path.file_name().is_some_and(|name| name.to_string_lossy().split('.').any(is_random))
 }
 
 fn parse(text: &str, format: SecretFormat) -> Result<Secrets, String> {
