@@ -6,8 +6,8 @@ use bytes::Bytes;
 use tokio::task::JoinSet;
 
 use crate::access::{ANONYMOUS, AccessControl, AccessList};
+use crate::client::calls::node_timeout_ms;
 use crate::client::cluster_admin::{Kind, no_such_peer};
-use crate::client::light_session::node_timeout_ms;
 use crate::client::{CallError, Client, ClusterAdmin, MembershipError, SessionError};
 use crate::protocol::location::Location;
 use crate::protocol::{

@@ -13,7 +13,6 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::client::Client;
 use crate::client::drain::silence_timeout;
-use crate::client::light_session::node_timeout_ms;
 use crate::client::multiplexed::{OnSilence, ReplyError, ReplyFuture};
 use crate::client::node_connection::{NodeConnection, StreamHandle};
 use crate::client::path::Path;
@@ -313,4 +312,9 @@ pub(super) fn explained(error: RequestError, node: impl fmt::Display, lack: &str
 pub(super) fn is_unknown_request(error: &RequestError) -> bool {
     let RequestError::Invalid { reason } = error else { return false };
     matches!(NodeRefusal::decode(reason), Some(NodeRefusal::Malformed { .. }))
+}
+
+/// The node gives up slightly earlier than the client, so that its own error still arrives.
+pub(super) fn node_timeout_ms(timeout: Duration) -> u64 {
+    (timeout.as_millis() * 9 / 10).try_into().unwrap_or(u64::MAX)
 }

@@ -9,8 +9,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::client::attempts::{Reasons, is_too_late, reason_of};
+use crate::client::calls::node_timeout_ms;
 use crate::client::drain::MIN_SILENCE_TIMEOUT;
-use crate::client::light_session::node_timeout_ms;
 use crate::client::members::Members;
 use crate::client::peers::PeerSelector;
 use crate::client::{CallError, Client, SessionError, SessionOptions};

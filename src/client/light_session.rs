@@ -12,7 +12,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use crate::client::attempts::{Reasons, is_too_late, reason_of};
-use crate::client::calls::explained;
+use crate::client::calls::{explained, node_timeout_ms};
 use crate::client::multiplexed::OnSilence;
 use crate::client::peers::PeerSelector;
 use crate::client::{CallError, Client};
@@ -578,11 +578,6 @@ impl LightSession {
     fn peers(&self) -> MutexGuard<'_, PeerSelector> {
         self.peers.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-/// The node gives up slightly earlier than the client, so that its own error still arrives.
-pub(super) fn node_timeout_ms(timeout: Duration) -> u64 {
-    (timeout.as_millis() * 9 / 10).try_into().unwrap_or(u64::MAX)
 }
 
 /// Returns whether a peer with this error might answer soon, because its node is restarting or busy.
