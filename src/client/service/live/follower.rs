@@ -8,8 +8,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use crate::client::attempts::{Reasons, is_too_late, pause_after, reason_of};
-use crate::client::calls::explained;
-use crate::client::calls::node_timeout_ms;
+use crate::client::calls::{explained, node_timeout_ms};
 use crate::client::exchange::Exchange;
 use crate::client::light_session::NO_SERVICES;
 use crate::client::local::{LocalNode, SharedJson};
