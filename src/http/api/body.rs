@@ -25,9 +25,26 @@ const MAX_TIME: Duration = Duration::from_secs(30);
 /// A response is sent in chunks of this size, so that the rest stays charged while the client is not reading.
 const PART_BYTES: usize = 64 << 10;
 
+/// When the bytes of a body count against its limits.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Charging {
+    /// All at once, so that a body that has begun can end.
+    InAdvance,
+    OnArrival,
+}
+
 /// Reads a request body of at most `max_bytes`.
 pub(super) async fn read(body: Body, max_bytes: usize, limits: &Limits) -> Result<(Bytes, RequestPermit), ApiError> {
-    read_within(MAX_TIME, body, max_bytes, limits).await
+    read_within(MAX_TIME, body, max_bytes, limits, Charging::InAdvance).await
+}
+
+/// Like [`read`], for limits that strangers share with others: bytes that are only announced take nothing from them.
+pub(super) async fn read_from_stranger(
+    body: Body,
+    max_bytes: usize,
+    limits: &Limits,
+) -> Result<(Bytes, RequestPermit), ApiError> {
+    read_within(MAX_TIME, body, max_bytes, limits, Charging::OnArrival).await
 }
 
 async fn read_within(
@@ -35,36 +52,47 @@ async fn read_within(
     body: Body,
     max_bytes: usize,
     limits: &Limits,
+    charging: Charging,
 ) -> Result<(Bytes, RequestPermit), ApiError> {
     let announced = body.size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok());
     if announced.is_some_and(|bytes| bytes > max_bytes) {
         return Err(too_large(max_bytes));
     }
-    let mut permit = limits.request(announced.unwrap_or(max_bytes))?;
+    let is_in_advance = charging == Charging::InAdvance;
+    let mut permit = limits.request(if is_in_advance { announced.unwrap_or(max_bytes) } else { 0 })?;
     if announced == Some(0) {
         return Ok((Bytes::new(), permit));
     }
+
+    let arrived = |bytes| if is_in_advance { Ok(()) } else { permit.hold(bytes) };
     let late = |_| ApiError::new(StatusCode::REQUEST_TIMEOUT, "the body of the request did not arrive in time");
-    let body = tokio::time::timeout(time, collect(body, max_bytes)).await.map_err(late)??;
-    if announced.is_none() {
+    let body = tokio::time::timeout(time, collect(body, max_bytes, arrived)).await.map_err(late)??;
+    if is_in_advance && announced.is_none() {
         permit.release_bytes();
         permit.hold(body.len())?;
     }
     Ok((body, permit))
 }
 
-async fn collect(body: Body, max_bytes: usize) -> Result<Bytes, ApiError> {
+async fn collect(
+    body: Body,
+    max_bytes: usize,
+    mut arrived: impl FnMut(usize) -> Result<(), ApiError>,
+) -> Result<Bytes, ApiError> {
     let broken =
         |error| ApiError::new(StatusCode::REQUEST_TIMEOUT, format!("the body of the request did not arrive: {error}"));
     let mut parts = body.into_data_stream();
     let first = parts.next().await.transpose().map_err(broken)?.unwrap_or_default();
+    arrived(first.len())?;
     // Most bodies arrive in one chunk, which is not copied.
     let Some(second) = parts.next().await.transpose().map_err(broken)? else { return checked(first, max_bytes) };
+    arrived(second.len())?;
     let mut all = BytesMut::from(first);
     all.extend_from_slice(&second);
     while all.len() <= max_bytes
         && let Some(part) = parts.next().await.transpose().map_err(broken)?
     {
+        arrived(part.len())?;
         all.extend_from_slice(&part);
     }
     checked(all.freeze(), max_bytes)
@@ -160,8 +188,24 @@ mod tests {
         let broken = stream::iter([Ok(Bytes::from("[")), Err("gone")]);
         assert_eq!(read(Body::from_stream(broken)), Err(StatusCode::REQUEST_TIMEOUT));
         let endless = Body::from_stream(stream::pending::<Result<Bytes, Infallible>>());
-        let late = run(read_within(Duration::ZERO, endless, MAX_DATA_BYTES, &Limits::default())).map(drop);
+        let limits = Limits::default();
+        let late = run(read_within(Duration::ZERO, endless, MAX_DATA_BYTES, &limits, Charging::InAdvance)).map(drop);
         assert_eq!(late.map_err(|error| error.status()), Err(StatusCode::REQUEST_TIMEOUT));
+    }
+
+    #[test]
+    fn a_stranger_is_charged_only_for_what_has_arrived() {
+        use futures_util::FutureExt as _;
+
+        let (limits, most) = (Limits::default(), 100 << 20);
+        let stalled = |bytes| stream::iter([Ok::<_, Infallible>(vec![7; bytes])]).chain(stream::pending());
+        run(async {
+            for (sent, leaves_room) in [(1, true), (most, false)] {
+                let mut reading = Box::pin(read_from_stranger(Body::from_stream(stalled(sent)), most, &limits));
+                assert!((&mut reading).now_or_never().is_none());
+                assert_eq!(limits.request(most).is_ok(), leaves_room);
+            }
+        });
     }
 
     #[test]

@@ -26,7 +26,7 @@ pub(in crate::http::api) async fn receive(
     let (head, body) = request.into_parts();
     let text = |(name, value): (&HeaderName, &HeaderValue)| Some((name.to_string(), value.to_str().ok()?.to_owned()));
     let headers: Headers = head.headers.iter().filter_map(text).collect();
-    let (body, _permit) = body::read(body, MAX_WEBHOOK_BYTES, gateway.webhook_limits()).await?;
+    let (body, _permit) = body::read_from_stranger(body, MAX_WEBHOOK_BYTES, gateway.webhook_limits()).await?;
 
     // A stranger learns nothing about which clusters exist.
     let hide = |error: ApiError| if error.status() == StatusCode::NOT_FOUND { unverified() } else { error };
