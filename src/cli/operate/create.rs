@@ -42,7 +42,7 @@ pub(in crate::cli) struct Create {
     #[arg(long, value_name = "SOURCE", conflicts_with_all = ["config", "grant", "default_access", "anonymous"])]
     from: Option<PathBuf>,
     /// Restore the state as of this moment: an entry's index, a time such as "2026-03-01 14:30 +01:00" or "10 minutes
-    /// ago", or `latest`. The new cluster's timers and its archive are off. [default for an archive: latest]
+    /// ago", or `latest`. For an archive, that is the default. The new cluster's timers and its archive are off.
     #[arg(long, value_name = "MOMENT", requires = "from", conflicts_with = "backend", value_parser = parse_moment)]
     at: Option<Point>,
     #[command(flatten)]
