@@ -116,12 +116,17 @@ impl Events {
     /// # Errors
     /// [`EventsError`]. No error moves the cursor.
     pub async fn next_or_progress(&mut self) -> Result<Option<EventEntry>, EventsError> {
-        if self.records.is_empty() {
-            let page =
-                poll(&self.session, (&self.stream, Start::After(self.cursor), self.format_id), POLL_WAIT).await?;
-            self.begin_page(page)?;
-        }
+        self.fill(POLL_WAIT).await?;
         self.try_next()
+    }
+
+    /// Asks for the next page, unless the current one has entries left.
+    pub(crate) async fn fill(&mut self, max_wait: Duration) -> Result<(), EventsError> {
+        if !self.records.is_empty() {
+            return Ok(());
+        }
+        let page = poll(&self.session, (&self.stream, Start::After(self.cursor), self.format_id), max_wait).await?;
+        self.begin_page(page)
     }
 
     /// Returns the next entry if it has already arrived.

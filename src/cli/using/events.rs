@@ -85,16 +85,10 @@ async fn list(session: &LightSession, output: Output) -> Result<(), Failure> {
 }
 
 /// Prints the events of all writes that were acknowledged before.
-async fn print_past(
-    session: &LightSession,
-    stream: &str,
-    mut start: Start,
-    mut printer: Printer,
-) -> Result<(), Failure> {
+async fn print_past(session: &LightSession, stream: &str, start: Start, mut printer: Printer) -> Result<(), Failure> {
     let end = session.streams().await?.now.index();
+    let mut events = session.events(stream, start).await?;
     loop {
-        // Only the first page of a consumer never waits for events.
-        let mut events = session.events(stream, start).await?;
         let mut is_empty = true;
         while printer.wants_more()
             && let Some(entry) = events.try_next()?
@@ -106,7 +100,7 @@ async fn print_past(
         if is_empty || !printer.wants_more() || events.cursor().index() >= end {
             return Ok(());
         }
-        start = Start::After(events.cursor());
+        events.fill(Duration::ZERO).await?;
     }
 }
 
