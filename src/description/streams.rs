@@ -25,6 +25,7 @@ pub(crate) struct RowChange {
 
 /// Converts the stored events of one stream to JSON.
 #[derive(Debug)]
+#[cfg_attr(not(feature = "client"), allow(dead_code))]
 pub(crate) struct EventFormat(Description);
 
 impl Description {
@@ -51,6 +52,7 @@ impl StreamDeclaration {
     }
 }
 
+#[cfg_attr(not(feature = "client"), allow(dead_code))]
 impl EventFormat {
     /// Returns `None` for the empty format of a backend.
     pub(crate) fn parse(format: &[u8]) -> Result<Option<Self>, String> {
