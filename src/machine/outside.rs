@@ -34,6 +34,8 @@ pub struct OutboundView {
     pub is_full: bool,
     /// The pushes by name.
     pub pushes: BTreeMap<String, Push>,
+    /// While sending is paused, the pushes that will not be able to continue, each with the reason.
+    pub expired_pushes: BTreeMap<String, String>,
     /// The state of a service, which has its requests.
     pub state: Option<State>,
 }
@@ -58,12 +60,18 @@ impl Machine {
     pub fn outbound(&self) -> OutboundView {
         let push =
             |(name, push): (&String, &Push)| (name.clone(), Push { cursor: self.cursor_of(push), ..push.clone() });
+        let pushes: BTreeMap<_, _> = self.outside.pushes.iter().map(push).collect();
+        // A running push is ahead of its stored cursor.
+        let expired = pushes.iter().filter(|_| self.outside.is_paused).filter_map(|(name, push)| {
+            Some((name.clone(), self.position(&push.stream, Start::After(push.cursor)).err()?))
+        });
         OutboundView {
             applied: self.applied,
             time_ms: self.time_ms,
             is_paused: self.outside.is_paused,
             is_full: self.service().is_some_and(Service::lacks_room_for_responses),
-            pushes: self.outside.pushes.iter().map(push).collect(),
+            expired_pushes: expired.collect(),
+            pushes,
             state: self.service().map(|service| service.state().clone()),
         }
     }
@@ -174,7 +182,7 @@ impl Machine {
     /// The cursor at which a push of this stream begins.
     fn position(&self, stream: &str, start: Start) -> Result<Cursor, String> {
         if !self.instance.streams().iter().any(|it| &*it.name == stream) {
-            return Err("the component has no stream of that name".to_owned());
+            return Err("the component has no stream of that name; `zraft events` lists those that it has".to_owned());
         }
         let (now, (floor, cause)) = (self.cursor(), self.outside.events.floor(stream));
         match start {

@@ -171,7 +171,7 @@ impl Pusher {
             ReadEvents { stream: self.push.stream.clone(), start: Start::After(cursor), known_format: 0, wait_ms };
         loop {
             match self.leader.feed.poll(&Caller::host(), &read).await {
-                Ok(page) => return page.map_err(|refusal| refusal.to_string()),
+                Ok(page) => return page.map_err(|refusal| cannot_continue(refusal.to_string())),
                 Err(_) => sleep(READ_PAUSE).await,
             }
         }
@@ -248,6 +248,11 @@ impl Pusher {
     fn trouble(&self) -> MutexGuard<'_, Trouble> {
         self.trouble.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Why a push has stopped, when its stream has refused it.
+pub(super) fn cannot_continue(reason: String) -> String {
+    reason + "; a retry cannot help, so move the push with --after, or remove it"
 }
 
 /// Describes a push as the replicated state has it.

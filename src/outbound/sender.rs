@@ -173,9 +173,12 @@ impl SenderHandle {
 }
 
 /// What the replicated state says, with the requests after an ID.
-pub(crate) fn read_status(view: OutboundView, after: u64) -> Result<OutboundStatus, StoreError> {
+pub(crate) fn read_status(mut view: OutboundView, after: u64) -> Result<OutboundStatus, StoreError> {
     let mut status = OutboundStatus { is_paused: view.is_paused, ..OutboundStatus::default() };
     status.pushes = view.pushes.into_iter().map(super::pushes::info).collect();
+    for push in &mut status.pushes {
+        push.stopped = view.expired_pushes.remove(&push.name).map(super::pushes::cannot_continue);
+    }
     let Some(state) = view.state else { return Ok(status) };
 
     status.pending = state.pending_requests()?;

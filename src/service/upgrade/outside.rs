@@ -47,7 +47,8 @@ impl Plan<'_> {
         }
 
         let gone = old.readers().filter(|(name, _)| new.readers().all(|(kept, _)| kept != *name));
-        self.changes.extend(gone.map(|(name, _)| format!("the stream {name} is removed, and its events are deleted")));
+        let removal = |(name, _)| format!("the stream {name} is removed: its events are deleted, and its pushes stop");
+        self.changes.extend(gone.map(removal));
     }
 
     /// Says what happens to a kind of request or webhook, and to those that wait for their handler.

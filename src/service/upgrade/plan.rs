@@ -405,7 +405,10 @@ impl<'a> Plan<'a> {
         }
 
         if !problems.is_empty() {
-            let way_out = "declare another kind of timer, and keep this one until its timers have run";
+            let way_out = match old.endpoint {
+                Some(_) => "declare another kind of request, and keep this one until its pending requests are handled",
+                None => "declare another kind of timer, and keep this one until its timers have run",
+            };
             self.lose(name, &format!("in timers that are set, {}", problems.join(", and ")), way_out);
             self.cleared_timers.push(stored.range.clone());
         }

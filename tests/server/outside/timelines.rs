@@ -185,7 +185,10 @@ impl Watched {
 
         let id = 1_000 + self.held.len() as u64;
         copy.send("ship", id);
-        assert!(copy.outbound().is_paused);
+        let status = copy.outbound();
+        assert!(status.is_paused);
+        let will_stop: Vec<_> = status.pushes.iter().map(|push| push.stopped.is_some()).collect();
+        assert_eq!(will_stop, [false, true], "the operator sees that before resuming");
         let sample = format!("cluster_sending_paused{{cluster=\"{name}\"}}");
         let leader = self.site.nodes.address(self.site.nodes.leader(name)).as_str();
         until("its sender has seen the state", || metric(leader, &sample) == Some(1.0));

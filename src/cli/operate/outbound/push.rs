@@ -110,7 +110,7 @@ impl List {
 
 impl Resume {
     async fn run(self, output: Output) -> Result<(), Failure> {
-        let (cluster, name) = (self.named.find().await?, &self.named.name);
+        let ((cluster, push), name) = (self.named.find().await?, &self.named.name);
         if let Some(start) = self.after {
             cluster.change(OutboundChange::MovePush { name: name.clone(), start }).await?;
             output.result(format_args!("moved push '{name}'"), &json!({ "name": name, "action": "move" }));
@@ -123,16 +123,20 @@ impl Resume {
             format_args!("push '{name}' {state}"),
             &json!({ "name": name, "action": "retry", "was_waiting": was_waiting }),
         );
+        if let Some(reason) = push.stopped {
+            output.say(format_args!("it had stopped: {}", in_line(reason.as_bytes())));
+        }
         Ok(())
     }
 }
 
 impl Named {
-    /// Returns the cluster, if it has this push.
-    async fn find(&self) -> Result<Cluster, Failure> {
+    /// Returns the cluster and its push.
+    async fn find(&self) -> Result<(Cluster, PushInfo), Failure> {
         let cluster = self.target.connect()?;
-        if cluster.status_with_warning(NO_REQUESTS).await?.pushes.iter().any(|push| push.name == self.name) {
-            return Ok(cluster);
+        let pushes = cluster.status_with_warning(NO_REQUESTS).await?.pushes;
+        if let Some(push) = pushes.into_iter().find(|push| push.name == self.name) {
+            return Ok((cluster, push));
         }
         let shown = in_line(self.name.as_bytes());
         Err(Failure::absent(format!("there is no push '{shown}'; `zraft push list {}` lists them", cluster.peers)))
@@ -140,7 +144,7 @@ impl Named {
 
     async fn remove(self, output: Output) -> Result<(), Failure> {
         let name = &self.name;
-        self.find().await?.change(OutboundChange::RemovePush { name: name.clone() }).await?;
+        self.find().await?.0.change(OutboundChange::RemovePush { name: name.clone() }).await?;
         output.result(format_args!("removed push '{name}'"), &json!({ "name": name, "action": "remove" }));
         Ok(())
     }

@@ -55,7 +55,8 @@ fn start(request: &Request) -> Result<Start, ApiError> {
     let resumed = request.headers().get(LAST_EVENT_ID).map(|id| String::from_utf8_lossy(id.as_bytes()).into_owned());
     let after = resumed.filter(|id| !id.is_empty()).or_else(|| query_value(request.uri().query()?, "after"));
     after.map_or(Ok(Start::Now), |text| text.parse()).map_err(|error: ParseCursorError| {
-        ApiError::new(StatusCode::BAD_REQUEST, format!("`after` must be a cursor, `start` or `now`, and {error}"))
+        let detail = format!("`after` and Last-Event-ID must be a cursor, `start` or `now`, and {error}");
+        ApiError::new(StatusCode::BAD_REQUEST, detail)
     })
 }
 

@@ -47,7 +47,7 @@ pub(in crate::http::api) async fn receive(
 }
 
 fn unverified() -> ApiError {
-    let detail = "the signature is missing, wrong or too old, or no such webhook is expected: the log of the leader's node \
-                  says which";
+    let detail = "the signature is missing, wrong or too old, or this node has no such cluster or webhook: if it has \
+                  the cluster, the log of the leader's node says which";
     ApiError::new(StatusCode::UNAUTHORIZED, detail).with_type(ProblemType::InvalidSignature)
 }

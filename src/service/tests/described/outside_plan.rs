@@ -33,7 +33,7 @@ fn plan(pointer: &str, value: Json, drop: &[&str]) -> UpgradePlan {
 #[test]
 fn the_plan_names_each_change_that_others_will_notice() {
     let cases = [
-        ("/streams/0/name", json!("z"), &["the stream z is new", "the stream s is removed, and its events"][..]),
+        ("/streams/0/name", json!("z"), &["the stream z is new", "the stream s is removed: its events"][..]),
         ("/streams/0/data", json!("u16"), &["new events of the stream s have another type"]),
         ("/streams/0/readers", json!("anybody"), &["the stream s was read by users, and will be by anybody"]),
         ("/tables/0/row", json!("u16"), &["the table t changes", "the stream t begins anew"]),
