@@ -191,7 +191,7 @@ fn archived_snapshots_and_stopped_nodes_become_clusters_too() {
     let archived = until_some("a snapshot is archived", || {
         let running = nodes.status(&nodes.peers("kv")[0])?;
         let dir = nodes.data(0).join("snapshots/archive").join(running["cluster"].as_str()?);
-        let peer = fs::read_dir(dir.join(running["incarnation"].as_str()?)).ok()?;
+        let peer = fs::read_dir(dir.join(format!("{:0>16}", running["incarnation"].as_str()?))).ok()?;
         let mut files = peer.map(|file| file.unwrap().path());
         files.find(|path| path.extension().is_some_and(|extension| extension == "snap"))
     });
