@@ -106,6 +106,7 @@ pub enum Expiry {
 
 /// A request for the events after a position.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(hidden)]
 pub struct ReadEvents {
     /// The stream's name.
     pub stream: String,
@@ -119,6 +120,7 @@ pub struct ReadEvents {
 
 /// All events between two cursors.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(hidden)]
 pub struct Page {
     /// The position before the events.
     pub after: Cursor,
@@ -137,6 +139,7 @@ pub struct Page {
 /// bytes: the index and the time in 8 bytes each and the size of the rest in 4, and then each event after its size in 4
 /// bytes. Numbers are little-endian.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(hidden)]
 pub struct Record {
     /// The entry.
     pub index: Index,

@@ -49,10 +49,12 @@ const RESERVED_HEADERS: [&str; 17] = [
 const RESERVED_HEADER_PREFIXES: [&str; 3] = ["proxy-", "webhook-", "x-forwarded-"];
 
 /// Names with their values.
+#[doc(hidden)]
 pub type Headers = Vec<(String, String)>;
 
 /// A request as a service makes it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(hidden)]
 pub struct HttpRequest {
     /// Its method.
     pub method: String,
@@ -66,6 +68,7 @@ pub struct HttpRequest {
 
 /// The final response to a request, without any secret of its endpoint.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(hidden)]
 pub struct HttpResponse {
     /// Its status.
     pub status: u16,
@@ -79,6 +82,7 @@ pub struct HttpResponse {
 
 /// A webhook whose signature a node has verified.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(hidden)]
 pub struct Delivery {
     /// The kind of webhook.
     pub kind: String,
