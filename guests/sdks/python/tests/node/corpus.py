@@ -70,7 +70,7 @@ NEAR = ComputedIndex[int, int, int](PRICES, "near", lambda _, price: [price, pri
 
 @service.command(ANYBODY)
 def shift(count: int, step: int) -> list[tuple[int, int]]:
-    """Moves each row ahead of three scans: its price three times, and its key once."""
+    """Moves each row ahead of three scans: its price twice, and its key once."""
     PRICES.clear()
     for key in range(count):
         PRICES.put(key, key)

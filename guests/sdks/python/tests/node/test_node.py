@@ -36,8 +36,8 @@ def test_an_expression_has_one_value_or_fails_in_both(node: Node, line: str) -> 
 
 
 @pytest.mark.parametrize(("count", "step"), [(5, 1000), (100, 1000), (100, -1000)])
-def test_a_loop_moves_each_row_once_for_each_key(node: Node, count: int, step: int) -> None:
-    assert node.call("shift", count, step) == [[key + step, key + 3 * step] for key in range(count)]
+def test_a_loop_moves_each_row_once_even_if_it_has_two_index_keys(node: Node, count: int, step: int) -> None:
+    assert node.call("shift", count, step) == [[key + step, key + 2 * step] for key in range(count)]
 
 
 def invoice(issued: str, total: str, **others: str) -> dict[str, object]:
