@@ -54,12 +54,17 @@ fn consumers_get_each_entry_once_and_in_order_while_peers_die_catch_up_and_move(
     streams.iter_mut().for_each(|it| it.cluster.peers.rotate_left(1));
     write_and_read(&mut streams, 25);
 
-    // The old leader gets a snapshot, and then becomes the only peer that could serve the events.
-    for written in &streams {
+    // A new leader keeps its log for a silent follower until the first snapshot after an election timeout.
+    let is_cut = |written: &Written| {
         let first = |peer| site.nodes.status(peer).and_then(|status| status["first"].as_u64());
-        let missed = written.entries[5].0;
-        until("the logs are cut", || written.cluster.peers[..2].iter().all(|peer| first(peer) > Some(missed.0)));
-    }
+        written.cluster.peers[..2].iter().all(|peer| first(peer) > Some(written.entries[5].0.0))
+    };
+    until("the logs are cut", || {
+        write_and_read(&mut streams, 1);
+        streams.iter().all(is_cut)
+    });
+
+    // The old leader gets a snapshot, and then becomes the only peer that could serve the events.
     site.start_node(lost);
     for name in ["shop", "ticker"] {
         site.nodes.until_equal(name);
