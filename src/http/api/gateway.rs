@@ -286,7 +286,7 @@ impl Cluster {
         }
         let detail = format!(
             "the client '{client}' needs feature level {needs}, and the cluster has {has}: upgrade zraft on all its nodes, \
-             and remove the setting feature_level"
+             and remove the setting feature_level; if the cluster or this node has just started, try again"
         );
         Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, detail))
     }
