@@ -67,7 +67,10 @@ impl EventLog {
                 continue;
             }
 
-            let stored = self.stream_mut(&stream.name);
+            let stored = match self.streams.get_mut(&*stream.name) {
+                Some(stored) => stored,
+                None => self.stream_mut(&stream.name),
+            };
             if size_bytes > Event::MAX_ENTRY_BYTES {
                 stored.restart(Index(at.index), Expiry::TooLarge);
             } else {
@@ -108,11 +111,12 @@ impl EventLog {
         self.streams.get(stream).map_or(0, StoredStream::size_bytes)
     }
 
+    fn total_bytes(&self) -> u64 {
+        self.streams.values().map(StoredStream::size_bytes).sum()
+    }
+
     fn stream_mut(&mut self, name: &str) -> &mut StoredStream {
-        if !self.streams.contains_key(name) {
-            self.streams.insert(name.to_owned(), StoredStream::new());
-        }
-        self.streams.get_mut(name).expect("the stream was just added")
+        self.streams.entry(name.to_owned()).or_insert_with(StoredStream::new)
     }
 
     /// Deletes segments that are too old, and then those of the largest stream, so that a busy stream does not displace a
@@ -126,7 +130,7 @@ impl EventLog {
     ) -> Result<(), Fault> {
         let oldest_ms = at.time_ms.saturating_sub(retention.age_ms);
         while budget_bytes > 0 {
-            let is_full = self.streams.values().map(StoredStream::size_bytes).sum::<u64>() > retention.bytes;
+            let is_full = self.total_bytes() > retention.bytes;
             let candidates = self.streams.iter_mut().filter_map(|(name, stream)| {
                 let (last, last_ms) = stream.oldest().filter(|(last, _)| last.0 < at.index)?;
                 let is_outdated = last <= stream.floor || last_ms < oldest_ms;

@@ -14,7 +14,7 @@ use crate::protocol::{Cursor, Expiry, Page, Record, Start, StreamInfo, StreamRef
 use crate::service::{State, admits};
 use crate::types::Index;
 
-/// Who may read a stream.
+/// The rules for reading a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamAccess {
     list: Arc<AccessControl>,
@@ -32,6 +32,11 @@ pub struct StreamView {
 }
 
 impl StreamAccess {
+    #[cfg(test)]
+    pub(crate) fn of_anybody() -> Self {
+        Self { list: Arc::default(), readers: Callers::Anybody }
+    }
+
     /// Checks the cluster's access list, and then the stream's rule.
     ///
     /// # Errors
@@ -50,7 +55,7 @@ impl StreamAccess {
 }
 
 impl StreamView {
-    /// Who may read the stream.
+    /// The rules for reading the stream.
     #[must_use]
     pub fn access(&self) -> &StreamAccess {
         &self.access
@@ -114,6 +119,11 @@ impl Machine {
             stored: self.outside.events.streams.get(name).cloned().unwrap_or_else(StoredStream::new),
             state: self.service().map(|service| service.state().clone()),
         })
+    }
+
+    /// The size of the events of all streams.
+    pub(crate) fn event_bytes(&self) -> usize {
+        self.outside.events.total_bytes() as usize
     }
 
     /// The streams whose rules admit a caller.

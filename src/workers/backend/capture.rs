@@ -23,7 +23,8 @@ use crate::workers::rebuild::{HostError, RebuildSource, snapshot_header};
 /// from the log takes. Snapshots are seconds apart, so few writes are delayed.
 pub(in crate::workers) const MAX_READ_TIME: Duration = Duration::from_millis(40);
 
-/// Maximum size of a captured state, in bytes. It stays in memory until it is written.
+/// Maximum size of a captured state, in bytes. It stays in memory until it is written. Events do not count: they have a
+/// bound of their own, which every busy stream reaches.
 pub(in crate::workers) const MAX_CAPTURED_BYTES: usize = 4 << 20;
 
 /// Maximum number of captured snapshots between two that are built from the log.
@@ -146,7 +147,7 @@ fn read_state(
     slot: OwnedSemaphorePermit,
 ) -> Result<Option<CapturedState>, Fault> {
     let header = snapshot_header(machine, meta);
-    let (mut chunks, mut bytes) = (Vec::new(), header.host.len());
+    let (mut chunks, mut bytes) = (Vec::new(), header.host.len().saturating_sub(machine.event_bytes()));
     let written = machine.write_snapshot(&mut |chunk| {
         bytes += chunk.len();
         chunks.push(chunk);

@@ -1,11 +1,13 @@
 //! Tests of captured states.
 
 use std::ops::RangeInclusive;
+use std::sync::LazyLock;
 
 use super::*;
+use crate::access::Callers;
 use crate::machine::{
-    Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, Budget, Fault, Key, Moment, Origin,
-    StartError, StateReader,
+    Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, Budget, Event, Fault, Key, Moment,
+    NoOtherBackends, Origin, StartError, StateReader, Stream,
 };
 use crate::workers::backend::capture::{Capturer, MAX_CAPTURED, MAX_CAPTURED_BYTES, MAX_IN_A_ROW, MAX_READ_TIME};
 use crate::workers::backend::snapshot::StateSource;
@@ -139,7 +141,7 @@ fn captured_states_are_limited() {
 }
 
 #[test]
-fn a_large_state_is_not_captured() {
+fn a_large_state_is_not_captured_but_a_small_one_with_many_events_is() {
     let genesis = Genesis {
         cluster: ClusterId(1),
         component: Digest::of(b"large"),
@@ -150,6 +152,10 @@ fn a_large_state_is_not_captured() {
     let max_chunks = MAX_CAPTURED_BYTES / CHUNK.len();
     for (chunks, is_captured) in [(max_chunks - 1, true), (max_chunks + 1, false)] {
         let mut machine = Machine::start(genesis.clone(), &Large(chunks)).unwrap();
+        let entries: Vec<_> = (1..=max_chunks as u64).map(|index| entry(index, "emit")).collect();
+        machine.apply(&entries, &Rulings::default(), &mut NoOtherBackends).unwrap();
+        assert!(machine.event_bytes() >= MAX_CAPTURED_BYTES);
+
         capturer.allow(Duration::ZERO);
         let captured = capturer.capture(&mut machine, &meta(3)).unwrap();
         assert_eq!(captured.is_some(), is_captured);
@@ -157,7 +163,7 @@ fn a_large_state_is_not_captured() {
     }
 }
 
-/// A backend whose state has this many chunks.
+/// A backend whose state has this many chunks. Each command emits one.
 #[derive(Clone, Copy)]
 struct Large(usize);
 
@@ -183,8 +189,19 @@ impl Backend for Large {
         Ok("large 1".to_owned())
     }
 
-    fn apply(&mut self, _commands: &[BackendCommand]) -> Result<Vec<BackendOutcome>, Fault> {
-        Ok(Vec::new())
+    fn streams(&self) -> &[Stream] {
+        static STREAMS: LazyLock<[Stream; 1]> = LazyLock::new(|| {
+            [Stream { name: "a".into(), readers: Callers::Users, is_table: false, format: Bytes::new() }]
+        });
+        &*STREAMS
+    }
+
+    fn take_events(&mut self, _index: u64) -> Vec<Event> {
+        vec![Event { stream: "a".into(), data: Bytes::from_static(&CHUNK) }]
+    }
+
+    fn apply(&mut self, commands: &[BackendCommand]) -> Result<Vec<BackendOutcome>, Fault> {
+        Ok(vec![BackendOutcome { reply: Ok(Bytes::new()), changed: Vec::new() }; commands.len()])
     }
 
     fn query(&mut self, _at: Moment, _request: &[u8]) -> Result<BackendAnswer, Fault> {
