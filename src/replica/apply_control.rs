@@ -226,12 +226,18 @@ impl Replica {
         }
     }
 
+    /// Reports whether consumers wait for events, so that a follower applies each entry as soon as it is committed.
+    pub fn set_has_consumers(&mut self, has_consumers: bool) {
+        self.has_consumers = has_consumers;
+    }
+
     /// Whether any request is waiting for the machine. With quorum-first replication, a follower that serves no reads
     /// applies entries in large batches at ticks, because a call into a component costs as much as several commands.
     fn is_machine_wanted(&self) -> bool {
         !self.raft.is_quorum_first()
             || self.raft.is_leader()
             || self.has_reads()
+            || self.has_consumers
             || self.apply_control.requested_retry(&self.raft).is_some()
     }
 

@@ -119,6 +119,8 @@ pub struct Replica {
     held_after: Option<Index>,
     /// The last entry that is known to be in the cluster's archive.
     archived: Index,
+    /// Whether consumers follow the streams of this replica.
+    has_consumers: bool,
     upgrades: Upgrades,
     levels: FeatureLevels,
     deadlines: Deadlines,
@@ -177,6 +179,7 @@ impl Replica {
             divergence: Divergence::default(),
             snapshots,
             held_after: None,
+            has_consumers: false,
             archived: Index::ZERO,
             upgrades: Upgrades::default(),
             levels: FeatureLevels::new(),

@@ -51,6 +51,7 @@ impl EventLoop {
     /// Starts or stops the sender of a peer, and ends its feed if it might be stale.
     pub(super) fn update_outside(&mut self, incarnation: Incarnation) {
         let Some(peer) = self.peers.get_mut(&incarnation) else { return };
+        peer.replica.set_has_consumers(peer.outside.is_followed());
         let raft = peer.replica.raft();
         if peer.stopped.is_some() || raft.leader().is_none() || peer.replica.quarantine().is_some() {
             peer.outside = PeerOutside::default();

@@ -30,6 +30,11 @@ impl PeerOutside {
         Arc::clone(feed)
     }
 
+    /// Whether anything but the feed itself waits for entries.
+    pub(in crate::node) fn is_followed(&self) -> bool {
+        self.feed.as_ref().is_some_and(|(_, visible)| visible.receiver_count() > 1)
+    }
+
     pub(in crate::node) fn make_visible(&self, index: Index) {
         if let Some((_, visible)) = &self.feed {
             visible.send_if_modified(|visible| std::mem::replace(visible, index) != index);

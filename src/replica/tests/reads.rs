@@ -227,10 +227,15 @@ fn with_quorum_first_replication_an_unread_follower_applies_at_ticks() {
     harness.receive_entries(TWO, 2, (2, 6), vec![entry(2, 7, large)], 7);
     assert_eq!(applied(&mut harness), Some(7));
 
-    harness.query(1);
-    harness.settle();
+    harness.replica.set_has_consumers(true);
     harness.receive_entries(TWO, 2, (2, 7), vec![entry(2, 8, Payload::Noop)], 8);
     assert_eq!(applied(&mut harness), Some(8));
+    harness.replica.set_has_consumers(false);
+
+    harness.query(1);
+    harness.settle();
+    harness.receive_entries(TWO, 2, (2, 8), vec![entry(2, 9, Payload::Noop)], 9);
+    assert_eq!(applied(&mut harness), Some(9));
 }
 
 #[test]
