@@ -157,7 +157,7 @@ pub(crate) mod shared {
 
     use bytes::Bytes;
     use serde::de::{Error, Visitor};
-    use serde::{Deserializer, Serializer};
+    use serde::{Deserialize, Deserializer, Serializer};
 
     pub(crate) fn serialize<S: Serializer>(bytes: &Bytes, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_bytes(bytes)
@@ -165,6 +165,15 @@ pub(crate) mod shared {
 
     pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, D::Error> {
         deserializer.deserialize_bytes(Shared)
+    }
+
+    /// The same for the bytes in a result.
+    pub(crate) fn deserialize_ok<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Result<Bytes, String>, D::Error> {
+        #[derive(Deserialize)]
+        struct Part(#[serde(deserialize_with = "deserialize")] Bytes);
+        Ok(Result::deserialize(deserializer)?.map(|Part(bytes)| bytes))
     }
 
     struct Shared;

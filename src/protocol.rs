@@ -420,6 +420,7 @@ pub enum Reply {
     /// The query was answered.
     Answered {
         /// The backend's reply, or the reason why it refused the query.
+        #[serde(deserialize_with = "codec::shared::deserialize_ok")]
         reply: Result<Bytes, String>,
     },
     /// The state of the node and its peers.

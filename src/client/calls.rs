@@ -266,7 +266,7 @@ impl Client {
         }
         writer.finish();
         let frame = reader.next().await?.ok_or(FrameError::Finished)?;
-        codec::decode(&frame).map_err(ReplyError::Malformed)
+        codec::decode_shared(&frame).map_err(ReplyError::Malformed)
     }
 }
 

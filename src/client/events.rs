@@ -125,7 +125,10 @@ impl Events {
         if !self.records.is_empty() {
             return Ok(());
         }
-        let page = poll(&self.session, (&self.stream, Start::After(self.cursor), self.format_id), max_wait).await?;
+        // Boxed, because its future is large, and would be copied for each entry.
+        let polling =
+            Box::pin(poll(&self.session, (&self.stream, Start::After(self.cursor), self.format_id), max_wait));
+        let page = polling.await?;
         self.begin_page(page)
     }
 

@@ -6,19 +6,20 @@
 //! Those that are up to date share a [`tail`], which reads each new event from the machine once. The others read from the
 //! machine themselves.
 
+mod shared_page;
 mod tail;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use bytes::Bytes;
 use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::time::Instant;
 
 use crate::machine::{Caller, Machine, StreamAccess, StreamView};
 use crate::protocol::{MAX_STREAMS, Page, ReadEvents, RequestError, Start, StreamRefusal};
 use crate::types::Index;
+use shared_page::SharedPage;
 use tail::Tail;
 
 /// Maximum number of pages that are read from one machine at a time.
@@ -34,7 +35,7 @@ const CONFIRMED_FOR: Duration = Duration::from_secs(10);
 pub(crate) type Inspection = Box<dyn FnOnce(&Machine) + Send>;
 
 /// A page, or why no peer would return one. The outer error is this peer's own.
-pub(crate) type PageResult = Result<Result<Page, StreamRefusal>, RequestError>;
+pub(crate) type PageResult = Result<Result<SharedPage, StreamRefusal>, RequestError>;
 
 /// The way to a peer's machine from other tasks. It ends when the sender of `visible` is dropped.
 pub(crate) struct Feed {
@@ -102,15 +103,13 @@ impl Feed {
         let (access, page) = match from_tail {
             Some((access, page)) => (access, Ok(page)),
             None => match self.read(&request.stream, request.start, caller.clone()).await? {
-                Some(read) => read,
+                Some((access, page)) => (access, page.map(SharedPage::from)),
                 None => return Ok(Err(StreamRefusal::NoSuchStream)),
             },
         };
 
         let allowed = access.check(caller).map_err(RequestError::AccessDenied)?;
-        Ok(allowed.and(page).map(|page| {
-            if page.format_id == request.known_format { Page { format: Bytes::new(), ..page } } else { page }
-        }))
+        Ok(allowed.and(page))
     }
 
     /// Reads a page from the machine. `None` if there is no such stream. The page of a caller who may not read it is empty.

@@ -2,18 +2,25 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
+use super::shared_page::SharedPage;
 use crate::machine::StreamAccess;
 use crate::protocol::{Cursor, Page, Record, Start};
 use crate::types::Index;
 
 /// Older pages are dropped beyond this size.
 const MAX_TAIL_BYTES: usize = 2 << 20;
+
+/// Bounds the pages that were put together for one consumer, and are kept for others at the same cursor. Each is kept
+/// with its encoding, which doubles its size.
+const MAX_SERVED_BYTES: usize = 1 << 20;
+const MAX_SERVED_PAGES: usize = 32;
 
 /// The memory of a page, besides its records and its format.
 const PAGE_OVERHEAD_BYTES: usize = 128;
@@ -38,6 +45,8 @@ pub(super) struct Tail {
     /// Only those that have events.
     pages: VecDeque<Page>,
     size_bytes: usize,
+    /// Newest first.
+    served: Mutex<VecDeque<SharedPage>>,
     is_used: AtomicBool,
 }
 
@@ -71,10 +80,34 @@ impl Tail {
     }
 
     /// The page after a cursor. `None` if the tail does not reach back to it.
-    fn page_after(&self, range: &Range, cursor: Cursor) -> Option<Page> {
+    fn page_after(&self, range: &Range, cursor: Cursor) -> Option<SharedPage> {
         if cursor.timeline != range.after.timeline || cursor.index < range.after.index {
             return None;
         }
+        let Some(last) = self.pages.back().filter(|last| last.through > cursor.index) else {
+            return Some(self.assemble(range, cursor).into());
+        };
+
+        // A consumer that has fallen behind would never catch up through the small pages of others.
+        let is_complete = |page: &Page| page.through >= last.through || page.records.len() >= Page::FULL_BYTES;
+        let mut served = self.served.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(page) = served.iter().find(|page| page.after == cursor && is_complete(page)) {
+            return Some(page.clone());
+        }
+
+        let page = SharedPage::from(self.assemble(range, cursor));
+        let mut total_bytes = 0;
+        served.push_front(page.clone());
+        served.truncate(MAX_SERVED_PAGES);
+        served.retain(|page| {
+            total_bytes += size_bytes(page);
+            total_bytes <= MAX_SERVED_BYTES && is_complete(page)
+        });
+        Some(page)
+    }
+
+    /// Joins the records after a cursor, up to a full page or another format.
+    fn assemble(&self, range: &Range, cursor: Cursor) -> Page {
         let mut later = self.pages.range(self.pages.partition_point(|page| page.through <= cursor.index)..).peekable();
         let (format_id, format) = later.peek().map_or((0, Bytes::new()), |page| (page.format_id, page.format.clone()));
 
@@ -90,7 +123,7 @@ impl Tail {
 
         let through = if later.peek().is_none() { through.max(range.through) } else { through };
         let records = if parts.len() == 1 { parts.remove(0) } else { parts.concat().into() };
-        Some(Page { after: cursor, through, format_id, format, records })
+        Page { after: cursor, through, format_id, format, records }
     }
 }
 
@@ -99,7 +132,7 @@ pub(super) async fn wait(
     mut tail: watch::Receiver<Tail>,
     cursor: Cursor,
     max_wait: Duration,
-) -> Option<(StreamAccess, Page)> {
+) -> Option<(StreamAccess, SharedPage)> {
     let deadline = Instant::now() + max_wait;
     let (mut was_woken, mut is_over) = (false, false);
     loop {
@@ -170,4 +203,60 @@ pub(super) async fn follow<F: Future<Output = Option<(StreamAccess, Page)>>>(
 
 fn size_bytes(page: &Page) -> usize {
     PAGE_OVERHEAD_BYTES + page.records.len() + page.format.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec;
+    use crate::protocol::StreamRefusal;
+
+    const FORMAT_ID: u64 = 7;
+
+    fn cursor(index: u64) -> Cursor {
+        Cursor { timeline: 1, index: Index(index) }
+    }
+
+    /// Adds the next entry, with one event of this size.
+    fn push(tail: &mut Tail, event_bytes: usize) {
+        let after = tail.range.as_ref().map_or(0, |range| range.through.0);
+        let (through, mut records) = (Index(after + 1), Vec::new());
+        Record::write(&mut records, through, 0, [Bytes::from(vec![0; event_bytes])].iter());
+        let (format, records) = (Bytes::from_static(b"format"), records.into());
+        tail.push(
+            StreamAccess::of_anybody(),
+            Page { after: cursor(after), through, format_id: FORMAT_ID, format, records },
+        );
+    }
+
+    fn page_after(tail: &Tail, index: u64) -> SharedPage {
+        tail.page_after(tail.range.as_ref().unwrap(), cursor(index)).unwrap()
+    }
+
+    #[test]
+    fn consumers_at_one_cursor_share_an_answer_until_it_is_outdated() {
+        let mut tail = Tail::default();
+        (0..3).for_each(|_| push(&mut tail, 10));
+        let [first, second] = [(); 2].map(|()| page_after(&tail, 1).answer(FORMAT_ID));
+        assert_eq!(first.as_ptr(), second.as_ptr());
+
+        let decode = |answer: Bytes| codec::decode::<Result<Page, StreamRefusal>>(&answer).unwrap().unwrap();
+        assert_eq!([decode(first).format, decode(page_after(&tail, 1).answer(0)).format], ["", "format"]);
+
+        push(&mut tail, 10);
+        assert_eq!(page_after(&tail, 1).through, Index(4));
+        assert_eq!(Record::peek(&page_after(&tail, 2).records).unwrap().0, Index(3));
+    }
+
+    #[test]
+    fn the_shared_pages_are_bounded() {
+        for event_bytes in [1, 10 << 10] {
+            let mut tail = Tail::default();
+            (0..100).for_each(|_| push(&mut tail, event_bytes));
+            (0..100).rev().for_each(|index| drop(page_after(&tail, index)));
+            let served = tail.served.into_inner().unwrap();
+            assert!((1..=MAX_SERVED_PAGES).contains(&served.len()));
+            assert!(served.iter().map(|page| size_bytes(page)).sum::<usize>() <= MAX_SERVED_BYTES);
+        }
+    }
 }

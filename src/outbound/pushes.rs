@@ -171,7 +171,8 @@ impl Pusher {
             ReadEvents { stream: self.push.stream.clone(), start: Start::After(cursor), known_format: 0, wait_ms };
         loop {
             match self.leader.feed.poll(&Caller::host(), &read).await {
-                Ok(page) => return page.map_err(|refusal| cannot_continue(refusal.to_string())),
+                Ok(Ok(page)) => return Ok(Page::clone(&page)),
+                Ok(Err(refusal)) => return Err(cannot_continue(refusal.to_string())),
                 Err(_) => sleep(READ_PAUSE).await,
             }
         }

@@ -47,7 +47,7 @@ pub struct ParseCursorError;
 pub struct StreamInfo {
     /// Its name.
     pub name: String,
-    /// Who may read it, in words.
+    /// Its permitted readers, in words.
     pub readers: String,
     /// Whether it has the changes of the table of that name.
     pub is_table: bool,
@@ -229,14 +229,15 @@ impl Record {
     #[must_use]
     pub fn take(records: &mut Bytes) -> Option<Self> {
         let (index, size_bytes) = Self::peek(records)?;
-        let mut rest = records.split_to(size_bytes);
-        let time_ms = rest.split_to(Self::HEADER_BYTES).slice(8..).get_u64_le();
+        let time_ms = (&records[size_of::<u64>()..]).get_u64_le();
 
-        let mut events = Vec::new();
+        let mut events = Vec::with_capacity(1);
+        let mut rest = &records[Self::HEADER_BYTES..size_bytes];
         while !rest.is_empty() {
-            let event_bytes = rest.try_get_u32_le().ok().map(|it| it as usize).filter(|it| *it <= rest.len())?;
-            events.push(rest.split_to(event_bytes));
+            let event_bytes = rest.try_get_u32_le().ok()? as usize;
+            events.push(records.slice_ref(rest.split_off(..event_bytes)?));
         }
+        records.advance(size_bytes);
         Some(Self { index, time_ms, events })
     }
 }

@@ -5,6 +5,8 @@ mod events;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use crate::access::Claims;
 use crate::node::messages::event::Event;
 use crate::node::server::Listener;
@@ -57,14 +59,16 @@ impl Listener {
             () = writer.abandoned(), if is_retryable => return Ok(()),
         };
 
-        let refusal = |error| WireReply::Public(Reply::Failed(error));
-        let mut reply = answer.unwrap_or_else(refusal).encode();
+        let mut parts = match answer.unwrap_or_else(|error| WireReply::Public(Reply::Failed(error))) {
+            WireReply::Public(reply) => reply.into_parts(),
+            reply => [reply.encode().into(), Bytes::new()],
+        };
         let mut charge = quota.bytes().charge();
         // The reply to a change must not become an error that says that nothing has changed.
-        if !charge.add(reply.len()) && is_retryable {
-            reply = refusal(RequestError::Overloaded).encode();
+        if !charge.add(parts.iter().map(Bytes::len).sum()) && is_retryable {
+            parts = Reply::Failed(RequestError::Overloaded).into_parts();
         }
-        writer.write(&reply).await?;
+        writer.write_parts(parts).await?;
         writer.finish();
         Ok(())
     }

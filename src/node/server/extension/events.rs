@@ -36,8 +36,11 @@ impl Listener {
         let timeout_ms = timeout_ms.min(MAX_REQUEST_TIMEOUT_MS);
 
         match request {
-            EventsRequest::Read(read) => tokio::select! {
-                page = self.poll(&caller, peer, read, timeout_ms) => page.map(answer),
+            EventsRequest::Read(read @ ReadEvents { known_format, .. }) => tokio::select! {
+                page = self.poll(&caller, peer, read, timeout_ms) => Ok(match page? {
+                    Ok(page) => Reply::Answered { reply: Ok(page.answer(known_format)) },
+                    Err(refusal) => answer(Err::<(), _>(refusal)),
+                }),
                 () = self.drain.closing() => Err(RequestError::Stopping),
             },
             EventsRequest::Streams => {
