@@ -124,6 +124,22 @@ fn check_record(
     fields: &[Field],
     place: &Place<'_>,
 ) -> Result<(), ValueError> {
+    let check_field = |field: &Field, value: Option<&Datum<'_>>| {
+        let checked = match value {
+            Some(value) => check(value, &field.ty, &place.inside(&field.name)),
+            None => check_omitted(field, place),
+        };
+        checked.map_err(|error| error.in_field(&field.name))
+    };
+
+    // The SDKs write all fields in their order, so each event is checked without a search.
+    let mut pairs = entries.iter().zip(fields);
+    let is_in_place =
+        |((key, _), field): (&(Datum<'_>, _), &Field)| matches!(key, Datum::Text(it) if *it == field.name);
+    if entries.len() == fields.len() && pairs.clone().all(is_in_place) {
+        return pairs.try_for_each(|((_, value), field)| check_field(field, Some(value)));
+    }
+
     for (key, _) in entries {
         let Datum::Text(name) = key else { return Err(ValueError::expected("the name of a field", key.kind())) };
         if fields.iter().any(|field| field.name == *name) {
@@ -135,13 +151,7 @@ fn check_record(
             return Err(ValueError::new(format!("it has the field {path}, which the type lacks (--drop deletes it)")));
         }
     }
-    fields.iter().try_for_each(|field| {
-        let checked = match record.field(&field.name) {
-            Some(value) => check(value, &field.ty, &place.inside(&field.name)),
-            None => check_omitted(field, place),
-        };
-        checked.map_err(|error| error.in_field(&field.name))
-    })
+    fields.iter().try_for_each(|field| check_field(field, record.field(&field.name)))
 }
 
 fn check_omitted(field: &Field, place: &Place<'_>) -> Result<(), ValueError> {

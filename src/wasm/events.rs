@@ -120,8 +120,11 @@ impl Emitter {
 
     /// Removes the events up to an entry, and returns those of that entry.
     pub(super) fn take(&mut self, index: u64) -> Vec<Event> {
-        let count = self.finished.iter().take_while(|(of, _)| *of <= index).count();
-        self.finished.drain(..count).filter(|(of, _)| *of == index).map(|(_, event)| event).collect()
+        let mut events = Vec::new();
+        while let Some((of, event)) = self.finished.pop_front_if(|(of, _)| *of <= index) {
+            events.extend((of == index).then_some(event));
+        }
+        events
     }
 }
 

@@ -84,7 +84,9 @@ impl Common {
     /// Reports the outcome of a run, and passes its entries to the canary.
     pub(super) fn applied(&mut self, run: &Run, outcome: RunOutcome) {
         let paused_at = outcome.paused_at(run);
-        let RunOutcome { applied, died } = outcome;
+        let RunOutcome { mut applied, died } = outcome;
+        // The streams have them, and memory is much cheaper to free on the thread that has allocated it.
+        applied.iter_mut().for_each(|applied| applied.events = Vec::new());
         self.canary.take_if(|canary| !canary.applied(run, applied.len()));
         if !applied.is_empty() {
             self.events.push(MachineEvent::Applied(applied));

@@ -16,8 +16,9 @@ use crate::service::{Lifetime, State, StoreError};
 #[derive(Clone, Default)]
 pub(in crate::service) struct Emitted {
     events: Vec<Event>,
-    /// Their size in each stream.
-    bytes: BTreeMap<Arc<str>, usize>,
+    size_bytes: usize,
+    /// Their size in the stream of each table.
+    table_bytes: BTreeMap<Arc<str>, usize>,
 }
 
 /// The streams that a service declares.
@@ -39,7 +40,11 @@ impl Emitted {
         state: &State,
         streams: &[Stream],
     ) -> Result<(), StoreError> {
-        std::mem::take(&mut writes.events).into_iter().for_each(|event| self.push(event));
+        self.size_bytes += writes.events.iter().map(Event::size_bytes).sum::<usize>();
+        if self.events.is_empty() {
+            std::mem::swap(&mut self.events, &mut writes.events);
+        }
+        self.events.append(&mut writes.events);
         if !streams.last().is_some_and(|stream| stream.is_table) {
             return Ok(());
         }
@@ -50,29 +55,29 @@ impl Emitted {
                 continue;
             };
             // The stream begins anew after this entry, so the rest would only take memory.
-            if self.bytes.get(&stream.name).is_some_and(|bytes| *bytes > Event::MAX_ENTRY_BYTES) {
+            let table_bytes = self.table_bytes.entry(Arc::clone(&stream.name)).or_default();
+            if *table_bytes > Event::MAX_ENTRY_BYTES {
                 continue;
             }
             let row = value.map(|value| Ok::<_, StoreError>((value.clone(), lifetime(&key, writes, state)?)));
             let change = RowChange { row: row.transpose()?, key };
-            self.push(Event { stream: Arc::clone(&stream.name), data: codec::encode(&change).into() });
+            let event = Event { stream: Arc::clone(&stream.name), data: codec::encode(&change).into() };
+            *table_bytes += event.size_bytes();
+            self.size_bytes += event.size_bytes();
+            self.events.push(event);
         }
         Ok(())
     }
 
     pub(in crate::service) fn size_bytes(&self) -> usize {
-        self.bytes.values().sum()
+        self.size_bytes
     }
 
     /// Returns the events, and begins the next entry.
     pub(in crate::service) fn take(&mut self) -> Vec<Event> {
-        self.bytes.values_mut().for_each(|bytes| *bytes = 0);
+        self.size_bytes = 0;
+        self.table_bytes.values_mut().for_each(|bytes| *bytes = 0);
         std::mem::take(&mut self.events)
-    }
-
-    fn push(&mut self, event: Event) {
-        *self.bytes.entry(Arc::clone(&event.stream)).or_default() += event.size_bytes();
-        self.events.push(event);
     }
 }
 
