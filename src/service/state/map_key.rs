@@ -6,8 +6,8 @@ use std::ops::Deref;
 
 use crate::component::Key;
 
-/// Enough for the name of a table and a number.
-const HEAD_BYTES: usize = 24;
+/// Enough for the name of a table and a short ID. A key in a node then has the size of a cache line.
+const HEAD_BYTES: usize = 32;
 
 /// The first bytes of a key, padded with zeros.
 type Head = [u8; HEAD_BYTES];
@@ -48,7 +48,11 @@ impl NodeKey {
         let (other_high, other_low) = numbers(&other.head);
         // These operators do not branch, and a branch in a search is mispredicted half of the time.
         if (high == other_high) & (low == other_low) {
-            return self.deref().cmp(other.bytes);
+            return match &self.whole {
+                // The shorter one is a prefix of the other, which continues with zeros.
+                Whole::InHead(length) => usize::from(*length).cmp(&other.bytes.len()),
+                Whole::Long(key) => key[..].cmp(other.bytes),
+            };
         }
         if (high < other_high) | ((high == other_high) & (low < other_low)) {
             Ordering::Less
@@ -87,10 +91,10 @@ impl<'a> SearchKey<'a> {
 
 /// Returns a head as numbers that have its order.
 #[inline]
-fn numbers(head: &Head) -> (u128, u64) {
+fn numbers(head: &Head) -> (u128, u128) {
     let high = head.first_chunk().expect("it is long enough");
     let low = head.last_chunk().expect("it is long enough");
-    (u128::from_be_bytes(*high), u64::from_be_bytes(*low))
+    (u128::from_be_bytes(*high), u128::from_be_bytes(*low))
 }
 
 #[cfg(test)]
@@ -103,7 +107,7 @@ mod tests {
     proptest! {
         /// Zeros look like the padding.
         #[test]
-        fn keys_are_in_the_order_of_their_bytes(common in vec(0u8..2, 0..32), ends in [vec(0u8..2, 0..4), vec(0u8..2, 0..4)]) {
+        fn keys_are_in_the_order_of_their_bytes(common in vec(0u8..2, 0..40), ends in [vec(0u8..2, 0..4), vec(0u8..2, 0..4)]) {
             let [one, other] = ends.map(|end| [&common[..], &end].concat());
             let stored = NodeKey::from(&Key::from(one.clone()));
             prop_assert_eq!(stored.compare(&SearchKey::of(&other)), one.cmp(&other));
