@@ -103,7 +103,8 @@ pub fn create(zraft: &Zraft, cluster: &str) {
     create_from(zraft, cluster, if cluster == SEATS { SEATS } else { LEDGER_FILE });
 }
 
-fn create_from(zraft: &Zraft, cluster: &str, component: &str) {
+/// Like [`create`], with any build of the ledger.
+pub fn create_from(zraft: &Zraft, cluster: &str, component: &str) {
     let function = if cluster == SEATS { "set-capacity" } else { "book" };
     zraft.create(cluster, component);
     let prepare = || {
@@ -161,10 +162,11 @@ impl System for Hosted<'_> {
     }
 }
 
-struct Asked<'a> {
-    zraft: &'a Zraft,
-    cluster: &'static str,
-    connections: usize,
+/// The load on a service that was [created](create).
+pub struct Asked<'a> {
+    pub zraft: &'a Zraft,
+    pub cluster: &'static str,
+    pub connections: usize,
 }
 
 impl load::Service for Asked<'_> {
@@ -177,7 +179,7 @@ impl load::Service for Asked<'_> {
     }
 }
 
-struct ServiceClient {
+pub struct ServiceClient {
     service: Service,
     cluster: &'static str,
     /// The ticket to confirm next.

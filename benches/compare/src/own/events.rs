@@ -11,12 +11,15 @@ use zraft::load::{self, LoadClient, Plan};
 use zraft_test_support::judge::judge;
 
 use super::{us, writes};
+use crate::services::Asked;
 use crate::table::median;
 use crate::ticker::{self, Action, Ticker};
 use crate::zraft_nodes::Zraft;
 use crate::{CLIENTS_A_CONNECTION, services};
 
 const COURIER_FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/components/courier.wasm");
+const QUIET_LEDGER_FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/components/ledger-described.wasm");
+const LEDGER_FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/components/ledger-events.wasm");
 
 const CLIENTS: usize = 256;
 const PAIRS: usize = 15;
@@ -33,6 +36,12 @@ pub fn measure(zraft: &Zraft) {
         Ticker { zraft, cluster, action }
     });
     compare(zraft, "puts of a backend", &tickers);
+
+    let ledgers = [("quiet-ledger", QUIET_LEDGER_FILE), ("ledger", LEDGER_FILE)].map(|(cluster, file)| {
+        services::create_from(zraft, cluster, file);
+        Asked { zraft, cluster, connections: CLIENTS.div_ceil(CLIENTS_A_CONNECTION) }
+    });
+    compare(zraft, "bookings of a service", &ledgers);
 
     let couriers = [("quiet-courier", 0), ("courier", 1)].map(|(cluster, events)| {
         zraft.create(cluster, COURIER_FILE);

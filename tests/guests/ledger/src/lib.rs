@@ -10,16 +10,30 @@ const BALANCES: Table<String, i64> = Table::new("balances");
 const BOOKINGS: Table<u64, Booking> = Table::new("bookings");
 
 #[cfg(feature = "described")]
-zraft_service::describe! {
-    include BALANCES, BOOKINGS;
-    // The archive uses the store directly.
-    raw;
+macro_rules! describe {
+    ($($streams:tt)*) => {
+        zraft_service::describe! {
+            include BALANCES, BOOKINGS;
+            // The archive uses the store directly.
+            raw;
+            $($streams)*
 
-    command book: users;
-    query balance: users;
-    query turnover: users;
-    command archive: users;
-    query is_archived: users;
+            command book: users;
+            query balance: users;
+            query turnover: users;
+            command archive: users;
+            query is_archived: users;
+        }
+    };
+}
+
+#[cfg(all(feature = "described", not(feature = "events")))]
+describe!();
+
+#[cfg(feature = "events")]
+describe! {
+    const BOOKED: zraft_service::outside::Stream<Booking> = zraft_service::outside::Stream::new("booked");
+    stream BOOKED: users;
 }
 
 #[derive(Serialize, Deserialize)]
@@ -35,7 +49,10 @@ impl Guest for Ledger {
     fn book(account: String, amount: i64) -> Result<i64, String> {
         let balance = BALANCES.get(&account).unwrap_or(0).checked_add(amount).ok_or("the balance is too large")?;
         BALANCES.put(&account, &balance);
-        BOOKINGS.put(context::index(), &Booking { account, amount });
+        let booking = Booking { account, amount };
+        BOOKINGS.put(context::index(), &booking);
+        #[cfg(feature = "events")]
+        BOOKED.emit(&booking);
         Ok(balance)
     }
 
