@@ -3,6 +3,7 @@
 
 use data_encoding::BASE64;
 use serde_json::{Value, json};
+use zraft::client::Session;
 
 use crate::api::Api;
 use crate::chaos::work::http::{Endpoint, Socket};
@@ -41,8 +42,15 @@ fn commands_act_as_users_and_show_what_the_backend_logs() {
     let trade = |line: &str| line.contains("bob trades 1 at 7 with ann");
     until("the trade is logged", || nodes.run_ok(&["logs", peer]).lines().any(trade));
 
+    runtime().block_on(async {
+        let (session, _notices) = Session::connect(nodes.client(), nodes.peers("book"), MAX_WAIT).await.unwrap();
+        session.close().await.unwrap();
+    });
+
     let backup = &nodes.folder().join("book.backup").display().to_string();
     nodes.run_ok(&["backup", peer, backup]);
+    let calls = nodes.run_ok(&["replay", backup]);
+    assert!(calls.contains("session-end"), "the end of a session is listed though it has reported no key: {calls}");
     let mine = |user| nodes.run_ok(&["replay", backup, "--user", user, "--query", r#""mine""#]);
     assert_eq!(mine("bob"), r#"{"orders":[]}"#);
     assert_ne!(mine("ann"), mine("bob"));
@@ -57,6 +65,24 @@ fn a_panic_has_its_place_and_its_message() {
     let bank = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/components/bank.wasm");
     let refusal = Nodes::prepare(1).run_err(1, &["component", "inspect", bank, "--config", "panic"]);
     assert!(refusal.contains("bank/src/lib.rs:") && refusal.contains("the vault is open"), "{refusal}");
+}
+
+#[test]
+fn a_service_of_that_target_reports_its_panics_too() {
+    let nodes = Nodes::start(1);
+    nodes.create("ledger", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/components/ledger-unknown.wasm"), &[]);
+    let peer = &nodes.peers("ledger")[0].to_string();
+    nodes.run_err(1, &["call", peer, "archive", "0", "1", &u32::MAX.to_string()]);
+    until("the panic is logged", || nodes.run_ok(&["logs", peer]).contains("capacity overflow"));
+}
+
+#[test]
+fn a_query_over_http_is_refused_as_a_stream_of_events() {
+    let api = Api::start(1, "");
+    api.nodes.create("book", BOOK, &[]);
+    let authorization = format!("authorization: Bearer {}\r\n", api.token("ann"));
+    let status = |headers| api.send_as(&authorization, "POST /v1/book/query", headers, br#""top""#).status;
+    assert_eq!([status(""), status("accept: text/event-stream\r\n")], [200, 406]);
 }
 
 #[test]

@@ -77,6 +77,11 @@ fn a_core_module_can_be_a_backend_and_keeps_its_own_digest() {
         assert_eq!(status["backend"], Digest::of(&module).to_string());
         assert_eq!(status["stopped"], serde_json::Value::Null);
     }
+
+    let backup = nodes.folder().join("core.backup").display().to_string();
+    nodes.run_ok(&["backup", &peers[0].to_string(), &backup]);
+    let compared = nodes.run_ok(&["replay", "--json", &backup, "--with", path.to_str().unwrap()]);
+    assert!(compared.contains(r#""calls":1"#), "{compared}");
 }
 
 #[test]

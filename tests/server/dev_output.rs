@@ -5,6 +5,8 @@ use std::fs::File;
 use std::path::Path;
 use std::process::{Child, Command};
 
+use zraft::types::Digest;
+
 use crate::harness::{Nodes, free_port, until, until_some};
 use crate::http::{get, send};
 
@@ -97,6 +99,23 @@ fn free_ports() -> u16 {
         let ports = [free_port(), free_port(), free_port()];
         (ports == [ports[0], ports[0] + 1, ports[0] + 2]).then_some(ports[0])
     })
+}
+
+#[test]
+fn the_console_names_an_upgrade_by_its_digest() {
+    let dir = tempfile::tempdir().unwrap();
+    let talker = wat::parse_str(include_str!("talker.wat")).unwrap();
+    // An empty custom section makes it another build.
+    let second = [&talker[..], b"\0\x02\x01x"].concat();
+    std::fs::write(dir.path().join("talker.wasm"), talker).unwrap();
+    std::fs::write(dir.path().join("second.wasm"), &second).unwrap();
+
+    let dev = Dev::start(dir.path(), free_ports());
+    let address = format!("127.0.0.1:{}", dev.port);
+    let upgraded = zraft(dir.path(), &["upgrade", &format!("talker@{address}"), "--service", "second.wasm"]).output();
+    assert!(upgraded.as_ref().unwrap().status.success(), "{upgraded:?}");
+    let digest = format!("(digest {:.12})", Digest::of(&second).to_string());
+    until("the console has the event", || get(&address, "/console/data").body.contains(&digest));
 }
 
 #[test]

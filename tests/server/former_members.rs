@@ -242,6 +242,16 @@ fn a_client_finds_the_cluster_that_is_created_where_its_lost_one_began() {
 }
 
 #[test]
+fn an_administrator_needs_only_one_peer_that_answers() {
+    let mut nodes = Nodes::start(3);
+    nodes.create_kv_on("t", &[0, 1, 2], &[]);
+    nodes.kill(0);
+    let peers = nodes.peers("t");
+    let leader = runtime().block_on(async { nodes.client().admin(peers.clone()).serving_leader(MAX_WAIT).await });
+    assert!(peers[1..].contains(&leader.unwrap()));
+}
+
+#[test]
 fn a_canary_avoids_the_leader_after_a_move() {
     let nodes = Nodes::start(3);
     nodes.create_kv_on("t", &[0], &[]);

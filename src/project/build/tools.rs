@@ -21,14 +21,20 @@ pub(super) fn output_of(dir: &Path, command: &mut Command, shown: &mut Vec<u8>) 
     }
     let result = command.current_dir(dir).stdin(Stdio::null()).output();
 
-    if let Ok(output) = &result
-        && (output.stderr != *shown || !output.status.success())
-    {
+    if let Ok(output) = &result {
         // If standard error is closed, there is nowhere to report that.
-        let _ = std::io::stderr().write_all(&output.stderr);
-        shown.clone_from(&output.stderr);
+        let _ = std::io::stderr().write_all(new_messages(output, shown));
     }
     Ok(String::from_utf8_lossy(&standard_output(command, result)?).into_owned())
+}
+
+/// The messages of a tool that must be shown, which are then remembered.
+fn new_messages<'a>(output: &'a Output, shown: &mut Vec<u8>) -> &'a [u8] {
+    if output.status.success() && output.stderr == *shown {
+        return &[];
+    }
+    shown.clone_from(&output.stderr);
+    &output.stderr
 }
 
 fn standard_output(command: &Command, result: std::io::Result<Output>) -> Result<Vec<u8>, ProjectError> {
@@ -55,4 +61,20 @@ pub(super) fn ask(dir: &Path, command: &mut Command) -> Option<String> {
 pub(super) fn find(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH")?;
     std::env::split_paths(&path).map(|dir| dir.join(program)).find(|path| path.is_file())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn warnings_are_shown_when_they_change_and_errors_each_time() {
+        let mut shown = Vec::new();
+        let builds = [("a", 0), ("a", 0), ("b", 0), ("b", 1), ("b", 1), ("a", 0)];
+        let messages = builds.map(|(text, code)| {
+            let output = Command::new("sh").args(["-c", &format!("printf {text} >&2; exit {code}")]).output().unwrap();
+            String::from_utf8_lossy(new_messages(&output, &mut shown)).into_owned()
+        });
+        assert_eq!(messages, ["a", "", "b", "b", "b", "a"]);
+    }
 }
