@@ -11,7 +11,7 @@ use crate::access::Callers;
 pub struct Stream {
     /// Its name.
     pub name: Arc<str>,
-    /// Who may read it.
+    /// Its permitted readers.
     pub readers: Callers,
     /// Whether it has the changes of the table of that name.
     pub is_table: bool,

@@ -42,7 +42,7 @@ pub struct StreamDeclaration {
     pub name: String,
     /// The type of its events.
     pub data: DataType,
-    /// Who may read it.
+    /// Its permitted readers.
     pub readers: Callers,
 }
 
@@ -66,7 +66,7 @@ pub struct Table {
     /// The indexes that the service keeps.
     #[serde(default)]
     pub computed_indexes: Vec<ComputedIndex>,
-    /// Who may read the stream of its changes, if it has one.
+    /// The permitted readers of the stream of its changes, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub changes: Option<Callers>,
 }
