@@ -11,7 +11,7 @@ use zraft::settings::{ExtendedSettings, Setting};
 use zraft::types::Index;
 
 use super::{COURIER, Cluster, Consumer, HOUR_MS, Site, TICKER, refusal};
-use crate::harness::{MAX_WAIT, until};
+use crate::harness::{MAX_WAIT, until, until_some};
 use crate::http::connect;
 
 /// A stream of a cluster, with the entries that it must have.
@@ -59,9 +59,9 @@ fn consumers_get_each_entry_once_and_in_order_while_peers_die_catch_up_and_move(
         let first = |peer| site.nodes.status(peer).and_then(|status| status["first"].as_u64());
         written.cluster.peers[..2].iter().all(|peer| first(peer) > Some(written.entries[5].0.0))
     };
-    until("the logs are cut", || {
+    until_some("the logs are cut", || {
         write_and_read(&mut streams, 1);
-        streams.iter().all(is_cut)
+        streams.iter().all(is_cut).then_some(())
     });
 
     // The old leader gets a snapshot, and then becomes the only peer that could serve the events.
