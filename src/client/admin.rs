@@ -6,7 +6,6 @@ use bytes::Bytes;
 use tokio::task::JoinSet;
 
 use crate::access::{ANONYMOUS, AccessControl, AccessList};
-use crate::client::calls::node_timeout_ms;
 use crate::client::cluster_admin::{Kind, no_such_peer};
 use crate::client::{CallError, Client, ClusterAdmin, MembershipError, SessionError};
 use crate::protocol::location::Location;
@@ -16,7 +15,10 @@ use crate::protocol::{
 use crate::types::{Index, NodeAddr, PeerId};
 
 /// How long a change of the access list waits for the followers.
-const FOLLOWERS_TIMEOUT: Duration = Duration::from_secs(2);
+const FOLLOWERS_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How often their status is polled meanwhile.
+const FOLLOWERS_POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 impl ClusterAdmin {
     /// Checks that the cluster is available, and returns its leader: a majority still follows it, and its component is
@@ -99,8 +101,8 @@ impl ClusterAdmin {
         match self.ask_leader(request, timeout, true).await? {
             (_, Reply::AccessSet { set_at }) => {
                 if list.of(ANONYMOUS).is_some() {
-                    // The list is set, even if some peer does not answer.
-                    let _ = tokio::time::timeout(FOLLOWERS_TIMEOUT.min(timeout), self.read_access_at_all_peers()).await;
+                    // Each node refuses anonymous callers by its own copy. The list is set even if this times out.
+                    let _ = tokio::time::timeout(FOLLOWERS_TIMEOUT.min(timeout), self.wait_for_peers(set_at)).await;
                 }
                 Ok(set_at)
             }
@@ -108,17 +110,21 @@ impl ClusterAdmin {
         }
     }
 
-    /// Waits until the peers have applied the access list. Each node refuses anonymous callers by its own copy.
-    async fn read_access_at_all_peers(&self) {
+    /// Waits until each peer whose node answers has applied the entry at `index`.
+    async fn wait_for_peers(&self, index: Index) {
         let Ok(membership) = self.get_conf(FOLLOWERS_TIMEOUT).await else { return };
-        let mut reads = JoinSet::new();
+        let mut waits = JoinSet::new();
         for peer in membership.peers {
             let client = self.client.clone();
-            let request =
-                Request::Access { peer: peer.name().to_owned(), timeout_ms: node_timeout_ms(FOLLOWERS_TIMEOUT) };
-            reads.spawn(async move { drop(client.call(peer.node(), &request, FOLLOWERS_TIMEOUT).await) });
+            waits.spawn(async move {
+                while let Ok(node) = client.status(peer.node()).await
+                    && node.peers.iter().any(|status| status.peer == peer && status.applied < index)
+                {
+                    tokio::time::sleep(FOLLOWERS_POLL_INTERVAL).await;
+                }
+            });
         }
-        reads.join_all().await;
+        waits.join_all().await;
     }
 
     /// Upgrades the running cluster to another backend. The leader sends the component to the nodes of all reachable

@@ -94,13 +94,21 @@ fn index(answer: &Answer) -> u64 {
 #[test]
 fn every_node_admits_anonymous_callers_as_soon_as_a_cluster_is_created() {
     let mut api = Api::start(3, "");
-    api.nodes.create("kv", "kv", &["--anonymous", "read"]);
+    assert_new_clusters_answer_at_every_node(&mut api, &["--anonymous", "read"], "");
+}
 
+/// Followers lag for only a moment, so this tries several clusters.
+fn assert_new_clusters_answer_at_every_node(api: &mut Api, options: &[&str], authorization: &str) {
     let get = Bincode::encode(&KvQuery::Get { key: b"a".to_vec() }).unwrap();
-    for number in 0..3 {
-        api.asked = number;
-        let answer = api.send_as("", "POST /v1/kv/query", "", &get);
-        assert_eq!(answer.status, 200, "{}", answer.body);
+    for name in ["a", "b", "c", "d", "e"] {
+        api.nodes.create(name, "kv", options);
+
+        // The first node leads, and a read there would give the followers time to catch up.
+        for number in (0..3).rev() {
+            api.asked = number;
+            let answer = api.send_as(authorization, &format!("POST /v1/{name}/query"), "", &get);
+            assert_eq!(answer.status, 200, "{}", answer.body);
+        }
     }
 }
 
