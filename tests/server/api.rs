@@ -113,6 +113,13 @@ fn assert_new_clusters_answer_at_every_node(api: &mut Api, options: &[&str], aut
 }
 
 #[test]
+fn every_node_admits_the_users_of_an_issuer_as_soon_as_a_cluster_is_created() {
+    let mut api = Api::start(3, "http_issuers.login = { issuer = \"login\", keys = \"certs/token.pem\" }");
+    let token = api.nodes.run_ok(&["token", "alice", "--issuer", "login"]);
+    assert_new_clusters_answer_at_every_node(&mut api, &[], &format!("authorization: Bearer {token}\r\n"));
+}
+
+#[test]
 fn backends_take_bytes_from_whoever_the_access_list_lets_in() {
     let api = Api::start(1, "");
     api.nodes.create("kv", "kv", &[]);

@@ -38,6 +38,9 @@ const CHECK_AFTER: Duration = Duration::from_secs(1);
 /// Cached metadata of this age is no longer used: requests wait for the refresh.
 const MAX_AGE: Duration = Duration::from_secs(5);
 
+/// How long a request waits for the peer of a new cluster to apply its feature level.
+const LEVEL_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// The memory of a cached route, without its claims.
 const ROUTE_BYTES: usize = 4 << 10;
 
@@ -189,11 +192,22 @@ impl Gateway {
         if let Some(route) = self.cached_route(name, key)? {
             return Ok(route);
         }
+        if matches!(&*key.0, Role::Client(client) if level_of_client(client) > FeatureLevel::FIRST) {
+            Box::pin(self.wait_for_level(name)).await;
+        }
         self.check(name).await?;
         if let Some(cluster) = self.cache().clusters.get(name) {
             cluster.check_level(&key.0)?;
         }
         self.cached_route(name, key)?.ok_or_else(|| self.no_such_peer(name))
+    }
+
+    /// A creation returns once the leader has raised the feature level, and followers apply that entry a moment later.
+    async fn wait_for_level(&self, name: &str) {
+        let Ok(mut admission) = self.admission(name).await else { return };
+        let raised = admission.wait_for(|admission| admission.level > FeatureLevel::FIRST);
+        // If the cluster stays at the first level, the request is refused with that reason.
+        let _ = tokio::time::timeout(LEVEL_TIMEOUT, raised).await;
     }
 
     fn no_such_peer(&self, name: &str) -> ApiError {

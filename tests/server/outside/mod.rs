@@ -86,10 +86,9 @@ impl Site {
         self.nodes.start_node_with(number, &Api::settings(&self.nodes, number, &self.settings));
     }
 
-    /// Creates a cluster with a peer on each node. A follower refuses HTTP callers until it has applied the feature level.
+    /// Creates a cluster with a peer on each node.
     fn create(&self, name: &str, component: &str, options: &[&str]) -> Cluster {
         self.nodes.create(name, component, options);
-        self.nodes.until_equal(name);
         self.cluster(name, "admin")
     }
 
