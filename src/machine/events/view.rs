@@ -122,6 +122,7 @@ impl Machine {
     }
 
     /// The size of the events of all streams.
+    #[cfg(feature = "server")]
     pub(crate) fn event_bytes(&self) -> usize {
         self.outside.events.total_bytes() as usize
     }
