@@ -7,6 +7,7 @@ use serde::de::{
     Visitor,
 };
 
+use super::encoder::USUAL_NAMES;
 use super::error::Error;
 use super::format::tag;
 
@@ -30,20 +31,24 @@ impl<'de> Decoder<'de> {
         Self { rest: bytes, names: Vec::new() }
     }
 
+    #[inline]
     fn peek(&self) -> Result<u8, Error> {
         self.rest.first().copied().ok_or_else(ends_early)
     }
 
+    #[inline]
     fn take<const N: usize>(&mut self) -> Result<[u8; N], Error> {
         let (taken, rest) = self.rest.split_first_chunk().ok_or_else(ends_early)?;
         self.rest = rest;
         Ok(*taken)
     }
 
+    #[inline]
     fn take_tag(&mut self) -> Result<u8, Error> {
         self.take().map(|[tag]| tag)
     }
 
+    #[inline]
     fn take_end(&mut self) -> Result<(), Error> {
         match self.take_tag()? {
             tag::END => Ok(()),
@@ -51,25 +56,39 @@ impl<'de> Decoder<'de> {
         }
     }
 
+    /// Reads a length, or the number of a name. Nearly all of them take one byte.
+    #[inline]
+    fn take_size(&mut self) -> Result<usize, Error> {
+        let [small @ tag::SMALL..=u8::MAX, rest @ ..] = self.rest else { return usize::deserialize(self) };
+        self.rest = rest;
+        Ok(usize::from(small - tag::SMALL))
+    }
+
+    #[inline]
     fn take_with_length(&mut self) -> Result<&'de [u8], Error> {
-        let length = usize::deserialize(&mut *self)?;
+        let length = self.take_size()?;
         let (taken, rest) = self.rest.split_at_checked(length).ok_or_else(ends_early)?;
         self.rest = rest;
         Ok(taken)
     }
 
+    #[inline]
     fn take_text(&mut self) -> Result<&'de str, Error> {
         std::str::from_utf8(self.take_with_length()?).map_err(Error::custom)
     }
 
+    #[inline]
     fn take_new_name(&mut self) -> Result<&'de str, Error> {
         let name = self.take_text()?;
+        if self.names.is_empty() {
+            self.names = Vec::with_capacity(USUAL_NAMES);
+        }
         self.names.push(name);
         Ok(name)
     }
 
     fn take_known_name(&mut self) -> Result<&'de str, Error> {
-        let number = usize::deserialize(&mut *self)?;
+        let number = self.take_size()?;
         self.names.get(number).copied().ok_or_else(|| Error(format!("there is no name {number}")))
     }
 }
@@ -78,6 +97,7 @@ fn too_many_items() -> Error {
     Error("a list has more items than its type".to_owned())
 }
 
+#[cold]
 fn ends_early() -> Error {
     Error("it ends early".to_owned())
 }

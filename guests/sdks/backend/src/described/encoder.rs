@@ -1,7 +1,5 @@
 //! Writes values in the self-describing encoding.
 
-use std::collections::BTreeMap;
-
 use serde::Serialize;
 use serde::ser::{
     SerializeMap, SerializeSeq, SerializeStruct, SerializeStructVariant, SerializeTuple, SerializeTupleStruct,
@@ -11,25 +9,34 @@ use serde::ser::{
 use super::error::Error;
 use super::format::{pack, tag, write_negative, write_tagged, write_u64, write_u128, write_with_length};
 
+/// Room for the names of most values. Growing a list takes more fuel than a name does.
+pub(super) const USUAL_NAMES: usize = 16;
+
 #[derive(Default)]
 pub(super) struct Encoder {
     pub(super) bytes: Vec<u8>,
     /// Whether to write [`tag::PACKED`] where that is shorter. Services do, because rows have a size limit. Backends do
     /// not, because clients with an older SDK might read their messages.
     pub(super) packs_bytes: bool,
-    /// The names written so far, with their numbers. This is not a `HashMap` because that needs a random seed, and the
-    /// host does not batch commands for a component that imports random numbers.
-    names: BTreeMap<&'static str, u64>,
+    /// The names written so far, with their numbers. They are sorted by length first, which is cheap to compare. The types
+    /// bound their count, and for so few a map takes more fuel.
+    names: Vec<(&'static str, u32)>,
 }
 
 impl Encoder {
     fn name(&mut self, name: &'static str) {
-        if let Some(number) = self.names.get(name).copied() {
-            self.bytes.push(tag::NAME);
-            write_u64(&mut self.bytes, number);
-        } else {
-            self.names.insert(name, self.names.len() as u64);
-            write_with_length(&mut self.bytes, tag::NEW_NAME, name.as_bytes());
+        match self.names.binary_search_by_key(&(name.len(), name), |(known, _)| (known.len(), known)) {
+            Ok(at) => {
+                self.bytes.push(tag::NAME);
+                write_u64(&mut self.bytes, self.names[at].1.into());
+            }
+            Err(at) => {
+                if self.names.is_empty() {
+                    self.names = Vec::with_capacity(USUAL_NAMES);
+                }
+                self.names.insert(at, (name, self.names.len() as u32));
+                write_with_length(&mut self.bytes, tag::NEW_NAME, name.as_bytes());
+            }
         }
     }
 
