@@ -3,6 +3,7 @@
 mod decoder;
 mod encoder;
 mod error;
+mod field;
 mod format;
 pub(crate) mod hex;
 
@@ -11,13 +12,14 @@ use serde::de::DeserializeOwned;
 
 use encoder::Encoder;
 pub(crate) use error::Error;
+pub(crate) use field::simple_field;
 
 /// Encodes a value, prefixed with the bytes of `start`.
 pub(crate) fn write<T: Serialize>(value: &T, start: &[u8]) -> Result<Vec<u8>, Error> {
     let mut encoder = Encoder::default();
     encoder.packs_bytes = true;
     // Enough for most rows.
-    encoder.bytes.reserve(128);
+    encoder.bytes = Vec::with_capacity(128);
     encoder.bytes.extend_from_slice(start);
     value.serialize(&mut encoder)?;
     Ok(encoder.bytes)

@@ -291,7 +291,9 @@ impl<I: Key, K: Key> Entries<I, K> {
     page_methods!((I, K));
 
     fn read_page(self, order: Order, cursor: Option<String>, limit: u32) -> Result<Page<(I, K)>, InvalidCursor> {
-        page::read(self.scan, order, cursor, limit, |(entry, _)| Some((split_entry(self.name, entry), entry.len())))
+        page::read(self.scan, order, cursor, limit, |(entry, _)| {
+            Some((split_entry(self.name, entry, I::read), entry.len()))
+        })
     }
 }
 
@@ -299,26 +301,26 @@ impl<I: Key, K: Key> Iterator for Entries<I, K> {
     type Item = (I, K);
 
     fn next(&mut self) -> Option<(I, K)> {
-        self.scan.next().map(|(entry, _)| split_entry(self.name, &entry))
+        self.scan.next().map(|(entry, _)| split_entry(self.name, &entry, I::read))
     }
 }
 
 impl<I: Key, K: Key> DoubleEndedIterator for Entries<I, K> {
     fn next_back(&mut self) -> Option<(I, K)> {
-        self.scan.next_back().map(|(entry, _)| split_entry(self.name, &entry))
+        self.scan.next_back().map(|(entry, _)| split_entry(self.name, &entry, I::read))
     }
 }
 
-/// Returns the index key and the row key in an entry of the index with this name.
-pub(crate) fn split_entry<I: Key, K: Key>(name: &str, entry: &[u8]) -> (I, K) {
+/// Returns what `read` makes of the index key in an entry of the index with this name, and the row key.
+pub(crate) fn split_entry<I, K: Key>(name: &str, entry: &[u8], read: impl Fn(&mut &[u8]) -> Option<I>) -> (I, K) {
     let mut rest = &entry[name.len() + 1..];
-    let keys = I::read(&mut rest).zip(K::read(&mut rest)).filter(|_| rest.is_empty());
+    let keys = read(&mut rest).zip(K::read(&mut rest)).filter(|_| rest.is_empty());
     keys.unwrap_or_else(|| panic!("an entry of the index '{name}' cannot be read: {entry:?}"))
 }
 
 /// Returns what follows the key at the start of `bytes`.
 fn after_key<I: Key>(mut bytes: &[u8]) -> &[u8] {
-    I::read(&mut bytes);
+    I::skip_key(&mut bytes);
     bytes
 }
 

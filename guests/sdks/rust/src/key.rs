@@ -19,6 +19,12 @@ pub trait Key: ToKey<Self> + Sized {
     fn key_type() -> Type {
         Type::Any
     }
+
+    /// Advances `bytes` as [`read`](Self::read) does. Some types need not build the key for that.
+    #[doc(hidden)]
+    fn skip_key(bytes: &mut &[u8]) -> Option<()> {
+        Self::read(bytes).map(drop)
+    }
 }
 
 /// A value that can be used as a key of type `K`, such as `K` itself, a reference to it, or `str` for `String`.
@@ -113,14 +119,19 @@ impl Key for char {
     }
 }
 
-fn write_escaped(text: &[u8], bytes: &mut Vec<u8>) {
+fn write_escaped(mut text: &[u8], bytes: &mut Vec<u8>) {
     bytes.reserve(text.len() + 2);
-    for byte in text {
-        bytes.push(*byte);
-        if *byte == 0 {
-            bytes.push(0xff);
-        }
+    while let Some(run) = take_until_zero(&mut text) {
+        bytes.extend_from_slice(run);
+        bytes.extend([0, 0xff]);
+        text = &text[1..];
     }
+    bytes.extend_from_slice(text);
+}
+
+/// Takes the bytes before the next zero, if there is one.
+fn take_until_zero<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+    bytes.split_off(..bytes.iter().position(|byte| *byte == 0)?)
 }
 
 impl ToKey<Vec<u8>> for [u8] {
@@ -150,21 +161,28 @@ impl ToPrefix<Vec<u8>> for [u8] {
 
 impl Key for Vec<u8> {
     fn read(bytes: &mut &[u8]) -> Option<Self> {
-        let mut text = Vec::new();
+        let mut text = take_until_zero(bytes)?.to_vec();
         loop {
             match take(bytes)? {
-                [0] => match take(bytes)? {
-                    [0] => return Some(text),
-                    [0xff] => text.push(0),
-                    _ => return None,
-                },
-                [byte] => text.push(byte),
+                [0, 0] => return Some(text),
+                [0, 0xff] => text.push(0),
+                _ => return None,
             }
+            text.extend_from_slice(take_until_zero(bytes)?);
         }
     }
 
     fn key_type() -> Type {
         Type::Bytes
+    }
+
+    fn skip_key(bytes: &mut &[u8]) -> Option<()> {
+        loop {
+            take_until_zero(bytes)?;
+            if take(bytes)? == [0, 0] {
+                return Some(());
+            }
+        }
     }
 }
 
@@ -193,6 +211,10 @@ impl Key for String {
 
     fn key_type() -> Type {
         Type::String
+    }
+
+    fn skip_key(bytes: &mut &[u8]) -> Option<()> {
+        Vec::<u8>::skip_key(bytes)
     }
 }
 
@@ -245,6 +267,11 @@ macro_rules! tuples {
 
             fn key_type() -> Type {
                 Type::Tuple(vec![$($key::key_type()),+])
+            }
+
+            fn skip_key(bytes: &mut &[u8]) -> Option<()> {
+                $($key::skip_key(bytes)?;)+
+                Some(())
             }
         }
     )+ };

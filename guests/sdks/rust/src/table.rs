@@ -49,7 +49,8 @@ pub use unique::Duplicate;
 ///
 /// A loop over a table or an index may write to the table. The scan yields the rows that it would have found at its
 /// first step, with their current values. It skips those that the call has since removed or moved to another key of the
-/// scanned index, so no write makes it yield a row again.
+/// scanned index, so no write makes it yield a row again. That covers the writes of tables, but not those of
+/// [`store`].
 ///
 /// # Evolving rows
 ///
@@ -137,13 +138,13 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     /// Returns the row with the given key.
     #[must_use]
     pub fn get(&self, key: impl ToKey<K>) -> Option<V> {
-        self.get_at(&self.possible_key(&key)?)
+        watch::get(self.possible_key(&key)?, |bytes| self.decode(bytes))
     }
 
     /// Returns whether a row with the given key exists.
     #[must_use]
     pub fn contains(&self, key: impl ToKey<K>) -> bool {
-        self.possible_key(&key).is_some_and(|key| store::get(&key).is_some())
+        self.possible_key(&key).is_some_and(|key| watch::get(key, |_| ()).is_some())
     }
 
     /// Returns the lifetime of a row, or `None` if the row is permanent or missing.
@@ -171,7 +172,7 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     /// Panics if the key exists. If callers choose the key, check [`contains`](Self::contains) and return an error.
     #[track_caller]
     pub fn insert(&self, key: impl ToKey<K>, row: &V) {
-        let is_new = store::get(&self.store_key(&key)).is_none();
+        let is_new = watch::get(self.store_key(&key), |_| ()).is_none();
         assert!(
             is_new,
             "the table '{}' already has a row with this key: use a new key, or `put` to replace it",
@@ -186,6 +187,9 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     /// already belongs to a session keeps that lifetime. In a migration, the row keeps its lifetime.
     pub fn put(&self, key: impl ToKey<K>, row: &V) {
         let store_key = self.store_key(&key);
+        if !self.has_computed_indexes() {
+            return watch::put(Some(self), &store_key, &self.encode(row));
+        }
         let entries = self.entry_changes(self.entries_at(&store_key), &store_key, row);
         watch::put(Some(self), &store_key, &self.encode(row));
         (self.change_entries)(entries, &store_key);
@@ -271,7 +275,7 @@ impl<K: Key, V: Serialize + DeserializeOwned> Table<K, V> {
     }
 
     fn get_at(&self, store_key: &[u8]) -> Option<V> {
-        store::get(store_key).map(|bytes| self.decode(&bytes))
+        watch::get(store_key, |bytes| self.decode(bytes))
     }
 }
 

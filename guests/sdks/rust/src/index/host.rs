@@ -15,7 +15,12 @@ pub(crate) fn scan(name: &str, range: &Range, order: Order, limit: u32) -> Page 
     // A bound without the prefix lies after the last entry.
     let Some(start) = bare(&range.start) else { return Page { entries: Vec::new(), rest: None } };
     let page = scan_index(name, &Range { start, end: range.end.as_deref().and_then(bare) }, order, limit);
-    let named = |key: Vec<u8>| [prefix.as_slice(), &key].concat();
+    let named = |key: Vec<u8>| {
+        let mut named = Vec::with_capacity(prefix.len() + key.len());
+        named.extend_from_slice(&prefix);
+        named.extend_from_slice(&key);
+        named
+    };
     Page {
         entries: page.entries.into_iter().map(|(key, row)| (named(key), row)).collect(),
         rest: page.rest.map(|rest| Range { start: named(rest.start), end: rest.end.map(named) }),

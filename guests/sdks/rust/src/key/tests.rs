@@ -53,10 +53,13 @@ fn check<K: Key + Ord + Debug>(mut draw: impl FnMut(&mut Random) -> K) {
         let (first, second) = (written(&one), written(&other));
         assert_eq!(first.cmp(&second), one.cmp(&other), "{one:?} is {first:?}, {other:?} is {second:?}");
         // A key must still decode when another key follows it.
-        let both = [first, second].concat();
+        let both = [first, second.clone()].concat();
         let mut rest = both.as_slice();
         assert_eq!((K::read(&mut rest), K::read(&mut rest)), (Some(one), Some(other)));
         assert!(rest.is_empty());
+
+        let mut rest = both.as_slice();
+        assert_eq!((K::skip_key(&mut rest), rest), (Some(()), second.as_slice()));
     }
 }
 

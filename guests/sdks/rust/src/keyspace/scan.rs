@@ -105,16 +105,22 @@ impl Scan {
         };
         self.page = (self.page * 4).min(LARGEST_PAGE);
         self.rest = page.rest;
-        if let Some(target) = self.target.take() {
+
+        // An only entry is yielded before the call can write.
+        let has_more = page.entries.len() > 1 || self.rest.is_some();
+        if let Some(target) = self.target.take().filter(|_| has_more) {
             self.watch = Some(Watch::new(target, range));
+        }
+        if let Some(watch) = &self.watch {
+            watch.set_rest(self.rest.clone());
         }
         page.entries
     }
 
+    #[inline]
     fn advance(&mut self, order: Order) -> Option<Entry> {
-        while let Some(entry) = if order == Order::Ascending { self.pop_front() } else { self.pop_back() } {
-            let Some(watch) = &self.watch else { return Some(entry) };
-            if let Some(entry) = watch.review(entry, order) {
+        while let Some(mut entry) = if order == Order::Ascending { self.pop_front() } else { self.pop_back() } {
+            if self.watch.as_ref().is_none_or(|watch| watch.review(&mut entry, order)) {
                 return Some(entry);
             }
         }

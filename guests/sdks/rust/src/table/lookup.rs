@@ -71,7 +71,7 @@ struct Source<I, K: 'static, V: 'static> {
 impl<I: Key, K: Key, V: Serialize + DeserializeOwned> Source<I, K, V> {
     /// Returns the row of an index entry and its stored size, or `None` if the entry is out of date.
     fn row(&self, (entry, value): &Entry) -> Option<((K, V), usize)> {
-        let (_, key) = split_entry::<I, K>(self.index.name(), entry);
+        let ((), key) = split_entry::<_, K>(self.index.name(), entry, I::skip_key);
         if !self.index.is_computed() {
             return Some(((key, self.table.decode(value)), value.len()));
         }

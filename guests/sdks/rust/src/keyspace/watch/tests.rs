@@ -1,5 +1,7 @@
 //! Tests loops that write, with fewer and with more rows than the first page of a scan holds.
 
+use std::collections::VecDeque;
+
 use serde::{Deserialize, Serialize};
 
 use super::*;
@@ -19,6 +21,8 @@ crate::describe! {
 
     const TAGS: Table<i32, Vec<u8>> = Table::new("tags").indexed(&[&BY_TAG]);
     const BY_TAG: Index<u8, i32, Vec<u8>> = Index::many("tag", |_, tags| tags.clone());
+
+    const SUMS: Table<i32, i32> = Table::new("sums");
 }
 
 const SIZES: [i32; 2] = [4, 24];
@@ -88,6 +92,15 @@ fn a_row_ahead_has_its_current_value() {
 }
 
 #[test]
+fn a_large_row_ahead_has_its_current_value() {
+    Cluster::of(DESCRIPTION).run(|| {
+        (0..2).for_each(|id| TAGS.put(id, &vec![1]));
+        let seen = TAGS.iter().inspect(|_| TAGS.put(1, &vec![2; 600]));
+        assert!(seen.eq([(0, vec![1]), (1, vec![2; 600])]));
+    });
+}
+
+#[test]
 fn a_removed_row_is_not_yielded() {
     check(|id, _, step| ITEMS.remove(id + step), every_other);
     check(|id, _, step| ITEMS.take(id + step).into_iter().for_each(|next| ITEMS.put(id + step, &next)), every_other);
@@ -109,6 +122,17 @@ fn nested_scans_begin_separately() {
         },
         |rows| rows,
     );
+}
+
+#[test]
+fn an_earlier_read_does_not_make_a_new_row_look_old() {
+    Cluster::of(DESCRIPTION).run(|| {
+        (0..40).for_each(|id| SUMS.put(id, &id));
+        let mut outer = SUMS.range(0..2);
+        assert_eq!((outer.next(), SUMS.take(39)), (Some((0, 0)), Some(39)));
+        assert_eq!(SUMS.iter().inspect(|_| SUMS.put(39, &0)).count(), 39);
+        assert_eq!(SUMS.iter().inspect(|_| SUMS.put(40, &SUMS.get(38).unwrap())).count(), 40);
+    });
 }
 
 #[test]
@@ -142,4 +166,65 @@ fn a_scan_that_is_dropped_or_complete_watches_nothing() {
         assert!(ITEMS.ordered_by(&ON_FIELDS).any(|(id, _)| ITEMS.take(id).is_some()));
         assert!(OBSERVER.get().is_none() && !HAS_CHANGES.get());
     });
+}
+
+/// Seeded numbers, from a linear congruential generator.
+struct Dice(u64);
+
+impl Dice {
+    fn below(&mut self, end: i32) -> i32 {
+        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (self.0 >> 33) as i32 % end
+    }
+}
+
+/// Reads or writes the row `id`. Returns its value afterwards, given the one before.
+fn touch(id: i32, old: Option<Item>, dice: &mut Dice) -> Option<Item> {
+    let cents = old.filter(|_| dice.below(2) == 0).map_or_else(|| dice.below(10), |old| old.cents);
+    let new = Item { cents, stock: dice.below(1000) as u32 };
+    match dice.below(5) {
+        0 => ITEMS.get(id),
+        1 => ITEMS.update(id, |item| *item = new).map(|()| new),
+        2 => {
+            ITEMS.remove(id);
+            None
+        }
+        _ => {
+            ITEMS.put(id, &new);
+            Some(new)
+        }
+    }
+}
+
+#[test]
+fn a_scan_from_both_ends_agrees_with_a_model_under_random_writes() {
+    const IDS: i32 = 120;
+    for seed in 0..60 {
+        let kind = seed % SCANS_OF_ITEMS.len();
+        let is_index = kind >= 2;
+        Cluster::of(DESCRIPTION).run(|| {
+            let mut dice = Dice(seed as u64);
+            let mut rows: Vec<_> = (0..IDS).map(|id| touch(id, None, &mut dice)).collect();
+            let mut due: VecDeque<_> = SCANS_OF_ITEMS[kind]().map(|(id, _)| id).collect();
+
+            let mut scan = SCANS_OF_ITEMS[kind]();
+            loop {
+                let is_forward = dice.below(4) > 0;
+                let (seen, expected) =
+                    if is_forward { (scan.next(), due.pop_front()) } else { (scan.next_back(), due.pop_back()) };
+                assert_eq!(seen, expected.map(|id| (id, rows[id as usize].unwrap())), "seed {seed}");
+                let Some(current) = expected else { break };
+
+                let targets = [current, dice.below(IDS)];
+                for _ in 0..dice.below(6) {
+                    let id = targets[dice.below(2) as usize];
+                    let old = rows[id as usize];
+                    let new = touch(id, old, &mut dice);
+                    rows[id as usize] = new;
+                    let stays = old.zip(new).is_some_and(|(old, new)| !is_index || old.cents == new.cents);
+                    due.retain(|other| *other != id || stays);
+                }
+            }
+        });
+    }
 }
