@@ -7,6 +7,7 @@
 
 mod bindings;
 mod codec;
+mod collation;
 mod globals;
 mod imports;
 mod memory;
@@ -53,6 +54,7 @@ fn load(script: String) -> rquickjs::Result<Offer> {
     engine.set("handlers", handlers.clone())?;
     imports::define(&engine)?;
     codec::define(&engine)?;
+    collation::define(&engine)?;
     globals::define(&engine)?;
     context.globals().set("__zraft", engine)?;
 

@@ -5,6 +5,7 @@
  */
 
 import { ADDITIONS, define } from "../globals/index.js";
+import { ASCII_RANKS, localeCompare } from "../globals/locale/collation.js";
 import { explain } from "./explain.js";
 import { format } from "./inspect.js";
 import { engine, type LogLevel } from "./native.js";
@@ -39,6 +40,8 @@ Object.assign(globalThis, { console });
 for (const [owner, properties] of ADDITIONS) {
   for (const [name, value] of Object.entries(properties)) define(owner, name, value);
 }
+const ranks = Uint8Array.from(ASCII_RANKS, (rank) => rank ?? 0);
+define(String.prototype, "localeCompare", engine.accelerateCollation?.(ranks, localeCompare) ?? localeCompare);
 engine.zones = () => engine.build.zones;
 engine.handlers.explain = explain;
 // The author's frames can lie below those of the SDK and of packages.

@@ -51,6 +51,11 @@ interface NativeEngine extends Engine {
   handlers: Partial<Handlers>;
   /** Registers a function that clients can call. */
   offer(name: string, args: Codec, result: Codec | undefined, run: (args: unknown) => unknown): void;
+  /**
+   * Returns a `localeCompare` that compares ASCII characters by their ranks, and leaves other cases to `general`. The
+   * engine of version 0.2.0 lacks this.
+   */
+  accelerateCollation?(ranks: Uint8Array, general: string["localeCompare"]): string["localeCompare"];
   log(level: LogLevel, message: string): void;
 }
 

@@ -43,7 +43,7 @@ const LATER_LETTER = /(?![\p{sc=Latn}\p{sc=Grek}\p{sc=Copt}\p{sc=Cyrl}\p{sc=Zyyy
 const VISIBLE = /[\p{Ll}\p{Lu}\p{N}\p{P}\p{So}]/u;
 
 /** The positions in `ORDER`, from 1 on. Control characters have none. */
-const ASCII_RANKS = Array.from({ length: 128 }, (_, code) => {
+export const ASCII_RANKS = Array.from({ length: 128 }, (_, code) => {
   const rank = ORDER.indexOf(String.fromCharCode(code).toLowerCase());
   return rank < 0 ? undefined : rank + 1;
 });
