@@ -40,8 +40,15 @@ const { encodeKey, put, putFor, delete: remove, deleteRange } = engine;
 const tables = new Map<Key, Accelerated[]>();
 const slowed: Accelerated[][] = [];
 
-/** For each written key: the number of each write, and the value that it has replaced. */
-const replaced = new Map<Key, { write: number; value: Uint8Array | undefined }[]>();
+/** The number of a write, the value that it has replaced, and the previous write of its key. */
+interface Write {
+  number: number;
+  old: Uint8Array | undefined;
+  previous: Write | undefined;
+}
+
+/** The last write of each key. */
+const replaced = new Map<Key, Write>();
 let lastRangeDeletion = 0;
 const scans: OpenScan[] = [];
 /** The open scan, unless there are several. */
@@ -96,15 +103,13 @@ export const journal = {
     if (replaced.size > 0) replaced.clear();
   },
 
-  /** The values that a key has had after this many writes, ending with the current one, unless it is unchanged. */
+  /** The values that a key has had after this many writes, beginning with the current one, unless it is unchanged. */
   valuesSince(key: Key, writes: number): (Uint8Array | undefined)[] | undefined {
-    const all = replaced.get(key);
-    if (all === undefined) return lastRangeDeletion > writes ? [engine.get(key)] : undefined;
+    let write = replaced.get(key);
+    if ((write?.number ?? 0) <= writes && lastRangeDeletion <= writes) return undefined;
 
-    const values: (Uint8Array | undefined)[] = [];
-    for (const { write, value } of all) if (write > writes) values.push(value);
-    if (values.length === 0 && lastRangeDeletion <= writes) return undefined;
-    values.push(engine.get(key));
+    const values = [engine.get(key)];
+    for (; write && write.number > writes; write = write.previous) values.push(write.old);
     return values;
   },
 };
@@ -135,10 +140,7 @@ function isAhead(key: Key, { range, position, isReversed, visited }: OpenScan): 
 function remember(key: Key): void {
   // The write of a longer key fails with its own error.
   if (key.length > MAX_KEY_BYTES) return;
-  const write = { write: ++journal.writes, value: engine.get(key) };
-  const earlier = replaced.get(key);
-  if (earlier) earlier.push(write);
-  else replaced.set(key, [write]);
+  replaced.set(key, { number: ++journal.writes, old: engine.get(key), previous: replaced.get(key) });
 }
 
 function recordedPut(key: Key, value: Uint8Array): void {

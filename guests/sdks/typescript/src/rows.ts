@@ -211,7 +211,8 @@ export class Rows<Item> implements Iterable<Item> {
     if (values === undefined) return true;
 
     const { hostIndex } = this.#source;
-    for (const value of values) {
+    for (let at = values.length - 1; at >= 0; at--) {
+      const value = values[at];
       if (value === undefined || (hostIndex && hostIndex.entryOf(key, value) !== entry[0])) return false;
       entry[1] = value;
     }

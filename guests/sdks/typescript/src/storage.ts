@@ -172,8 +172,14 @@ export class TableStorage {
 
 /** The key that a row has in an index on fields. */
 export function keyInIndex({ columns }: FieldIndex, $key: unknown, $row: unknown): unknown {
-  const parts = columns.map(({ path }) => path.reduce<unknown>((value, name) => Object(value)[name], { $key, $row }));
-  return parts.length === 1 ? parts[0] : parts;
+  if (columns.length === 1) return valueOfColumn(columns[0] as Column, $key, $row);
+  return columns.map((column) => valueOfColumn(column, $key, $row));
+}
+
+function valueOfColumn({ path }: Column, key: unknown, row: unknown): unknown {
+  let value = path[0] === "$key" ? key : row;
+  for (let at = 1; at < path.length; at++) value = Object(value)[path[at] as string];
+  return value;
 }
 
 /** Whether rows may share this key even in a unique index. As with NULL in SQL, they may if a field of it is missing. */
