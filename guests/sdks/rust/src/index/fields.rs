@@ -1,6 +1,5 @@
 //! Builds the key of a row in an index on fields from the stored bytes and the described types, as a node does.
 
-use crate::keyspace::watch::WrittenTable;
 use crate::types::{Type, Value};
 use crate::{Key, ToKey, described};
 
@@ -51,7 +50,7 @@ pub(crate) fn is_exempt(columns: &[Column<'_>], mut index_key: &[u8]) -> bool {
 }
 
 /// Returns whether the stored and the new value of a row have the same key in an index.
-pub(super) fn has_same_key(fields: &[&str], table: &dyn WrittenTable, old: &[u8], new: &[u8]) -> bool {
+pub(super) fn has_same_key(fields: &[&str], old: &[u8], new: &[u8], rewritten_old: &dyn Fn() -> Vec<u8>) -> bool {
     let has_same_bytes = |field: &&str| {
         let [old, new] = [old, new].map(|row| described::simple_field(row.get(1..)?, field));
         (old.is_some() && old == new) || is_in_key(field)
@@ -61,7 +60,7 @@ pub(super) fn has_same_key(fields: &[&str], table: &dyn WrittenTable, old: &[u8]
     }
 
     // The old row may lack a field that has a default by now.
-    let (old, new) = (decode(&table.rewritten(old)), decode(new));
+    let (old, new) = (decode(&rewritten_old()), decode(new));
     fields.iter().all(|field| is_in_key(field) || stored(field, &old) == stored(field, &new))
 }
 

@@ -139,8 +139,9 @@ pub(crate) struct HostIndex {
     pub(crate) row_key: fn(&[u8]) -> &[u8],
 }
 
-/// Returns whether the stored and the new value of a row agree in the given fields.
-pub(crate) type HasSameKey = fn(&[&str], &dyn WrittenTable, &[u8], &[u8]) -> bool;
+/// Returns whether the stored and the new value of a row agree in the given fields. The last argument returns the stored
+/// value as the table would write it now.
+pub(crate) type HasSameKey = fn(&[&str], &[u8], &[u8], &dyn Fn() -> Vec<u8>) -> bool;
 
 /// What a scan watches.
 #[derive(Clone, Copy, Debug)]

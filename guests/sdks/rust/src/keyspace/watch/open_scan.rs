@@ -91,7 +91,9 @@ impl OpenScan {
             Kind::Delete => Some(Change::Skipped { id }),
             Kind::Put(_) if is_current() => self.rest.is_some().then_some(Change::Skipped { id }),
             Kind::Put(value) => {
-                let stays = write.old_value().is_some_and(|old| (index.has_same_key)(index.fields, table, &old, value));
+                let has_same_key =
+                    |old: &[u8]| (index.has_same_key)(index.fields, old, value, &|| table.rewritten(old));
+                let stays = write.old_value().as_deref().is_some_and(has_same_key);
                 Some(if stays { Change::Replaced { id, store_key, value } } else { Change::Skipped { id } })
             }
         }
