@@ -125,6 +125,15 @@ impl ClusterAdmin {
     /// # Errors
     /// See [`read_data`](Self::read_data).
     pub async fn plan_upgrade(&self, target: UpgradeTarget, timeout: Duration) -> Result<UpgradePlan, SessionError> {
+        Ok(self.plan_with_description(target, timeout).await?.0)
+    }
+
+    /// Also returns the description from which the plan starts.
+    pub(crate) async fn plan_with_description(
+        &self,
+        target: UpgradeTarget,
+        timeout: Duration,
+    ) -> Result<(UpgradePlan, Option<Description>), SessionError> {
         let (peer, location) = self.locate().await?;
         let is_older_node = location.incarnations.is_none();
         let refusals = if is_older_node { drops_before_migration(&target) } else { Vec::new() };
@@ -132,7 +141,7 @@ impl ClusterAdmin {
         let mut download = self.read_data_at(&peer, DataRead::Plan(target), timeout).await?;
         let DataPart::Plan(mut plan) = download.part().await? else { return Err(download.mismatched()) };
         plan.refusals.extend(refusals);
-        Ok(plan)
+        Ok((plan, download.description))
     }
 
     /// Returns the highest ID that the service has issued or imported, or zero. Ask for it once a

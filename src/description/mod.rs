@@ -10,11 +10,14 @@
 //! - `index` finds the key that a row has in an index.
 //! - `json` and `items` convert stored data to JSON and back, and `lines` adds what an import must know about it.
 //! - `streams` converts events to JSON, and `outside` encodes responses and webhooks.
+//! - `breaking` finds the changes that break consumers of streams and senders of webhooks.
 //! - [`UpgradeArgument`] carries an operator's consent to lose data.
 
 #[cfg(feature = "server")]
 mod agreement;
 mod argument;
+#[cfg(feature = "server")]
+pub(crate) mod breaking;
 pub(crate) mod compare;
 mod conform;
 mod datum;

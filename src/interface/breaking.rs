@@ -42,7 +42,8 @@ fn callers(rule: Option<&FunctionRule>) -> &Callers {
     rule.map_or(&Callers::Users, |rule| &rule.callers)
 }
 
-fn includes(new: &Callers, old: &Callers) -> bool {
+/// Whether the new rule admits everybody whom the old one does.
+pub(crate) fn includes(new: &Callers, old: &Callers) -> bool {
     match (new, old) {
         (Callers::Host, _) => false,
         (Callers::Anybody, _) | (_, Callers::Admins) | (Callers::Users, Callers::Users | Callers::Claim { .. }) => true,

@@ -262,6 +262,16 @@ fn the_plan_names_what_breaks_clients_and_a_flag_refuses_it() {
     assert!(plan.contains("breaks clients of hold: the function is removed"), "{plan}");
 }
 
+#[test]
+fn a_stream_that_begins_anew_breaks_clients() {
+    let nodes = Nodes::start(1);
+    nodes.create("app", "tests/components/courier.wasm", &[]);
+    let peer = nodes.peers("app")[0].to_string();
+    let upgrade = ["upgrade", &peer, "--service", "tests/components/courier-2.wasm", "--deny-breaking"];
+    let refusal = nodes.run_err(1, &upgrade);
+    assert!(refusal.contains("items: the stream begins anew") && !refusal.contains("notes"), "{refusal}");
+}
+
 /// Simulates a rolling upgrade of zraft itself, in which one node is temporarily downgraded again.
 #[test]
 fn a_feature_of_a_newer_zraft_waits_until_the_last_node_runs_it() {

@@ -22,7 +22,7 @@ use crate::cli::common::units::exact_time;
 use crate::cli::operate::outbound::pause::warn_if_paused;
 use crate::cli::operate::upgrade::waves::Waves;
 use crate::client::{Client, ClusterAdmin, MembershipError, SessionError};
-use crate::description::UpgradeArgument;
+use crate::description::{self, Description, UpgradeArgument};
 use crate::interface::{Interface, breaking};
 use crate::node::parse_millis;
 use crate::project::{is_described, is_service};
@@ -228,8 +228,13 @@ impl Upgrade {
         let Some((target, interface)) = &new.described else { return Ok(Preview::default()) };
         // This comes first, so that any upgrade that outdates the plan also changes it.
         let (from, current) = admin.current_service(self.timeout()).await?;
-        let plan = admin.plan_upgrade(target.clone(), self.timeout()).await?;
-        Ok(Preview { from: Some(from), plan, breaking: breaking::changes(&current, interface) })
+        let (plan, described) = admin.plan_with_description(target.clone(), self.timeout()).await?;
+
+        let next = target.description.as_deref().map(Description::parse).transpose();
+        let next = next.map_err(|error| Failure::failed(error.to_string()))?;
+        let mut breaking = breaking::changes(&current, interface);
+        breaking.extend(description::breaking::changes(&described.unwrap_or_default(), &next.unwrap_or_default()));
+        Ok(Preview { from: Some(from), plan, breaking })
     }
 
     /// Returns the entry from which the cluster runs the component, or `None` if it did so already.

@@ -1,0 +1,82 @@
+//! Finds the changes of a description that break the consumers of its streams, or the senders of its webhooks.
+
+use super::compare::{Change, compare_rows};
+use super::{DataType, Description};
+use crate::interface::breaking::includes;
+
+/// Returns a sentence for each breaking change.
+pub(crate) fn changes(old: &Description, new: &Description) -> Vec<String> {
+    let mut all = Vec::new();
+    for (name, readers) in old.readers() {
+        let Some((_, new_readers)) = new.readers().find(|(kept, _)| *kept == name) else {
+            all.push(format!("{name}: the stream is removed"));
+            continue;
+        };
+        if !includes(new_readers, readers) {
+            all.push(format!("{name}: the stream was for {readers}, and is now for {new_readers}"));
+        }
+        match event_type(old, name).zip(event_type(new, name)) {
+            Some((old, new)) if !can_read(old, new) => {
+                all.push(format!("{name}: new events do not fit the stream's former type"));
+            }
+            None if old.format_of(name) != new.format_of(name) => all.push(format!("{name}: the stream begins anew")),
+            _ => {}
+        }
+    }
+
+    let removed = webhooks(old).filter(|name| webhooks(new).all(|kept| kept != *name));
+    all.extend(removed.map(|name| format!("{name}: the webhook is removed")));
+    all
+}
+
+/// Returns `None` for the stream of a table.
+fn event_type<'a>(description: &'a Description, stream: &str) -> Option<&'a DataType> {
+    description.streams.iter().find(|it| it.name == stream).map(|it| &it.data)
+}
+
+/// Whether a consumer that knows the old type can read new events. It ignores new fields, but misses removed ones.
+fn can_read(old: &DataType, new: &DataType) -> bool {
+    let misreads = compare_rows(new, old, "").iter().any(|change| matches!(change, Change::Unsafe(_)));
+    let misses = compare_rows(old, new, "").iter().any(|change| matches!(change, Change::Removed { .. }));
+    !misreads && !misses
+}
+
+fn webhooks(description: &Description) -> impl Iterator<Item = &String> {
+    description.timers.iter().filter(|kind| kind.webhook.is_some()).map(|kind| &kind.name)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn parse(description: Value) -> Description {
+        serde_json::from_value(description).unwrap()
+    }
+
+    fn sales(readers: &str, fields: &[(&str, Value)]) -> Description {
+        let fields: Vec<_> = fields.iter().map(|(name, ty)| json!({ "name": name, "type": ty })).collect();
+        parse(json!({ "streams": [{ "name": "sales", "readers": readers, "data": { "record": fields } }] }))
+    }
+
+    #[test]
+    fn a_stream_can_gain_readers_and_fields_but_not_lose_them() {
+        let (cents, note) = (|ty| ("cents", json!(ty)), || ("note", json!({ "option": "string" })));
+        let old = sales("users", &[cents("u32"), note()]);
+        assert!(changes(&old, &sales("anybody", &[cents("u16"), note(), ("id", json!("u64"))])).is_empty());
+
+        let unfit = ["sales: new events do not fit the stream's former type"];
+        assert_eq!(changes(&old, &sales("users", &[cents("u64"), note()])), unfit);
+        assert_eq!(changes(&old, &sales("users", &[cents("u32")])), unfit);
+        assert!(changes(&old, &sales("admins", &[cents("u32"), note()]))[0].contains("the stream was for"));
+        assert_eq!(changes(&old, &Description::default()), ["sales: the stream is removed"]);
+    }
+
+    #[test]
+    fn a_removed_webhook_breaks_its_provider() {
+        let old = parse(json!({ "timers": [{ "name": "paid", "data": "unit", "webhook": { "secret": "stripe" } }] }));
+        assert!(changes(&old, &old).is_empty());
+        assert_eq!(changes(&old, &Description::default()), ["paid: the webhook is removed"]);
+    }
+}
