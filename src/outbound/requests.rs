@@ -4,6 +4,7 @@
 //! from the machine, and so learns whether that is still pending.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -216,6 +217,9 @@ async fn attempt(leader: &Leader, endpoint: &str, id: u64) -> Result<Attempt, Fa
     }
     if is_full {
         return Err("the state is over its quota, and has no room for the response".to_owned().into());
+    }
+    if leader.lacks_space.load(Ordering::Relaxed) {
+        return Err("the cluster's disks are full, and have no room for the response".to_owned().into());
     }
 
     let response = slot?.send(&request.request, &request.key).await?;

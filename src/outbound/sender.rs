@@ -4,6 +4,7 @@
 //! log yet, under the same keys. Only the counts and the backoff of failed attempts are lost.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::task::AbortHandle;
@@ -92,6 +93,14 @@ impl Sender {
             }
         });
         Self { handle, task: task.abort_handle() }
+    }
+
+    /// Holds requests back while full disks would refuse their responses.
+    pub(crate) fn set_lacks_space(&self, lacks_space: bool) {
+        let lacked_space = self.handle.leader.lacks_space.swap(lacks_space, Ordering::Relaxed);
+        if lacked_space && !lacks_space {
+            self.handle.requests.retry(None);
+        }
     }
 }
 

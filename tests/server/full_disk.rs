@@ -5,7 +5,7 @@ use zraft::types::PeerId;
 use crate::harness::{Nodes, until};
 
 /// A minimum of free space that no disk can meet.
-const FULL: &str = "min_free_bytes = 4_611_686_018_427_387_904";
+pub const FULL: &str = "min_free_bytes = 4_611_686_018_427_387_904";
 /// The peer that campaigns first should win one of this many elections.
 const MAX_ELECTIONS: usize = 20;
 

@@ -26,6 +26,17 @@ impl EventLoop {
         if self.full_disks.is_empty() { None } else { self.full_disks.blocking_writes(replica.raft().configuration()) }
     }
 
+    /// Takes what another node says about its disk. Senders must learn of a change, even in quiescent clusters.
+    pub(super) fn note_disk_of(&mut self, node: &NodeAddr, is_full: bool) {
+        if self.full_disks.contains(node) == is_full {
+            return;
+        }
+        self.full_disks.set(node, is_full);
+        for (incarnation, _) in self.peers.iter().filter(|(_, peer)| peer.outside.sender.is_some()) {
+            self.touched.insert(*incarnation);
+        }
+    }
+
     /// Detects commits and migrations that ran out of disk space partway. They block, and send no event until they
     /// finish.
     pub(super) fn note_waiting_states(&mut self) {

@@ -50,6 +50,7 @@ impl EventLoop {
 
     /// Starts or stops the sender of a peer, and ends its feed if it might be stale.
     pub(super) fn update_outside(&mut self, incarnation: Incarnation) {
+        let lacks_space = self.nodes_blocking_writes_of(incarnation).is_some();
         let Some(peer) = self.peers.get_mut(&incarnation) else { return };
         peer.replica.set_has_consumers(peer.outside.is_followed());
         let raft = peer.replica.raft();
@@ -62,6 +63,7 @@ impl EventLoop {
         peer.outside.make_visible(visible);
         let duty = (peer.may_send && raft.is_leader()).then(|| raft.term());
         if peer.outside.sender.as_ref().map(|sender| sender.0) == duty {
+            peer.outside.sender.iter().for_each(|sender| sender.1.set_lacks_space(lacks_space));
             return;
         }
         peer.outside.sender = duty.map(|term| {
@@ -76,7 +78,8 @@ impl EventLoop {
                 })
             };
             let feed = peer.outside.feed(incarnation, visible, &self.parts.workers);
-            let leader = Leader::new(name.to_owned(), feed, self.parts.endpoints.clone(), Box::new(propose));
+            let leader =
+                Leader::new(name.to_owned(), feed, self.parts.endpoints.clone(), lacks_space, Box::new(propose));
             Box::new((term, Sender::start(leader, term)))
         });
     }

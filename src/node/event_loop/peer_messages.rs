@@ -25,7 +25,7 @@ impl EventLoop {
             Ok(peer) => {
                 peer.contacts.heard(sender, now.monotonic_ms);
                 peer.replica.step(frame.message, now);
-                self.full_disks.set(from, frame.is_disk_full);
+                self.note_disk_of(from, frame.is_disk_full);
             }
             Err(Refusal::UnknownPeer) => {
                 let former = frame.message.envelope.to;

@@ -136,7 +136,7 @@ impl EventLoop {
         };
         let before = liveness.process.replace(process);
         self.quiescence.heard_from(from);
-        self.full_disks.set(from, is_disk_full);
+        self.note_disk_of(from, is_disk_full);
         if before.is_some_and(|before| before != process) {
             tracing::info!(node = %from, "the node was restarted: waking quiescent clusters that it led");
             self.parts.recent.add(Severity::Info, None, format!("node {from} was restarted"));

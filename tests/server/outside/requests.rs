@@ -10,8 +10,35 @@ use zraft::protocol::{MAX_HTTP_BODY_BYTES, OutboundChange, Retry, SendFailure};
 
 use super::endpoint::Endpoint;
 use super::{COURIER, Cluster, HOUR_MS, KEY, SLOW_ELECTIONS, Site, TOKEN, once};
+use crate::full_disk::FULL;
 use crate::harness::{MAX_WAIT, until, until_some};
 use crate::http::send;
+
+#[test]
+fn nothing_is_sent_while_full_disks_would_refuse_the_response() {
+    let (mut site, carrier) = (Site::prepare(2), Endpoint::start());
+    site.start("");
+    let shop = site.create("shop", COURIER, &[]);
+    shop.send("ship", 1);
+
+    // Only the follower's disk is full, and the leader gets the endpoint afterwards.
+    let mut restart = |number, more: &str| {
+        assert!(site.nodes.terminate(number));
+        site.settings = format!("{SLOW_ELECTIONS}{more}");
+        site.start_node(number);
+    };
+    restart(1, FULL);
+    restart(0, &carrier.settings("carrier", ""));
+    until("the request waits for room", || failure(&shop, 1).reason.contains("disks are full"));
+    carrier.assert_quiet();
+
+    restart(1, &carrier.settings("carrier", ""));
+    until("the request has ended", || {
+        carrier.arrived().into_iter().for_each(|attempt| attempt.answer(200, "sent"));
+        shop.outbound().pending == 0
+    });
+    assert_eq!(shop.outcome(1), once(Some(200), "sent"));
+}
 
 #[test]
 fn a_new_leader_repeats_requests_and_pushes_under_their_keys_and_each_handler_commits_once() {
