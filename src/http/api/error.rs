@@ -54,6 +54,12 @@ impl ApiError {
         Self { problem: self.problem.with_type(kind), ..self }
     }
 
+    /// Replaces the text of the error.
+    pub(super) fn with_detail(mut self, detail: &str) -> Self {
+        self.problem.detail = detail.into();
+        self
+    }
+
     /// Marks the error as one after which the command might have been applied.
     pub(super) fn and_may_be_applied(self) -> Self {
         Self { may_be_applied: true, ..self }

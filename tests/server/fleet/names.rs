@@ -8,7 +8,7 @@ use zraft::client::{Bincode, Codec as _, KvQuery, Session};
 
 use super::Fleet;
 use crate::harness::{KV, Nodes, until};
-use crate::http::{Answer, connect, get};
+use crate::http::{Answer, connect, get, send};
 
 impl Fleet {
     /// Sends a request as alice, and returns the connection.
@@ -75,6 +75,10 @@ fn a_silent_node_makes_unknown_names_unavailable_and_blocks_new_ones() {
     until("the node is missed", || fleet.read_over_http(0, "t").status == 503);
     assert!(fleet.fail(4, "kv get t key --timeout-ms 500").contains(&format!("{} does not answer", fleet.address(2))));
     assert_eq!(get(fleet.address(0), "/v1/t/openapi.json").status, 401, "a stranger learns that it does not exist");
+    let unsigned =
+        "POST /v1/t/webhooks/paid HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
+    let Answer { status, body, .. } = send(fleet.address(0), unsigned);
+    assert!(status == 503 && !body.contains(fleet.address(2)), "{body}");
     assert!(fleet.fail(1, &second).contains("--skip-silent"));
     fleet.run(&skipping);
 

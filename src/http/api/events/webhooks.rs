@@ -28,8 +28,6 @@ pub(in crate::http::api) async fn receive(
     let headers: Headers = head.headers.iter().filter_map(text).collect();
     let (body, _permit) = body::read_from_stranger(body, MAX_WEBHOOK_BYTES, gateway.webhook_limits()).await?;
 
-    // A stranger learns nothing about which clusters exist.
-    let hide = |error: ApiError| if error.status() == StatusCode::NOT_FOUND { unverified() } else { error };
     let route = gateway.route(&cluster, &(Arc::new(Role::anonymous()), SharedClaims::default())).await.map_err(hide)?;
 
     let webhook = |_| EventsRequest::Webhook { kind: kind.clone(), headers: headers.clone(), body: body.clone() };
@@ -43,6 +41,16 @@ pub(in crate::http::api) async fn receive(
             _ => ApiError::new(StatusCode::SERVICE_UNAVAILABLE, reason),
         }),
         Err(error) => Err(hide(ApiError::from(error).and_may_be_applied())),
+    }
+}
+
+/// Keeps the names of clusters and the addresses of nodes from a caller who may be anybody. A cluster that might be on a
+/// silent node stays unavailable, so that its provider tries again.
+fn hide(error: ApiError) -> ApiError {
+    match error.status() {
+        StatusCode::NOT_FOUND => unverified(),
+        status if status.is_server_error() => error.with_detail("the webhook cannot be taken now: send it again"),
+        _ => error,
     }
 }
 
