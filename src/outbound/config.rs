@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 use wildmatch::WildMatch;
 
 use super::endpoint::Endpoint;
@@ -13,6 +13,7 @@ use super::signatures::Scheme;
 use crate::protocol::events::check_plain_name;
 use crate::util::permission;
 use crate::util::text_file;
+use crate::util::units;
 
 /// The endpoints that a node's clusters can call, and the secrets of the webhooks that they can take. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -37,8 +38,24 @@ pub(crate) struct EndpointSettings {
     pub(super) header_files: BTreeMap<String, PathBuf>,
     pub(super) signing_secret_file: Option<PathBuf>,
     pub(super) ca_file: Option<PathBuf>,
+    #[serde(default, deserialize_with = "millis")]
     pub(super) timeout_ms: Option<u64>,
     pub(super) max_concurrency: Option<usize>,
+}
+
+/// Reads milliseconds, or a duration with a unit.
+fn millis<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "expected milliseconds, or a duration with a unit in quotes")]
+    enum Written {
+        Number(u64),
+        Text(String),
+    }
+
+    match Written::deserialize(from)? {
+        Written::Number(millis) => Ok(Some(millis)),
+        Written::Text(text) => units::millis(&text).map(Some).map_err(serde::de::Error::custom),
+    }
 }
 
 /// A table `[webhooks.NAME]`.

@@ -64,7 +64,7 @@ impl Endpoint {
 
     /// Its table in a node's configuration, for clusters whose names begin with `shop`. No attempt times out.
     pub fn settings(&self, name: &str, more: &str) -> String {
-        format!("[endpoints.{name}]\nurl = '{}/v1'\nclusters = ['shop*']\ntimeout_ms = 600000\n{more}\n", self.url)
+        format!("[endpoints.{name}]\nurl = '{}/v1'\nclusters = ['shop*']\ntimeout_ms = '10min'\n{more}\n", self.url)
     }
 
     #[track_caller]
