@@ -10,7 +10,7 @@ use super::events::Emitter;
 use super::limits::InstanceLimits;
 use super::meter::Meter;
 use super::output::line_buffer::{LineBuffer, MAX_LINE_BYTES};
-use super::output::panic::{GO_MESSAGES, Panic};
+use super::output::panic::{GO_MESSAGES, Panic, exception};
 use super::output::{CallOutput, InstanceId, LogLevel, Source};
 use super::random;
 use super::watchdog::WatchedInstance;
@@ -109,6 +109,7 @@ struct Call {
     stderr_tail: Vec<String>,
     /// The last panic on standard error, and the position in `lines` where it begins.
     panic: Option<(Panic, usize)>,
+    exception: Option<String>,
 }
 
 impl Call {
@@ -126,11 +127,15 @@ impl Call {
             lines: Vec::new(),
             stderr_tail: Vec::new(),
             panic: None,
+            exception: None,
         }
     }
 
     /// Looks for a panic in a line of standard error, before that line is logged.
     fn find_panic(&mut self, line: &str) {
+        if let Some(message) = exception(&self.stderr_tail, line) {
+            self.exception = Some(message.clone());
+        }
         match (Panic::begin(line), &mut self.panic) {
             (Some(panic), _) => self.panic = Some((panic, self.lines.len())),
             (None, Some((panic, _))) if !line.is_empty() => panic.extend(line),
@@ -272,8 +277,12 @@ impl HostState {
         }
     }
 
-    /// Removes the lines of a panic from the call's output, and returns its message.
+    /// Returns the message of a panic or an exception. The lines of a panic leave the call's output.
     pub(super) fn take_panic(&mut self) -> Option<String> {
+        // The message of a service is replicated, and must stay as it was. Its SDKs catch exceptions themselves.
+        if self.transaction.is_none() && self.call.exception.is_some() {
+            return self.call.exception.take();
+        }
         let (panic, position) = self.call.panic.take()?;
         self.remove_stderr_from(position);
         Some(panic.message)
@@ -499,6 +508,19 @@ mod tests {
             ["panic: on purpose", "goroutine 1 [running]:", "main.add()", "\tmachine.go:7"],
             "the trace of Go is longer than what is kept"
         );
+    }
+
+    #[test]
+    fn the_exception_of_a_backend_counts_instead_of_its_runtimes_abort() {
+        let python = "Traceback (most recent call last):\n  File \"machine.py\", line 90, in apply\nError: crossed\n\n\
+                      thread '<unnamed>' (1) panicked at runtime/src/lib.rs:1280:25:\n\
+                      Python function threw an unexpected exception\n";
+        let javascript = "Error: crossed\nStack:\n  apply@machine.js:79:21\nRedirecting call to abort()\n";
+        for stderr in [python, javascript] {
+            let mut guest = guest();
+            guest.print(true, stderr.as_bytes());
+            assert_eq!(guest.take_panic().unwrap(), "Error: crossed");
+        }
     }
 
     #[test]

@@ -37,6 +37,17 @@ impl Panic {
     }
 }
 
+/// Returns the message of an exception that Python or JavaScript has not caught. Their runtimes print it shortly before
+/// this line, and then abort with a message of their own.
+pub(in crate::wasm) fn exception<'a>(earlier: &'a [String], line: &str) -> Option<&'a String> {
+    match (earlier, line) {
+        ([.., message, _], "Python function threw an unexpected exception") | ([.., message], "Stack:") => {
+            Some(message)
+        }
+        _ => None,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
