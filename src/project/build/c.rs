@@ -9,8 +9,10 @@ use crate::project::error::ProjectError;
 /// The C library of Debian's wasi-libc.
 const DEBIAN_LIBC: &str = "/usr/lib/wasm32-wasi/libc.a";
 
-/// Includes a stack of 1 MiB in linear memory. The compilers' defaults range from 64 KiB to 16 MiB.
-const FLAGS: [&str; 6] = ["-O2", "-Wall", "-Wextra", "-s", "-mexec-model=reactor", "-Wl,-z,stack-size=1048576"];
+/// Includes a stack of 1 MiB in linear memory. The compilers' defaults range from 64 KiB to 16 MiB. zig drops
+/// assertions when it optimizes, unless told otherwise.
+const FLAGS: [&str; 7] =
+    ["-O2", "-UNDEBUG", "-Wall", "-Wextra", "-s", "-mexec-model=reactor", "-Wl,-z,stack-size=1048576"];
 
 /// Compiles and links all C files in a directory and in its subdirectory `bindings`. Returns the built file.
 pub(super) fn build(dir: &Path, target: &Path) -> Result<PathBuf, ProjectError> {
