@@ -226,3 +226,14 @@ fn call_hook(store: &mut Store<HostState>, hook: Hook) -> wasmtime::Result<WasmL
     store.set_hostcall_fuel(transfer_bytes);
     Ok(memory)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_instance_may_write_more_where_pages_are_large() {
+        let mebibytes = [4 << 10, 16 << 10, 64 << 10].map(|page_bytes| max_written_bytes(page_bytes) >> 20);
+        assert_eq!(mebibytes, [4, 4, 16]);
+    }
+}
