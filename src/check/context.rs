@@ -16,11 +16,11 @@ use crate::machine::{
     Applied, BackendAnswer, BackendReply, ComponentSource, Factory, Fault, Genesis, HostPart, Machine, NoOtherBackends,
     Rebuild, Ruling, Rulings, Run, RunError, Runner, StartError,
 };
-use crate::protocol::{BackendFault, CommandError, CommandReply};
+use crate::protocol::{BackendFault, CommandError, CommandReply, LogScope};
 use crate::raft::{Configuration, Entry, SnapshotMeta};
 use crate::settings::Budgets;
 use crate::types::{Digest, HashChain, Index};
-use crate::wasm::{Meter, Usage};
+use crate::wasm::{FUNCTION_FAILED, Meter, Usage};
 
 /// A run ends early after this many calls that killed the instance.
 pub(super) const MAX_DEATHS: usize = 10;
@@ -128,7 +128,17 @@ impl CheckContext<'_> {
     /// The problem behind a service's refusal of a call. `None` for backends.
     pub(super) fn failed_call(&self, step: &str, message: &Bytes, reply: &BackendReply) -> Option<Finding> {
         let (Some(_), Err(reason)) = (&self.history.calls, reply) else { return None };
-        Finding::of_failed_call(&format!("{step} {}", self.history.message(message)), reason)
+        let reason = self.with_cause(reason, LogScope::Local);
+        Finding::of_failed_call(&format!("{step} {}", self.history.message(message)), &reason)
+    }
+
+    /// Users do not learn why their call has crashed, but the author of a check must.
+    fn with_cause(&self, reason: &str, scope: LogScope) -> String {
+        let logged = reason.contains(FUNCTION_FAILED).then(|| self.meter.log(scope).read(None).records);
+        match logged.iter().flatten().rfind(|record| record.failure.is_some()) {
+            Some(failure) => reason.replace(FUNCTION_FAILED, &failure.text),
+            None => reason.to_owned(),
+        }
     }
 
     /// Runs the whole history: one entry per call, without queries, within the configured budgets. Commands that kill
@@ -164,7 +174,8 @@ impl CheckContext<'_> {
                 *refusal = refusal.filter(|_| is_refused);
             }
             if let (Some(_), Some(Err(CommandError::Refused(reason)))) = (&self.history.calls, reply(&applied)) {
-                reference.findings.extend(Finding::of_failed_call(&self.history.describe(entry.index), reason));
+                let reason = self.with_cause(reason, LogScope::Replicated);
+                reference.findings.extend(Finding::of_failed_call(&self.history.describe(entry.index), &reason));
             }
             reference.applied_entries.push(AppliedEntry::of(&applied));
         }

@@ -221,6 +221,14 @@ fn samples_run_as_their_callers_and_those_that_never_pass_are_named() {
     }
 }
 
+#[test]
+fn a_crash_in_the_call_of_a_user_has_its_cause() {
+    const SAMPLER: &[u8] = include_bytes!("../../tests/components/sampler.wasm");
+    let findings = report_of(SAMPLER, "", Some("user ann\nwrite write-then [\"crash\"]")).findings;
+    let of_ann = findings.iter().find(|finding| finding.message.contains("by ann")).unwrap();
+    assert!(of_ann.message.contains("crashed on request"), "{findings:?}");
+}
+
 /// The minimal backend, whose commands each emit a digit into the stream `s`. `digit` is the code that computes it.
 fn emitting(digit: &str) -> &'static [u8] {
     const PARAMETERS: &str = r#"(param "index" u64) (param "stream-name" string) (param "data" (list u8))"#;

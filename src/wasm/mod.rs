@@ -63,6 +63,7 @@ pub use limits::{CALL_MEMORY_BYTES, MAX_COMPONENT_BYTES, MAX_MEMORIES, MAX_TABLE
 pub use meter::{CallUse, Meter, Usage};
 pub(crate) use output::{InstanceId, OutputLine, observe_output};
 pub(crate) use random::generate_seed;
+pub(crate) use service::FUNCTION_FAILED;
 pub(crate) use service::pool::MAX_TRIAL_CALLS;
 pub(crate) use service::rollback::DEFAULT_INSTANCE_CACHE_BYTES;
 pub use service::{WasmService, interface_of, with_docs, with_script};

@@ -32,7 +32,7 @@ use batch::BatchCell;
 use recording::Recording;
 
 /// What a caller who is not an administrator learns of a crash. It is replicated, so rewording it needs a feature level.
-const FUNCTION_FAILED: &str = "the function failed; operators find the details with `zraft logs`";
+pub(crate) const FUNCTION_FAILED: &str = "the function failed; operators find the details with `zraft logs`";
 
 /// A batch waits for its last trial, which might take a longer path than the real call. This is about a millisecond.
 const MAX_TRIAL_FUEL: u64 = 5_000_000;

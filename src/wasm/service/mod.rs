@@ -59,6 +59,7 @@ use rollback::{Reuse, Rollback};
 use script::Script;
 use template::Template;
 
+pub(crate) use calls::FUNCTION_FAILED;
 pub use docs::with_docs;
 pub use interface::interface_of;
 pub(super) use script::split_script;
