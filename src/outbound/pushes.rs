@@ -113,7 +113,9 @@ impl Pushes {
     pub(super) fn describe(&self, info: &mut PushInfo) {
         let Some(pusher) = self.find(&info.name) else { return };
         let trouble = pusher.trouble();
-        (info.failure, info.stopped) = (trouble.failure.clone(), trouble.stopped.clone());
+        info.failure.clone_from(&trouble.failure);
+        // A task that has just started does not know yet that its cursor has expired.
+        info.stopped = trouble.stopped.clone().or(info.stopped.take());
         info.cursor = info.cursor.at(*pusher.delivered.borrow());
     }
 
