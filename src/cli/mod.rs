@@ -124,7 +124,7 @@ enum Command {
     Call(using::call::Call),
     /// Query a service or a backend, or follow a live query.
     Query(using::raw::Query),
-    /// Open an interactive session: exactly-once writes, ephemeral data, triggers.
+    /// Open an interactive session with a backend: exactly-once writes, ephemeral data, triggers.
     Session(using::session::Session),
     /// Read and write keys in a cluster of the bundled kv backend.
     #[command(subcommand)]

@@ -24,7 +24,7 @@ enum Obstacle {
     Asking,
     #[error("it waits {} ms for their leaders to reach it (ready_grace_ms)", .0.as_millis())]
     Grace(Duration),
-    #[error("{error}; if any of {nodes} is gone for good, remove it with `zraft drain`")]
+    #[error("{error}; if any of {nodes} is gone for good, remove it with `zraft drain`, and from seed_nodes")]
     SilentSeed { nodes: String, error: String },
     #[error("{error}; if {node} is gone for good, move its peers with `zraft replace`")]
     SilentMember { node: NodeAddr, error: String },

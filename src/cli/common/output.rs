@@ -19,7 +19,7 @@ use crate::history::HistoryError;
 use crate::local::LocalError;
 use crate::node::{ConfigError, NodeError};
 use crate::project::ProjectError;
-use crate::protocol::{NodeRefusal, PeerFailure, RequestError, StreamRefusal};
+use crate::protocol::{NOT_A_CALL, NodeRefusal, PeerFailure, RequestError, StreamRefusal};
 use crate::service;
 use crate::transport::{TlsError, TransportError};
 
@@ -283,6 +283,9 @@ impl From<SessionError> for Failure {
 impl From<SessionFailure> for Failure {
     fn from(failure: SessionFailure) -> Self {
         let code = match &failure {
+            SessionFailure::Refused(reason) if reason.starts_with(NOT_A_CALL) => {
+                return Self::failed("the cluster runs a service, so use `zraft call` or `zraft query`");
+            }
             SessionFailure::Refused(_)
             | SessionFailure::Skipped { .. }
             | SessionFailure::Denied(_)

@@ -77,8 +77,8 @@ pub(in crate::cli) struct ReplayCommand {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Filters")]
 struct FilterFlags {
-    /// Only calls of this function, or of `timers`, `session-end`, `import`, `upgrade`, `settings` or `access`. Can be
-    /// repeated.
+    /// Only calls of this function, or of `timers`, `session-end`, `import`, `upgrade`, `settings`, `access`,
+    /// `change-timer`, `responses`, `webhook` or `outbound`. Can be repeated.
     #[arg(long, value_name = "NAME", conflicts_with_all = ["at", "with"])]
     function: Vec<String>,
     /// Only calls of this client, or of `anonymous`, `administrator` or `host`. Can be repeated.

@@ -98,7 +98,7 @@ impl List {
             output.result(as_text(&push), &as_json(&push));
             if push.stopped.is_some() {
                 output.say(format_args!(
-                    "  `zraft push retry {} {}` tries again, and --after moves it",
+                    "  `zraft push retry {} {} --after CURSOR` moves it; after a 410, leave --after out to try again",
                     cluster.peers,
                     in_line(push.name.as_bytes())
                 ));

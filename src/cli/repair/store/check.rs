@@ -83,7 +83,7 @@ fn peer_as_text(check: &NodeCheck, peer: &CheckedPeer, now: SystemTime, lines: &
     });
     if let Some(PeerRecord { genesis, .. }) = record {
         lines.push(format!("    cluster {}  members {}", genesis.cluster, members(&peer.stored).join(" ")));
-        lines.push(format!("    backend {}", genesis.component));
+        lines.push(format!("    created with the component {}", genesis.component));
     }
 }
 
