@@ -62,7 +62,8 @@ mod tests {
 
     #[test]
     fn a_stream_can_gain_readers_and_fields_but_not_lose_them() {
-        let (cents, note) = (|ty| ("cents", json!(ty)), || ("note", json!({ "option": "string" })));
+        let cents = |ty| ("cents", json!(ty));
+        let note = || ("note", json!({ "option": "string" }));
         let old = sales("users", &[cents("u32"), note()]);
         assert!(changes(&old, &sales("anybody", &[cents("u16"), note(), ("id", json!("u64"))])).is_empty());
 
