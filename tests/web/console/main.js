@@ -33,7 +33,8 @@ async function open(url, options = {}) {
   page.setDefaultTimeout(30_000);
   page.isCalm = true;
   page.on("console", (message) => {
-    if (page.isCalm && ["error", "warning"].includes(message.type())) complaints.push(`${url}: ${message.text()}`);
+    if (!page.isCalm || !["error", "warning"].includes(message.type())) return;
+    complaints.push(`${message.location().url || url}: ${message.text()}`);
   });
   page.on("pageerror", (error) => complaints.push(`${url}: ${error}`));
   page.on("request", (request) => {
@@ -226,6 +227,8 @@ const tests = {
     await checkAccessibility(page, "the dialog");
     if (SCREENSHOTS) await page.screenshot({ path: join(SCREENSHOTS, "deletion.png") });
     await page.keyboard.type("jobs");
+    // The open row asks for its logs until the page learns of the deletion, and the browser reports those refusals.
+    page.isCalm = false;
     await page.keyboard.press("Enter");
     await jobs.waitFor({ state: "detached" });
     await until("the cluster is gone", async () => !(await nodes.zraft("list", nodes.addresses[1])).includes("jobs@"));
