@@ -126,7 +126,21 @@ fn define_indexes(linker: &mut LinkerInstance<'_, HostState>, function: &str) ->
         let page = operate(&mut context, |store| store.scan_index(&index, &range.into(), order.into(), limit))?;
         hand_over(&mut context, page)
     };
-    if function == "scan" { linker.func_wrap(function, scan).map(|()| true) } else { Ok(false) }
+    let table_of = |mut context: Context<'_>, (index,): (String,)| {
+        charge(&mut context, CONTEXT_CALL_FUEL + READ_BYTE_FUEL * index.len() as u64)?;
+        Ok((operate(&mut context, |store| store.table_of(&index))?,))
+    };
+    let key_of = |mut context: Context<'_>, (index, row): (String, Vec<u8>)| {
+        charge(&mut context, STORE_CALL_FUEL + READ_BYTE_FUEL * (index.len() + row.len()) as u64)?;
+        Ok((operate(&mut context, |store| store.index_key_of(&index, &row.into()))?,))
+    };
+    match function {
+        "scan" => linker.func_wrap(function, scan)?,
+        "table-of" => linker.func_wrap(function, table_of)?,
+        "key-of" => linker.func_wrap(function, key_of)?,
+        _ => return Ok(false),
+    }
+    Ok(true)
 }
 
 fn define_context(linker: &mut LinkerInstance<'_, HostState>, function: &str) -> wasmtime::Result<bool> {

@@ -11,7 +11,7 @@ use crate::description::Declaration;
 use crate::description::schema::{IndexKind, IndexSchema};
 use crate::keyspace::piece::Piece;
 use crate::keyspace::scan::{ReadIndex, Scan};
-use crate::keyspace::watch::{HasSameKey, HostIndex, Target};
+use crate::keyspace::watch::{HasSameKey, HostIndex, Lookups, Target};
 use crate::keyspace::{check_name, prefix_of, range_of};
 use crate::page::{self, InvalidCursor, Page, page_methods};
 use crate::store::Order;
@@ -54,12 +54,13 @@ pub struct Index<I, K, V> {
 }
 
 enum Keys<I, K, V> {
-    /// `read` is a function pointer so that a service without such indexes does not import `indexes`, and still runs on
-    /// nodes that lack it. `has_same_key` is one so that such a service does not contain its code.
+    /// `read` and `lookups` are function pointers so that a service without such indexes does not import `indexes`, and
+    /// still runs on nodes that lack it. `has_same_key` is one so that such a service does not contain its code.
     Fields {
         fields: &'static [&'static str],
         is_unique: bool,
         read: ReadIndex,
+        lookups: &'static Lookups,
         has_same_key: HasSameKey,
     },
     One(fn(&K, &V) -> I),
@@ -98,7 +99,13 @@ impl<I, K, V> Index<I, K, V> {
         assert!(!fields.is_empty(), "an index needs at least one field");
         Self::with(
             name,
-            Keys::Fields { fields, is_unique: false, read: host::scan, has_same_key: fields::has_same_key },
+            Keys::Fields {
+                fields,
+                is_unique: false,
+                read: host::scan,
+                lookups: &host::LOOKUPS,
+                has_same_key: fields::has_same_key,
+            },
         )
     }
 
@@ -153,10 +160,10 @@ impl<I, K, V> Index<I, K, V> {
     /// ```
     #[must_use]
     pub const fn unique(self) -> Self {
-        let Keys::Fields { fields, read, has_same_key, .. } = self.keys else {
+        let Keys::Fields { fields, read, lookups, has_same_key, .. } = self.keys else {
             panic!("only `Index::on` can be unique")
         };
-        Self { keys: Keys::Fields { fields, is_unique: true, read, has_same_key }, ..self }
+        Self { keys: Keys::Fields { fields, is_unique: true, read, lookups, has_same_key }, ..self }
     }
 
     /// Sets the version of a computed index. The default is 1. Raise it whenever the function changes: the upgrade of a
@@ -247,8 +254,8 @@ impl<I: Key, K: Key, V> Index<I, K, V> {
     fn scan(&self, prefix: Vec<u8>, start: Bound<Vec<u8>>, end: Bound<Vec<u8>>) -> Scan {
         let scan = Scan::within(prefix, start, end);
         match self.keys {
-            Keys::Fields { fields, read, has_same_key, .. } => {
-                let index = HostIndex { name: self.name, fields, has_same_key, row_key: after_key::<I> };
+            Keys::Fields { fields, read, lookups, has_same_key, .. } => {
+                let index = HostIndex { name: self.name, fields, has_same_key, lookups, row_key: after_key::<I> };
                 scan.of_index(self.name, read).watching(Target::Index(index))
             }
             Keys::One(_) | Keys::Many(_) => scan.watching(Target::Store),

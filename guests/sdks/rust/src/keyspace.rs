@@ -1,5 +1,6 @@
 //! Divides the keys of the store among tables and indexes: each has those that begin with its name and a zero.
 
+mod host;
 pub(crate) mod limits;
 pub(crate) mod piece;
 pub(crate) mod scan;

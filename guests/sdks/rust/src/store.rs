@@ -5,8 +5,7 @@
 
 pub use crate::bindings::zraft::service::store::{Key, Lifetime, Order, Page, Range, SessionId, Value};
 #[cfg(target_arch = "wasm32")]
-pub use crate::bindings::zraft::service::store::{
-    delete, delete_range, get, lifetime_of, put, put_for, scan, set_lifetime,
-};
+pub use crate::bindings::zraft::service::store::{get, lifetime_of, scan, set_lifetime};
+pub use crate::keyspace::watch::raw::{delete, delete_range, put, put_for};
 #[cfg(not(target_arch = "wasm32"))]
-pub use crate::testing::host::{delete, delete_range, get, lifetime_of, put, put_for, scan, set_lifetime};
+pub use crate::testing::host::{get, lifetime_of, scan, set_lifetime};

@@ -49,8 +49,7 @@ pub use unique::Duplicate;
 ///
 /// A loop over a table or an index may write to the table. The scan yields the rows that it would have found at its
 /// first step, with their current values. It skips those that the call has since removed or moved to another key of the
-/// scanned index, so no write makes it yield a row again. That covers the writes of tables, but not those of
-/// [`store`].
+/// scanned index, so no write makes it yield a row again.
 ///
 /// # Evolving rows
 ///

@@ -4,11 +4,12 @@ use bytes::Bytes;
 
 use super::{Transaction, check_range, undeclared};
 use crate::component::Key;
-use crate::description::prefix_of;
+use crate::description::{StoredRow, prefix_of};
 use crate::feature_level::FeatureLevel;
 use crate::service::call::reads;
 use crate::service::limits::{
-    EXTRA_ENTRY_FUEL, MAX_PAGE_BYTES, MAX_PAGE_ENTRIES, MAX_PASSED_KEYS, SCAN_AFTER_DELETE_FUEL, SCAN_FUEL,
+    EXTRA_ENTRY_FUEL, INDEXED_BYTE_FUEL, MAX_PAGE_BYTES, MAX_PAGE_ENTRIES, MAX_PASSED_KEYS, SCAN_AFTER_DELETE_FUEL,
+    SCAN_FUEL,
 };
 use crate::service::state::layout::{self, DATA};
 use crate::service::{KeyRange, Order, StoreError};
@@ -116,6 +117,34 @@ impl Transaction {
                 reads::add_range(&mut call.reads, (read.start, read.end));
             }
             Ok(page)
+        })
+    }
+
+    /// Returns the table of an index that the host keeps.
+    pub(crate) fn table_of(&mut self, index: &str) -> Result<String, StoreError> {
+        self.attempt(|call| {
+            let found = call.overlay.state().catalog().and_then(|catalog| catalog.find(index));
+            found.map(|(table, _)| table.to_owned()).ok_or_else(|| call.no_index(index))
+        })
+    }
+
+    /// Returns the key that a row has in an index that the host keeps, or `None` if its table has no such row.
+    pub(crate) fn index_key_of(&mut self, name: &str, store_key: &Key) -> Result<Option<Vec<u8>>, StoreError> {
+        self.attempt(|call| {
+            let catalog = call.overlay.state().catalog().cloned();
+            let found = catalog.as_ref().and_then(|catalog| catalog.find(name));
+            let (table, index) = found.ok_or_else(|| call.no_index(name))?;
+            let Some(key) = store_key.strip_prefix(prefix_of(table).as_slice()) else { return Ok(None) };
+
+            // SDKs ask after a write, so this read would hide that a migration makes no progress.
+            let footprint = call.footprint.take();
+            let value = call.get(store_key);
+            call.footprint = footprint;
+            let Some(value) = value? else { return Ok(None) };
+
+            call.use_fuel(INDEXED_BYTE_FUEL * value.len() as u64)?;
+            let row = StoredRow::decode(key, &value).ok();
+            Ok(row.and_then(|row| index.layout.key_of(&row).ok()).map(|(index_key, _)| index_key))
         })
     }
 

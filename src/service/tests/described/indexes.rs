@@ -200,6 +200,21 @@ fn a_query_of_an_index_depends_on_its_range_and_its_rows_only() {
 }
 
 #[test]
+fn the_key_of_a_row_in_an_index_follows_the_writes_of_its_call() {
+    let mut replica = Replica::new(build(0));
+    replica.put(item(1, (None, 7), None)).unwrap();
+    let called = replica.call(|store| {
+        assert!(store_key(1).starts_with(format!("{}\0", store.table_of("b")?).as_bytes()));
+        assert_eq!(store.index_key_of("b", &store_key(1))?, Some(vec![7]));
+        assert_eq!(store.index_key_of("b", &Bytes::from_static(b"other\0\x01"))?, None);
+        store.delete(&store_key(1))?;
+        assert_eq!(store.index_key_of("b", &store_key(1))?, None);
+        store.index_key_of("unknown", &store_key(1)).map(drop)
+    });
+    assert!(called.unwrap_err().contains("\"unknown\", which its description lacks"));
+}
+
+#[test]
 fn a_call_fails_by_name_if_it_breaks_an_index_or_leaves_the_description() {
     let mut replica = Replica::new(build(1));
     replica.put(item(1, (Some(1), 0), None)).unwrap();

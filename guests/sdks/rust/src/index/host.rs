@@ -1,11 +1,14 @@
 //! Reads an index that the host maintains as if its entries were keys of the store.
 
 #[cfg(target_arch = "wasm32")]
-use crate::bindings::zraft::service::indexes::scan as scan_index;
+use crate::bindings::zraft::service::indexes::{key_of, scan as scan_index, table_of};
 use crate::keyspace::prefix_of;
+use crate::keyspace::watch::Lookups;
 use crate::store::{Order, Page, Range};
 #[cfg(not(target_arch = "wasm32"))]
-use crate::testing::host::scan_index;
+use crate::testing::host::{key_of, scan_index, table_of};
+
+pub(super) const LOOKUPS: Lookups = Lookups { table_of, key_of };
 
 /// Reads a page like `store::scan`. The keys in `range` and in the result start with the name of the index and a zero,
 /// so both kinds of index have the same ranges and cursors.

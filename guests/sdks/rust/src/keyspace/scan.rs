@@ -3,10 +3,10 @@
 use std::collections::VecDeque;
 use std::ops::Bound;
 
+use super::host::{self, Order, Page, Range};
 use super::limits::MAX_KEY_BYTES;
 use super::watch::{Target, Watch};
 use super::{prefix_end, within};
-use crate::store::{self, Order, Page, Range};
 
 /// Number of keys in the first page. It is small because most loops end early, and a live query watches everything it
 /// reads.
@@ -101,7 +101,7 @@ impl Scan {
         let Some(range) = non_empty(range) else { return Vec::new() };
         let page = match self.index {
             Some((name, read)) => read(name, &range, order, self.page),
-            None => store::scan(&range, order, self.page),
+            None => host::scan(&range, order, self.page),
         };
         self.page = (self.page * 4).min(LARGEST_PAGE);
         self.rest = page.rest;

@@ -1,16 +1,17 @@
 //! Shows open scans the writes of their call, so that what they yield does not depend on where their pages end.
 //!
 //! A scan yields the entries that have existed ever since it began, with their current values. The host knows nothing
-//! of that, so tables write through this module, and each scan notes the changes that lie ahead of it. The limit on
+//! of that, so all writes go through this module, and each scan notes the changes that lie ahead of it. The limit on
 //! what a call may write bounds those notes.
 
 mod open_scan;
+pub(crate) mod raw;
 
 use std::cell::{Cell, RefCell};
 
+use super::host::{self, Lifetime, Order, Range};
 use super::scan::Entry;
 use super::{prefix_of, range_of};
-use crate::store::{self, Lifetime, Order, Range};
 use open_scan::OpenScan;
 
 thread_local! {
@@ -37,13 +38,13 @@ pub(crate) trait WrittenTable {
     fn rewritten(&self, row: &[u8]) -> Vec<u8>;
 }
 
-/// The table of a row, or `None` for an entry of a computed index.
+/// The table of a row, or `None` for an entry of a computed index and for a raw write.
 pub(crate) type Owner<'a> = Option<&'a dyn WrittenTable>;
 
 /// Reads a row, and returns what `decode` makes of it.
 #[inline]
 pub(crate) fn get<T>(store_key: impl AsRef<[u8]> + Into<Vec<u8>>, decode: impl FnOnce(&[u8]) -> T) -> Option<T> {
-    let value = store::get(store_key.as_ref());
+    let value = host::get(store_key.as_ref());
     let decoded = value.as_deref().map(decode);
     if OBSERVER.get().is_some() {
         LAST_READ.set(Some((store_key.into(), value)));
@@ -54,19 +55,19 @@ pub(crate) fn get<T>(store_key: impl AsRef<[u8]> + Into<Vec<u8>>, decode: impl F
 #[inline]
 pub(crate) fn put(owner: Owner<'_>, store_key: &[u8], value: &[u8]) {
     write(&Write { owner, store_key, kind: Kind::Put(value) }, || {
-        store::put(store_key, value);
+        host::put(store_key, value);
         true
     });
 }
 
 #[must_use]
 pub(crate) fn put_for(owner: Owner<'_>, store_key: &[u8], value: &[u8], lifetime: Lifetime) -> bool {
-    write(&Write { owner, store_key, kind: Kind::Put(value) }, || store::put_for(store_key, value, lifetime))
+    write(&Write { owner, store_key, kind: Kind::Put(value) }, || host::put_for(store_key, value, lifetime))
 }
 
 pub(crate) fn delete(owner: Owner<'_>, store_key: &[u8]) {
     write(&Write { owner, store_key, kind: Kind::Delete }, || {
-        store::delete(store_key);
+        host::delete(store_key);
         true
     });
 }
@@ -74,7 +75,7 @@ pub(crate) fn delete(owner: Owner<'_>, store_key: &[u8]) {
 /// Deletes all keys of a table or a computed index.
 pub(crate) fn clear(owner: Owner<'_>, name: &str) {
     write(&Write { owner, store_key: &prefix_of(name), kind: Kind::Clear }, || {
-        store::delete_range(&range_of(name));
+        host::delete_range(&range_of(name));
         true
     });
 }
@@ -90,7 +91,7 @@ impl Write<'_> {
     fn old_value(&self) -> Option<Vec<u8>> {
         match LAST_READ.take() {
             Some((store_key, value)) if store_key == self.store_key => value,
-            _ => store::get(self.store_key),
+            _ => host::get(self.store_key),
         }
     }
 }
@@ -135,6 +136,7 @@ pub(crate) struct HostIndex {
     pub(crate) name: &'static str,
     pub(crate) fields: &'static [&'static str],
     pub(crate) has_same_key: HasSameKey,
+    pub(crate) lookups: &'static Lookups,
     /// Returns the key of the row in an entry that lacks the name of the index.
     pub(crate) row_key: fn(&[u8]) -> &[u8],
 }
@@ -142,6 +144,14 @@ pub(crate) struct HostIndex {
 /// Returns whether the stored and the new value of a row agree in the given fields. The last argument returns the stored
 /// value as the table would write it now.
 pub(crate) type HasSameKey = fn(&[&str], &[u8], &[u8], &dyn Fn() -> Vec<u8>) -> bool;
+
+/// What a scan asks the host about its index when the service writes raw keys. Both functions take the index's name.
+#[derive(Debug)]
+pub(crate) struct Lookups {
+    pub(crate) table_of: fn(&str) -> String,
+    /// Returns the key in the index of the row with a store key.
+    pub(crate) key_of: fn(&str, &[u8]) -> Option<Vec<u8>>,
+}
 
 /// What a scan watches.
 #[derive(Clone, Copy, Debug)]

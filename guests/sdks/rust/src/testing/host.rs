@@ -228,19 +228,12 @@ pub fn get(key: &[u8]) -> Option<Vec<u8>> {
     value
 }
 
-/// Sets the value of a key and makes the key permanent, with two exceptions:
-///
-/// - In an ephemeral call, a key that did not exist before the call gets the lifetime of the caller's session, and a key that
-///   belonged to a session before the call keeps that lifetime.
-/// - In a migration, the key keeps its lifetime.
-pub fn put(key: &[u8], value: &[u8]) {
+pub(crate) fn put(key: &[u8], value: &[u8]) {
     write(|call| call.insert(key, value, call.lifetime_after_put(key)));
 }
 
-/// Sets the value of a key with a lifetime. Returns false, and writes nothing, if that session has ended or that time has
-/// passed.
 #[must_use]
-pub fn put_for(key: &[u8], value: &[u8], lifetime: Lifetime) -> bool {
+pub(crate) fn put_for(key: &[u8], value: &[u8], lifetime: Lifetime) -> bool {
     write(|call| {
         let lives = !call.has_ended(lifetime);
         if lives {
@@ -268,8 +261,7 @@ pub fn set_lifetime(key: &[u8], lifetime: Option<Lifetime>) -> bool {
     })
 }
 
-/// Deletes a key, if it exists.
-pub fn delete(key: &[u8]) {
+pub(crate) fn delete(key: &[u8]) {
     check_size("a key", key.len(), MAX_KEY_BYTES);
     write(|call| {
         call.count_write(key.len());
@@ -277,8 +269,7 @@ pub fn delete(key: &[u8]) {
     });
 }
 
-/// Deletes all keys of a range.
-pub fn delete_range(range: &Range) {
+pub(crate) fn delete_range(range: &Range) {
     let keys: Vec<_> = write(|call| entries_in(&call.state.keys, range).map(|(key, _)| key.clone()).collect());
     keys.iter().for_each(|key| delete(key));
 }
@@ -301,6 +292,20 @@ pub(crate) fn scan_index(name: &str, range: &Range, order: Order, limit: u32) ->
         });
         page(entries_in(index, range).map(|(entry, key)| (entry, &call.state.keys[key].0)), range, order, limit)
     })
+}
+
+/// Returns the table of an index on fields that is being scanned.
+pub(crate) fn table_of(name: &str) -> String {
+    with(|call| {
+        let mut tables = call.state.tables.iter().flat_map(|tables| &tables.schema.tables);
+        let table = tables.find(|table| table.indexes.iter().any(|index| index.name == name));
+        table.expect("the scan has found the index").name.to_owned()
+    })
+}
+
+/// Returns the key that a row has in an index on fields.
+pub(crate) fn key_of(name: &str, store_key: &[u8]) -> Option<Vec<u8>> {
+    with(|call| call.state.tables.as_ref()?.key_in(name, store_key, &call.state.keys.get(store_key)?.0))
 }
 
 /// Returns the first page of `all`, which are the entries in `range`.

@@ -153,6 +153,11 @@ impl Tables {
         }
     }
 
+    /// Returns the key of a row in an index, if that is one of its table.
+    pub(super) fn key_in(&self, index: &str, store_key: &[u8], value: &[u8]) -> Option<Vec<u8>> {
+        self.index_keys(store_key, value).into_iter().find(|found| found.index == index).map(|found| found.key)
+    }
+
     fn kind_of(&self, timer: &str) -> Option<&TimerSchema> {
         self.schema.timer(timer.split_once('/')?.0)
     }

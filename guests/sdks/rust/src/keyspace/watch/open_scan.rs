@@ -1,10 +1,13 @@
 //! What one scan knows of the writes that its call has made since it began.
 
+use std::cell::OnceCell;
+
 use rustc_hash::FxHashMap;
 
 use super::{HostIndex, Kind, Target, Write};
+use crate::keyspace::host::{self, Order, Range};
+use crate::keyspace::range_of;
 use crate::keyspace::scan::Entry;
-use crate::store::{self, Order, Range};
 
 /// Each open scan keeps its own copy of a value, so it reads larger ones again instead.
 const MAX_COPIED_VALUE_BYTES: usize = 512;
@@ -30,8 +33,9 @@ enum Source {
     /// A table or a computed index, whose entries are identified by their store keys. `ahead` only saves work, and may
     /// lag.
     Store { ahead: Range },
-    /// An index on fields, whose entries are identified by the keys of their rows. `current` is the last entry.
-    Index { index: HostIndex, current: Vec<u8> },
+    /// An index on fields, whose entries are identified by the keys of their rows. `current` is the last entry. `rows`
+    /// are the store keys of its table, which only raw writes need.
+    Index { index: HostIndex, current: Vec<u8>, rows: OnceCell<Range> },
 }
 
 pub(super) enum Change<'a> {
@@ -52,7 +56,7 @@ impl OpenScan {
     pub(super) fn new(id: usize, target: Target, range: Range) -> Self {
         let source = match target {
             Target::Store => Source::Store { ahead: range },
-            Target::Index(index) => Source::Index { index, current: Vec::new() },
+            Target::Index(index) => Source::Index { index, current: Vec::new(), rows: OnceCell::new() },
         };
         Self { id, source, rest: None, written: FxHashMap::default(), is_cleared: false }
     }
@@ -61,7 +65,7 @@ impl OpenScan {
     pub(super) fn change<'a>(&self, write: &Write<'a>) -> Option<Change<'a>> {
         match &self.source {
             Source::Store { ahead } => self.change_in_store(ahead, write),
-            Source::Index { index, current } => self.change_in_index(index, current, write),
+            Source::Index { index, current, .. } => self.change_in_index(index, current, write),
         }
     }
 
@@ -82,7 +86,7 @@ impl OpenScan {
     fn change_in_index<'a>(&self, index: &HostIndex, current: &[u8], write: &Write<'a>) -> Option<Change<'a>> {
         let table = write.owner.filter(|table| table.has_index(index.name))?;
         let store_key = write.store_key;
-        let id = store_key.splitn(2, |byte| *byte == 0).nth(1)?;
+        let id = row_key_of(store_key)?;
         // Most loops write the row that they have just got, and need not compare its fields.
         let is_current = || !current.is_empty() && index.row_key_in(current) == id;
         match write.kind {
@@ -96,6 +100,33 @@ impl OpenScan {
                 let stays = write.old_value().as_deref().is_some_and(has_same_key);
                 Some(if stays { Change::Replaced { id, store_key, value } } else { Change::Skipped { id } })
             }
+        }
+    }
+
+    /// Returns the store keys whose writes can change what the scan yields.
+    pub(super) fn watched(&self) -> &Range {
+        match &self.source {
+            Source::Store { ahead } => ahead,
+            Source::Index { index, rows, .. } => rows.get_or_init(|| range_of(&(index.lookups.table_of)(index.name))),
+        }
+    }
+
+    /// Returns the key that a row has now in the scanned index on fields. `None` for any other key or scan.
+    pub(super) fn index_key_of(&self, store_key: &[u8]) -> Option<Vec<u8>> {
+        let Source::Index { index, .. } = &self.source else { return None };
+        contains(self.watched(), store_key).then(|| (index.lookups.key_of)(index.name, store_key))?
+    }
+
+    /// Notes what a raw write has done to the scanned index on fields, in which its row had `old_key`.
+    pub(super) fn note_raw_write(&mut self, store_key: &[u8], value: Option<&[u8]>, old_key: Option<&[u8]>) {
+        let Some(id) = row_key_of(store_key) else { return };
+        let new = value.and_then(|value| Some((self.index_key_of(store_key)?, value)));
+        match (old_key, new) {
+            (None, None) => {}
+            (Some(old_key), Some((key, value))) if old_key == key => {
+                self.note(Change::Replaced { id, store_key, value })
+            }
+            _ => self.note(Change::Skipped { id }),
         }
     }
 
@@ -142,7 +173,7 @@ impl Noted {
     fn into_value(self) -> Option<Vec<u8>> {
         match self {
             Self::Copied(value) => Some(value),
-            Self::Stored { store_key } => store::get(&store_key),
+            Self::Stored { store_key } => host::get(&store_key),
         }
     }
 }
@@ -166,6 +197,11 @@ impl HostIndex {
     fn row_key_in<'a>(&self, entry: &'a [u8]) -> &'a [u8] {
         (self.row_key)(&entry[self.name.len() + 1..])
     }
+}
+
+/// Returns a store key without the name of its table.
+fn row_key_of(store_key: &[u8]) -> Option<&[u8]> {
+    store_key.splitn(2, |byte| *byte == 0).nth(1)
 }
 
 fn contains(range: &Range, key: &[u8]) -> bool {

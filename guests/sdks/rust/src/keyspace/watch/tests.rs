@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::*;
 use crate::testing::Cluster;
-use crate::{Index, Table};
+use crate::{Index, Table, store};
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 struct Item {
@@ -22,6 +22,7 @@ crate::describe! {
     const TAGS: Table<i32, Vec<u8>> = Table::new("tags").indexed(&[&BY_TAG]);
     const BY_TAG: Index<u8, i32, Vec<u8>> = Index::many("tag", |_, tags| tags.clone());
 
+    const DRAFTS: Table<i32, Item> = Table::new("drafts");
     const SUMS: Table<i32, i32> = Table::new("sums");
 }
 
@@ -196,11 +197,42 @@ fn touch(id: i32, old: Option<Item>, dice: &mut Dice) -> Option<Item> {
     }
 }
 
+/// Like [`touch`], but mostly through `store`. It also writes a row with the same key to another table.
+fn touch_raw(id: i32, old: Option<Item>, dice: &mut Dice) -> Option<Item> {
+    let cents = old.filter(|_| dice.below(2) == 0).map_or_else(|| dice.below(10), |old| old.cents);
+    let new = Item { cents, stock: dice.below(1000) as u32 };
+    DRAFTS.put(id, &new);
+    let (draft_key, value) = store::scan(&range_of("drafts"), Order::Ascending, 1).entries.remove(0);
+    store::delete(&draft_key);
+
+    let key = [b"items", &draft_key[b"drafts".len()..]].concat();
+    match dice.below(7) {
+        0 => store::delete(&key),
+        1 => store::delete_range(&Range { end: Some([&key[..], &[0]].concat()), start: key }),
+        2 => store::put(&key, &value),
+        3 => assert!(store::put_for(&key, &value, Lifetime::Until(u64::MAX))),
+        4 => assert!(!store::put_for(&key, &value, Lifetime::Until(0))),
+        _ => return touch(id, old, dice),
+    }
+    ITEMS.get(id)
+}
+
 #[test]
 fn a_scan_from_both_ends_agrees_with_a_model_under_random_writes() {
+    compare_with_model(&[0, 1, 2, 3, 4, 5], touch);
+}
+
+#[test]
+fn a_scan_follows_raw_writes_too() {
+    // Raw writes leave the entries of a computed index as they are.
+    compare_with_model(&[0, 1, 2, 4], touch_raw);
+}
+
+/// `kinds` are positions in [`SCANS_OF_ITEMS`].
+fn compare_with_model(kinds: &[usize], touch: fn(i32, Option<Item>, &mut Dice) -> Option<Item>) {
     const IDS: i32 = 120;
     for seed in 0..60 {
-        let kind = seed % SCANS_OF_ITEMS.len();
+        let kind = kinds[seed % kinds.len()];
         let is_index = kind >= 2;
         Cluster::of(DESCRIPTION).run(|| {
             let mut dice = Dice(seed as u64);
