@@ -7,7 +7,7 @@ use super::host_state::HostState;
 use super::wasi::{Forbidden, charge};
 use super::world::is_of_contract;
 
-/// Fuel for a call of `emit`, and for each byte of its event. Changing them requires a new feature level.
+/// Fuel for a call of the interface, and for each byte of an event. Changing them requires a new feature level.
 const EMIT_CALL_FUEL: u64 = 1_000;
 const EMITTED_BYTE_FUEL: u64 = 10;
 
@@ -22,5 +22,14 @@ pub(super) fn define(linker: &mut LinkerInstance<'_, HostState>, function: &str)
         charge(&mut context, EMIT_CALL_FUEL + EMITTED_BYTE_FUEL * (stream.len() + data.len()) as u64)?;
         Ok(context.data_mut().emitter.emit(index, &stream, data.into()).map_err(Forbidden)?)
     };
-    if function == "emit" { linker.func_wrap(function, emit).map(|()| true) } else { Ok(false) }
+    let keep = |mut context: StoreContextMut<'_, HostState>, (index,): (u64,)| {
+        charge(&mut context, EMIT_CALL_FUEL)?;
+        Ok(context.data_mut().emitter.keep(index).map_err(Forbidden)?)
+    };
+    match function {
+        "emit" => linker.func_wrap(function, emit)?,
+        "keep" => linker.func_wrap(function, keep)?,
+        _ => return Ok(false),
+    }
+    Ok(true)
 }

@@ -11,7 +11,7 @@ use wasmtime::{AsContextMut, Result};
 use super::checks::check_type;
 use super::error::ComponentError;
 use crate::access::Callers;
-use crate::machine::{Event, Stream};
+use crate::machine::{BackendOutcome, Event, Stream};
 use crate::protocol::MAX_STREAMS;
 use crate::protocol::events::check_plain_name;
 
@@ -35,12 +35,21 @@ pub(super) struct StreamsExport {
 pub(super) struct Emitter {
     streams: Vec<Stream>,
     pub(super) is_imported: bool,
-    /// The entries for which the current call may emit, in order, each with the size of its events.
-    open: Vec<(u64, usize)>,
+    /// The entries for which the current call may emit, in order.
+    open: Vec<OpenEntry>,
     /// The events of the current call, with the positions of their entries in `open`.
     current: Vec<(usize, Event)>,
     /// The events of earlier calls by their entries, until the machine takes them.
     finished: VecDeque<(u64, Event)>,
+}
+
+/// An entry of the current call.
+#[derive(Debug)]
+struct OpenEntry {
+    index: u64,
+    emitted_bytes: usize,
+    /// How many events the call had when the entry last called `keep`.
+    kept_until: usize,
 }
 
 impl StreamsExport {
@@ -87,7 +96,7 @@ impl Emitter {
     /// Lets the next call emit for these entries.
     pub(super) fn open(&mut self, indexes: impl Iterator<Item = u64>) {
         if !self.streams.is_empty() {
-            self.open.extend(indexes.map(|index| (index, 0)));
+            self.open.extend(indexes.map(|index| OpenEntry { index, emitted_bytes: 0, kept_until: 0 }));
         }
     }
 
@@ -97,24 +106,58 @@ impl Emitter {
             check_plain_name("a stream", stream)?;
             return Err(format!("it emitted into the stream {stream}, which it does not declare"));
         };
-        let Ok(position) = self.open.binary_search_by_key(&index, |(index, _)| *index) else {
+        let Some(position) = self.position_of(index) else {
             return Err("it emitted an event outside of a command, the end of a session or a timer".to_owned());
         };
 
         let event = Event { stream: Arc::clone(&stream.name), data };
-        self.open[position].1 += event.size_bytes();
-        if self.open[position].1 > MAX_BACKEND_EMITTED_BYTES {
+        self.open[position].emitted_bytes += event.size_bytes();
+        if self.open[position].emitted_bytes > MAX_BACKEND_EMITTED_BYTES {
             return Err(format!("it emitted more than {MAX_BACKEND_EMITTED_BYTES} bytes for one entry"));
         }
         self.current.push((position, event));
         Ok(())
     }
 
-    /// Ends a call. `is_kept` gets the position of an entry among those of the call.
-    pub(super) fn close(&mut self, is_kept: impl Fn(usize) -> bool) {
+    /// Keeps the events that an entry has so far, even if it is refused.
+    pub(super) fn keep(&mut self, index: u64) -> Result<(), String> {
+        match self.position_of(index) {
+            Some(position) => self.open[position].kept_until = self.current.len(),
+            None if self.streams.is_empty() => {}
+            None => return Err(format!("it kept the events of the entry {index}, which it is not applying")),
+        }
+        Ok(())
+    }
+
+    fn position_of(&self, index: u64) -> Option<usize> {
+        self.open.binary_search_by_key(&index, |entry| entry.index).ok()
+    }
+
+    /// Drops the events of refused commands, or returns the rule that one breaks. `outcomes` are those of the call.
+    pub(super) fn drop_refused(&mut self, outcomes: &[BackendOutcome]) -> Result<(), &'static str> {
+        let (mut count, mut hides_change) = (0, false);
+        self.current.retain(|(position, _)| {
+            let BackendOutcome { reply, changed } = &outcomes[*position];
+            count += 1;
+            let stays = reply.is_ok() || count <= self.open[*position].kept_until;
+            hides_change |= !stays && !changed.is_empty();
+            stays
+        });
+
+        // Only the end of its instance undoes a backend's changes.
+        if hides_change {
+            return Err(
+                "it refused a command that has changed keys, and has events that it has not kept: refuse before \
+                        emitting, or call `keep` (in Rust, `keep_events`)",
+            );
+        }
+        Ok(())
+    }
+
+    /// Ends a call.
+    pub(super) fn close(&mut self) {
         self.current.sort_by_key(|(position, _)| *position);
-        let kept = self.current.drain(..).filter(|(position, _)| is_kept(*position));
-        self.finished.extend(kept.map(|(position, event)| (self.open[position].0, event)));
+        self.finished.extend(self.current.drain(..).map(|(position, event)| (self.open[position].index, event)));
         self.open.clear();
     }
 

@@ -342,7 +342,7 @@ impl Instance {
     ) -> Result<Vec<Key>, Fault> {
         self.store.data_mut().emitter.open([at.index].into_iter());
         let changed = self.call(name, at, fuel(self.budgets.apply_fuel, self.budget), 1, run)?;
-        self.store.data_mut().emitter.close(|_| true);
+        self.store.data_mut().emitter.close();
         self.update_deadline(at)?;
         Ok(to_keys(changed))
     }
@@ -363,8 +363,13 @@ impl Instance {
             let message = format!("it returned {} outcomes for {} commands", returned.len(), batch.len());
             return Err(self.fail_broken_contract(message));
         }
-        self.store.data_mut().emitter.close(|position| returned[position].reply.is_ok());
+
+        let earlier = outcomes.len();
         outcomes.extend(returned.into_iter().map(from_guest));
+        if let Err(rule) = self.store.data_mut().emitter.drop_refused(&outcomes[earlier..]) {
+            return Err(self.fail_broken_contract(rule.to_owned()));
+        }
+        self.store.data_mut().emitter.close();
         Ok(())
     }
 }

@@ -95,6 +95,8 @@ impl Backend for Book {
         let owner = at.caller().into_user().ok_or("only users can trade")?;
         // A command can overtake a timer, and must not trade with an order that has expired.
         self.due(at);
+        // That work stays even if the command is refused, and so must any events of it.
+        at.keep_events();
 
         match command {
             Command::Place { .. } if self.orders.len() >= MAX_ORDERS => Err("the book is full".to_owned()),

@@ -5,6 +5,14 @@ use crate::{Caller, memory};
 /// The name of a stream, and an event for it.
 pub(crate) type Emitted = (String, Vec<u8>);
 
+/// The events of a call in a test.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Events {
+    pub(crate) emitted: Vec<Emitted>,
+    /// How many of them a refusal leaves.
+    pub(crate) kept: usize,
+}
+
 /// The context of a command: its position in the log, its caller, the keys that it reports as changed, and its events.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Apply {
@@ -14,7 +22,7 @@ pub struct Apply {
     changed: Vec<Vec<u8>>,
     /// A component passes its events straight to the host, so it has that import only if it emits.
     #[cfg(not(target_arch = "wasm32"))]
-    events: Vec<Emitted>,
+    events: Events,
     /// Overrides the cluster's memory budget in tests.
     memory_budget_bytes: Option<u64>,
     /// Set only in tests.
@@ -100,7 +108,7 @@ impl Apply {
     }
 
     /// Adds an event to one of the backend's [`STREAMS`](crate::Backend::STREAMS). If the command is refused, its
-    /// events are dropped. [`Readers`](crate::Readers) has an example.
+    /// events are dropped, unless they are [kept](Self::keep_events). [`Readers`](crate::Readers) has an example.
     ///
     /// A node terminates the instance if the stream is not declared, or if the call emits more than 1 MiB, counting 16
     /// bytes more for each event.
@@ -108,13 +116,27 @@ impl Apply {
         #[cfg(target_arch = "wasm32")]
         crate::imports::zraft::backend::events::emit(self.index, stream, data.as_ref());
         #[cfg(not(target_arch = "wasm32"))]
-        self.events.push((stream.to_owned(), data.as_ref().to_vec()));
+        self.events.emitted.push((stream.to_owned(), data.as_ref().to_vec()));
+    }
+
+    /// Keeps the events that the command has emitted so far, even if it is then refused. Call this after work that a
+    /// refusal does not undo, such as [overdue timers](crate::Timers::due).
+    ///
+    /// A node terminates the instance if a refused command has reported [changed](Self::changed) keys, and has events that
+    /// it has not kept. That undoes the changes.
+    pub fn keep_events(&mut self) {
+        #[cfg(target_arch = "wasm32")]
+        crate::imports::zraft::backend::events::keep(self.index);
+        #[cfg(not(target_arch = "wasm32"))]
+        {
+            self.events.kept = self.events.emitted.len();
+        }
     }
 
     /// Removes and returns the events that no host has taken.
-    pub(crate) fn take_events(&mut self) -> Vec<Emitted> {
+    pub(crate) fn take_events(&mut self) -> Events {
         #[cfg(target_arch = "wasm32")]
-        return Vec::new();
+        return Events::default();
         #[cfg(not(target_arch = "wasm32"))]
         std::mem::take(&mut self.events)
     }

@@ -225,7 +225,7 @@ where
         &self.changed
     }
 
-    /// Returns all events of a stream, oldest first. Those of refused commands are not among them.
+    /// Returns all events of a stream, oldest first. A refused command leaves only those that it has kept.
     ///
     /// # Panics
     /// Panics if the backend has no such stream.
@@ -378,10 +378,7 @@ impl Record {
 
 fn apply<B: Backend>(backend: &mut B, command: Vec<u8>, mut at: Apply) -> (calls::Reply, Effects) {
     let reply = calls::apply(backend, command, &mut at);
-    let mut effects = Effects::of::<B>(at);
-    if reply.is_err() {
-        effects.events.clear();
-    }
+    let effects = if reply.is_ok() { Effects::of::<B>(at) } else { Effects::of_refusal::<B>(at) };
     (reply, effects)
 }
 

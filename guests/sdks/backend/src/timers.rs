@@ -65,8 +65,8 @@ pub trait Timers: Backend {
     fn next_due_ms(&self) -> Option<u64>;
 
     /// Performs the work that is due at [`Apply::time_ms`], which can be slightly later than the deadline. So a command
-    /// can come first: if it must not see what is overdue, call this at the start of [`Backend::apply`]. If that
-    /// has emitted events, report the command's failure in a reply, because a refusal drops them.
+    /// can come first: if it must not see what is overdue, call this at the start of [`Backend::apply`]. A
+    /// backend with streams must then call [`Apply::keep_events`], since that work stays even if the command is refused.
     ///
     /// If the call changes no key and leaves the deadline unchanged, zraft delays the next call.
     fn due(&mut self, at: &mut Apply);

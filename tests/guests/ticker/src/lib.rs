@@ -11,6 +11,8 @@
 //! | 3 | Emits into a stream that is not declared. |
 //! | 4 | Emits into `ticks`, and then panics. |
 //! | 5 | Emits into `secret`, which only administrators may read. |
+//! | 6 | Does 1, keeps its event, and then refuses the command. |
+//! | 7 | Does the same, but keeps too early, which breaks the contract. |
 //!
 //! The reply to a command is empty. A query is a key, and returns its value, which is empty if the key is missing. The
 //! end of a session emits `expired` into `ticks`.
@@ -65,6 +67,15 @@ impl Backend for Ticker {
                 panic!("crashed after an event");
             }
             5 => at.emit(SECRET, rest),
+            6 | 7 => {
+                at.keep_events();
+                self.put(rest, at);
+                at.emit(TICKS, rest);
+                if *action == 6 {
+                    at.keep_events();
+                }
+                return Err("refused after a change".to_owned());
+            }
             _ => return Err(format!("there is no action {action}")),
         }
         Ok(Vec::new())

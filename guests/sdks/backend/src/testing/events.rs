@@ -1,6 +1,6 @@
 //! Events in the test cluster, by the rules of a node.
 
-use crate::context::Emitted;
+use crate::context::{Emitted, Events};
 use crate::{Apply, Backend};
 
 /// The most that one entry may emit, counting [`EVENT_COST`] bytes more for each event.
@@ -17,14 +17,31 @@ pub(super) struct Effects {
 impl Effects {
     /// Returns the effects of a call that has ended. Panics if a node would have trapped on one of its events.
     pub(super) fn of<B: Backend>(mut at: Apply) -> Self {
-        let events = at.take_events();
+        let events = at.take_events().emitted;
+        Self::checked::<B>(at.into_changed(), events)
+    }
+
+    /// Like [`of`](Self::of), for a command that was refused.
+    pub(super) fn of_refusal<B: Backend>(mut at: Apply) -> Self {
+        let Events { emitted, kept } = at.take_events();
+        let mut effects = Self::checked::<B>(at.into_changed(), emitted);
+        assert!(
+            effects.changed.is_empty() || effects.events.len() == kept,
+            "the refused command has changed keys, and has events that it has not kept: refuse before emitting, or \
+             call `keep_events`"
+        );
+        effects.events.truncate(kept);
+        effects
+    }
+
+    fn checked<B: Backend>(changed: Vec<Vec<u8>>, events: Vec<Emitted>) -> Self {
         events.iter().for_each(|(stream, _)| check_declared::<B>(stream));
         let bytes: usize = events.iter().map(|(_, data)| EVENT_COST + data.len()).sum();
         assert!(
             bytes <= MAX_EMITTED_BYTES,
             "the call emits {bytes} bytes, counting {EVENT_COST} for each event; the limit is {MAX_EMITTED_BYTES}"
         );
-        Self { changed: at.into_changed(), events }
+        Self { changed, events }
     }
 }
 
@@ -38,7 +55,8 @@ mod tests {
     use crate::testing::Cluster;
     use crate::{Apply, Backend, Bincode, Query, Readers, Timers};
 
-    /// A command names a stream and the events for it. It is refused if one of them is "no".
+    /// A command names a stream and the events for it. It is refused if one of them is "no". Instead of an event,
+    /// it can have the step "due" or "keep".
     #[derive(serde::Serialize, serde::Deserialize)]
     struct Radio {
         due_ms: Option<u64>,
@@ -59,7 +77,13 @@ mod tests {
         }
 
         fn apply(&mut self, (stream, events): Self::Command, at: &mut Apply) -> Result<(), String> {
-            events.iter().for_each(|event| at.emit(&stream, event));
+            for event in &events {
+                match event.as_str() {
+                    "due" => self.due(at),
+                    "keep" => at.keep_events(),
+                    _ => at.emit(&stream, event),
+                }
+            }
             if events.iter().any(|event| event == "no") {
                 return Err("no".to_owned());
             }
@@ -83,12 +107,28 @@ mod tests {
 
         fn due(&mut self, at: &mut Apply) {
             self.due_ms = None;
+            at.changed("due");
             at.emit("news", "due");
         }
     }
 
     fn emit(cluster: &mut Cluster<Radio>, stream: &str, events: &[&str]) -> Result<(), String> {
         cluster.write(&(stream.to_owned(), events.iter().map(|event| (*event).to_owned()).collect()))
+    }
+
+    #[test]
+    fn a_refusal_leaves_the_events_that_were_kept() {
+        let mut cluster = Cluster::<Radio>::start(b"").unwrap();
+        emit(&mut cluster, "news", &["one", "keep", "no"]).unwrap_err();
+        emit(&mut cluster, "music", &["due", "no", "keep"]).unwrap_err();
+        assert_eq!(cluster.events("news"), [b"one", b"due"]);
+        cluster.check();
+    }
+
+    #[test]
+    #[should_panic(expected = "call `keep_events`")]
+    fn a_refusal_cannot_drop_the_events_of_a_change() {
+        let _ = emit(&mut Cluster::start(b"").unwrap(), "news", &["keep", "due", "no"]);
     }
 
     #[test]
