@@ -29,6 +29,9 @@ const RESPONSE_OVERHEAD_BYTES: usize = 256;
 /// How long an attempt waits for its machine. Meanwhile it holds a slot that the node's other clusters want too.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Why a request is held back without an attempt at its endpoint.
+const DISKS_FULL: &str = "the cluster's disks are full, and have no room for the response";
+
 /// The requests of one cluster.
 pub(super) struct Requests {
     leader: Arc<Leader>,
@@ -71,6 +74,25 @@ enum Attempt {
     Gone,
 }
 
+impl State {
+    /// Ends the backoff of the requests that are chosen by their ID and last failure. Returns whether any was waiting.
+    fn make_due(&mut self, now: Instant, is_chosen: impl Fn(u64, Option<&SendFailure>) -> bool) -> bool {
+        let failure = |id: &u64| self.tracked.get(id)?.failure.as_ref();
+        let mut was_waiting = false;
+        for queue in self.queues.values_mut() {
+            let due: Vec<_> = queue.waiting.extract_if(.., |(_, id)| is_chosen(*id, failure(id))).collect();
+            was_waiting |= !due.is_empty();
+            queue.waiting.extend(due.into_iter().map(|(due_at, id)| (due_at.min(now), id)));
+        }
+        was_waiting
+    }
+
+    /// Other requests keep their pause, which their endpoint may have asked for.
+    fn release_held(&mut self, now: Instant) {
+        self.make_due(now, |_, failure| failure.is_some_and(|failure| failure.reason == DISKS_FULL));
+    }
+}
+
 impl Requests {
     pub(super) fn new(leader: Arc<Leader>) -> Self {
         Self { leader, state: Mutex::default(), changed: Notify::new() }
@@ -107,15 +129,15 @@ impl Requests {
 
     /// Makes one request due now, or all. Returns whether any was waiting.
     pub(super) fn retry(&self, only: Option<u64>) -> bool {
-        let (mut state, now) = (self.state(), Instant::now());
-        let mut was_waiting = false;
-        for queue in state.queues.values_mut() {
-            let due: Vec<_> = queue.waiting.extract_if(.., |(_, id)| only.is_none_or(|only| only == *id)).collect();
-            was_waiting |= !due.is_empty();
-            queue.waiting.extend(due.into_iter().map(|(due_at, id)| (due_at.min(now), id)));
-        }
+        let was_waiting = self.state().make_due(Instant::now(), |id, _| only.is_none_or(|only| only == id));
         self.changed.notify_one();
         was_waiting
+    }
+
+    /// Makes the requests due that full disks have held back.
+    pub(super) fn release_held(&self) {
+        self.state().release_held(Instant::now());
+        self.changed.notify_one();
     }
 
     /// Runs the attempts. Never returns.
@@ -178,7 +200,16 @@ impl Requests {
         let request = tracked.get_mut(&id).expect("a request is tracked during its attempt");
         self.leader.warn(&request.endpoint, &failed.reason);
 
-        let due_at = request.expires_at.min(Instant::now() + failed.record(&mut request.failure));
+        // The time that a request was held back must not lengthen the pauses for its endpoint.
+        let is_held = failed.reason == DISKS_FULL;
+        request.failure.take_if(|last| last.reason == DISKS_FULL && !is_held);
+        let mut pause = failed.record(&mut request.failure);
+        if is_held && !self.leader.lacks_space.load(Ordering::Relaxed) {
+            // The others were released during this attempt.
+            pause = Duration::ZERO;
+        }
+
+        let due_at = request.expires_at.min(Instant::now() + pause);
         let queue = queues.get_mut(&request.endpoint).expect("a tracked request has a queue");
         queue.busy -= 1;
         queue.waiting.insert((due_at, id));
@@ -219,7 +250,7 @@ async fn attempt(leader: &Leader, endpoint: &str, id: u64) -> Result<Attempt, Fa
         return Err("the state is over its quota, and has no room for the response".to_owned().into());
     }
     if leader.lacks_space.load(Ordering::Relaxed) {
-        return Err("the cluster's disks are full, and have no room for the response".to_owned().into());
+        return Err(DISKS_FULL.to_owned().into());
     }
 
     let response = slot?.send(&request.request, &request.key).await?;
@@ -243,4 +274,23 @@ async fn commit(leader: Arc<Leader>, responses: Vec<(u64, HttpResponse)>) -> Vec
     let ids = responses.iter().map(|(id, _)| *id).collect();
     leader.commit(OutsideCommand::Responses(responses)).await;
     ids
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn room_on_the_disks_ends_no_pause_that_an_endpoint_has_asked_for() {
+        let (mut state, now) = (State::default(), Instant::now());
+        let later = now + Duration::from_secs(3_600);
+        for (id, reason) in [(1, "the endpoint has answered with the status 429"), (2, DISKS_FULL)] {
+            let failure = Some(SendFailure { attempts: 1, reason: reason.to_owned(), retry_at_ms: 0 });
+            state.tracked.insert(id, Tracked { endpoint: "post".to_owned(), expires_at: later, failure });
+            state.queues.entry("post".to_owned()).or_default().waiting.insert((later, id));
+        }
+
+        state.release_held(now);
+        assert_eq!(state.queues["post"].waiting, BTreeSet::from([(now, 2), (later, 1)]));
+    }
 }

@@ -99,7 +99,7 @@ impl Sender {
     pub(crate) fn set_lacks_space(&self, lacks_space: bool) {
         let lacked_space = self.handle.leader.lacks_space.swap(lacks_space, Ordering::Relaxed);
         if lacked_space && !lacks_space {
-            self.handle.requests.retry(None);
+            self.handle.requests.release_held();
         }
     }
 }
