@@ -34,7 +34,7 @@ pub struct OutboundView {
     pub is_full: bool,
     /// The pushes by name.
     pub pushes: BTreeMap<String, Push>,
-    /// While sending is paused, the pushes that will not be able to continue, each with the reason.
+    /// The pushes that cannot continue from their stored cursor, each with the reason. A running one can be ahead of that.
     pub expired_pushes: BTreeMap<String, String>,
     /// The state of a service, which has its requests.
     pub state: Option<State>,
@@ -61,8 +61,7 @@ impl Machine {
         let push =
             |(name, push): (&String, &Push)| (name.clone(), Push { cursor: self.cursor_of(push), ..push.clone() });
         let pushes: BTreeMap<_, _> = self.outside.pushes.iter().map(push).collect();
-        // A running push is ahead of its stored cursor.
-        let expired = pushes.iter().filter(|_| self.outside.is_paused).filter_map(|(name, push)| {
+        let expired = pushes.iter().filter_map(|(name, push)| {
             Some((name.clone(), self.position(&push.stream, Start::After(push.cursor)).err()?))
         });
         OutboundView {

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -57,6 +58,7 @@ struct Pusher {
     push: Push,
     /// The last entry with events that were all delivered.
     delivered: watch::Sender<Index>,
+    has_read: AtomicBool,
     trouble: Mutex<Trouble>,
     retry: Notify,
 }
@@ -79,8 +81,8 @@ impl Pushes {
         for (name, push) in pushes {
             running.entry(name.clone()).or_insert_with(|| {
                 let (leader, delivered) = (Arc::clone(&self.leader), watch::Sender::new(push.cursor.index()));
-                let pusher =
-                    Arc::new(Pusher { leader, name, push, delivered, trouble: Mutex::default(), retry: Notify::new() });
+                let (has_read, trouble, retry) = Default::default();
+                let pusher = Arc::new(Pusher { leader, name, push, delivered, has_read, trouble, retry });
                 Running { task: tokio::spawn(Arc::clone(&pusher).run()).abort_handle(), pusher }
             });
         }
@@ -114,8 +116,10 @@ impl Pushes {
         let Some(pusher) = self.find(&info.name) else { return };
         let trouble = pusher.trouble();
         info.failure.clone_from(&trouble.failure);
-        // A task that has just started does not know yet that its cursor has expired.
-        info.stopped = trouble.stopped.clone().or(info.stopped.take());
+        // Once a task has read, it can be ahead of the stored cursor, whose expiry then means nothing.
+        if pusher.has_read.load(Ordering::Relaxed) || trouble.stopped.is_some() {
+            info.stopped.clone_from(&trouble.stopped);
+        }
         info.cursor = info.cursor.at(*pusher.delivered.borrow());
     }
 
@@ -154,6 +158,7 @@ impl Pusher {
         let mut cursor = self.push.cursor.at(*self.delivered.borrow());
         loop {
             let Page { through, format, mut records, .. } = self.read(cursor, POLL_WAIT_MS).await?;
+            self.has_read.store(true, Ordering::Relaxed);
             let format = EventFormat::parse(&format)?;
             while !records.is_empty() {
                 let record = Record::take(&mut records).ok_or("a page of the stream is damaged")?;

@@ -12,7 +12,7 @@ use zraft::protocol::{Expiry, MAX_HTTP_BODY_BYTES, OutboundChange};
 use super::endpoint::{Attempt, Endpoint};
 use super::{COURIER, Cluster, HOUR_MS, KEY, SIGNING, SLOW_ELECTIONS, Site, TOKEN, once};
 use crate::archive::{restore, target_setting};
-use crate::harness::{until, until_some};
+use crate::harness::until;
 use crate::http::metric;
 
 /// Goes wherever an echoed secret would go, and shows that a search would find one.
@@ -204,7 +204,7 @@ impl Watched {
         assert_eq!(pushed.header("webhook-id"), self.held[1].header("webhook-id"));
 
         // The receiver of a table might have changes that the table has lost.
-        let stopped = until_some("the push of the table has stopped", || copy.outbound().pushes.remove(1).stopped);
+        let stopped = copy.outbound().pushes.remove(1).stopped.expect("it is listed as stopped at once");
         assert!(stopped.contains("restore"), "{stopped}");
 
         let key = new.key();
