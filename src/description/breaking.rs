@@ -1,7 +1,7 @@
 //! Finds the changes of a description that break the consumers of its streams, or the senders of its webhooks.
 
 use super::compare::{Change, compare_rows};
-use super::{DataType, Description};
+use super::{Case, DataType, Description};
 use crate::interface::breaking::includes;
 
 /// Returns a sentence for each breaking change.
@@ -36,9 +36,31 @@ fn event_type<'a>(description: &'a Description, stream: &str) -> Option<&'a Data
 
 /// Whether a consumer that knows the old type can read new events. It ignores new fields, but misses removed ones.
 fn can_read(old: &DataType, new: &DataType) -> bool {
-    let misreads = compare_rows(new, old, "").iter().any(|change| matches!(change, Change::Unsafe(_)));
-    let misses = compare_rows(old, new, "").iter().any(|change| matches!(change, Change::Removed { .. }));
-    !misreads && !misses
+    match (old, new) {
+        (DataType::Any, _) => true,
+        (DataType::Option(old), DataType::Option(new)) | (DataType::List(old), DataType::List(new)) => {
+            can_read(old, new)
+        }
+        (DataType::Option(old), _) => can_read(old, new),
+        (DataType::Map(old_key, old), DataType::Map(new_key, new)) => can_read(old_key, new_key) && can_read(old, new),
+        (DataType::Tuple(old), DataType::Tuple(new)) => {
+            old.len() == new.len() && old.iter().zip(new).all(|(old, new)| can_read(old, new))
+        }
+        (DataType::Record(old), DataType::Record(new)) => {
+            old.iter().all(|old| new.iter().any(|new| new.name == old.name && can_read(&old.ty, &new.ty)))
+        }
+        (DataType::Variant(old), DataType::Variant(new)) => {
+            new.iter().all(|new| old.iter().any(|old| old.name == new.name && can_read_case(old, new)))
+        }
+        _ => compare_rows(new, old, "").iter().all(|change| matches!(change, Change::Safe(_))),
+    }
+}
+
+fn can_read_case(old: &Case, new: &Case) -> bool {
+    match (&old.ty, &new.ty) {
+        (Some(old), Some(new)) => can_read(old, new),
+        (old, new) => old == new,
+    }
 }
 
 fn webhooks(description: &Description) -> impl Iterator<Item = &String> {
@@ -72,6 +94,18 @@ mod tests {
         assert_eq!(changes(&old, &sales("users", &[cents("u32")])), unfit);
         assert!(changes(&old, &sales("admins", &[cents("u32"), note()]))[0].contains("the stream was for"));
         assert_eq!(changes(&old, &Description::default()), ["sales: the stream is removed"]);
+    }
+
+    #[test]
+    fn a_field_is_missed_inside_a_value_that_becomes_required() {
+        let buyer = |names: &[&str]| {
+            let fields: Vec<_> =
+                names.iter().map(|name| json!({ "name": name, "type": { "option": "string" } })).collect();
+            json!({ "record": fields })
+        };
+        let old = sales("users", &[("buyer", json!({ "option": buyer(&["name", "city"]) }))]);
+        assert!(changes(&old, &sales("users", &[("buyer", buyer(&["name", "city"]))])).is_empty());
+        assert_eq!(changes(&old, &sales("users", &[("buyer", buyer(&["name"]))])).len(), 1);
     }
 
     #[test]
