@@ -137,7 +137,8 @@ impl Call {
             self.exception = Some(message.clone());
         }
         match (Panic::begin(line), &mut self.panic) {
-            (Some(panic), _) => self.panic = Some((panic, self.lines.len())),
+            // Python's runtime names its exception within its panic. Anything before only looked like one.
+            (Some(panic), _) => (self.panic, self.exception) = (Some((panic, self.lines.len())), None),
             (None, Some((panic, _))) if !line.is_empty() => panic.extend(line),
             (None, _) => {}
         }
@@ -521,6 +522,13 @@ mod tests {
             guest.print(true, stderr.as_bytes());
             assert_eq!(guest.take_panic().unwrap(), "Error: crossed");
         }
+    }
+
+    #[test]
+    fn a_backends_own_output_does_not_hide_its_panic() {
+        let mut guest = guest();
+        guest.print(true, b"Depth: 2\nStack:\nthread '<unnamed>' (1) panicked at src/lib.rs:7:1:\nempty\n");
+        assert_eq!(guest.take_panic().unwrap(), "src/lib.rs:7: empty");
     }
 
     #[test]
