@@ -121,9 +121,10 @@ impl Shared {
 
 impl Queue {
     /// Queues or counts a line. Returns false for those that are ignored: blank lines, replays, and the failures of
-    /// loading a component, which the builder reports.
+    /// loading a component or of converting rows, which the builder, the upgrade or the import reports.
     fn add(&mut self, line: &OutputLine<'_>) -> bool {
-        if line.text.is_empty() || line.cluster == ClusterId(0) || !self.replays.is_new(line) {
+        let is_reported = line.cluster == ClusterId(0) || line.is_failure && line.function == "description.convert";
+        if line.text.is_empty() || is_reported || !self.replays.is_new(line) {
             return false;
         }
         if self.lines.len() < MAX_LINES_PER_PERIOD {
@@ -172,6 +173,7 @@ mod tests {
             text: "\u{1b}[2J\ra\nb",
         };
         let mut queue = Queue { replays: Replays::new(0), lines: Vec::new(), dropped: 0 };
+        assert!(!queue.add(&OutputLine { function: "description.convert", is_failure: true, ..line }));
         assert!((0..MAX_LINES_PER_PERIOD + 3).all(|_| queue.add(&line)));
         assert_eq!((queue.lines.len(), queue.dropped), (MAX_LINES_PER_PERIOD, 3));
         assert_eq!(queue.lines[0].1, r"| \x1b[2J\ra\nb");
