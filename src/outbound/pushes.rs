@@ -88,6 +88,18 @@ impl Pushes {
         }
     }
 
+    /// Stops all pushes, and commits their last progress. Otherwise retention could overtake what they have delivered.
+    pub(super) async fn pause(&self) {
+        let running = self.running().as_mut().map(std::mem::take).unwrap_or_default();
+        let stopped: Vec<_> = running.into_values().map(|running| Arc::clone(&running.pusher)).collect();
+        for pusher in stopped {
+            let through = *pusher.delivered.borrow();
+            if through > pusher.push.cursor.index() {
+                pusher.commit(through).await;
+            }
+        }
+    }
+
     pub(super) fn close(&self) {
         *self.running() = None;
     }
@@ -245,12 +257,14 @@ impl Pusher {
         let mut delivered = self.delivered.subscribe();
         let mut committed = self.push.cursor.index();
         while let Ok(through) = delivered.wait_for(|index| *index > committed).await.map(|index| *index) {
-            self.leader
-                .commit(OutsideCommand::Pushed { name: self.name.clone(), set_at: self.push.set_at, through })
-                .await;
+            self.commit(through).await;
             committed = through;
             sleep(PROGRESS_INTERVAL).await;
         }
+    }
+
+    async fn commit(&self, through: Index) {
+        self.leader.commit(OutsideCommand::Pushed { name: self.name.clone(), set_at: self.push.set_at, through }).await;
     }
 
     fn trouble(&self) -> MutexGuard<'_, Trouble> {

@@ -176,7 +176,11 @@ impl SenderHandle {
         }
         let has_more = new.len() == MAX_NEW_REQUESTS;
         self.requests.update(view.is_paused, pending, new);
-        self.pushes.update(view.pushes.into_iter().filter(|_| !view.is_paused).collect());
+        if view.is_paused {
+            self.pushes.pause().await;
+        } else {
+            self.pushes.update(view.pushes);
+        }
         Ok(has_more)
     }
 }

@@ -97,6 +97,23 @@ fn a_backend_pushes_bytes_also_after_a_restart(site: &mut Site, post: &Endpoint)
     assert_eq!((repeated.header("webhook-id"), repeated.body), (interrupted.header("webhook-id"), interrupted.body));
 }
 
+#[test]
+fn a_pause_keeps_the_progress_of_a_push() {
+    let (mut site, post) = (Site::prepare(1), Endpoint::start());
+    site.start(&post.settings("post", SIGNED));
+    let shop = site.create("shop", COURIER, &[]);
+    let indexes = [0, 1, 2].map(|note| shop.call("note", json!([note, ""])).index);
+
+    // The first delivery is committed at once, and the second would be a second later.
+    shop.push("notes", "post", Start::Oldest).unwrap();
+    accept(&post, 0);
+    accept(&post, 1);
+    let _unanswered = expect(&post, 2);
+    shop.change(OutboundChange::Pause).unwrap();
+    site.until_metric("shop", "sending_paused", 1);
+    until("the progress is in the log", || info(&shop).cursor.index() == indexes[1]);
+}
+
 #[track_caller]
 fn expect(post: &Endpoint, note: u64) -> Attempt {
     let attempt = post.next();
