@@ -11,7 +11,7 @@ use wasmtime::{AsContextMut, Result};
 use super::checks::check_type;
 use super::error::ComponentError;
 use crate::access::Callers;
-use crate::machine::{BackendOutcome, Event, Stream};
+use crate::machine::{Event, Stream};
 use crate::protocol::MAX_STREAMS;
 use crate::protocol::events::check_plain_name;
 
@@ -48,8 +48,8 @@ pub(super) struct Emitter {
 struct OpenEntry {
     index: u64,
     emitted_bytes: usize,
-    /// How many events the call had when the entry last called `keep`.
-    kept_until: usize,
+    /// Whether it has emitted since it last called `keep`.
+    has_unkept: bool,
 }
 
 impl StreamsExport {
@@ -96,7 +96,7 @@ impl Emitter {
     /// Lets the next call emit for these entries.
     pub(super) fn open(&mut self, indexes: impl Iterator<Item = u64>) {
         if !self.streams.is_empty() {
-            self.open.extend(indexes.map(|index| OpenEntry { index, emitted_bytes: 0, kept_until: 0 }));
+            self.open.extend(indexes.map(|index| OpenEntry { index, emitted_bytes: 0, has_unkept: false }));
         }
     }
 
@@ -115,6 +115,7 @@ impl Emitter {
         if self.open[position].emitted_bytes > MAX_BACKEND_EMITTED_BYTES {
             return Err(format!("it emitted more than {MAX_BACKEND_EMITTED_BYTES} bytes for one entry"));
         }
+        self.open[position].has_unkept = true;
         self.current.push((position, event));
         Ok(())
     }
@@ -122,7 +123,7 @@ impl Emitter {
     /// Keeps the events that an entry has so far, even if it is refused.
     pub(super) fn keep(&mut self, index: u64) -> Result<(), String> {
         match self.position_of(index) {
-            Some(position) => self.open[position].kept_until = self.current.len(),
+            Some(position) => self.open[position].has_unkept = false,
             None if self.streams.is_empty() => {}
             None => return Err(format!("it kept the events of the entry {index}, which it is not applying")),
         }
@@ -133,25 +134,13 @@ impl Emitter {
         self.open.binary_search_by_key(&index, |entry| entry.index).ok()
     }
 
-    /// Drops the events of refused commands, or returns the rule that one breaks. `outcomes` are those of the call.
-    pub(super) fn drop_refused(&mut self, outcomes: &[BackendOutcome]) -> Result<(), &'static str> {
-        let (mut count, mut hides_change) = (0, false);
-        self.current.retain(|(position, _)| {
-            let BackendOutcome { reply, changed } = &outcomes[*position];
-            count += 1;
-            let stays = reply.is_ok() || count <= self.open[*position].kept_until;
-            hides_change |= !stays && !changed.is_empty();
-            stays
-        });
-
-        // Only the end of its instance undoes a backend's changes.
-        if hides_change {
-            return Err(
-                "it refused a command that has changed keys, and has events that it has not kept: refuse before \
-                        emitting, or call `keep` (in Rust, `keep_events`)",
-            );
-        }
-        Ok(())
+    /// Fails if a refused command has events that it has not kept. A refusal undoes no change, so dropping them could
+    /// hide one. `refusals` says for each command of the call whether it was refused.
+    pub(super) fn check_refusals(&self, refusals: impl Iterator<Item = bool>) -> Result<(), String> {
+        const RULE: &str = "it refused a command after an event: refuse first, or call `keep` (in Rust, `keep_events`) \
+                            after work that stays";
+        let is_broken = self.open.iter().zip(refusals).any(|(entry, is_refused)| is_refused && entry.has_unkept);
+        if is_broken { Err(RULE.to_owned()) } else { Ok(()) }
     }
 
     /// Ends a call.

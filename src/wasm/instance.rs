@@ -355,7 +355,10 @@ impl Instance {
         let call = |machine: &machine::Guest, store: &mut Store<HostState>| {
             store.data_mut().set_last_entry(last.at);
             store.data_mut().emitter.open(batch.iter().map(|command| command.at.index));
-            machine.call_apply(store, &commands)
+            let returned = machine.call_apply(&mut *store, &commands)?;
+            let refusals = returned.iter().map(|outcome| outcome.reply.is_err());
+            store.data().emitter.check_refusals(refusals).map_err(Forbidden)?;
+            Ok(returned)
         };
         let caller = || first.caller.as_deref().cloned().unwrap_or_default();
         let returned = self.with_caller(caller, |this| this.call("apply", first.at, fuel, batch.len(), call))?;
@@ -363,13 +366,8 @@ impl Instance {
             let message = format!("it returned {} outcomes for {} commands", returned.len(), batch.len());
             return Err(self.fail_broken_contract(message));
         }
-
-        let earlier = outcomes.len();
-        outcomes.extend(returned.into_iter().map(from_guest));
-        if let Err(rule) = self.store.data_mut().emitter.drop_refused(&outcomes[earlier..]) {
-            return Err(self.fail_broken_contract(rule.to_owned()));
-        }
         self.store.data_mut().emitter.close();
+        outcomes.extend(returned.into_iter().map(from_guest));
         Ok(())
     }
 }

@@ -1,9 +1,10 @@
-//! A client of the backend in `tests/guests/ticker`. Its commands emit events, and some are refused afterwards.
+//! A client of the backend in `tests/guests/ticker`. Its commands emit events, and some crash afterwards.
 
 use std::time::Duration;
 
 use rand::Rng as _;
 use zraft::client::SessionError;
+use zraft::protocol::RequestError;
 use zraft_test_support::chaos::history::{Answer, Call};
 
 use super::consumer::Stream;
@@ -26,16 +27,18 @@ const KEY: &[u8] = b"only key";
 /// The actions of the backend.
 const EMIT: u8 = 1;
 const EMIT_AND_REFUSE: u8 = 2;
+/// One of this many commands is refused after its event. That ends the instance, so earlier commands run again.
+const CRASH_ONE_IN: u32 = 30;
 
 pub async fn run(mut worker: Worker) {
     let session = worker.light(CLUSTER);
     while !worker.is_stopped() {
-        let (id, fails) = (worker.value(), worker.rng.random_ratio(1, 8));
+        let (id, fails) = (worker.value(), worker.rng.random_ratio(1, CRASH_ONE_IN));
         let (call, action) =
             if fails { (Call::Fail { id }, EMIT_AND_REFUSE) } else { (Call::Emit { first: id, count: 1 }, EMIT) };
         let act = async {
             of_write(match session.write([&[action], KEY, &id.to_be_bytes()].concat()).await {
-                Err(SessionError::Refused(_)) if fails => Ok(Answer::Done),
+                Err(SessionError::Failed(RequestError::Skipped { .. })) if fails => Ok(Answer::Done),
                 Err(SessionError::Refused(why)) => Ok(Answer::Broken(why)),
                 written => written.map(|written| Answer::Index(written.index.0)),
             })

@@ -115,7 +115,7 @@ fn a_stream_has_what_was_committed_for_those_who_may_read_it_and_within_its_rete
     let (shop, ticker) = (site.create("shop", COURIER, &[]), site.create("ticker", TICKER, &[]));
 
     calls_that_fail_emit_nothing(&shop, &ticker);
-    a_refused_change_stays_only_with_its_events(&ticker);
+    a_refused_change_stays_only_with_its_events(&site, &ticker);
     expiries_and_ended_sessions_are_events(&shop, &ticker);
     the_rules_and_the_access_list_decide_who_reads(&site, &shop, &ticker);
     events_do_not_count_against_the_quota(&shop);
@@ -150,9 +150,9 @@ fn calls_that_fail_emit_nothing(shop: &Cluster, ticker: &Cluster) {
     }
 }
 
-fn a_refused_change_stays_only_with_its_events(ticker: &Cluster) {
+fn a_refused_change_stays_only_with_its_events(site: &Site, ticker: &Cluster) {
     let mut ticks = ticker.follow("ticks", Start::Now);
-    for (command, reason) in [("\x06kept----1", "refused after a change"), ("\x07undone--1", "`keep_events`")] {
+    for (command, reason) in [("\x06kept----1", "refused after an event"), ("\x02undone--1", "`keep_events`")] {
         let error = ticker.wait(ticker.light().write(command)).unwrap_err().to_string();
         assert!(error.contains(reason), "{error}");
     }
@@ -161,6 +161,7 @@ fn a_refused_change_stays_only_with_its_events(ticker: &Cluster) {
     assert_eq!([ticks.next().events, ticks.next().events], [["kept----1"], ["next"]]);
     let values = ["kept----", "undone--"].map(|key| ticker.wait(ticker.light().query(key)).unwrap());
     assert_eq!(values, ["1", ""]);
+    until("the crash is logged", || site.nodes.run_ok(&["logs", &ticker.list]).contains("`keep_events`"));
 }
 
 fn expiries_and_ended_sessions_are_events(shop: &Cluster, ticker: &Cluster) {

@@ -9,7 +9,7 @@ pub(crate) type Emitted = (String, Vec<u8>);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Events {
     pub(crate) emitted: Vec<Emitted>,
-    /// How many of them a refusal leaves.
+    /// How many of them may stay after a refusal.
     pub(crate) kept: usize,
 }
 
@@ -107,11 +107,10 @@ impl Apply {
         self.changed.push(key.into());
     }
 
-    /// Adds an event to one of the backend's [`STREAMS`](crate::Backend::STREAMS). If the command is refused, its
-    /// events are dropped, unless they are [kept](Self::keep_events). [`Readers`](crate::Readers) has an example.
+    /// Adds an event to one of the backend's [`STREAMS`](crate::Backend::STREAMS). [`Readers`](crate::Readers) has an example.
     ///
-    /// A node terminates the instance if the stream is not declared, or if the call emits more than 1 MiB, counting 16
-    /// bytes more for each event.
+    /// A node terminates the instance if the stream is not declared, if the call emits more than 1 MiB, counting 16 bytes
+    /// more for each event, or if the command is then refused without [`keep_events`](Self::keep_events).
     pub fn emit(&mut self, stream: &str, data: impl AsRef<[u8]>) {
         #[cfg(target_arch = "wasm32")]
         crate::imports::zraft::backend::events::emit(self.index, stream, data.as_ref());
@@ -122,8 +121,8 @@ impl Apply {
     /// Keeps the events that the command has emitted so far, even if it is then refused. Call this after work that a
     /// refusal does not undo, such as [overdue timers](crate::Timers::due).
     ///
-    /// A node terminates the instance if a refused command has reported [changed](Self::changed) keys, and has events that
-    /// it has not kept. That undoes the changes.
+    /// A node terminates the instance if a refused command has any other events. That undoes them together with the
+    /// changes that they report.
     pub fn keep_events(&mut self) {
         #[cfg(target_arch = "wasm32")]
         crate::imports::zraft::backend::events::keep(self.index);

@@ -42,7 +42,7 @@
 //!
 //! [dependencies]
 //! serde = { version = "1", features = ["derive"] }
-//! zraft-backend = "0.1"
+//! zraft-backend = "0.3"
 //!
 //! [profile.release]
 //! lto = true

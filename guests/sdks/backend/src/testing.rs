@@ -225,7 +225,7 @@ where
         &self.changed
     }
 
-    /// Returns all events of a stream, oldest first. A refused command leaves only those that it has kept.
+    /// Returns all events of a stream, oldest first.
     ///
     /// # Panics
     /// Panics if the backend has no such stream.

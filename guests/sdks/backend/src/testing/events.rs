@@ -24,13 +24,11 @@ impl Effects {
     /// Like [`of`](Self::of), for a command that was refused.
     pub(super) fn of_refusal<B: Backend>(mut at: Apply) -> Self {
         let Events { emitted, kept } = at.take_events();
-        let mut effects = Self::checked::<B>(at.into_changed(), emitted);
+        let effects = Self::checked::<B>(at.into_changed(), emitted);
         assert!(
-            effects.changed.is_empty() || effects.events.len() == kept,
-            "the refused command has changed keys, and has events that it has not kept: refuse before emitting, or \
-             call `keep_events`"
+            effects.events.len() == kept,
+            "the command is refused after an event: refuse first, or call `keep_events` after work that stays"
         );
-        effects.events.truncate(kept);
         effects
     }
 
@@ -55,8 +53,8 @@ mod tests {
     use crate::testing::Cluster;
     use crate::{Apply, Backend, Bincode, Query, Readers, Timers};
 
-    /// A command names a stream and the events for it. It is refused if one of them is "no". Instead of an event,
-    /// it can have the step "due" or "keep".
+    /// A command names a stream and the events for it. Instead of an event, it can have the step "due" or "keep", or
+    /// "no" for a refusal.
     #[derive(serde::Serialize, serde::Deserialize)]
     struct Radio {
         due_ms: Option<u64>,
@@ -81,11 +79,9 @@ mod tests {
                 match event.as_str() {
                     "due" => self.due(at),
                     "keep" => at.keep_events(),
+                    "no" => return Err("no".to_owned()),
                     _ => at.emit(&stream, event),
                 }
-            }
-            if events.iter().any(|event| event == "no") {
-                return Err("no".to_owned());
             }
             self.due_ms = Some(at.time_ms() + 10);
             Ok(())
@@ -107,7 +103,6 @@ mod tests {
 
         fn due(&mut self, at: &mut Apply) {
             self.due_ms = None;
-            at.changed("due");
             at.emit("news", "due");
         }
     }
@@ -119,9 +114,8 @@ mod tests {
     #[test]
     fn a_refusal_leaves_the_events_that_were_kept() {
         let mut cluster = Cluster::<Radio>::start(b"").unwrap();
-        emit(&mut cluster, "news", &["one", "keep", "no"]).unwrap_err();
-        emit(&mut cluster, "music", &["due", "no", "keep"]).unwrap_err();
-        assert_eq!(cluster.events("news"), [b"one", b"due"]);
+        emit(&mut cluster, "news", &["due", "keep", "no"]).unwrap_err();
+        assert_eq!(cluster.events("news"), [b"due"]);
         cluster.check();
     }
 
@@ -132,10 +126,9 @@ mod tests {
     }
 
     #[test]
-    fn commands_sessions_and_timers_emit_unless_refused() {
+    fn commands_sessions_and_timers_emit() {
         let mut cluster = Cluster::<Radio>::start(b"").unwrap().with_timers();
         emit(&mut cluster, "news", &["one", "two"]).unwrap();
-        emit(&mut cluster, "news", &["lost", "no"]).unwrap_err();
         emit(&mut cluster, "music", &["song"]).unwrap();
         let session = cluster.open_session();
         cluster.end_session(session);
@@ -158,8 +151,8 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "no stream 'sports'")]
-    fn even_a_refused_command_may_emit_only_into_declared_streams() {
-        let _ = emit(&mut Cluster::start(b"").unwrap(), "sports", &["no"]);
+    fn a_command_may_emit_only_into_declared_streams() {
+        let _ = emit(&mut Cluster::start(b"").unwrap(), "sports", &["goal"]);
     }
 
     #[test]
