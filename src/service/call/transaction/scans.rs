@@ -121,7 +121,10 @@ impl Transaction {
     }
 
     /// Returns the table of an index that the host keeps.
-    pub(crate) fn table_of(&mut self, index: &str) -> Result<String, StoreError> {
+    ///
+    /// # Errors
+    /// [`StoreError`]
+    pub fn table_of(&mut self, index: &str) -> Result<String, StoreError> {
         self.attempt(|call| {
             let found = call.overlay.state().catalog().and_then(|catalog| catalog.find(index));
             found.map(|(table, _)| table.to_owned()).ok_or_else(|| call.no_index(index))
@@ -129,7 +132,10 @@ impl Transaction {
     }
 
     /// Returns the key that a row has in an index that the host keeps, or `None` if its table has no such row.
-    pub(crate) fn index_key_of(&mut self, name: &str, store_key: &Key) -> Result<Option<Vec<u8>>, StoreError> {
+    ///
+    /// # Errors
+    /// [`StoreError`]
+    pub fn index_key_of(&mut self, name: &str, store_key: &Key) -> Result<Option<Vec<u8>>, StoreError> {
         self.attempt(|call| {
             let catalog = call.overlay.state().catalog().cloned();
             let found = catalog.as_ref().and_then(|catalog| catalog.find(name));
