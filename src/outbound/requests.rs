@@ -282,7 +282,8 @@ mod tests {
 
     #[test]
     fn room_on_the_disks_ends_no_pause_that_an_endpoint_has_asked_for() {
-        let (mut state, now) = (State::default(), Instant::now());
+        let mut state = State::default();
+        let now = Instant::now();
         let later = now + Duration::from_secs(3_600);
         for (id, reason) in [(1, "the endpoint has answered with the status 429"), (2, DISKS_FULL)] {
             let failure = Some(SendFailure { attempts: 1, reason: reason.to_owned(), retry_at_ms: 0 });
