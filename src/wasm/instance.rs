@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
-use wasmtime::Store;
 use wasmtime::component::ResourceAny;
+use wasmtime::{Store, ensure};
 
 use super::call::{broken, fault, fault_and_cause, prepare};
 use super::contract::exports::zraft::backend::machine;
@@ -295,8 +295,8 @@ impl Instance {
             }
             Err(error) => {
                 self.is_dead = true;
-                // Any other error means that the return value was invalid: a bad pointer, invalid UTF-8, or too much
-                // data.
+                // Any other error means that the return value was invalid: a bad pointer, invalid UTF-8, too much
+                // data, or a value that `run` has rejected.
                 Err(match fault_and_cause(&mut self.store, &error, broken) {
                     // Replicas need not agree on these messages: the verdict on a command carries the leader's.
                     (Fault::Guest { kind: kind @ GuestFault::Trap, .. }, Some(message))
@@ -319,12 +319,6 @@ impl Instance {
         let result = run(self);
         self.store.data_mut().caller = Caller::host();
         result
-    }
-
-    /// Kills the instance because it returned values that violate the contract.
-    fn fail_broken_contract(&mut self, message: String) -> Fault {
-        self.is_dead = true;
-        broken(message)
     }
 
     fn begin_restore(&mut self, at: Moment, origin: &Origin) -> Result<Result<ResourceAny, String>, Fault> {
@@ -358,14 +352,16 @@ impl Instance {
             let returned = machine.call_apply(&mut *store, &commands)?;
             let refusals = returned.iter().map(|outcome| outcome.reply.is_err());
             store.data().emitter.check_refusals(refusals).map_err(Forbidden)?;
+            ensure!(
+                returned.len() == batch.len(),
+                "it returned {} outcomes for {} commands",
+                returned.len(),
+                batch.len()
+            );
             Ok(returned)
         };
         let caller = || first.caller.as_deref().cloned().unwrap_or_default();
         let returned = self.with_caller(caller, |this| this.call("apply", first.at, fuel, batch.len(), call))?;
-        if returned.len() != batch.len() {
-            let message = format!("it returned {} outcomes for {} commands", returned.len(), batch.len());
-            return Err(self.fail_broken_contract(message));
-        }
         self.store.data_mut().emitter.close();
         outcomes.extend(returned.into_iter().map(from_guest));
         Ok(())
@@ -489,23 +485,25 @@ impl StateReader for InstanceReader<'_> {
     /// Checks each chunk against the contract. Empty chunks could continue forever, and long ones would exceed
     /// `max_bytes`.
     fn next_chunk(&mut self, max_bytes: u32) -> Result<Option<Bytes>, Fault> {
-        let memory_bytes = self.instance.memory_bytes();
-        let (fuel, reader) = (whole_state_fuel(self.chunk_fuel, memory_bytes), self.reader);
-        let chunk = self.instance.call("snapshot", self.at, fuel, 1, |machine, store| {
-            machine.snapshot_reader().call_next(store, reader, max_bytes)
-        })?;
-        let Some(chunk) = chunk else { return Ok(None) };
-        if chunk.is_empty() || chunk.len() > max_bytes as usize {
-            let message = format!("it returned a chunk of {} bytes, and must return 1 to {max_bytes}", chunk.len());
-            return Err(self.instance.fail_broken_contract(message));
-        }
-        self.total_bytes += chunk.len() as u64;
-        let (total_bytes, memory_bytes) = (self.total_bytes, self.instance.memory_bytes());
-        if total_bytes > memory_bytes.saturating_mul(MAX_SNAPSHOT_PER_MEMORY) {
-            let message = format!("its snapshot does not end: {total_bytes} bytes of {memory_bytes} bytes of memory");
-            return Err(self.instance.fail_broken_contract(message));
-        }
-        Ok(Some(Bytes::from(chunk)))
+        let fuel = whole_state_fuel(self.chunk_fuel, self.instance.memory_bytes());
+        self.instance.call("snapshot", self.at, fuel, 1, |machine, store| {
+            let chunk = machine.snapshot_reader().call_next(&mut *store, self.reader, max_bytes)?;
+            let Some(chunk) = chunk else { return Ok(None) };
+            let chunk_bytes = chunk.len() as u64;
+            ensure!(
+                (1..=u64::from(max_bytes)).contains(&chunk_bytes),
+                "it returned a chunk of {chunk_bytes} bytes, and must return 1 to {max_bytes}"
+            );
+
+            self.total_bytes += chunk_bytes;
+            let memory_bytes = store.data().limits.memory_bytes();
+            ensure!(
+                self.total_bytes <= memory_bytes.saturating_mul(MAX_SNAPSHOT_PER_MEMORY),
+                "its snapshot does not end: {} bytes of {memory_bytes} bytes of memory",
+                self.total_bytes
+            );
+            Ok(Some(Bytes::from(chunk)))
+        })
     }
 
     fn close(self: Box<Self>) -> Result<(), Fault> {

@@ -1,7 +1,11 @@
 //! The faults of a guest and how they are classified.
 
+use std::sync::Arc;
+
 use super::*;
 use crate::machine::Budget;
+use crate::protocol::LogScope;
+use crate::wasm::Meter;
 
 fn apply_fault(word: &'static str) -> (GuestFault, String) {
     on_guest_thread(move || {
@@ -60,6 +64,20 @@ fn too_few_outcomes_break_the_contract() {
     let (kind, message) = apply_fault("short");
     assert_eq!(kind, GuestFault::BrokenContract);
     assert!(message.contains("0 outcomes for 1 commands"), "{message}");
+}
+
+#[test]
+fn a_broken_contract_appears_in_the_logs() {
+    let meter = Arc::new(Meter::default());
+    let factory = HOSTILE_BACKEND.factory(CLUSTER, SMALL).metered(Arc::clone(&meter));
+    factory.init(at(0), b"").unwrap().apply(&[command(1, "short")]).unwrap_err();
+    factory.init(at(0), b"chunk 0").unwrap().snapshot(at(0), 100, &mut |_| Ok(())).unwrap_err();
+
+    for (scope, cause) in [(LogScope::Replicated, "0 outcomes for 1 commands"), (LogScope::Local, "a chunk of 0 bytes")]
+    {
+        let records = meter.log(scope).read(None).records;
+        assert!(records.iter().any(|record| record.text.contains(cause)), "{records:?}");
+    }
 }
 
 #[test]
