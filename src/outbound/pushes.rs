@@ -90,14 +90,16 @@ impl Pushes {
 
     /// Stops all pushes, and commits their last progress. Otherwise retention could overtake what they have delivered.
     pub(super) async fn pause(&self) {
-        let running = self.running().as_mut().map(std::mem::take).unwrap_or_default();
-        let stopped: Vec<_> = running.into_values().map(|running| Arc::clone(&running.pusher)).collect();
+        let stopped: Vec<_> = self.running().iter().flatten().map(|(_, running)| running.stop()).collect();
         for pusher in stopped {
             let through = *pusher.delivered.borrow();
             if through > pusher.push.cursor.index() {
                 pusher.commit(through).await;
             }
         }
+
+        // Until now, a listing needed them, because their stored cursors can have expired.
+        self.update(BTreeMap::new());
     }
 
     pub(super) fn close(&self) {
@@ -141,6 +143,13 @@ impl Pushes {
 
     fn running(&self) -> MutexGuard<'_, Option<BTreeMap<String, Running>>> {
         self.running.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Running {
+    fn stop(&self) -> Arc<Pusher> {
+        self.task.abort();
+        Arc::clone(&self.pusher)
     }
 }
 
