@@ -74,6 +74,19 @@ enum Attempt {
     Gone,
 }
 
+impl Tracked {
+    /// Records a failed attempt, and returns the pause before the next. `lacks_space` says whether disks are full now.
+    fn record(&mut self, failed: Failed, lacks_space: bool) -> Duration {
+        // The time that a request was held back must not lengthen the pauses for its endpoint.
+        let is_held = failed.reason == DISKS_FULL;
+        self.failure.take_if(|last| last.reason == DISKS_FULL && !is_held);
+        let pause = failed.record(&mut self.failure);
+
+        let has_missed_release = is_held && !lacks_space;
+        if has_missed_release { Duration::ZERO } else { pause }
+    }
+}
+
 impl State {
     /// Ends the backoff of the requests that are chosen by their ID and last failure. Returns whether any was waiting.
     fn make_due(&mut self, now: Instant, is_chosen: impl Fn(u64, Option<&SendFailure>) -> bool) -> bool {
@@ -200,15 +213,7 @@ impl Requests {
         let request = tracked.get_mut(&id).expect("a request is tracked during its attempt");
         self.leader.warn(&request.endpoint, &failed.reason);
 
-        // The time that a request was held back must not lengthen the pauses for its endpoint.
-        let is_held = failed.reason == DISKS_FULL;
-        request.failure.take_if(|last| last.reason == DISKS_FULL && !is_held);
-        let mut pause = failed.record(&mut request.failure);
-        if is_held && !self.leader.lacks_space.load(Ordering::Relaxed) {
-            // The others were released during this attempt.
-            pause = Duration::ZERO;
-        }
-
+        let pause = request.record(failed, self.leader.lacks_space.load(Ordering::Relaxed));
         let due_at = request.expires_at.min(Instant::now() + pause);
         let queue = queues.get_mut(&request.endpoint).expect("a tracked request has a queue");
         queue.busy -= 1;
@@ -293,5 +298,24 @@ mod tests {
 
         state.release_held(now);
         assert_eq!(state.queues["post"].waiting, BTreeSet::from([(now, 2), (later, 1)]));
+    }
+
+    /// Returns a request that has been held back for so long that its pauses take minutes.
+    fn held_request() -> Tracked {
+        let mut request = Tracked { endpoint: "post".to_owned(), expires_at: Instant::now(), failure: None };
+        let longest = (0..10).map(|_| request.record(DISKS_FULL.to_owned().into(), true)).max();
+        assert!(longest > Some(Duration::from_secs(60)));
+        request
+    }
+
+    #[test]
+    fn the_backoff_of_a_held_request_starts_again_at_its_endpoint() {
+        let pause = held_request().record("the connection was refused".to_owned().into(), false);
+        assert!(!pause.is_zero() && pause < Duration::from_secs(1), "{pause:?}");
+    }
+
+    #[test]
+    fn a_request_is_due_at_once_if_the_disks_got_room_during_its_attempt() {
+        assert_eq!(held_request().record(DISKS_FULL.to_owned().into(), false), Duration::ZERO);
     }
 }
