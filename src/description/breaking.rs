@@ -109,6 +109,24 @@ mod tests {
     }
 
     #[test]
+    fn the_values_of_a_field_can_become_fewer_but_not_more() {
+        let paid = |ty| json!({ "name": "paid", "type": ty });
+        let narrow_and_wide = [
+            (json!({ "variant": [paid("u8")] }), json!({ "variant": [{ "name": "open" }, paid("u8")] })),
+            (json!({ "variant": [paid("u8")] }), json!({ "variant": [paid("u16")] })),
+            (json!({ "map": ["u8", "u8"] }), json!({ "map": ["u16", "u8"] })),
+            (json!({ "map": ["u8", "u8"] }), json!({ "map": ["u8", "u16"] })),
+            (json!({ "tuple": ["u8", "u8"] }), json!({ "tuple": ["u8", "u16"] })),
+            (json!({ "list": "u8" }), json!({ "list": { "option": "u8" } })),
+        ];
+        let stream = |ty: &Value| sales("users", &[("value", ty.clone())]);
+        for (narrow, wide) in narrow_and_wide {
+            assert!(changes(&stream(&wide), &stream(&narrow)).is_empty(), "{wide} to {narrow}");
+            assert_eq!(changes(&stream(&narrow), &stream(&wide)).len(), 1, "{narrow} to {wide}");
+        }
+    }
+
+    #[test]
     fn a_removed_webhook_breaks_its_provider() {
         let old = parse(json!({ "timers": [{ "name": "paid", "data": "unit", "webhook": { "secret": "stripe" } }] }));
         assert!(changes(&old, &old).is_empty());
