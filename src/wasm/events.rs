@@ -183,3 +183,25 @@ impl From<WitReaders> for Callers {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keep_covers_only_the_earlier_events_of_its_own_command() {
+        let ticks = Stream { name: "ticks".into(), readers: Callers::Users, is_table: false, format: Bytes::new() };
+        let mut emitter = Emitter { streams: vec![ticks], ..Emitter::default() };
+        emitter.open([5, 7].into_iter());
+        emitter.emit(5, "ticks", Bytes::new()).unwrap();
+        emitter.emit(7, "ticks", Bytes::new()).unwrap();
+
+        assert!(emitter.keep(6).unwrap_err().contains("the entry 6, which it is not applying"));
+        emitter.keep(5).unwrap();
+        assert!(emitter.check_refusals([true, false].into_iter()).is_ok());
+        assert!(emitter.check_refusals([false, true].into_iter()).is_err());
+
+        emitter.emit(5, "ticks", Bytes::new()).unwrap();
+        assert!(emitter.check_refusals([true, false].into_iter()).is_err());
+    }
+}

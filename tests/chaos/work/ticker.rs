@@ -1,4 +1,4 @@
-//! A client of the backend in `tests/guests/ticker`. Its commands emit events, and some crash afterwards.
+//! A client of the backend in `tests/guests/ticker`. Its commands emit events, and some are refused or crash afterwards.
 
 use std::time::Duration;
 
@@ -27,18 +27,26 @@ const KEY: &[u8] = b"only key";
 /// The actions of the backend.
 const EMIT: u8 = 1;
 const EMIT_AND_REFUSE: u8 = 2;
-/// One of this many commands is refused after its event. That ends the instance, so earlier commands run again.
-const CRASH_ONE_IN: u32 = 30;
+const KEEP_AND_REFUSE: u8 = 6;
+/// The backend's reason for those refusals.
+const REFUSAL: &str = "refused after an event";
 
 pub async fn run(mut worker: Worker) {
     let session = worker.light(CLUSTER);
     while !worker.is_stopped() {
-        let (id, fails) = (worker.value(), worker.rng.random_ratio(1, CRASH_ONE_IN));
-        let (call, action) =
-            if fails { (Call::Fail { id }, EMIT_AND_REFUSE) } else { (Call::Emit { first: id, count: 1 }, EMIT) };
+        let id = worker.value();
+        let (call, action) = match worker.rng.random_range(0..30) {
+            // This ends the instance, so earlier commands run again.
+            0 => (Call::Fail { id }, EMIT_AND_REFUSE),
+            1..5 => (Call::Emit { first: id, count: 1 }, KEEP_AND_REFUSE),
+            _ => (Call::Emit { first: id, count: 1 }, EMIT),
+        };
         let act = async {
             of_write(match session.write([&[action], KEY, &id.to_be_bytes()].concat()).await {
-                Err(SessionError::Failed(RequestError::Skipped { .. })) if fails => Ok(Answer::Done),
+                Err(SessionError::Failed(RequestError::Skipped { .. })) if action == EMIT_AND_REFUSE => {
+                    Ok(Answer::Done)
+                }
+                Err(SessionError::Refused(why)) if action == KEEP_AND_REFUSE && why == REFUSAL => Ok(Answer::Done),
                 Err(SessionError::Refused(why)) => Ok(Answer::Broken(why)),
                 written => written.map(|written| Answer::Index(written.index.0)),
             })

@@ -138,6 +138,21 @@ fn each_wrong_stream_is_found() {
 }
 
 #[test]
+fn kept_events_must_arrive_before_those_of_later_calls() {
+    fn keep(steps: &mut Steps, name: &str, first: u64) {
+        let (call, ended) = steps.step(name);
+        *call = Call::Emit { first, count: 1 };
+        *ended = Ended::Ok(Answer::Done);
+    }
+
+    let arrived = changed(|it| keep(it, "ship", 20), Workload::Ticker);
+    assert!(matches!(arrived, Outcome::Valid { .. }), "{arrived:?}");
+    let not_due = changed(|it| keep(it, "end", 90), Workload::Ticker);
+    assert!(matches!(not_due, Outcome::Valid { .. }), "{not_due:?}");
+    assert_violations(Workload::Ticker, &[("has kept", |it| keep(it, "fail", 40))]);
+}
+
+#[test]
 fn each_wrong_request_is_found() {
     let cases: &[Case] = &[
         ("changed its key", |it| *it.step("retry").1 = received("c", Some(200))),

@@ -195,7 +195,7 @@ pub enum Call {
     CountRuns {
         timer: u64,
     },
-    /// Emits `count` events, whose IDs begin at `first`.
+    /// Emits `count` events, whose IDs begin at `first`. The answer is `Done` if a backend keeps them and then refuses.
     Emit {
         first: u64,
         count: u64,

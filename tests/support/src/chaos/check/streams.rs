@@ -47,6 +47,8 @@ pub fn check<'a>(operations: &[&'a Operation]) -> Result<Stream<'a>, Outcome> {
         acknowledged = acknowledged.max(*index);
     }
 
+    check_kept(operations, &indexes)?;
+
     let slowest = consumers.values().map(|consumer| consumer.through).min().unwrap_or(0);
     if slowest < acknowledged {
         return Err(Outcome::Unknown(format!("a consumer has reached only entry {slowest} of {acknowledged} in time")));
@@ -117,4 +119,19 @@ fn check_causes(operations: &[&Operation], entries: &[&StreamEntry]) -> Result<B
         }
     }
     Ok(indexes)
+}
+
+/// Checks the events that refused commands have kept. A refusal has no index, so its events are due once the stream has
+/// those of a later call.
+fn check_kept(operations: &[&Operation], indexes: &BTreeMap<u64, u64>) -> Result<(), Outcome> {
+    let has_arrived =
+        |operation: &Operation| events(operation.call).is_some_and(|(first, _)| indexes.contains_key(&first));
+    let last_called_ns = operations.iter().filter(|it| has_arrived(it)).map(|it| it.called_ns).max().unwrap_or(0);
+    for operation in operations {
+        let is_kept = matches!((operation.call, &operation.outcome), (Call::Emit { .. }, Ended::Ok(Answer::Done)));
+        if is_kept && operation.ended_ns < last_called_ns && !has_arrived(operation) {
+            return violation("the stream lacks the events that a refused command has kept", operation);
+        }
+    }
+    Ok(())
 }
