@@ -10,7 +10,7 @@ pub(crate) const ITEMS: Table<u64, Item> = Table::new("items").indexed(&[&BY_NAM
 #[cfg(feature = "grouped")]
 pub(crate) const ITEMS: Table<u64, Item> = Table::new("items").indexed(&[&BY_NAME, &BY_GROUP]);
 #[cfg(feature = "grouped")]
-const BY_GROUP: Index<u32, u64, Item> = Index::on("items.group", &["group"]);
+pub(crate) const BY_GROUP: Index<u32, u64, Item> = Index::on("items.group", &["group"]);
 pub(crate) const BY_NAME: Index<String, u64, Item> = Index::new("items.name", |_, item| name_key(&item.name));
 pub(crate) const DEPOSITS: Table<u64, Deposit> = Table::new("deposits");
 

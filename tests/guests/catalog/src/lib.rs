@@ -8,7 +8,11 @@ mod tests;
 
 use zraft_service::{Lifetime, context};
 
+#[cfg(not(feature = "grouped"))]
 zraft_service::service!(Catalog);
+#[cfg(feature = "grouped")]
+zraft_service::service!(Catalog, features: ["grouped"]);
+
 use exports::test::catalog::api::{Guest, Item};
 use tables::{BY_NAME, DEPOSITS, ITEMS};
 
@@ -24,6 +28,8 @@ zraft_service::describe! {
     query get: users;
     query by_group: users;
     query by_name: users;
+    #[cfg(feature = "grouped")]
+    command scan_and_copy: users;
     command set_deposit: users;
     query deposit: users;
 }
@@ -60,6 +66,23 @@ impl Guest for Catalog {
 
     fn by_name(name: String) -> Vec<u64> {
         BY_NAME.keys(tables::name_key(&name)).collect()
+    }
+
+    #[cfg(feature = "grouped")]
+    fn scan_and_copy(copies: Vec<(u64, u64)>) -> Vec<(u64, u64)> {
+        use zraft_service::store;
+
+        let mut scan = ITEMS.ordered_by(&tables::BY_GROUP);
+        let first = scan.next();
+
+        let key = |id: u64| [&b"items\0"[..], &id.to_be_bytes()].concat();
+        for (target, source) in copies {
+            match store::get(&key(source)) {
+                Some(row) => store::put(&key(target), &row),
+                None => store::delete(&key(target)),
+            }
+        }
+        first.into_iter().chain(scan).map(|(id, item)| (id, item.price)).collect()
     }
 
     fn set_deposit(id: u64, euros: u32) {
