@@ -1,7 +1,7 @@
 //! Pushes streams to endpoints, one event at a time and in order, as Standard Webhooks specifies.
 //!
-//! A push is a consumer like any other, whose cursor is in the replicated state. That is updated about once a second, so a
-//! new leader repeats the last few events, with the IDs that they had.
+//! A push is a consumer like any other, whose cursor is in the replicated state. That is updated at least once a second, so
+//! a new leader repeats the last few events, with the IDs that they had.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -22,12 +22,16 @@ use super::endpoint::failure_of;
 use super::leader::Leader;
 use crate::codec;
 use crate::description::streams::EventFormat;
-use crate::machine::{Caller, OutsideCommand, Push};
+use crate::machine::{Caller, Event, OutsideCommand, Push};
 use crate::protocol::{Cursor, HttpRequest, Page, PushInfo, ReadEvents, Record, SendFailure, Start};
+use crate::settings::ExtendedSettings;
 use crate::types::{Digest, Index};
 
-/// The least time between two entries with the progress of a push.
+/// The time between two entries with the progress of a push, unless it delivers [`PROGRESS_BYTES`] sooner.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A new leader continues at the stored cursor, so that must stay within even the smallest retention.
+const PROGRESS_BYTES: u64 = ExtendedSettings::MIN_EVENT_RETENTION_BYTES / 4;
 
 /// How long a poll waits for events.
 const POLL_WAIT_MS: u64 = 10_000;
@@ -58,6 +62,8 @@ struct Pusher {
     push: Push,
     /// The last entry with events that were all delivered.
     delivered: watch::Sender<Index>,
+    /// Ends the wait for the next entry with the progress.
+    progress_due: Notify,
     has_read: AtomicBool,
     trouble: Mutex<Trouble>,
     retry: Notify,
@@ -80,9 +86,7 @@ impl Pushes {
         running.retain(|name, it| pushes.get(name).is_some_and(|push| push.set_at == it.pusher.push.set_at));
         for (name, push) in pushes {
             running.entry(name.clone()).or_insert_with(|| {
-                let (leader, delivered) = (Arc::clone(&self.leader), watch::Sender::new(push.cursor.index()));
-                let (has_read, trouble, retry) = Default::default();
-                let pusher = Arc::new(Pusher { leader, name, push, delivered, has_read, trouble, retry });
+                let pusher = Arc::new(Pusher::new(Arc::clone(&self.leader), name, push));
                 Running { task: tokio::spawn(Arc::clone(&pusher).run()).abort_handle(), pusher }
             });
         }
@@ -160,6 +164,19 @@ impl Drop for Running {
 }
 
 impl Pusher {
+    fn new(leader: Arc<Leader>, name: String, push: Push) -> Self {
+        Self {
+            leader,
+            name,
+            delivered: watch::Sender::new(push.cursor.index()),
+            push,
+            progress_due: Notify::new(),
+            has_read: AtomicBool::new(false),
+            trouble: Mutex::default(),
+            retry: Notify::new(),
+        }
+    }
+
     async fn run(self: Arc<Self>) {
         tokio::join!(self.deliver_or_stop(), self.commit_progress());
     }
@@ -177,6 +194,7 @@ impl Pusher {
     /// Delivers events, until the push needs an operator.
     async fn deliver(&self) -> Result<Infallible, String> {
         let mut cursor = self.push.cursor.at(*self.delivered.borrow());
+        let mut recent_bytes = 0;
         loop {
             let Page { through, format, mut records, .. } = self.read(cursor, POLL_WAIT_MS).await?;
             self.has_read.store(true, Ordering::Relaxed);
@@ -189,6 +207,13 @@ impl Pusher {
                 }
                 cursor = cursor.at(record.index);
                 self.delivered.send_replace(record.index);
+
+                recent_bytes +=
+                    record.events.iter().map(|event| event.len() + Event::OVERHEAD_BYTES).sum::<usize>() as u64;
+                if recent_bytes >= PROGRESS_BYTES {
+                    self.progress_due.notify_one();
+                    recent_bytes = 0;
+                }
             }
             cursor = cursor.at(through);
         }
@@ -268,7 +293,7 @@ impl Pusher {
         while let Ok(through) = delivered.wait_for(|index| *index > committed).await.map(|index| *index) {
             self.commit(through).await;
             committed = through;
-            sleep(PROGRESS_INTERVAL).await;
+            drop(timeout(PROGRESS_INTERVAL, self.progress_due.notified()).await);
         }
     }
 
