@@ -109,10 +109,10 @@ impl Project {
             (Language::Python, Some(file)) => read(python::build_service(dir, file, &target, inputs)?)?,
             (_, Some(file)) => (None, script::build(dir, file, inputs, warnings)?),
             (Language::Rust, _) => read(rust::build(dir, inputs)?)?,
-            (Language::C, _) => read(c::build(dir, &target)?)?,
+            (Language::C, _) => (None, core_module(dir, c::build)?),
             (Language::Python, _) => read(python::build(dir, &target)?)?,
             (Language::Js | Language::Ts, _) => read(js::build(dir, &target)?)?,
-            (Language::Go, _) => read(go::build(dir, &target)?)?,
+            (Language::Go, _) => (None, core_module(dir, go::build)?),
         };
 
         let component = wasm::to_component(component)
@@ -128,6 +128,25 @@ impl Project {
             .map_err(|error| ProjectError::failed(format!("cannot write {}: {error}", file.display())))?;
         Ok((file, component, checked))
     }
+}
+
+/// Compiles a core module, and describes it by the project's world. The compiler writes to a temporary file, because its
+/// result can still be refused.
+fn core_module(
+    dir: &Path,
+    compile: fn(&Path, &Path) -> Result<PathBuf, ProjectError>,
+) -> Result<Vec<u8>, ProjectError> {
+    let scratch = tempfile::tempdir()
+        .map_err(|error| ProjectError::failed(format!("cannot create a temporary directory: {error}")))?;
+    let (_, mut module) = read(compile(dir, &scratch.path().join(BACKEND_FILE))?)?;
+
+    // A project without optional interfaces needs no copy of the contract.
+    let wit = inside(dir, "wit");
+    if wit.is_dir() || !wasm::ignored_exports(&module).is_empty() {
+        wasm::embed_world(&mut module, &wit)
+            .map_err(|error| ProjectError::failed(format!("cannot use the world in {}/: {error}", wit.display())))?;
+    }
+    Ok(module)
 }
 
 /// Returns a file that a tool has built, and its contents.

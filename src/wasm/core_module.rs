@@ -20,7 +20,7 @@ use super::error::ComponentError;
 use super::kind::Kind;
 
 /// The prefix of the names of custom sections that describe a module's exports.
-const METADATA: &str = "component-type";
+pub(super) const METADATA: &str = "component-type";
 
 /// Maximum total size of these sections, in bytes. The contract needs little more than a thousand. The parser limits
 /// how deeply types nest, and this limits their number.

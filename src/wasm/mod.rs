@@ -35,6 +35,7 @@ mod kind;
 mod limits;
 mod logging;
 mod meter;
+mod module_world;
 mod output;
 mod preflight;
 mod random;
@@ -61,6 +62,7 @@ pub use instance::{MAX_BATCH_BYTES, MAX_BATCH_COMMANDS, MAX_RETURN_BYTES, WasmFa
 pub use kind::Kind;
 pub use limits::{CALL_MEMORY_BYTES, MAX_COMPONENT_BYTES, MAX_MEMORIES, MAX_TABLES};
 pub use meter::{CallUse, Meter, Usage};
+pub(crate) use module_world::{embed_world, ignored_exports};
 pub(crate) use output::{InstanceId, OutputLine, observe_output};
 pub(crate) use random::generate_seed;
 pub(crate) use service::FUNCTION_FAILED;

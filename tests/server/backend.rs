@@ -81,6 +81,9 @@ fn a_component_is_inspected_and_one_that_a_node_refuses_exits_1() {
     let text = run_ok(&dir, &["backend", "inspect", "core.wasm"]);
     assert!(text.contains("core module") && text.contains("wasi:clocks/wall-clock"), "{text}");
 
+    write("timers.wasm", &wat::parse_str(r#"(module (func (export "zraft:backend/timers@0.1.0#next")))"#).unwrap());
+    assert!(run_err(&dir, 1, &["backend", "inspect", "timers.wasm"]).contains("nodes ignore the export `timers`"));
+
     let config = run_err(&dir, 1, &["backend", "inspect", "kv.wasm", "--config", "fast=yes"]);
     assert!(config.contains("kv backend takes no config"), "{config}");
 

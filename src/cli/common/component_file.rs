@@ -4,9 +4,10 @@ use std::path::Path;
 
 use bytes::Bytes;
 
-use crate::cli::common::output::Failure;
+use crate::cli::common::output::{Failure, complain};
 use crate::cli::common::progress;
 use crate::client::Client;
+use crate::wasm::ignored_exports;
 
 /// The bundled key-value backend: `--backend kv`.
 pub(in crate::cli) const BUNDLED_KV: &[u8] = include_bytes!("../../../bundled/components/kv.wasm");
@@ -46,8 +47,17 @@ pub(in crate::cli) fn read_component(path: &Path) -> Result<Bytes, Failure> {
             "{dir} is a directory: specify the .wasm file that `zraft component build {dir}` writes"
         )));
     }
-    let read = std::fs::read(path).map(Bytes::from);
-    read.map_err(|error| Failure::usage(format!("cannot read the component {}: {error}", path.display())))
+
+    let file = path.display();
+    let bytes =
+        std::fs::read(path).map_err(|error| Failure::usage(format!("cannot read the component {file}: {error}")))?;
+    for interface in ignored_exports(&bytes) {
+        complain(format_args!(
+            "warning: nodes ignore the export `{interface}` of {file}, because the module does not describe its world; \
+             build it with `zraft component build`, or add the world with `wasm-tools component embed`"
+        ));
+    }
+    Ok(bytes.into())
 }
 
 #[cfg(test)]

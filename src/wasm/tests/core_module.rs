@@ -6,7 +6,7 @@ use wit_component::{StringEncoding, metadata};
 use wit_parser::Resolve;
 
 use super::*;
-use crate::wasm::{ComponentError, Inspection, Kind, to_component};
+use crate::wasm::{ComponentError, Inspection, Kind, embed_world, ignored_exports, to_component};
 
 const CORE: &str = include_str!("../../../tests/components/core.wat");
 
@@ -49,6 +49,27 @@ fn a_core_module_runs_under_its_own_digest_with_wasi_of_both_previews() {
     assert!(WASM.1.has_compiled(Digest::of(&module)), "the compiled component is cached");
     let restored = restore(&backend, "core 1", snapshot(&mut *instance, 1000));
     assert_eq!(restored.unwrap().version().unwrap(), "core 1");
+}
+
+#[test]
+fn a_module_needs_a_world_with_its_optional_exports() {
+    let timers = r#"(func (export "zraft:backend/timers@0.1.0#next") (result i32) unreachable)
+        (func (export "zraft:backend/timers@0.1.0#due") (param i64 i64) (result i32) unreachable))"#;
+    let mut module = wat::parse_str(CORE.trim_end().strip_suffix(')').unwrap().to_owned() + timers).unwrap();
+    assert_eq!(ignored_exports(&module), ["timers"]);
+
+    let wit = tempfile::tempdir().unwrap();
+    let contract = include_str!("../../../wit/zraft.wit");
+    let mut embed = |exports: &str| {
+        std::fs::write(wit.path().join("zraft.wit"), contract.replace("export machine;", exports)).unwrap();
+        embed_world(&mut module, wit.path()).map_err(|error| error.to_string())
+    };
+    assert!(embed("export machine;").unwrap_err().contains("add `export timers;`"));
+    assert!(embed("export machine; export tmiers;").unwrap_err().contains("tmiers"));
+    embed("export machine; export timers;").unwrap();
+
+    assert!(ignored_exports(&module).is_empty());
+    assert!(ignored_exports(&to_component(module).unwrap()).is_empty());
 }
 
 #[test]

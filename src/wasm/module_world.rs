@@ -1,0 +1,71 @@
+//! Describes the optional interfaces of a core module, which compilers for C and Go do not do.
+//!
+//! Nodes give a module without a description the contract's own world, which has no optional interface. That must stay so,
+//! because running clusters have such modules.
+
+use std::path::Path;
+
+use wasmparser::{Parser, Payload};
+use wit_component::{StringEncoding, embed_component_metadata};
+use wit_parser::Resolve;
+
+use super::core_module::METADATA;
+
+const OPTIONAL_EXPORTS: [&str; 2] = ["timers", "streams"];
+
+/// Why a world cannot describe a module.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum WorldError {
+    #[error("{0}")]
+    Invalid(String),
+    #[error("the code exports `{0}`, so add `export {0};` to `world backend`")]
+    LacksExport(&'static str),
+}
+
+/// Describes a module by the world `backend` in a directory, unless it describes itself.
+pub(crate) fn embed_world(module: &mut Vec<u8>, wit: &Path) -> Result<(), WorldError> {
+    if is_described(module) {
+        return Ok(());
+    }
+
+    let mut resolve = Resolve::new();
+    let parsed = resolve.push_dir(wit);
+    let invalid = |error| WorldError::Invalid(resolve.render_error(&error));
+    let (package, _) = parsed.map_err(invalid)?;
+    let world = resolve.select_world(&[package], Some("backend")).map_err(invalid)?;
+
+    let declared: Vec<_> = resolve.worlds[world].exports.keys().map(|key| resolve.name_world_key(key)).collect();
+    for interface in ignored_exports(module) {
+        if !declared.iter().any(|name| belongs_to(name, interface)) {
+            return Err(WorldError::LacksExport(interface));
+        }
+    }
+    embed_component_metadata(module, &resolve, world, StringEncoding::UTF8).map_err(invalid)
+}
+
+/// The optional interfaces that a file exports, but that nodes ignore for lack of a description.
+pub(crate) fn ignored_exports(bytes: &[u8]) -> Vec<&'static str> {
+    if !Parser::is_core_wasm(bytes) || is_described(bytes) {
+        return Vec::new();
+    }
+    let mut names = Vec::new();
+    for payload in payloads(bytes) {
+        if let Payload::ExportSection(exports) = payload {
+            names.extend(exports.into_iter().map_while(Result::ok).map(|export| export.name));
+        }
+    }
+    OPTIONAL_EXPORTS.into_iter().filter(|interface| names.iter().any(|name| belongs_to(name, interface))).collect()
+}
+
+fn belongs_to(name: &str, interface: &str) -> bool {
+    name.starts_with(&format!("zraft:backend/{interface}@"))
+}
+
+fn is_described(module: &[u8]) -> bool {
+    payloads(module).any(|payload| matches!(payload, Payload::CustomSection(it) if it.name().starts_with(METADATA)))
+}
+
+/// Stops at the first error, which converting the module will report.
+fn payloads(module: &[u8]) -> impl Iterator<Item = Payload<'_>> {
+    Parser::new(0).parse_all(module).map_while(Result::ok)
+}
