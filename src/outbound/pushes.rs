@@ -311,6 +311,11 @@ pub(super) fn cannot_continue(reason: String) -> String {
     reason + "; a retry cannot help, so move the push with --after, or remove it"
 }
 
+/// Like [`cannot_continue`], while sending is paused. The leader's feed can still have events that retention has deleted.
+pub(super) fn might_not_continue(reason: String) -> String {
+    reason + "; if the push is still stopped after sending has resumed, move it with --after, or remove it"
+}
+
 /// Describes a push as the replicated state has it.
 pub(super) fn info((name, Push { stream, endpoint, path, cursor, .. }): (String, Push)) -> PushInfo {
     PushInfo { name, stream, endpoint, path, cursor, failure: None, stopped: None }

@@ -189,8 +189,9 @@ impl SenderHandle {
 pub(crate) fn read_status(mut view: OutboundView, after: u64) -> Result<OutboundStatus, StoreError> {
     let mut status = OutboundStatus { is_paused: view.is_paused, ..OutboundStatus::default() };
     status.pushes = view.pushes.into_iter().map(super::pushes::info).collect();
+    let advise = if view.is_paused { super::pushes::might_not_continue } else { super::pushes::cannot_continue };
     for push in &mut status.pushes {
-        push.stopped = view.expired_pushes.remove(&push.name).map(super::pushes::cannot_continue);
+        push.stopped = view.expired_pushes.remove(&push.name).map(advise);
     }
     let Some(state) = view.state else { return Ok(status) };
 

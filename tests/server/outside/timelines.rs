@@ -189,6 +189,7 @@ impl Watched {
         assert!(status.is_paused);
         let will_stop: Vec<_> = status.pushes.iter().map(|push| push.stopped.is_some()).collect();
         assert_eq!(will_stop, [false, true], "the operator sees that before resuming");
+        assert!(status.pushes[1].stopped.as_ref().unwrap().contains("still stopped after sending has resumed"));
         let sample = format!("cluster_sending_paused{{cluster=\"{name}\"}}");
         let leader = self.site.nodes.address(self.site.nodes.leader(name)).as_str();
         until("its sender has seen the state", || metric(leader, &sample) == Some(1.0));
