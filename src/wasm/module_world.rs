@@ -7,11 +7,12 @@ use std::path::Path;
 
 use wasmparser::{Parser, Payload};
 use wit_component::{StringEncoding, embed_component_metadata};
-use wit_parser::Resolve;
+use wit_parser::{Resolve, World};
 
 use super::core_module::METADATA;
 
 const OPTIONAL_EXPORTS: [&str; 2] = ["timers", "streams"];
+const OPTIONAL_IMPORTS: [&str; 3] = ["events", "logging", "context"];
 
 /// Why a world cannot describe a module.
 #[derive(Debug, thiserror::Error)]
@@ -20,6 +21,8 @@ pub(crate) enum WorldError {
     Invalid(String),
     #[error("the code exports `{0}`, so add `export {0};` to `world backend`")]
     LacksExport(&'static str),
+    #[error("the code imports `{0}`, so add `import {0};` to `world backend`")]
+    LacksImport(&'static str),
 }
 
 /// Describes a module by the world `backend` in a directory, unless it describes itself.
@@ -34,11 +37,14 @@ pub(crate) fn embed_world(module: &mut Vec<u8>, wit: &Path) -> Result<(), WorldE
     let (package, _) = parsed.map_err(invalid)?;
     let world = resolve.select_world(&[package], Some("backend")).map_err(invalid)?;
 
-    let declared: Vec<_> = resolve.worlds[world].exports.keys().map(|key| resolve.name_world_key(key)).collect();
-    for interface in ignored_exports(module) {
-        if !declared.iter().any(|name| belongs_to(name, interface)) {
-            return Err(WorldError::LacksExport(interface));
-        }
+    let World { imports, exports, .. } = &resolve.worlds[world];
+    let names = |key, interface| belongs_to(&resolve.name_world_key(key), interface);
+    if let Some(interface) = ignored_exports(module).into_iter().find(|it| !exports.keys().any(|key| names(key, *it))) {
+        return Err(WorldError::LacksExport(interface));
+    }
+    if let Some(interface) = optional_imports(module).into_iter().find(|it| !imports.keys().any(|key| names(key, *it)))
+    {
+        return Err(WorldError::LacksImport(interface));
     }
     embed_component_metadata(module, &resolve, world, StringEncoding::UTF8).map_err(invalid)
 }
@@ -54,7 +60,22 @@ pub(crate) fn ignored_exports(bytes: &[u8]) -> Vec<&'static str> {
             names.extend(exports.into_iter().map_while(Result::ok).map(|export| export.name));
         }
     }
-    OPTIONAL_EXPORTS.into_iter().filter(|interface| names.iter().any(|name| belongs_to(name, interface))).collect()
+    used(&OPTIONAL_EXPORTS, &names)
+}
+
+fn optional_imports(module: &[u8]) -> Vec<&'static str> {
+    let mut names = Vec::new();
+    for payload in payloads(module) {
+        if let Payload::ImportSection(imports) = payload {
+            names.extend(imports.into_imports().map_while(Result::ok).map(|import| import.module));
+        }
+    }
+    used(&OPTIONAL_IMPORTS, &names)
+}
+
+/// The interfaces to which any of the names belongs.
+fn used(interfaces: &[&'static str], names: &[&str]) -> Vec<&'static str> {
+    interfaces.iter().copied().filter(|interface| names.iter().any(|name| belongs_to(name, interface))).collect()
 }
 
 fn belongs_to(name: &str, interface: &str) -> bool {

@@ -52,7 +52,7 @@ fn a_core_module_runs_under_its_own_digest_with_wasi_of_both_previews() {
 }
 
 #[test]
-fn a_module_needs_a_world_with_its_optional_exports() {
+fn a_module_needs_a_world_with_its_optional_interfaces() {
     let timers = r#"(func (export "zraft:backend/timers@0.1.0#next") (result i32) unreachable)
         (func (export "zraft:backend/timers@0.1.0#due") (param i64 i64) (result i32) unreachable))"#;
     let mut module = wat::parse_str(CORE.trim_end().strip_suffix(')').unwrap().to_owned() + timers).unwrap();
@@ -70,6 +70,9 @@ fn a_module_needs_a_world_with_its_optional_exports() {
 
     assert!(ignored_exports(&module).is_empty());
     assert!(ignored_exports(&to_component(module).unwrap()).is_empty());
+
+    let mut importer = wat::parse_str(r#"(module (import "zraft:backend/events@0.1.0" "keep" (func)))"#).unwrap();
+    assert!(embed_world(&mut importer, wit.path()).unwrap_err().to_string().contains("add `import events;`"));
 }
 
 #[test]
