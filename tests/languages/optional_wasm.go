@@ -1,16 +1,40 @@
-// Uses optional interfaces, with the signatures in docs/guides/backends.md. A timer emits one event.
+// Uses each optional interface, with the signatures in docs/guides/backends.md. A timer emits one event.
+//
+// The file belongs in a project's directory zraft/, whose helpers it needs.
 
 package zraft
 
 import "unsafe"
 
-const readersUsers, levelInfo = 1, 1
+const (
+	readersUsers = 1
+	levelInfo    = 1
+)
 
 //go:wasmimport zraft:backend/events@0.1.0 emit
-func emit(index uint64, stream, data string)
+func Emit(index uint64, stream, data string)
+
+//go:wasmimport zraft:backend/events@0.1.0 keep
+func Keep(index uint64)
 
 //go:wasmimport zraft:backend/logging@0.1.0 log
-func logMessage(level uint32, message string)
+func Log(level uint32, message string)
+
+//go:wasmimport zraft:backend/context@0.1.0 user
+func user(result unsafe.Pointer)
+
+// User returns the name of the caller, if that is a user.
+func User() (name string, isUser bool) {
+	var found struct {
+		isSome     bool
+		at, length uint32
+	}
+	// The host writes the name to the memory for arguments.
+	used := argumentsUsed
+	user(unsafe.Pointer(&found))
+	argumentsUsed = used
+	return string(data(found.at, found.length)), found.isSome
+}
 
 var deadline = struct {
 	isSome bool
@@ -32,8 +56,11 @@ func nextDeadline() unsafe.Pointer {
 //go:wasmexport zraft:backend/timers@0.1.0#due
 func due(index, timeMs uint64) unsafe.Pointer {
 	begin()
-	logMessage(levelInfo, "ringing")
-	emit(index, "bells", "rung")
+	if _, isUser := User(); !isUser {
+		Log(levelInfo, "ringing")
+		Emit(index, "bells", "rung")
+		Keep(index)
+	}
 	deadline.isSome = false
 	return result(keys(nil))
 }
