@@ -1,7 +1,7 @@
 //! Pushes streams to endpoints, one event at a time and in order, as Standard Webhooks specifies.
 //!
-//! A push is a consumer like any other, whose cursor is in the replicated state. That is updated at least once a second, so
-//! a new leader repeats the last few events, with the IDs that they had.
+//! A push is a consumer like any other, whose cursor is in the replicated state. That is not updated for every event, so a
+//! new leader repeats the last few, with the IDs that they had.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
