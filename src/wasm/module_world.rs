@@ -38,14 +38,18 @@ pub(crate) fn embed_world(module: &mut Vec<u8>, wit: &Path) -> Result<(), WorldE
     let world = resolve.select_world(&[package], Some("backend")).map_err(invalid)?;
 
     let World { imports, exports, .. } = &resolve.worlds[world];
-    let names = |key, interface| belongs_to(&resolve.name_world_key(key), interface);
-    if let Some(interface) = ignored_exports(module).into_iter().find(|it| !exports.keys().any(|key| names(key, *it))) {
-        return Err(WorldError::LacksExport(interface));
+    let matches = |key, interface| belongs_to(&resolve.name_world_key(key), interface);
+    for interface in ignored_exports(module) {
+        if !exports.keys().any(|key| matches(key, interface)) {
+            return Err(WorldError::LacksExport(interface));
+        }
     }
-    if let Some(interface) = optional_imports(module).into_iter().find(|it| !imports.keys().any(|key| names(key, *it)))
-    {
-        return Err(WorldError::LacksImport(interface));
+    for interface in optional_imports(module) {
+        if !imports.keys().any(|key| matches(key, interface)) {
+            return Err(WorldError::LacksImport(interface));
+        }
     }
+
     embed_component_metadata(module, &resolve, world, StringEncoding::UTF8).map_err(invalid)
 }
 
