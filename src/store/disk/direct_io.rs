@@ -17,6 +17,7 @@ use redb::backends::FileBackend;
 
 use super::forward::forward_locks;
 use crate::sys::files::{open_direct, write_all_at};
+use crate::util::fault_injection::{self, Bug};
 
 /// Writes bypass the cache if their offset, length and memory address are multiples of this.
 pub(in crate::store) const BLOCK_BYTES: usize = 4096;
@@ -39,7 +40,9 @@ impl DirectIoFile {
     /// `storage` is the file at `path`.
     pub(super) fn new(storage: FileBackend, path: &Path) -> Self {
         let direct = open_direct(path, OpenOptions::new().write(true)).ok();
-        Self { storage, direct, write_all_at, is_refused: AtomicBool::new(false) }
+        // The loop devices of tests have no write cache, so a direct write would be durable without its sync.
+        let is_refused = AtomicBool::new(fault_injection::is_injected(Bug::AckBeforeFsync));
+        Self { storage, direct, write_all_at, is_refused }
     }
 
     /// Writes with direct I/O. Returns false if that is not possible.

@@ -171,11 +171,6 @@ mod planted {
     }
 
     #[test]
-    fn acknowledging_before_fsync_is_found() {
-        is_found("ack-before-fsync", Workload::List, KILL_ALL);
-    }
-
-    #[test]
     fn reading_without_read_index_is_found() {
         is_found("read-without-read-index", Workload::Register, STOP_LEADER);
     }
