@@ -69,7 +69,7 @@ const SETUP_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct Target {
     /// The nodes that QUIC clients are given. Clusters are created on the first three, and the others can join later.
     pub addresses: Vec<NodeAddr>,
-    /// The nodes that HTTP clients use. They cannot follow a cluster, so this list stands in for a load balancer.
+    /// The nodes for HTTP clients and direct queries. They cannot follow a cluster, so this stands in for a load balancer.
     pub http_nodes: watch::Receiver<Vec<NodeAddr>>,
     /// A client's certificate.
     pub tls: TlsFiles,

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use rand::Rng as _;
-use zraft::client::{CompareAndSet, Kv, KvEntry, KvError, KvExpected};
+use zraft::client::{CompareAndSet, Kv, KvEntry, KvError, KvExpected, KvQuery, KvReply};
+use zraft::codec;
 use zraft_test_support::chaos::history::{Answer, Call, Outcome};
 
 use super::outcome::{of_read, of_write};
@@ -67,10 +69,14 @@ async fn read(worker: &mut Worker, kv: &Kv, key: u32) -> Outcome {
 
 /// Reads from a single node, even if the other nodes disagree with it. This ensures that deposed leaders get reads too.
 pub async fn read_at(mut worker: Worker, node: usize) {
-    let kv = Kv::new(worker.light_on("kv", node));
     while !worker.is_stopped() {
         let key = worker.rng.random_range(0..KEYS);
-        read(&mut worker, &kv, key).await;
+        let query = worker.query_at(node, "kv", codec::encode(&KvQuery::Get { key: name(key).into() }).into());
+        let answer = |reply: Bytes| match codec::decode(&reply) {
+            Ok(KvReply::Entry(entry)) => Answer::Value(value(entry)),
+            other => Answer::Broken(format!("{other:?}")),
+        };
+        worker.record(Call::Get { key }, async { of_read(query.await.map(answer)) }).await;
         worker.pause(READ_PACE).await;
     }
 }

@@ -4,10 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use tokio::sync::watch;
 use zraft::client::{Client, LightSession, Notices, Session, SessionOptions};
+use zraft::protocol::{Reply, Request, RequestError};
 use zraft::transport::Credentials;
 use zraft::types::PeerId;
 use zraft_test_support::chaos::history::{Answer, Call, Notice, Operation, Outcome, Recorder, SessionNotice, Workload};
@@ -159,9 +161,33 @@ impl Worker {
         self.light_at(self.shared.target.peers(cluster))
     }
 
-    /// Creates a light session that uses the peer on `node` unless it is redirected.
+    /// Creates a light session that begins with the peer on `node`.
     pub fn light_on(&self, cluster: &str, node: usize) -> LightSession {
         self.light_at(vec![self.shared.target.peers(cluster).swap_remove(node)])
+    }
+
+    /// Queries one of the nodes that now have the clusters, or the leader to which it redirects. Unlike a session, it
+    /// does not avoid a silent node.
+    pub fn query_at(
+        &self,
+        node: usize,
+        cluster: &str,
+        request: Bytes,
+    ) -> impl Future<Output = Result<Bytes, String>> + use<> {
+        let client = self.client.clone();
+        let address = self.shared.target.http_nodes.borrow()[node].clone();
+        let timeout = OPTIONS.request_timeout;
+        let query = Request::Query { peer: cluster.to_owned(), request, timeout_ms: timeout.as_millis() as u64 };
+        async move {
+            let mut reply = client.call(&address, &query, timeout).await;
+            if let Ok(Reply::Failed(RequestError::NotLeader { leader: Some(leader) })) = &reply {
+                reply = client.call(leader.node(), &query, timeout).await;
+            }
+            match reply {
+                Ok(Reply::Answered { reply }) => reply,
+                other => Err(format!("{other:?}")),
+            }
+        }
     }
 
     fn light_at(&self, peers: Vec<PeerId>) -> LightSession {
