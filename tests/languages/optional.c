@@ -18,6 +18,7 @@ IMPORT("logging", "log") void log_message(uint32_t level, const char *message, s
 IMPORT("context", "caller") uint32_t caller(void);
 IMPORT("context", "user") void user(user_t *result);
 
+// A real backend must write this to its snapshots too, or a restored replica would differ from the others.
 static struct { bool is_some; uint64_t time_ms; } deadline = {true, 1};
 
 EXPORT("streams", "declare") const list_t *declare(void) {

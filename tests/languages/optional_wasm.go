@@ -36,6 +36,7 @@ func User() (name string, isUser bool) {
 	return string(data(found.at, found.length)), found.isSome
 }
 
+// A real backend must write this to its snapshots too, or a restored replica would differ from the others.
 var deadline = struct {
 	isSome bool
 	timeMs uint64
