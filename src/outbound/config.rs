@@ -144,6 +144,13 @@ impl Endpoints {
         format!("endpoints: {endpoints}; webhooks: {}", listed(self.webhooks.keys().map(String::as_str).collect()))
     }
 
+    /// Describes the files of secrets that might not be read as their author meant them.
+    pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
+        let of_endpoints = self.endpoints.values().flat_map(|(_, endpoint)| endpoint.secret_files());
+        let of_webhooks = self.webhooks.values().map(|(_, secret)| &secret.file);
+        of_endpoints.chain(of_webhooks).filter_map(SecretFile::warning)
+    }
+
     /// Checks that a cluster can push a stream to an endpoint.
     pub(crate) fn check_push(&self, cluster: &str, endpoint: &str) -> Result<(), String> {
         check_plain_name("an endpoint", endpoint)?;

@@ -99,6 +99,10 @@ impl Endpoint {
         })
     }
 
+    pub(super) fn secret_files(&self) -> impl Iterator<Item = &SecretFile> {
+        self.secret_headers.iter().map(|(_, _, file)| file).chain(&self.signing)
+    }
+
     pub(super) fn can_sign(&self) -> bool {
         self.signing.is_some()
     }

@@ -39,9 +39,11 @@ pub(super) enum SecretFormat {
 
 /// The contents of a file.
 pub(super) struct Secrets {
-    /// The lines as they are written.
+    /// The lines as they are written, without comments.
     pub(super) lines: Vec<String>,
     pub(super) keys: Vec<Vec<u8>>,
+    /// How lines with `#` were read, since the operator might have meant them otherwise.
+    warning: Option<&'static str>,
 }
 
 /// A file with secrets.
@@ -69,8 +71,19 @@ impl SecretFile {
         let (path, format, read_at) = (self.path.clone(), self.format, Instant::now());
         let reading = tokio::task::spawn_blocking(move || read(&path, format));
         let secrets = Arc::new(reading.await.map_err(|_| "the node is stopping".to_owned())??);
-        *cache() = (read_at, Arc::clone(&secrets));
+        let (_, earlier) = std::mem::replace(&mut *cache(), (read_at, Arc::clone(&secrets)));
+        if (earlier.warning != secrets.warning || earlier.lines != secrets.lines)
+            && let Some(warning) = self.warning()
+        {
+            tracing::warn!("{warning}");
+        }
         Ok(secrets)
+    }
+
+    /// What was doubtful when the file was last read. It quotes nothing of the contents.
+    pub(super) fn warning(&self) -> Option<String> {
+        let (_, secrets) = &*self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        Some(format!("{}: {}", self.path.display(), secrets.warning?))
     }
 }
 
@@ -105,7 +118,18 @@ fn looks_like_a_secret(path: &Path) -> bool {
 }
 
 fn parse(text: &str, format: SecretFormat) -> Result<Secrets, String> {
-    let lines: Vec<_> = text.lines().map(str::trim).filter(|line| !line.is_empty()).map(str::to_owned).collect();
+    let mut lines: Vec<_> = text.lines().map(str::trim).filter(|line| !line.is_empty()).map(str::to_owned).collect();
+    let warning = remove_comments(&mut lines);
+    if let Some(reason) = warning
+        && lines.is_empty()
+    {
+        return match format {
+            // Version 0.3.0 starts with such a file, so this one must too. Without a key, no signature is valid.
+            SecretFormat::Text => Ok(Secrets { lines, keys: Vec::new(), warning }),
+            SecretFormat::HeaderValue | SecretFormat::Base64 => Err(reason.to_owned()),
+        };
+    }
+
     let max_lines = if matches!(format, SecretFormat::HeaderValue) { 1 } else { MAX_KEYS };
     if lines.is_empty() || lines.len() > max_lines {
         return Err(format!("it has {} lines, and needs at least one and at most {max_lines}", lines.len()));
@@ -125,7 +149,25 @@ fn parse(text: &str, format: SecretFormat) -> Result<Secrets, String> {
             })
         }
     };
-    Ok(Secrets { keys: lines.iter().map(key).collect::<Result<_, _>>()?, lines })
+    Ok(Secrets { keys: lines.iter().map(key).collect::<Result<_, _>>()?, lines, warning })
+}
+
+/// Removes the lines that begin with `#`, which would be keys that anybody can guess, and returns a warning about them.
+/// A file's only line stays, since a secret may begin so.
+fn remove_comments(lines: &mut Vec<String>) -> Option<&'static str> {
+    let is_comment = |line: &String| line.starts_with('#');
+    if !lines.iter().any(is_comment) {
+        return None;
+    }
+    if lines.len() == 1 {
+        return Some("its only line begins with '#', and is used as the secret; if it is a comment, replace it");
+    }
+
+    lines.retain(|line| !is_comment(line));
+    if lines.is_empty() {
+        return Some("all lines begin with '#', so it holds no secret; a secret that begins so must be the only line");
+    }
+    Some("lines that begin with '#' are ignored; a secret that begins so must be the only line")
 }
 
 /// Overwrites secrets in a response, for servers that repeat a request in an error or a log.
@@ -177,6 +219,28 @@ mod tests {
         let mut text = br#"abc/def+gh= "abc\/def+gh=" ?k=abc%2Fdef%2Bgh%3D sk_test_123sk_test_123 Basic"#.to_vec();
         Redactor::new(lines.iter()).redact(&mut text);
         assert_eq!(text, br#"*********** "************" ?k=***************** ********************** Basic"#);
+    }
+
+    #[test]
+    fn a_comment_beside_a_key_is_ignored_with_a_warning() {
+        for format in [SecretFormat::Text, SecretFormat::Base64, SecretFormat::HeaderValue] {
+            let plain = parse("whsec_MTIzNDU2Nzg=", format).unwrap();
+            let labelled = parse("# production\r\nwhsec_MTIzNDU2Nzg=\r\n  #until-march\r\n", format).unwrap();
+            assert_eq!(labelled.keys, plain.keys);
+            assert_eq!(plain.warning, None);
+            assert!(labelled.warning.unwrap().contains("are ignored"));
+        }
+    }
+
+    #[test]
+    fn a_line_that_begins_like_a_comment_is_a_key_only_if_it_is_alone() {
+        assert_eq!(parse("\n#8fj2-k3lq\n", SecretFormat::Text).unwrap().keys, [b"#8fj2-k3lq"]);
+
+        let comments = "# production\n#whsec_revoked\n";
+        let secrets = parse(comments, SecretFormat::Text).unwrap();
+        assert!(secrets.keys.is_empty() && secrets.warning.unwrap().contains("holds no secret"));
+        assert!(parse(comments, SecretFormat::HeaderValue).is_err());
+        assert!(parse(comments, SecretFormat::Base64).is_err());
     }
 
     #[test]

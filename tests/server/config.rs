@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::harness::Nodes;
+use crate::harness::{Nodes, until};
 
 #[test]
 fn a_configuration_is_checked_with_flags_before_the_environment_and_that_before_the_file() {
@@ -138,4 +138,16 @@ fn local_http_listens_if_its_port_is_free_and_the_node_starts_either_way() {
     }
     std::net::TcpStream::connect(nodes.address(0).as_str()).unwrap();
     assert!(nodes.log(1).contains("serves no HTTP"));
+}
+
+#[test]
+fn a_comment_in_a_secret_file_gets_a_warning_that_does_not_quote_it() {
+    let mut nodes = Nodes::prepare(1);
+    std::fs::write(nodes.folder().join("github.secret"), "#hunter2-hunter2\nthe-real-secret\n").unwrap();
+    nodes.start_node_with(0, "[webhooks.github]\nscheme = 'github'\nsecret_file = 'github.secret'\nclusters = ['*']");
+    let warning = "github.secret: lines that begin with '#' are ignored";
+
+    let checked = nodes.run_err(0, &["config", "check", &nodes.folder().join("node-0.toml").display().to_string()]);
+    assert!(checked.contains(warning) && !checked.contains("hunter2"), "{checked}");
+    until("the node warns", || nodes.log(0).contains(warning));
 }

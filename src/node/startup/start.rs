@@ -75,6 +75,7 @@ pub(in crate::node) async fn run(
     let min_free_bytes = config.tuning.min_free_bytes;
     warn_of_targets(options.clone());
     options.warning(&node).inspect(|warning| tracing::warn!("{warning}"));
+    options.endpoints.warnings().for_each(|warning| tracing::warn!("{warning}"));
     let hint_file = HintFile::in_dir(&config.log_dir);
     let seeds = options.seed_nodes.iter().filter(|seed| **seed != node).cloned().collect();
     let discovery =

@@ -46,6 +46,7 @@ impl ConfigCommand {
                 let mut warnings = config.credentials.warnings(SystemTime::now());
                 warnings.extend(options.warning(&config.node).map(str::to_owned));
                 warnings.extend(options.target_warnings());
+                warnings.extend(options.endpoints.warnings());
                 warnings.iter().for_each(|warning| complain(format_args!("warning: {warning}")));
                 let Config { node, http, log_dir, snapshot_dir, tuning, .. } = config;
                 let target = |(name, location)| format!("archive_targets.{name} = \"{location}\"\n");
