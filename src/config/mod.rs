@@ -409,6 +409,25 @@ pub enum ConfigError {
     TokenKeys(#[from] TokenKeysError),
 }
 
+/// Why settings give no configuration. [`ConfigError`] is released, so it cannot get a variant for the network.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SettingsError {
+    /// The operator must change something.
+    #[error(transparent)]
+    Invalid(#[from] ConfigError),
+    /// A route or a DNS answer is missing, as on a machine that boots before its network. A later start can succeed.
+    #[error(transparent)]
+    Network(ConfigError),
+}
+
+impl From<SettingsError> for ConfigError {
+    fn from(error: SettingsError) -> Self {
+        match error {
+            SettingsError::Invalid(error) | SettingsError::Network(error) => error,
+        }
+    }
+}
+
 /// Returns the snapshot directory to use if the settings name none.
 #[must_use]
 pub fn default_snapshot_dir(log_dir: &Path) -> PathBuf {

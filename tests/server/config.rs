@@ -151,3 +151,33 @@ fn a_comment_in_a_secret_file_gets_a_warning_that_does_not_quote_it() {
     assert!(checked.contains(warning) && !checked.contains("hunter2"), "{checked}");
     until("the node warns", || nodes.log(0).contains(warning));
 }
+
+/// The packaged unit restarts a node after any exit code but 2.
+#[test]
+#[ignore = "needs user namespaces"]
+fn a_node_without_a_network_exits_so_that_it_is_restarted() {
+    let nodes = Nodes::prepare(0);
+    nodes.run_ok(&["cert", "issuer"]);
+
+    for (flags, code, reason) in [
+        ("--seed-nodes 192.0.2.1:7400", 1, "192.0.2.1:7400: Network is unreachable"),
+        ("--seed-nodes seed.invalid:7400", 1, "seed.invalid:7400: failed to lookup"),
+        ("--node 192.0.2.2:7400 --listen own.invalid:7400", 1, "failed to lookup"),
+        ("--node 192.0.2.2:7400 --http-addr own.invalid:7400", 1, "failed to lookup"),
+        ("--node 192.0.2.2:7400 --listen no-port", 2, "'listen' cannot be"),
+        ("--node 192.0.2.2:7400 --listen :7400", 2, "write it as host:port"),
+        ("--node 192.0.2.2:7400 --http-addr http://0.0.0.0:80", 2, "write it as host:port"),
+        ("", 2, "'node' is not set"),
+    ] {
+        let output = Command::new("unshare")
+            .args(["--user", "--map-root-user", "--net", env!("CARGO_BIN_EXE_zraft")])
+            .args(["serve", "--log-dir", "data", "--issuer", "certs/issuer.pem"])
+            .args(flags.split_whitespace())
+            .current_dir(nodes.folder())
+            .output()
+            .unwrap();
+        let message = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(code), "{flags}: {message}");
+        assert!(message.contains(reason), "{flags}: {message}");
+    }
+}

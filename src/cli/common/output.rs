@@ -14,6 +14,7 @@ use crate::client::fleet::FleetError;
 use crate::client::{
     CallError, CreateError, EventsError, KvError, MembershipError, ServiceError, SessionError, SessionFailure,
 };
+use crate::config::SettingsError;
 use crate::data::DataError;
 use crate::history::HistoryError;
 use crate::local::LocalError;
@@ -473,6 +474,16 @@ impl From<LocalError> for Failure {
 impl From<ConfigError> for Failure {
     fn from(error: ConfigError) -> Self {
         Self::usage(error.to_string())
+    }
+}
+
+impl From<SettingsError> for Failure {
+    fn from(error: SettingsError) -> Self {
+        match error {
+            SettingsError::Invalid(error) => error.into(),
+            // A service manager does not restart a node after a usage error.
+            SettingsError::Network(error) => Self::failed(error.to_string()),
+        }
     }
 }
 

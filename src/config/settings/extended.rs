@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::io;
 use std::mem::take;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::num::NonZeroUsize;
@@ -15,7 +16,7 @@ use serde::Deserialize;
 use crate::config::options::NodeOptions;
 use crate::config::settings::{Settings, keys_of};
 use crate::config::written::{self, in_file};
-use crate::config::{Config, ConfigError};
+use crate::config::{Config, ConfigError, SettingsError};
 use crate::outbound::{EndpointSettings, Endpoints, WebhookSettings};
 use crate::transport::IssuerFiles;
 use crate::types::NodeAddr;
@@ -117,17 +118,17 @@ impl AllSettings {
     }
 
     /// Like [`Settings::into_config`].
-    pub(crate) fn into_config(self, compiler: Compiler) -> Result<Config, ConfigError> {
+    pub(crate) fn into_config(self, compiler: Compiler) -> Result<Config, SettingsError> {
         let Self { mut base, added, .. } = self;
         let has_certificate = base.cert.as_ref().is_some_and(|cert| cert.exists());
         // The packages name both files, and an error is about the one that the operator is more likely to mean.
         let issuer = added.issuer.filter(|issuer| !has_certificate && (base.cert.is_none() || issuer.exists()));
-        let Some(issuer) = issuer else { return base.into_config(compiler) };
+        let Some(issuer) = issuer else { return base.into_config_with(compiler, None) };
 
         let node = match (base.node.clone(), added.seed_nodes) {
             (Some(node), _) => node,
-            (None, Some(List(seeds))) => address_towards(&seeds)?,
-            (None, None) => return Err(ConfigError::Missing("node")),
+            (None, Some(List(seeds))) if !seeds.is_empty() => address_towards(&seeds)?,
+            (None, _) => return Err(ConfigError::Missing("node").into()),
         };
         base.node = Some(node.clone());
         let hosts = added.cert_hosts.map(|List(hosts)| hosts).unwrap_or_default();
@@ -162,16 +163,35 @@ impl AllSettings {
 }
 
 /// The address that this machine uses to reach a seed node, with that node's port.
-fn address_towards(seeds: &[NodeAddr]) -> Result<NodeAddr, ConfigError> {
-    let own_address = |seed: SocketAddr| {
-        let any: IpAddr = if seed.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-        let socket = UdpSocket::bind((any, 0)).ok()?;
-        // This only chooses a route, and sends nothing.
-        socket.connect(seed).ok()?;
-        SocketAddr::new(socket.local_addr().ok()?.ip(), seed.port()).to_string().parse().ok()
-    };
-    let mut addresses = seeds.iter().filter_map(|seed| seed.as_str().to_socket_addrs().ok()).flatten();
-    addresses.find_map(own_address).ok_or(ConfigError::Missing("node"))
+fn address_towards(seeds: &[NodeAddr]) -> Result<NodeAddr, SettingsError> {
+    let mut failures = Vec::new();
+    for seed in seeds {
+        match seed.as_str().to_socket_addrs() {
+            Ok(addresses) => {
+                for address in addresses {
+                    match source_address(address) {
+                        Ok(own) => return Ok(own),
+                        Err(error) => failures.push(format!("{address}: {error}")),
+                    }
+                }
+            }
+            Err(error) => failures.push(format!("{seed}: {error}")),
+        }
+    }
+
+    Err(SettingsError::Network(ConfigError::Invalid {
+        setting: "node",
+        value: "derived from the route to a seed node".to_owned(),
+        reason: format!("{}; try again once the network is up, or set 'node'", failures.join("; ")),
+    }))
+}
+
+fn source_address(seed: SocketAddr) -> io::Result<NodeAddr> {
+    let any: IpAddr = if seed.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((any, 0))?;
+    // This only chooses a route, and sends nothing.
+    socket.connect(seed)?;
+    SocketAddr::new(socket.local_addr()?.ip(), seed.port()).to_string().parse().map_err(io::Error::other)
 }
 
 fn check_zone(zone: &str) -> Result<&str, ConfigError> {

@@ -9,6 +9,7 @@ mod misplaced;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 
@@ -23,7 +24,7 @@ use crate::config::written::{self, in_file};
 pub(crate) use crate::config::written::{
     duration as parse_millis, path_parser, size as parse_size, switch as parse_switch,
 };
-use crate::config::{Config, ConfigError, HttpConfig, HttpTls, Isolation, Listen, LogFormat, Tuning};
+use crate::config::{Config, ConfigError, HttpConfig, HttpTls, Isolation, Listen, LogFormat, SettingsError, Tuning};
 use crate::feature_level::FeatureLevel;
 use crate::outbound::without_values;
 use crate::token::TokenRules;
@@ -339,11 +340,11 @@ impl Settings {
     /// # Errors
     /// [`ConfigError`] names the setting that is missing or wrong.
     pub fn into_config(self, compiler: Compiler) -> Result<Config, ConfigError> {
-        self.into_config_with(compiler, None)
+        self.into_config_with(compiler, None).map_err(ConfigError::from)
     }
 
     /// Like [`into_config`](Self::into_config). With an `issuer`, the node needs no files of its own.
-    fn into_config_with(self, compiler: Compiler, issuer: Option<IssuerFiles>) -> Result<Config, ConfigError> {
+    fn into_config_with(self, compiler: Compiler, issuer: Option<IssuerFiles>) -> Result<Config, SettingsError> {
         let node = self.node.ok_or(ConfigError::Missing("node"))?;
         let listen = match self.listen.as_deref() {
             Some(address) => resolve("listen", address)?[0],
@@ -417,7 +418,7 @@ impl Settings {
             http,
             snapshot_dir: self.snapshot_dir.unwrap_or_else(|| default_snapshot_dir(&log_dir)),
             log_dir,
-            credentials: load_credentials()?,
+            credentials: load_credentials().map_err(ConfigError::Tls)?,
             tuning,
             compiler,
             native: BTreeMap::new(),
@@ -463,10 +464,19 @@ fn most_similar(key: &str, known: Vec<String>) -> Option<String> {
 }
 
 /// Returns at least one address.
-fn resolve(setting: &'static str, address: &str) -> Result<Vec<SocketAddr>, ConfigError> {
+fn resolve(setting: &'static str, address: &str) -> Result<Vec<SocketAddr>, SettingsError> {
     let invalid = |reason: String| ConfigError::Invalid { setting, value: format!("'{address}'"), reason };
-    let addresses: Vec<_> = address.to_socket_addrs().map_err(|error| invalid(error.to_string()))?.collect();
-    if addresses.is_empty() { Err(invalid("the name has no address".to_owned())) } else { Ok(addresses) }
+    // The resolver takes these for unknown names.
+    if address.starts_with(':') && !address.starts_with("::") || address.contains(['/', ' ']) {
+        return Err(invalid("write it as host:port, such as 0.0.0.0:7400".to_owned()).into());
+    }
+
+    match address.to_socket_addrs().map(Vec::from_iter) {
+        Ok(addresses) if !addresses.is_empty() => Ok(addresses),
+        Ok(_) => Err(SettingsError::Network(invalid("the name has no address".to_owned()))),
+        Err(error) if error.kind() == ErrorKind::InvalidInput => Err(invalid(error.to_string()).into()),
+        Err(error) => Err(SettingsError::Network(invalid(error.to_string()))),
+    }
 }
 
 /// Chooses the listen address, given the non-empty list of addresses that the advertised host resolves to.

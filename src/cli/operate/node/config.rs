@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::compile;
-use crate::node::{AllSettings, Config, Node, path_parser};
+use crate::node::{AllSettings, Config, ConfigError, Node, path_parser};
 
 /// An example with every setting.
 const EXAMPLE: &str = include_str!("../../../../docs/zraft.toml");
@@ -34,7 +34,7 @@ impl ConfigCommand {
             Self::Check { config: path, settings } => {
                 let settings = settings.or(AllSettings::load(&path)?);
                 let options = settings.options()?;
-                let config = settings.into_config(compile::compiler()?)?;
+                let config = settings.into_config(compile::compiler()?).map_err(ConfigError::from)?;
                 if let Some(objection) = config.credentials.objection(SystemTime::now()) {
                     return Err(Failure::usage(format!("others would refuse connections with this node: {objection}")));
                 }

@@ -11,6 +11,7 @@ use crate::cli::common::output::Failure;
 use crate::cli::common::runtime::runtime;
 use crate::cli::common::signals::Signals;
 use crate::cli::compile;
+use crate::config::SettingsError;
 use crate::node::{AllSettings, Config, ConfigError, HttpConfig, HttpTls, Node, path_parser};
 use crate::transport::TlsError;
 
@@ -61,13 +62,13 @@ fn local_http(port: u16) -> Option<HttpConfig> {
 /// Loads the configuration, and waits if the certificate is not valid yet. A host without a battery-backed clock starts
 /// in 1970 until its clock is set. If the node exited then, a service manager might give up restarting it.
 fn when_valid(
-    mut load: impl FnMut() -> Result<Config, ConfigError>,
+    mut load: impl FnMut() -> Result<Config, SettingsError>,
     mut wait: impl FnMut(),
-) -> Result<Config, ConfigError> {
+) -> Result<Config, SettingsError> {
     let mut is_logged = false;
     loop {
         match load() {
-            Err(ConfigError::Tls(error @ TlsError::NotYetValid { .. })) => {
+            Err(SettingsError::Invalid(ConfigError::Tls(error @ TlsError::NotYetValid { .. }))) => {
                 if !std::mem::replace(&mut is_logged, true) {
                     tracing::error!(%error, "waiting until the certificate is valid; check this machine's clock");
                 }
@@ -117,8 +118,8 @@ mod tests {
         let early = || TlsError::NotYetValid { what: "certificate".to_owned(), when: "2026".to_owned() };
         let mut outcomes = vec![ConfigError::Missing("node"), early().into(), early().into()];
         let mut waited = 0;
-        let loaded = when_valid(|| Err(outcomes.pop().unwrap()), || waited += 1);
-        assert!(matches!(loaded, Err(ConfigError::Missing("node"))));
+        let loaded = when_valid(|| Err(outcomes.pop().unwrap().into()), || waited += 1);
+        assert!(matches!(loaded, Err(SettingsError::Invalid(ConfigError::Missing("node")))));
         assert_eq!(waited, 2);
     }
 }
