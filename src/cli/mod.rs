@@ -204,8 +204,10 @@ pub fn run(arguments: Arguments) -> ExitCode {
         Command::Man(man) => man.run(Arguments::command()),
         Command::Compile(compile) => compile.run(),
     };
-    match result {
+    let code = match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => common::bare_name::explain(failure).report(output),
-    }
+    };
+    common::logging::finish();
+    code
 }

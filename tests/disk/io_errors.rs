@@ -73,8 +73,8 @@ fn a_failed_snapshot_loses_nothing_and_the_log_is_kept() {
     let writers = Writers::start(&nodes, &history);
     writers.until_acknowledged(&history, 200);
     writers.stop();
-    let log = nodes.log(0);
-    assert!(log.contains("no snapshot could be taken") && log.contains("Input/output error"), "{log}");
+    nodes.until_logged(0, "no snapshot could be taken");
+    nodes.until_logged(0, "Input/output error");
     let taken = |nodes: &Nodes| nodes.status(&nodes.peers("kv")[0]).unwrap()["snapshot"].as_u64() > Some(0);
     until("a later snapshot is taken", || taken(&nodes));
     nodes.kill(0);

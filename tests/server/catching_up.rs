@@ -106,7 +106,7 @@ fn a_snapshot_transfer_resumes_after_its_receiver_was_killed() {
     let receiving = until_received(&nodes, 1);
     assert!(bytes_in(&receiving, "began_at_bytes") >= 2_500_000, "{receiving}");
     until_caught_up(&nodes);
-    assert!(nodes.log(2).contains("resuming a snapshot that was received in part"));
+    nodes.until_logged(2, "resuming a snapshot that was received in part");
 }
 
 #[test]

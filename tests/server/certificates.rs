@@ -145,7 +145,7 @@ fn a_revoked_certificate_is_refused_and_its_connections_are_closed() {
         kv("nobody").get("a").await.expect_err("the longer list still has it");
         assert_eq!(alice.get("a").await.unwrap().unwrap().value, b"2");
     });
-    assert!(nodes.log(0).contains("the certificate was revoked"), "{}", nodes.log(0));
+    nodes.until_logged(0, "the certificate was revoked");
     let foreign = nodes.folder().join("foreign");
     let of_foreign = ["--certs", foreign.to_str().unwrap()];
     nodes.run_ok(&[&["cert", "ca"], &of_foreign[..]].concat());

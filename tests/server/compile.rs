@@ -81,6 +81,7 @@ fn a_component_that_exceeds_the_limits_of_compilation_is_refused_and_leaves_noth
         until("nothing is left", || component_counts(&nodes) == (1, 1));
         nodes.run_ok(&["kv", "put", &nodes.peers("kv")[0].to_string(), "a", "1"]);
     }
+    assert!(nodes.terminate(0));
     assert!(!nodes.log(0).contains("ERROR"), "{}", nodes.log(0));
 }
 

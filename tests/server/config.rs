@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::harness::{Nodes, until};
+use crate::harness::Nodes;
 
 #[test]
 fn a_configuration_is_checked_with_flags_before_the_environment_and_that_before_the_file() {
@@ -137,7 +137,7 @@ fn local_http_listens_if_its_port_is_free_and_the_node_starts_either_way() {
         nodes.run_ok(&["status", nodes.address(number).as_str()]);
     }
     std::net::TcpStream::connect(nodes.address(0).as_str()).unwrap();
-    assert!(nodes.log(1).contains("serves no HTTP"));
+    nodes.until_logged(1, "serves no HTTP");
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn a_comment_in_a_secret_file_gets_a_warning_that_does_not_quote_it() {
 
     let checked = nodes.run_err(0, &["config", "check", &nodes.folder().join("node-0.toml").display().to_string()]);
     assert!(checked.contains(warning) && !checked.contains("hunter2"), "{checked}");
-    until("the node warns", || nodes.log(0).contains(warning));
+    nodes.until_logged(0, warning);
 }
 
 /// The packaged unit restarts a node after any exit code but 2.

@@ -85,6 +85,7 @@ fn a_clone_that_runs_beside_its_original_is_ignored() {
     let _clone = ClonedNode::start(&nodes, 2, &files);
     for other in [0, 1] {
         until("the clone is noticed", || warnings(&nodes, other).contains("are a copy of those of the node at"));
+        nodes.until_logged(other, "ignoring a node");
         let (log, original) = (nodes.log(other), nodes.address(2).to_string());
         let line = log.lines().find(|line| line.contains("ignoring a node")).unwrap();
         assert!(line.matches("127.0.0.1:").count() >= 3 && line.contains(&original), "both are named: {line}");

@@ -85,7 +85,7 @@ fn three_nodes_repair_a_flipped_bit_by_themselves() {
         }
         if !is_found(&nodes) {
             // Nothing has read the page. Restart the node, so that the scrub runs while the other peers are quiescent.
-            nodes.kill(number);
+            nodes.terminate(number);
             nodes.start_node_with(number, SETTINGS);
         }
         until("the damage is found", || is_found(&nodes));

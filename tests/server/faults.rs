@@ -200,5 +200,5 @@ fn a_component_that_computes_for_long_does_not_keep_its_node_from_stopping() {
         assert!(matches!(result, Err(SessionError::AllFailed(_) | SessionError::Timeout { .. })), "{result:?}");
     });
     assert!(nodes.terminate(0), "{}", nodes.log(0));
-    assert!(nodes.log(0).contains("stopping without it"), "{}", nodes.log(0));
+    nodes.until_logged(0, "stopping without it");
 }

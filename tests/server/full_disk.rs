@@ -37,7 +37,7 @@ fn a_full_disk_refuses_writes_and_serves_reads_until_there_is_room() {
     let other = nodes.peers("other")[0].to_string();
     let refused = nodes.run_err(1, &["create", "--backend", "kv", &other]);
     assert!(refused.contains("is full"), "{refused}");
-    assert!(nodes.log(0).contains("the disk is full"), "{}", nodes.log(0));
+    nodes.until_logged(0, "the disk is full");
 
     restart(&mut nodes, 0, "");
     assert!(!reports_full_disk(&nodes, 0));

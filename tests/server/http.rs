@@ -151,7 +151,7 @@ fn the_limit_of_open_files_is_raised_and_bounds_the_connections() {
     let limited = ["sh", "-c", r#"ulimit -Sn 200 && ulimit -Hn 800 && exec "$0" "$@""#];
     nodes.start_node_under(&limited, 0, &format!("http_addr = \"{address}\""));
     assert_eq!(metric(&address, "http_max_connections"), Some(600.0));
-    assert!(nodes.log(0).contains("the limit of open files allows fewer HTTP connections"), "{}", nodes.log(0));
+    nodes.until_logged(0, "the limit of open files allows fewer HTTP connections");
 }
 
 #[test]

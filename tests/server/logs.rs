@@ -60,6 +60,7 @@ fn logs_show_each_call_once_through_the_death_of_a_node_and_failures_are_counted
     assert_eq!((&status["kind"], &status["functions"][0]["failures"]), (&json!("service"), &json!({ "panic": 1 })));
     let status = nodes.run_ok(&["status", &peers[2]]);
     assert!(status.contains("WARNING: calls of crash have failed") && status.contains("  service "), "{status}");
+    nodes.until_logged(2, "the call failed");
     let log = nodes.log(2);
     let warnings: Vec<_> = log.lines().filter(|line| line.contains("the call failed")).collect();
     assert!(

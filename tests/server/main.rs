@@ -71,6 +71,7 @@ mod services;
 mod sessions;
 mod settings;
 mod sockets;
+mod stalled_stderr;
 mod status;
 mod store_command;
 mod timers;

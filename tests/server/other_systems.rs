@@ -64,7 +64,7 @@ fn run_demo(wrapper: &[&str]) {
 fn run_script(wrapper: &[&str], no_rollback_reason: &str) {
     let mut nodes = Nodes::prepare(1);
     with_refused_calls(|| nodes.start_node_under(wrapper, 0, ""));
-    assert!(nodes.log(0).contains(no_rollback_reason), "{}", nodes.log(0));
+    nodes.until_logged(0, no_rollback_reason);
 
     let peer = nodes.peers("seats")[0].to_string();
     nodes.create("seats", &edited_seats(&nodes, "seats.wasm", &[("HOLD_MS=3e4", "HOLD_MS=3e7")]), &[]);
@@ -76,12 +76,12 @@ fn run_script(wrapper: &[&str], no_rollback_reason: &str) {
     std::fs::write(&minimal, wat::parse_str(include_str!("../components/minimal.wat")).unwrap()).unwrap();
     let created = nodes.zraft(&["create", "--backend", minimal.to_str().unwrap(), &nodes.list("minimal", &[0])]);
     assert!(created.status.success(), "{}", String::from_utf8_lossy(&created.stderr));
-    assert!(nodes.log(0).contains("`compile_memory_bytes`: Invalid argument"), "{}", nodes.log(0));
+    nodes.until_logged(0, "`compile_memory_bytes`: Invalid argument");
 
     // A node drops its files from the page cache before it reads them.
     nodes.kill(0);
     with_refused_calls(|| nodes.start_node_under(wrapper, 0, ""));
-    assert!(nodes.log(0).contains("cannot drop files from the page cache"), "{}", nodes.log(0));
+    nodes.until_logged(0, "cannot drop files from the page cache");
     until("the seats are still held", || nodes.zraft(&["query", &peer, "free", "gig"]).stdout.trim_ascii() == b"98");
 }
 

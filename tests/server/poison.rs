@@ -143,8 +143,8 @@ fn fuel_that_runs_out_on_one_replica_only_does_not_make_replicas_differ() {
     wear(&nodes, follower);
     write(&nodes, "x").unwrap();
     nodes.until_equal(NAME);
-    let log = nodes.log(follower);
-    assert!(log.contains("the backend crashed on an entry") && log.contains("out of fuel"), "{log}");
+    nodes.until_logged(follower, "the backend crashed on an entry");
+    nodes.until_logged(follower, "out of fuel");
     write(&nodes, "x").unwrap();
     nodes.until_equal(NAME);
 

@@ -102,14 +102,14 @@ fn a_node_whose_directory_vanishes_stops() {
     let mut nodes = Nodes::start(1);
     std::fs::rename(nodes.data(0), nodes.folder().join("elsewhere")).unwrap();
     assert!(!nodes.wait_for_end(0).success());
-    assert!(nodes.log(0).contains("its disk failed"), "{}", nodes.log(0));
+    nodes.until_logged(0, "its disk failed");
 }
 
 #[test]
 fn a_node_that_is_its_own_only_seed_warns() {
     let mut nodes = Nodes::prepare(1);
     nodes.start_node_with(0, &format!("seed_nodes = '{}'", nodes.address(0)));
-    assert!(nodes.log(0).contains("seed_nodes names only this node"), "{}", nodes.log(0));
+    nodes.until_logged(0, "seed_nodes names only this node");
 }
 
 #[test]

@@ -156,5 +156,5 @@ fn a_node_reports_the_progress_of_its_start() {
         serde_json::from_slice::<Value>(&output.stdout).unwrap()["starting"].clone()
     };
     until("all machines are started", || starting() == 0);
-    assert!(nodes.log(0).contains("all machines are started"), "{}", nodes.log(0));
+    nodes.until_logged(0, "all machines are started");
 }

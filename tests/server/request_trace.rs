@@ -64,5 +64,6 @@ fn each_step_of_a_write_is_logged_with_its_id_if_enabled() {
     let before = nodes.log(0).len();
     nodes.start_node(0);
     nodes.run_ok(&["kv", "put", &peer, "a", "4"]);
+    assert!(nodes.terminate(0));
     assert!(!nodes.log(0)[before..].contains("request{"));
 }

@@ -114,6 +114,7 @@ fn a_state_that_is_lost_or_damaged_comes_back_from_the_leader() {
         let status = nodes.until_equal("seats").swap_remove(follower);
         assert!(status["stopped"].is_null(), "{status}");
         assert_eq!(read(&nodes, "seats", follower, [1, 50]), ["1", "50"]);
+        until("the loss is logged", || nodes.log(follower)[earlier..].contains("state.redb"));
         let log = nodes.log(follower)[earlier..].to_owned();
         assert_eq!(log.lines().filter(|line| line.contains("state.redb")).count(), 1, "{log}");
     }

@@ -135,7 +135,7 @@ fn an_upgrade_under_load_loses_and_repeats_no_write_and_reaches_a_node_that_was_
     count.more(100);
     nodes.start_node(away);
     until_runs(&nodes, &peers[away], Digest::of(&third));
-    assert!(nodes.log(away).contains("asking a node for a component that is missing here"), "it had none");
+    nodes.until_logged(away, "asking a node for a component that is missing here");
     // From now on, snapshots come from the new backend.
     count.more(500);
     println!("longest wait for a write: {} ms, with a node killed and an upgrade", count.take_longest());

@@ -77,7 +77,7 @@ fn a_missing_or_damaged_component_comes_from_another_node_and_other_clusters_are
         assert_eq!(nodes.run_ok(&["kv", "get", &others[away].to_string(), "a"]), "1");
         until_on(&nodes, &peers, second);
         assert!(is_whole(&nodes, away, second));
-        assert!(nodes.log(away).matches("waits for a component").count() > asked_before, "it came from another node");
+        until("it has asked another node", || nodes.log(away).matches("waits for a component").count() > asked_before);
         assert_eq!(nodes.run_ok(&["kv", "get", &peers[away].to_string(), "first 0"]), "x");
         assert_eq!(nodes.status(&peers[away]).unwrap()["stopped"], serde_json::Value::Null);
     }
@@ -157,7 +157,7 @@ fn a_node_whose_component_the_others_no_longer_have_gets_their_state() {
     fs::remove_file(component_file(&nodes, away, second)).unwrap();
     nodes.start_node(away);
     until_on(&nodes, &peers, third);
-    assert!(nodes.log(away).contains("in quarantine"), "the others had the log after its snapshot");
+    nodes.until_logged(away, "in quarantine");
     assert_eq!(nodes.run_ok(&["kv", "get", &peers[away].to_string(), "second"]), "x");
 }
 

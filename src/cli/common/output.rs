@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::archive::ArchiveError;
 use crate::cert_dir::CertDirError;
 use crate::check::CheckError;
-use crate::cli::common::printable;
+use crate::cli::common::{logging, printable};
 use crate::client::fleet::FleetError;
 use crate::client::{
     CallError, CreateError, EventsError, KvError, MembershipError, ServiceError, SessionError, SessionFailure,
@@ -155,12 +155,12 @@ pub(in crate::cli) fn bytes_as_json(bytes: &[u8]) -> Value {
 
 /// Prints a line to standard error.
 pub(in crate::cli) fn complain(text: impl Display) {
-    let mut out = std::io::stderr().lock();
-    // If standard error is closed, there is nowhere to report that.
-    let _ = match out.is_terminal() {
-        true => writeln!(out, "{}", printable::for_terminal(&text.to_string())),
-        false => writeln!(out, "{text}"),
-    };
+    let text = text.to_string();
+    if std::io::stderr().is_terminal() {
+        logging::print_line(&printable::for_terminal(&text));
+    } else {
+        logging::print_line(&text);
+    }
 }
 
 /// Why a command failed, and its exit code.

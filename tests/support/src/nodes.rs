@@ -171,6 +171,11 @@ impl<P: Product> Nodes<P> {
         std::fs::read_to_string(self.log_file(number)).unwrap()
     }
 
+    /// Waits until a node has logged `text`. A line can appear later than the answer that follows it.
+    pub fn until_logged(&self, number: usize, text: &str) {
+        until(&format!("node {number} logs '{text}'"), || self.log(number).contains(text));
+    }
+
     fn log_file(&self, number: usize) -> PathBuf {
         self.dir.path().join(format!("node-{number}.log"))
     }
