@@ -53,17 +53,21 @@ pub(crate) fn run(component: &Bytes, plan: &Plan, compiler: Compiler) -> Result<
     // No other user may write there, because the files are run as machine code.
     let cache = temporary::private_directory("zraft-check-")
         .map_err(|error| CheckError::Failed(format!("cannot create a temporary directory: {error}")))?;
+    run_with_cache(component, plan, cache.path(), compiler)
+}
 
+/// Like [`run`], with a directory for compiled code.
+fn run_with_cache(component: &Bytes, plan: &Plan, cache: &Path, compiler: Compiler) -> Result<Report, CheckError> {
     // Components need a large stack.
     let thread = std::thread::Builder::new().name("check".to_owned()).stack_size(GUEST_THREAD_STACK_BYTES);
     std::thread::scope(|scope| {
-        let checking = thread.spawn_scoped(scope, || check(component, plan, cache.path(), compiler));
+        let checking = thread.spawn_scoped(scope, || check(component, plan, cache, compiler));
         let checking = checking.map_err(|error| CheckError::Failed(format!("the system refused a thread: {error}")))?;
         checking.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })
 }
 
-/// Checks a component on this thread. `cache` is an empty directory for compiled code.
+/// Checks a component on this thread.
 fn check(component: &Bytes, plan: &Plan, cache: &Path, compiler: Compiler) -> Result<Report, CheckError> {
     let budgets = plan.settings.budgets;
     let mut report = Report::new(component, budgets, plan.seed, plan.earlier.is_some());

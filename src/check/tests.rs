@@ -1,5 +1,7 @@
 //! Checks a component for each way to break a rule, and the bundled backends, which break none.
 
+use zraft_test_support::components::cache_dir;
+
 use super::*;
 use crate::settings::{Budgets, Settings};
 
@@ -29,7 +31,7 @@ fn report_of_upgrade(
         steps: 200,
         seed: 1,
     };
-    run(&Bytes::from_static(component), &plan, Compiler::InProcess).unwrap()
+    run_with_cache(&Bytes::from_static(component), &plan, cache_dir(), Compiler::InProcess).unwrap()
 }
 
 fn broken_promises(report: &Report) -> Vec<Promise> {

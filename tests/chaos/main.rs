@@ -27,6 +27,10 @@ mod verdict;
 mod work;
 mod world;
 
+mod harness {
+    zraft_test_support::define_product!();
+}
+
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;

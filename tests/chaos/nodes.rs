@@ -14,11 +14,13 @@ use zraft::transport::TlsFiles;
 use zraft::types::NodeAddr;
 use zraft_test_support::chaos::clock::Clock;
 use zraft_test_support::chaos::copies::{ClonedNode, FilesCopy};
+use zraft_test_support::components::{cache_dir, compiled};
 use zraft_test_support::launch::{ChildProcess, node_config};
 use zraft_test_support::shell;
 
 use crate::archive::target::ArchiveTarget;
 use crate::disk::Disk;
+use crate::harness::Zraft;
 use crate::net::Network;
 use crate::program::Program;
 use crate::work::mock::Mock;
@@ -215,16 +217,26 @@ impl Nodes {
     /// Gives a running node the components that other nodes have compiled. On a busy machine, a fault would take
     /// minutes if several nodes had to compile them all.
     pub fn provide_compiled(&self, number: usize) {
-        let cache = |node| self.data(node).join("compiled");
+        for file in self.all().flat_map(|node| fs::read_dir(self.data(node).join("compiled"))).flatten().flatten() {
+            self.add_to_cache(number, &file.path());
+        }
+    }
+
+    /// Spares the first members of a cluster the compilation of its component.
+    pub fn precompile(&self, component: &[u8]) {
+        if let Some(file) = compiled::<Zraft>(component) {
+            (0..self.count()).for_each(|number| self.add_to_cache(number, &file));
+        }
+    }
+
+    fn add_to_cache(&self, number: usize, file: &Path) {
         let partial = self.disk(number).path().join("partial");
-        for file in self.all().flat_map(|node| fs::read_dir(cache(node))).flatten().flatten() {
-            let to = cache(number).join(file.file_name());
-            if to.extension().is_some_and(|extension| extension == "cwasm") && !to.exists() {
-                // A power cut might follow.
-                let copied = fs::copy(file.path(), &partial).and_then(|_| fs::File::open(&partial)?.sync_all());
-                // The owner can delete the file at any time. The node then compiles the component itself.
-                let _ = copied.and_then(|()| fs::rename(&partial, to));
-            }
+        let to = self.data(number).join("compiled").join(file.file_name().unwrap_or_default());
+        if to.extension().is_some_and(|extension| extension == "cwasm") && !to.exists() {
+            // A power cut might follow.
+            let copied = fs::copy(file, &partial).and_then(|_| fs::File::open(&partial)?.sync_all());
+            // The owner can delete the file at any time. The node then compiles the component itself.
+            let _ = copied.and_then(|()| fs::rename(&partial, to));
         }
     }
 
@@ -329,7 +341,7 @@ impl Nodes {
         let mut command = Command::new(&self.program.binary);
         command.args(arguments).env("ZRAFT_CERTS", self.certs());
         // Otherwise each replay would compile its components again.
-        command.env("ZRAFT_BISECT_COMPILED", self.scratch.join("compiled"));
+        command.env("ZRAFT_BISECT_COMPILED", cache_dir());
         let output = command.output().map_err(|error| format!("zraft: {error}"))?;
         if !output.status.success() {
             // The reason comes first, because the summary cuts long lines.

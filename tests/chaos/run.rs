@@ -27,7 +27,7 @@ use crate::nodes::{Nodes, RESERVES};
 use crate::program::Program;
 use crate::scratch::{self, Scratch};
 use crate::work::mock::Mock;
-use crate::work::{ClusterInfo, Target};
+use crate::work::{self, ClusterInfo, Target};
 use crate::world::{Cluster, World};
 use crate::{Options, poison, verdict};
 
@@ -101,6 +101,7 @@ pub async fn run(options: &Options, seed: u64) -> Result<bool, String> {
         seats: options.seats.clone(),
         mock,
     };
+    work::clusters(&target)?.iter().for_each(|cluster| nodes.precompile(&cluster.backend));
     let poisoned = poison::create(&admin, &target).await?;
     let clients = Clients::start(target, seed, recorder.clone()).await?;
     let clusters = clients.clusters().iter().chain([&poisoned]).map(cluster).collect();

@@ -12,6 +12,7 @@ use zraft::service::{Service, ServiceFactory, State};
 use zraft::settings::Budgets;
 use zraft::types::{ClusterId, Digest};
 use zraft::wasm::{ComponentError, GUEST_THREAD_STACK_BYTES, Meter, Wasm, WasmComponent, WasmService};
+use zraft_test_support::components::cache_dir;
 
 /// A function's value or error, or else the host's reason to refuse the call.
 pub type Outcome = Result<Result<Json, Json>, String>;
@@ -24,8 +25,7 @@ pub struct Replica {
 
 /// Compiles each component once.
 pub fn compile(component: &[u8]) -> Result<WasmService, ComponentError> {
-    const CACHE: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/sdks-compiled");
-    static WASM: LazyLock<Wasm> = LazyLock::new(|| Wasm::in_process(CACHE.as_ref()).unwrap());
+    static WASM: LazyLock<Wasm> = LazyLock::new(|| Wasm::in_process(cache_dir()).unwrap());
     static COMPILED: Mutex<BTreeMap<Digest, Result<WasmComponent, ComponentError>>> = Mutex::new(BTreeMap::new());
     let mut compiled = COMPILED.lock().unwrap();
     match compiled.entry(Digest::of(component)).or_insert_with(|| WASM.compile_component(component)).clone()? {

@@ -56,7 +56,7 @@ pub(super) fn compile_backend(wit: &str, code: &str) -> WasmBackend {
     let world = resolve.select_world(&[package], None).unwrap();
     let mut module = wat::parse_str(code.replace("M#", "zraft:backend/machine@0.1.0#")).unwrap();
     embed_component_metadata(&mut module, &resolve, world, StringEncoding::UTF8).unwrap();
-    WASM.1.compile(&ComponentEncoder::default().module(&module).unwrap().encode().unwrap()).unwrap()
+    WASM.compile(&ComponentEncoder::default().module(&module).unwrap().encode().unwrap()).unwrap()
 }
 
 #[test]

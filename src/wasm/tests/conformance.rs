@@ -21,7 +21,7 @@ fn every_component_starts_writes_its_state_and_reads_it_back() {
     for path in components {
         let name = path.display().to_string();
         let bytes = fs::read(&path).unwrap();
-        match WASM.1.compile_component(&bytes).unwrap_or_else(|error| panic!("{name}: {error}")) {
+        match WASM.compile_component(&bytes).unwrap_or_else(|error| panic!("{name}: {error}")) {
             WasmComponent::Backend(_) => conforms(&name, &bytes),
             // The host writes and reads the state of a service.
             WasmComponent::Service(service) => assert!(!service.interface().functions.is_empty(), "{name}"),
@@ -30,7 +30,7 @@ fn every_component_starts_writes_its_state_and_reads_it_back() {
 }
 
 fn conforms(name: &str, bytes: &[u8]) {
-    let backend = WASM.1.compile(bytes).unwrap_or_else(|error| panic!("{name}: {error}"));
+    let backend = WASM.compile(bytes).unwrap_or_else(|error| panic!("{name}: {error}"));
     let factory = backend.factory(CLUSTER, Budgets::default());
     let mut first = factory.init(at(0), b"").unwrap_or_else(|error| panic!("{name}: {error}"));
     let version = first.version().unwrap();

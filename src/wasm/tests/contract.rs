@@ -4,7 +4,7 @@ use super::*;
 use crate::wasm::{ComponentError, MAX_COMPONENT_BYTES};
 
 fn refused(bytes: &[u8]) -> ComponentError {
-    WASM.1.compile(bytes).expect_err("this is no backend")
+    WASM.compile(bytes).expect_err("this is no backend")
 }
 
 fn refused_text(text: &str) -> ComponentError {
@@ -43,7 +43,7 @@ fn compatible_versions_of_the_contract_are_accepted() {
     for version in ["0.1.1", "0.1.12"] {
         let types = format!(r#"(component (import "zraft:backend/types@{version}" (instance))"#);
         let text = minimal.replace("machine@0.1.0", &format!("machine@{version}")).replacen("(component", &types, 1);
-        let backend = WASM.1.compile(&wat::parse_str(text).unwrap()).unwrap();
+        let backend = WASM.compile(&wat::parse_str(text).unwrap()).unwrap();
         let mut instance = backend.factory(CLUSTER, SMALL).init(at(0), b"").unwrap();
         assert_eq!(instance.version().unwrap(), "minimal 1");
     }

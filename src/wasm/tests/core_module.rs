@@ -11,7 +11,7 @@ use crate::wasm::{ComponentError, Inspection, Kind, embed_world, ignored_exports
 const CORE: &str = include_str!("../../../tests/components/core.wat");
 
 fn refused(bytes: &[u8]) -> String {
-    match WASM.1.compile(bytes) {
+    match WASM.compile(bytes) {
         Err(ComponentError::CoreModule(reason)) => reason,
         other => panic!("not refused as a core module: {other:?}"),
     }
@@ -39,14 +39,16 @@ fn leb(mut number: usize) -> Vec<u8> {
 #[test]
 fn a_core_module_runs_under_its_own_digest_with_wasi_of_both_previews() {
     let module = wat::parse_str(CORE).unwrap();
-    let backend = WASM.1.compile(&module).unwrap();
+    let cache = tempfile::tempdir().unwrap();
+    let wasm = Wasm::in_process(cache.path()).unwrap();
+    let backend = wasm.compile(&module).unwrap();
     assert_eq!(backend.digest(), Digest::of(&module));
     let mut instance = backend.factory(CLUSTER, SMALL).init(at(0), b"").unwrap();
     assert_eq!(instance.version().unwrap(), "core 1");
     assert_eq!(instance.apply(&[command(1, "a"), command(2, "b")]).unwrap().len(), 2);
     let time_ns = at(2).time_ms * 1_000_000;
     assert_eq!(&instance.query(at(2), b"").unwrap().reply.unwrap()[..], time_ns.to_le_bytes());
-    assert!(WASM.1.has_compiled(Digest::of(&module)), "the compiled component is cached");
+    assert!(wasm.has_compiled(Digest::of(&module)), "the compiled component is cached");
     let restored = restore(&backend, "core 1", snapshot(&mut *instance, 1000));
     assert_eq!(restored.unwrap().version().unwrap(), "core 1");
 }
@@ -103,7 +105,7 @@ fn standard_output_is_a_terminal_so_that_lines_are_logged_at_their_entry() {
             "(call $clock (i32.const 0) (i64.const 1) (local.get $time))",
             &format!("(call $stat (i32.const {descriptor}) (local.get $time))"),
         );
-        let backend = WASM.1.compile(&wat::parse_str(text).unwrap()).unwrap();
+        let backend = WASM.compile(&wat::parse_str(text).unwrap()).unwrap();
         let mut instance = backend.factory(CLUSTER, SMALL).init(at(0), b"").unwrap();
         instance.query(at(1), b"").unwrap().reply.unwrap()[0]
     });
@@ -120,7 +122,7 @@ fn output_is_logged_line_by_line_with_the_index_of_its_entry() {
     let start = "(param $commands i32) (param $count i32) (result i32)\n    (local $at i32)";
     let text = CORE.replacen("(module", &format!("(module {import}"), 1);
     let text = text.replace(start, &format!("{start} {write}")).replacen("(data", &format!("{data} (data"), 1);
-    let backend = WASM.1.compile(&wat::parse_str(text).unwrap()).unwrap();
+    let backend = WASM.compile(&wat::parse_str(text).unwrap()).unwrap();
     let mut instance = backend.factory(CLUSTER, SMALL).init(at(0), b"").unwrap();
 
     let log = tempfile::NamedTempFile::new().unwrap();
@@ -147,7 +149,7 @@ fn missing_exports_and_wrong_imports_are_named() {
 
 #[test]
 fn a_truncated_or_nondeterministic_core_module_is_refused() {
-    let malformed = |bytes: &[u8]| matches!(WASM.1.compile(bytes), Err(ComponentError::Malformed(_)));
+    let malformed = |bytes: &[u8]| matches!(WASM.compile(bytes), Err(ComponentError::Malformed(_)));
     let module = wat::parse_str(CORE).unwrap();
     assert!(malformed(&module[..module.len() / 2]));
     assert!(malformed(&wat::parse_str("(module (memory 1 1 shared))").unwrap()));

@@ -18,7 +18,7 @@ use crate::wasm::ComponentError;
 const BROKEN: &[u8] = include_bytes!("../../../tests/components/broken.wasm");
 const MINIMAL: &str = include_str!("../../../tests/components/minimal.wat");
 
-static BROKEN_BACKEND: LazyLock<WasmBackend> = LazyLock::new(|| WASM.1.compile(BROKEN).unwrap());
+static BROKEN_BACKEND: LazyLock<WasmBackend> = LazyLock::new(|| WASM.compile(BROKEN).unwrap());
 
 /// Every tenth command misbehaves in the component `broken`.
 const BAD: u64 = 10;
@@ -34,7 +34,7 @@ fn broken(config: &str) -> Box<dyn Backend> {
 /// The minimal component, with a part of it replaced.
 fn minimal(part: &str, replacement: &str) -> Result<WasmBackend, ComponentError> {
     assert!(MINIMAL.contains(part), "there is no {part}");
-    WASM.1.compile(&wat::parse_str(MINIMAL.replace(part, replacement)).unwrap())
+    WASM.compile(&wat::parse_str(MINIMAL.replace(part, replacement)).unwrap())
 }
 
 fn fault_of<T: std::fmt::Debug>(result: Result<T, Fault>) -> (GuestFault, String) {
@@ -92,7 +92,7 @@ fn many_functions_are_accepted_and_deep_types_are_refused() {
     let types: String = (1..depth).map(|number| format!("(type $t{number} (list $t{}))", number - 1)).collect();
     let nested =
         format!("(component (type $t0 (list u8)) {types} (import \"deep\" (func (param \"x\" $t{}))))", depth - 1);
-    let refused = WASM.1.compile(&wat::parse_str(nested).unwrap()).map(drop);
+    let refused = WASM.compile(&wat::parse_str(nested).unwrap()).map(drop);
     assert!(refused.is_err(), "at least its import is not supported");
 }
 
@@ -176,7 +176,7 @@ fn growth_beyond_the_budget_is_a_fault_that_the_guest_cannot_handle() {
 fn growth_beyond_a_maximum_of_the_component_does_not_blame_the_budget() {
     let grow = "(drop (memory.grow (i32.const 2)))";
     let text = MINIMAL.replace("\"memory\") 2)", "\"memory\") 2 3)").replace("(;apply;)", grow);
-    let backend = WASM.1.compile(&wat::parse_str(text).unwrap()).unwrap();
+    let backend = WASM.compile(&wat::parse_str(text).unwrap()).unwrap();
     let (kind, message) = fault_of(start(&backend, "").unwrap().apply(&commands()));
     assert_eq!(kind, GuestFault::Trap);
     assert!(message.contains("built with a maximum of 196608"), "{message}");

@@ -16,7 +16,7 @@ mod with_wasi;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use tempfile::TempDir;
+use zraft_test_support::components::cache_dir;
 
 use super::{GUEST_THREAD_STACK_BYTES, Wasm, WasmBackend};
 use crate::machine::{
@@ -29,13 +29,9 @@ const KV: &[u8] = include_bytes!("../../../guests/dist/kv.wasm");
 const HOSTILE: &[u8] = include_bytes!("../../../tests/components/hostile.wasm");
 const CLUSTER: ClusterId = ClusterId(7);
 
-static WASM: LazyLock<(TempDir, Wasm)> = LazyLock::new(|| {
-    let cache = tempfile::tempdir().unwrap();
-    let wasm = Wasm::in_process(cache.path()).unwrap();
-    (cache, wasm)
-});
-static KV_BACKEND: LazyLock<WasmBackend> = LazyLock::new(|| WASM.1.compile(KV).unwrap());
-static HOSTILE_BACKEND: LazyLock<WasmBackend> = LazyLock::new(|| WASM.1.compile(HOSTILE).unwrap());
+static WASM: LazyLock<Wasm> = LazyLock::new(|| Wasm::in_process(cache_dir()).unwrap());
+static KV_BACKEND: LazyLock<WasmBackend> = LazyLock::new(|| WASM.compile(KV).unwrap());
+static HOSTILE_BACKEND: LazyLock<WasmBackend> = LazyLock::new(|| WASM.compile(HOSTILE).unwrap());
 
 /// Enough for the tests, and quickly exhausted by endless loops.
 const SMALL: Budgets =

@@ -48,7 +48,7 @@ const BOTH: &str = r#"(export "next" (func $next-timer)) (export "due" (func $du
 
 #[test]
 fn a_backend_with_timers_says_when_something_is_due_and_does_it() {
-    let backend = WASM.1.compile(&with_timers(TIMES, BOTH)).unwrap();
+    let backend = WASM.compile(&with_timers(TIMES, BOTH)).unwrap();
     let mut instance = backend.factory(CLUSTER, SMALL).init(at(0), b"").unwrap();
     assert_eq!(instance.next_deadline_ms(), Some(60_000));
     instance.apply(&[command(1, "a")]).unwrap();
@@ -63,7 +63,7 @@ fn a_backend_with_timers_says_when_something_is_due_and_does_it() {
 
 #[test]
 fn timers_that_do_not_fit_the_contract_are_refused() {
-    let refused = |due: &str, exports: &str| WASM.1.compile(&with_timers(due, exports)).expect_err("it does not fit");
+    let refused = |due: &str, exports: &str| WASM.compile(&with_timers(due, exports)).expect_err("it does not fit");
     let wrong = refused(r#"(param "index" u64) (param "time-ms" s64)"#, BOTH);
     assert!(matches!(&wrong, ComponentError::WrongType(what) if what.contains("timers@0.1.0 due")), "{wrong}");
     let missing = refused(TIMES, r#"(export "next" (func $next-timer))"#);

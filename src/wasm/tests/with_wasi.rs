@@ -73,6 +73,6 @@ fn a_backend_that_imports_all_of_wasi_runs() {
     for (name, _) in &interfaces {
         assert!(seen.contains(&without_version(name)), "{name} is not in {seen:?}");
     }
-    let mut instance = WASM.1.compile(&module).unwrap().factory(CLUSTER, SMALL).init(at(0), b"").unwrap();
+    let mut instance = WASM.compile(&module).unwrap().factory(CLUSTER, SMALL).init(at(0), b"").unwrap();
     assert_eq!(instance.apply(&[command(1, "a")]).unwrap().len(), 1);
 }

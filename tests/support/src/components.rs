@@ -1,8 +1,11 @@
 //! Components for tests, and a cache of their compiled code.
 
-use std::collections::BTreeMap;
-use std::ffi::OsString;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, LazyLock, Mutex, OnceLock};
 
 use crate::product::Product;
 
@@ -15,22 +18,69 @@ pub fn bulky(megabytes: usize, chunk_bytes: u32) -> Vec<u8> {
     wat::parse_str(include_str!("../../components/bulky.wat").replace("CHUNKS)", &format!("{chunks})"))).unwrap()
 }
 
-/// Returns the name and content of a component's file in a node's compilation cache, or `None` if it does not compile.
-pub(crate) fn compiled<P: Product>(component: &[u8]) -> Option<(OsString, Arc<Vec<u8>>)> {
-    type Compiled = OnceLock<Option<(OsString, Arc<Vec<u8>>)>>;
-    static COMPILED: Mutex<BTreeMap<Vec<u8>, Arc<Compiled>>> = Mutex::new(BTreeMap::new());
-    // Compilations take turns, but a test whose component is compiled does not wait for them.
+/// What determines the compiled code of a component, relative to the repository.
+const COMPILER_SOURCES: [&str; 4] = ["Cargo.lock", "Cargo.toml", "src/wasm", "wit"];
+
+/// A cache of compiled code that all tests share, and that outlasts a run. It starts empty after any change to the
+/// compiler, so that old code cannot hide a fault.
+pub fn cache_dir() -> &'static Path {
+    static DIR: LazyLock<PathBuf> = LazyLock::new(|| {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+        let mut hasher = DefaultHasher::new();
+        for source in COMPILER_SOURCES {
+            hash_files(&root.join(source), &mut hasher);
+        }
+
+        // Unit tests have no `CARGO_TARGET_TMPDIR`.
+        let caches = std::env::current_exe().unwrap().with_file_name("compiled-components");
+        let dir = caches.join(format!("{:016x}", hasher.finish()));
+        fs::create_dir_all(&dir).unwrap();
+        for outdated in entries(&caches).into_iter().filter(|other| *other != dir) {
+            // Another test program might be removing it too.
+            let _ = fs::remove_dir_all(outdated);
+        }
+        dir
+    });
+    &DIR
+}
+
+/// Returns a component's file for a node's compilation cache, or `None` if it does not compile.
+pub fn compiled<P: Product>(component: &[u8]) -> Option<PathBuf> {
+    type Compiled = OnceLock<Option<PathBuf>>;
+    static COMPILED: Mutex<BTreeMap<String, Arc<Compiled>>> = Mutex::new(BTreeMap::new());
+    // Compilations take turns, since scripts share one interpreter.
     static COMPILER: Mutex<()> = Mutex::new(());
+
+    let digest = P::digest(component);
+    let compiled = Arc::clone(COMPILED.lock().unwrap().entry(digest.clone()).or_default());
     let compile = || {
         let _turn = COMPILER.lock().unwrap();
-        let dir = tempfile::tempdir().unwrap();
-        if !P::compile(component, dir.path()) {
+        if !P::compile(component, cache_dir()) {
             return None;
         }
-        let mut files = dir.path().read_dir().unwrap().map(Result::unwrap);
-        let file = files.find(|file| file.path().extension().is_some_and(|it| it == "cwasm")).unwrap();
-        Some((file.file_name(), Arc::new(std::fs::read(file.path()).unwrap())))
+        let is_own = |file: &PathBuf| file.file_name().unwrap().to_string_lossy().starts_with(&digest);
+        let is_code = |file: &PathBuf| file.extension().is_some_and(|extension| extension == "cwasm");
+        let files = entries(cache_dir());
+
+        // A script only has a hard link to the code of its interpreter.
+        let own: BTreeSet<_> = files.iter().filter(|file| is_own(file)).filter_map(|file| inode(file)).collect();
+        files.into_iter().find(|file| is_code(file) && inode(file).is_some_and(|inode| own.contains(&inode)))
     };
-    let compiled = Arc::clone(COMPILED.lock().unwrap().entry(component.to_vec()).or_default());
     compiled.get_or_init(compile).clone()
+}
+
+fn hash_files(path: &Path, hasher: &mut DefaultHasher) {
+    if path.is_dir() {
+        entries(path).iter().for_each(|entry| hash_files(entry, hasher));
+    } else {
+        fs::read(path).unwrap().hash(hasher);
+    }
+}
+
+fn entries(dir: &Path) -> BTreeSet<PathBuf> {
+    dir.read_dir().unwrap().map(|entry| entry.unwrap().path()).collect()
+}
+
+fn inode(file: &Path) -> Option<u64> {
+    file.metadata().ok().map(|metadata| metadata.ino())
 }

@@ -8,7 +8,7 @@ use std::process::{Command, ExitStatus, Output, Stdio};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::components::compiled;
+use crate::components::{cache_dir, compiled};
 use crate::launch::{ChildProcess, free_port, node_config};
 use crate::product::Product;
 use crate::waiting::{until, until_some};
@@ -194,7 +194,7 @@ impl<P: Product> Nodes<P> {
             .env_remove("ZRAFT_IDENTITY")
             .env("XDG_CACHE_HOME", self.dir.path().join("cache"))
             // Replays then compile each component only once, as they do in the scripts of `zraft bisect`.
-            .env("ZRAFT_BISECT_COMPILED", self.dir.path().join("compiled"))
+            .env("ZRAFT_BISECT_COMPILED", cache_dir())
             .envs([SMALL_PAGES])
             .envs(self.variables.clone());
         command
@@ -259,12 +259,10 @@ impl<P: Product> Nodes<P> {
     /// Puts a precompiled component into the cache of every node that has been started. Compilation takes seconds, and
     /// few tests are about it.
     pub fn provide_compiled(&self, component: &[u8]) {
-        let Some((file, compiled)) = compiled::<P>(component) else { return };
+        let Some(file) = compiled::<P>(component) else { return };
         let dirs = (0..self.addresses.len()).map(|number| self.data(number).join("compiled"));
-        let of_replays = self.dir.path().join("compiled");
-        std::fs::create_dir_all(&of_replays).unwrap();
-        for dir in dirs.filter(|dir| dir.is_dir()).chain([of_replays]) {
-            std::fs::write(dir.join(&file), &*compiled).unwrap();
+        for dir in dirs.filter(|dir| dir.is_dir()) {
+            std::fs::copy(&file, dir.join(file.file_name().unwrap())).unwrap();
         }
     }
 

@@ -4,7 +4,7 @@ use std::fmt::{Debug, Display};
 use std::path::Path;
 use std::str::FromStr;
 
-/// What the harness needs of `zraft`. [`define_nodes!`](crate::define_nodes) implements it.
+/// What the harness needs of `zraft`. [`define_product!`](crate::define_product) implements it.
 pub trait Product {
     type NodeAddr: Display + FromStr<Err: Debug>;
     type PeerId: Display + FromStr<Err: Debug>;
@@ -20,6 +20,9 @@ pub trait Product {
     /// Creates a key-value client with a light session.
     fn kv(client: Self::Client, peers: Vec<Self::PeerId>) -> Self::Kv;
 
+    /// The digest with which the names of a component's files begin.
+    fn digest(component: &[u8]) -> String;
+
     /// Compiles a component into the cache directory `dir`. Returns whether it compiles.
     fn compile(component: &[u8], dir: &Path) -> bool;
 }
@@ -31,6 +34,14 @@ macro_rules! define_nodes {
     () => {
         pub type Nodes = $crate::nodes::Nodes<Zraft>;
 
+        $crate::define_product!();
+    };
+}
+
+/// Defines the type `Zraft`, which implements [`Product`].
+#[macro_export]
+macro_rules! define_product {
+    () => {
         pub enum Zraft {}
 
         impl $crate::product::Product for Zraft {
@@ -48,6 +59,10 @@ macro_rules! define_nodes {
 
             fn kv(client: Self::Client, peers: Vec<Self::PeerId>) -> Self::Kv {
                 zraft::client::Kv::new(zraft::client::LightSession::new(client, peers))
+            }
+
+            fn digest(component: &[u8]) -> String {
+                zraft::types::Digest::of(component).to_string()
             }
 
             fn compile(component: &[u8], dir: &std::path::Path) -> bool {

@@ -96,8 +96,8 @@ fn an_inspection_shows_the_functions_and_the_cost_of_a_start() {
 
 #[test]
 fn a_service_is_rejected_where_a_backend_is_required() {
-    assert_eq!(WASM.1.compile(&COMPONENT).unwrap_err(), ComponentError::IsService);
+    assert_eq!(WASM.compile(&COMPONENT).unwrap_err(), ComponentError::IsService);
     let without_functions = wat::parse_str("(component)").unwrap();
-    let message = WASM.1.compile(&without_functions).unwrap_err().to_string();
+    let message = WASM.compile(&without_functions).unwrap_err().to_string();
     assert!(message.contains("nor functions of its own as a service does"), "{message}");
 }

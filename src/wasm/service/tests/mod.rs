@@ -9,9 +9,9 @@ mod rollback;
 
 use std::sync::LazyLock;
 
-use tempfile::TempDir;
 use wit_component::{StringEncoding, embed_component_metadata};
 use wit_parser::Resolve;
+use zraft_test_support::components::cache_dir;
 
 use super::WasmService;
 use crate::wasm::{ComponentError, Wasm, WasmComponent, to_component};
@@ -19,11 +19,7 @@ use crate::wasm::{ComponentError, Wasm, WasmComponent, to_component};
 const WIT: &str = include_str!("service.wit");
 const CODE: &str = include_str!("service.wat");
 
-static WASM: LazyLock<(TempDir, Wasm)> = LazyLock::new(|| {
-    let cache = tempfile::tempdir().unwrap();
-    let wasm = Wasm::in_process(cache.path()).unwrap();
-    (cache, wasm)
-});
+static WASM: LazyLock<Wasm> = LazyLock::new(|| Wasm::in_process(cache_dir()).unwrap());
 static COMPONENT: LazyLock<Vec<u8>> = LazyLock::new(|| component(WIT, CODE));
 static SERVICE: LazyLock<WasmService> = LazyLock::new(|| service(&COMPONENT).unwrap());
 
@@ -39,7 +35,7 @@ fn component(wit: &str, code: &str) -> Vec<u8> {
 }
 
 fn service(component: &[u8]) -> Result<WasmService, ComponentError> {
-    match WASM.1.compile_component(component)? {
+    match WASM.compile_component(component)? {
         WasmComponent::Service(service) => Ok(service),
         WasmComponent::Backend(_) => panic!("it is a service"),
     }

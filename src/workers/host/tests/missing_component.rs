@@ -6,7 +6,7 @@ use crate::store::Components;
 impl TestPeer {
     /// Returns a host after a restart of the node, which has loaded no component yet.
     fn restarted_host(&self) -> MachineHost {
-        let wasm = Wasm::in_process(&self.dir.path().join("compiled")).unwrap();
+        let wasm = Wasm::in_process(cache_dir()).unwrap();
         let registry = Arc::new(ComponentRegistry::new(wasm, self.store.components()));
         MachineHost::new(
             PEER,

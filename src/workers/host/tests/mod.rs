@@ -16,15 +16,14 @@ mod spares;
 mod views;
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
 use std::path::Path;
-use std::sync::LazyLock;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tempfile::TempDir;
 use tokio::sync::oneshot;
+use zraft_test_support::components::cache_dir;
 
 use super::*;
 use crate::machine::{Budget, Command, Factory, GuestFault, Outcome, Ruling, Rulings, Run};
@@ -44,14 +43,6 @@ use crate::workers::task::{ReadTask, SnapshotTask};
 
 const HOSTILE: &[u8] = include_bytes!("../../../../tests/components/hostile.wasm");
 const PEER: Incarnation = Incarnation(7);
-
-/// The name and contents of the component's cache file. Compiling it takes longer than most tests.
-static COMPILED: LazyLock<(OsString, Vec<u8>)> = LazyLock::new(|| {
-    let dir = tempfile::tempdir().unwrap();
-    Wasm::in_process(dir.path()).unwrap().compile(HOSTILE).unwrap();
-    let file = dir.path().read_dir().unwrap().next().unwrap().unwrap();
-    (file.file_name(), std::fs::read(file.path()).unwrap())
-});
 
 struct Sink(Sender<Completion>);
 
@@ -82,9 +73,7 @@ impl TestPeer {
         let (store, _) = Store::open(options(dir.path()), Box::new(Sink(sender))).unwrap();
         let component = Digest::of(HOSTILE);
         store.components().put(component, HOSTILE).unwrap();
-        let compiled = dir.path().join("compiled");
-        let wasm = Wasm::in_process(&compiled).unwrap();
-        std::fs::write(compiled.join(&COMPILED.0), &COMPILED.1).unwrap();
+        let wasm = Wasm::in_process(cache_dir()).unwrap();
         let registry = Arc::new(ComponentRegistry::new(wasm, store.components()));
         let genesis = Genesis { cluster: ClusterId(1), component, config: Bytes::new(), settings: Settings::default() };
         store.create_peer(PEER, Bytes::new(), Write::bootstrap(Configuration::default(), 0));

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha12Rng;
+use zraft_test_support::components::cache_dir;
 
 use super::*;
 use crate::feature_level::FeatureLevel;
@@ -61,8 +62,7 @@ struct Pair {
 impl Pair {
     /// Has its own engine, so that other tests do not evict its idle instances.
     fn of(bytes: &[u8]) -> Self {
-        let cache = tempfile::tempdir().unwrap();
-        Self::in_engine(&Wasm::in_process(cache.path()).unwrap(), bytes)
+        Self::in_engine(&Wasm::in_process(cache_dir()).unwrap(), bytes)
     }
 
     fn in_engine(wasm: &Wasm, bytes: &[u8]) -> Self {
@@ -235,7 +235,7 @@ fn a_component_with_other_state_always_gets_fresh_instances() {
     on_guest_thread(|| {
         for (number, (bytes, obstacle)) in cases.into_iter().enumerate() {
             assert_eq!(instrument(&bytes, Digest::of(&bytes)).err(), Some(obstacle), "case {number}");
-            let mut pair = Pair::in_engine(&WASM.1, &bytes);
+            let mut pair = Pair::in_engine(&WASM, &bytes);
             assert!((0..4).all(|_| pair.command("run", &[0]).result.is_ok()), "case {number}");
             assert_eq!(pair.meter.rolled_back_calls(), 0, "case {number}");
         }
@@ -314,8 +314,7 @@ fn an_instance_is_dropped_when_it_has_many_written_pages_or_was_copied_often() {
 #[test]
 fn idle_instances_of_many_services_never_exhaust_the_pool() {
     const CACHE_BYTES: usize = 16 << 20;
-    let cache = tempfile::tempdir().unwrap();
-    let wasm = Wasm::in_process(cache.path()).unwrap().with_instance_cache_bytes(CACHE_BYTES);
+    let wasm = Wasm::in_process(cache_dir()).unwrap().with_instance_cache_bytes(CACHE_BYTES);
     let load = |_| match wasm.compile_component(&LEAKY) {
         Ok(WasmComponent::Service(service)) => service,
         other => panic!("{other:?}"),
@@ -401,8 +400,7 @@ fn a_trial_is_not_recorded_and_stops_early() {
 
 #[test]
 fn the_setting_turns_rollback_off() {
-    let cache = tempfile::tempdir().unwrap();
-    let wasm = Wasm::in_process(cache.path()).unwrap().without_rollback();
+    let wasm = Wasm::in_process(cache_dir()).unwrap().without_rollback();
     assert_eq!(wasm.check_rollback(), Err("the setting `rollback` is off".to_owned()));
     let Ok(WasmComponent::Service(service)) = wasm.compile_component(&LEAKY) else { panic!("no service") };
     on_guest_thread(move || {
