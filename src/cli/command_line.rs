@@ -31,8 +31,11 @@ fn without_empty_variables(command: Command) -> Command {
 
 /// Moves options before the values of a command that takes any value.
 fn options_first(command: &Command, arguments: Vec<OsString>) -> Vec<OsString> {
-    // Building propagates the global options to subcommands, and adds `--help`.
-    let mut command = command.clone();
+    let Some(family) = arguments.iter().skip(1).find_map(|word| command.find_subcommand(word)) else {
+        return arguments;
+    };
+    // Building propagates the global options to subcommands, and adds `--help`. It is too slow to do for all of them.
+    let mut command = Command::new("zraft").args(command.get_arguments()).subcommand(family);
     command.build();
     let (mut leaf, mut begin) = (&command, 1);
     while leaf.has_subcommands() {
