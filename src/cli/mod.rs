@@ -24,6 +24,8 @@ use crate::wasm::COMPILE_COMMAND;
 use common::output::Output;
 
 pub use allocator::allocate_for_nodes;
+#[doc(hidden)]
+pub use operate::status::status_for_tests;
 
 /// The parsed command line.
 #[derive(Debug, Parser)]

@@ -13,11 +13,13 @@ use crate::cli::common::fleet::Members;
 use crate::cli::common::output::{Failure, Output};
 use crate::cli::common::runtime::block_on;
 use crate::cli::common::units;
+use crate::client::Client;
 use crate::feature_level::FeatureLevel;
 use crate::protocol::{
     ComponentMemory, FollowerContact, FollowerStatus, NodeReport, NodeStatus, PeerStatus, ServiceUsage,
     SnapshotProgress, UpgradeStatus,
 };
+use crate::transport::{Credentials, TlsFiles};
 use crate::types::{HashChain, Index, NodeAddr, ParseError, PeerId};
 
 #[derive(Debug, Args)]
@@ -106,6 +108,18 @@ impl Status {
             unreachable.map_or(Ok(()), |error| Err(error.into()))
         })
     }
+}
+
+/// What `zraft status --json` prints of a node, or `None` if that fails. It spares zraft's own tests a process for each
+/// poll, and is not part of the API.
+#[doc(hidden)]
+#[must_use]
+pub fn status_for_tests(files: &TlsFiles, node: &NodeAddr) -> Option<Value> {
+    let fetch = async {
+        let client = Client::new(Credentials::load(files)?)?;
+        Ok(as_json(&client.status(node).await?, &client.report(node).await?))
+    };
+    block_on(fetch).ok()
 }
 
 fn as_text(status: &NodeStatus, report: &NodeReport, now: SystemTime) -> String {

@@ -1,7 +1,9 @@
 //! What all launchers of nodes have in common: the configuration, the ports and the processes.
 
+use std::fs::{self, Permissions};
 use std::io;
 use std::net::{TcpListener, UdpSocket};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus};
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -18,6 +20,16 @@ pub fn node_config(address: &str, log_dir: &Path, certs: &Path) -> String {
         log_dir = log_dir.display(),
         certs = certs.display(),
     )
+}
+
+/// Saves the certificate of a client's name or a node's address, as `zraft cert` does.
+pub fn save_certificate(certs: &Path, name: &str, cert_pem: &str, key_pem: &str) {
+    let stem = name.replace(':', "-");
+    fs::write(certs.join(format!("{stem}.pem")), cert_pem).unwrap();
+
+    let key = certs.join(format!("{stem}-key.pem"));
+    fs::write(&key, key_pem).unwrap();
+    fs::set_permissions(key, Permissions::from_mode(0o600)).unwrap();
 }
 
 /// Returns a port that is free for UDP and TCP. It is not ephemeral, so it stays free while its node is down.

@@ -1,5 +1,4 @@
-//! The test harness. It runs nodes as processes of the real binary on the loopback interface, with certificates from
-//! `zraft cert`.
+//! The test harness. It runs nodes as processes of the real binary on the loopback interface, with a CA of their own.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -44,11 +43,7 @@ impl<P: Product> Nodes<P> {
         let nodes =
             Self { dir, data_dir, addresses, processes: (0..count).map(|_| None).collect(), variables: Vec::new() };
         nodes.run_ok(&["cert", "ca"]);
-        nodes.run_ok(&["cert", "client", "admin", "--admin"]);
-        nodes.run_ok(&["cert", "client", "alice"]);
-        for number in 0..count {
-            nodes.run_ok(&["cert", "node", &nodes.addresses[number].to_string()]);
-        }
+        P::issue_certificates(&nodes.certs(), &nodes.addresses);
         nodes
     }
 
@@ -97,7 +92,7 @@ impl<P: Product> Nodes<P> {
             .stderr(log);
         self.processes[number] = Some(ChildProcess::spawn(&mut command).unwrap());
 
-        until("the node answers", || self.zraft(&["status", address.as_str()]).status.success());
+        until("the node answers", || self.node_status(&address).is_some());
     }
 
     /// Gives a stopped node a new address and certificate. Returns the change in the format of `zraft store readdress`.
@@ -266,11 +261,18 @@ impl<P: Product> Nodes<P> {
         }
     }
 
-    /// Returns a peer's status from `zraft status --json`, or `None` if its node is down or has no such peer.
+    /// Returns a peer's status as in `zraft status --json`, or `None` if its node is down or has no such peer.
     pub fn status(&self, peer: &P::PeerId) -> Option<Value> {
-        let output = self.zraft(&["status", "--json", &peer.to_string()]);
-        let status: Value = serde_json::from_slice(&output.stdout).ok()?;
-        output.status.success().then(|| status["peers"][0].clone())
+        let peer = peer.to_string();
+        let (name, node) = peer.split_once('@').unwrap();
+        let has_name = |status: &&Value| status["peer"].as_str().unwrap().split('@').next() == Some(name);
+        self.node_status(node)?["peers"].as_array().unwrap().iter().find(has_name).cloned()
+    }
+
+    fn node_status(&self, node: &str) -> Option<Value> {
+        let certs = self.certs();
+        // The caller's thread might be in a runtime.
+        std::thread::scope(|scope| scope.spawn(|| P::status(&certs, node)).join().unwrap())
     }
 
     /// Waits until a cluster has a leader, and returns the number of its node.

@@ -4,6 +4,8 @@ use std::fmt::{Debug, Display};
 use std::path::Path;
 use std::str::FromStr;
 
+use serde_json::Value;
+
 /// What the harness needs of `zraft`. [`define_product!`](crate::define_product) implements it.
 pub trait Product {
     type NodeAddr: Display + FromStr<Err: Debug>;
@@ -19,6 +21,12 @@ pub trait Product {
 
     /// Creates a key-value client with a light session.
     fn kv(client: Self::Client, peers: Vec<Self::PeerId>) -> Self::Kv;
+
+    /// Issues the certificates of `admin`, `alice` and the nodes, with the CA in `certs`.
+    fn issue_certificates(certs: &Path, nodes: &[Self::NodeAddr]);
+
+    /// What `zraft status --json` prints for the admin. Must not be called within a runtime.
+    fn status(certs: &Path, node: &str) -> Option<Value>;
 
     /// The digest with which the names of a component's files begin.
     fn digest(component: &[u8]) -> String;
@@ -59,6 +67,26 @@ macro_rules! define_product {
 
             fn kv(client: Self::Client, peers: Vec<Self::PeerId>) -> Self::Kv {
                 zraft::client::Kv::new(zraft::client::LightSession::new(client, peers))
+            }
+
+            fn issue_certificates(certs: &std::path::Path, nodes: &[Self::NodeAddr]) {
+                use zraft::transport::issue::{CertificateAuthority, Issued};
+
+                let read = |file| std::fs::read_to_string(certs.join(file)).unwrap();
+                let ca = CertificateAuthority::load(&read("ca.pem"), &read("ca-key.pem")).unwrap();
+                let save = |name: &str, issued: Issued| {
+                    $crate::launch::save_certificate(certs, name, &issued.cert_pem, &issued.key_pem);
+                };
+                save("admin", ca.issue_admin("admin", 365).unwrap());
+                save("alice", ca.issue_client("alice", 365).unwrap());
+                for node in nodes {
+                    save(node.as_str(), ca.issue_node(node, &[], 365).unwrap());
+                }
+            }
+
+            fn status(certs: &std::path::Path, node: &str) -> Option<serde_json::Value> {
+                let files = zraft::transport::TlsFiles::in_folder(certs, "admin");
+                zraft::cli::status_for_tests(&files, &node.parse().unwrap())
             }
 
             fn digest(component: &[u8]) -> String {

@@ -7,7 +7,7 @@ pub const MAX_WAIT: Duration = Duration::from_secs(30);
 /// Timeout for whatever needs seconds of CPU time: compilations and snapshots, which yield to the other tests, and
 /// polling, which spawns processes. On a slow and busy machine, one compilation takes 20 s.
 pub const MAX_WORK: Duration = Duration::from_secs(180);
-/// The bounds of the polling interval, which grows with the wait. Most checks spawn a process, which costs 25 ms of CPU
+/// The bounds of the polling interval, which grows with the wait. Some checks spawn a process, which costs 25 ms of CPU
 /// time, and so delays what the test is waiting for.
 const MIN_POLL: Duration = Duration::from_millis(50);
 const MAX_POLL: Duration = Duration::from_millis(500);
