@@ -23,15 +23,26 @@ fn report_of_upgrade(
     config: &str,
     samples: Option<&str>,
 ) -> Report {
-    let plan = Plan {
+    report_of_plan(component, &plan(earlier, config, samples))
+}
+
+pub(crate) fn report_with_seed(component: &'static [u8], seed: u64) -> Report {
+    report_of_plan(component, &Plan { seed, ..plan(None, "", None) })
+}
+
+fn plan(earlier: Option<&'static [u8]>, config: &str, samples: Option<&str>) -> Plan {
+    Plan {
         config: Bytes::copy_from_slice(config.as_bytes()),
         settings: Settings { budgets: SMALL, ..Settings::default() },
         samples: samples.map(|text| samples::parse(text).unwrap()),
         earlier: earlier.map(|component| Earlier { component: Bytes::from_static(component), migration: None }),
         steps: 200,
         seed: 1,
-    };
-    run_with_cache(&Bytes::from_static(component), &plan, cache_dir(), Compiler::InProcess).unwrap()
+    }
+}
+
+fn report_of_plan(component: &'static [u8], plan: &Plan) -> Report {
+    run_with_cache(&Bytes::from_static(component), plan, cache_dir(), Compiler::InProcess).unwrap()
 }
 
 fn broken_promises(report: &Report) -> Vec<Promise> {

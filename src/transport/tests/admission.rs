@@ -159,10 +159,10 @@ async fn a_host_name_is_resolved_and_a_silent_address_does_not_stop_the_dial() {
 }
 
 #[tokio::test]
+#[ignore = "needs IPv6"]
 async fn an_ipv6_node_is_dialed_by_its_bracketed_address() {
     let ca = authority();
-    // A machine without IPv6 has nothing to test here.
-    let Ok(socket) = bind("[::1]:0".parse().unwrap()) else { return };
+    let socket = bind("[::1]:0".parse().unwrap()).unwrap();
     let addr: NodeAddr = socket.local_addr().unwrap().to_string().parse().unwrap();
     let issued = ca.issue_node(&addr, &[], 1).unwrap();
     let server = Endpoint::server_on(socket, credentials(&ca, &issued), Limits::default()).unwrap();

@@ -58,10 +58,8 @@ mod tests {
 
     /// Tests cannot make the kernel merge pages, so this reads the flags of the mapping.
     #[test]
+    #[ignore = "needs transparent huge pages"]
     fn a_tracked_memory_gets_no_huge_pages() {
-        if !std::path::Path::new("/sys/kernel/mm/transparent_hugepage").exists() {
-            return;
-        }
         let buffer = vec![1_u8; 1 << 20];
         let memory = &buffer[buffer.as_ptr().align_offset(64 << 10)..][..128 << 10];
         WrittenPages::track(memory).unwrap();

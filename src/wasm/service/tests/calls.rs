@@ -226,7 +226,7 @@ fn calls_of_wasi_cost_fuel() {
 
 #[test]
 fn threads_wait_when_the_pool_has_no_free_slot() {
-    let Some(pool) = Pool::new(0) else { return };
+    let pool = Pool::new(0).expect("this test needs the address space for a pool");
     let component = wasmtime::component::Component::new(&pool.engine, &COMPONENT[..]).unwrap();
     let digest = Digest::of(&COMPONENT);
     let pooled = Instances { slots: Some(pool.slots), rollback: None };

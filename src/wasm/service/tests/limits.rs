@@ -46,14 +46,15 @@ const CODE: &str = r#"(module
 const EARLIER: FeatureLevel = FeatureLevel::SERVICES;
 const PRESENT: FeatureLevel = FeatureLevel::SERVICE_LIMITS;
 
-/// Loads the service with these table limits, once outside the pool and once in it. `None` if this host has no pool.
-fn in_both_engines(table: &str) -> Option<[WasmService; 2]> {
-    let (bytes, pool) = (component(WIT, &CODE.replace("TABLE", table)), Pool::new(0)?);
+/// Loads the service with these table limits, once outside the pool and once in it.
+fn in_both_engines(table: &str) -> [WasmService; 2] {
+    let bytes = component(WIT, &CODE.replace("TABLE", table));
+    let pool = Pool::new(0).expect("these tests need the address space for a pool");
     let pooled = Instances { slots: Some(pool.slots), rollback: None };
-    Some([(new_engine().unwrap(), Instances::default()), (pool.engine, pooled)].map(|(engine, instances)| {
+    [(new_engine().unwrap(), Instances::default()), (pool.engine, pooled)].map(|(engine, instances)| {
         let component = wasmtime::component::Component::new(&engine, &bytes).unwrap();
         WasmService::new(&engine, &component, (&bytes, Digest::of(&bytes)), instances, Watchdog::default()).unwrap()
-    }))
+    })
 }
 
 /// Returns a new service at this level, and an encoded call with one numeric argument.
@@ -85,7 +86,7 @@ fn query(service: &WasmService, level: FeatureLevel, function: &str, number: u32
 fn tables_and_memories_end_at_the_same_size_with_and_without_the_pool() {
     on_guest_thread(|| {
         for (table, most) in [("0", 1 << 20), ("0 50000", 50_000), ("0 1048576", 1 << 20), ("0 2000000", 1 << 20)] {
-            let Some([fresh, pooled]) = in_both_engines(table) else { return };
+            let [fresh, pooled] = in_both_engines(table);
             for (function, most) in [("grow-table", most), ("grow-memory", 4095)] {
                 for number in [most, most + 1, 70_000, 3_000_000, u32::MAX] {
                     let reply = command(&pooled, PRESENT, function, number);
@@ -100,12 +101,12 @@ fn tables_and_memories_end_at_the_same_size_with_and_without_the_pool() {
 #[test]
 fn entries_of_earlier_levels_grow_tables_as_they_did_on_that_node() {
     on_guest_thread(|| {
-        let Some([fresh, pooled]) = in_both_engines("0") else { return };
+        let [fresh, pooled] = in_both_engines("0");
         assert!(command(&fresh, EARLIER, "grow-table", 40_000).is_ok());
         assert!(command(&pooled, EARLIER, "grow-table", 32_768).is_ok());
         let refusal = "trap: it asked for a table of 40000 elements, and was built with a maximum of 32768";
         assert_eq!(command(&pooled, EARLIER, "grow-table", 40_000), Err(refusal.to_owned()));
-        let Some([_, large]) = in_both_engines("40000") else { return };
+        let [_, large] = in_both_engines("40000");
         assert!(command(&large, EARLIER, "grow-table", 1).is_ok(), "it did not fit into the pool");
     });
 }

@@ -161,7 +161,7 @@ fn random_name(messages: RandomMessages) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::check::tests::{BROKEN, COUNTER, report_of};
+    use crate::check::tests::{BROKEN, COUNTER, report_of, report_with_seed};
 
     #[test]
     fn the_text_has_the_verdicts_the_findings_and_what_was_not_tested() {
@@ -178,14 +178,11 @@ mod tests {
 
     #[test]
     fn a_report_depends_only_on_the_seed_and_includes_the_usage() {
-        let text = |seed| {
-            let mut report = report_of(BROKEN, "", None);
-            report.seed = seed;
-            as_text(&report, Path::new("it"))
-        };
-        assert_eq!(text(1), text(1));
-        let report = report_of(BROKEN, "", None);
-        let json = as_json(&report, Path::new("it"));
+        let json_of = |seed| as_json(&report_with_seed(BROKEN, seed), Path::new("it"));
+        let json = json_of(1);
+        assert_eq!(json, json_of(1));
+        assert_ne!(json["run"], json_of(2)["run"]);
+
         assert_eq!((&json["passed"], &json["promises"][0]["verdict"]), (&true.into(), &"kept".into()));
         let most = |what: &str| json["run"][what]["most"].as_u64().unwrap();
         for what in ["apply_fuel", "query_fuel", "chunk_fuel", "memory_bytes"] {
