@@ -164,7 +164,7 @@ fn messages_with_a_wrong_cluster_sender_or_receiver_change_nothing() {
                 .await;
             }
         }
-        assert!(lines_with(&nodes, &leader.peer, REFUSED) > 0);
+        nodes.until_logged(number_of(&nodes, &leader.peer), REFUSED);
         for peer in &peers {
             assert!(status(&client, peer).await.term < Term(FAR), "{peer} has accepted it");
         }

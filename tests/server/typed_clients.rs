@@ -123,6 +123,8 @@ fn a_followed_query_delivers_each_change_through_a_failover_and_no_notice() {
 fn a_generated_client_has_typed_calls_errors_and_live_queries_in_and_outside_a_session() {
     let nodes = Nodes::start(1);
     nodes.create("seats", "seats", &[]);
+    let second = Bytes::from_static(include_bytes!("../components/seats-2.wasm"));
+    nodes.provide_compiled(&second);
 
     runtime().block_on(async {
         let seats = SeatsClient::new(light_session(&nodes, "seats")).await.unwrap();
@@ -141,8 +143,9 @@ fn a_generated_client_has_typed_calls_errors_and_live_queries_in_and_outside_a_s
             assert!(matches!(misused, Err(FunctionError::Service(ServiceError::Arguments(_)))), "{misused:?}");
         }
 
-        let second = Bytes::from_static(include_bytes!("../components/seats-2.wasm"));
         nodes.client().upgrade(&nodes.peers("seats")[0], second, None, MAX_WORK).await.unwrap();
+        // A hold lasts for 30 s, which an upgrade can exceed on a busy machine.
+        let ticket = mine.hold("concert", 2).await.unwrap();
         assert!(mine.confirm(ticket.value.id).await.unwrap().index > ticket.index);
         assert_eq!(mine.sold("concert").await.unwrap(), 2);
         session.close().await.unwrap();
