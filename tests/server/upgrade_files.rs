@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use zraft::types::{Digest, PeerId};
 
 use crate::harness::{KV, Nodes, runtime, until};
+use crate::load::put_surely;
 use crate::upgrade::{kv_with, until_on, until_runs, write_component};
 
 /// Options that make peers take a snapshot early.
@@ -144,7 +145,12 @@ fn a_node_whose_component_the_others_no_longer_have_gets_their_state() {
     // Stop as soon as the others have dropped the entry that needs the second component, so that they still have the
     // log after the stopped node's snapshot.
     until("the logs do not need the second component", || {
-        nodes.run_ok(&["kv", "put", &peers[rest[0]].to_string(), "second", "x"]);
+        runtime().block_on(async {
+            let kv = nodes.kv("kv");
+            for _ in 0..10 {
+                put_surely(&kv, "second", b"x".to_vec()).await;
+            }
+        });
         let first = |number: &usize| nodes.status(&peers[*number]).and_then(|status| status["first"].as_u64());
         rest.iter().all(|number| first(number).is_some_and(|first| first > moved_at))
     });

@@ -36,7 +36,7 @@ impl Content {
     }
 
     pub fn resize(&mut self, size: usize) {
-        self.current.resize(size, 0);
+        set_len(&mut self.current, size);
         self.unsynced.push(Change::Resize(size));
     }
 
@@ -56,7 +56,7 @@ impl Content {
     pub fn sync(&mut self) {
         for change in self.unsynced.drain(..) {
             match change {
-                Change::Resize(size) => self.durable.resize(size, 0),
+                Change::Resize(size) => set_len(&mut self.durable, size),
                 Change::Write { offset, data } => put(&mut self.durable, offset, &data),
             }
         }
@@ -67,7 +67,7 @@ impl Content {
     pub fn fail_sync(&mut self, share: f64, rng: &mut ChaCha8Rng) {
         for change in self.unsynced.drain(..) {
             match change {
-                Change::Resize(size) => self.durable.resize(size, 0),
+                Change::Resize(size) => set_len(&mut self.durable, size),
                 Change::Write { offset, data } => {
                     self.failed.extend(offset / PAGE_BYTES..(offset + data.len()).div_ceil(PAGE_BYTES));
                     for (start, sector) in sectors(offset, &data) {
@@ -102,7 +102,7 @@ impl Content {
     pub fn cut(&mut self, share: f64, rng: &mut ChaCha8Rng) {
         for change in self.unsynced.drain(..) {
             match change {
-                Change::Resize(size) if rng.random_bool(share) => self.durable.resize(size, 0),
+                Change::Resize(size) if rng.random_bool(share) => set_len(&mut self.durable, size),
                 Change::Resize(_) => {}
                 Change::Write { offset, data } => {
                     for (start, sector) in sectors(offset, &data) {
@@ -117,9 +117,15 @@ impl Content {
     }
 }
 
+/// Like `Vec::resize`, which writes byte by byte in an unoptimized build.
+fn set_len(content: &mut Vec<u8>, size: usize) {
+    content.truncate(size);
+    content.extend_from_slice(&vec![0; size - content.len()]);
+}
+
 fn put(content: &mut Vec<u8>, offset: usize, data: &[u8]) {
     if content.len() < offset + data.len() {
-        content.resize(offset + data.len(), 0);
+        set_len(content, offset + data.len());
     }
     content[offset..offset + data.len()].copy_from_slice(data);
 }
