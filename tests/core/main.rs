@@ -1,6 +1,7 @@
-//! Tests of the sans-IO layers (`raft`, `machine`, `replica`), and of the store on simulated disks.
+//! Tests of the sans-IO layers (`raft`, `machine`, `replica`), of the store on simulated disks, and of the checkers.
 
 mod bounds;
+mod chaos;
 mod clocks;
 #[cfg(feature = "store")]
 mod cuts;

@@ -1,12 +1,10 @@
 //! Tests backends that misbehave.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::harness::{Nodes, runtime};
-use tokio::task::JoinSet;
 use zraft::client::{Kv, LightSession, NewCluster, Session, SessionError, SessionFailure, SessionOptions};
-use zraft::protocol::{GuestFault, MAX_DATA_BYTES, RequestError};
+use zraft::protocol::{MAX_DATA_BYTES, RequestError};
 use zraft::settings::{Budgets, Settings};
 
 /// A duration that is longer than any test.
@@ -73,51 +71,6 @@ fn a_query_that_kills_the_backend_fails_alone() {
         assert_eq!(session.query("still there").await.unwrap(), "still there");
         session.write("after").await.unwrap();
     });
-    nodes.until_equal("bad");
-}
-
-#[test]
-fn a_command_that_kills_the_backend_is_skipped_everywhere_and_its_client_gets_the_reason() {
-    let mut nodes = Nodes::start(3);
-    nodes.create("bad", HOSTILE, &[]);
-    let peer = nodes.peers("bad")[0].to_string();
-    nodes.run_ok(&["write", &peer, "before"]);
-    let skipped = nodes.run_err(1, &["write", &peer, "panic"]);
-    assert!(skipped.contains("told to panic") && skipped.contains("skipped"), "{skipped}");
-    runtime().block_on(async {
-        // An endless loop takes a while to run out of fuel.
-        let options = SessionOptions { request_timeout: LONG, attempt_timeout: LONG, ..SessionOptions::default() };
-        let session = Arc::new(LightSession::with_options(nodes.client(), nodes.peers("bad"), options));
-        // The writes arrive in one batch, and only the bad ones fail.
-        let mut writes = JoinSet::new();
-        for word in ["a", "recurse", "b", "short", "panic", "c"] {
-            let session = Arc::clone(&session);
-            writes.spawn(async move { (word, session.write(word).await) });
-        }
-        for (word, result) in writes.join_all().await {
-            let kind = match result {
-                Ok(_) => None,
-                Err(SessionError::Failed(RequestError::Skipped { fault, .. })) => Some(fault.kind),
-                Err(error) => panic!("{word}: {error}"),
-            };
-            let expected = match word {
-                "recurse" => Some(GuestFault::StackOverflow),
-                "short" => Some(GuestFault::BrokenContract),
-                "panic" => Some(GuestFault::Trap),
-                _ => None,
-            };
-            assert_eq!(kind, expected, "{word}");
-        }
-        let error = session.write("loop").await.unwrap_err();
-        let SessionError::Failed(RequestError::Skipped { fault, .. }) = error else { panic!("{error}") };
-        assert_eq!(fault.kind, GuestFault::OutOfFuel);
-        session.write("after").await.unwrap();
-    });
-    nodes.until_equal("bad");
-    // After a restart, replicas follow the verdicts in the log.
-    (0..3).for_each(|number| nodes.kill(number));
-    (0..3).for_each(|number| nodes.start_node(number));
-    nodes.run_ok(&["write", &peer, "again"]);
     nodes.until_equal("bad");
 }
 

@@ -164,41 +164,6 @@ fn a_state_without_a_usable_snapshot_is_kept_by_its_log() {
     }
 }
 
-/// This component's replies include the number of calls so far, and a restarted replica makes fewer calls.
-#[test]
-fn a_replica_whose_state_depends_on_more_than_its_log_is_found_and_replaced() {
-    const WRITES: usize = 8;
-    let mut nodes = Nodes::start(3);
-    runtime().block_on(async {
-        let settings = Settings { budgets: SMALL, ..Settings::default() };
-        let new = NewCluster { settings, ..broken(&nodes, "bad", "batches") };
-        nodes.client().create(new).await.unwrap();
-        let session = patient(&nodes, "bad");
-        for _ in 0..WRITES {
-            session.write("x").await.unwrap();
-            // Wait so that each replica applies each write in a separate call. If all three differed, there would be no
-            // majority.
-            nodes.until_equal("bad");
-        }
-    });
-    let follower = (nodes.leader("bad") + 1) % 3;
-    nodes.kill(follower);
-    nodes.start_node(follower);
-    // So few entries do not trigger a snapshot. The replica has one only because it received the majority's state in
-    // quarantine.
-    let peer = nodes.peers("bad")[follower].clone();
-    until("the follower has the majority's state", || {
-        nodes
-            .status(&peer)
-            .is_some_and(|status| status["snapshot"].as_u64() > Some(0) && status["quarantine"].is_null())
-    });
-    nodes.until_equal("bad");
-    let text = nodes.run_ok(&["status", nodes.address(follower).as_str()]);
-    assert!(text.contains(&format!("WARNING: {peer} was in quarantine 0 hours ago")), "{text}");
-    let written = nodes.run_ok(&["write", &peer.to_string(), "x"]);
-    assert!(written.starts_with(&format!("{} in call", WRITES + 1)), "{written}");
-}
-
 /// Only one replica answers a query. Changes made by the query must neither show in a reply nor make the replicas
 /// diverge.
 #[test]

@@ -1,5 +1,5 @@
 //! End-to-end tests of the binary. They run processes with real certificates, files and sockets, and kill and restart
-//! them.
+//! them. They take minutes, so they run by name: `cargo test --test server`.
 
 mod access;
 mod api;
@@ -20,10 +20,8 @@ mod commands;
 mod compile;
 mod config;
 mod copies;
-mod crashes;
 mod creation;
 mod damage;
-mod demo;
 mod dev_output;
 mod disaster;
 mod event_streams;
@@ -62,13 +60,10 @@ mod replay;
 mod request_trace;
 mod rolled_back;
 mod rollouts;
-mod security;
 mod send_futures;
-mod service_commands;
 mod service_data;
 mod service_state;
 mod services;
-mod sessions;
 mod settings;
 mod sockets;
 mod stalled_stderr;

@@ -6,6 +6,7 @@
 
 pub mod chaos;
 pub mod components;
+pub mod http;
 pub mod judge;
 pub mod launch;
 pub mod linearizable;
