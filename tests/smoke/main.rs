@@ -4,6 +4,9 @@
 mod bad_components;
 mod crashes;
 mod demo;
+mod history;
+mod outside;
+mod reads;
 mod security;
 mod service_commands;
 mod sessions;
