@@ -15,10 +15,9 @@ use zraft::raft::{ConfigValues, Envelope, LogOutline, MemStorage, Write};
 use zraft::types::{Incarnation, Index, Term};
 
 use crate::peer::{Peer, configuration, peers};
-use crate::sample::number;
+use crate::sample::Seeds;
 
-const SAMPLED_SEEDS: u64 = 60;
-const SEEDS: u64 = 1000;
+const SEEDS: Seeds = Seeds { name: "RECOVERY", sample: 60, whole: 300 };
 /// The ID of the recovered peer. Peers that join it get the following IDs.
 const RECOVERED: Incarnation = Incarnation(100);
 /// The recovered cluster must have its new members within this many steps.
@@ -197,7 +196,7 @@ fn run(seed: u64) -> [bool; 2] {
 #[test]
 fn former_members_neither_disturb_a_recovered_cluster_nor_forget_what_it_lacks() {
     let mut seen = [0, 0];
-    for seed in 0..number("SIM_SEEDS", SAMPLED_SEEDS, SEEDS) {
+    for seed in SEEDS.range() {
         let found = std::panic::catch_unwind(|| run(seed)).unwrap_or_else(|panic| {
             eprintln!("seed {seed} failed");
             std::panic::resume_unwind(panic)

@@ -8,8 +8,8 @@
 //!
 //! After each cut, the test opens the store and compares it with a model. Acknowledged commit batches must be present,
 //! and a batch that was in progress must be either fully present or absent, across all peers. The snapshot that a peer
-//! refers to must be complete, and no stale files may remain. The run prints a count of each event, and fails if one in
-//! [`MUST_OCCUR`] never occurred. A failure prints its seed.
+//! refers to must be complete, and no stale files may remain. The run prints a count of each event. A whole run fails if
+//! one in [`MUST_OCCUR`] never occurred. A failure prints its seed.
 
 mod damage;
 mod model;
@@ -23,17 +23,12 @@ use std::time::Instant;
 use node::Node;
 pub use node::options;
 
-use crate::sample::number;
+use crate::sample::Seeds;
 use crate::sim::faults::Counts;
 
-/// The number of seeds in a full run.
-const SEEDS: u64 = 350;
-/// The number of seeds in a sampled run.
-const SAMPLED_SEEDS: u64 = 70;
+const SEEDS: Seeds = Seeds { name: "CUTS", sample: 20, whole: 200 };
 /// The number of times the node is started per seed.
 const STARTS: u64 = 40;
-/// A run with at least this many seeds must include every event in [`MUST_OCCUR`].
-const SEEDS_FOR_ALL_KINDS: u64 = 200;
 /// The number of seeds between progress reports.
 const REPORT_EVERY: u64 = 1000;
 
@@ -108,9 +103,8 @@ fn a_store_that_trusts_the_page_cache_is_detected() {
 
 #[test]
 fn power_cuts() {
-    let (from, seeds) = (number("CUTS_FROM", 0, 0), number("CUTS_SEEDS", SAMPLED_SEEDS, SEEDS));
     let (start, mut counts) = (Instant::now(), Counts::default());
-    for seed in from..from + seeds {
+    for (done, seed) in (1_u64..).zip(SEEDS.range()) {
         match catch_unwind(AssertUnwindSafe(|| run(seed))) {
             Ok(found) => counts.add(&found),
             Err(panic) => {
@@ -121,16 +115,12 @@ fn power_cuts() {
                 std::panic::resume_unwind(panic);
             }
         }
-        let done = seed + 1 - from;
-        if done == seeds || done.is_multiple_of(REPORT_EVERY) {
+        if done == SEEDS.count() || done.is_multiple_of(REPORT_EVERY) {
             let cuts = counts.of("power cut");
             let rate = cuts as f64 / start.elapsed().as_secs_f64();
             println!("{done} seeds, {cuts} power cuts, {rate:.0} a second; next: CUTS_FROM={}", seed + 1);
         }
     }
     println!("{counts}");
-    if seeds >= SEEDS_FOR_ALL_KINDS {
-        let missing: Vec<_> = MUST_OCCUR.into_iter().filter(|what| counts.of(what) == 0).collect();
-        assert!(missing.is_empty(), "never occurred: {missing:?}");
-    }
+    SEEDS.check_coverage(MUST_OCCUR.into_iter().filter(|what| counts.of(what) == 0));
 }

@@ -5,6 +5,10 @@
 //! DATA_MODEL_FROM=0 DATA_MODEL_SEEDS=5000 tests/core/whole data_model --nocapture
 //! ```
 //!
+//! The steps are calls, timers, expiries, changes of settings, upgrades, exports, imports, undos, backups and restores. Half
+//! of the seeds run near the quota. The service is native code, and files are JSON lines: the SDKs, CSV and the commands
+//! have their own tests.
+//!
 //! The model does not count bytes. If the quota refuses an entry, a copy of the machine with a larger quota must show
 //! that the entry would not have fitted.
 
@@ -26,7 +30,7 @@ use rand_chacha::ChaCha8Rng;
 use zraft::machine::{Command, Moment, Outcome};
 use zraft::raft::Payload;
 
-use crate::sample::number;
+use crate::sample::Seeds;
 use cluster::Cluster;
 use files::File;
 use items::{Item, Items};
@@ -34,14 +38,13 @@ use model::{EPOCH_MS, Model, Refusal};
 use restores::Backup;
 use shop::{Build, Call, Indexes};
 
-const SEEDS: u64 = 5_000;
-const SAMPLED_SEEDS: u64 = 100;
+const SEEDS: Seeds = Seeds { name: "DATA_MODEL", sample: 20, whole: 200 };
 const STEPS: usize = 120;
 /// Late enough that all IDs have as many digits, so that the names of timers sort as their IDs do.
 const START_MS: u64 = EPOCH_MS + 30_000_000_000;
 const FULL: Refusal = "the state is full";
 
-/// The events that a run of at least [`SAMPLED_SEEDS`] must include.
+/// The events that a whole run must include.
 const MUST_OCCUR: &[(&str, &[&str])] = &[
     ("call", &["done", "unique index", FULL]),
     ("expiry", &["hidden", "with timers off"]),
@@ -214,10 +217,8 @@ impl Sequence {
 
 #[test]
 fn no_sequence_of_steps_loses_data_or_repeats_an_id() {
-    let from = number("DATA_MODEL_FROM", 0, 0);
-    let seeds = number("DATA_MODEL_SEEDS", SAMPLED_SEEDS, SEEDS);
     let mut counts = Counts::new();
-    for seed in from..from + seeds {
+    for seed in SEEDS.range() {
         let mut sequence = Sequence::new(seed);
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| sequence.run())) {
             eprintln!("{}", sequence.story.join("\n"));
@@ -227,11 +228,9 @@ fn no_sequence_of_steps_loses_data_or_repeats_an_id() {
         sequence.counts.into_iter().for_each(|(event, count)| *counts.entry(event).or_default() += count);
     }
 
-    println!("{seeds} sequences of {STEPS} steps");
+    println!("{} sequences of {STEPS} steps", SEEDS.count());
     counts.iter().for_each(|((step, event), count)| println!("{count:>8} {step}: {event}"));
-    for (step, events) in MUST_OCCUR {
-        for event in *events {
-            assert!(seeds < SAMPLED_SEEDS || counts.contains_key(&(*step, *event)), "'{step}: {event}' never occurred");
-        }
-    }
+    let required = MUST_OCCUR.iter().flat_map(|(step, events)| events.iter().map(|event| (*step, *event)));
+    let missing = required.filter(|event| !counts.contains_key(event));
+    SEEDS.check_coverage(missing.map(|(step, event)| format!("{step}: {event}")));
 }

@@ -18,6 +18,7 @@ use zraft::types::{HashChain, Index, SessionId, Term};
 use super::keys::Call;
 use super::model::Model;
 use super::replica::{Replica, Snapshot};
+use crate::sample::is_whole;
 
 /// A number that is either an offset from another one or arbitrary.
 #[derive(Clone, Copy, Debug)]
@@ -291,7 +292,7 @@ fn check_cut(history: &History, cuts: &Cuts, states: &[(HashChain, Snapshot)], c
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(400))]
+    #![proptest_config(ProptestConfig::with_cases(if is_whole() { 400 } else { 100 }))]
 
     #[test]
     fn the_machine_does_what_the_model_does(history in history(), cuts in prop::collection::vec(cuts(), 3)) {

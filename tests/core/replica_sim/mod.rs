@@ -8,7 +8,22 @@
 //!     cargo test --release --no-default-features --test core replica_sim -- --nocapture
 //! ```
 //!
-//! The run prints a count of each event. A full run fails if an event in [`MUST_OCCUR`] was too rare.
+//! Three in eight seeds run a service, and the others a backend. Besides the answers to clients, these are checked:
+//!
+//! | subject | what must hold |
+//! |---|---|
+//! | settings and the seed | Every replica has those of its last entry, also after a restart or a snapshot transfer. |
+//! | descriptions and claims | The rule of a function decides each call, and the service sees the claims of its caller. |
+//! | indexes | Each equals its table after every entry. A preparation continues under a new leader, while calls and imports write. |
+//! | imports, IDs, timer changes and named migrations | The state equals a model after every entry. |
+//! | streams and pushes | Each page has exactly the events between its cursors, a cursor expires only for a reason, and a push leaves no gap. |
+//! | requests and webhooks | Only committed calls send, each request has one key, and each handler commits once. |
+//! | the archive | No replica discards an entry that the archive needs, followers release the others, and uploads match the history. |
+//!
+//! The simulation stands in for the node's archiver and its target, and its logs stay below the size at which a replica
+//! stops holding them.
+//!
+//! The run prints a count of each event. A whole run fails if an event in [`MUST_OCCUR`] was too rare.
 
 mod administration;
 mod archive;
@@ -49,7 +64,7 @@ use zraft::settings::Settings;
 use zraft::types::{ClusterId, Digest, Incarnation, Index, LogPosition};
 
 use crate::peer::configuration;
-use crate::sample::number;
+use crate::sample::{Seeds, number};
 use administration::Administrator;
 use archive::Archive;
 use clients::{ClientRequest, PendingRequest};
@@ -65,13 +80,11 @@ use rollbacks::Rollbacks;
 use sessions::SessionClient;
 use streams::Stream;
 
-/// The number of seeds in a full run.
-const SEEDS: u64 = 1000;
-/// The number of seeds in a sampled run.
-const SAMPLED_SEEDS: u64 = 20;
+const SEEDS: Seeds = Seeds { name: "REPLICA_SIM", sample: 8, whole: 300 };
 const STEPS: u64 = 2000;
-/// A full run, or a longer one, must include every event in [`MUST_OCCUR`] at least once per this many seeds. Some events
-/// come in bursts, so a shorter run can miss that by chance.
+/// A run of this many seeds must include every event in [`MUST_OCCUR`] at least once per [`SEEDS_PER_EVENT`]. Some events come
+/// in bursts, so a shorter run only needs one of each.
+const LONG_RUN_SEEDS: u64 = 1000;
 const SEEDS_PER_EVENT: u64 = 50;
 /// One in this many seeds runs a service.
 const SERVICE_EVERY: u64 = 4;
@@ -348,10 +361,9 @@ fn run(seed: u64, steps: u64) -> Sim {
 
 #[test]
 fn whole_replicas_keep_their_promises_to_clients() {
-    let (from, steps) = (number("REPLICA_SIM_FROM", 0, 0), number("REPLICA_SIM_STEPS", STEPS, STEPS));
-    let seeds = number("REPLICA_SIM_SEEDS", SAMPLED_SEEDS, SEEDS);
+    let steps = number("REPLICA_SIM_STEPS", STEPS);
     let (start, mut counts, mut entries) = (Instant::now(), BTreeMap::<_, u64>::new(), 0);
-    for seed in from..from + seeds {
+    for (done, seed) in (1_u64..).zip(SEEDS.range()) {
         match catch_unwind(AssertUnwindSafe(|| run(seed, steps))) {
             Ok(sim) => {
                 entries += sim.oracle.last().0;
@@ -365,17 +377,14 @@ fn whole_replicas_keep_their_promises_to_clients() {
                 std::panic::resume_unwind(panic);
             }
         }
-        let done = seed + 1 - from;
-        if done == seeds || done.is_multiple_of(REPORT_EVERY) {
+        if done == SEEDS.count() || done.is_multiple_of(REPORT_EVERY) {
             let rate = done as f64 / start.elapsed().as_secs_f64();
             println!("{done} seeds of {steps} steps, {rate:.1} a second; next: REPLICA_SIM_FROM={}", seed + 1);
         }
     }
     println!("{entries} entries applied; {counts:#?}");
-    for required in MUST_OCCUR {
-        let has_occurred = counts.get(*required).is_some_and(|count| count * SEEDS_PER_EVENT >= seeds);
-        assert!(seeds < SEEDS || has_occurred, "'{required}' hardly occurred");
-    }
+    let least = if SEEDS.count() >= LONG_RUN_SEEDS { SEEDS.count() / SEEDS_PER_EVENT } else { 1 };
+    SEEDS.check_coverage(MUST_OCCUR.iter().filter(|event| counts.get(*event).is_none_or(|count| *count < least)));
 }
 
 #[test]

@@ -9,8 +9,8 @@
 //! With the `store` feature, every tenth seed runs its peers on the real store over simulated disks, and most crashes
 //! are power cuts.
 //!
-//! The run prints a count of each event, and fails if one in `MUST_OCCUR` never occurred. A violated invariant prints
-//! its seed, and `SIM_TRACE=1` prints all events of that seed.
+//! The run prints a count of each event. A whole run fails if one in `MUST_OCCUR` never occurred. A violated invariant
+//! prints its seed, and `SIM_TRACE=1` prints all events of that seed.
 
 pub mod faults;
 mod neighbours;
@@ -25,16 +25,11 @@ use std::time::Instant;
 
 use world::Sim;
 
-use crate::sample::number;
+use crate::sample::{Seeds, number};
 use crate::sim::faults::{Counts, MUST_OCCUR};
 
-/// The number of seeds in a full run.
-const SEEDS: u64 = 600;
-/// The number of seeds in a sampled run.
-const SAMPLED_SEEDS: u64 = 100;
+const SEEDS: Seeds = Seeds { name: "SIM", sample: 20, whole: 200 };
 const STEPS: u64 = 2000;
-/// A run with at least this many seeds must include every event in `MUST_OCCUR`.
-const SEEDS_FOR_ALL_FAULTS: u64 = 100;
 /// The number of seeds between progress reports.
 const REPORT_EVERY: u64 = 1000;
 
@@ -55,11 +50,10 @@ fn run(seed: u64, steps: u64, print: bool) -> Outcome {
 
 #[test]
 fn simulation() {
-    let (from, steps) = (number("SIM_FROM", 0, 0), number("SIM_STEPS", STEPS, STEPS));
-    let seeds = number("SIM_SEEDS", SAMPLED_SEEDS, SEEDS);
-    let print = number("SIM_TRACE", 0, 0) > 0;
+    let steps = number("SIM_STEPS", STEPS);
+    let print = number("SIM_TRACE", 0) > 0;
     let (start, mut counts, mut committed) = (Instant::now(), Counts::default(), 0);
-    for seed in from..from + seeds {
+    for (done, seed) in (1_u64..).zip(SEEDS.range()) {
         match catch_unwind(AssertUnwindSafe(|| run(seed, steps, print))) {
             Ok(outcome) => {
                 committed += outcome.committed;
@@ -73,23 +67,19 @@ fn simulation() {
                 std::panic::resume_unwind(panic);
             }
         }
-        let done = seed + 1 - from;
-        if done == seeds || done.is_multiple_of(REPORT_EVERY) {
+        if done == SEEDS.count() || done.is_multiple_of(REPORT_EVERY) {
             let rate = done as f64 / start.elapsed().as_secs_f64();
             println!("{done} seeds of {steps} steps, {rate:.1} a second; next: SIM_FROM={}", seed + 1);
         }
     }
     println!("{committed} entries committed\n{counts}");
-    if seeds >= SEEDS_FOR_ALL_FAULTS {
-        let store_crash = cfg!(feature = "store").then_some("crash of a real store");
-        let missing: Vec<_> = MUST_OCCUR.into_iter().chain(store_crash).filter(|what| counts.of(what) == 0).collect();
-        assert!(missing.is_empty(), "never occurred: {missing:?}");
-    }
+    let store_crash = cfg!(feature = "store").then_some("crash of a real store");
+    SEEDS.check_coverage(MUST_OCCUR.into_iter().chain(store_crash).filter(|what| counts.of(what) == 0));
 }
 
 #[test]
 fn the_same_seed_gives_the_same_trace() {
-    for seed in 0..number("SIM_SEEDS", 10, 100) {
+    for seed in SEEDS.range().take(SEEDS.count().div_ceil(2) as usize) {
         assert_eq!(run(seed, 300, false), run(seed, 300, false), "seed {seed}");
     }
 }

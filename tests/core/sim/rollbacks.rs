@@ -36,7 +36,7 @@ pub struct Rollbacks {
 impl Rollbacks {
     pub fn new(seed: u64) -> Self {
         let rng = seed.is_multiple_of(SEEDS_PER_ROLLBACKS).then(|| ChaCha8Rng::seed_from_u64(!seed));
-        Self { rng, is_unnoticed: number("SIM_UNNOTICED", 0, 0) > 0 }
+        Self { rng, is_unnoticed: number("SIM_UNNOTICED", 0) > 0 }
     }
 }
 
