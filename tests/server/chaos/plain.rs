@@ -1,8 +1,7 @@
 //! Runs all workloads against three nodes, either undisturbed or while nodes are killed and paused.
 //!
-//! With the `planted` feature, each node has a deliberate bug that the checkers must find: `cargo test --features
-//! planted --test server planted`. Without the feature, the same disturbances must not violate any guarantee. Each test
-//! writes a report to `target/tmp`.
+//! With the `planted` feature, each node has a deliberate bug that the checkers must find: `.ci/run planted`. Without
+//! the feature, the same disturbances must not violate any guarantee. Each test writes a report to `target/tmp`.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -159,15 +158,21 @@ mod sound {
 mod planted {
     use super::*;
 
-    /// The number of disturbances within which the bug must be found.
-    const DISTURBANCES: usize = 5;
+    /// A bug shows only if a disturbance hits the right moment, so there are several runs of several disturbances.
+    const MAX_RUNS: usize = 8;
+    const DISTURBANCES: usize = 2;
 
     fn is_found(bug: &str, workload: Workload, disturbance: Disturbance) {
         let variable = format!("ZRAFT_PLANTED={bug}");
-        let (_, verdicts) = work(bug, &[disturbance; DISTURBANCES], &["env", &variable]);
-        verdicts.iter().for_each(|verdict| eprintln!("{bug}: {verdict:?}"));
-        let found = verdicts.iter().find(|verdict| verdict.workload == workload.name()).unwrap();
-        assert!(matches!(found.outcome, Outcome::Violation(_)), "{bug} is not seen by {}", workload.name());
+        for run in 1..=MAX_RUNS {
+            let (_, verdicts) = work(bug, &[disturbance; DISTURBANCES], &["env", &variable]);
+            let verdict = verdicts.iter().find(|verdict| verdict.workload == workload.name()).unwrap();
+            if let Outcome::Violation(what) = &verdict.outcome {
+                println!("{bug} is found in run {run} of at most {MAX_RUNS}: {what}");
+                return;
+            }
+        }
+        panic!("{bug} is not seen by {} in {MAX_RUNS} runs", workload.name());
     }
 
     #[test]
