@@ -10,6 +10,7 @@ exit_code=0
 skip_part() {
     echo "SKIPPED: $*" >&2
     [[ -z ${CI_SKIPS:-} ]] || echo "$*" >>"$CI_SKIPS"
+    # shellcheck disable=SC2034
     exit_code=$SKIPPED
 }
 
@@ -19,6 +20,14 @@ skip() {
     exit "$SKIPPED"
 }
 
+# test_some ARGUMENT…: runs the tests that a filter selects. Cargo would succeed if there were none.
+test_some() (
+    output=$(mktemp)
+    trap 'rm -f "$output"' EXIT
+    cargo test --locked "$@" | tee "$output" || exit
+    grep --quiet '^test result: ok. [1-9]' "$output" || { echo "no test matches: $*" >&2 && exit 1; }
+)
+
 can_install() {
     [[ $(id -u) == 0 ]] && command -v apt-get >/dev/null
 }
@@ -26,6 +35,11 @@ can_install() {
 # install_or_skip PACKAGE…: installs Debian packages.
 install_or_skip() {
     can_install || skip "installing $* needs root and apt-get"
-    apt-get update -qq
-    apt-get install -y -qq "$@" >/dev/null
+    installing apt-get update -qq
+    DEBIAN_FRONTEND=noninteractive installing apt-get install -y -qq "$@" >/dev/null
+}
+
+# installing COMMAND…: runs an installer, for one check at a time.
+installing() {
+    flock --close "${TMPDIR:-/tmp}/zraft-installing-$UID.lock" "$@"
 }

@@ -133,7 +133,7 @@ fn commands_do_what_the_pages_say() {
 
 #[test]
 fn ci_runs_the_commands_that_are_left_to_it() {
-    let ci = std::fs::read_to_string(root().join(".ci/run")).unwrap().replace(" --locked", "");
+    let ci = std::fs::read_to_string(root().join(".ci/steps.sh")).unwrap().replace(" --locked", "");
     let blocks: Vec<_> = blocks(&root().join("README.md")).into_iter().filter(|block| block.has("ci")).collect();
     assert!(!blocks.is_empty());
     for line in blocks.iter().flat_map(|block| &block.lines) {

@@ -1,0 +1,403 @@
+# shellcheck shell=bash
+# Every check of the project. `plan` lists the steps, and .ci/run calls the function step_NAME of each in a new shell, at the
+# root of the repository. A step installs and builds what it needs, so that it can run alone.
+set -euo pipefail
+shopt -s inherit_errexit
+source .ci/skip.sh
+source .ci/prerequisites.sh
+
+# A stage begins when the one before it has ended. Its steps run one after another, and `beside` begins a further lane of
+# steps that runs at the same time. `gate` steps always run, and `all` steps with --all.
+plan() {
+    stage
+    gate format "the format of all Rust code, and the lints of this runner"
+    gate checksums "the committed components are those of their sources"
+    gate demo "the README's first command"
+    gate test "its second: unit tests, golden scripts, a few seeds, tidy, smoke tests"
+    gate nodes "the other tests of real nodes"
+    gate sdks "the SDKs of all languages give the same answers and bytes on the real host"
+
+    # Six nodes miss their deadlines beside anything but work of low priority.
+    stage
+    gate chaos "two minutes of random faults"
+    beside
+    gate components "three components are rebuilt and tested"
+    gate guests "the tests and lints of the Rust SDKs and components"
+
+    stage
+    gate systems "tests that need IPv6, huge pages, namespaces, a wrong clock or a terminal"
+    gate s3 "archives in an S3 server"
+    gate console "the console in Chromium"
+    gate proxies "nodes behind nginx and HAProxy"
+    gate released "the files, commands and routes of earlier releases"
+    gate monitoring "metrics and alerts, as Prometheus reads them"
+    gate chart "the Helm chart renders, and refuses bad values"
+    gate book "the manual builds"
+    gate board "the example board in Chromium"
+    beside
+    gate pages "the manual's links and code, and the commands of three pages"
+    gate contenders "clients in three languages contend for a lock, while leaders are killed"
+    gate python-client "the Python client, with the conformance suite"
+    gate typescript-client "the TypeScript client, with the conformance suite"
+    gate providers "signatures against the providers' libraries, and a table's copy in SQLite"
+    beside
+    gate simulations "optimized simulations on fixed seeds, with their checks of coverage"
+    gate typescript-sdk "the SDK for TypeScript, and its test cluster against a node"
+    gate python-sdk "the SDK for Python"
+    gate packed-sdks "the committed packages of SDKs and clients are those of their sources"
+    gate c-backend "a backend in C is built and run"
+    # These lock the target directory for minutes, so they come after the steps that need it.
+    gate lints "clippy, in the container's context"
+    gate client-alone "the client needs neither the engine nor the database"
+    gate rustdoc "the crate's documentation has no warning"
+    gate api "the public APIs, against the last release"
+
+    stage
+    all long-nodes "the long tests of real nodes"
+    all all-faults "chaos, until each kind of fault has had an effect"
+    all disks "power cuts, failed syncs and a full disk, on ext4"
+    all kubernetes "the Helm chart on a real Kubernetes"
+    all all-pages "the commands of every page of the manual"
+    all languages "backends in Rust, Python, JavaScript and Go, and services in Python"
+    all python-parity "the test cluster of the Python SDK, against a node"
+    all openapi "the HTTP API against its OpenAPI document, and generated clients"
+    all campaigns "many flipped bits, rolled back calls and rounds for a lock"
+    all new-seeds "long simulations on new seeds"
+    all all-components "every component is rebuilt"
+    all platforms "the binary compiles for macOS, and the client for Windows"
+    all rolling "a rolling upgrade from the last release, which it builds"
+    all packages "each package is installed and run on a clean machine"
+    all planted "the chaos harness finds each planted bug"
+}
+
+step_format() {
+    needs_component rustfmt
+    local workspace
+    cargo fmt --all --check
+    (cd guests && cargo fmt --all --check)
+    for workspace in guests/engine benches/compare; do (cd "$workspace" && cargo fmt --check); done
+
+    needs shellcheck
+    shellcheck --external-sources --severity=warning .ci/*
+}
+
+step_checksums() {
+    needs_python
+    guests/checksums
+}
+
+step_demo() {
+    cargo run --locked -- demo
+    needs_zraft
+}
+
+step_test() {
+    cargo test --locked
+}
+
+step_nodes() {
+    cargo test --locked --test server
+}
+
+step_sdks() {
+    cargo test --locked --test sdks
+}
+
+step_chaos() {
+    needs_chaos
+    cargo test --locked --test chaos -- --seconds 120 --sample
+}
+
+# `checksums` has shown that the committed components are current, so a sample shows that they can be built.
+step_components() {
+    lower_priority
+    test_rebuilt kv seats quickjs
+
+    rustup target list --installed | grep -x wasm32-unknown-unknown >/dev/null ||
+        skip "linting the engine needs rustup's wasm32-unknown-unknown"
+    needs_component clippy
+    cd guests/engine
+    # With the profile of `guests/build`, which has built the macros.
+    CARGO_TARGET_DIR=../target/quickjs cargo clippy --locked --release --target wasm32-unknown-unknown -- -D warnings
+}
+
+step_guests() {
+    lower_priority
+    needs_component clippy
+    cd guests
+    cargo test --locked --workspace
+    cargo test --locked --package seats --package catalog --features second
+    cargo clippy --locked --workspace --all-targets -- -D warnings
+}
+
+step_systems() {
+    if grep --quiet --no-messages ' lo$' /proc/net/if_inet6; then
+        test_some --lib an_ipv6_node -- --ignored
+    else
+        skip_part "this machine has no IPv6"
+    fi
+    if [[ -d /sys/kernel/mm/transparent_hugepage ]]; then
+        test_some --lib no_huge_pages -- --ignored
+    else
+        skip_part "this kernel has no transparent huge pages"
+    fi
+    if unshare --user --map-root-user --net true; then
+        test_some --test server without_a_network -- --ignored
+    else
+        skip_part "this machine allows no user namespaces"
+    fi
+
+    needs faketime script:bsdutils
+    test_some --test server archive_requests:: -- --ignored
+}
+
+step_s3() {
+    needs curl
+    tests/archive/run
+}
+
+step_console() {
+    with_zraft tests/web/console/run
+}
+
+step_proxies() {
+    needs node:nodejs npm
+    with_zraft tests/web/proxies/run
+}
+
+step_released() {
+    needs curl
+    needs_python
+    with_zraft tests/released/run
+}
+
+step_monitoring() {
+    needs_python
+    with_zraft tests/monitoring/run
+}
+
+step_chart() {
+    tests/kubernetes/lint
+}
+
+step_book() {
+    tests/docs/book
+}
+
+step_board() {
+    with_zraft tests/web/board/run
+}
+
+step_pages() {
+    test_pages README.md,docs/tutorial-backend,docs/guides/rust-client
+}
+
+step_contenders() {
+    needs_client_modules
+    needs_python
+    cargo test --locked --test contenders -- --seconds 0
+}
+
+step_python_client() {
+    needs node:nodejs npm
+    needs_python
+    with_zraft clients/python/check
+}
+
+step_typescript_client() {
+    needs_client_modules
+    with_zraft clients/typescript/check
+}
+
+step_providers() {
+    needs node:nodejs npm
+    needs_python
+    with_zraft tests/providers/run
+}
+
+# .ci/rustc has optimized this program, so it needs no build of its own.
+step_simulations() {
+    lower_priority
+    CORE_WHOLE=1 cargo test --locked --test core
+}
+
+step_typescript_sdk() {
+    needs node:nodejs npm
+    guests/sdks/typescript/check
+    with_zraft npm --prefix guests/sdks/typescript run --silent test:parity
+}
+
+step_python_sdk() {
+    lower_priority
+    needs_python
+    guests/sdks/python/check
+}
+
+step_packed_sdks() {
+    lower_priority
+    needs_client_modules
+    needs_python
+    guests/pack --check
+}
+
+step_c_backend() {
+    with_zraft tests/languages/run c
+}
+
+# The lints compile everything anyway. In the container's context, they also show that it has all it needs.
+step_lints() {
+    lower_priority
+    needs_component clippy
+    needs_python
+    export CARGO_TARGET_DIR=$target
+    packaging/context "$CI_SCRATCH/context"
+    (
+        cd "$CI_SCRATCH/context"
+        # `--all-targets` omits the tests that only run by name.
+        cargo clippy --locked --lib --bins --test '*' --bench '*' --tests --features planted -- -D warnings
+        # The smaller feature sets only leave code out, so the library is enough.
+        for feature in '' store client; do
+            cargo clippy --locked --lib --no-default-features --features "$feature" -- -D warnings
+        done
+    )
+
+    needs_protoc
+    cd benches/compare
+    cargo clippy --locked -- -D warnings
+}
+
+step_client_alone() {
+    local dependencies
+    dependencies=$(cargo tree --locked --no-default-features --features client --edges normal --prefix none --format '{p}')
+    if grep -E '^(wasmtime|redb|cranelift)' <<<"$dependencies"; then fail "the client must not depend on these"; fi
+}
+
+step_rustdoc() {
+    lower_priority
+    RUSTDOCFLAGS="-D warnings" cargo doc --locked --no-deps --document-private-items
+}
+
+step_api() {
+    lower_priority
+    needs node:nodejs npm
+    needs_python
+    tests/api/check
+}
+
+# All ignored tests that no other step runs, so that none is forgotten.
+step_long_nodes() {
+    local others=(--skip archive:: --skip archive_requests:: --skip without_a_network)
+    if ! unshare --user --map-root-user --mount true; then
+        skip_part "this machine allows no user namespaces"
+        others+=(--skip other_systems::)
+    fi
+    test_some --test server -- --ignored "${others[@]}"
+}
+
+step_all_faults() {
+    needs_chaos
+    cargo test --locked --test chaos
+}
+
+step_disks() {
+    needs_loop_devices
+    needs mkfs.ext4:e2fsprogs perl strace
+    cargo test --locked --test disk
+}
+
+step_kubernetes() {
+    with_zraft tests/kubernetes/run
+}
+
+step_all_pages() {
+    needs chromium
+    test_pages ''
+}
+
+step_languages() {
+    with_zraft tests/languages/run rust python js go services
+}
+
+step_python_parity() {
+    needs_python
+    with_zraft guests/sdks/python/check --node
+}
+
+step_openapi() {
+    needs curl node:nodejs npm
+    needs_python
+    with_zraft tests/web/http/run
+}
+
+step_campaigns() {
+    ZRAFT_FLIPS=1000 test_some --lib bit_flips
+    ROLLBACK_CALLS=10000 ROLLBACK_MODULES=200 test_some --lib service::tests::rollback
+    ZRAFT_FLIPS=12 test_some --test server damage::
+    needs_client_modules
+    needs_python
+    cargo test --locked --test contenders -- --seconds 30
+}
+
+step_new_seeds() {
+    export CORE_FROM=${CORE_FROM:-$((RANDOM << 15 | RANDOM))}
+    echo "to repeat this: CORE_FROM=$CORE_FROM .ci/run new-seeds"
+    SIM_SEEDS=600 REPLICA_SIM_SEEDS=1000 CUTS_SEEDS=350 DATA_MODEL_SEEDS=5000 RECOVERY_SEEDS=1000 \
+        without_wrapper tests/core/whole
+}
+
+step_all_components() {
+    test_rebuilt
+}
+
+step_platforms() {
+    needs_component clippy
+    needs_python
+    tests/platforms/check
+}
+
+step_rolling() {
+    needs curl
+    needs_python
+    with_zraft tests/released/run rolling
+}
+
+step_packages() {
+    with_zraft without_wrapper packaging/test
+}
+
+step_planted() {
+    without_wrapper test_some --features planted --test server planted:: -- --test-threads 1 --nocapture
+
+    # A missing sync loses data only in a power cut. The run must fail for a violated guarantee, and not for another reason.
+    needs_chaos
+    needs_loop_devices
+    local output=$CI_SCRATCH/power-cuts
+    without_wrapper cargo test --locked --features planted --test chaos -- \
+        --planted ack-before-fsync --only power-cut --seconds 15 | tee "$output" || true
+    grep --quiet '^violation: ' "$output" || fail "the harness has missed the bug ack-before-fsync"
+}
+
+# test_rebuilt [COMPONENT…]
+test_rebuilt() {
+    needs_wasm_targets
+    needs clang
+    export ZRAFT_COMPONENTS=$PWD/guests/target/check
+    guests/build --check "$@" || (($? == SKIPPED))
+    [[ -f $ZRAFT_COMPONENTS/kv.wasm ]] || skip "no component was tested"
+    test_some --lib wasm::tests::conformance
+    [[ -f $ZRAFT_COMPONENTS/quickjs.wasm ]] || skip "the vectors did not run on a rebuilt engine"
+    test_some --test sdks vectors::typescript
+}
+
+# test_pages PARTS_OF_PATHS
+test_pages() {
+    needs_wasm_targets
+    needs curl openssl node:nodejs npm
+    needs_python
+    ZRAFT_PAGES=$1 with_zraft cargo test --locked --test docs
+}
+
+fail() {
+    echo "$*" >&2
+    exit 1
+}
