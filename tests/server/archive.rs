@@ -150,12 +150,12 @@ fn an_object_store_can_refuse_hang_and_expire() {
     let (store, mut nodes) = (ObjectStore::start(), Nodes::prepare(1));
     let (target, peer) = (store.location(), nodes.peers("kv")[0].to_string());
     nodes.set_variables(&WRONG);
-    nodes.start_node_under(&["env", "RUST_LOG=debug"], 0, &target_setting(&target));
+    nodes.start_node_under(&["env", "ZRAFT_LOG=debug"], 0, &target_setting(&target));
     nodes.create("kv", "kv", &[]);
     let refused = nodes.run_err(3, &["archive", "on", &peer, "--retention", "10s"]);
+    assert!(nodes.terminate(0));
     assert!(refused.contains("403") && !(refused + &nodes.log(0)).contains("hunter2"));
 
-    nodes.kill(0);
     nodes.set_variables(&ObjectStore::CREDENTIALS);
     nodes.start_node_with(0, &target_setting(&target));
     let first = caught_up(&nodes, &peer)["base"].as_u64().unwrap();
