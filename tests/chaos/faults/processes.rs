@@ -6,12 +6,16 @@ use futures_util::future::try_join_all;
 use rand::Rng as _;
 use tokio::time::Instant;
 use zraft_test_support::chaos::clock::{Clock, has_time, seconds_now};
+use zraft_test_support::chaos::rules::Effect;
 
+use super::network::both_ways;
 use super::{AppliedFault, FaultContext, FaultResult};
 use crate::admin::until_some;
 
 /// If a paused leader is not replaced within this time, the fault counts as having had no effect.
 const MAX_REPLACEMENT: Duration = Duration::from_secs(10);
+/// How long a resumed leader can hear only from clients. It steps down by itself within two election timeouts.
+const CUT_AFTER_PAUSE: Duration = Duration::from_secs(1);
 /// How long to wait for a wrong clock to show in the node's log.
 const NOTICE: Duration = Duration::from_secs(15);
 const POLL: Duration = Duration::from_millis(100);
@@ -40,6 +44,11 @@ impl FaultContext<'_> {
         let Some(_claim) = world.claim(leader) else { return Ok(None) };
         let begin = Instant::now();
         world.nodes.pause(leader)?;
+        // Unless it is cut off too, it finds its successor's messages in its socket, and steps down before it sees a read.
+        let others: Vec<_> = self.nodes().into_iter().filter(|node| *node != leader).collect();
+        let cut =
+            if self.random.random() { Some(self.begin(Effect::Cut, both_ways(&[leader], &others))) } else { None };
+
         let mut proof = String::new();
         while proof.is_empty() && begin.elapsed() < MAX_REPLACEMENT {
             tokio::time::sleep(POLL).await;
@@ -50,6 +59,9 @@ impl FaultContext<'_> {
         }
         tokio::time::sleep_until(begin + self.duration).await;
         world.nodes.resume(leader)?;
+        if let Some(_cut) = cut {
+            tokio::time::sleep(CUT_AFTER_PAUSE).await;
+        }
         world.admin.until_answers(leader).await?;
         AppliedFault::on(leader, proof)
     }

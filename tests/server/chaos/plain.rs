@@ -17,13 +17,16 @@ use zraft_test_support::chaos::timeline::FaultRecord;
 
 use super::work::mock::Mock;
 use super::work::{Target, Workloads, clusters};
-use crate::harness::{Nodes, runtime, until};
+use crate::harness::{Nodes, runtime, until, until_some};
 
 const SEED: u64 = 7;
 /// The length of an undisturbed run. It is enough for each cluster to take several snapshots.
 const UNDISTURBED: Duration = Duration::from_secs(15);
 /// How long clients run before each disturbance and after the last one.
 const PAUSE: Duration = Duration::from_secs(6);
+
+/// How many entries a deposed leader misses. They are enough to change the registers.
+const MISSED_ENTRIES: u64 = 150;
 
 /// Minimum number of successful operations per workload.
 const MIN_SUCCESSES: usize = 40;
@@ -116,6 +119,27 @@ fn stop_leader(nodes: &mut Nodes, _: Start<'_>) {
     nodes.resume(leader);
 }
 
+/// Replaces a paused leader, and lets it resume where it hears only from clients. After a plain pause, it finds its
+/// successor's messages in its socket, and steps down before it sees a read.
+fn depose_leader(nodes: &mut Nodes, start: Start<'_>) {
+    let leader = nodes.leader("kv");
+    let others = [(leader + 1) % 3, (leader + 2) % 3];
+    nodes.pause(leader);
+    // New processes have no connection on which they could tell it.
+    others.iter().for_each(|other| nodes.kill(*other));
+    others.iter().for_each(|other| start(nodes, *other));
+
+    let last = || nodes.status(&nodes.peers("kv")[others[0]])?["last"].as_u64();
+    let before = until_some("the peer answers", last);
+    until("the clients write to the successor", || last() > Some(before + MISSED_ENTRIES));
+
+    others.iter().for_each(|other| nodes.pause(*other));
+    nodes.resume(leader);
+    until("it steps down", || nodes.status(&nodes.peers("kv")[leader]).is_some_and(|it| it["role"] != "leader"));
+    others.iter().for_each(|other| nodes.resume(*other));
+}
+
+const DEPOSE_LEADER: Disturbance = ("leader deposed", depose_leader);
 const KILL_ALL: Disturbance = ("all killed", kill_all);
 const KILL_LEADER: Disturbance = ("leader killed", kill_leader);
 const STOP_LEADER: Disturbance = ("leader stopped", stop_leader);
@@ -148,7 +172,7 @@ mod sound {
     /// Takes over 20 s, because each disturbance needs an election and some load before and after it.
     #[test]
     fn everything_is_valid_when_nodes_are_killed_and_stopped() {
-        let disturbances = [STOP_LEADER, KILL_LEADER, KILL_ALL];
+        let disturbances = [STOP_LEADER, DEPOSE_LEADER, KILL_LEADER, KILL_ALL];
         let (_, verdicts) = work("disturbed", &disturbances, &[]);
         assert_valid(&verdicts);
     }
@@ -177,7 +201,7 @@ mod planted {
 
     #[test]
     fn reading_without_read_index_is_found() {
-        is_found("read-without-read-index", Workload::Register, STOP_LEADER);
+        is_found("read-without-read-index", Workload::Register, DEPOSE_LEADER);
     }
 
     #[test]
