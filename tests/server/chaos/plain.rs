@@ -101,6 +101,10 @@ fn count(history: &History, workload: Workload) -> (usize, usize) {
 }
 
 fn kill_all(nodes: &mut Nodes, start: Start<'_>) {
+    // On a busy machine, the nodes would otherwise only replay their logs.
+    let has_snapshot = |peer| nodes.status(&peer).is_some_and(|status| status["snapshot"].as_u64() > Some(0));
+    until("all peers have a snapshot", || nodes.peers("kv").into_iter().all(has_snapshot));
+
     (0..3).for_each(|number| nodes.kill(number));
     (0..3).for_each(|number| start(nodes, number));
 }
