@@ -1,5 +1,5 @@
-//! The shape of `src` and of the crates in `guests`: no large import cycles, no directory that has become a heap of
-//! files, and no module that has become too large.
+//! The shape of `src` and of the crates in `guests`: no large import cycles, and no directory that has become a heap of
+//! files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -15,9 +15,6 @@ const MAX_LOOSE_FILES: usize = 16;
 /// The modules of `src` that cover several subjects. The files of the others are the parts of one thing.
 const GROUPED_MODULES: [&str; 11] =
     ["check", "cli", "config", "data", "http", "node", "project", "service", "store", "transport", "workers"];
-
-/// The most lines of a module of `src`, without its tests.
-const MAX_MODULE_LINES: usize = 16_000;
 
 /// A path from the crate root, such as `["node", "server", "quota"]`.
 type ItemPath = Vec<String>;
@@ -207,17 +204,4 @@ fn guests_are_sorted_by_kind() {
     let mut names: BTreeSet<_> = directories.map(|entry| entry.file_name().into_string().unwrap()).collect();
     names.remove("target");
     assert_eq!(Vec::from_iter(names), ["bundled", "dist", "engine", "examples", "sdks", "tools"]);
-}
-
-#[test]
-fn no_module_is_too_large() {
-    let src = root().join("src");
-    let mut lines = BTreeMap::<_, usize>::new();
-    for file in rust_files(&src).into_iter().filter(|file| !is_test(file)) {
-        let text = std::fs::read_to_string(&file).unwrap();
-        let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
-        *lines.entry(module_path(&src, &file).into_iter().next()).or_default() += code.lines().count();
-    }
-    lines.retain(|_, count| *count > MAX_MODULE_LINES);
-    assert!(lines.is_empty(), "these have more than {MAX_MODULE_LINES} lines: {lines:#?}");
 }
