@@ -63,39 +63,20 @@ mod check;
 #[doc(hidden)]
 pub mod cli;
 #[cfg(feature = "server")]
-mod clocks;
-#[cfg(feature = "server")]
 mod comparison;
-#[cfg(feature = "server")]
-mod config;
 #[cfg(feature = "server")]
 mod data;
 #[cfg(feature = "server")]
-mod discovery;
-#[cfg(feature = "server")]
-mod feed;
-#[cfg(feature = "server")]
-mod fleet;
-#[cfg(feature = "server")]
 mod history;
-#[cfg(feature = "server")]
-mod http;
 #[cfg(feature = "server")]
 mod local;
 #[cfg(feature = "server")]
-pub mod node;
-#[cfg(feature = "server")]
-mod outbound;
-#[cfg(feature = "server")]
 mod project;
 #[cfg(feature = "server")]
-mod store_histories;
-#[cfg(feature = "server")]
-mod telemetry;
-#[cfg(feature = "server")]
-mod token;
+mod server;
 #[cfg(feature = "server")]
 #[doc(hidden)]
 pub mod wasm;
+
 #[cfg(feature = "server")]
-mod workers;
+pub use server::node;

@@ -12,9 +12,9 @@ use super::source::{OpenBackup, Piece, Pieces};
 use super::{Engine, HistoryError, Point, Span};
 use crate::machine::{Applied, Machine, Rulings};
 use crate::raft::{Configuration, Entry, Payload};
+use crate::server::workers::restoration::machine::{RestoredMachine, Storage};
 use crate::store::{BackupEncoder, BackupError, BackupFile, BackupHeader, BackupPart, SnapshotHeader, Snapshots};
 use crate::types::{Digest, HashChain, Incarnation, Index};
-use crate::workers::restoration::machine::{RestoredMachine, Storage};
 
 /// The state of a cluster as of an entry, and the entries that follow.
 pub(crate) struct Replay {

@@ -10,11 +10,11 @@ use tokio::task::JoinSet;
 use super::error::LocalError;
 use crate::cert_dir::{self, OverwritePolicy};
 use crate::client::Client;
-use crate::node::{
+use crate::server::node::{
     ArchiveLocation, Config, Endpoints, HttpConfig, HttpTls, Listen, Node, NodeOptions, TargetLocations, Tuning,
     possible_connections,
 };
-use crate::token::{SigningKey, TokenClaims, TokenKeys, TokenRules};
+use crate::server::token::{SigningKey, TokenClaims, TokenKeys, TokenRules};
 use crate::transport::issue::CertificateAuthority;
 use crate::transport::{Credentials, TlsFiles};
 use crate::types::{NodeAddr, PeerId};

@@ -1,6 +1,6 @@
 //! The machine's part in what a cluster exchanges with the outside: its events, its pushes, and whether it may send.
 //!
-//! The machine never sends anything. The leader's node does (`crate::outbound`), and reports back with entries. So a replay,
+//! The machine never sends anything. The leader's node does (`crate::server::outbound`), and reports back with entries. So a replay,
 //! a canary or a check has no way to reach an endpoint.
 
 use std::collections::BTreeMap;

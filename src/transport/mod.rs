@@ -28,7 +28,7 @@ mod streams;
 /// Bearer tokens (JWTs), which authenticate HTTP clients that have no certificate.
 #[cfg(feature = "server")]
 pub mod token {
-    pub use crate::token::*;
+    pub use crate::server::token::*;
 }
 
 #[cfg(all(test, feature = "server"))]

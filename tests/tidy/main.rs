@@ -12,8 +12,11 @@ fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// The modules of `src` and `src/util`, from the lowest layer up. A module depends on lower layers only.
-const LAYERS: [&[&str]; 16] = [
+/// The directories of `src` whose modules have layers of their own.
+const GROUPS: [&str; 3] = ["util", "server", "tools"];
+
+/// The modules of `src` and of its groups, from the lowest layer up. A module depends on lower layers only.
+const LAYERS: [&[&str]; 19] = [
     &["types", "histogram", "log_rate_limit", "feature_level", "fault_injection", "text", "text_file", "units"],
     &["access", "codec", "settings", "placement"],
     &["interface", "protocol", "id_map"],
@@ -23,13 +26,17 @@ const LAYERS: [&[&str]; 16] = [
     &["replica", "comparison"],
     &["sys"],
     &["permission", "temporary", "https", "cache", "rate_limit"],
-    &["store", "wasm", "transport", "feed", "clocks"],
-    &["load", "archive", "client", "token", "cert_dir", "project", "check", "outbound", "store_histories"],
-    &["config", "telemetry", "data", "discovery", "fleet"],
-    // The HTTP listener is a client of the cluster.
+    &["store", "wasm", "transport"],
+    &["archive", "client"],
+    // The server.
+    &["feed", "clocks", "token", "store_histories"],
+    &["outbound"],
+    &["config", "telemetry", "discovery", "fleet"],
     &["workers", "http"],
-    &["node", "history"],
-    &["local"],
+    &["node"],
+    // The tools.
+    &["load", "cert_dir", "project", "check", "data"],
+    &["history", "local"],
     &["cli"],
 ];
 
@@ -38,7 +45,7 @@ const LAST_PURE_LAYER: usize = 6;
 
 /// Released paths of modules that have moved up: each is a file, and what it re-exports.
 const RELEASED_PATHS: [(&str, &str); 2] =
-    [("src/interface/mod.rs", "pub use crate::codegen::"), ("src/transport/mod.rs", "pub use crate::token::")];
+    [("src/interface/mod.rs", "pub use crate::codegen::"), ("src/transport/mod.rs", "pub use crate::server::token::")];
 
 fn layer(module: &str) -> Option<usize> {
     LAYERS.iter().position(|layer| layer.contains(&module))
@@ -59,8 +66,8 @@ fn rust_files(folder: &Path) -> Vec<PathBuf> {
 
 fn module_of(file: &Path) -> String {
     let inside = file.strip_prefix(root().join("src")).unwrap();
-    let first = inside.strip_prefix("util").unwrap_or(inside).iter().next().unwrap().to_str().unwrap();
-    first.trim_end_matches(".rs").to_owned()
+    let mut parts = inside.iter().map(|part| part.to_str().unwrap());
+    parts.find(|part| !GROUPS.contains(part)).unwrap().trim_end_matches(".rs").to_owned()
 }
 
 fn is_test(file: &Path) -> bool {
@@ -72,8 +79,13 @@ fn modules_named_in(text: &str) -> Vec<&str> {
     let is_code = |line: &&str| !line.trim_start().starts_with("//");
     let code = text.lines().filter(is_code);
     let names = code.flat_map(|line| line.match_indices("crate::").map(move |(at, found)| &line[at + found.len()..]));
-    let names = names.map(|rest| rest.strip_prefix("util::").unwrap_or(rest));
-    names.map(|rest| rest.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap()).collect()
+    names
+        .map(|path| path.split(is_outside_name).find(|part| !part.is_empty() && !GROUPS.contains(part)).unwrap())
+        .collect()
+}
+
+fn is_outside_name(c: char) -> bool {
+    !c.is_alphanumeric() && c != '_'
 }
 
 #[test]

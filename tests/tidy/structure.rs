@@ -13,10 +13,9 @@ const MAX_CYCLE: usize = 3;
 const MAX_LOOSE_FILES: usize = 16;
 
 /// The modules of `src` that cover several subjects. The files of the others are the parts of one thing.
-const GROUPED_MODULES: [&str; 11] =
-    ["check", "cli", "config", "data", "http", "node", "project", "service", "store", "transport", "workers"];
+const GROUPED_MODULES: [&str; 5] = ["cli", "server", "service", "store", "transport"];
 
-/// A path from the crate root, such as `["node", "server", "quota"]`.
+/// A path from the crate root, such as `["server", "node", "peer"]`.
 type ItemPath = Vec<String>;
 
 /// The paths that a file names.

@@ -13,7 +13,7 @@ use crate::cli::common::output::{Failure, complain};
 use crate::client::fleet::Nodes;
 use crate::client::{Client, ClusterAdmin, LightSession, SessionOptions};
 use crate::machine::Caller;
-use crate::node::{parse_millis, path_parser};
+use crate::server::node::{parse_millis, path_parser};
 use crate::transport::{Credentials, IssuerFiles, TlsError, TlsFiles};
 use crate::types::{ParseError, PeerId};
 

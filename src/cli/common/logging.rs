@@ -14,7 +14,7 @@ use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 use tracing_subscriber::fmt::{FormatFields, MakeWriter};
 
 use crate::cli::common::printable::for_terminal;
-use crate::node::LogFormat;
+use crate::server::node::LogFormat;
 use queue::{Priority, Queue};
 
 /// How long an error, a panic or the end of the process waits for the reader of standard error.

@@ -14,13 +14,13 @@ use crate::client::fleet::FleetError;
 use crate::client::{
     CallError, CreateError, EventsError, KvError, MembershipError, ServiceError, SessionError, SessionFailure,
 };
-use crate::config::SettingsError;
 use crate::data::DataError;
 use crate::history::HistoryError;
 use crate::local::LocalError;
-use crate::node::{ConfigError, NodeError};
 use crate::project::ProjectError;
 use crate::protocol::{NOT_A_CALL, NodeRefusal, PeerFailure, RequestError, StreamRefusal};
+use crate::server::config::SettingsError;
+use crate::server::node::{ConfigError, NodeError};
 use crate::service;
 use crate::transport::{TlsError, TransportError};
 

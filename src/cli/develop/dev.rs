@@ -22,8 +22,8 @@ use crate::cli::develop::dev::endpoints::EndpointsFile;
 use crate::cli::develop::dev::printer::Printer;
 use crate::client::NewCluster;
 use crate::local::{ADMIN, LocalCluster, LocalHttp, PEER_NAME, bind};
-use crate::node::LogFormat;
 use crate::project::{Builder, ClientFile, Project, is_service};
+use crate::server::node::LogFormat;
 use crate::types::PeerId;
 
 /// Maximum number of local nodes.

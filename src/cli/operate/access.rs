@@ -14,7 +14,7 @@ use crate::cli::common::connect::{Identity, Peers};
 use crate::cli::common::output::{Failure, Output};
 use crate::cli::common::runtime::block_on;
 use crate::client::Client;
-use crate::node::parse_millis;
+use crate::server::node::parse_millis;
 use crate::types::PeerId;
 
 const DEFAULT_TIMEOUT_MS: u64 = 10_000;

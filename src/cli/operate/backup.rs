@@ -26,7 +26,7 @@ use crate::cli::common::signals::Signals;
 use crate::cli::operate::backup::contents::Contents;
 use crate::cli::operate::backup::files::{CHUNKS_AHEAD, Target};
 use crate::client::{BackupDownload, ClusterAdmin};
-use crate::node::{parse_millis, parse_size};
+use crate::server::node::{parse_millis, parse_size};
 use crate::util::rate_limit::RateLimiter;
 
 /// The lowest rate limit, in bytes per second. The peer keeps its snapshot until the backup has ended.

@@ -10,7 +10,7 @@ use crate::cli::common::fleet::Members;
 use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::common::runtime::block_on;
 use crate::client::Client;
-use crate::node::parse_millis;
+use crate::server::node::parse_millis;
 use crate::types::{NodeAddr, ParseError};
 
 /// Fits probes that allow one second.

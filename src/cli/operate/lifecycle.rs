@@ -11,8 +11,8 @@ use crate::cli::common::output::{Failure, Output};
 use crate::cli::common::runtime::block_on;
 use crate::cli::history::archive::flush_before_deletion;
 use crate::client::{Client, MembershipError};
-use crate::node::parse_millis;
 use crate::protocol::RequestError;
+use crate::server::node::parse_millis;
 use crate::types::ClusterId;
 use crate::types::PeerId;
 

@@ -11,8 +11,8 @@ use crate::cli::common::progress;
 use crate::cli::common::runtime::block_on;
 use crate::cli::operate::namesakes::warn_of_namesakes;
 use crate::client::Client;
-use crate::node::parse_millis;
 use crate::protocol::{Membership, SnapshotProgress};
+use crate::server::node::parse_millis;
 use crate::types::{ParseError, PeerId};
 
 #[derive(Debug, Args)]

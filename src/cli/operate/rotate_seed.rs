@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::cli::common::connect::{Identity, Peers};
 use crate::cli::common::output::{Failure, Output};
 use crate::cli::common::runtime::block_on;
-use crate::node::parse_millis;
+use crate::server::node::parse_millis;
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct RotateSeed {

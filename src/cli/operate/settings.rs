@@ -12,8 +12,8 @@ use crate::cli::common::selection::Selection;
 use crate::cli::common::units;
 use crate::cli::history::parse_duration;
 use crate::client::{Client, SessionError};
-use crate::node::{parse_millis, parse_size, parse_switch};
 use crate::protocol::RequestError;
+use crate::server::node::{parse_millis, parse_size, parse_switch};
 use crate::settings::{ClusterSettings, ExtendedSettings, Setting};
 use crate::types::PeerId;
 

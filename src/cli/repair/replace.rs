@@ -14,9 +14,9 @@ use crate::cli::common::progress;
 use crate::cli::common::runtime::block_on;
 use crate::client::survey::Reach;
 use crate::client::{Client, MembershipError};
-use crate::node::parse_millis;
 use crate::protocol::location::{Location, Survey};
 use crate::protocol::{ChangeRefusal, MAX_REQUEST_TIMEOUT_MS, Membership, NodeReport, PeerStatus, RequestError};
+use crate::server::node::parse_millis;
 use crate::types::{ClusterId, Incarnation, NodeAddr, PeerId};
 
 /// Number of clusters that are changed concurrently. Each might have to send its whole state to a new peer.

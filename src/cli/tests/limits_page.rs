@@ -5,7 +5,7 @@
 
 use super::constants::Constants;
 use crate::client::SessionOptions;
-use crate::node::Tuning;
+use crate::server::node::Tuning;
 use crate::settings::ClusterSettings;
 use crate::transport::Limits;
 

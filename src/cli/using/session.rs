@@ -15,8 +15,8 @@ use crate::cli::common::output::{Failure, Output, bytes_as_json};
 use crate::cli::common::runtime::block_on;
 use crate::cli::using::kv::{absent, entry_as_json, entry_as_line};
 use crate::client::{self, Ending, KvEntry, KvPage, KvSession, Notice, Notices};
-use crate::node::parse_millis;
 use crate::protocol::TriggerId;
+use crate::server::node::parse_millis;
 use line::{HELP, Line};
 
 /// Maximum number of input lines to read ahead.

@@ -11,8 +11,8 @@ use crate::cli::common::printable::in_line;
 use crate::cli::common::runtime::block_on;
 use crate::cli::common::units::{size, utc};
 use crate::client::Client;
-use crate::node::parse_millis;
 use crate::protocol::{TimerAction, TimerFailure, TimerInfo, TimerPage};
+use crate::server::node::parse_millis;
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Timers {

@@ -14,7 +14,7 @@ use crate::cli::common::input::bytes_of;
 use crate::cli::common::output::{Failure, Output};
 use crate::cli::compile;
 use crate::description::UpgradeArgument;
-use crate::node::parse_size;
+use crate::server::node::parse_size;
 use crate::settings::{Budgets, Settings};
 
 const SAMPLES_HELP: &str = "\

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::cli::common::output::{Failure, complain};
-use crate::node::Endpoints;
+use crate::server::node::Endpoints;
 
 /// Its name in a project.
 const FILE_NAME: &str = "endpoints.toml";

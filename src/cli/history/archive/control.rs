@@ -14,8 +14,8 @@ use crate::cli::common::selection::Selection;
 use crate::cli::common::units::{exact_time, utc};
 use crate::cli::history::parse_duration;
 use crate::client::{ArchiveRequestError, Client, ClusterAdmin};
-use crate::node::parse_millis;
 use crate::protocol::ArchiveStatus;
+use crate::server::node::parse_millis;
 use crate::settings::{ExtendedSettings, Setting, TargetName};
 use crate::types::{Index, PeerId};
 

@@ -13,7 +13,7 @@ use crate::cli::common::runtime::block_on;
 use crate::cli::common::selection::listed;
 use crate::cli::operate::fleet::execution::{self, blocked_failure, show};
 use crate::client::fleet::{FleetAdmin, FleetNode, NodeState};
-use crate::node::parse_millis;
+use crate::server::node::parse_millis;
 use crate::types::NodeAddr;
 
 /// How long a running node may take to delete the peers that have left their clusters, and how often it is asked.

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::compile;
-use crate::node::{AllSettings, Config, ConfigError, Node, path_parser};
+use crate::server::node::{AllSettings, Config, ConfigError, Node, path_parser};
 
 /// An example with every setting.
 const EXAMPLE: &str = include_str!("../../../../docs/zraft.toml");

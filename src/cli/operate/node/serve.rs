@@ -11,8 +11,8 @@ use crate::cli::common::output::Failure;
 use crate::cli::common::runtime::runtime;
 use crate::cli::common::signals::Signals;
 use crate::cli::compile;
-use crate::config::SettingsError;
-use crate::node::{AllSettings, Config, ConfigError, HttpConfig, HttpTls, Node, path_parser};
+use crate::server::config::SettingsError;
+use crate::server::node::{AllSettings, Config, ConfigError, HttpConfig, HttpTls, Node, path_parser};
 use crate::transport::TlsError;
 
 #[derive(Debug, Args)]

@@ -9,8 +9,8 @@ use crate::cert_dir::{TOKEN, read_pem};
 use crate::cli::common::claims;
 use crate::cli::common::output::{Failure, Output};
 use crate::cli::operate::node::cert::CertDir;
-use crate::node::path_parser;
-use crate::token::{SigningKey, TokenClaims};
+use crate::server::node::path_parser;
+use crate::server::token::{SigningKey, TokenClaims};
 use crate::transport::TlsFiles;
 
 #[derive(Debug, Args)]

@@ -10,8 +10,8 @@ use crate::cli::common::output::{Failure, complain};
 use crate::cli::common::printable::in_line;
 use crate::cli::common::units::utc;
 use crate::client::ClusterAdmin;
-use crate::node::parse_millis;
 use crate::protocol::{OutboundChange, OutboundStatus, Retry, SendFailure};
+use crate::server::node::parse_millis;
 
 /// No request has a higher ID, so a status after it lists none.
 pub(super) const NO_REQUESTS: u64 = u64::MAX;

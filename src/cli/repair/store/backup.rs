@@ -10,8 +10,8 @@ use crate::cli::operate::backup::contents::Contents;
 use crate::cli::operate::backup::files::{CHUNKS_AHEAD, Target};
 use crate::cli::operate::backup::report;
 use crate::cli::repair::store::selection::keep_peer;
-use crate::node::{NodeLog, PeerRecord, backup_header, default_snapshot_dir};
 use crate::raft::PersistentState;
+use crate::server::node::{NodeLog, PeerRecord, backup_header, default_snapshot_dir};
 use crate::store::{BackupHeader, BackupSource, BackupWriteError, SnapshotReader};
 use crate::types::{Index, LogPosition};
 

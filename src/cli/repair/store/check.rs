@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::cli::common::output::{Failure, Output};
 use crate::cli::common::units::{age, size};
-use crate::node::{NodeCheck, PeerRecord, default_snapshot_dir};
+use crate::server::node::{NodeCheck, PeerRecord, default_snapshot_dir};
 use crate::store::{CheckedLog, CheckedPeer, CheckedSnapshot, SnapshotRole, StoredPeer};
 
 #[derive(Debug, Args)]

@@ -10,9 +10,9 @@ use crate::cli::common::units::utc;
 use crate::cli::repair::store::selection::keep_peer;
 use crate::feature_level::FeatureLevel;
 use crate::machine::{Command, Ruling};
-use crate::node::{NodeLog, PeerRecord};
 use crate::protocol::DataWrite;
 use crate::raft::{Configuration, Entry, LogRead, LogReadPurpose, Payload, Upgrade};
+use crate::server::node::{NodeLog, PeerRecord};
 use crate::store::StoredPeer;
 use crate::types::{Index, PeerId};
 

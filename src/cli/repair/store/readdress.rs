@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::cli::common::output::{Failure, Output};
 use crate::cli::repair::store::selection::NodeDirs;
-use crate::node::{Readdressed, WrongAddresses};
+use crate::server::node::{Readdressed, WrongAddresses};
 use crate::types::NodeAddr;
 
 #[derive(Debug, Args)]

@@ -8,7 +8,7 @@ use crate::cli::common::units::utc;
 use crate::cli::compile::compiler;
 use crate::cli::operate::members::names;
 use crate::cli::repair::store::selection::NodeDirs;
-use crate::node::{LostPeers, Recovery, RecoveryError};
+use crate::server::node::{LostPeers, Recovery, RecoveryError};
 use crate::types::NodeAddr;
 
 #[derive(Debug, Args)]

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 
 use crate::cli::common::output::Failure;
-use crate::node::{NodeLog, StoppedNode, default_snapshot_dir};
+use crate::server::node::{NodeLog, StoppedNode, default_snapshot_dir};
 
 /// The directories of a node whose files are to be changed.
 #[derive(Debug, Args)]

@@ -1,0 +1,294 @@
+//! A node's view of its fleet: the nodes that have found each other through `seed_nodes`, and the names that they hold.
+//!
+//! There is no directory. Each node polls all others (`polling`), and keeps their answers as hints (`table`). A hint is
+//! enough to send a request on its way. To say that a name does not exist, or to take one, a node polls them all again.
+//! `relay` passes on the streams of clients that cannot reach a node themselves.
+
+mod polling;
+pub(crate) mod relay;
+mod table;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout, timeout_at};
+
+pub(crate) use table::{ClaimRefusal, Saved};
+
+use crate::client::Client;
+use crate::feature_level::FeatureLevel;
+use crate::protocol::fleet::{CatalogEntry, FleetNode, Lookup, NodeFacts, NodeState, Poll, PollAnswer};
+use crate::server::fleet::table::Table;
+use crate::store::HintFile;
+use crate::transport::Endpoint;
+use crate::types::{ClusterId, NodeAddr};
+
+/// How long a lookup waits for the other nodes. Clients give a node three seconds.
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(2500);
+
+/// How long anything else waits for them. A poll has its own, shorter limit.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// How often a claim polls all nodes until their rosters agree.
+const CLAIM_ROUNDS: usize = 4;
+
+/// How long, and for how many names, a node remembers that a client has asked for one that it does not know.
+const MISS_KEPT: Duration = Duration::from_secs(3);
+const MAX_MISSES: usize = 1024;
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Fleet(Arc<Shared>);
+
+struct Shared {
+    node: NodeAddr,
+    endpoint: Endpoint,
+    /// For polls and other small requests. Relayed streams have connections of their own, and cannot delay these.
+    client: Client,
+    relay_client: Client,
+    table: Mutex<Table>,
+    /// When each unknown name was first asked for. Polls that began later can prove that it does not exist.
+    misses: Mutex<BTreeMap<String, Instant>>,
+    claims: AtomicUsize,
+    /// Until then, a node that has met no other might be one that has lost its files, and waits to be polled.
+    settles_at: Instant,
+    /// Each node is to be polled after this time.
+    wanted: watch::Sender<Instant>,
+    /// Signals each change of the table.
+    changed: watch::Sender<()>,
+}
+
+/// Counts a claim while it exists.
+struct Claim<'a>(&'a AtomicUsize);
+
+impl Fleet {
+    /// Reads the hints. The node polls no others until [`run`](Self::run).
+    pub(crate) fn new(
+        node: NodeAddr,
+        (seeds, grace): (&BTreeSet<NodeAddr>, Duration),
+        (zone, level): (Option<String>, FeatureLevel),
+        endpoint: Endpoint,
+        file: &HintFile,
+    ) -> Result<Self, getrandom::Error> {
+        let saved = file.recover().map(Option::unwrap_or_default).unwrap_or_else(|_| {
+            tracing::warn!("the file `fleet` cannot be read, and is replaced with what the other nodes know");
+            Saved::default()
+        });
+        let mut table = Table::new(node.clone(), seeds, saved, getrandom::u64()?);
+        let architecture = std::env::consts::ARCH.to_owned();
+        let facts = NodeFacts { zone, architecture, level: Some(level), ..NodeFacts::default() };
+        *table.facts_mut(&node).expect("a table has its own node") = facts;
+
+        Ok(Self(Arc::new(Shared {
+            node,
+            client: Client::on_endpoint(endpoint.clone()),
+            relay_client: Client::on_endpoint(endpoint.clone()),
+            endpoint,
+            table: Mutex::new(table),
+            misses: Mutex::default(),
+            claims: AtomicUsize::new(0),
+            settles_at: Instant::now() + grace,
+            wanted: watch::Sender::new(Instant::now()),
+            changed: watch::Sender::default(),
+        })))
+    }
+
+    /// Reaches the other nodes, with this node's certificate.
+    pub(crate) fn client(&self) -> &Client {
+        &self.0.client
+    }
+
+    /// Sets the names that this node holds.
+    pub(crate) fn publish(&self, entries: BTreeSet<CatalogEntry>) {
+        self.change(|table| table.publish(entries));
+    }
+
+    /// Changes what this node says about itself.
+    pub(crate) fn set_facts(&self, change: impl FnOnce(&mut NodeFacts)) {
+        change(self.table().facts_mut(&self.0.node).expect("a table has its own node"));
+    }
+
+    pub(crate) fn own_state(&self) -> NodeState {
+        self.table().state_of(&self.0.node)
+    }
+
+    /// The nodes that the configured seeds stand for, without this one and those that were drained.
+    pub(crate) fn seed_nodes(&self) -> BTreeSet<NodeAddr> {
+        self.table().seed_nodes()
+    }
+
+    /// The other nodes that have answered their last poll.
+    pub(crate) fn answering(&self) -> BTreeSet<NodeAddr> {
+        self.table().answering().map(|(node, _)| node.clone()).collect()
+    }
+
+    /// The zone of each node, including this one. Drained nodes that have stopped are left out.
+    pub(crate) fn zones(&self) -> BTreeMap<NodeAddr, Option<String>> {
+        self.table().zones()
+    }
+
+    /// The nodes that could take over a cluster from one with this many `leaders`, and how many they lead.
+    pub(crate) fn lighter_nodes(&self, leaders: u64) -> BTreeMap<NodeAddr, u64> {
+        let table = self.table();
+        let is_lighter = |(node, facts): &(&NodeAddr, &NodeFacts)| {
+            facts.may_lead && facts.leaders.saturating_add(2) <= leaders && table.state_of(node) == NodeState::Active
+        };
+        table.answering().filter(is_lighter).map(|(node, facts)| (node.clone(), facts.leaders)).collect()
+    }
+
+    /// Counts a leader that was handed to a node, until that node's next answer.
+    pub(crate) fn count_leader(&self, node: &NodeAddr) {
+        self.table().facts_mut(node).into_iter().for_each(|facts| facts.leaders += 1);
+    }
+
+    pub(crate) fn answer_poll(&self, poll: Poll) -> Option<PollAnswer> {
+        if poll.is_claim {
+            self.misses().clear();
+        }
+        self.change(|table| table.answer(poll))
+    }
+
+    /// Polls all nodes, and lists them.
+    pub(crate) async fn nodes(&self) -> Vec<FleetNode> {
+        self.refresh(true).await;
+        self.table().list()
+    }
+
+    /// Changes the state of a node, and tells the others. Returns false if the node is unknown.
+    pub(crate) async fn mark(&self, node: &NodeAddr, state: NodeState) -> bool {
+        // This record must outrank any that another node has.
+        self.refresh(false).await;
+        let is_known = self.change(|table| table.mark(node, state));
+        self.refresh(false).await;
+        is_known
+    }
+
+    /// Whether the hints have a cluster of this name, or that one cluster.
+    pub(crate) fn has_heard_of(&self, name: &str, cluster: Option<ClusterId>) -> bool {
+        matches!(self.table().lookup(name, cluster), Lookup::Found { .. })
+    }
+
+    /// Looks for a name without waiting. Returns `None` while the other nodes are being asked: call it again soon.
+    pub(crate) fn try_find(&self, name: &str, cluster: Option<ClusterId>) -> Option<Lookup> {
+        let hint = self.table().lookup(name, cluster);
+        if leads_somewhere(&hint) {
+            return Some(hint);
+        }
+
+        let (now, mut misses) = (Instant::now(), self.misses());
+        if misses.len() >= MAX_MISSES {
+            misses.retain(|_, since| now < *since + MISS_KEPT);
+        }
+        if misses.len() >= MAX_MISSES {
+            misses.pop_first();
+        }
+        let since = misses.entry(name.to_owned()).or_insert(now);
+        if now >= *since + MISS_KEPT {
+            *since = now;
+        }
+        self.want_polls(*since);
+
+        // The lock on the misses is still held, so no claim can have come in between.
+        let table = self.table();
+        (table.is_fresh(*since, false) && !self.is_settling(&table)).then(|| table.lookup(name, cluster))
+    }
+
+    /// Looks for a name. Asks the other nodes, unless the hints lead to it.
+    pub(crate) async fn find(&self, name: &str) -> Lookup {
+        let hint = self.table().lookup(name, None);
+        if leads_somewhere(&hint) { hint } else { self.find_afresh(name).await }
+    }
+
+    /// Like [`find`](Self::find), but always asks the other nodes.
+    pub(crate) async fn find_afresh(&self, name: &str) -> Lookup {
+        let is_fresh = timeout(LOOKUP_TIMEOUT, self.refresh(false)).await.unwrap_or(false);
+        let table = self.table();
+        match table.lookup(name, None) {
+            Lookup::Absent if self.is_settling(&table) => {
+                Lookup::Unknown("this node has just started, and waits to hear from others (ready_grace_ms)".to_owned())
+            }
+            Lookup::Absent if !is_fresh => {
+                Lookup::Unknown(format!("the other nodes are slow to say where '{name}' is"))
+            }
+            lookup => lookup,
+        }
+    }
+
+    /// Checks that all nodes agree that a cluster may have these names. To rule out a concurrent creation, the cluster must
+    /// have reserved them on its own nodes.
+    pub(crate) async fn claim(
+        &self,
+        names: &BTreeSet<String>,
+        cluster: ClusterId,
+        skips_silent: bool,
+    ) -> Result<(), ClaimRefusal> {
+        let mut changed = self.0.changed.subscribe();
+        drop(timeout_at(self.0.settles_at, changed.wait_for(|()| self.table().has_met_another())).await);
+
+        self.0.claims.fetch_add(1, Ordering::SeqCst);
+        let _claim = Claim(&self.0.claims);
+        self.misses().clear();
+
+        let mut result = Ok(());
+        for _ in 0..CLAIM_ROUNDS {
+            let since = Instant::now();
+            self.refresh(true).await;
+            let table = self.table();
+            // A node can join between the end of the polls and this check.
+            result = if table.is_fresh(since, true) {
+                table.check_claim(names, cluster, skips_silent)
+            } else {
+                Err(ClaimRefusal::Slow)
+            };
+            if !matches!(result, Err(ClaimRefusal::OtherRoster(_) | ClaimRefusal::Slow)) {
+                break;
+            }
+        }
+        result
+    }
+
+    /// Has all nodes polled, and returns whether that has ended in time.
+    async fn refresh(&self, retries_silent: bool) -> bool {
+        let (since, mut changed) = (Instant::now(), self.0.changed.subscribe());
+        self.want_polls(since);
+        let waiting = changed.wait_for(|()| self.table().is_fresh(since, retries_silent));
+        timeout(REFRESH_TIMEOUT, waiting).await.is_ok()
+    }
+
+    fn is_settling(&self, table: &Table) -> bool {
+        !table.has_met_another() && Instant::now() < self.0.settles_at
+    }
+
+    fn want_polls(&self, since: Instant) {
+        self.0.wanted.send_if_modified(|wanted| since > std::mem::replace(wanted, since.max(*wanted)));
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut Table) -> T) -> T {
+        let result = change(&mut self.table());
+        self.0.changed.send_replace(());
+        result
+    }
+
+    fn table(&self) -> MutexGuard<'_, Table> {
+        self.0.table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn misses(&self) -> MutexGuard<'_, BTreeMap<String, Instant>> {
+        self.0.misses.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn leads_somewhere(hint: &Lookup) -> bool {
+    matches!(hint, Lookup::Found { answering, .. } if !answering.is_empty())
+}
+
+impl Drop for Claim<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::SeqCst);
+    }
+}

@@ -1,0 +1,115 @@
+//! The handlers for calls and queries: typed for services, and raw bytes for backends.
+
+use axum::extract::Request;
+use axum::response::Response;
+use serde_json::Value;
+
+use crate::client::{ServiceError, SessionFailure};
+use crate::interface::openapi_of_cluster;
+use crate::protocol::MAX_DATA_BYTES;
+use crate::server::http::api::error::ApiError;
+use crate::server::http::api::limits::RequestPermit;
+use crate::server::http::api::live;
+use crate::server::http::api::request::{ClusterRequest, answer, json};
+use crate::server::http::api::{accept, arguments, body};
+
+const BYTES: &str = "application/octet-stream";
+
+/// Calls a function as a command.
+pub(super) async fn call(target: ClusterRequest, request: Request) -> Result<Response, ApiError> {
+    let id = target.request_id(request.headers())?;
+    let (arguments, permit) = read_arguments(&target, request).await?;
+    let calling = async {
+        let service = target.route.service().await?;
+        service.call(&target.function, &arguments, id.as_deref()).await
+    };
+    let called = target.in_time(true, calling).await?;
+    json(&called.result, Some(called.index), permit)
+}
+
+/// Calls a function as a query, either once or whenever the answer changes.
+pub(super) async fn get_query(
+    target: Result<ClusterRequest, ApiError>,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let is_live = accept::prefers_events(request.headers());
+    let is_event_source = is_live && live::is_event_source(&request);
+    let answered = async { query_by_url(target?, request, is_live).await }.await;
+    if is_event_source { answered.or_else(live::retry_by_event) } else { answered }
+}
+
+async fn query_by_url(mut target: ClusterRequest, request: Request, is_live: bool) -> Result<Response, ApiError> {
+    let stream = is_live.then(|| target.take_stream()).transpose()?;
+    let service = target.in_time(false, target.route.service()).await?;
+    let mut interface = service.interface();
+    if !interface.functions.contains_key(&target.function) {
+        let _permit = target.route.limits.request(0)?;
+        interface = target.in_time(false, service.refresh()).await?;
+    }
+    let unknown = || {
+        let (name, functions) = (target.function.clone(), interface.functions.keys().cloned().collect());
+        ApiError::from(ServiceError::NoSuchFunction { name, functions })
+    };
+    let function = interface.functions.get(&target.function).ok_or_else(unknown)?;
+    let arguments = arguments::from_query(request.uri().query().unwrap_or_default(), function)?;
+    if let Some(stream) = stream {
+        return live::events(&target, &arguments, stream).await;
+    }
+    let permit = target.route.limits.request(0)?;
+    let result = target.in_time(false, service.query(&target.function, &arguments)).await?;
+    json(&result, None, permit)
+}
+
+/// Calls a function as a query, with arguments that are too long for a URL.
+pub(super) async fn post_query(target: ClusterRequest, request: Request) -> Result<Response, ApiError> {
+    accept::check_single_answer(request.headers(), "application/json")?;
+    let (arguments, permit) = read_arguments(&target, request).await?;
+    let querying = async { target.route.service().await?.query(&target.function, &arguments).await };
+    let result = target.in_time(false, querying).await?;
+    json(&result, None, permit)
+}
+
+/// Sends a raw command to a backend.
+pub(super) async fn write(target: ClusterRequest, request: Request) -> Result<Response, ApiError> {
+    let id = target.request_id(request.headers())?;
+    let (data, permit) = body::read(request.into_body(), MAX_DATA_BYTES, &target.route.limits).await?;
+    let session = target.route.session();
+    let writing = async {
+        match &id {
+            Some(id) => session.write_once(id, data).await,
+            None => session.write(data).await,
+        }
+    };
+    let written = target.in_time(true, writing).await?;
+    answer(BYTES, written.reply, Some(written.index), permit)
+}
+
+/// Sends a raw query to a backend.
+pub(super) async fn raw_query(target: ClusterRequest, request: Request) -> Result<Response, ApiError> {
+    accept::check_single_answer(request.headers(), BYTES)?;
+    let (data, permit) = body::read(request.into_body(), MAX_DATA_BYTES, &target.route.limits).await?;
+    let reply = target.in_time(false, target.route.session().query(data)).await?;
+    answer(BYTES, reply, None, permit)
+}
+
+/// Returns the OpenAPI description of a service.
+pub(super) async fn openapi(target: ClusterRequest) -> Result<Response, ApiError> {
+    let permit = target.route.limits.request(0)?;
+    let interface = target.in_time(false, target.route.fetch_interface()).await?;
+    json(&openapi_of_cluster(&interface, target.route.name()), None, permit)
+}
+
+/// Reads the arguments in the body of a request.
+async fn read_arguments(target: &ClusterRequest, request: Request) -> Result<(Value, RequestPermit), ApiError> {
+    let (body, permit) = body::read(request.into_body(), body::MAX_JSON_BYTES, &target.route.limits).await?;
+    let arguments = arguments::from_body(&body)?;
+    if body.len() > MAX_DATA_BYTES {
+        // Only the encoded call shows whether such a body is too large. Running the call reports any other error.
+        let service = target.in_time(false, target.route.service()).await?;
+        let size_bytes = service.prepare(&target.function, &arguments).map_or(0, |call| call.data.len());
+        if size_bytes > MAX_DATA_BYTES {
+            return Err(SessionFailure::TooLarge { size_bytes }.into());
+        }
+    }
+    Ok((arguments, permit))
+}

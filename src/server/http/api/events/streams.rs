@@ -1,0 +1,156 @@
+//! A stream of events as server-sent events. The listener polls the cluster only as fast as its client reads.
+
+use std::io::Write as _;
+use std::pin::Pin;
+
+use axum::extract::Request;
+use axum::http::StatusCode;
+use axum::response::Response;
+use bytes::Bytes;
+use data_encoding::BASE64;
+use futures_util::{StreamExt as _, stream};
+
+use crate::client::{Cursor, EventEntry, Events, EventsError, Start};
+use crate::protocol::{ParseCursorError, StreamRefusal};
+use crate::server::http::api::arguments::query_value;
+use crate::server::http::api::body::charged;
+use crate::server::http::api::claims::StreamClaims;
+use crate::server::http::api::error::ApiError;
+use crate::server::http::api::headers::LAST_EVENT_ID;
+use crate::server::http::api::identity::Identity;
+use crate::server::http::api::limits::{Limits, StreamPermit};
+use crate::server::http::api::live::{RETRY_MS, ending, is_event_source, problem_event, respond, retry_by_event};
+use crate::server::http::api::request::ClusterRequest;
+use crate::server::http::listener::connections::OpenStream;
+use crate::server::http::problem_type::ProblemType;
+use crate::transport::Charge;
+
+/// A chunk of the response takes no further message once it has this size.
+const FULL_CHUNK_BYTES: usize = 64 << 10;
+
+/// The state of a response.
+struct Follower {
+    events: Events,
+    limits: Limits,
+    /// For the rest of the page that `events` holds.
+    buffered: Charge,
+    identity: Identity,
+    claims: StreamClaims,
+    ending: Pin<Box<dyn Future<Output = ()> + Send>>,
+    _stream: OpenStream,
+    _permit: StreamPermit,
+}
+
+/// Follows a stream. If that cannot begin, the response has an error status.
+pub(in crate::server::http::api) async fn follow(
+    target: Result<ClusterRequest, ApiError>,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let (is_event_source, start) = (is_event_source(&request), start(&request));
+    let answered = async { begin(target?, start?).await }.await;
+    if is_event_source { answered.or_else(retry_by_event) } else { answered }
+}
+
+fn start(request: &Request) -> Result<Start, ApiError> {
+    let resumed = request.headers().get(LAST_EVENT_ID).map(|id| String::from_utf8_lossy(id.as_bytes()).into_owned());
+    let after = resumed.filter(|id| !id.is_empty()).or_else(|| query_value(request.uri().query()?, "after"));
+    after.map_or(Ok(Start::Now), |text| text.parse()).map_err(|error: ParseCursorError| {
+        let detail = format!("`after` and Last-Event-ID must be a cursor, `start` or `now`, and {error}");
+        ApiError::new(StatusCode::BAD_REQUEST, detail)
+    })
+}
+
+async fn begin(mut target: ClusterRequest, start: Start) -> Result<Response, ApiError> {
+    let (stream, permit) = (target.take_stream()?, target.route.limits.stream()?);
+    let events = target.in_time(false, target.route.session().events(&target.function, start)).await?;
+
+    let first = format!("retry: {RETRY_MS}\n{}", progress(events.cursor()));
+    let follower = Follower {
+        buffered: target.route.limits.bytes(events.buffered_bytes())?,
+        events,
+        limits: target.route.limits.clone(),
+        identity: target.identity.clone(),
+        claims: target.stream_claims(),
+        ending: ending(&target, &stream),
+        _stream: stream,
+        _permit: permit,
+    };
+    let later = stream::unfold(Some(follower), |follower| async { follower?.next().await });
+    Ok(respond(stream::iter([first.into()]).chain(later)))
+}
+
+impl Follower {
+    /// Returns the next chunk, and this state unless the response ends with it.
+    async fn next(mut self) -> Option<(Bytes, Option<Self>)> {
+        let chunk = tokio::select! {
+            biased;
+            () = &mut self.ending => return None,
+            chunk = next_chunk(&mut self.events) => chunk,
+        };
+        // The client reconnects, and then has the claims that the stream's new rule names.
+        let is_forbidden = matches!(chunk, Err(EventsError::Refused(StreamRefusal::Forbidden(_))));
+        if is_forbidden && self.claims.are_outdated(&self.identity).await {
+            return None;
+        }
+
+        self.buffered.clear();
+        let charge = |chunk: Bytes| {
+            self.buffered = self.limits.bytes(self.events.buffered_bytes())?;
+            self.limits.bytes(chunk.len()).map(|charge| charged(chunk, charge))
+        };
+        Some(match chunk.map_err(ApiError::from).and_then(charge) {
+            Ok(chunk) => (chunk, Some(self)),
+            Err(error) => (problem_event(&error, None), None),
+        })
+    }
+}
+
+/// Waits for entries or a progress mark.
+async fn next_chunk(events: &mut Events) -> Result<Bytes, EventsError> {
+    let Some(first) = events.next_or_progress().await? else { return Ok(progress(events.cursor()).into()) };
+    let mut chunk = Vec::new();
+    write_entry(&mut chunk, &first);
+    // An entry that cannot be read is still the next one, and ends the response after this chunk.
+    while chunk.len() < FULL_CHUNK_BYTES
+        && let Ok(Some(entry)) = events.try_next()
+    {
+        write_entry(&mut chunk, &entry);
+    }
+    Ok(chunk.into())
+}
+
+fn progress(cursor: Cursor) -> String {
+    format!("event: progress\nid: {cursor}\ndata: {{\"cursor\":\"{cursor}\"}}\n\n")
+}
+
+/// Compact JSON has no line breaks, so an entry needs only one field.
+fn write_entry(out: &mut Vec<u8>, EventEntry { index, time_ms, cursor, events, is_json }: &EventEntry) {
+    let head = write!(out, "id: {cursor}\ndata: {{\"cursor\":\"{cursor}\",\"index\":{index},\"time_ms\":{time_ms},");
+    head.expect("a vector takes any write");
+    out.extend_from_slice(if *is_json { b"\"events\":[" } else { b"\"base64\":true,\"events\":[" });
+    for (position, event) in events.iter().enumerate() {
+        out.extend((position > 0).then_some(b','));
+        if *is_json {
+            out.extend_from_slice(event);
+        } else {
+            out.extend_from_slice(format!("\"{}\"", BASE64.encode(event)).as_bytes());
+        }
+    }
+    out.extend_from_slice(b"]}\n\n");
+}
+
+impl From<EventsError> for ApiError {
+    fn from(error: EventsError) -> Self {
+        let refusal = match error {
+            EventsError::Session(error) => return error.into(),
+            EventsError::Refused(refusal) => refusal,
+        };
+        let (status, kind) = match refusal {
+            StreamRefusal::Unauthenticated => return Self::no_credentials(),
+            StreamRefusal::NoSuchStream => (StatusCode::NOT_FOUND, ProblemType::NoSuchStream),
+            StreamRefusal::Forbidden(_) => (StatusCode::FORBIDDEN, ProblemType::StreamForbidden),
+            StreamRefusal::Expired(_) => (StatusCode::GONE, ProblemType::CursorExpired),
+        };
+        Self::new(status, refusal.to_string()).with_type(kind)
+    }
+}

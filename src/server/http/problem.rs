@@ -1,0 +1,68 @@
+//! Errors as `application/problem+json` (RFC 9457), and other JSON responses.
+
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use serde_json::{Map, Value, json};
+
+use crate::protocol::RequestError;
+use crate::server::http::problem_type::ProblemType;
+
+/// An error response.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Problem {
+    pub(crate) status: StatusCode,
+    pub(crate) kind: ProblemType,
+    /// What is wrong, and what to do about it.
+    pub(crate) detail: String,
+    /// Additional members of the JSON object.
+    pub(crate) members: Map<String, Value>,
+}
+
+impl Problem {
+    /// A problem with the default type of its status.
+    pub(crate) fn new(status: StatusCode, detail: impl Into<String>) -> Self {
+        Self { status, kind: ProblemType::of_status(status), detail: detail.into(), members: Map::new() }
+    }
+
+    /// Replaces the type with a more specific one.
+    pub(crate) fn with_type(self, kind: ProblemType) -> Self {
+        Self { kind, ..self }
+    }
+
+    /// The problem document.
+    pub(super) fn into_json(self) -> Value {
+        let Self { status, kind, detail, members: mut body } = self;
+        body.insert("type".to_owned(), json!(kind.to_string()));
+        body.insert("title".to_owned(), json!(status.canonical_reason()));
+        body.insert("status".to_owned(), json!(status.as_u16()));
+        body.insert("detail".to_owned(), json!(detail));
+        Value::Object(body)
+    }
+}
+
+impl From<RequestError> for Problem {
+    fn from(error: RequestError) -> Self {
+        let (status, kind) = match &error {
+            RequestError::Invalid { .. } => (StatusCode::BAD_REQUEST, ProblemType::InvalidRequest),
+            RequestError::PermissionDenied { .. } => (StatusCode::FORBIDDEN, ProblemType::Forbidden),
+            RequestError::AccessDenied(_) => (StatusCode::FORBIDDEN, ProblemType::AccessDenied),
+            RequestError::NoSuchPeer { .. } => (StatusCode::NOT_FOUND, ProblemType::NoSuchCluster),
+            RequestError::DiskFull { .. } => (StatusCode::SERVICE_UNAVAILABLE, ProblemType::DiskFull),
+            _ => (StatusCode::SERVICE_UNAVAILABLE, ProblemType::Unavailable),
+        };
+        Self::new(status, error.to_string()).with_type(kind)
+    }
+}
+
+impl IntoResponse for Problem {
+    fn into_response(self) -> Response {
+        // Without this header, caches may store some errors, such as a 404 for a URL that contains a token.
+        let headers = [(header::CONTENT_TYPE, "application/problem+json"), (header::CACHE_CONTROL, "no-store")];
+        (self.status, headers, self.into_json().to_string()).into_response()
+    }
+}
+
+/// Builds a JSON response.
+pub(crate) fn json(value: &Value) -> Response {
+    ([(header::CONTENT_TYPE, "application/json")], value.to_string()).into_response()
+}

@@ -1,0 +1,107 @@
+//! Keeps the archives of clusters ([`crate::archive`]).
+//!
+//! Each leader of a cluster with an archive has an *archiver*: a task that asks the event loop what has been applied,
+//! reads it from the store, and uploads it. No write waits for that, and an idle cluster's archiver sleeps.
+//!
+//! - `context`: what the archivers of a node share, and how they reach the event loop.
+//! - `archiver`: the loop of segments. After any failure it starts over from what the target has.
+//! - `resumption`: how the archive relates to the log of a new leader.
+//! - `jobs`: what runs beside the segments, which is a deletion or the upload of a `base`.
+//! - `segments`: reads the log for a segment.
+//! - `retention`: delays a shorter retention.
+//! - `requests`: what administrators ask for. Those requests that need an upload become `waiters` of the archiver.
+
+mod archiver;
+mod base;
+mod context;
+mod jobs;
+mod requests;
+mod resumption;
+mod retention;
+mod segments;
+mod waiters;
+
+use std::sync::Arc;
+
+use tokio::sync::oneshot::error::TryRecvError;
+use tokio::sync::{Notify, mpsc};
+use tokio::task::AbortHandle;
+
+use crate::protocol::RequestError;
+use crate::protocol::archive::{ArchiveAnswer, ArchiveRequest};
+use crate::server::node::messages::wire::PeerRecord;
+use crate::settings::TargetName;
+use crate::types::{Incarnation, Term};
+pub(super) use context::Archiving;
+use context::Context;
+use requests::Request;
+use waiters::{Completion, Goal, MAX_WAITERS, Waiter, Waiters};
+
+/// A running archiver. Dropping it stops the task, but an upload in progress still completes.
+pub(super) struct ArchiverHandle {
+    /// Its target, and the term in which its peer leads.
+    pub(super) duty: (TargetName, Term),
+    wakeup: Arc<Notify>,
+    waiters: mpsc::Sender<Waiter>,
+    /// That of the last [`flush`](Self::flush).
+    flush: Option<Completion>,
+    task: AbortHandle,
+}
+
+impl Archiving {
+    /// Binds a peer to a target, in its current term.
+    pub(super) fn context(
+        self: &Arc<Self>,
+        incarnation: Incarnation,
+        record: &PeerRecord,
+        (target, term): (TargetName, Term),
+    ) -> Context {
+        let cluster = record.genesis.cluster;
+        Context { node: Arc::clone(self), incarnation, peer: record.peer.clone(), cluster, target, term }
+    }
+}
+
+impl Context {
+    /// Starts the archiver of a leader.
+    pub(super) fn start(self) -> ArchiverHandle {
+        let duty = (self.target, self.term);
+        let wakeup = Arc::new(Notify::new());
+        let (waiters, arriving) = mpsc::channel(MAX_WAITERS);
+        let task = tokio::spawn(archiver::run(self, Arc::clone(&wakeup), Waiters::new(arriving))).abort_handle();
+        ArchiverHandle { duty, wakeup, waiters, flush: None, task }
+    }
+
+    /// Carries out a request. Those that need an upload fail without an `archiver`.
+    pub(super) fn answer(
+        self,
+        request: ArchiveRequest,
+        archiver: Option<&ArchiverHandle>,
+        wall_ms: u64,
+    ) -> impl Future<Output = Result<ArchiveAnswer, RequestError>> + use<> {
+        Request { context: self, archiver: archiver.map(|handle| handle.waiters.clone()), wall_ms }.answer(request)
+    }
+}
+
+impl ArchiverHandle {
+    /// Reports that there are new entries.
+    pub(super) fn wake(&self) {
+        self.wakeup.notify_one();
+    }
+
+    /// Begins to upload the applied entries, without waiting for the interval.
+    pub(super) fn flush(&mut self) {
+        let (waiter, completion) = Waiter::new(Goal::Entries);
+        self.flush = self.waiters.try_send(waiter).ok().map(|()| completion);
+    }
+
+    /// Whether that upload has neither succeeded nor failed yet.
+    pub(super) fn is_flushing(&mut self) -> bool {
+        self.flush.as_mut().is_some_and(|completion| matches!(completion.try_recv(), Err(TryRecvError::Empty)))
+    }
+}
+
+impl Drop for ArchiverHandle {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}

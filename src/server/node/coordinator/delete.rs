@@ -1,0 +1,196 @@
+//! Deletes a cluster.
+//!
+//! The leader's node first checks that the nodes of all peers respond, and only then asks them to delete their peers.
+//! Otherwise a node that is down could come back to a cluster that the others have forgotten. A forced deletion skips
+//! this check. A peer that survives it has no majority and does no harm.
+//!
+//! Any peer can be asked for a forced deletion, so its list of members might be outdated. Its node first asks the others.
+//! If the peer turns out to be a former member, only that one is deleted.
+//!
+//! A peer that was removed while its node was paused still believes that it leads or follows. So a plain deletion also
+//! asks the others before a leader deletes them, and before a follower sends the client to its leader.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::client::survey::{Findings, Reach};
+use crate::protocol::archive::{ArchiveAnswer, ArchiveRequest};
+use crate::protocol::location::{Location, Presence};
+use crate::protocol::{PeerFailure, RequestError};
+use crate::raft::Raft;
+use crate::server::node::coordinator::Coordinator;
+use crate::server::node::messages::event::{ArchiveEvent, Event};
+use crate::server::node::messages::wire::BulkRequest;
+use crate::types::{Incarnation, PeerId};
+
+/// How long a deletion waits for the last upload to the archive.
+const LAST_UPLOAD_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Coordinator {
+    /// Deletes the cluster of a peer on this node.
+    pub(in crate::server::node) async fn delete(&self, peer: String, is_forced: bool) -> Result<(), RequestError> {
+        let own = self.hosted(&peer).await?;
+        let mut spec = self.ask_loop(|reply| Event::PlanDeletion { peer, is_forced, reply }).await??;
+        let mut failures = Vec::new();
+        let mut survivor = None;
+        if is_forced {
+            let findings = self.survey_cluster(spec.cluster, Reach::AllNodes).await?;
+            failures = select_peers(&own, &findings, &mut spec.peers);
+            let is_spared = |view: &&Location| view.incarnation().is_some_and(|peer| !spec.contains_any(&[peer]));
+            let views = findings.of(spec.cluster).filter(|view| !own.may_be_other_recovery(view));
+            survivor = views.filter(is_spared).max_by_key(|view| view.is_current()).cloned();
+        } else {
+            // Discarding an empty list changes nothing, but shows that the node responds.
+            let failures = self.call_all_nodes(&spec, &BulkRequest::Discard(Vec::new()), Bytes::new()).await;
+            if !failures.is_empty() {
+                return Err(RequestError::NotDeleted { failures });
+            }
+            self.confirm_leader(&own.peer).await?;
+        }
+
+        self.flush_archive(&own.peer).await;
+
+        // The request names all members, from which a node sees that the whole cluster ends. But it only goes to the nodes
+        // that have answered: any other might know that the cluster has continued without this peer.
+        let request = BulkRequest::Discard(spec.incarnations());
+        spec.peers.retain(|(_, peer)| failures.iter().all(|failure| failure.peer != *peer));
+        failures.extend(self.call_all_nodes(&spec, &request, Bytes::new()).await);
+        if let Some(survivor) = survivor {
+            let location = Location { peer: own.peer, presence: Presence::Left, ..survivor };
+            // Sending only fails if the event loop has ended.
+            let _ = self.events.send(Event::ClusterContinues(Box::new(location))).await;
+        }
+        if failures.is_empty() {
+            tracing::info!(cluster = %spec.cluster, peers = spec.peers.len(), "deleted the peers of a cluster");
+            Ok(())
+        } else {
+            Err(RequestError::PartlyDeleted { failures })
+        }
+    }
+
+    /// Checks that a peer exists, and that any other peer which it takes for the leader still counts it as a member.
+    pub(in crate::server::node) async fn confirm_follower(&self, peer: &str) -> Result<(), RequestError> {
+        let own = self.hosted(peer).await?;
+        let Some(leader) = own.leader.as_ref().filter(|leader| **leader != own.peer) else { return Ok(()) };
+        match self.locate(leader).await {
+            Some(view) if view.cluster == own.cluster && view.incarnation().is_some() && view.includes(&own) => Ok(()),
+            _ => Err(RequestError::NotLeader { leader: None }),
+        }
+    }
+
+    /// Checks that no member knows of a later term than this leader does.
+    async fn confirm_leader(&self, leader: &PeerId) -> Result<(), RequestError> {
+        let own = self.hosted(leader.name()).await?;
+        for member in &own.members {
+            if self.locate(member).await.is_some_and(|view| view.cluster == own.cluster && view.term > own.term) {
+                return Err(RequestError::NotLeader { leader: None });
+            }
+        }
+        Ok(())
+    }
+
+    /// Uploads the last entries, if the peer writes an archive. A broken target must not make a cluster undeletable.
+    async fn flush_archive(&self, peer: &PeerId) {
+        let event =
+            |reply| ArchiveEvent::Request { peer: peer.name().to_owned(), request: ArchiveRequest::Flush, reply };
+        let flushing = self.ask_loop(|reply| Event::Archive(Box::new(event(reply))));
+        let answer = tokio::time::timeout(LAST_UPLOAD_TIMEOUT, flushing).await;
+        if !matches!(answer, Ok(Ok(Ok(ArchiveAnswer::Done | ArchiveAnswer::Off)))) {
+            tracing::warn!(%peer, "the peer is deleted, although its archive might lack the last entries");
+        }
+    }
+}
+
+/// Corrects `peers`, the members in the log of the peer `own`, for a forced deletion. Returns the unreachable ones.
+fn select_peers(own: &Location, findings: &Findings, peers: &mut Vec<(Incarnation, PeerId)>) -> Vec<PeerFailure> {
+    // A forced recovery keeps the cluster's ID, but its two sides have no members in common.
+    let is_same_side = |view: &&Location| {
+        !Raft::is_recovered_between(own.term, view.term)
+            && !Raft::is_recovered_between(view.term, own.term)
+            && !own.may_be_other_recovery(view)
+    };
+    let views = || findings.of(own.cluster).filter(is_same_side);
+    let latest = views().max_by_key(|view| (view.is_current(), view.index)).unwrap_or(own);
+
+    // If a peer is alone in its log and others exist, its files are an older copy.
+    let is_rolled_back = own.members.len() == 1 || !own.includes(own) && latest.is_current();
+    let has_left = !latest.members.contains(&own.peer) || latest.peer != own.peer && !latest.includes(own);
+    if is_rolled_back || has_left {
+        peers.retain(|(incarnation, _)| own.incarnation() == Some(*incarnation));
+        return Vec::new();
+    }
+
+    peers.retain(|(_, peer)| latest.members.contains(peer));
+    peers.extend(views().filter_map(|view| Some((view.incarnation()?, view.peer.clone()))));
+    peers.sort_unstable();
+    peers.dedup();
+    let unreachable =
+        |peer: &PeerId| Some(PeerFailure { peer: peer.clone(), reason: findings.failed.get(peer.node())?.to_string() });
+    latest.members.iter().filter_map(unreachable).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::survey::testing::findings;
+    use crate::protocol::location::testing::{location, peer};
+    use crate::types::{Index, Term};
+
+    fn view(node: char, index: u64, members: &str) -> Location {
+        Location { index: Index(index), ..location(1, node, Presence::Unconfirmed(Incarnation(node.into())), members) }
+    }
+
+    /// The nodes of the peers that a forced deletion through `a` selects, and of the unreachable members.
+    fn selected(own_index: u64, others: &[Location], failed: &str) -> [String; 2] {
+        let own = view('a', own_index, "abc");
+        let mut peers = "abc".chars().map(|node| (Incarnation(node.into()), peer(node))).collect();
+        let failures = select_peers(&own, &findings(others.iter().chain([&own]).cloned(), failed), &mut peers);
+        [
+            peers.iter().map(|(_, peer)| peer.node().host()).collect(),
+            failures.iter().map(|failure| failure.peer.node().host()).collect(),
+        ]
+    }
+
+    #[test]
+    fn a_peer_that_has_left_or_never_joined_is_deleted_alone() {
+        assert_eq!(selected(1, &[view('b', 1, "abc"), view('c', 5, "bcd")], "d"), ["a", ""]);
+        assert_eq!(selected(0, &[view('b', 1, "bc")], ""), ["a", ""]);
+    }
+
+    #[test]
+    fn a_member_that_is_behind_also_deletes_the_peers_that_have_joined_since() {
+        assert_eq!(selected(1, &[view('b', 5, "abde"), view('d', 5, "abde")], "ce"), ["abd", "e"]);
+    }
+
+    #[test]
+    fn a_peer_from_older_files_is_deleted_alone_although_its_address_is_a_member() {
+        let with_ids = |ids: &str, view| Location {
+            incarnations: Some(ids.chars().map(|id| Incarnation(id.into())).collect()),
+            ..view
+        };
+        assert_eq!(selected(1, &[with_ids("Abc", view('b', 5, "abc"))], ""), ["a", ""]);
+
+        let live = Location { presence: Presence::Current(Incarnation('b'.into())), ..view('b', 5, "abc") };
+        for own in [view('a', 1, "a"), with_ids("bc", view('a', 1, "abc"))] {
+            let mut peers = vec![(Incarnation('a'.into()), peer('a'))];
+            select_peers(&own, &findings([live.clone()], ""), &mut peers);
+            assert_eq!(peers.len(), 1);
+        }
+    }
+
+    #[test]
+    fn another_recovery_of_the_same_cluster_is_spared() {
+        let recovered = |view| Location { term: Term(1 << 30), ..view };
+        let views = [view('a', 9, "ab"), view('b', 9, "ab"), view('c', 5, "c")].map(recovered);
+        let mut peers = Vec::new();
+        select_peers(&views[0], &findings(views.clone(), ""), &mut peers);
+        assert_eq!(peers.iter().map(|(_, peer)| peer.node().host()).collect::<String>(), "ab");
+    }
+
+    #[test]
+    fn a_recovered_cluster_is_spared() {
+        let recovered = Location { term: Term(u64::MAX), ..view('d', 9, "ad") };
+        assert_eq!(selected(1, &[recovered], ""), ["abc", ""]);
+    }
+}

@@ -1,0 +1,142 @@
+//! Creates a cluster from a backup.
+//!
+//! This node restores the state and writes it as a snapshot ([`restoration`](crate::server::workers::restoration)). The first peer
+//! starts from that snapshot. The others start empty, like joining peers, and receive the snapshot from the first. Only
+//! the first peer knows the members, so no other peer can become leader before it has the state.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::access::AccessList;
+use crate::feature_level::FeatureLevel;
+use crate::machine::Budget;
+use crate::protocol::{PeerFailure, RequestError};
+use crate::raft::Configuration;
+use crate::server::node::coordinator::{Coordinator, assign_incarnations, random_cluster};
+use crate::server::node::messages::event::Event;
+use crate::server::node::messages::wire::{BulkRequest, ClusterSpec, Introduction};
+use crate::server::workers::restoration::{Restoration, RestoredCluster};
+use crate::settings::{Setting, Settings};
+use crate::types::{ClusterId, Digest, PeerId};
+use crate::wasm;
+
+impl Coordinator {
+    /// Creates a cluster with these peers from a backup that is being uploaded. The first peer is on this node.
+    /// `changes` override the backup's settings.
+    pub(in crate::server::node) async fn restore(
+        &self,
+        peers: Vec<PeerId>,
+        changes: Vec<Setting>,
+        upload: mpsc::Receiver<Bytes>,
+    ) -> Result<ClusterId, RequestError> {
+        self.check_new_peers(&peers)?;
+        if !changes.is_empty() && self.feature_level < FeatureLevel::SETTINGS {
+            let reason = "other settings need feature level 6: raise or remove this node's setting feature_level";
+            return Err(RequestError::Invalid { reason: reason.to_owned() });
+        }
+        let _slot = self.restore_slots.acquire().await.expect("the semaphore is never closed");
+        // The fields that come from the backup are filled in later.
+        let spec = ClusterSpec {
+            cluster: random_cluster()?,
+            peers: assign_incarnations(peers)?,
+            component: Digest::default(),
+            config: Bytes::new(),
+            settings: Settings::default(),
+            access: AccessList::default(),
+            time_ms: self.ask(|reply| Event::Time { reply }).await.map_err(|_| RequestError::Stopping)?,
+            introduction: None,
+            base: None,
+        };
+        // Discarding an empty list changes nothing, but shows that each node responds before the long upload starts.
+        let mut failures = self.call_all_nodes(&spec, &BulkRequest::Discard(Vec::new()), Bytes::new()).await;
+        if failures.is_empty() {
+            failures = self.claim_names(&spec).await;
+        }
+        if !failures.is_empty() {
+            return Err(RequestError::NotCreated { failures });
+        }
+        let created = self.create_from(&spec, changes, upload).await;
+        // Deletes the components that only the backup's log needed.
+        let _ = self.ask(|reply| Event::DiscardPeers { peers: Vec::new(), reply }).await;
+        created.map(|()| spec.cluster)
+    }
+
+    async fn create_from(
+        &self,
+        spec: &ClusterSpec,
+        changes: Vec<Setting>,
+        upload: mpsc::Receiver<Bytes>,
+    ) -> Result<(), RequestError> {
+        let restored = match self.restore_state(spec, changes, upload).await {
+            Ok(restored) => restored,
+            Err(reason) => {
+                self.remove_snapshot(spec).await;
+                return Err(RequestError::Invalid { reason });
+            }
+        };
+        let RestoredCluster { meta, genesis, component } = restored;
+        let position = meta.position;
+        let spec = ClusterSpec {
+            component: genesis.component,
+            config: genesis.config,
+            settings: genesis.settings,
+            introduction: Some(Introduction { term: position.term, peers: spec.peers.iter().cloned().collect() }),
+            base: Some(meta),
+            ..spec.clone()
+        };
+        let Some(id) = spec.id() else { return Ok(()) };
+        let failures = self.prepare_peers(&spec, component).await;
+        if !failures.is_empty() {
+            self.discard_peers(&spec).await;
+            self.remove_snapshot(&spec).await;
+            return Err(RequestError::NotCreated { failures });
+        }
+        // From here on the first peer's log might need the snapshot, so it is only removed together with that peer.
+        let failures: Vec<PeerFailure> = self.call_all_nodes(&spec, &BulkRequest::Start(id), Bytes::new()).await;
+        if !failures.is_empty() {
+            self.discard_peers(&spec).await;
+            return Err(RequestError::NotCreated { failures });
+        }
+        self.start_serving(id, spec.component).await;
+        tracing::info!(cluster = %spec.cluster, component = %spec.component, %position, "created a cluster from a backup");
+        Ok(())
+    }
+
+    /// Restores the state on a dedicated thread, since restoring runs components and blocks on the upload.
+    async fn restore_state(
+        &self,
+        spec: &ClusterSpec,
+        changes: Vec<Setting>,
+        mut upload: mpsc::Receiver<Bytes>,
+    ) -> Result<RestoredCluster, String> {
+        let restoration = Restoration {
+            registry: Arc::clone(&self.registry),
+            snapshots: self.snapshots.clone(),
+            min_free_bytes: self.min_free_bytes,
+            cluster: spec.cluster,
+            first: spec.id().ok_or("a cluster needs at least one peer")?,
+            configuration: Configuration::of(spec.peers.iter().cloned().collect()),
+            changes,
+            now_ms: spec.time_ms,
+            budget: Budget::Unlimited,
+        };
+        let (done, result) = oneshot::channel();
+        let restore = move || drop(done.send(restoration.run(|| upload.blocking_recv())));
+        let thread = std::thread::Builder::new().name("zraft-restore".to_owned());
+        let spawned = thread.stack_size(wasm::GUEST_THREAD_STACK_BYTES).spawn(restore);
+        spawned.map_err(|error| format!("this node cannot start a thread to restore the state: {error}"))?;
+        let restored = result.await.map_err(|_| "restoring the state panicked: this is a bug in zraft".to_owned())?;
+        restored.map_err(|error| error.to_string())
+    }
+
+    /// Removes the snapshot of a first peer that was never started.
+    async fn remove_snapshot(&self, spec: &ClusterSpec) {
+        let (snapshots, Some(first)) = (self.snapshots.clone(), spec.id()) else { return };
+        let removed = tokio::task::spawn_blocking(move || snapshots.remove(first)).await;
+        if !matches!(removed, Ok(Ok(()))) {
+            tracing::warn!(peer = %first, "cannot remove the snapshot of a cluster that was not created; the next start will");
+        }
+    }
+}

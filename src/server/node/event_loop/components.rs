@@ -1,0 +1,85 @@
+//! Fetches missing components from other nodes.
+//!
+//! Three things can need a missing component: a machine's state (`machine_lacks_component`), an upgrade in a replica's
+//! log (`EventLoop::carry_out_effects`), and a received snapshot (`receive_snapshot`). The coordinator asks the other
+//! nodes, and reports the result as an [`UpgradeEvent`].
+
+use std::time::Duration;
+
+use crate::machine::Genesis;
+use crate::server::node::event_loop::state::EventLoop;
+use crate::server::node::messages::event::UpgradeEvent;
+use crate::server::node::messages::wire::PeerFrame;
+use crate::server::workers::components::MissingComponent;
+use crate::types::{Digest, Incarnation, LogPosition, NodeAddr};
+
+/// Delay before asking all nodes again for a component that none could provide.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+impl EventLoop {
+    /// Handles a machine that cannot be built because its component's file is missing or damaged.
+    pub(super) fn machine_lacks_component(&mut self, incarnation: Incarnation, missing: MissingComponent) {
+        let Some(peer) = self.running_peer(incarnation) else { return };
+        let component = missing.component;
+        tracing::error!(peer = %peer.record.peer, %component, reason = missing.reason,
+            "the machine of the peer waits for a component: asking the other nodes for it");
+        let is_first = peer.missing_component.replace(missing).is_none();
+        self.fetch_component(incarnation, component, if is_first { Duration::ZERO } else { RETRY_AFTER });
+    }
+
+    /// Handles a component that no other node could provide. Notifies the replica, which might get a later snapshot
+    /// instead, and retries if the peer still needs the component.
+    pub(super) fn component_not_found(&mut self, incarnation: Incarnation, component: Digest) {
+        let Some(peer) = self.running_peer(incarnation) else { return };
+        let is_missing = peer.is_missing(component);
+        if !is_missing && !peer.replica.raft().upgrades().iter().any(|(_, needed)| *needed == component) {
+            return;
+        }
+        tracing::error!(peer = %peer.record.peer, %component,
+            "the peer cannot continue without a component that no other node could provide: asking them again");
+        if is_missing {
+            peer.replica.machine_missing(component);
+        } else {
+            peer.replica.component_missing(component);
+        }
+        self.fetch_component(incarnation, component, RETRY_AFTER);
+    }
+
+    /// Fetches a component for a peer in the background. An event reports the result.
+    pub(super) fn fetch_component(&self, incarnation: Incarnation, component: Digest, after: Duration) {
+        let Some(peer) = self.peers.get(&incarnation) else { return };
+        let (coordinator, genesis) = (self.parts.coordinator.clone(), peer.genesis_with(component));
+        let nodes = peer.member_nodes();
+        tokio::spawn(async move {
+            tokio::time::sleep(after).await;
+            let event = match coordinator.fetch_component(&genesis, &nodes).await {
+                true => UpgradeEvent::Ready { component },
+                false => UpgradeEvent::NotFound { incarnation, component },
+            };
+            coordinator.notify_event_loop(event).await;
+        });
+    }
+
+    /// Handles a received snapshot. Its message is held back until the snapshot's component is available.
+    pub(super) fn receive_snapshot(&self, from: NodeAddr, frame: PeerFrame, position: LogPosition) {
+        let incarnation = frame.message.envelope.to;
+        let Some(peer) = self.peers.get(&incarnation) else { return };
+        let (coordinator, genesis, snapshots) =
+            (self.parts.coordinator.clone(), peer.record.genesis.clone(), self.parts.store.snapshots());
+        let nodes: Vec<_> = std::iter::once(from.clone()).chain(peer.member_nodes()).collect();
+        tokio::spawn(async move {
+            let open = move || snapshots.open(incarnation, position).map(|reader| reader.header().backend);
+            let Ok(Ok(component)) = tokio::task::spawn_blocking(open).await else {
+                tracing::error!(peer = %incarnation, %position, "a received snapshot cannot be opened");
+                return;
+            };
+            let genesis = Genesis { component, ..genesis };
+            if coordinator.fetch_component(&genesis, &nodes).await {
+                coordinator.notify_event_loop(UpgradeEvent::SnapshotUsable { from, frame, component }).await;
+            } else {
+                tracing::error!(peer = %incarnation, %position, %component,
+                    "a received snapshot is not used: no node could provide its component; the leader will send another");
+            }
+        });
+    }
+}

@@ -1,0 +1,54 @@
+//! Fast failover when a leader's process exits.
+//!
+//! When a process is killed, its host reports that immediately (`transport::ProcessWatch`). Followers on this node then
+//! forget the leaders on that node, which frees them to vote, and campaign after a short delay instead of an election
+//! timeout. A false report is harmless: elections are safe at any time, and one only succeeds if a majority has
+//! forgotten the leader.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::server::node::event_loop::state::EventLoop;
+use crate::server::node::messages::event::Event;
+use crate::types::{Incarnation, NodeAddr};
+
+/// Time for all other nodes to notice the exit. A candidate that campaigns earlier gets no votes.
+const DETECTION_DELAY: Duration = Duration::from_millis(40);
+
+/// Voters campaign in turns of this length, to avoid split votes. An election takes less than one turn.
+const TURN: Duration = Duration::from_millis(150);
+
+impl EventLoop {
+    pub(super) fn process_ended(&mut self, node: &NodeAddr) {
+        let mut candidates_by_turn: BTreeMap<u32, Vec<Incarnation>> = BTreeMap::new();
+        for (incarnation, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.stopped.is_none()) {
+            let raft = peer.replica.raft();
+            let is_there = |leader: &Incarnation| raft.address(*leader).is_some_and(|peer| peer.node() == node);
+            let Some(leader) = raft.leader().filter(is_there) else { continue };
+            if let Some(turn) = raft.turn(*incarnation, leader) {
+                candidates_by_turn.entry(turn).or_default().push(*incarnation);
+            }
+            peer.replica.forget_leader();
+            self.touched.insert(*incarnation);
+        }
+        if !candidates_by_turn.is_empty() {
+            tracing::info!(%node, "its process has ended: electing new leaders for the clusters that it led");
+        }
+        for (turn, peers) in candidates_by_turn {
+            let events = self.parts.events.clone();
+            tokio::spawn(async move {
+                tokio::time::sleep(DETECTION_DELAY + TURN * turn).await;
+                // If the event loop has ended, the node is stopping.
+                let _ = events.send(Event::Campaign { peers }).await;
+            });
+        }
+    }
+
+    pub(super) fn campaign(&mut self, peers: &[Incarnation]) {
+        for incarnation in peers {
+            if let Some(peer) = self.running_peer(*incarnation) {
+                peer.replica.campaign_if_leaderless();
+            }
+        }
+    }
+}

@@ -1,0 +1,310 @@
+//! Creates and removes the peers of this node.
+//!
+//! A new peer is first reserved (`reserve_peers`), then its files are created (`start_peers`), and once they are
+//! durable it is hosted (`peer_created`). At startup, the node hosts all peers in its store directly.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use tokio::sync::{oneshot, watch};
+
+use crate::protocol::fleet::NodeState;
+use crate::protocol::location::{Location, Presence};
+use crate::protocol::{NodeRefusal, PeerFailure};
+use crate::raft::{PersistentState, WriteToken};
+use crate::replica::Replica;
+use crate::server::node::event_loop::state::{EventLoop, StartingPeers};
+use crate::server::node::messages::wire::{ClusterSpec, PeerRecord};
+use crate::server::node::peer::HostedPeer;
+use crate::server::node::peer::archive::PeerArchive;
+use crate::server::node::peer::contacts::Contacts;
+use crate::server::node::peer::directory::PeerDirectory;
+use crate::server::node::peer::live_clients::LiveClients;
+use crate::server::node::peer::log_holds::LogHolds;
+use crate::server::node::peer::membership_change::MembershipChangeState;
+use crate::server::node::peer::outside::PeerOutside;
+use crate::server::node::peer::usage::PeerUsage;
+use crate::server::node::timing::ELECTION_TICKS;
+use crate::server::workers::host::MachineHost;
+use crate::server::workers::job::MachineJob;
+use crate::sys::clock::to_ms;
+use crate::types::{Digest, Incarnation, Term};
+use crate::wasm::generate_seed;
+
+/// How long the first writes of a cluster wait for its seed.
+const SEED_WAIT_TICKS: u32 = 5 * ELECTION_TICKS;
+
+impl EventLoop {
+    /// Hosts a peer whose files exist. `base_component` is the component that wrote its snapshot, or that its cluster
+    /// was created with.
+    pub(super) fn host_peer(
+        &mut self,
+        incarnation: Incarnation,
+        record: PeerRecord,
+        restored: PersistentState,
+        base_component: Digest,
+    ) {
+        // The seed differs for each peer and each run of the node, since read IDs must not repeat.
+        let seed = self.parts.seed ^ incarnation.0;
+        let snapshot = restored.snapshot.clone();
+        let settings = record.genesis.settings;
+        let tick_ms = to_ms(self.parts.tick);
+        let mut replica = Replica::new(incarnation, self.parts.raft.clone(), settings, restored, tick_ms, seed)
+            .with_feature_level(self.parts.feature_level)
+            .with_seed(generate_seed());
+        if self.parts.store_histories.is_outdated(incarnation) {
+            replica.mark_rolled_back();
+        }
+        let (registry, store) = (Arc::clone(&self.parts.registry), self.parts.store.clone());
+        let (isolation, capture_budget) = (self.parts.isolation, self.parts.capture_budget.clone());
+        let host = MachineHost::new(incarnation, record.genesis.clone(), registry, store, isolation, capture_budget);
+        let (memory_bytes, state_usage, usage) =
+            (host.memory_bytes(), host.state_usage(), PeerUsage::new(host.meter()));
+        usage.meter.set_restored_through(replica.raft().status().last.index.0);
+        let first_query_machine = snapshot.as_ref().and_then(|snapshot| host.first_query_machine(snapshot));
+        self.parts.workers.add(incarnation, host);
+        self.parts.workers.give(incarnation, MachineJob::Start(snapshot));
+        let name = record.peer.name().to_owned();
+        self.parts.discovery.departures.remove(&name, record.genesis.cluster);
+        self.parts.discovery.unchecked_names.insert(name.clone());
+        self.have_absent_peers_changed = true;
+        if replica.is_rolled_back() {
+            // Its replacement might already own the name.
+            self.by_name.entry(name).or_insert(incarnation);
+        } else {
+            self.by_name.insert(name, incarnation);
+        }
+        let directory = PeerDirectory::new(record.introduction.as_ref());
+        let mut peer = HostedPeer {
+            record,
+            replica,
+            base_component,
+            used_components: BTreeSet::new(),
+            stopped: None,
+            missing_component: None,
+            lost_state: None,
+            lacks_space: None,
+            snapshot_write: None,
+            snapshot_failure: None,
+            durable_write: WriteToken::default(),
+            directory,
+            has_caught_up: false,
+            location_version: watch::Sender::default(),
+            contacts: Contacts::default(),
+            log_holds: LogHolds::default(),
+            archive: PeerArchive::default(),
+            live_clients: LiveClients::default(),
+            outside: PeerOutside::default(),
+            may_send: false,
+            membership_change: MembershipChangeState::default(),
+            leader_transfer: None,
+            counted_term: Term::ZERO,
+            pinned_term: Term::ZERO,
+            has_machine: true,
+            first_query_machine,
+            memory_bytes,
+            state_usage,
+            refused: 0,
+            usage,
+        };
+        if self.parts.store_histories.was_alone(incarnation) && peer.other_nodes(&self.parts.node).next().is_none() {
+            // It might have been leader before the restart.
+            peer.replica.doubt_configuration(self.leader_wait_ticks(), true);
+        }
+        // Followers would otherwise connect to each other only when their first election needs it.
+        for node in peer.other_nodes(&self.parts.node) {
+            self.parts.network.greet(node);
+        }
+        self.peers.insert(incarnation, peer);
+        self.catching_up.insert(incarnation, None);
+        self.publish_admission(incarnation);
+        self.quiescence.add(incarnation);
+        self.touched.insert(incarnation);
+    }
+
+    /// Reserves the names of the peers to be created on this node. Returns the peers that cannot be created, and why.
+    pub(super) fn reserve_peers(&mut self, spec: ClusterSpec) -> Vec<PeerFailure> {
+        let now = self.now();
+        self.remove_superseded_peers(&spec);
+        let here = spec.peers.iter().filter(|(_, peer)| *peer.node() == self.parts.node);
+        let taken = here.filter(|(_, peer)| self.is_name_taken(peer.name()) || self.reservations.has_peer(peer));
+        let failures: Vec<_> = taken
+            .map(|(_, peer)| PeerFailure { peer: peer.clone(), reason: self.describe_name_conflict(peer.name()) })
+            .collect();
+        if failures.is_empty() && self.full_disks.contains(&self.parts.node) {
+            return spec.failures_on(&self.parts.node, "the disk of the node is full: make room there");
+        }
+        let is_drained =
+            self.parts.coordinator.fleet.as_ref().is_some_and(|fleet| fleet.own_state() != NodeState::Active);
+        if failures.is_empty() && is_drained {
+            let reason =
+                format!("the node is drained: choose another, or run `zraft drain {} --cancel`", self.parts.node);
+            return spec.failures_on(&self.parts.node, &reason);
+        }
+        if failures.is_empty() && self.reservations.is_full() {
+            let reason = "too many clusters are being created or changed on this node; try again later";
+            return spec.failures_on(&self.parts.node, reason);
+        }
+        if failures.is_empty() {
+            self.reservations.add(spec, now.monotonic_ms);
+            self.publish_catalog();
+        }
+        failures
+    }
+
+    /// Creates the files of reserved peers, and replies once they are durable.
+    pub(super) fn start_peers(&mut self, id: Incarnation, reply: oneshot::Sender<Result<(), String>>) {
+        let Some(spec) = self.reservations.take(id) else {
+            let _ = reply.send(Err("it was not prepared here, or too long ago".to_owned()));
+            return;
+        };
+        let missing: BTreeMap<_, _> = spec.records_on(&self.parts.node).collect();
+        for (incarnation, record) in &missing {
+            self.by_name.insert(record.peer.name().to_owned(), *incarnation);
+            self.parts.store.create_peer(*incarnation, record.encode(), spec.bootstrap(*incarnation));
+        }
+        self.starting.push(StartingPeers { spec, missing, reply });
+    }
+
+    /// Hosts a new peer whose files have become durable.
+    pub(super) fn peer_created(&mut self, incarnation: Incarnation) {
+        // None if the peer was discarded meanwhile.
+        let mut starting = self.starting.iter_mut();
+        let Some((record, spec)) =
+            starting.find_map(|starting| Some((starting.missing.remove(&incarnation)?, &starting.spec)))
+        else {
+            return;
+        };
+        let is_new_cluster = spec.is_new_cluster();
+        let mut restored = PersistentState::default();
+        restored.replay(&spec.bootstrap(incarnation)).expect("an empty log takes a first entry");
+        let base_component = record.genesis.component;
+        self.host_peer(incarnation, record, restored, base_component);
+        if is_new_cluster && let Some(peer) = self.peers.get_mut(&incarnation) {
+            peer.replica.wait_for_seed(SEED_WAIT_TICKS);
+        }
+        let done: Vec<_> = self.starting.extract_if(.., |starting| starting.missing.is_empty()).collect();
+        self.publish_catalog();
+        for done in done {
+            let _ = done.reply.send(Ok(()));
+        }
+    }
+
+    /// Returns whether a new cluster has reached its feature level, or no longer exists.
+    pub(super) fn reach_common_level(&mut self, incarnation: Incarnation) -> bool {
+        let now = self.now_of(incarnation);
+        let Some(peer) = self.running_peer(incarnation) else { return true };
+        peer.replica.reach_common_level(now)
+    }
+
+    /// Deletes peers, whether they are reserved, being created, or hosted. Replies once no restart can bring them back.
+    pub(super) fn discard_peers(&mut self, incarnations: &[Incarnation], reply: oneshot::Sender<()>) {
+        self.reservations.discard(incarnations);
+        let discarded = self.starting.extract_if(.., |starting| starting.spec.contains_any(incarnations));
+        let missing: Vec<_> = discarded.flat_map(|starting| starting.missing).collect();
+        let mut removed = BTreeSet::new();
+        for (incarnation, record) in missing {
+            self.release_name(record.peer.name(), incarnation);
+            self.parts.store.remove_peer(incarnation);
+            removed.insert(incarnation);
+        }
+
+        for incarnation in incarnations {
+            let Some(peer) = self.peers.get(incarnation) else { continue };
+            // Otherwise the cluster continues: this is a former member, or one that has failed to join.
+            let mut voters = peer.replica.raft().configuration().voters.keys().peekable();
+            let is_whole_cluster = voters.peek().is_some() && voters.all(|voter| incarnations.contains(voter));
+            let departure = if is_whole_cluster {
+                Location { presence: Presence::Deleted, ..peer.location() }
+            } else {
+                peer.location_after_removal()
+            };
+            self.remove_peer(*incarnation, departure);
+            removed.insert(*incarnation);
+        }
+        self.delete_unused_components();
+        self.publish_catalog();
+
+        if removed.is_empty() {
+            let _ = reply.send(());
+        } else {
+            self.discarding.push((removed, reply));
+        }
+    }
+
+    /// Handles the removal of a peer that has become durable.
+    pub(super) fn peer_removed(&mut self, incarnation: Incarnation) {
+        let done = self.discarding.extract_if(.., |(peers, _)| peers.remove(&incarnation) && peers.is_empty());
+        for (_, reply) in done {
+            let _ = reply.send(());
+        }
+    }
+
+    /// Removes a hosted peer and its files, and remembers what has become of its cluster.
+    pub(super) fn remove_peer(&mut self, incarnation: Incarnation, departure: Location) {
+        let Some(peer) = self.peers.remove(&incarnation) else { return };
+        self.quiescence.remove(incarnation);
+        let name = peer.record.peer.name();
+        if departure.presence == Presence::Left {
+            // First, so that the HTTP listener never takes the cluster for deleted.
+            self.admissions.add_elsewhere(name);
+        }
+        self.have_absent_peers_changed = true;
+        self.release_name(name, incarnation);
+        self.parts.workers.remove(incarnation);
+        self.parts.store.remove_peer(incarnation);
+
+        // A replacement that has failed to join leaves the peer missing, as before.
+        let is_missing = departure.presence == Presence::Left && self.parts.discovery.missing.contains(peer.cluster());
+        if peer.has_caught_up || !is_missing {
+            self.record_departure(departure);
+        }
+        self.publish_catalog();
+        let error = self.absence_error(name);
+        self.fail_clients(incarnation, &error);
+    }
+
+    /// Runs synchronously, so that it cannot delete the component of a cluster that is prepared afterwards.
+    pub(super) fn delete_unused_components(&self) {
+        let hosted = self.peers.values().flat_map(HostedPeer::components);
+        let starting = self.starting.iter().map(|starting| starting.spec.component);
+        let in_use = hosted.chain(starting).chain(self.reservations.components()).collect();
+        if let Err(error) = self.parts.registry.keep_only(&in_use) {
+            tracing::warn!(%error, "could not delete components that no peer runs");
+        }
+    }
+
+    /// Whether a peer is hosted, being created, or reserved.
+    pub(super) fn has_peer(&self, incarnation: Incarnation) -> bool {
+        let peer = [incarnation];
+        let is_starting = || self.starting.iter().any(|starting| starting.spec.contains_any(&peer));
+        self.peers.contains_key(&incarnation) || is_starting() || self.reservations.contains_any(&peer)
+    }
+
+    /// Whether a name is unavailable to new peers. A peer whose files were rolled back shares its name with its
+    /// replacement.
+    fn is_name_taken(&self, name: &str) -> bool {
+        let is_replaceable = |peer| self.peers.get(peer).is_some_and(|peer| peer.replica.is_rolled_back());
+        self.by_name.get(name).is_some_and(|peer| !is_replaceable(peer))
+    }
+
+    /// Explains why a new peer cannot have a name that is taken.
+    fn describe_name_conflict(&self, name: &str) -> String {
+        let holder = self.by_name.get(name).and_then(|peer| self.peers.get(peer));
+        let excluded = holder.filter(|peer| peer.replica.raft().is_excluded()).and_then(HostedPeer::limitation);
+        NodeRefusal::NameTaken { name, limitation: excluded.as_deref() }.encode()
+    }
+
+    /// Releases a peer's name. If the peer was meant to replace one that is still here, that one gets the name back.
+    fn release_name(&mut self, name: &str, incarnation: Incarnation) {
+        self.admission_versions.remove(&incarnation);
+        if self.by_name.get(name) != Some(&incarnation) {
+            return;
+        }
+        self.by_name.remove(name);
+        if let Some((other, _)) = self.peers.iter().find(|(_, peer)| peer.record.peer.name() == name) {
+            self.by_name.insert(name.to_owned(), *other);
+        }
+        self.republish_admission(name);
+    }
+}

@@ -1,0 +1,104 @@
+//! Tells clients and other nodes where clusters are, including those that no longer have a peer here.
+
+use crate::protocol::RequestError;
+use crate::protocol::fleet::split_qualified;
+use crate::protocol::location::{Location, Presence, Survey, SurveyAnswer};
+use crate::server::fleet::Fleet;
+use crate::server::node::event_loop::state::EventLoop;
+use crate::server::node::messages::event::WatchedLocation;
+use crate::server::node::peer::HostedPeer;
+use crate::types::{ClusterId, PeerId};
+
+impl EventLoop {
+    /// Returns the location for a name. If the peer is here, the receiver reports when that changes.
+    pub(super) fn locate(&self, name: &str) -> WatchedLocation {
+        match self.hosted(name) {
+            Some(peer) => (Some(peer.location()), Some(peer.location_version.subscribe())),
+            None => (self.absent_location(name), None),
+        }
+    }
+
+    pub(super) fn answer_survey(&self, survey: &Survey) -> SurveyAnswer {
+        let hosted = self.peers.values().map(HostedPeer::location);
+        let all = hosted.chain(self.missing_locations()).chain(self.parts.discovery.departures.all().cloned());
+        let of_fleet = self.parts.coordinator.fleet.iter().flat_map(Fleet::answering);
+        survey.answer(self.parts.node.clone(), all, self.parts.network.live_nodes().cloned().chain(of_fleet).collect())
+    }
+
+    /// The error for a request to a peer that is not here. Clients of all versions follow the redirect.
+    pub(super) fn absence_error(&self, name: &str) -> RequestError {
+        let (name, cluster) = split_qualified(name);
+        let of_fleet = match self.fleet_redirect(name, cluster) {
+            Some(RequestError::NotLeader { leader: Some(holder) }) if cluster.is_none() => {
+                let Some(renamed) = self.renamed_cluster(name) else {
+                    return RequestError::NotLeader { leader: Some(holder) };
+                };
+                let reason = format!(
+                    "the cluster that was named '{name}' on this node is now {renamed}, and {holder} belongs to \
+                     another one; use one of these two"
+                );
+                return RequestError::Invalid { reason };
+            }
+            Some(error @ (RequestError::NotLeader { leader: Some(_) } | RequestError::Invalid { .. })) => return error,
+            unsure => unsure,
+        };
+
+        let location = self.absent_location(name).filter(|location| location.presence != Presence::Deleted);
+        let location = location.filter(|location| cluster.is_none_or(|cluster| cluster == location.cluster));
+        let others = location.iter().flat_map(|it| it.members.iter().filter(|member| **member != it.peer));
+        let others: Vec<_> = others.collect();
+        // Any one of them might be down, so the choice varies.
+        match (self.round_us as usize).checked_rem(others.len()) {
+            Some(choice) => RequestError::NotLeader { leader: Some(others[choice].clone()) },
+            None => of_fleet
+                .unwrap_or_else(|| RequestError::NoSuchPeer { name: name.to_owned(), node: self.parts.node.clone() }),
+        }
+    }
+
+    /// A peer of the living cluster that had this name here, if it has another one now.
+    fn renamed_cluster(&self, name: &str) -> Option<PeerId> {
+        let (fleet, former) = (self.parts.coordinator.fleet.as_ref()?, self.parts.discovery.departures.get(name)?);
+        let lives_as = |name: &str| fleet.has_heard_of(name, Some(former.cluster));
+        former.members.iter().find(|member| lives_as(member.name())).filter(|_| !lives_as(name)).cloned()
+    }
+
+    /// The peers that other nodes count on, and that do not exist.
+    pub(super) fn missing_locations(&self) -> Vec<Location> {
+        let mut locations = self.parts.discovery.missing.locations(|_| true);
+        locations.retain(|location| self.hosted_of(location.cluster, location.peer.name()).is_none());
+        locations
+    }
+
+    pub(super) fn hosted(&self, name: &str) -> Option<&HostedPeer> {
+        self.peers.get(self.by_name.get(name)?)
+    }
+
+    pub(super) fn hosted_of(&self, cluster: ClusterId, name: &str) -> Option<&HostedPeer> {
+        self.hosted(name).filter(|peer| peer.cluster() == cluster)
+    }
+
+    /// Remembers a former peer, unless another one has its name.
+    pub(super) fn record_departure(&mut self, location: Location) {
+        if !self.by_name.contains_key(location.peer.name()) {
+            self.parts.discovery.departures.add(location, self.round_times.compared.wall_ms);
+            self.have_absent_peers_changed = true;
+        }
+    }
+
+    /// Passes changes of the absent peers on to the disk and the HTTP listener.
+    pub(super) fn publish_absent_peers(&self) {
+        let discovery = &self.parts.discovery;
+        discovery.save();
+        let missing = discovery.missing.locations(|_| true);
+        let has_its_name = |it: &&Location| it.members.iter().any(|member| member.name() == it.peer.name());
+        let is_latest = |it: &&Location| discovery.departures.get(it.peer.name()) == Some(*it);
+        let elsewhere = discovery.departures.moved().filter(has_its_name).filter(is_latest).chain(&missing);
+        let names = elsewhere.map(|location| location.peer.name().to_owned()).collect();
+        self.admissions.set_elsewhere(names, discovery.may_lack_names());
+    }
+
+    fn absent_location(&self, name: &str) -> Option<Location> {
+        let discovery = &self.parts.discovery;
+        discovery.missing.locations(|missing| missing == name).pop().or_else(|| discovery.departures.get(name).cloned())
+    }
+}

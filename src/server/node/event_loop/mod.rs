@@ -1,0 +1,354 @@
+//! The event loop: one task that owns all replicas of the node.
+//!
+//! It works in rounds ([`EventLoop::run`]). Each round passes the pending events to the replicas and carries out the
+//! resulting effects (`effects`). Messages are sent immediately. Store writes and worker jobs are collected and handed
+//! over at the end of the round, so that many share one fsync and one wake-up. Batches therefore form under load,
+//! without delaying a single request. Between rounds the loop can poll briefly instead of sleeping (`busy_poll`).
+//!
+//! The event loop never waits for the disk, a component or the network. These have their own threads, tasks and queues,
+//! and report back with an [`Event`].
+//!
+//! `state` defines the state. Most other files add methods to it:
+//!
+//! - clients: `requests`, `sessions`, `live_queries`, `outside`, `abandoned_queries`, `locations`, `status`, `metrics`, `probes`
+//! - replicas: `effects` carries out their effects, `completions` reports the results, `peer_messages` delivers
+//!   messages
+//! - peers on this node: `hosting`, `removal_check`, `replacement`, `recovery`, `surveys`
+//! - clusters, for the coordinator: `membership`, `leader_transfer`, `deletion`, `upgrade`, `canary`, `components`,
+//!   `backup`, `archive`
+//! - the node: `failover`, `quiescence`, `clock`, `disk_space`, `fleet`, `store_histories`, `shutdown`
+//!
+//! `busy_poll`, `liveness`, `reservations` and `wakes` are self-contained data structures that the loop uses.
+
+pub(super) mod abandoned_queries;
+mod admissions;
+mod archive;
+mod backup;
+pub(super) mod busy_poll;
+pub(super) mod canary;
+pub(super) mod clock;
+pub(super) mod completions;
+pub(super) mod components;
+pub(super) mod deletion;
+pub(super) mod disk_space;
+pub(super) mod effects;
+pub(super) mod failover;
+mod fleet;
+pub(super) mod hosting;
+pub(super) mod leader_transfer;
+pub(super) mod live_queries;
+pub(super) mod liveness;
+mod locations;
+pub(super) mod membership;
+pub(super) mod metrics;
+mod outside;
+pub(super) mod peer_messages;
+mod probes;
+pub(super) mod quiescence;
+pub(super) mod recovery;
+pub(super) mod removal_check;
+pub(super) mod replacement;
+pub(super) mod requests;
+pub(super) mod reservations;
+pub(super) mod sessions;
+pub(super) mod shutdown;
+pub(super) mod state;
+pub(super) mod status;
+pub(super) mod store_histories;
+mod surveys;
+pub(super) mod upgrade;
+pub(super) mod wakes;
+
+use std::time::{Duration, Instant};
+
+use tokio::sync::mpsc;
+use tokio::time::MissedTickBehavior;
+
+use crate::access::Access;
+use crate::protocol::RequestError;
+use crate::replica::{Job, Now, Wanted};
+use crate::server::node::event_loop::busy_poll::BusyPoll;
+use crate::server::node::event_loop::requests::ClientWrite;
+use crate::server::node::event_loop::state::{EventLoop, Parts, RequestKind};
+use crate::server::node::messages::event::Event;
+use crate::server::workers::job::MachineJob;
+use crate::store::StoreError;
+use crate::sys::clock::{thread_cpu_time, to_ms, wall_clock_ms};
+
+/// How long a stopping node waits for its workers.
+const WORKERS_STOP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Maximum number of events per round.
+const MAX_EVENTS_PER_ROUND: usize = 512;
+
+/// Why the event loop has ended.
+#[derive(Debug)]
+pub(super) enum Ended {
+    /// The node was told to stop.
+    Stopped,
+    /// The disk has failed.
+    StoreFailed(StoreError),
+}
+
+impl EventLoop {
+    /// Runs until the node is told to stop, or the disk fails.
+    pub(super) async fn run(mut self, mut events: mpsc::Receiver<Event>) -> Ended {
+        let mut ticks = tokio::time::interval(self.parts.tick);
+        // After a stall, deliver a single tick for all missed ones: the other nodes had no chance to be heard either.
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut round = Vec::with_capacity(MAX_EVENTS_PER_ROUND);
+        let mut busy_poll = self.parts.busy_poll.then(|| BusyPoll::new(Instant::now()));
+        let ended = loop {
+            let is_tick = tokio::select! {
+                biased;
+                _ = ticks.tick() => true,
+                _ = events.recv_many(&mut round, MAX_EVENTS_PER_ROUND) => false,
+            };
+            self.read_clocks();
+            if is_tick {
+                self.tick();
+                let polled = busy_poll.as_ref().map(BusyPoll::polled).unwrap_or_default();
+                self.parts.threads.event_loop.raise_to(thread_cpu_time().saturating_sub(polled));
+            }
+            if let Some(ended) = round.drain(..).find_map(|event| self.handle(event)) {
+                break ended;
+            }
+            for incarnation in std::mem::take(&mut self.touched) {
+                while self.carry_out_effects(incarnation) {}
+                self.publish_admission(incarnation);
+                self.update_outside(incarnation);
+                // Changes and transfers are rare, and checking for them costs as much as handling some messages, so
+                // only check on ticks.
+                if is_tick {
+                    self.finish_membership_change(incarnation);
+                    self.finish_leader_transfer(incarnation);
+                }
+                self.remove_if_left(incarnation, is_tick);
+                self.update_quiescence(incarnation, is_tick);
+            }
+            let requests = self.requests_of_round();
+            if !self.writes.is_empty() {
+                // This round's messages are still queued on this thread, so the disk starts no later than the network.
+                self.parts.store.write_all(self.writes.drain(..));
+            }
+            if !self.jobs.is_empty() {
+                self.parts.workers.give_all(self.jobs.drain(..));
+            }
+            if self.advance_shutdown() {
+                break Ended::Stopped;
+            }
+            if let Some(busy_poll) = &mut busy_poll {
+                busy_poll.wait(requests, || !events.is_empty()).await;
+            }
+        };
+        self.warn_of_unarchived_writes();
+        // From here on, senders of events must not block.
+        events.close();
+        self.close().await;
+        ended
+    }
+
+    /// Counts this round's entries for the store and queries for the workers.
+    fn requests_of_round(&self) -> usize {
+        let entries = self.writes.iter().map(|(_, write)| write.entries.len());
+        let queries = self.jobs.iter().map(|(_, job)| match job {
+            MachineJob::Replica(Job::Query(_, queries)) => queries.len(),
+            _ => 0,
+        });
+        entries.chain(queries).sum()
+    }
+
+    /// Fails the requests that are still open, and closes the node's other parts.
+    async fn close(self) {
+        for (_, client) in self.waiting_clients {
+            client.fail(RequestError::Stopping);
+        }
+        for (_, stream) in self.session_streams {
+            stream.sender.end(RequestError::Stopping);
+        }
+        let Parts { worker_threads, store, network, registry, .. } = self.parts;
+        registry.stop();
+        network.close().await;
+        let snapshots = store.snapshots();
+        let workers = tokio::task::spawn_blocking(move || {
+            snapshots.cancel_waiting_commits();
+            worker_threads.stop();
+        });
+        if tokio::time::timeout(WORKERS_STOP_TIMEOUT, workers).await.is_err() {
+            tracing::warn!("a call into a component has not returned; stopping without it");
+        }
+        if tokio::task::spawn_blocking(move || store.close()).await.is_err() {
+            tracing::error!("closing the store panicked");
+        }
+    }
+
+    pub(super) fn read_clocks(&mut self) {
+        let elapsed = self.started_at.elapsed();
+        self.round_us = u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX);
+        let clocks = Now { wall_ms: wall_clock_ms(), monotonic_ms: to_ms(elapsed) };
+        self.round_times = self.clocks.correct(clocks);
+    }
+
+    fn tick(&mut self) {
+        self.take_back_abandoned_queries();
+        self.note_waiting_states();
+        let now = self.now();
+        for incarnation in &self.quiescence.active {
+            let Some(peer) = self.peers.get_mut(incarnation).filter(|peer| peer.stopped.is_none()) else { continue };
+            peer.replica.tick(peer.now(self.round_times));
+            if let Some(successor) = self.full_disks.successor(&self.parts.node, peer.replica.raft()) {
+                // If the transfer fails, the next tick begins another.
+                let _ = peer.replica.transfer(successor);
+            }
+            peer.tick_archive(*incarnation, &self.parts.archiving, now.monotonic_ms);
+            self.touched.insert(*incarnation);
+        }
+        self.tick_live_queries();
+        self.tick_quiescence();
+        self.exchange_time();
+        self.tick_removal_checks();
+        self.tick_catching_up();
+        self.tick_surveys();
+        self.tick_fleet();
+        if std::mem::take(&mut self.have_absent_peers_changed) {
+            self.publish_absent_peers();
+        }
+        self.expire_membership_changes(now.monotonic_ms);
+        self.replace_rolled_back_peers(now.monotonic_ms);
+        if self.reservations.expire(now.monotonic_ms) {
+            self.delete_unused_components();
+            self.publish_catalog();
+        }
+    }
+
+    /// Dispatches an event to its handler. Returns why the loop must end, if it must.
+    fn handle(&mut self, event: Event) -> Option<Ended> {
+        match event {
+            // From clients.
+            Event::Write { peer, client, command, has_id, needs_callers, timeout_ms, trace, reply } => {
+                let needed = client.map(|client| (client, Access::Write));
+                let kind = if has_id { RequestKind::WriteOnce } else { RequestKind::Write };
+                self.write(&peer, ClientWrite { kind, needed, needs_callers, command, trace }, timeout_ms, reply);
+            }
+            Event::Query { peer, client, claims, request, timeout_ms, reply } => {
+                self.query_component(&peer, (client, claims), RequestKind::Query, request, timeout_ms, reply);
+            }
+            Event::FirstLive { peer, client, claims, request, timeout_ms, reply } => {
+                self.query_component(&peer, (client, claims), RequestKind::Live, request, timeout_ms, reply);
+            }
+            Event::Component { peer, client, reply } => {
+                drop(reply.send(self.component_of(&peer, client.as_deref())));
+            }
+            Event::View { peer, reply } => self.send_view(&peer, reply),
+            Event::Feed { peer, reader, usage, reply } => {
+                drop(reply.send(self.feed_of(&peer, reader.as_deref(), usage)))
+            }
+            Event::Meter { peer, client, reply } => drop(reply.send(self.meter_of(&peer, client.as_deref()))),
+            Event::WatchLive { peer, caller, client, request, known, updates } => {
+                self.watch_live(&peer, caller, client, request, known, updates);
+            }
+            Event::Access { peer, client, timeout_ms, reply } => {
+                self.access_was_read(&peer);
+                self.read_from_leader(&peer, client, RequestKind::Access, Wanted::Access, timeout_ms, reply);
+            }
+            Event::Settings { peer, client, timeout_ms, reply } => {
+                self.read_from_leader(&peer, client, RequestKind::Settings, Wanted::Access, timeout_ms, reply);
+            }
+            Event::Timers { peer, client, page, timeout_ms, reply } => {
+                self.read_from_leader(&peer, client, RequestKind::Timers, Wanted::Timers(page), timeout_ms, reply);
+            }
+            Event::ReadBarrier { peer, timeout_ms, reply } => {
+                self.query(&peer, None, RequestKind::Access, Wanted::Access, timeout_ms, reply);
+            }
+            Event::Signatures { peer, client, function, timeout_ms, reply } => {
+                let wanted = Wanted::Signatures(function);
+                self.read_from_leader(&peer, client, RequestKind::Query, wanted, timeout_ms, reply);
+            }
+            Event::AdminWrite { peer, kind, command, timeout_ms, reply } => {
+                let write = ClientWrite {
+                    kind: RequestKind::AdminWrite(kind),
+                    needed: None,
+                    needs_callers: false,
+                    command,
+                    trace: None,
+                };
+                self.write(&peer, write, timeout_ms, reply);
+            }
+            Event::SetAccess { peer, set, timeout_ms, reply } => self.set_access(&peer, set, timeout_ms, reply),
+            Event::Requests(events) => return events.into_iter().find_map(|event| self.handle(event)),
+            Event::AttachSession { stream, peer, identity, claims, start, sender } => {
+                self.attach_session(stream, &peer, (&identity, claims), start, sender);
+            }
+            Event::SessionRequest { stream, request, trace } => self.session_request(stream, request, trace),
+            Event::EndSessionStream { stream, error } => self.end_session_stream(stream, error),
+            Event::DetachSession { stream } => self.detach_session(stream),
+            Event::Admissions { reply } => drop(reply.send(self.admissions.clone())),
+            Event::Status { reply } => {
+                self.status_was_read();
+                drop(reply.send(self.status()));
+            }
+            Event::Report { reply } => drop(reply.send(self.report())),
+            Event::Metrics { reply } => drop(reply.send(self.metrics())),
+            Event::Locate { peer, reply } => drop(reply.send(self.locate(&peer))),
+            Event::Survey { survey, reply } => drop(reply.send(self.answer_survey(&survey))),
+            Event::Time { reply } => drop(reply.send(self.now().wall_ms)),
+
+            // From other nodes.
+            Event::PeerMessage { from, frame } => self.handle_peer_message(from, *frame),
+            Event::RemovalCheck { from, frame } => self.handle_removal_check(&from, frame),
+            Event::NodeAlive { from, process, is_disk_full } => self.node_alive(&from, process, is_disk_full),
+            Event::Clock { node, wall_ms } => self.clocks.compared.received(&node, wall_ms, self.now().monotonic_ms),
+            Event::ProcessEnded { node } => self.process_ended(&node),
+            Event::Architecture { node, name } => self.architectures.received(&node, &name),
+            Event::Connected { node } => {
+                self.parts.network.node_connected(&node);
+                self.send_time(&node);
+                self.node_reconnected(&node);
+            }
+            Event::History(event) => self.handle_history_event(event),
+            Event::AuthorizeSnapshot { from, cluster, envelope, reply } => {
+                let _ = reply.send(self.receiver_of(&from, cluster, &envelope).map(drop));
+            }
+
+            // From the coordinator.
+            Event::ReservePeers { spec, reply } => drop(reply.send(self.reserve_peers(*spec))),
+            Event::StartPeers { id, reply } => self.start_peers(id, reply),
+            Event::DiscardPeers { peers, reply } => self.discard_peers(&peers, reply),
+            Event::ClusterContinues(location) => self.record_departure(*location),
+            Event::Surveyed(surveyed) => self.survey_ended(*surveyed),
+            Event::Campaign { peers } => self.campaign(&peers),
+            Event::ReachCommonLevel { peer, reply } => drop(reply.send(self.reach_common_level(peer))),
+            Event::Members { peer, reply } => drop(reply.send(self.membership(&peer))),
+            Event::PlanMembership { peer, change, reply } => drop(reply.send(self.plan_membership(&peer, &change))),
+            Event::ChangeMembership { change, reply } => self.change_membership(*change, reply),
+            Event::PlanDeletion { peer, is_forced, reply } => drop(reply.send(self.plan_deletion(&peer, is_forced))),
+            Event::TransferLeadership { peer, to, timeout_ms, reply } => {
+                self.transfer_leadership(&peer, to, timeout_ms, reply);
+            }
+            Event::PinLeader { peer, reply } => drop(reply.send(self.pin_leader(&peer))),
+            Event::Upgrade(event) => self.handle_upgrade_event(*event),
+            Event::Canary(event) => self.handle_canary_event(event),
+            Event::Backup(event) => self.handle_backup_event(event),
+            Event::Archive(event) => self.handle_archive_event(*event),
+
+            // From this node's other threads.
+            Event::Durable(completions) => {
+                completions.into_iter().for_each(|completion| self.store_completed(completion));
+            }
+            Event::StoreFailed(error) => return Some(Ended::StoreFailed(error)),
+            Event::DiskFull(is_full) => self.disk_full_changed(is_full),
+            Event::CertificateWarning(warning) => self.certificate_warning = warning,
+            Event::LogRead { incarnation, read, entries } => self.entries_read(incarnation, read, entries),
+            Event::Machine { incarnation, event } => self.handle_machine_event(incarnation, *event),
+            Event::SnapshotSent { from, to, ok } => {
+                if let Some(peer) = self.running_peer(from) {
+                    peer.replica.snapshot_sent(to, ok);
+                }
+            }
+            Event::SendDeferred => self.send_deferred(),
+            Event::Stop if !self.begin_shutdown() => {}
+            Event::Stop | Event::StopNow => return Some(Ended::Stopped),
+        }
+        None
+    }
+}

@@ -1,0 +1,86 @@
+//! Hands out the feeds of peers, and runs the senders of leaders.
+
+use tokio::sync::oneshot;
+
+use crate::access::Access;
+use crate::client::local::BoxFuture;
+use crate::protocol::fleet::qualify;
+use crate::protocol::{Reply, RequestError};
+use crate::server::node::event_loop::state::EventLoop;
+use crate::server::node::messages::event::{AdminChange, Event, FeedUse, PeerFeed};
+use crate::server::node::peer::outside::PeerOutside;
+use crate::server::outbound::{Leader, Sender};
+use crate::types::Incarnation;
+
+/// How long a sender waits for one of its entries, in milliseconds.
+const PROPOSAL_TIMEOUT_MS: u64 = 10_000;
+
+impl EventLoop {
+    /// Returns the feed of a peer, unless the peer might be stale, or its access list keeps `reader` out.
+    pub(super) fn feed_of(
+        &mut self,
+        name: &str,
+        reader: Option<&str>,
+        usage: FeedUse,
+    ) -> Result<PeerFeed, RequestError> {
+        self.joining_redirect(name).map_or(Ok(()), Err)?;
+        if usage == FeedUse::Leader {
+            self.leader_named(name)?;
+        }
+        let workers = self.parts.workers.clone();
+        let (incarnation, peer) = self.peer_named(name)?;
+        peer.stopped.clone().map_or(Ok(()), |reason| Err(RequestError::PeerStopped { reason }))?;
+        if peer.replica.quarantine().is_some() {
+            return Err(RequestError::Quarantined);
+        }
+        let lags = || !peer.has_caught_up || peer.limitation().is_some();
+        if peer.replica.leader().is_none() || usage == FeedUse::Poll && lags() {
+            return Err(RequestError::NoLeader);
+        }
+        let list = &peer.replica.access().list;
+        reader.map_or(Ok(()), |reader| list.check_client(reader, Access::Read)).map_err(RequestError::AccessDenied)?;
+
+        Ok(PeerFeed {
+            name: peer.record.peer.name().to_owned(),
+            feed: peer.outside.feed(incarnation, peer.replica.machine().0, &workers),
+            sender: peer.outside.sender.as_ref().map(|sender| sender.1.handle.clone()),
+            is_quiescent: peer.is_quiescent(),
+        })
+    }
+
+    /// Starts or stops the sender of a peer, and ends its feed if it might be stale.
+    pub(super) fn update_outside(&mut self, incarnation: Incarnation) {
+        let lacks_space = self.nodes_blocking_writes_of(incarnation).is_some();
+        let Some(peer) = self.peers.get_mut(&incarnation) else { return };
+        peer.replica.set_has_consumers(peer.outside.is_followed());
+        let raft = peer.replica.raft();
+        if peer.stopped.is_some() || raft.leader().is_none() || peer.replica.quarantine().is_some() {
+            peer.outside = PeerOutside::default();
+            return;
+        }
+
+        let visible = peer.replica.machine().0;
+        peer.outside.make_visible(visible);
+        let duty = (peer.may_send && raft.is_leader()).then(|| raft.term());
+        if peer.outside.sender.as_ref().map(|sender| sender.0) == duty {
+            peer.outside.sender.iter().for_each(|sender| sender.1.set_lacks_space(lacks_space));
+            return;
+        }
+        peer.outside.sender = duty.map(|term| {
+            let (name, events) = (peer.record.peer.name(), self.parts.events.clone());
+            let qualified = qualify(name, peer.record.genesis.cluster);
+            let propose = move |command| -> BoxFuture<'static, bool> {
+                let (peer, events, (reply, answer)) = (qualified.clone(), events.clone(), oneshot::channel());
+                let (kind, timeout_ms) = (AdminChange::Outside, PROPOSAL_TIMEOUT_MS);
+                Box::pin(async move {
+                    drop(events.send(Event::AdminWrite { peer, kind, command, timeout_ms, reply: reply.into() }).await);
+                    matches!(answer.await, Ok(Reply::Written { .. }))
+                })
+            };
+            let feed = peer.outside.feed(incarnation, visible, &self.parts.workers);
+            let leader =
+                Leader::new(name.to_owned(), feed, self.parts.endpoints.clone(), lacks_space, Box::new(propose));
+            Box::new((term, Sender::start(leader, term)))
+        });
+    }
+}

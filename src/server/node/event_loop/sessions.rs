@@ -1,0 +1,133 @@
+//! Session streams: connects each session's client with the replica that serves it.
+//!
+//! The leader's replica holds the state of a session stream (`replica::streams`). This file only does the routing.
+
+use crate::access;
+use crate::access::{Access, SharedClaims};
+use crate::protocol::{RequestError, SessionEvent, SessionRequest, SessionStart};
+use crate::replica::SessionStreamId;
+use crate::server::node::event_loop::state::{EventLoop, ServedSession};
+use crate::server::node::messages::session_events::SessionSender;
+use crate::server::telemetry::latencies::{Counted, OpenRequests};
+use crate::server::telemetry::request_trace::{RequestTrace, TraceKey};
+use crate::types::Incarnation;
+
+impl EventLoop {
+    /// Opens or resumes a session for a client.
+    pub(super) fn attach_session(
+        &mut self,
+        stream: SessionStreamId,
+        name: &str,
+        (identity, claims): (&str, SharedClaims),
+        start: SessionStart,
+        sender: SessionSender,
+    ) {
+        let named = self.incarnation_named(name).and_then(|peer| Some((peer, self.peers.get(&peer)?)));
+        let Some((incarnation, peer)) = named else {
+            return sender.end(self.absence_error(name));
+        };
+        let stopped = peer.stopped.clone().map(|reason| RequestError::PeerStopped { reason });
+        // For a resumed session, the replica checks the client's access after confirming that it leads.
+        let is_new = matches!(start, SessionStart::Open { .. });
+        let client = access::client_of(identity).filter(|_| is_new);
+        // A session writes to the log, even if its calls are denied.
+        let needed = if client == Some(access::ANONYMOUS) { Access::Write } else { Access::Read };
+        if let Some(error) =
+            stopped.or_else(|| self.joining_redirect(name)).or_else(|| self.access_error(name, client?, needed))
+        {
+            return sender.end(error);
+        }
+        let open = OpenRequests::default();
+        self.session_streams.insert(stream, ServedSession { peer: incarnation, sender, open });
+        let now = self.now_of(incarnation);
+        if let Some(peer) = self.running_peer(incarnation) {
+            peer.replica.attach_with_claims(stream, (identity, claims), start, now);
+        }
+    }
+
+    /// Handles a request on a session stream.
+    pub(super) fn session_request(
+        &mut self,
+        stream: SessionStreamId,
+        request: SessionRequest,
+        trace: Option<Box<RequestTrace>>,
+    ) {
+        let Some(ServedSession { peer, .. }) = self.session_streams.get(&stream) else { return };
+        let (peer, now, now_us) = (*peer, self.now_of(*peer), self.round_us);
+        let counted = match &request {
+            SessionRequest::Write { seq, .. } => {
+                if let Some(nodes) = self.nodes_blocking_writes_of(peer) {
+                    return self.end_session_stream(stream, RequestError::DiskFull { nodes });
+                }
+                self.traces.add(peer, TraceKey::Session(stream, *seq), trace);
+                Some((Counted::Write, *seq))
+            }
+            SessionRequest::Query { id, .. } => Some((Counted::Query, id.0)),
+            _ => None,
+        };
+        if let (Some((kind, number)), Some(session)) = (counted, self.session_streams.get_mut(&stream)) {
+            session.open.begin(kind, number, now_us);
+        }
+        if let Some(peer) = self.running_peer(peer) {
+            match counted {
+                Some((Counted::Write, _)) => peer.usage.writes += 1,
+                Some((Counted::Query, _)) => peer.usage.queries += 1,
+                None => {}
+            }
+            peer.replica.ask(stream, request, now);
+        }
+    }
+
+    /// Ends a session stream with an error. The session stays open.
+    pub(super) fn end_session_stream(&mut self, stream: SessionStreamId, error: RequestError) {
+        let Some(ServedSession { peer, .. }) = self.session_streams.get(&stream) else { return };
+        if let Some(peer) = self.running_peer(*peer) {
+            peer.replica.end_stream(stream, error);
+        }
+    }
+
+    /// Handles a client's disconnect from its session stream.
+    pub(super) fn detach_session(&mut self, stream: SessionStreamId) {
+        self.traces.forget_stream(stream);
+        let Some(ServedSession { peer, .. }) = self.session_streams.remove(&stream) else { return };
+        if let Some(peer) = self.running_peer(peer) {
+            peer.replica.detach(stream);
+        }
+    }
+
+    /// Sends a replica's event to the client of a session stream.
+    pub(super) fn send_session_event(&mut self, stream: SessionStreamId, event: SessionEvent) {
+        let Some(client) = self.session_streams.get_mut(&stream) else { return };
+        if let SessionEvent::Written { seq, result } = &event {
+            let result = result.as_ref().map(|(index, _)| *index);
+            self.traces.end(client.peer, TraceKey::Session(stream, *seq), result);
+        }
+        // A refused write counts as a normal reply.
+        let answered = match &event {
+            SessionEvent::Written { seq, .. } => Some((Counted::Write, *seq, Ok(()))),
+            SessionEvent::Answered { id, result, .. } => Some((Counted::Query, id.0, result.as_ref().map(drop))),
+            _ => None,
+        };
+        if let Some((kind, number, result)) = answered
+            && let Some(since_us) = client.open.end(kind, number)
+        {
+            self.parts.latencies.ended(kind, self.round_us.saturating_sub(since_us), result);
+        }
+        let is_last = matches!(event, SessionEvent::Ended(_) | SessionEvent::Detached(_));
+        let is_sent = client.sender.send(event);
+        if is_last {
+            self.session_streams.remove(&stream);
+            self.traces.forget_stream(stream);
+        } else if !is_sent {
+            tracing::debug!(link = stream.0, "closed a session stream: its client is gone, or does not read");
+            self.detach_session(stream);
+        }
+    }
+
+    /// Ends the session streams of a peer that has stopped or was removed.
+    pub(super) fn end_session_streams(&mut self, incarnation: Incarnation, error: &RequestError) {
+        for (_, stream) in self.session_streams.extract_if(|_, stream| stream.peer == incarnation) {
+            stream.sender.end(error.clone());
+        }
+    }
+}

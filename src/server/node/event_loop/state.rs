@@ -1,0 +1,322 @@
+//! The state of the event loop, and the peer lookups that the other files of this directory share.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::hash::BuildHasherDefault;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::sync::{mpsc, oneshot};
+
+use crate::feature_level::FeatureLevel;
+use crate::protocol::fleet::split_qualified;
+use crate::protocol::{Reply, RequestError};
+use crate::raft;
+use crate::raft::Write;
+use crate::replica::{Now, SessionStreamId, Ticket};
+use crate::server::clocks::{Clocks, Times};
+use crate::server::config::Isolation;
+use crate::server::discovery::Discovery;
+use crate::server::http::admissions::Admissions;
+use crate::server::node::archiving::Archiving;
+use crate::server::node::coordinator::Coordinator;
+use crate::server::node::event_loop::liveness::Quiescence;
+use crate::server::node::event_loop::reservations::Reservations;
+use crate::server::node::messages::drain::ConnectionDrain;
+use crate::server::node::messages::event::{AdminChange, Event};
+use crate::server::node::messages::replies::ReplyTo;
+use crate::server::node::messages::session_events::SessionSender;
+use crate::server::node::messages::wire::{ClusterSpec, PeerRecord};
+use crate::server::node::network::Network;
+use crate::server::node::peer::{HostedPeer, RestoredPeer};
+use crate::server::node::safety::disk_space::FullDisks;
+use crate::server::node::snapshot_transfer::SnapshotTransfers;
+use crate::server::outbound::Endpoints;
+use crate::server::store_histories::StoreHistories;
+use crate::server::telemetry::architectures::Architectures;
+use crate::server::telemetry::latencies::{Counted, Latencies, OpenRequests};
+use crate::server::telemetry::recent::Recent;
+use crate::server::telemetry::refusals::RefusalLog;
+use crate::server::telemetry::request_trace::RequestTraces;
+use crate::server::telemetry::startup_progress::StartupProgress;
+use crate::server::telemetry::threads::Threads;
+use crate::server::workers::backend::capture::CaptureBudget;
+use crate::server::workers::components::ComponentRegistry;
+use crate::server::workers::job::MachineJob;
+use crate::server::workers::pool::{WorkerPool, WorkerThreads};
+use crate::store::Store;
+use crate::sys::clock::wall_clock_ms;
+use crate::types::{Digest, Incarnation, Index, NodeAddr};
+use crate::util::id_map::IdHasher;
+
+/// The node's other parts and settings, which the event loop uses.
+pub(in crate::server::node) struct Parts {
+    pub(in crate::server::node) node: NodeAddr,
+    pub(in crate::server::node) raft: raft::Config,
+    pub(in crate::server::node) tick: Duration,
+    /// Whether the event loop polls before it sleeps.
+    pub(in crate::server::node) busy_poll: bool,
+    /// How long a peer stays quiescent before its machine is unloaded; `None` for never.
+    pub(in crate::server::node) drop_machines_after_ms: Option<u64>,
+    /// A random number that is chosen once per process.
+    pub(in crate::server::node) seed: u64,
+    pub(in crate::server::node) store: Store,
+    pub(in crate::server::node) workers: WorkerPool,
+    pub(in crate::server::node) worker_threads: WorkerThreads,
+    pub(in crate::server::node) registry: Arc<ComponentRegistry>,
+    pub(in crate::server::node) isolation: Isolation,
+    /// The memory that the machines of all peers share for snapshots.
+    pub(in crate::server::node) capture_budget: CaptureBudget,
+    pub(in crate::server::node) feature_level: FeatureLevel,
+    pub(in crate::server::node) network: Network,
+    pub(in crate::server::node) threads: Threads,
+    pub(in crate::server::node) discovery: Discovery,
+    pub(in crate::server::node) store_histories: StoreHistories,
+    pub(in crate::server::node) snapshot_transfers: SnapshotTransfers,
+    pub(in crate::server::node) coordinator: Coordinator,
+    pub(in crate::server::node) archiving: Arc<Archiving>,
+    pub(in crate::server::node) endpoints: Endpoints,
+    pub(in crate::server::node) drain: ConnectionDrain,
+    pub(in crate::server::node) refusal_log: RefusalLog,
+    pub(in crate::server::node) latencies: Latencies,
+    pub(in crate::server::node) recent: Recent,
+    pub(in crate::server::node) events: mpsc::Sender<Event>,
+}
+
+/// The event loop: the one task that owns all replicas of a node.
+pub(in crate::server::node) struct EventLoop {
+    pub(super) parts: Parts,
+    pub(super) peers: BTreeMap<Incarnation, HostedPeer>,
+    /// Index of the peers by name.
+    pub(super) by_name: BTreeMap<String, Incarnation>,
+    pub(super) admissions: Admissions,
+    /// What each peer's admission was derived from: its component, the entry that set its access list, its level, and
+    /// whether it was replaying its log.
+    pub(super) admission_versions: BTreeMap<Incarnation, (Option<Digest>, Index, FeatureLevel, bool)>,
+    /// Names and components of peers that are prepared but not yet started.
+    pub(super) reservations: Reservations,
+    /// Peers that are being created.
+    pub(super) starting: Vec<StartingPeers>,
+    /// The coordinators that wait until the removal of these peers is durable.
+    pub(super) discarding: Vec<(BTreeSet<Incarnation>, oneshot::Sender<()>)>,
+    /// The peers that have not caught up, each with the read that will prove it: see `probes`.
+    pub(super) catching_up: BTreeMap<Incarnation, Option<oneshot::Receiver<Reply>>>,
+    /// Whether a peer has left, returned or gone missing since the last tick.
+    pub(super) have_absent_peers_changed: bool,
+
+    /// When the leaders are next counted and spread: see `fleet`.
+    pub(super) next_spread_ms: u64,
+    /// The clients that are waiting for a replica's reply.
+    pub(super) waiting_clients: HashMap<Ticket, WaitingClient, BuildHasherDefault<IdHasher>>,
+    pub(super) next_ticket: u64,
+    pub(super) session_streams: HashMap<SessionStreamId, ServedSession>,
+    pub(super) traces: RequestTraces,
+
+    /// Peers that received input in this round, and so might have effects to carry out.
+    pub(super) touched: BTreeSet<Incarnation>,
+    /// Leaders that have sent entries only to a quorum. While this is not empty, an [`Event::SendDeferred`] is
+    /// scheduled.
+    pub(super) leaders_with_deferred: BTreeSet<Incarnation>,
+    /// Store writes, submitted at the end of the round.
+    pub(super) writes: Vec<(Incarnation, Write)>,
+    /// Worker jobs, submitted at the end of the round.
+    pub(super) jobs: Vec<(Incarnation, MachineJob)>,
+
+    pub(super) quiescence: Quiescence,
+    pub(super) startup_progress: StartupProgress,
+    pub(super) full_disks: FullDisks,
+    pub(super) architectures: Architectures,
+    /// Set while the certificates on disk cannot be used.
+    pub(super) certificate_warning: Option<String>,
+    /// Set while the node shuts down.
+    pub(super) shutdown: Option<Shutdown>,
+    /// The origin of the monotonic clock.
+    pub(super) started_at: Instant,
+    pub(super) clocks: Clocks,
+    /// The time at the beginning of this round.
+    pub(super) round_times: Times,
+    /// The beginning of this round in microseconds since `started_at`, for measuring latencies.
+    pub(super) round_us: u64,
+}
+
+/// Peers of one cluster that are being created here, until their files are durable.
+pub(super) struct StartingPeers {
+    pub(super) spec: ClusterSpec,
+    /// The peers whose files are not durable yet.
+    pub(super) missing: BTreeMap<Incarnation, PeerRecord>,
+    pub(super) reply: oneshot::Sender<Result<(), String>>,
+}
+
+/// A client that is waiting for a replica's reply.
+pub(super) struct WaitingClient {
+    pub(super) peer: Incarnation,
+    pub(super) request: RequestKind,
+    /// When the request arrived: see [`EventLoop::round_us`].
+    pub(super) since_us: u64,
+    pub(super) reply: ReplyTo,
+}
+
+/// The kind of a client's request, which determines the form of the reply.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RequestKind {
+    Write,
+    /// A write with a request ID.
+    WriteOnce,
+    Query,
+    /// The first result of a live query.
+    Live,
+    Access,
+    /// Carries the feature level that the list needs.
+    SetAccess(FeatureLevel),
+    Upgrade,
+    Settings,
+    Timers,
+    AdminWrite(AdminChange),
+}
+
+impl RequestKind {
+    /// The category under which metrics count the request, if any.
+    pub(super) fn counted(self) -> Option<Counted> {
+        match self {
+            Self::Write | Self::WriteOnce => Some(Counted::Write),
+            Self::Query | Self::Live => Some(Counted::Query),
+            Self::Access | Self::SetAccess(_) | Self::Upgrade | Self::Settings | Self::Timers | Self::AdminWrite(_) => {
+                None
+            }
+        }
+    }
+}
+
+impl WaitingClient {
+    /// Fails the request because the peer will not reply. The outcome of a write is then unknown.
+    pub(super) fn fail(self, error: RequestError) {
+        let is_write = !matches!(
+            self.request,
+            RequestKind::Query | RequestKind::Live | RequestKind::Access | RequestKind::Settings | RequestKind::Timers
+        );
+        let error = if is_write { RequestError::Unknown } else { error };
+        self.reply.send(Reply::Failed(error));
+    }
+}
+
+/// A session stream: the peer that serves it, and the channel to its client.
+pub(super) struct ServedSession {
+    pub(super) peer: Incarnation,
+    pub(super) sender: SessionSender,
+    pub(super) open: OpenRequests,
+}
+
+/// A graceful shutdown.
+pub(super) struct Shutdown {
+    pub(super) deadline_ms: u64,
+    /// For each local leader, the voters to which it has tried to transfer leadership.
+    pub(super) tried: BTreeMap<Incarnation, BTreeSet<Incarnation>>,
+    /// The time since which no request has been open.
+    pub(super) idle_since_ms: Option<u64>,
+    /// Whether only the last uploads to archives remain.
+    pub(super) is_drained: bool,
+}
+
+impl EventLoop {
+    /// Creates the event loop, and hosts the peers that were found in the store.
+    pub(in crate::server::node) fn new(parts: Parts, restored: Vec<RestoredPeer>) -> Self {
+        let logged_ms = restored.iter().filter_map(RestoredPeer::comparable_time_ms).max();
+        let start = Now { wall_ms: wall_clock_ms(), monotonic_ms: 0 };
+        let clocks = Clocks::new(&parts.node, start, logged_ms);
+        let mut event_loop = Self {
+            quiescence: Quiescence::new(parts.seed, parts.drop_machines_after_ms),
+            startup_progress: StartupProgress::new(restored.iter().map(|peer| peer.stored.incarnation), Instant::now()),
+            parts,
+            peers: BTreeMap::new(),
+            by_name: BTreeMap::new(),
+            admissions: Admissions::default(),
+            admission_versions: BTreeMap::new(),
+            reservations: Reservations::default(),
+            starting: Vec::new(),
+            discarding: Vec::new(),
+            catching_up: BTreeMap::new(),
+            have_absent_peers_changed: true,
+            next_spread_ms: 0,
+            waiting_clients: HashMap::default(),
+            next_ticket: 0,
+            session_streams: HashMap::new(),
+            traces: RequestTraces::default(),
+            touched: BTreeSet::new(),
+            leaders_with_deferred: BTreeSet::new(),
+            writes: Vec::new(),
+            jobs: Vec::new(),
+            full_disks: FullDisks::default(),
+            architectures: Architectures::default(),
+            certificate_warning: None,
+            shutdown: None,
+            started_at: Instant::now(),
+            clocks,
+            round_times: Times { compared: start, lone: start },
+            round_us: 0,
+        };
+        event_loop.read_clocks();
+        for RestoredPeer { stored, record, base_component } in restored {
+            let base_component = base_component.unwrap_or(record.genesis.component);
+            let incarnation = stored.incarnation;
+            event_loop.host_peer(incarnation, record, stored.restored, base_component);
+            // Starting can take long: after an engine update, each component is recompiled.
+            if let Some(peer) = event_loop.peers.get_mut(&incarnation) {
+                peer.replica.machine_starts();
+            }
+        }
+        event_loop.greet_known_nodes();
+        event_loop.publish_catalog();
+        event_loop
+    }
+
+    /// The time at the beginning of this round. Reading the clocks for each event would cost more than handling some
+    /// events.
+    pub(super) fn now(&self) -> Now {
+        self.round_times.compared
+    }
+
+    /// The time at the beginning of this round, as this peer's cluster sees it.
+    pub(super) fn now_of(&self, peer: Incarnation) -> Now {
+        let times = self.round_times;
+        // The two rarely differ, and the lookup is not free.
+        if times.lone.wall_ms == times.compared.wall_ms {
+            return times.compared;
+        }
+        self.peers.get(&peer).map_or(times.compared, |peer| peer.now(times))
+    }
+
+    /// Returns the peer unless it has stopped, and schedules its effects for the end of the round.
+    pub(super) fn running_peer(&mut self, incarnation: Incarnation) -> Option<&mut HostedPeer> {
+        let peer = self.peers.get_mut(&incarnation).filter(|peer| peer.stopped.is_none())?;
+        self.touched.insert(incarnation);
+        Some(peer)
+    }
+
+    /// The peer that owns a name. A name with the ID of a cluster finds no peer of another.
+    pub(super) fn incarnation_named(&self, name: &str) -> Option<Incarnation> {
+        self.by_name.get(name).copied().or_else(|| {
+            let (name, cluster) = split_qualified(name);
+            let peer = *self.by_name.get(name)?;
+            (Some(self.peers.get(&peer)?.cluster()) == cluster).then_some(peer)
+        })
+    }
+
+    pub(super) fn peer_named(&mut self, name: &str) -> Result<(Incarnation, &mut HostedPeer), RequestError> {
+        match self.incarnation_named(name).filter(|peer| self.peers.contains_key(peer)) {
+            Some(incarnation) => Ok((incarnation, self.peers.get_mut(&incarnation).expect("the peer is hosted"))),
+            None => Err(self.absence_error(name)),
+        }
+    }
+
+    /// The peer with this name, if it leads its cluster.
+    pub(super) fn leader_named(&mut self, name: &str) -> Result<(Incarnation, &mut HostedPeer), RequestError> {
+        self.joining_redirect(name).map_or(Ok(()), Err)?;
+        let (incarnation, peer) = self.peer_named(name)?;
+        if let Some(reason) = &peer.stopped {
+            return Err(RequestError::PeerStopped { reason: reason.clone() });
+        }
+        if !peer.replica.raft().is_leader() {
+            return Err(RequestError::NotLeader { leader: peer.replica.leader() });
+        }
+        Ok((incarnation, peer))
+    }
+}

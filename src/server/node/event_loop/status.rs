@@ -1,0 +1,148 @@
+//! Collects what `zraft status` shows about this node.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::SystemTime;
+
+use crate::protocol::{FollowerContact, NodeReport, NodeStatus};
+use crate::server::node::event_loop::liveness::LOST_TICKS;
+use crate::server::node::event_loop::state::EventLoop;
+use crate::server::node::peer::HostedPeer;
+use crate::server::telemetry::{architectures, functions};
+use crate::sys::clock::{to_ms, wall_clock_ms};
+use crate::types::{Incarnation, NodeAddr};
+use crate::wasm;
+
+impl EventLoop {
+    pub(super) fn status(&self) -> NodeStatus {
+        NodeStatus {
+            node: self.parts.node.clone(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            engine: wasm::ENGINE.to_owned(),
+            is_disk_full: self.full_disks.contains(&self.parts.node),
+            starting: self.startup_progress.waiting(),
+            peers: self
+                .by_name
+                .values()
+                .filter_map(|incarnation| Some((incarnation, self.peers.get(incarnation)?)))
+                .map(|(incarnation, peer)| peer.status(*incarnation, &self.parts.snapshot_transfers))
+                .collect(),
+        }
+    }
+
+    /// Collects the warnings, and the other details that are not part of [`NodeStatus`].
+    pub(super) fn report(&self) -> NodeReport {
+        let now_ms = self.now().monotonic_ms;
+        let contacts: Vec<_> = self.peers.values().flat_map(|peer| self.contacts_of(peer, now_ms)).collect();
+        let sharing: BTreeSet<_> = self.peers.values().flat_map(|peer| peer.other_nodes(&self.parts.node)).collect();
+        let credentials = self.parts.coordinator.endpoint.credentials();
+        let named = || self.by_name.values().filter_map(|incarnation| self.peers.get(incarnation));
+        let meters = || named().map(|peer| (peer.record.peer.name(), &*peer.usage.meter));
+        let (functions, omitted_functions) = functions::usage(meters());
+        let failing = functions::failing(meters(), wall_clock_ms());
+        let failure_warning =
+            |peer: &HostedPeer| Some(functions::warning(&peer.record.peer, failing.get(peer.record.peer.name())?));
+        let warnings = [
+            self.parts.store_histories.warnings(),
+            self.clocks.compared.warnings(),
+            self.replacement_warnings(),
+            self.survey_warnings(),
+            self.peers.values().flat_map(|peer| peer.warnings(now_ms)).collect(),
+            named().flat_map(|peer| peer.archive_warnings(peer.now(self.round_times))).collect(),
+            named().filter_map(failure_warning).collect(),
+            credentials.warnings(SystemTime::now()),
+            self.certificate_warning.iter().cloned().collect(),
+            self.parts.snapshot_transfers.warnings(),
+            self.architectures.warnings(&sharing),
+            silence_warnings(&contacts),
+        ];
+        let memory = |(name, peer): (&String, &Incarnation)| Some((name.clone(), self.peers.get(peer)?.memory()));
+        let service =
+            |(name, peer): (&String, &Incarnation)| Some((name.clone(), self.peers.get(peer)?.service_usage()?));
+        let archive = |peer: &HostedPeer| Some((peer.record.peer.name().to_owned(), peer.archive_status(now_ms)?));
+        let no_rollback_reason = self.parts.registry.check_rollback().err();
+        let ready = self.readiness();
+        NodeReport {
+            serving: Some(self.serving(&ready)),
+            ready: Some(ready),
+            fleet: self.parts.coordinator.fleet.as_ref().map(|fleet| fleet.zones()).unwrap_or_default(),
+            rollback: no_rollback_reason.is_none(),
+            no_rollback_reason,
+            warnings: warnings.concat(),
+            certificate_expires_ms: credentials.expires_ms(),
+            memory: self.by_name.iter().filter_map(memory).collect(),
+            services: self.by_name.iter().filter_map(service).collect(),
+            architecture: Some(architectures::OWN.to_owned()),
+            contacts,
+            functions,
+            omitted_functions,
+            failing,
+            archive_targets: self.parts.archiving.locations(),
+            archives: named().filter_map(archive).collect(),
+        }
+    }
+
+    /// Reports when this peer last heard from each other member. Empty unless it is the leader.
+    fn contacts_of(&self, peer: &HostedPeer, now_ms: u64) -> Vec<FollowerContact> {
+        let raft = peer.replica.raft();
+        if !raft.is_leader() {
+            return Vec::new();
+        }
+        let longest_ms = u64::from(LOST_TICKS).saturating_mul(to_ms(self.parts.tick));
+        let others = raft.configuration().members().into_iter().filter(|member| *member != raft.id());
+        let contact = |member: Incarnation| {
+            let follower = raft.address(member)?;
+            let of_node = peer.replica.is_quiescent().then(|| self.silent_ms_of_node(follower.node())).flatten();
+            let silent_ms = peer.contacts.silent_ms(member, now_ms).into_iter().chain(of_node).min();
+            Some(FollowerContact {
+                leader: peer.record.peer.clone(),
+                follower: follower.clone(),
+                silent_ms,
+                is_silent: silent_ms.is_none_or(|silent_ms| silent_ms > longest_ms),
+            })
+        };
+        others.filter_map(contact).collect()
+    }
+}
+
+/// Returns a warning for each node whose peers are silent towards local leaders.
+fn silence_warnings(contacts: &[FollowerContact]) -> Vec<String> {
+    let mut silent: BTreeMap<&NodeAddr, (usize, Option<u64>)> = BTreeMap::new();
+    for contact in contacts.iter().filter(|contact| contact.is_silent) {
+        let (peers, silent_ms) = silent.entry(contact.follower.node()).or_insert((0, contact.silent_ms));
+        *peers += 1;
+        *silent_ms = (*silent_ms).into_iter().chain(contact.silent_ms).min();
+    }
+    let warning = |(node, (peers, silent_ms)): (&NodeAddr, (usize, Option<u64>))| {
+        let since = silent_ms.map_or("since this node was started".to_owned(), |ms| format!("for {} s", ms / 1000));
+        format!(
+            "{node} has been silent {since}: check that it runs, and that no firewall blocks UDP (it has peers \
+             of clusters that are led here: {peers})"
+        )
+    };
+    silent.into_iter().map(warning).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_silent_node_is_reported_once_for_all_its_peers() {
+        let contact = |follower: &str, silent_ms, is_silent| FollowerContact {
+            leader: "a@h1:7400".parse().unwrap(),
+            follower: follower.parse().unwrap(),
+            silent_ms,
+            is_silent,
+        };
+        let warnings = silence_warnings(&[
+            contact("a@h2:7400", Some(9_500), true),
+            contact("b@h2:7400", None, true),
+            contact("a@h3:7400", Some(20), false),
+            contact("a@h4:7400", None, true),
+        ]);
+        assert_eq!(warnings.len(), 2, "{warnings:?}");
+        assert!(warnings[0].starts_with("h2:7400 has been silent for 9 s"), "{warnings:?}");
+        assert!(warnings[0].ends_with("led here: 2)"), "{warnings:?}");
+        assert!(warnings[1].starts_with("h4:7400 has been silent since this node was started"), "{warnings:?}");
+    }
+}

@@ -1,0 +1,239 @@
+//! A node: one process that hosts members of many clusters.
+//!
+//! A *peer* is a cluster's member on this node. It has two parts: a `Replica`, which is Raft plus the waiting clients,
+//! without I/O; and a *machine*, which is the cluster's WebAssembly component and its state. A single task, the *event
+//! loop*, owns all replicas. Everything else runs alongside it and sends it events.
+//!
+//! # Threads
+//!
+//! | thread | job |
+//! |---|---|
+//! | `zraft-node` | runs the event loop, and on a small machine the established QUIC connections too |
+//! | `zraft-http`, or `zraft-io` and `zraft-network` | serve the connections of QUIC and HTTP (`io_threads`) |
+//! | `zraft-transfer` | sends and receives snapshots on a separate QUIC endpoint (`snapshot_transfer`) |
+//! | `store-writer` | writes and syncs the write-ahead log (`crate::store`) |
+//! | `store-database` | moves entries from the write-ahead log into the database (`crate::store`) |
+//! | `zraft-guest-N` | applies entries and runs queries, taking the peers in turn (`workers::pool`) |
+//! | `zraft-snapshot` | writes the snapshots of backends, at low priority (`workers::pool`) |
+//! | `zraft-commit-N` | commits the states of services to their databases (`workers::pool`) |
+//! | `zraft-archive` | one upload to an archive, at low priority (`archiving`) |
+//! | tokio's blocking pool | reads old log entries, and does other file I/O |
+//!
+//! Other threads exist only for the duration of one task:
+//!
+//! | thread | task |
+//! |---|---|
+//! | `zraft-prepare` | compiles an uploaded component in a child process, and test-starts it (`coordinator`) |
+//! | `zraft-restore` | restores a new cluster's state from an uploaded backup (`workers::restoration`) |
+//! | `zraft-canary` | runs a canary (`workers::canary`) |
+//! | `zraft-read` | reads ahead in a large snapshot while a backend restores it (`workers::backend::read_ahead`) |
+//! | `zraft-prefetch` | loads the cold pages that a batch of a service will read (`workers::service::prefetch`) |
+//! | `zraft-free` | frees a large service state that is no longer needed (`workers::service_state`) |
+//!
+//! The threads communicate through bounded queues. The store and the workers can block on the event loop, but it never
+//! blocks on them, so they cannot deadlock. No lock is held across an await.
+//!
+//! # The life of a write
+//!
+//! 1. `rpc::multiplexed` decodes the request, and sends the event loop an `Event::Write` with a `ReplyTo`.
+//! 2. `event_loop::requests` registers the client under a ticket, and passes the write to the replica.
+//! 3. `event_loop::effects` carries out the replica's effects: log writes, messages to followers, and machine jobs.
+//! 4. `event_loop::completions` notifies the replica when the entry is durable, and when the machine has applied it.
+//! 5. `EventLoop::answer_client` in `event_loop::requests` replies to the ticket's client through its `ReplyTo`.
+//!
+//! # Where to look
+//!
+//! | directory | subject |
+//! |---|---|
+//! | `startup` | starting a node |
+//! | `rpc` | incoming connections, and the requests of the HTTP listener |
+//! | `messages` | what the parts of a node send to each other and to other nodes |
+//! | `event_loop`, `peer` | the event loop, with one file per subject, and its state for each peer |
+//! | `coordinator` | operations that span nodes: creating, restoring, changing, upgrading and deleting clusters |
+//! | `backup` | a backup from the files of a running peer |
+//! | `archiving` | the tasks with which leaders upload to the archives of their clusters |
+//! | `snapshot_transfer` | sending snapshots to other nodes |
+//! | `safety` | guards against full disks and damaged data |
+//! | `offline` | inspecting and repairing the files of a stopped node |
+//!
+//! A subject that spans directories usually has a file of the same name in each: an upgrade, for example, is in
+//! `coordinator::upgrade` and `event_loop::upgrade`.
+
+mod archiving;
+mod backup;
+mod coordinator;
+mod error;
+mod event_loop;
+mod io_threads;
+mod messages;
+mod network;
+mod offline;
+mod peer;
+mod rpc;
+mod safety;
+mod snapshot_transfer;
+mod startup;
+#[cfg(test)]
+mod tests;
+mod timing;
+
+use std::thread::JoinHandle;
+
+use tokio::sync::mpsc;
+
+pub use crate::archive::Location as ArchiveLocation;
+pub use crate::server::config::options::NodeOptions;
+pub(crate) use crate::server::config::settings::extended::AllSettings;
+pub use crate::server::config::settings::{ArchiveTargets, Issuers, Origins, Settings, TargetLocations};
+pub(crate) use crate::server::config::settings::{parse_millis, parse_size, parse_switch, path_parser};
+pub use crate::server::config::{
+    Config, ConfigError, HttpConfig, HttpTls, Isolation, Listen, LogFormat, Tuning, default_snapshot_dir,
+};
+pub(crate) use crate::server::http::possible_connections;
+pub use crate::server::outbound::{Endpoints, EndpointsError};
+pub use error::NodeError;
+pub use messages::wire::{Introduction, PeerRecord};
+pub(crate) use offline::backup::backup_header;
+pub use offline::inspect::{NodeCheck, NodeLog};
+pub use offline::{LostPeers, Readdressed, Recovery, RecoveryError, StoppedNode, WrongAddresses};
+
+use crate::server::node::io_threads::IoThreads;
+use crate::server::node::messages::event::{Event, MAX_EVENTS};
+use crate::server::node::startup::start::run;
+use crate::transport::Role;
+use crate::types::NodeAddr;
+
+/// A running node.
+pub struct Node {
+    address: NodeAddr,
+    events: mpsc::Sender<Event>,
+    thread: JoinHandle<Result<(), NodeError>>,
+}
+
+impl Node {
+    /// Checks that a node could start with this configuration: that its certificate, directories and addresses are
+    /// usable, and that components can run. Changes nothing. Like a real start, it reads the whole log. Returns whether
+    /// the node is already running, in which case the log is not checked.
+    ///
+    /// # Errors
+    /// The error with which [`start`](Self::start) would fail.
+    pub fn check(config: &Config) -> Result<bool, NodeError> {
+        check_identity(config)?;
+        startup::check::run(config)
+    }
+
+    /// Starts a node and returns once it accepts connections. Blocks until its files are open, which can take a long
+    /// time.
+    ///
+    /// # Errors
+    /// [`NodeError`] if the certificate, the files or an address cannot be used.
+    pub fn start(config: Config) -> Result<Self, NodeError> {
+        Self::start_with(config, NodeOptions::default())
+    }
+
+    /// Starts a node whose clusters can keep archives in these targets.
+    ///
+    /// # Errors
+    /// As for [`start`](Self::start).
+    pub fn start_with_targets(config: Config, targets: TargetLocations) -> Result<Self, NodeError> {
+        Self::start_with(config, NodeOptions::default().archive_targets(targets))
+    }
+
+    /// Starts a node with further options.
+    ///
+    /// # Errors
+    /// As for [`start`](Self::start).
+    pub fn start_with(config: Config, options: NodeOptions) -> Result<Self, NodeError> {
+        check_identity(&config)?;
+        let address = config.node.clone();
+        let (events, inbox) = mpsc::channel(MAX_EVENTS);
+        let (ready, is_ready) = std::sync::mpsc::sync_channel(1);
+        let sender = events.clone();
+        let thread = std::thread::Builder::new().name("zraft-node".to_owned()).spawn(move || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            let io_threads = IoThreads::start(options.io_threads)?;
+            let runtimes = io_threads.runtimes(runtime.handle());
+            let result = runtime.block_on(run(config, options, runtimes, sender, inbox, ready));
+            drop(io_threads);
+            // A component call that never returns must not prevent the node from exiting.
+            runtime.shutdown_background();
+            result
+        })?;
+        match is_ready.recv() {
+            Ok(()) => Ok(Self { address, events, thread }),
+            Err(_) => match thread.join() {
+                Ok(Err(error)) => Err(error),
+                Ok(Ok(())) | Err(_) => Err(NodeError::Panicked),
+            },
+        }
+    }
+
+    /// The advertised address.
+    #[must_use]
+    pub fn address(&self) -> &NodeAddr {
+        &self.address
+    }
+
+    /// A handle that can stop the node from another thread.
+    #[must_use]
+    pub fn stopper(&self) -> Stopper {
+        Stopper { events: self.events.clone() }
+    }
+
+    /// Waits until the node has stopped or failed.
+    ///
+    /// # Errors
+    /// [`NodeError`] if the node failed.
+    pub fn wait(self) -> Result<(), NodeError> {
+        self.thread.join().map_err(|_| NodeError::Panicked)?
+    }
+
+    /// Stops the node as [`Stopper::stop`] does, and waits until it has stopped.
+    ///
+    /// # Errors
+    /// [`NodeError`] if the node had already failed.
+    pub fn stop(self) -> Result<(), NodeError> {
+        self.stopper().stop();
+        self.wait()
+    }
+
+    /// Stops the node as [`Stopper::stop_now`] does, and waits until it has stopped.
+    ///
+    /// # Errors
+    /// [`NodeError`] if the node had already failed.
+    pub fn stop_now(self) -> Result<(), NodeError> {
+        self.stopper().stop_now();
+        self.wait()
+    }
+}
+
+/// Checks that the certificate was issued for the advertised address.
+fn check_identity(config: &Config) -> Result<(), NodeError> {
+    let identity = config.credentials.identity();
+    if identity == Some(&Role::Node(config.node.clone())) {
+        return Ok(());
+    }
+    let found = identity.map_or_else(|| "nobody".to_owned(), ToString::to_string);
+    Err(NodeError::WrongCertificate { node: config.node.clone(), found })
+}
+
+/// Stops a node.
+#[derive(Clone)]
+pub struct Stopper {
+    events: mpsc::Sender<Event>,
+}
+
+impl Stopper {
+    /// Shuts the node down gracefully: it transfers leadership, redirects clients to other nodes, and completes open
+    /// requests, for up to five seconds. A second call stops it immediately. Must not be called from async code.
+    pub fn stop(&self) {
+        // Sending only fails if the node has already stopped.
+        let _ = self.events.blocking_send(Event::Stop);
+    }
+
+    /// Stops the node immediately. Acknowledged writes are already durable, but the other nodes have to detect its
+    /// absence themselves. Must not be called from async code.
+    pub fn stop_now(&self) {
+        let _ = self.events.blocking_send(Event::StopNow);
+    }
+}

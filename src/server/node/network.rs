@@ -1,0 +1,161 @@
+//! Outgoing connections to other nodes.
+//!
+//! [`Network`] keeps one link to each node, shared by all peers. A link can lose messages, since Raft retransmits what
+//! matters. [`call`] and [`ask`] send bulk requests, each on its own connection. Snapshots use a separate endpoint
+//! (`snapshot_transfer`).
+//!
+//! Messages from one round of the event loop share packets. Merging the heartbeats of many clusters into one message
+//! would therefore save little, and idle clusters send none anyway.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+
+use crate::codec;
+use crate::protocol::PeerFailure;
+use crate::server::node::messages::event::Event;
+use crate::server::node::messages::wire::{BulkReply, BulkRequest, NodeFrame};
+use crate::store::StoreError;
+use crate::transport::{BulkError, CloseCode, ConnectError, Endpoint, LinkState, PeerLink, Protocol, send_bulk};
+use crate::types::NodeAddr;
+
+/// How long a broken link keeps being redialed when its node shares no cluster with this one.
+const KEEP_BROKEN: Duration = Duration::from_secs(60);
+
+/// The links to other nodes, each created on first use.
+pub(super) struct Network {
+    endpoint: Endpoint,
+    /// Drives the links.
+    runtime: Handle,
+    /// The history of this node's store, sent first on each link: see `crate::server::store_histories`.
+    greeting: Bytes,
+    links: HashMap<NodeAddr, PeerLink>,
+    events: mpsc::Sender<Event>,
+}
+
+impl Network {
+    pub(super) fn new(endpoint: Endpoint, runtime: Handle, greeting: Vec<u8>, events: mpsc::Sender<Event>) -> Self {
+        Self { endpoint, runtime, greeting: greeting.into(), links: HashMap::new(), events }
+    }
+
+    /// Changes the greeting, and reconnects to all nodes with it.
+    pub(super) fn reconnect_with(&mut self, greeting: Vec<u8>) {
+        self.greeting = greeting.into();
+        let nodes: Vec<NodeAddr> = self.links.drain().map(|(node, _)| node).collect();
+        for node in &nodes {
+            self.greet(node);
+        }
+    }
+
+    /// Sends a message on a best-effort basis. Urgent messages do not queue behind others.
+    pub(super) fn send(&mut self, to: &NodeAddr, is_urgent: bool, frame: &NodeFrame) {
+        let link = match self.links.get(to) {
+            Some(link) => link,
+            None => self.greet(to),
+        };
+        link.send_since(frame.since(), is_urgent, codec::encode(frame).into());
+    }
+
+    /// Sends an urgent message on every link.
+    pub(super) fn send_to_all(&self, frame: &NodeFrame) {
+        let encoded = Bytes::from(codec::encode(frame));
+        for link in self.links.values() {
+            link.send_since(frame.since(), true, encoded.clone());
+        }
+    }
+
+    /// Opens the link to a node if there is none, which sends it this store's history even if no message follows.
+    pub(super) fn greet(&mut self, node: &NodeAddr) -> &PeerLink {
+        let begin = || {
+            let (ended, events) = (node.clone(), self.events.clone());
+            // If the queue is full, the election timeout still detects the loss.
+            let on_process_end = Box::new(move || drop(events.try_send(Event::ProcessEnded { node: ended.clone() })));
+            let _on_runtime = self.runtime.enter();
+            PeerLink::with_greeting(self.endpoint.clone(), node.clone(), self.greeting.clone(), on_process_end)
+        };
+        self.links.entry(node.clone()).or_insert_with(begin)
+    }
+
+    /// Handles an incoming connection, which proves that the node is up. A broken link to it is redialed immediately.
+    /// If there is no link, the node is greeted, since it might know that this node's files were rolled back.
+    pub(super) fn node_connected(&mut self, node: &NodeAddr) {
+        match self.links.get(node) {
+            Some(link) => link.came(),
+            None => {
+                self.greet(node);
+            }
+        }
+    }
+
+    /// The nodes whose links are not broken.
+    pub(super) fn live_nodes(&self) -> impl Iterator<Item = &NodeAddr> {
+        let is_broken = |link: &PeerLink| matches!(link.status().state, LinkState::Down { .. });
+        self.links.iter().filter(move |(_, link)| !is_broken(link)).map(|(node, _)| node)
+    }
+
+    /// Drops links that have been broken for a long time, unless their node is needed.
+    pub(super) fn drop_broken_links(&mut self, is_needed: impl Fn(&NodeAddr) -> bool) {
+        let is_broken = |link: &PeerLink| match link.status().state {
+            LinkState::Down { since, .. } => since.elapsed() >= KEEP_BROKEN,
+            LinkState::Connecting | LinkState::Connected { .. } => false,
+        };
+        self.links.retain(|node, link| is_needed(node) || !is_broken(link));
+    }
+
+    /// Closes all connections, and tells the other sides why.
+    pub(super) async fn close(self) {
+        self.endpoint.close("the node is stopping").await;
+    }
+}
+
+/// Why a bulk request to another node failed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum NodeCallError {
+    #[error(transparent)]
+    Connect(#[from] ConnectError),
+    #[error(transparent)]
+    Bulk(#[from] BulkError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error("the node's answer cannot be decoded: {0}")]
+    Answer(#[from] codec::DecodeError),
+    #[error("{0}")]
+    Refused(String),
+    /// The node responds, but not on its snapshot port.
+    #[error("{0}")]
+    BlockedPort(String),
+    #[error("some of its peers cannot start")]
+    Peers(Vec<PeerFailure>),
+}
+
+/// Executes a bulk request on another node. The body is the request's component, or empty.
+pub(super) async fn call(
+    endpoint: &Endpoint,
+    to: &NodeAddr,
+    request: &BulkRequest,
+    body: Bytes,
+) -> Result<(), NodeCallError> {
+    match ask(endpoint, to, request, body).await? {
+        BulkReply::Done => Ok(()),
+        BulkReply::Failed(failures) => Err(NodeCallError::Peers(failures)),
+        BulkReply::Refused(reason) => Err(NodeCallError::Refused(reason)),
+        BulkReply::SnapshotsAt(_) => Err(NodeCallError::Refused("it sent the reply of another request".to_owned())),
+    }
+}
+
+/// Sends another node a bulk request and returns its reply.
+pub(super) async fn ask(
+    endpoint: &Endpoint,
+    to: &NodeAddr,
+    request: &BulkRequest,
+    body: Bytes,
+) -> Result<BulkReply, NodeCallError> {
+    let size_bytes = body.len() as u64;
+    let connection = endpoint.connect(to, Protocol::Bulk).await?;
+    let reply = send_bulk(&connection, &codec::encode(request), std::io::Cursor::new(body), size_bytes).await?;
+    connection.close(CloseCode::DONE, "done");
+    Ok(codec::decode(&reply)?)
+}

@@ -1,0 +1,223 @@
+//! Collects what `zraft status` shows about a peer.
+
+use std::sync::atomic::Ordering;
+
+use crate::feature_level::FeatureLevel;
+use crate::machine::StateUsage;
+use crate::protocol::{
+    ComponentMemory, FollowerStatus, Membership, PeerStatus, Sending, ServiceUsage, SnapshotProgress,
+};
+use crate::raft;
+use crate::raft::{Contradiction, FollowerState};
+use crate::server::node::peer::HostedPeer;
+use crate::server::node::snapshot_transfer::SnapshotTransfers;
+use crate::types::{Incarnation, Index, PeerId};
+
+/// How long a past quarantine is still reported.
+const PAST_QUARANTINE_MS: u64 = 7 * 86_400_000;
+
+/// Shown for a peer whose files were rolled back to an older copy.
+const ROLLED_BACK: &str = "its files were put back to an older copy, so it does not vote; a new peer takes its place \
+     by itself once a majority of the others is there. If most peers of the cluster say this, no leader can be elected: \
+     stop their nodes and run `zraft store recover` on the one with the latest entry, as docs/operating/disasters.md describes";
+
+/// Shown for a peer whose cluster was recovered without it.
+const EXCLUDED: &str = "its cluster was recovered from the files of another node, without this peer. It takes part in nothing, \
+     and stays only if it has writes that the recovered cluster lacks. Look at them with `zraft store dump`; once those that \
+     count are written again, delete this peer and the cluster's other former peers with `zraft delete PEER --force --yes`";
+
+impl HostedPeer {
+    /// Whether it is on its way to the state that it had before its node started. `is_starting` is set until its machine
+    /// runs.
+    pub(in crate::server::node) fn is_replaying(&self, is_starting: bool) -> bool {
+        let (raft, (applied, _)) = (self.replica.raft(), self.replica.machine());
+        // A new leader can have replaced the end of that log.
+        let is_behind = || raft.leader().is_none() || applied < raft.status().commit;
+        (is_starting || applied.0 < self.usage.meter.restored_through() && is_behind()) && self.applies_entries()
+    }
+
+    pub(in crate::server::node) fn applies_entries(&self) -> bool {
+        self.stopped.is_none() && self.limitation().is_none() && self.replica.quarantine().is_none()
+    }
+
+    pub(in crate::server::node) fn status(
+        &self,
+        incarnation: Incarnation,
+        snapshot_transfers: &SnapshotTransfers,
+    ) -> PeerStatus {
+        let raft = self.replica.raft().status();
+        let (applied, chain) = self.replica.machine();
+        let Membership { peers: members, joining, leaving, .. } = self.membership();
+        PeerStatus {
+            peer: self.record.peer.clone(),
+            incarnation,
+            cluster: self.record.genesis.cluster,
+            component: self.component(),
+            upgrade: self.replica.latest_upgrade().cloned(),
+            level: self.replica.feature_level(),
+            role: raft.role,
+            term: raft.term,
+            leader: self.replica.leader(),
+            members,
+            joining,
+            leaving,
+            followers: self.followers(&raft),
+            last: raft.last.index,
+            first: raft.first,
+            commit: raft.commit,
+            applied,
+            chain,
+            snapshot: raft.snapshot.index,
+            snapshot_time_ms: self.replica.raft().snapshot().map(|meta| meta.time_ms),
+            snapshot_bytes: self.replica.snapshot_bytes(),
+            triggers: self.replica.trigger_count() as u64,
+            sessions: self.replica.session_count() as u64,
+            is_asleep: self.replica.is_quiescent(),
+            has_machine: self.has_machine,
+            receiving: snapshot_transfers.received_by(incarnation),
+            sending: self.with_receivers(snapshot_transfers.sent_by(incarnation)),
+            refused: raft.refused + self.refused,
+            quarantine: self.replica.quarantine(),
+            stopped: self.stopped.clone().or_else(|| self.limitation()),
+        }
+    }
+
+    /// Returns the component's memory usage and budget.
+    pub(in crate::server::node) fn memory(&self) -> ComponentMemory {
+        let budget_bytes = self.replica.settings().base.budgets.memory_bytes;
+        let of_instance = || self.memory_bytes.load(Ordering::Relaxed);
+        ComponentMemory {
+            used_bytes: self.state_usage.get().map_or_else(of_instance, |usage| usage.bytes),
+            budget_bytes,
+        }
+    }
+
+    /// Returns the size of the state and the number of timers, if the peer runs a service.
+    pub(in crate::server::node) fn service_usage(&self) -> Option<ServiceUsage> {
+        let StateUsage { bytes, timers, failing_timers } = self.state_usage.get()?;
+        let quota_bytes = self.replica.settings().base.budgets.memory_bytes;
+        Some(ServiceUsage { state_bytes: bytes, quota_bytes, timers, failing_timers })
+    }
+
+    /// Returns the peer's warnings for the operator.
+    pub(in crate::server::node) fn warnings(&self, now_ms: u64) -> Vec<String> {
+        let peer = &self.record.peer;
+        let snapshot = self.snapshot_failure.as_ref().map(|reason| {
+            format!("{peer} could not make its latest snapshot, and keeps its log until it can: {reason}")
+        });
+        let stalled = self.replica.is_stalled().then(|| {
+            format!("{peer} cannot write the state of its service, and takes no writes: make room in its snapshot_dir")
+        });
+        let is_recent = |(_, began_ms): &(_, u64)| now_ms.saturating_sub(*began_ms) < PAST_QUARANTINE_MS;
+        let quarantine = self.replica.past_quarantine().filter(is_recent).map(|(at, began_ms)| {
+            let hours = now_ms.saturating_sub(began_ms) / 3_600_000;
+            format!(
+                "{peer} was in quarantine {hours} hours ago: its state differed from the majority's at entry {at}, or \
+                 it could not apply that entry, and was replaced; if that happens again, test the memory of its machine"
+            )
+        });
+        let of_service = self.service_usage().into_iter().flat_map(|usage| usage.warnings(peer));
+        let level = self.state_usage.get().and_then(|_| self.replica.missing_level(FeatureLevel::SERVICES));
+        let level = level
+            .map(|reason| format!("the timers of {peer} do not run, and its rows do not expire on time; {reason}"));
+        let has_timers_off = self.replica.raft().is_leader() && !self.replica.settings().extended.timers;
+        let timers =
+            has_timers_off.then(|| format!("the timers of {peer} are off: `zraft settings {peer} --timers on`"));
+        let deletion = self.missed_deletion().map(|advice| format!("{peer}: {advice}"));
+        let of_peer = [snapshot, stalled, quarantine, level, timers, deletion];
+        let of_sender = self.outside.sender.iter().flat_map(|sender| sender.1.handle.metrics().warnings(peer));
+        of_peer.into_iter().flatten().chain(of_service).chain(of_sender).collect()
+    }
+
+    /// What to do about a member that a forced deletion did not reach. It might hold the last copy of the data, so only
+    /// an operator deletes it.
+    pub(super) fn missed_deletion(&self) -> Option<String> {
+        let peer = &self.record.peer;
+        self.directory.found_deletion.then(|| {
+            format!("its cluster was deleted while this node was away; run `zraft delete {peer} --force --yes`")
+        })
+    }
+
+    /// Returns the other members as this leader sees them, with their lag in entries. Empty unless the peer leads. A
+    /// member that has just left no longer has a name, and is omitted.
+    fn followers(&self, raft: &raft::Status) -> Vec<FollowerStatus> {
+        let status = |follower: &raft::FollowerStatus| {
+            // A peer's progress from before it lost its files is meaningless.
+            let has_files = !follower.is_rolled_back;
+            let matched = if has_files { follower.matched } else { Index::ZERO };
+            Some(FollowerStatus {
+                peer: self.replica.raft().address(follower.id)?.clone(),
+                matched,
+                behind: raft.last.index.0.saturating_sub(matched.0),
+                sending: match follower.state {
+                    FollowerState::Probe => Sending::Probe,
+                    FollowerState::Replicate => Sending::Replicate,
+                    FollowerState::Snapshot => Sending::Snapshot,
+                },
+                machine: self.replica.machine_of(follower.id).filter(|_| has_files),
+                level: self.replica.feature_level_of(follower.id),
+            })
+        };
+        let others = raft.followers.iter().filter(|follower| follower.id != raft.id);
+        let mut followers: Vec<_> = others.filter_map(status).collect();
+        followers.sort_by(|one, other| one.peer.cmp(&other.peer));
+        followers
+    }
+
+    /// Labels outgoing snapshots with the names of their receivers. Receivers that have just left are omitted.
+    fn with_receivers(&self, sent: Vec<(Incarnation, SnapshotProgress)>) -> Vec<(PeerId, SnapshotProgress)> {
+        let with_receiver = |(to, progress)| Some((self.replica.raft().address(to)?.clone(), progress));
+        sent.into_iter().filter_map(with_receiver).collect()
+    }
+
+    /// Returns why the peer is degraded, although it has not stopped.
+    pub(in crate::server::node) fn limitation(&self) -> Option<String> {
+        let raft = self.replica.raft();
+        let forked = raft.has_forked().then(|| FORKED.to_owned() + KEEPS_ENTRIES);
+        forked
+            .or_else(|| raft.is_rolled_back().then(|| ROLLED_BACK.to_owned()))
+            .or_else(|| raft.is_excluded().then(|| EXCLUDED.to_owned()))
+            .or_else(|| raft.contradiction().map(|contradiction| keeps_lost_entries(&contradiction)))
+            .or_else(|| self.missing_component.as_ref().map(ToString::to_string))
+            .or_else(|| self.describe_lost_state())
+            .or_else(|| self.lacks_space.clone())
+    }
+
+    /// Describes a state that is missing or damaged on this node, what happens next, and what the operator should do.
+    pub(in crate::server::node) fn describe_lost_state(&self) -> Option<String> {
+        let loss = self.lost_state.as_ref()?;
+        let raft = self.replica.raft();
+        let is_alone = raft.configuration().members().iter().all(|member| *member == raft.id());
+        let advice = if is_alone {
+            format!(
+                "no other peer has the state: check the disk and start the node again; if that does not help, {FROM_BACKUP}"
+            )
+        } else if raft.leader().is_some() {
+            "the leader sends the state again; until then the peer stores entries and votes".to_owned()
+        } else {
+            format!("the peer gets the state again once another one leads; if none has it any more, {FROM_BACKUP}")
+        };
+        Some(format!("{loss}; {advice}"))
+    }
+}
+
+/// The advice for a cluster whose state is lost on every peer.
+const FROM_BACKUP: &str = "create the cluster again from a backup, as docs/operating/backup.md describes";
+
+/// Shown for a peer that has served clients from an older copy of its files, in which it was the only member.
+const FORKED: &str = "it may hold acknowledged writes that the cluster lacks: its files were put back to an older \
+     copy, which did not name the other peers, and it answered clients alone";
+
+/// The advice for a peer that might hold the last copy of some entries.
+const KEEPS_ENTRIES: &str = ". It does not vote, and keeps its files as they are. Copy its node's directory and look at \
+     the entries with `zraft store dump`; once they are written again, or given up, take this peer out of the cluster \
+     and add it again";
+
+/// Shown for a peer that has committed entries which its cluster has lost.
+fn keeps_lost_entries(Contradiction { committed, .. }: &Contradiction) -> String {
+    format!(
+        "it holds acknowledged writes up to entry {} of term {} or later that the cluster has lost: the files of \
+         another node were put back to an older copy while this one was away{KEEPS_ENTRIES}",
+        committed.index, committed.term
+    )
+}

@@ -1,0 +1,36 @@
+//! Serves administrators' requests about the archive of a cluster.
+
+use crate::protocol::archive::{ArchiveAnswer, ArchiveRequest};
+use crate::protocol::{Reply, RequestError};
+use crate::server::node::messages::event::{ArchiveEvent, BackupEvent, Event};
+use crate::server::node::rpc::Listener;
+use crate::transport::Role;
+
+/// How long the peer may take to apply the writes that were acknowledged before the request.
+const BARRIER_TIMEOUT_MS: u64 = 10_000;
+
+impl Listener {
+    /// A base can take hours, so this waits for as long as the client does.
+    pub(in crate::server::node::rpc) async fn archive(
+        &self,
+        identity: &Role,
+        peer: String,
+        request: ArchiveRequest,
+    ) -> Result<ArchiveAnswer, RequestError> {
+        if identity.is_node() {
+            return Err(RequestError::PermissionDenied { identity: identity.to_string() });
+        }
+        let authorized = self.ask(|reply| {
+            Event::Backup(BackupEvent::Authorize {
+                peer: peer.clone(),
+                client: identity.client(),
+                timeout_ms: BARRIER_TIMEOUT_MS,
+                reply: reply.into(),
+            })
+        });
+        if let Reply::Failed(error) = authorized.await? {
+            return Err(error);
+        }
+        self.ask(|reply| Event::Archive(Box::new(ArchiveEvent::Request { peer, request, reply }))).await?
+    }
+}

@@ -1,0 +1,73 @@
+//! Checks writes, queries and the requests of sessions, and turns them into events for the event loop.
+
+use bytes::Bytes;
+
+use crate::access::SharedClaims;
+use crate::protocol::{Request, RequestError, SessionRequest};
+use crate::replica::SessionStreamId;
+use crate::server::node::messages::event::Event;
+use crate::server::node::messages::replies::ReplyTo;
+use crate::server::node::rpc::limits::{check_request_id, check_size, invalid};
+use crate::server::telemetry::request_trace::RequestTrace;
+use crate::transport::Role;
+
+/// A write or a query that is within the limits.
+pub(super) struct DataRequest {
+    kind: Kind,
+    peer: String,
+    data: Bytes,
+    timeout_ms: u64,
+}
+
+enum Kind {
+    Write { id: Option<String> },
+    Query,
+}
+
+impl DataRequest {
+    pub(super) fn check(request: Request) -> Result<Self, RequestError> {
+        let (kind, peer, data, timeout_ms) = match request {
+            Request::Write { peer, data, timeout_ms } => (Kind::Write { id: None }, peer, data, timeout_ms),
+            Request::WriteOnce { peer, id, data, timeout_ms } => {
+                check_request_id(&id)?;
+                (Kind::Write { id: Some(id) }, peer, data, timeout_ms)
+            }
+            Request::Query { peer, request, timeout_ms } => (Kind::Query, peer, request, timeout_ms),
+            _ => return Err(invalid("this request needs a stream of its own".to_owned())),
+        };
+        check_size(&data)?;
+        Ok(Self { kind, peer, data, timeout_ms })
+    }
+
+    pub(super) fn data_bytes(&self) -> usize {
+        self.data.len()
+    }
+
+    pub(super) fn into_event(self, caller: (&Role, &SharedClaims), reply_to: ReplyTo) -> Event {
+        let request = (self.peer, self.data, self.timeout_ms);
+        match self.kind {
+            Kind::Write { id } => Event::write(caller, id, request, reply_to),
+            Kind::Query => Event::query(caller, request, reply_to),
+        }
+    }
+}
+
+pub(super) fn session_event((stream, identity): (SessionStreamId, &Role), request: SessionRequest) -> Event {
+    match check(&request) {
+        Ok(()) => Event::SessionRequest { stream, trace: begin_trace(identity, stream, &request), request },
+        Err(error) => Event::EndSessionStream { stream, error },
+    }
+}
+
+fn check(request: &SessionRequest) -> Result<(), RequestError> {
+    match request {
+        SessionRequest::Write { data, .. } | SessionRequest::Query { request: data, .. } => check_size(data),
+        _ => Ok(()),
+    }
+}
+
+/// Starts tracing a write, if such traces are logged.
+fn begin_trace(identity: &Role, stream: SessionStreamId, request: &SessionRequest) -> Option<Box<RequestTrace>> {
+    let SessionRequest::Write { seq, data, .. } = request else { return None };
+    RequestTrace::begin(identity, &format_args!("write {seq} of the session on stream {}", stream.0), data)
+}

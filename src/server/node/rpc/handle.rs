@@ -1,0 +1,68 @@
+//! The node, as its HTTP listener sees it.
+
+use std::sync::Arc;
+
+use crate::access::{Rules, SharedClaims};
+use crate::client::local::LocalNode;
+use crate::protocol::{NodeReport, NodeStatus, ProbeResult, Reply, Request};
+use crate::server::fleet::Fleet;
+use crate::server::http::admissions::Admissions;
+use crate::server::http::node::{Answer, NodeHandle};
+use crate::server::node::messages::event::Event;
+use crate::server::node::rpc::Listener;
+use crate::server::node::rpc::local::LocalCaller;
+use crate::server::telemetry::metrics::NodeMetrics;
+use crate::server::telemetry::recent::Recent;
+use crate::transport::{Endpoint, Role};
+use crate::types::{Digest, NodeAddr};
+
+impl NodeHandle for Listener {
+    fn endpoint(&self) -> &Endpoint {
+        &self.coordinator.endpoint
+    }
+
+    fn fleet(&self) -> Option<&Fleet> {
+        self.coordinator.fleet.as_ref()
+    }
+
+    fn recent(&self) -> &Recent {
+        &self.recent
+    }
+
+    fn status(&self) -> Answer<'_, NodeStatus> {
+        Box::pin(self.ask(|reply| Event::Status { reply }))
+    }
+
+    fn report(&self) -> Answer<'_, NodeReport> {
+        Box::pin(self.ask(|reply| Event::Report { reply }))
+    }
+
+    fn metrics(&self) -> Answer<'_, NodeMetrics> {
+        Box::pin(self.ask(|reply| Event::Metrics { reply }))
+    }
+
+    fn may_stop(&self) -> Answer<'_, ProbeResult> {
+        Box::pin(Self::may_stop(self))
+    }
+
+    fn request<'a>(&'a self, identity: &'a Role, request: Request) -> Answer<'a, Reply> {
+        Box::pin(self.answer_without_upload(identity, request))
+    }
+
+    fn admissions(&self) -> Answer<'_, Admissions> {
+        Box::pin(self.ask(|reply| Event::Admissions { reply }))
+    }
+
+    fn rules(&self, component: Digest) -> Answer<'_, Rules> {
+        Box::pin(Self::rules(self, component))
+    }
+
+    fn local_caller(
+        self: Arc<Self>,
+        address: NodeAddr,
+        identity: Arc<Role>,
+        claims: SharedClaims,
+    ) -> Arc<dyn LocalNode> {
+        Arc::new(LocalCaller::new(self, address, identity, claims))
+    }
+}

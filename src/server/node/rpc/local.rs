@@ -1,0 +1,183 @@
+//! Serves the requests of this node's own HTTP listener, on that listener's threads and without QUIC. They have the
+//! rights and the quota of their caller, like those that other nodes forward.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+
+use crate::access::SharedClaims;
+use crate::client::CallError;
+use crate::client::local::{BoxFuture, LocalAnswers, LocalNode, SharedJson};
+use crate::protocol::extension::EventsRequest;
+use crate::protocol::{Reply, Request, RequestError, SessionRequest, SessionStart};
+use crate::server::node::messages::event::Event;
+use crate::server::node::messages::replies::{Outgoing, ReplyTo, over_budget};
+use crate::server::node::messages::session_events::SessionSender;
+use crate::server::node::rpc::Listener;
+use crate::server::node::rpc::data_requests::{DataRequest, session_event};
+use crate::server::node::rpc::limits::{check_reply_size, too_many_live_queries};
+use crate::server::node::rpc::live::{LiveAnswers, LiveRequest};
+use crate::server::node::rpc::quota::{Quota, RequestPermits};
+use crate::transport::{Charge, Role};
+use crate::types::NodeAddr;
+
+/// This node, as one caller of its HTTP listener reaches it.
+#[derive(Clone)]
+pub(in crate::server::node) struct LocalCaller {
+    listener: Arc<Listener>,
+    address: NodeAddr,
+    identity: Arc<Role>,
+    claims: SharedClaims,
+    quota: Arc<Quota>,
+}
+
+/// A live query of a local caller, with what counts it against the limits.
+struct LocalLive {
+    answers: LiveAnswers,
+    quota: Arc<Quota>,
+    _held: (RequestPermits, Charge, OwnedSemaphorePermit),
+}
+
+impl LocalCaller {
+    pub(in crate::server::node) fn new(
+        listener: Arc<Listener>,
+        address: NodeAddr,
+        identity: Arc<Role>,
+        claims: SharedClaims,
+    ) -> Self {
+        let quota = listener.quotas.of(&identity);
+        Self { listener, address, identity, claims, quota }
+    }
+
+    async fn answer(&self, request: Request) -> Result<Reply, RequestError> {
+        if !request.may_be_multiplexed() {
+            let _held = self.admit(0)?;
+            return Box::pin(self.listener.answer_without_upload(&self.identity, request)).await;
+        }
+        let is_query = matches!(request, Request::Query { .. });
+        let request = DataRequest::check(request)?;
+        let held = self.admit(request.data_bytes())?;
+        let (reply_to, reply) = oneshot::channel();
+        let event = request.into_event((&self.identity, &self.claims), ReplyTo::local(reply_to, held));
+        self.listener.events.send(event).await.map_err(|_| RequestError::Stopping)?;
+        // An event loop that drops a write might have proposed it.
+        let reply = reply.await.map_err(|_| if is_query { RequestError::Stopping } else { RequestError::Unknown })?;
+        check_reply_size(reply.answer_bytes(), matches!(reply, Reply::Written { .. }))?;
+        Ok(if self.quota.bytes().charge().add(reply.answer_bytes()) { reply } else { over_budget(&reply) })
+    }
+
+    /// Counts a request with this much data against the caller's quota.
+    fn admit(&self, bytes: usize) -> Result<(RequestPermits, Charge), RequestError> {
+        let (permit, mut charge) = (self.quota.permit(), self.quota.bytes().charge());
+        match permit {
+            Some(permit) if charge.add(bytes) => Ok((permit, charge)),
+            _ => Err(RequestError::Overloaded),
+        }
+    }
+
+    async fn begin_live(&self, live: LiveRequest) -> Result<LocalLive, RequestError> {
+        let _drain_guard = self.listener.drain.request_unless_closing().ok_or(RequestError::Stopping)?;
+        let (permit, charge) = self.admit(live.request.len())?;
+        let slot = Arc::clone(&self.listener.local_live_slots).try_acquire_owned();
+        let slot = slot.map_err(|_| too_many_live_queries())?;
+        let answers = self.listener.begin_live(&self.identity, live).await?;
+        Ok(LocalLive { answers, quota: Arc::clone(&self.quota), _held: (permit, charge, slot) })
+    }
+
+    async fn serve_session(
+        self,
+        (peer, start): (String, SessionStart),
+        mut requests: mpsc::Receiver<SessionRequest>,
+        on_frame: Box<dyn Fn(Bytes) + Send + Sync>,
+    ) {
+        let (queue, mut outgoing) = mpsc::unbounded_channel();
+        let sender = SessionSender::new(0, queue, self.quota.bytes());
+        let (stream, events) = (self.listener.new_session_stream(), &self.listener.events);
+        let held = (self.listener.drain.request_unless_closing(), self.quota.permit());
+        match held {
+            (None, _) => sender.end(RequestError::Stopping),
+            (_, None) => sender.end(RequestError::Overloaded),
+            // If the event loop has stopped, dropping the event ends the stream with that reason.
+            _ => {
+                let (identity, claims) = (self.identity.to_string(), self.claims.clone());
+                drop(events.send(Event::AttachSession { stream, peer, identity, claims, start, sender }).await);
+            }
+        }
+        loop {
+            tokio::select! {
+                biased;
+                event = outgoing.recv() => {
+                    let Some(Outgoing::Event(event)) = event else { return };
+                    let is_last = event.is_last;
+                    on_frame(event.into_bytes());
+                    if is_last {
+                        return;
+                    }
+                }
+                request = requests.recv() => {
+                    let Some(request) = request else { break };
+                    drop(events.send(session_event((stream, &self.identity), request)).await);
+                }
+            }
+        }
+        drop(events.send(Event::DetachSession { stream }).await);
+    }
+}
+
+impl LocalNode for LocalCaller {
+    fn address(&self) -> &NodeAddr {
+        &self.address
+    }
+
+    fn call(&self, request: Request, timeout: Duration) -> BoxFuture<'_, Result<Reply, CallError>> {
+        Box::pin(async move {
+            // This error sends the caller to another node without a pause.
+            let stopping = CallError::Absent(RequestError::Stopping);
+            let _drain_guard = self.listener.drain.request_unless_closing().ok_or(stopping)?;
+            match tokio::time::timeout(timeout, self.answer(request)).await {
+                Ok(answer) => Ok(answer.unwrap_or_else(Reply::Failed)),
+                Err(_) => Err(CallError::Timeout { node: self.address.clone(), after: timeout }),
+            }
+        })
+    }
+
+    fn events(&self, peer: String, request: EventsRequest, timeout_ms: u64) -> BoxFuture<'_, Reply> {
+        let answering = async move {
+            let _held = self.admit(0)?;
+            self.listener.answer_events((&self.identity, self.claims.to_claims()), peer, request, timeout_ms).await
+        };
+        Box::pin(async { answering.await.unwrap_or_else(Reply::Failed) })
+    }
+
+    fn live(
+        &self,
+        peer: String,
+        request: Bytes,
+        timeout_ms: u64,
+    ) -> BoxFuture<'_, Result<Box<dyn LocalAnswers>, RequestError>> {
+        let beginning = self.begin_live(LiveRequest { peer, claims: self.claims.clone(), request, timeout_ms });
+        Box::pin(async { Ok(Box::new(beginning.await?) as Box<dyn LocalAnswers>) })
+    }
+
+    fn attach(
+        &self,
+        peer: String,
+        start: SessionStart,
+        requests: mpsc::Receiver<SessionRequest>,
+        on_frame: Box<dyn Fn(Bytes) + Send + Sync>,
+    ) {
+        tokio::spawn(self.clone().serve_session((peer, start), requests, on_frame));
+    }
+}
+
+impl LocalAnswers for LocalLive {
+    fn next(&mut self) -> BoxFuture<'_, Option<(Reply, SharedJson)>> {
+        Box::pin(async {
+            let (reply, json) = self.answers.next().await?;
+            let has_room = self.quota.bytes().charge().add(reply.answer_bytes());
+            Some((if has_room { reply } else { over_budget(&reply) }, json))
+        })
+    }
+}

@@ -1,0 +1,265 @@
+//! Serves a multiplexed stream, on which a client sends many concurrent requests, including those of its sessions. Each
+//! frame carries the number of its request or session. Opening a stream per request would cost more than all the rest
+//! of the request.
+//!
+//! Answers are sent as they become ready. Unread answers are queued here, and the node stops reading requests while the
+//! queue is too long.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::sync::mpsc;
+
+use crate::access::SharedClaims;
+use crate::codec;
+use crate::protocol::{
+    MAX_FRAME_BYTES, MAX_MULTIPLEXED_REQUESTS, MultiplexedRequest, Reply, Request, RequestError, SessionStart,
+};
+use crate::replica::SessionStreamId;
+use crate::server::node::messages::drain::DrainGuard;
+use crate::server::node::messages::event::Event;
+use crate::server::node::messages::replies::{
+    MAX_COPIED_BYTES, OpenRequest, Outgoing, ReplyQueue, ReplyTo, over_budget,
+};
+use crate::server::node::messages::session_events::SessionSender;
+use crate::server::node::rpc::Listener;
+use crate::server::node::rpc::data_requests::{DataRequest, session_event};
+use crate::server::node::rpc::limits::{MAX_REQUEST_FRAME_BYTES, encode_reply, undecodable};
+use crate::server::node::rpc::quota::{Quota, RequestPermits};
+use crate::transport::{Charge, FrameError, FrameReader, FrameWriter, MultiplexedReader, MultiplexedWriter, Role};
+
+/// Maximum number of replies and session events that are taken from the event loop at a time.
+const MAX_OUTGOING_AT_ONCE: usize = 256;
+
+/// While more bytes than this are queued for the client, the node accepts neither replies nor requests.
+const MAX_QUEUED_BYTES: usize = 1 << 20;
+
+/// A multiplexed stream.
+pub(super) struct MultiplexedServer<'a> {
+    listener: &'a Listener,
+    identity: &'a Role,
+    claims: SharedClaims,
+    writer: MultiplexedWriter,
+    /// Where the event loop puts replies and session events. Limited by the open requests, and for each session by
+    /// [`SessionSender`].
+    reply_queue: Arc<ReplyQueue>,
+    outgoing: mpsc::UnboundedReceiver<Outgoing>,
+    /// Events from the frames that were read last, for the event loop.
+    events: Vec<Event>,
+    /// The number of unanswered requests.
+    open_requests: usize,
+    /// The attached sessions, by their numbers.
+    sessions: BTreeMap<u64, SessionStreamId>,
+    permits: RequestPermits,
+    /// The bytes of open requests and of unwritten replies.
+    charge: Charge,
+    /// The part of `charge` for unwritten replies.
+    unwritten_bytes: usize,
+    /// Delays a graceful shutdown while there is an open request, a session, or an unwritten reply.
+    drain_guard: Option<DrainGuard>,
+}
+
+impl<'a> MultiplexedServer<'a> {
+    pub(super) fn new(
+        listener: &'a Listener,
+        (identity, quota): (&'a Role, &Arc<Quota>),
+        claims: SharedClaims,
+        writer: FrameWriter,
+    ) -> Self {
+        let (sender, outgoing) = mpsc::unbounded_channel();
+        Self {
+            listener,
+            identity,
+            claims,
+            writer: MultiplexedWriter::over(writer, MAX_FRAME_BYTES),
+            reply_queue: Arc::new(ReplyQueue { sender, budget: quota.bytes().clone() }),
+            outgoing,
+            events: Vec::new(),
+            open_requests: 0,
+            sessions: BTreeMap::new(),
+            permits: quota.permits(),
+            charge: quota.bytes().charge(),
+            unwritten_bytes: 0,
+            drain_guard: None,
+        }
+    }
+
+    /// Serves the stream until the client has finished it and has its answers.
+    pub(super) async fn serve(mut self, reader: FrameReader) -> Result<(), FrameError> {
+        let result = self.run(reader).await;
+        for stream in self.sessions.into_values() {
+            // An error means that the event loop has stopped, which has detached its sessions.
+            let _ = self.listener.events.send(Event::DetachSession { stream }).await;
+        }
+        result
+    }
+
+    async fn run(&mut self, reader: FrameReader) -> Result<(), FrameError> {
+        let mut reader = MultiplexedReader::over(reader, MAX_REQUEST_FRAME_BYTES).charged_to(self.charge.budget());
+        let mut batch = Vec::new();
+        let mut is_finished = false;
+        while !is_finished || self.open_requests > 0 || !self.writer.is_flushed() {
+            let has_room = self.writer.queued_bytes() < MAX_QUEUED_BYTES;
+            let may_read = !is_finished && has_room && self.open_requests < MAX_MULTIPLEXED_REQUESTS;
+            tokio::select! {
+                biased;
+                _ = self.outgoing.recv_many(&mut batch, MAX_OUTGOING_AT_ONCE), if has_room => {
+                    batch.drain(..).try_for_each(|outgoing| self.queue_outgoing(outgoing))?;
+                }
+                written = self.writer.flush(), if !self.writer.is_flushed() => {
+                    written?;
+                    self.charge.give_back(std::mem::take(&mut self.unwritten_bytes));
+                }
+                frame = reader.next(), if may_read => match frame? {
+                    Some((number, frame)) => {
+                        self.receive(number, &frame)?;
+                        while self.open_requests < MAX_MULTIPLEXED_REQUESTS
+                            && let Some((number, frame)) = reader.arrived()?
+                        {
+                            self.receive(number, &frame)?;
+                        }
+                        self.send_events().await;
+                    }
+                    None => is_finished = true,
+                }
+            }
+            if self.open_requests == 0 && self.sessions.is_empty() && self.writer.is_flushed() {
+                self.drain_guard = None;
+            }
+        }
+        self.writer.finish();
+        Ok(())
+    }
+
+    /// Turns a frame of the client into an event, or answers it with an error.
+    fn receive(&mut self, number: u64, frame: &Bytes) -> Result<(), FrameError> {
+        self.drain_guard.get_or_insert_with(|| self.listener.drain.request());
+        let session = self.sessions.get(&number).copied();
+        let event = match (codec::decode_shared(frame), session) {
+            (Ok(MultiplexedRequest::Request(Request::Session { .. })), Some(_)) => {
+                let reason = format!("the client has given the number {number} to two sessions");
+                return Err(FrameError::Violation { reason });
+            }
+            (Ok(MultiplexedRequest::Request(Request::Session { peer, start })), None) => {
+                Ok(self.attach_session(number, peer, start))
+            }
+            (Ok(MultiplexedRequest::Request(request)), _) => {
+                self.request_event(OpenRequest { number, bytes: frame.len() }, request).map(Some)
+            }
+            (Ok(MultiplexedRequest::Session(request)), Some(stream)) => {
+                Ok(Some(session_event((stream, self.identity), request)))
+            }
+            (Ok(MultiplexedRequest::Detach), Some(stream)) => {
+                self.forget_session(number);
+                Ok(Some(Event::DetachSession { stream }))
+            }
+            // The session has ended, and the client did not know that yet.
+            (Ok(MultiplexedRequest::Session(_) | MultiplexedRequest::Detach), None) => Ok(None),
+            (Err(error), Some(stream)) => Ok(Some(Event::EndSessionStream { stream, error: undecodable(&error) })),
+            (Err(error), None) => Err(undecodable(&error)),
+        };
+        match event {
+            Ok(Some(event)) => self.events.push(event),
+            Ok(None) => {}
+            Err(error) => self.queue_reply(number, Reply::Failed(error))?,
+        }
+        Ok(())
+    }
+
+    /// Sends the collected events to the event loop in one batch.
+    async fn send_events(&mut self) {
+        if !self.events.is_empty() {
+            let next = Vec::with_capacity(self.events.len());
+            let events = std::mem::replace(&mut self.events, next);
+            // If the event loop has stopped, dropping the events replies that the node is stopping.
+            drop(self.listener.events.send(Event::Requests(events)).await);
+        }
+    }
+
+    /// Counts a request as open, unless it is too large or the client's quota is used up.
+    fn request_event(&mut self, pending: OpenRequest, request: Request) -> Result<Event, RequestError> {
+        let request = DataRequest::check(request)?;
+        let has_permit = self.permits.acquire();
+        if !has_permit || !self.charge.add(pending.bytes) {
+            self.permits.release();
+            return Err(RequestError::Overloaded);
+        }
+        self.open_requests += 1;
+        Ok(request
+            .into_event((self.identity, &self.claims), ReplyTo::multiplexed(pending, Arc::clone(&self.reply_queue))))
+    }
+
+    fn attach_session(&mut self, number: u64, peer: String, start: SessionStart) -> Option<Event> {
+        let sender = SessionSender::new(number, self.reply_queue.sender.clone(), &self.reply_queue.budget);
+        let stream = self.listener.new_session_stream();
+        self.sessions.insert(number, stream);
+        if !self.permits.acquire() {
+            // The end of the session comes back as an outgoing event, which releases the permit.
+            sender.end(RequestError::Overloaded);
+            return None;
+        }
+        Some(Event::AttachSession {
+            stream,
+            peer,
+            identity: self.identity.to_string(),
+            claims: self.claims.clone(),
+            start,
+            sender,
+        })
+    }
+
+    fn forget_session(&mut self, number: u64) {
+        if self.sessions.remove(&number).is_some() {
+            self.permits.release();
+        }
+    }
+
+    /// Queues what the event loop sends to the client.
+    fn queue_outgoing(&mut self, outgoing: Outgoing) -> Result<(), FrameError> {
+        match outgoing {
+            Outgoing::Reply(OpenRequest { number, bytes }, reply, charge) => {
+                // `queue_reply` charges the reply again, until it is written.
+                drop(charge);
+                self.open_requests -= 1;
+                self.permits.release();
+                self.charge.give_back(bytes);
+                self.queue_reply(number, reply)
+            }
+            Outgoing::Event(event) if self.sessions.contains_key(&event.number) => {
+                if event.is_last {
+                    self.forget_session(event.number);
+                }
+                // `into_bytes` releases the charge of the queued event.
+                let (number, frame) = (event.number, event.into_bytes());
+                self.charge_unwritten(frame.len());
+                self.writer.queue(number, &frame)
+            }
+            // The client has detached the session.
+            Outgoing::Event(_) => Ok(()),
+        }
+    }
+
+    /// Queues a reply. If the client's unread replies have exhausted its budget, queues an error instead.
+    fn queue_reply(&mut self, number: u64, reply: Reply) -> Result<(), FrameError> {
+        let over_budget = over_budget(&reply);
+        let is_copied = reply.answer_bytes() <= MAX_COPIED_BYTES;
+        let queued = if is_copied {
+            codec::with_encoded(&reply, |frame| {
+                self.charge_unwritten(frame.len()).then(|| self.writer.queue_copy(number, frame))
+            })
+        } else {
+            let parts = encode_reply(reply);
+            let bytes: usize = parts.iter().map(Bytes::len).sum();
+            self.charge_unwritten(bytes).then(|| self.writer.queue_parts(number, parts))
+        };
+        queued.unwrap_or_else(|| codec::with_encoded(&over_budget, |frame| self.writer.queue_copy(number, frame)))
+    }
+
+    /// Charges a reply until it is written. Returns false if the budget has no room for it.
+    fn charge_unwritten(&mut self, bytes: usize) -> bool {
+        let has_room = self.charge.add(bytes);
+        self.unwritten_bytes += if has_room { bytes } else { 0 };
+        has_room
+    }
+}

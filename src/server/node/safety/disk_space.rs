@@ -1,0 +1,179 @@
+//! Full disks: when writes are refused, and which peer leads in the meantime.
+//!
+//! A disk counts as full while it still has some free space, so that accepted writes, votes and membership changes
+//! still fit. The cluster therefore keeps a leader and serves reads. Every message between nodes says whether the
+//! sender's disk is full. A leader thus knows whether a quorum could store a write, and refuses the write if not. If a
+//! quorum could, but the leader's own disk is full, the leader transfers leadership to a voter with free space.
+//!
+//! The log's file does not shrink by itself. Shortly before writes are refused, and for as long as they are, the store
+//! is therefore asked to release unused space.
+//!
+//! If a disk runs out of space regardless, the store blocks until there is some, which Raft sees as a slow disk.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+
+use crate::raft::{Configuration, Raft};
+use crate::server::node::messages::event::Event;
+use crate::store::{DiskSpace, Store, StoreError};
+use crate::types::{Incarnation, NodeAddr, PeerId};
+
+/// How often the free space is measured.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Notifies the event loop whenever the disk becomes full or has space again. Runs until the event loop has ended.
+///
+/// The disk is full when less than `min_free_bytes` is left, or when a write does not fit. It only counts as free again
+/// with a quarter more than `min_free_bytes`, so that the state does not flap. `set_room` gets the room above that.
+pub(in crate::server::node) async fn watch(
+    store: Store,
+    min_free_bytes: u64,
+    set_room: impl Fn(u64),
+    events: mpsc::Sender<Event>,
+) {
+    let mut checks = tokio::time::interval(CHECK_INTERVAL);
+    let (mut was_full, mut has_warned) = (false, false);
+    loop {
+        checks.tick().await;
+        let measured = store.clone();
+        let is_full = match tokio::task::spawn_blocking(move || measured.space()).await {
+            Ok(Ok(space)) => {
+                has_warned = false;
+                set_room(space.free_bytes.saturating_sub(min_free_bytes));
+                // The store's writer cannot release space while it is itself waiting for some.
+                if !space.is_exhausted && is_full(space, min_free_bytes, true) {
+                    store.reclaim();
+                }
+                is_full(space, min_free_bytes, was_full)
+            }
+            // Writes to open files would still succeed, and be gone after the next restart.
+            Ok(Err(error)) if is_missing(&error) => {
+                let _ = events.send(Event::StoreFailed(error)).await;
+                return;
+            }
+            Ok(Err(error)) => {
+                if !std::mem::replace(&mut has_warned, true) {
+                    tracing::warn!(%error, "cannot tell how much space is left on the disk");
+                }
+                continue;
+            }
+            Err(_) => return,
+        };
+        if is_full != was_full && events.send(Event::DiskFull(is_full)).await.is_err() {
+            return;
+        }
+        was_full = is_full;
+    }
+}
+
+fn is_missing(error: &StoreError) -> bool {
+    matches!(error, StoreError::Io { source, .. } if source.kind() == std::io::ErrorKind::NotFound)
+}
+
+fn is_full(space: DiskSpace, min_free_bytes: u64, was_full: bool) -> bool {
+    let needed_bytes = if was_full { min_free_bytes.saturating_add(min_free_bytes / 4) } else { min_free_bytes };
+    space.is_exhausted || space.free_bytes < needed_bytes
+}
+
+/// The nodes whose disks are full, including this one.
+#[derive(Debug, Default)]
+pub(in crate::server::node) struct FullDisks {
+    nodes: BTreeSet<NodeAddr>,
+}
+
+impl FullDisks {
+    /// Records a node's report about its disk. Only pass nodes that share a cluster with this one, which bounds the
+    /// set.
+    pub(in crate::server::node) fn set(&mut self, node: &NodeAddr, is_full: bool) {
+        if !is_full {
+            self.nodes.remove(node);
+        } else if !self.nodes.contains(node) {
+            self.nodes.insert(node.clone());
+        }
+    }
+
+    /// Whether no disk is known to be full.
+    pub(in crate::server::node) fn is_empty(&self) -> bool {
+        self.nodes.is_empty()
+    }
+
+    /// Whether a node's disk is known to be full.
+    pub(in crate::server::node) fn contains(&self, node: &NodeAddr) -> bool {
+        self.nodes.contains(node)
+    }
+
+    /// Returns the voters' nodes with full disks, if they prevent a quorum from storing writes.
+    pub(in crate::server::node) fn blocking_writes(&self, configuration: &Configuration) -> Option<Vec<NodeAddr>> {
+        let has_space = |voter| configuration.address(voter).is_none_or(|peer| !self.contains(peer.node()));
+        if configuration.has_quorum(has_space) {
+            return None;
+        }
+        let voters = configuration.all_voters();
+        let nodes = voters.iter().filter_map(|voter| configuration.address(*voter)).map(PeerId::node);
+        let full: BTreeSet<_> = nodes.filter(|node| self.contains(node)).cloned().collect();
+        Some(full.into_iter().collect())
+    }
+
+    /// Picks a successor for a leader whose own disk is full while a quorum has space: the most up-to-date voter with
+    /// free space.
+    pub(in crate::server::node) fn successor(&self, node: &NodeAddr, raft: &Raft) -> Option<Incarnation> {
+        let configuration = raft.configuration();
+        if !raft.is_leader() || !self.contains(node) || self.blocking_writes(configuration).is_some() {
+            return None;
+        }
+        let has_space =
+            |voter: &Incarnation| configuration.voters.get(voter).is_some_and(|peer| !self.contains(peer.node()));
+        let followers = raft.status().followers;
+        let candidates = followers.iter().filter(|follower| has_space(&follower.id));
+        candidates.max_by_key(|follower| follower.matched).map(|follower| follower.id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    fn node(number: u64) -> NodeAddr {
+        format!("h{number}:7400").parse().unwrap()
+    }
+
+    fn voters(numbers: impl IntoIterator<Item = u64>) -> BTreeMap<Incarnation, PeerId> {
+        let peer = |number| (Incarnation(number), format!("kv@h{number}:7400").parse().unwrap());
+        numbers.into_iter().map(peer).collect()
+    }
+
+    fn full(numbers: impl IntoIterator<Item = u64>) -> FullDisks {
+        FullDisks { nodes: numbers.into_iter().map(node).collect() }
+    }
+
+    #[test]
+    fn a_disk_needs_more_space_to_become_free_than_to_become_full() {
+        let left = |free_bytes| DiskSpace { free_bytes, is_exhausted: false };
+        assert_eq!([is_full(left(99), 100, false), is_full(left(100), 100, false)], [true, false]);
+        assert_eq!([is_full(left(124), 100, true), is_full(left(125), 100, true)], [true, false]);
+        assert!(is_full(DiskSpace { free_bytes: 1000, is_exhausted: true }, 100, false));
+    }
+
+    #[test]
+    fn full_disks_block_writes_where_no_quorum_has_space() {
+        let configuration = Configuration::of(voters(1..=3));
+        assert_eq!(full([]).blocking_writes(&configuration), None);
+        assert_eq!(full([2]).blocking_writes(&configuration), None);
+        assert_eq!(full([1, 3, 9]).blocking_writes(&configuration), Some(vec![node(1), node(3)]));
+        let joint = Configuration { outgoing: voters([3, 4, 5]), ..configuration };
+        assert_eq!(full([3]).blocking_writes(&joint), None);
+        assert_eq!(full([4, 5]).blocking_writes(&joint), Some(vec![node(4), node(5)]), "each set needs a majority");
+    }
+
+    #[test]
+    fn the_latest_report_of_a_node_wins() {
+        let mut disks = full([1]);
+        disks.set(&node(2), true);
+        disks.set(&node(1), false);
+        assert_eq!([disks.contains(&node(1)), disks.contains(&node(2))], [false, true]);
+    }
+}

@@ -1,0 +1,85 @@
+//! The encodings of events, requests, pushes and webhooks, in logs and on the wire.
+
+use std::path::Path;
+
+use bytes::Bytes;
+
+use super::formats::Golden;
+use crate::access::Claims;
+use crate::machine::{Command, OutsideCommand};
+use crate::protocol::extension::{EventsRequest, ExtensionRequest, WebhookOutcome};
+use crate::protocol::{
+    Cursor, Delivery, Expiry, HttpRequest, HttpResponse, OutboundChange, Page, ReadEvents, Record, Retry, Start,
+    StreamRefusal,
+};
+use crate::service::PendingRequest;
+use crate::types::Index;
+
+#[test]
+fn the_formats_of_events_are_stable() {
+    let (name, body) = (str::to_owned, Bytes::from_static(b"body"));
+    let (cursor, headers) = (Cursor { timeline: 1, index: Index(2) }, vec![(name("h"), name("v"))]);
+    let mut golden = Golden::default();
+
+    let changes = [
+        OutboundChange::Pause,
+        OutboundChange::Resume,
+        OutboundChange::DropRequest { id: 3 },
+        OutboundChange::AddPush {
+            name: name("p"),
+            stream: name("s"),
+            endpoint: name("e"),
+            path: name("/"),
+            start: Start::Oldest,
+        },
+        OutboundChange::MovePush { name: name("p"), start: Start::After(cursor) },
+        OutboundChange::RemovePush { name: name("p") },
+    ];
+    let commands = [
+        OutsideCommand::Responses(vec![(
+            3,
+            HttpResponse { status: 200, headers: headers.clone(), body: body.clone(), is_truncated: true },
+        )]),
+        OutsideCommand::Webhook(Delivery {
+            kind: name("k"),
+            secret: name("s"),
+            id: name("i"),
+            headers: headers.clone(),
+            body: body.clone(),
+        }),
+        OutsideCommand::Pushed { name: name("p"), set_at: Index(4), through: Index(5) },
+    ];
+    for command in changes.into_iter().map(OutsideCommand::Change).chain(commands) {
+        golden.add("command", &Command::Outside { by: Some(name("c")), command: Box::new(command) });
+    }
+
+    let request = HttpRequest { method: name("PUT"), path: name("/"), headers: headers.clone(), body: body.clone() };
+    let (kind, endpoint, key) = (name("k"), name("e"), name("key"));
+    golden.add("row", &PendingRequest { id: 3, index: Index(4), kind, endpoint, key, deadline_ms: 5, request });
+
+    let mut records = Vec::new();
+    Record::write(&mut records, Index(3), 4, [&body].into_iter());
+    golden.add(
+        "page",
+        &Page { after: cursor, through: Index(5), format_id: 6, format: body.clone(), records: records.into() },
+    );
+
+    for request in [
+        EventsRequest::Streams,
+        EventsRequest::Read(ReadEvents { stream: name("s"), start: Start::Now, known_format: 6, wait_ms: 7 }),
+        EventsRequest::Webhook { kind: name("k"), headers, body },
+        EventsRequest::Status { after: 3 },
+        EventsRequest::Change(OutboundChange::Pause),
+        EventsRequest::Retry(Retry::Push(name("p"))),
+    ] {
+        let principal = Some((name("c"), Claims::default()));
+        golden.add("request", &ExtensionRequest::Events { peer: name("kv"), principal, request, timeout_ms: 8 });
+    }
+    let expired = [Expiry::Retention, Expiry::Upgrade, Expiry::TooLarge, Expiry::Timeline].map(StreamRefusal::Expired);
+    golden.add(
+        "refusals",
+        &([StreamRefusal::NoSuchStream, StreamRefusal::Unauthenticated, StreamRefusal::Forbidden(name("r"))], expired),
+    );
+    golden.add("outcomes", &[WebhookOutcome::Accepted, WebhookOutcome::Unverified, WebhookOutcome::Refused(name("r"))]);
+    golden.check(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/server/node/tests/events.golden"));
+}

@@ -1,0 +1,60 @@
+//! What a sender needs of its node.
+
+use std::pin::Pin;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::Endpoints;
+use crate::machine::{Command, OutsideCommand};
+use crate::server::feed::Feed;
+use crate::sys::clock::wall_clock_ms;
+use crate::util::log_rate_limit::LogRateLimit;
+
+/// The pause after an entry was not applied.
+const PROPOSAL_PAUSE: Duration = Duration::from_millis(250);
+
+/// Proposes an encoded command, and returns whether it was applied.
+pub(crate) type Propose = Box<dyn Fn(Bytes) -> Pin<Box<dyn Future<Output = bool> + Send>> + Send + Sync>;
+
+/// The leader of a cluster.
+pub(crate) struct Leader {
+    /// The name of its peer, by which the configuration knows the cluster.
+    pub(super) name: String,
+    pub(super) feed: Arc<Feed>,
+    pub(super) endpoints: Endpoints,
+    /// Whether full disks keep the cluster from taking writes.
+    pub(super) lacks_space: AtomicBool,
+    propose: Propose,
+    warnings: Mutex<LogRateLimit<String>>,
+}
+
+impl Leader {
+    pub(crate) fn new(
+        name: String,
+        feed: Arc<Feed>,
+        endpoints: Endpoints,
+        lacks_space: bool,
+        propose: Propose,
+    ) -> Self {
+        Self { name, feed, endpoints, lacks_space: lacks_space.into(), propose, warnings: Mutex::default() }
+    }
+
+    /// Proposes a command until it is applied. Applying it twice must be harmless.
+    pub(super) async fn commit(&self, command: OutsideCommand) {
+        let command = Command::Outside { by: None, command: Box::new(command) }.encode();
+        while !(self.propose)(command.clone()).await {
+            tokio::time::sleep(PROPOSAL_PAUSE).await;
+        }
+    }
+
+    /// Logs a failed attempt, unless there were many.
+    pub(super) fn warn(&self, endpoint: &str, reason: &str) {
+        let mut warnings = self.warnings.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(suppressed) = warnings.admit(endpoint.to_owned(), wall_clock_ms()) {
+            tracing::warn!(cluster = self.name, endpoint, reason, suppressed, "a call to an endpoint has failed");
+        }
+    }
+}

@@ -1,0 +1,205 @@
+//! The task of a leader that sends its cluster's requests and pushes.
+//!
+//! All that matters is in the replicated state, so a new leader starts a new sender. It repeats whatever has no outcome in the
+//! log yet, under the same keys. Only the counts and the backoff of failed attempts are lost.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::task::AbortHandle;
+use tokio::time::sleep;
+
+use super::pushes::Pushes;
+use super::requests::Requests;
+use crate::machine::{Machine, OutboundView};
+use crate::protocol::{OutboundStatus, RequestError, RequestInfo, Retry};
+use crate::server::outbound::leader::Leader;
+use crate::service::{PendingRequest, StoreError};
+use crate::types::{Index, PeerId, Term};
+
+/// The least time between two looks at the machine.
+const MIN_PAUSE: Duration = Duration::from_millis(5);
+
+/// The pause after the machine could not be read.
+const FAILURE_PAUSE: Duration = Duration::from_millis(500);
+
+/// Maximum number of new requests in one look. Each is read whole, and can have a quarter of a megabyte.
+const MAX_NEW_REQUESTS: usize = 1_000;
+
+/// A running sender. Dropping it stops the attempts in progress.
+pub(crate) struct Sender {
+    pub(crate) handle: SenderHandle,
+    task: AbortHandle,
+}
+
+/// What operators see of a sender. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct SenderHandle {
+    leader: Arc<Leader>,
+    requests: Arc<Requests>,
+    pushes: Arc<Pushes>,
+}
+
+/// The numbers of a sender.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct SenderMetrics {
+    pub(crate) is_paused: bool,
+    pub(crate) pending_requests: u64,
+    /// Those of them whose last attempt has failed.
+    pub(crate) failing_requests: u64,
+    pub(crate) failing_pushes: u64,
+    pub(crate) stopped_pushes: u64,
+}
+
+impl SenderMetrics {
+    /// Warnings for an operator, one sentence each.
+    pub(crate) fn warnings(&self, peer: &PeerId) -> Vec<String> {
+        let Self { is_paused, pending_requests, failing_requests, failing_pushes, stopped_pushes } = *self;
+        let paused = is_paused.then(|| {
+            format!(
+                "sending is paused at {peer}, with {pending_requests} pending requests: `zraft outbound {peer} --resume` \
+                 allows it"
+            )
+        });
+        let requests = (failing_requests > 0).then(|| {
+            format!(
+                "{failing_requests} of the requests of {peer} failed and will be retried: `zraft requests {peer} \
+                 --failing` shows why"
+            )
+        });
+        let pushes = (failing_pushes + stopped_pushes > 0).then(|| {
+            format!(
+                "of the pushes of {peer}, {stopped_pushes} have stopped and {failing_pushes} are failing: `zraft push \
+                 list {peer}` shows why"
+            )
+        });
+        [paused, requests, pushes].into_iter().flatten().collect()
+    }
+}
+
+impl Sender {
+    /// Starts the sender of the leader of `term`.
+    pub(crate) fn start(leader: Leader, term: Term) -> Self {
+        let leader = Arc::new(leader);
+        let (requests, pushes) = (Requests::new(Arc::clone(&leader)), Pushes::new(Arc::clone(&leader)));
+        let handle = SenderHandle { leader, requests: Arc::new(requests), pushes: Arc::new(pushes) };
+
+        let running = handle.clone();
+        let task = tokio::spawn(async move {
+            tokio::select! {
+                () = running.follow(term) => {}
+                () = running.requests.run() => {}
+            }
+        });
+        Self { handle, task: task.abort_handle() }
+    }
+
+    /// Holds requests back while full disks would refuse their responses.
+    pub(crate) fn set_lacks_space(&self, lacks_space: bool) {
+        let lacked_space = self.handle.leader.lacks_space.swap(lacks_space, Ordering::Relaxed);
+        if lacked_space && !lacks_space {
+            self.handle.requests.release_held();
+        }
+    }
+}
+
+impl Drop for Sender {
+    fn drop(&mut self) {
+        self.task.abort();
+        self.handle.pushes.close();
+    }
+}
+
+impl SenderHandle {
+    pub(crate) fn metrics(&self) -> SenderMetrics {
+        let (failing_pushes, stopped_pushes) = self.pushes.counts();
+        let (is_paused, pending_requests, failing_requests) = self.requests.counts();
+        SenderMetrics { is_paused, pending_requests, failing_requests, failing_pushes, stopped_pushes }
+    }
+
+    /// Ends the backoff of something. Returns whether it was waiting.
+    pub(crate) fn retry(&self, retry: &Retry) -> bool {
+        match retry {
+            Retry::Request(id) => self.requests.retry(Some(*id)),
+            Retry::AllRequests => self.requests.retry(None),
+            Retry::Push(name) => self.pushes.retry(name),
+        }
+    }
+
+    /// Adds what only the sender knows.
+    pub(crate) fn complete(&self, status: &mut OutboundStatus) {
+        status.requests.iter_mut().for_each(|request| request.failure = self.requests.failure(request.id));
+        status.pushes.iter_mut().for_each(|push| self.pushes.describe(push));
+    }
+
+    /// Passes on what each entry has changed, until the feed ends.
+    async fn follow(&self, term: Term) {
+        let mut visible = self.leader.feed.visible();
+        loop {
+            let through = *visible.borrow_and_update();
+            match self.look(term, through).await {
+                Ok(has_more) if has_more => continue,
+                Ok(_) => sleep(MIN_PAUSE).await,
+                Err(error) => {
+                    tracing::debug!(cluster = self.leader.name, %error, "the sender cannot read the machine");
+                    sleep(FAILURE_PAUSE).await;
+                    visible.mark_changed();
+                }
+            }
+            if visible.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Looks at the machine. Returns whether it has more new requests.
+    async fn look(&self, term: Term, visible: Index) -> Result<bool, RequestError> {
+        let after = self.requests.last_id();
+        let read = move |mut view: OutboundView| {
+            let Some(state) = view.state.take() else { return Ok((view, 0, Vec::new())) };
+            let mut new = Vec::new();
+            for request in state.requests_after(after).take(if view.is_paused { 0 } else { MAX_NEW_REQUESTS }) {
+                let PendingRequest { id, index, endpoint, deadline_ms, .. } = request?;
+                if index > visible {
+                    break;
+                }
+                new.push((id, endpoint, Duration::from_millis(deadline_ms.saturating_sub(view.time_ms))));
+            }
+            Ok::<_, StoreError>((view, state.pending_requests()?, new))
+        };
+        let (view, pending, new) = self.leader.feed.read_view(Machine::outbound, read).await?;
+
+        // The entries of earlier terms can have answered a request, or have paused the cluster.
+        if view.applied.term != term {
+            return Ok(false);
+        }
+        let has_more = new.len() == MAX_NEW_REQUESTS;
+        self.requests.update(view.is_paused, pending, new);
+        if view.is_paused {
+            self.pushes.pause().await;
+        } else {
+            self.pushes.update(view.pushes);
+        }
+        Ok(has_more)
+    }
+}
+
+/// What the replicated state says, with the requests after an ID.
+pub(crate) fn read_status(mut view: OutboundView, after: u64) -> Result<OutboundStatus, StoreError> {
+    let mut status = OutboundStatus { is_paused: view.is_paused, ..OutboundStatus::default() };
+    status.pushes = view.pushes.into_iter().map(super::pushes::info).collect();
+    let advise = if view.is_paused { super::pushes::might_not_continue } else { super::pushes::cannot_continue };
+    for push in &mut status.pushes {
+        push.stopped = view.expired_pushes.remove(&push.name).map(advise);
+    }
+    let Some(state) = view.state else { return Ok(status) };
+
+    status.pending = state.pending_requests()?;
+    for request in state.requests_after(after).take(OutboundStatus::MAX_LISTED) {
+        let PendingRequest { id, kind, endpoint, key, deadline_ms, request, .. } = request?;
+        let (method, path) = (request.method, request.path);
+        status.requests.push(RequestInfo { id, kind, endpoint, method, path, key, deadline_ms, failure: None });
+    }
+    Ok(status)
+}

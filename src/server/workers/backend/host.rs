@@ -1,0 +1,212 @@
+//! Applies entries to a backend's main machine, and takes its snapshots.
+//!
+//! If a machine with a large state dies, another thread rebuilds it while the peer's jobs wait. Queries do not wait:
+//! the query machine answers them from the last state of the main machine, which is the newest that any client knows.
+
+use crate::machine::{Attempt, Budget, Machine, Run, RunOutcome, Runner};
+use crate::raft::SnapshotMeta;
+use crate::replica::Job;
+use crate::server::config::Isolation;
+use crate::server::workers::backend::build::{BuildTask, Rebuilt};
+use crate::server::workers::backend::capture::{CaptureBudget, Capturer};
+use crate::server::workers::backend::query_machines::QueryMachines;
+use crate::server::workers::backend::snapshot::{SnapshotFailure, SnapshotResult, StateSource, WriteTask};
+use crate::server::workers::common::{Common, Wait};
+use crate::server::workers::job::{MachineEvent, MachineJob};
+use crate::server::workers::rebuild::HostError;
+use crate::server::workers::task::SnapshotTask;
+use crate::types::Index;
+
+/// An instance with this much memory is large: restoring it takes a tenth of a second.
+const LARGE_STATE_BYTES: u64 = 64 << 20;
+
+const NOT_AT_ENTRY: &str = "the machine died before it reached the entry of the snapshot";
+
+/// The part of a host that runs a backend.
+pub(in crate::server::workers) struct BackendHost {
+    /// `None` if the main machine answers queries.
+    pub(in crate::server::workers) query_machines: Option<QueryMachines>,
+    pub(in crate::server::workers) capturer: Capturer,
+    /// [`LARGE_STATE_BYTES`], except in tests.
+    pub(in crate::server::workers) large_state_bytes: u64,
+}
+
+impl BackendHost {
+    pub(in crate::server::workers) fn new(isolation: Isolation, capture_budget: CaptureBudget) -> Self {
+        let query_machines = (isolation == Isolation::Separate).then(QueryMachines::new);
+        Self { query_machines, capturer: Capturer::new(capture_budget), large_state_bytes: LARGE_STATE_BYTES }
+    }
+
+    /// Applies entries. If a large machine dies, the failure is reported before the machine is rebuilt.
+    pub(in crate::server::workers) fn apply(&mut self, common: &mut Common, run: Run) -> Result<(), HostError> {
+        let is_large = self.is_large(common);
+        let Some(runner) = &mut common.runner else { return Ok(()) };
+        if !is_large {
+            let outcome = runner.apply(&run, &mut common.source)?;
+            return self.applied(common, &run, outcome);
+        }
+        let Attempt::Known(outcome) = runner.try_apply(&run, &mut common.source)? else {
+            rebuild_in_background(common, Some(run));
+            return Ok(());
+        };
+        self.applied(common, &run, outcome)?;
+        // Only a leader applies entries within this budget.
+        if !rebuild_if_dead(common) && run.rulings.budget == Budget::Configured {
+            self.prepare_query_machine(common);
+        }
+        Ok(())
+    }
+
+    /// Serves a query from the state after entry `last`, if that is correct. Queues any other job.
+    pub(in crate::server::workers) fn run_during_rebuild(&mut self, common: &mut Common, last: Index, job: MachineJob) {
+        let replaces_state = |job: &MachineJob| matches!(job, MachineJob::Replica(Job::Restore(_) | Job::Rewind(..)));
+        if replaces_state(&job) {
+            // The last state may be wrong, and the replica already counts on the next one.
+            common.state_mark.replace();
+            common.decline(self.take_queries(&|_| true));
+        }
+        match (job, &mut self.query_machines) {
+            (MachineJob::Replica(Job::Query(at, queries)), Some(machines))
+                if at <= last && !common.queue.iter().any(replaces_state) =>
+            {
+                machines.enqueue(queries);
+            }
+            (job, _) => common.queue.push_back(job),
+        }
+    }
+
+    /// Takes the main machine back from the thread that has rebuilt it.
+    pub(in crate::server::workers) fn rebuilt(
+        &mut self,
+        common: &mut Common,
+        result: Result<Rebuilt, HostError>,
+    ) -> Result<(), HostError> {
+        common.wait = None;
+        let Rebuilt { runner, suspects } = result?;
+        common.runner = Some(runner);
+        if let Some((run, outcome)) = suspects {
+            self.applied(common, &run, outcome)?;
+        }
+        if !rebuild_if_dead(common) {
+            common.events.push(MachineEvent::Started);
+        }
+        Ok(())
+    }
+
+    /// Starts a snapshot in the background, unless the main machine is the only one.
+    pub(in crate::server::workers) fn snapshot(
+        &mut self,
+        common: &mut Common,
+        meta: SnapshotMeta,
+    ) -> Result<(), HostError> {
+        if self.query_machines.is_none() {
+            return self.snapshot_in_place(common, meta);
+        }
+        let Some(runner) = &mut common.runner else { return Ok(()) };
+        let Some(machine) = machine_at(runner, &meta) else {
+            common.events.push(MachineEvent::SnapshotFailed(NOT_AT_ENTRY.to_owned()));
+            return Ok(());
+        };
+        let state = match self.capturer.capture(machine, &meta) {
+            Ok(Some(captured)) => StateSource::Captured(Box::new(captured)),
+            Ok(None) => StateSource::Log(runner.target().clone()),
+            Err(_) => {
+                runner.rebuild(&mut common.source)?;
+                StateSource::Log(runner.target().clone())
+            }
+        };
+        let (source, restore_count) = (common.source.in_background(), common.restore_count);
+        common.tasks.snapshot = Some(SnapshotTask::Write(Box::new(WriteTask { meta, state, source, restore_count })));
+        Ok(())
+    }
+
+    /// Writes a snapshot of the main machine, which applies nothing meanwhile.
+    pub(in crate::server::workers) fn snapshot_in_place(
+        &mut self,
+        common: &mut Common,
+        meta: SnapshotMeta,
+    ) -> Result<(), HostError> {
+        let Common { runner: Some(runner), source, .. } = common else { return Ok(()) };
+        let result = match machine_at(runner, &meta).map(|machine| source.write_snapshot(machine, &meta)) {
+            None => Err(NOT_AT_ENTRY.to_owned()),
+            Some(Ok(size_bytes)) => {
+                source.verify_snapshot(&meta).map(|()| size_bytes).map_err(|error| error.to_string())
+            }
+            Some(Err(failure)) => {
+                if let SnapshotFailure::Fault(_) = failure {
+                    runner.rebuild(source)?;
+                }
+                Err(failure.to_string())
+            }
+        };
+        match result {
+            Ok(size_bytes) => self.snapshot_taken(common, meta, size_bytes),
+            Err(reason) => common.events.push(MachineEvent::SnapshotFailed(reason)),
+        }
+        Ok(())
+    }
+
+    pub(in crate::server::workers) fn finish_snapshot(&mut self, common: &mut Common, result: SnapshotResult) {
+        let event = match result.written {
+            // A snapshot from the leader has overtaken this one, which is not a failure.
+            _ if result.restore_count != common.restore_count => MachineEvent::SnapshotDeclined,
+            Err(reason) => MachineEvent::SnapshotFailed(reason),
+            Ok(written) => {
+                if let Some(read_time) = written.read_time {
+                    self.capturer.allow(read_time);
+                }
+                return self.snapshot_taken(common, result.meta, written.size_bytes);
+            }
+        };
+        self.capturer.forbid();
+        common.events.push(event);
+    }
+
+    pub(in crate::server::workers) fn state_replaced(&mut self, common: &mut Common) {
+        self.capturer.forbid();
+        self.drop_query_machines(common);
+    }
+
+    /// Whether machines with this state should be built on another thread.
+    pub(super) fn is_large(&self, common: &Common) -> bool {
+        common.machine().and_then(Machine::memory).is_some_and(|memory| memory.used_bytes >= self.large_state_bytes)
+    }
+
+    fn applied(&mut self, common: &mut Common, run: &Run, outcome: RunOutcome) -> Result<(), HostError> {
+        if let (Some(machines), Some(runner)) = (&mut self.query_machines, &common.runner) {
+            machines.applied(run, outcome.applied.len(), runner.at(), self.capturer.is_fast(), &mut common.source)?;
+        }
+        common.applied(run, outcome);
+        Ok(())
+    }
+
+    fn snapshot_taken(&mut self, common: &mut Common, meta: SnapshotMeta, size_bytes: u64) {
+        if let Some(machines) = &mut self.query_machines {
+            machines.snapshot_taken(meta.position.index);
+        }
+        common.snapshot_taken(meta, size_bytes);
+    }
+}
+
+fn machine_at<'a>(runner: &'a mut Runner, meta: &SnapshotMeta) -> Option<&'a mut Machine> {
+    runner.machine_mut().filter(|machine| machine.applied() == meta.position)
+}
+
+/// Returns whether the main machine was dead.
+fn rebuild_if_dead(common: &mut Common) -> bool {
+    let is_dead = common.runner.as_ref().is_some_and(Runner::is_unloaded);
+    if is_dead {
+        rebuild_in_background(common, None);
+        common.events.push(MachineEvent::Rebuilding);
+    }
+    is_dead
+}
+
+/// `suspects` is the run of which one entry has killed the machine, if that entry is not known yet.
+fn rebuild_in_background(common: &mut Common, suspects: Option<Run>) {
+    let Some(runner) = common.runner.take() else { return };
+    let (peer, entry) = (common.source.incarnation, runner.applied());
+    tracing::warn!(%peer, %entry, "the machine has died; rebuilding its large state may take seconds");
+    common.wait = Some(Wait::Rebuild(runner.at()));
+    common.tasks.builds.push(BuildTask::Main { runner, suspects, source: common.source.clone() });
+}

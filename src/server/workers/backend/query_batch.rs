@@ -1,0 +1,100 @@
+//! A batch of a backend's queries, answered by one query machine or by two in parallel.
+//!
+//! Each machine takes the next remaining query, and the first to find none reports all answers so far. With two
+//! machines, one slow query therefore delays no other.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use crate::replica::{Query, QueryAnswer, SessionStreamId};
+use crate::server::workers::backend::query_machine::QueryMachine;
+use crate::server::workers::job::{MachineEvent, MachineJob, ReadResult, StateMark};
+use crate::server::workers::rebuild::RebuildSource;
+use crate::sys::clock::thread_cpu_time;
+use crate::types::{HashChain, Index};
+
+/// Queries for one state. Clones share the queue.
+#[derive(Clone)]
+pub(in crate::server::workers) struct QueryBatch(Arc<Mutex<Progress>>);
+
+#[derive(Default)]
+struct Progress {
+    left: VecDeque<Query>,
+    /// Answers that have not been reported yet.
+    answered: Vec<(Query, QueryAnswer)>,
+}
+
+/// A machine with the batch that it works on.
+pub(in crate::server::workers) struct BatchTask {
+    /// Identifies the machine to its host.
+    pub(in crate::server::workers) number: u64,
+    pub(in crate::server::workers) machine: QueryMachine,
+    pub(in crate::server::workers) batch: QueryBatch,
+    /// The state that the machine must reach before it answers.
+    pub(in crate::server::workers) at: (Index, HashChain),
+    pub(in crate::server::workers) source: RebuildSource,
+    pub(in crate::server::workers) state: StateMark,
+}
+
+/// The result of a [`BatchTask`].
+pub(crate) struct Returned {
+    pub(in crate::server::workers) number: u64,
+    pub(in crate::server::workers) machine: QueryMachine,
+    /// The queries that were left when the machine died.
+    pub(in crate::server::workers) unanswered: VecDeque<Query>,
+    /// The stream of each session query that the task has reported or left unanswered.
+    pub(in crate::server::workers) streams: Vec<SessionStreamId>,
+    /// A lower bound on the CPU time of the slowest query.
+    pub(in crate::server::workers) longest: Duration,
+}
+
+impl QueryBatch {
+    pub(in crate::server::workers) fn new(queries: VecDeque<Query>) -> Self {
+        let answered = Vec::with_capacity(queries.len());
+        Self(Arc::new(Mutex::new(Progress { left: queries, answered })))
+    }
+
+    pub(in crate::server::workers) fn is_empty(&self) -> bool {
+        self.lock().left.is_empty()
+    }
+
+    /// Answers queries until none is left or the machine dies. Returns a lower bound on the CPU time of the slowest.
+    fn answer_with(&self, machine: &mut QueryMachine) -> Duration {
+        let (begun, cpu_before) = (Instant::now(), thread_cpu_time());
+        let (mut last, mut longest) = (begun, Duration::ZERO);
+        let mut next = machine.exists().then(|| self.lock().left.pop_front()).flatten();
+        while let Some(query) = next {
+            let answer = machine.answer(&query);
+            let now = Instant::now();
+            longest = longest.max(now - std::mem::replace(&mut last, now));
+            let mut progress = self.lock();
+            progress.answered.push((query, answer));
+            next = progress.left.pop_front_if(|_| machine.exists());
+        }
+        // Wall time includes preemption, and reading the CPU time for each query would cost a system call.
+        thread_cpu_time().saturating_sub(cpu_before).saturating_sub(last - begun - longest)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Progress> {
+        // Each change is a single step, so a panic leaves the state intact.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl BatchTask {
+    pub(in crate::server::workers) fn run(self) -> ReadResult {
+        let Self { number, mut machine, batch, at, mut source, state } = self;
+        machine.reach(at, &mut source);
+        let longest = batch.answer_with(&mut machine);
+        let Progress { left: unanswered, answered } = std::mem::take(&mut *batch.lock());
+        let (queries, answers): (Vec<_>, Vec<_>) = answered.into_iter().unzip();
+        let streams = queries.iter().chain(&unanswered).filter_map(Query::stream).collect();
+        // Answers from a replaced state might be wrong, so the replica issues those queries again.
+        let event = (!answers.is_empty()).then(|| {
+            if state.is_replaced() { MachineEvent::Declined(queries) } else { MachineEvent::Answered(answers) }
+        });
+        let returned = Returned { number, machine, unanswered, streams, longest };
+        ReadResult { event, job: Some(MachineJob::Returned(Box::new(returned))) }
+    }
+}

@@ -1,0 +1,250 @@
+//! The query machines of a peer, and the queries that wait for them.
+//!
+//! A peer has one query machine until a query is slow. It then adds *spares*, and two machines share each batch
+//! ([`query_batch`](super::query_batch)), so that further slow queries delay no others. Spares take memory and apply
+//! every entry, so they are dropped once slow queries stop.
+//!
+//! A session's answers must arrive in the order of their states, so its queries wait while a machine has earlier ones.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::{Duration, Instant};
+
+use crate::machine::{Run, Runner};
+use crate::replica::{Query, Replica, SessionStreamId};
+use crate::server::workers::backend::query_batch::{QueryBatch, Returned};
+use crate::server::workers::backend::query_machine::QueryMachine;
+use crate::server::workers::rebuild::{HostError, RebuildSource};
+use crate::types::{HashChain, Index};
+
+/// A query that takes this much CPU time counts as slow.
+const LONG_QUERY: Duration = Duration::from_millis(2);
+
+/// Maximum number of spares. With two, one remains while a machine that ran out of fuel is being rebuilt.
+const MAX_SPARES: u64 = 2;
+
+/// Maximum memory of a peer's spares, in bytes. A larger state gets none, since operators do not plan for more copies.
+pub(in crate::server::workers) const MAX_SPARE_BYTES: u64 = 256 << 20;
+
+/// How long spares are kept after a long query.
+const SPARES_KEPT: Duration = Duration::from_secs(60);
+
+pub(in crate::server::workers) struct QueryMachines {
+    /// The machines, by number. Those that are lent collect the entries that they miss.
+    machines: BTreeMap<u64, QueryMachine>,
+    /// The machines that other threads are building, each with how many entries it may be behind when it arrives.
+    pub(super) builds: BTreeMap<u64, u64>,
+    last_number: u64,
+    /// When each [`Loan`] began, by machine number. The machine might have been dropped since.
+    loans: BTreeMap<u64, Instant>,
+    /// The number of queries of each stream that lent machines hold.
+    streams: BTreeMap<SessionStreamId, usize>,
+    /// The replica limits its outstanding queries, which bounds the length.
+    waiting: VecDeque<Query>,
+    /// When the last long query ended, while spares are kept for it.
+    last_long: Option<Instant>,
+    /// Whether the last attempt to create a machine failed.
+    pub(super) is_failing: bool,
+    /// [`LONG_QUERY`], except in tests.
+    pub(in crate::server::workers) long_query: Duration,
+    /// [`SPARES_KEPT`], except in tests.
+    pub(in crate::server::workers) spares_kept: Duration,
+}
+
+/// A machine for another thread, and the queries to answer. With an empty batch, it only catches up.
+pub(super) struct Loan {
+    pub(super) number: u64,
+    pub(super) machine: QueryMachine,
+    pub(super) batch: QueryBatch,
+}
+
+impl QueryMachines {
+    pub(super) fn new() -> Self {
+        Self {
+            machines: BTreeMap::new(),
+            builds: BTreeMap::new(),
+            last_number: 0,
+            loans: BTreeMap::new(),
+            streams: BTreeMap::new(),
+            waiting: VecDeque::new(),
+            last_long: None,
+            is_failing: false,
+            long_query: LONG_QUERY,
+            spares_kept: SPARES_KEPT,
+        }
+    }
+
+    /// Whether there is no machine, and no loan to wait for.
+    pub(super) fn needs_machine(&self) -> bool {
+        self.machines.is_empty() && self.loans.is_empty()
+    }
+
+    pub(super) fn is_building(&self) -> bool {
+        !self.builds.is_empty()
+    }
+
+    pub(super) fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    pub(super) fn next_number(&mut self) -> u64 {
+        self.last_number += 1;
+        self.last_number
+    }
+
+    /// Adds a machine with the state of the main machine, unless it is no longer needed.
+    pub(super) fn take_over(&mut self, copy: Runner) {
+        self.is_failing = false;
+        if self.machines.is_empty() || self.last_long.is_some() {
+            let number = self.next_number();
+            self.machines.insert(number, QueryMachine::new(copy));
+        }
+    }
+
+    /// Drops all machines, including those that are lent or being built.
+    pub(super) fn clear(&mut self) {
+        self.machines.clear();
+        self.builds.clear();
+    }
+
+    /// See [`QueryMachine::applied`].
+    pub(in crate::server::workers) fn applied(
+        &mut self,
+        run: &Run,
+        count: usize,
+        at: (Index, HashChain),
+        can_copy: bool,
+        source: &mut RebuildSource,
+    ) -> Result<(), HostError> {
+        let result =
+            self.machines.values_mut().try_for_each(|machine| machine.applied(run, count, at, can_copy, source));
+        self.drop_dead();
+        result
+    }
+
+    /// See [`QueryMachine::rewound`].
+    pub(super) fn rewound(&mut self, to: Index) {
+        self.machines.values_mut().for_each(|machine| machine.rewound(to));
+        self.builds.clear();
+        self.drop_dead();
+    }
+
+    /// See [`QueryMachine::snapshot_taken`].
+    pub(super) fn snapshot_taken(&mut self, at: Index) {
+        self.machines.values_mut().for_each(|machine| machine.snapshot_taken(at));
+    }
+
+    /// Adds queries for the current state of the main machine, or a later one.
+    pub(super) fn enqueue(&mut self, queries: Vec<Query>) {
+        self.waiting.extend(queries);
+    }
+
+    pub(super) fn take_waiting(&mut self) -> Vec<Query> {
+        std::mem::take(&mut self.waiting).into()
+    }
+
+    /// Removes and returns the waiting queries that match.
+    pub(super) fn take_waiting_if(&mut self, is_wanted: &dyn Fn(&Query) -> bool) -> Vec<Query> {
+        let (taken, left): (Vec<_>, Vec<_>) = std::mem::take(&mut self.waiting).into_iter().partition(is_wanted);
+        self.waiting.extend(left);
+        taken
+    }
+
+    /// Lends machines for the waiting queries.
+    pub(super) fn lend(&mut self) -> Vec<Loan> {
+        let mut loans = Vec::new();
+        while !self.waiting.is_empty() {
+            let mut here = self.machines.iter().filter(|(_, machine)| machine.is_here()).map(|(number, _)| *number);
+            let (Some(first), second) = (here.next(), here.next()) else { break };
+            let queries =
+                self.next_batch(if second.is_none() && self.expects_help() { 1 } else { Replica::MAX_QUERIES_PER_JOB });
+            if queries.is_empty() {
+                break;
+            }
+            let second = second.filter(|_| queries.len() > 1);
+            let batch = QueryBatch::new(queries);
+            loans.extend([Some(first), second].into_iter().flatten().filter_map(|number| self.loan(number, &batch)));
+        }
+        // Machines that are far behind also catch up on another thread, so that commands do not wait.
+        while let Some((&number, _)) = self.machines.iter().find(|(_, machine)| machine.is_far_behind()) {
+            loans.extend(self.loan(number, &QueryBatch::new(VecDeque::new())));
+        }
+        loans
+    }
+
+    /// Takes back a machine, which might have died. Returns whether one of its queries was slow.
+    pub(super) fn end_loan(&mut self, returned: Returned) -> bool {
+        let Returned { number, machine, unanswered, streams, longest } = returned;
+        self.loans.remove(&number);
+        // The machine might have been dropped meanwhile.
+        self.machines.entry(number).and_modify(|own| own.take_back(machine));
+        self.drop_dead();
+        unanswered.into_iter().rev().for_each(|query| self.waiting.push_front(query));
+        for stream in streams {
+            match self.streams.get_mut(&stream) {
+                Some(count) if *count > 1 => *count -= 1,
+                _ => drop(self.streams.remove(&stream)),
+            }
+        }
+        longest >= self.long_query
+    }
+
+    /// Notes a slow query, and returns how many spares to build for a state of this size.
+    pub(in crate::server::workers) fn want_spares(&mut self, memory_bytes: u64) -> u64 {
+        self.last_long = Some(Instant::now());
+        // The first machine is created by the query that needs it.
+        let wanted = max_spares(memory_bytes) + u64::from(!self.machines.is_empty());
+        wanted.saturating_sub((self.machines.len() + self.builds.len()) as u64)
+    }
+
+    /// Drops the spares if slow queries have stopped, or if a state of `memory_bytes` is too large for them.
+    pub(in crate::server::workers) fn trim_spares(&mut self, memory_bytes: u64) {
+        let are_too_large = self.machines.len() as u64 > 1 + max_spares(memory_bytes);
+        if self.last_long.take_if(|last| are_too_large || last.elapsed() >= self.spares_kept).is_some() {
+            self.machines = self.machines.pop_first().into_iter().collect();
+            if !self.machines.is_empty() {
+                self.builds.clear();
+            }
+        }
+    }
+
+    /// Whether machines are lent, all of them recently. One will then probably be back in time to share the next batch.
+    fn expects_help(&self) -> bool {
+        self.loans.values().min().is_some_and(|since| since.elapsed() < self.long_query)
+    }
+
+    /// Removes up to `limit` waiting queries, skipping streams that have queries in another batch.
+    fn next_batch(&mut self, limit: usize) -> VecDeque<Query> {
+        let (mut batch, mut skipped) = (VecDeque::with_capacity(limit.min(self.waiting.len())), Vec::new());
+        while let Some(query) = self.waiting.pop_front_if(|_| batch.len() < limit) {
+            if query.stream().is_some_and(|stream| self.streams.contains_key(&stream)) {
+                skipped.push(query);
+            } else {
+                batch.push_back(query);
+            }
+        }
+        skipped.into_iter().rev().for_each(|query| self.waiting.push_front(query));
+        batch.iter().filter_map(Query::stream).for_each(|stream| *self.streams.entry(stream).or_default() += 1);
+        batch
+    }
+
+    fn loan(&mut self, number: u64, batch: &QueryBatch) -> Option<Loan> {
+        let machine = self.machines.get_mut(&number)?.lend(!batch.is_empty());
+        self.loans.insert(number, Instant::now());
+        Some(Loan { number, machine, batch: batch.clone() })
+    }
+
+    fn drop_dead(&mut self) {
+        self.machines.retain(|_, machine| machine.exists());
+    }
+
+    /// Returns the entry and the hash chain of each machine that is here.
+    #[cfg(test)]
+    pub(in crate::server::workers) fn states(&self) -> Vec<(Index, HashChain)> {
+        self.machines.values().filter_map(QueryMachine::at).collect()
+    }
+}
+
+/// The number of spares allowed for a state of this size.
+fn max_spares(memory_bytes: u64) -> u64 {
+    MAX_SPARES.min(MAX_SPARE_BYTES / memory_bytes.max(1))
+}

@@ -1,0 +1,163 @@
+//! Takes a backend's snapshots in the background, and verifies each by restoring a machine from it.
+//!
+//! A fresh machine is built from the previous snapshot and the log while the main machine continues. No query can have
+//! touched its state, and each snapshot confirms that the log leads to the same hash chain. Most snapshots of small
+//! states are captured from the main machine instead ([`capture`](super::capture)), and only written and verified here.
+//!
+//! To repair a quarantined replica, the replica asks for a snapshot of the main machine as it is
+//! ([`Job::SnapshotAsIs`](crate::replica::Job)): a majority agrees with the main machine, while a fresh one might
+//! differ. The main machine writes such snapshots itself.
+
+use std::time::Duration;
+
+use crate::machine::{Fault, Machine, ReplayTarget, SnapshotError, StartError};
+use crate::raft::SnapshotMeta;
+use crate::server::workers::backend::capture::CapturedState;
+use crate::server::workers::rebuild::{RebuildError, RebuildSource, snapshot_header};
+use crate::store::{SnapshotWriter, StoreError};
+use crate::sys::clock::thread_cpu_time;
+
+/// A snapshot file to write in the background.
+pub(in crate::server::workers) struct WriteTask {
+    pub(super) meta: SnapshotMeta,
+    pub(in crate::server::workers) state: StateSource,
+    pub(super) source: RebuildSource,
+    /// The host's count when the task began.
+    pub(super) restore_count: u64,
+}
+
+/// Where the state for a snapshot comes from.
+pub(in crate::server::workers) enum StateSource {
+    /// It was read from the main machine.
+    Captured(Box<CapturedState>),
+    /// A fresh machine replays the log up to here.
+    Log(ReplayTarget),
+}
+
+/// The result of a [`WriteTask`].
+pub(crate) struct SnapshotResult {
+    pub(super) meta: SnapshotMeta,
+    pub(super) restore_count: u64,
+    pub(super) written: Result<WrittenSnapshot, String>,
+}
+
+/// A snapshot that is durable and verified.
+pub(super) struct WrittenSnapshot {
+    pub(super) size_bytes: u64,
+    /// The CPU time for reading the state, if the machine was built from an earlier snapshot and the log.
+    pub(super) read_time: Option<Duration>,
+}
+
+impl WriteTask {
+    /// Takes up to as long as restoring the state twice and writing it once.
+    pub(in crate::server::workers) fn run(mut self) -> SnapshotResult {
+        let written = self.write().and_then(|written| {
+            self.source.verify_snapshot(&self.meta).map(|()| written).map_err(|error| error.to_string())
+        });
+        SnapshotResult { meta: self.meta, restore_count: self.restore_count, written }
+    }
+
+    pub(in crate::server::workers) fn failed(&self, reason: String) -> SnapshotResult {
+        SnapshotResult { meta: self.meta.clone(), restore_count: self.restore_count, written: Err(reason) }
+    }
+
+    /// A fresh machine is dropped before the snapshot is verified, since two states might not fit into memory.
+    fn write(&mut self) -> Result<WrittenSnapshot, String> {
+        let target = match &self.state {
+            StateSource::Log(target) => target,
+            StateSource::Captured(captured) => {
+                self.check_none_exists()?;
+                let size_bytes = self.source.write_captured(captured).map_err(|error| error.to_string())?;
+                return Ok(WrittenSnapshot { size_bytes, read_time: None });
+            }
+        };
+        let machine = target.replay(&mut self.source).map_err(|error| error.to_string())?;
+        let mut machine = machine.ok_or("another snapshot has replaced the log")?;
+        self.check_none_exists()?;
+        let start = thread_cpu_time();
+        let size_bytes = self.source.write_snapshot(&mut machine, &self.meta).map_err(|failure| failure.to_string())?;
+        let read_time = self.source.snapshot.is_some().then(|| thread_cpu_time().saturating_sub(start));
+        Ok(WrittenSnapshot { size_bytes, read_time })
+    }
+
+    /// Fails if a snapshot of this entry exists. Another node must have sent it, and it must not be overwritten.
+    fn check_none_exists(&self) -> Result<(), String> {
+        match self.source.store.snapshots().open(self.source.incarnation, self.meta.position) {
+            Err(StoreError::SnapshotMissing { .. }) => Ok(()),
+            _ => Err("there is another snapshot of this entry".to_owned()),
+        }
+    }
+}
+
+/// Why no snapshot was written.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SnapshotFailure {
+    /// The machine died while it wrote its state.
+    #[error(transparent)]
+    Fault(Fault),
+    #[error(transparent)]
+    Rebuild(RebuildError),
+}
+
+impl<E: Into<RebuildError>> From<E> for SnapshotFailure {
+    fn from(error: E) -> Self {
+        Self::Rebuild(error.into())
+    }
+}
+
+/// Writes the backend's part of a snapshot after its header, and returns the size of the file in bytes. Calls
+/// `before_chunk` before each chunk.
+pub(crate) fn write_machine(
+    machine: &mut Machine,
+    mut writer: SnapshotWriter,
+    before_chunk: &dyn Fn(),
+) -> Result<u64, SnapshotFailure> {
+    let mut failure = None;
+    let written = machine.write_snapshot(&mut |chunk| {
+        before_chunk();
+        writer.write(&chunk).map_err(|error| {
+            let reason = error.to_string();
+            failure = Some(error);
+            reason
+        })
+    });
+    match (written, failure) {
+        (Ok(()), _) => {}
+        (Err(SnapshotError::Fault(fault)), _) => return Err(SnapshotFailure::Fault(fault)),
+        (Err(SnapshotError::Sink(_)), Some(error)) => return Err(error.into()),
+        (Err(SnapshotError::Sink(reason)), None) => return Err(StartError::Source(reason).into()),
+    }
+    Ok(writer.finish()?.size_bytes)
+}
+
+impl RebuildSource {
+    /// Writes a snapshot of a machine, and returns its size in bytes.
+    pub(in crate::server::workers) fn write_snapshot(
+        &self,
+        machine: &mut Machine,
+        meta: &SnapshotMeta,
+    ) -> Result<u64, SnapshotFailure> {
+        let writer = self.store.snapshots().create(self.incarnation, &snapshot_header(machine, meta))?;
+        write_machine(machine, writer, &|| self.yield_if_background())
+    }
+
+    /// Writes a snapshot of a captured state, and returns its size in bytes.
+    fn write_captured(&self, captured: &CapturedState) -> Result<u64, StoreError> {
+        let mut writer = self.store.snapshots().create(self.incarnation, &captured.header)?;
+        for chunk in &captured.chunks {
+            self.yield_if_background();
+            writer.write(chunk)?;
+        }
+        Ok(writer.finish()?.size_bytes)
+    }
+
+    /// Restores a machine from a written snapshot, and removes the snapshot if that fails. The log before a snapshot is
+    /// deleted, so a snapshot that the backend cannot restore must never be accepted.
+    pub(in crate::server::workers) fn verify_snapshot(&self, meta: &SnapshotMeta) -> Result<(), RebuildError> {
+        let result = self.open_snapshot(meta).map(drop);
+        if result.is_err() {
+            self.store.snapshots().remove_one(self.incarnation, meta.position)?;
+        }
+        result
+    }
+}

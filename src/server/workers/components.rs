@@ -1,0 +1,289 @@
+//! The components of a node's clusters: stored as files, compiled once, and shared by all peers that run them.
+//!
+//! Sharing the machine code matters: separate copies would evict each other from the CPU caches.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+
+use crate::interface::Interface;
+use crate::machine::{Factory, Genesis, Machine, StartError};
+use crate::settings::SettingsError;
+use crate::store::{Components, StoreError};
+use crate::types::Digest;
+use crate::wasm::{ComponentError, Meter, Wasm, WasmComponent};
+
+/// Why a component cannot run on this node.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RegistryError {
+    /// The component is at fault.
+    #[error(transparent)]
+    Component(#[from] ComponentError),
+    /// The cluster's settings ask for more memory than a backend can have.
+    #[error("{0} for a backend, which keeps its state in linear memory; only a service may have more")]
+    Memory(SettingsError),
+    /// The component rejected the cluster's config, or trapped on it.
+    #[error(transparent)]
+    Start(#[from] StartError),
+    /// This node's files are at fault.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// This node's cache of compiled components is at fault.
+    #[error("cannot clean up the compiled components: {0}")]
+    Cache(#[from] std::io::Error),
+}
+
+/// A component that this node lacks. Its peer has no machine until the component arrives.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("its machine waits for component {component}, which is being fetched from the other nodes: {reason}")]
+pub(crate) struct MissingComponent {
+    pub(crate) component: Digest,
+    /// What is wrong with its file.
+    pub(crate) reason: String,
+}
+
+/// Maximum number of services that stay loaded while no machine runs them, such as those that upgrades have replaced.
+const MAX_UNUSED_SERVICES: usize = 8;
+
+/// The components of one node.
+pub(crate) struct ComponentRegistry {
+    wasm: Wasm,
+    files: Components,
+    /// The loaded components, each with a number that tells the order of loading.
+    compiled: Mutex<BTreeMap<Digest, (u64, WasmComponent)>>,
+    /// Held while a stored component is compiled, so that all its peers wait for one compiler and share the result.
+    compiling: Mutex<BTreeMap<Digest, Arc<Mutex<()>>>>,
+    /// Native code that runs in place of components.
+    native: BTreeMap<Digest, Factory>,
+}
+
+impl ComponentRegistry {
+    pub(crate) fn new(wasm: Wasm, files: Components) -> Self {
+        Self { wasm, files, compiled: Mutex::default(), compiling: Mutex::default(), native: BTreeMap::new() }
+    }
+
+    /// Runs these native backends in place of the components with their digests.
+    pub(crate) fn with_native(self, native: BTreeMap<Digest, Factory>) -> Self {
+        Self { native, ..self }
+    }
+
+    /// See [`Wasm::check_rollback`].
+    pub(crate) fn check_rollback(&self) -> Result<(), String> {
+        self.wasm.check_rollback()
+    }
+
+    /// Compiles an uploaded component, checks that the cluster's machine starts with it, and stores it. This runs the
+    /// component, so the calling thread needs a stack that is large enough for guests.
+    pub(crate) fn prepare(&self, genesis: &Genesis, bytes: &Bytes) -> Result<Factory, RegistryError> {
+        let compiled = self.compile(bytes)?;
+        if let WasmComponent::Backend(_) = compiled {
+            genesis.settings.budgets.check_linear_memory().map_err(RegistryError::Memory)?;
+        }
+        let factory = compiled.factory(genesis.cluster, genesis.settings.budgets, Arc::default());
+        Machine::start(genesis.clone(), &factory)?;
+        self.files.put(genesis.component, bytes)?;
+        self.remember(genesis.component, compiled);
+        Ok(factory)
+    }
+
+    /// Returns the factory for a component given as bytes. The component need not be stored: the node deletes
+    /// components that no peer runs yet.
+    pub(crate) fn factory(&self, genesis: &Genesis, bytes: &Bytes) -> Result<Factory, RegistryError> {
+        Ok(self.compile(bytes)?.factory(genesis.cluster, genesis.settings.budgets, Arc::default()))
+    }
+
+    /// Returns the factory for a stored component. The meter records the resource usage of its instances.
+    pub(crate) fn load(&self, genesis: &Genesis, meter: &Arc<Meter>) -> Result<Factory, RegistryError> {
+        if let Some(native) = self.native.get(&genesis.component) {
+            return Ok(native.clone());
+        }
+        let component = self.compile_stored(genesis.component)?;
+        Ok(component.factory(genesis.cluster, genesis.settings.budgets, Arc::clone(meter)))
+    }
+
+    /// Returns the interface of a stored service, or `None` for a backend. Like [`Self::load`], it compiles the
+    /// component if no peer runs it yet.
+    pub(crate) fn interface(&self, component: Digest) -> Result<Option<Arc<Interface>>, RegistryError> {
+        if self.native.contains_key(&component) {
+            return Ok(None);
+        }
+        match self.compile_stored(component)? {
+            WasmComponent::Backend(_) => Ok(None),
+            WasmComponent::Service(service) => Ok(Some(Arc::clone(service.interface()))),
+        }
+    }
+
+    /// Whether a component can run without reading its file.
+    pub(crate) fn is_loaded(&self, component: Digest) -> bool {
+        self.native.contains_key(&component) || self.lock().contains_key(&component)
+    }
+
+    /// Reads a stored component.
+    pub(crate) fn bytes(&self, component: Digest) -> Result<Bytes, StoreError> {
+        self.files.get(component)
+    }
+
+    /// Deletes all components except those in `in_use`.
+    pub(crate) fn keep_only(&self, in_use: &BTreeSet<Digest>) -> Result<(), RegistryError> {
+        self.lock().retain(|digest, _| in_use.contains(digest));
+        self.wasm.forget_all_but(in_use)?;
+        for unused in self.files.list()?.into_iter().filter(|digest| !in_use.contains(digest)) {
+            self.files.remove(unused)?;
+        }
+        Ok(())
+    }
+
+    /// Kills the compiler processes and prevents new ones from starting.
+    pub(crate) fn stop(&self) {
+        self.wasm.stop();
+    }
+
+    fn compile(&self, bytes: &Bytes) -> Result<WasmComponent, ComponentError> {
+        self.compiled(Digest::of(bytes)).map_or_else(|| self.wasm.compile_component(bytes), Ok)
+    }
+
+    fn compile_stored(&self, component: Digest) -> Result<WasmComponent, RegistryError> {
+        if let Some(compiled) = self.compiled(component) {
+            return Ok(compiled);
+        }
+        let gate = {
+            let mut compiling = self.compiling.lock().unwrap_or_else(PoisonError::into_inner);
+            compiling.retain(|_, gate| Arc::strong_count(gate) > 1);
+            Arc::clone(compiling.entry(component).or_default())
+        };
+        let _compiling = gate.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(compiled) = self.compiled(component) {
+            return Ok(compiled);
+        }
+        let compiled = self.wasm.compile_again(&self.files.get(component)?)?;
+        self.remember(component, compiled.clone());
+        Ok(compiled)
+    }
+
+    fn compiled(&self, component: Digest) -> Option<WasmComponent> {
+        self.lock().get(&component).map(|(_, compiled)| compiled.clone())
+    }
+
+    fn remember(&self, component: Digest, compiled: WasmComponent) {
+        let mut loaded = self.lock();
+        let is_unused = |compiled: &WasmComponent| matches!(compiled, WasmComponent::Service(it) if !it.is_shared());
+        let unused = loaded.iter().filter(|(_, (_, compiled))| is_unused(compiled));
+        let mut unused: Vec<_> = unused.map(|(digest, (number, _))| (*number, *digest)).collect();
+        unused.sort_unstable();
+        let number = loaded.values().map(|(number, _)| number + 1).max().unwrap_or(0);
+        let oldest = unused.iter().rev().skip(MAX_UNUSED_SERVICES - 1);
+        let unloaded: Vec<_> = oldest.map(|(_, digest)| loaded.remove(digest)).collect();
+        loaded.insert(component, (number, compiled));
+        // Freeing their memory takes a while, so it happens outside the lock.
+        drop(loaded);
+        drop(unloaded);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Digest, (u64, WasmComponent)>> {
+        self.compiled.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::settings::Settings;
+    use crate::store::{Completion, DurableSink, Store, StoreOptions};
+    use crate::types::ClusterId;
+
+    const KV: &[u8] = include_bytes!("../../../guests/dist/kv.wasm");
+    const QUICKJS: &[u8] = include_bytes!("../../../guests/dist/quickjs.wasm");
+    const LEDGER: &str = include_str!("../../../tests/components/ledger.js");
+
+    struct Ignore;
+
+    impl DurableSink for Ignore {
+        fn durable(&mut self, _completions: Vec<Completion>) {}
+        fn failed(&mut self, error: StoreError) {
+            panic!("{error}");
+        }
+    }
+
+    fn genesis(component: Digest) -> Genesis {
+        Genesis { cluster: ClusterId(1), component, config: Bytes::new(), settings: Settings::default() }
+    }
+
+    fn registry(dir: &std::path::Path) -> ComponentRegistry {
+        let options = StoreOptions {
+            log_dir: dir.join("log"),
+            snapshot_dir: dir.join("snapshots"),
+            node: "127.0.0.1:7400".parse().unwrap(),
+            cache_bytes: 1 << 20,
+            max_segment_bytes: StoreOptions::DEFAULT_MAX_SEGMENT_BYTES,
+            snapshot_backup_count: 0,
+        };
+        let (store, _) = Store::open(options, Box::new(Ignore)).unwrap();
+        ComponentRegistry::new(Wasm::in_process(&dir.join("compiled")).unwrap(), store.components())
+    }
+
+    #[test]
+    fn a_component_is_stored_only_under_its_own_digest() {
+        let dir = tempfile::tempdir().unwrap();
+        let registry = registry(dir.path());
+        let other = genesis(Digest::of(b"another component"));
+        let error = registry.prepare(&other, &Bytes::from_static(KV)).err().expect("it has another digest");
+        assert!(matches!(error, RegistryError::Store(StoreError::WrongDigest { .. })), "{error}");
+        assert!(registry.load(&other, &Arc::default()).is_err());
+        assert_eq!(registry.files.list().unwrap(), []);
+    }
+
+    #[test]
+    fn a_backend_cannot_have_the_memory_of_a_service() {
+        let dir = tempfile::tempdir().unwrap();
+        let registry = registry(dir.path());
+        let mut kv = genesis(Digest::of(KV));
+        kv.settings.budgets.memory_bytes = 2 << 30;
+        let error = registry.prepare(&kv, &Bytes::from_static(KV)).err().expect("it has 1 GiB at most");
+        assert!(error.to_string().starts_with("memory_bytes must be between 1048576 and 1073741824"), "{error}");
+        assert_eq!(registry.files.list().unwrap(), []);
+        kv.settings.budgets.memory_bytes = 1 << 30;
+        registry.prepare(&kv, &Bytes::from_static(KV)).unwrap();
+        assert_eq!(registry.interface(kv.component).unwrap(), None);
+    }
+
+    #[test]
+    fn clusters_with_the_same_component_share_its_machine_code() {
+        let dir = tempfile::tempdir().unwrap();
+        let registry = registry(dir.path());
+        let kv = genesis(Digest::of(KV));
+        registry.prepare(&kv, &Bytes::from_static(KV)).unwrap();
+        let compiled = || dir.path().join("compiled").read_dir().unwrap().map(|file| file.unwrap().path());
+        compiled().for_each(|file| std::fs::remove_file(file).unwrap());
+        registry.prepare(&Genesis { cluster: ClusterId(2), ..kv }, &Bytes::from_static(KV)).unwrap();
+        assert_eq!(compiled().count(), 0, "it was not compiled again");
+    }
+
+    #[test]
+    fn services_that_no_machine_runs_are_unloaded() {
+        let dir = tempfile::tempdir().unwrap();
+        let registry = registry(dir.path());
+        let prepare = |number: usize| {
+            let service = crate::wasm::with_script(QUICKJS, &format!("{LEDGER}// {number}"));
+            let genesis = genesis(Digest::of(&service));
+            (genesis.component, registry.prepare(&genesis, &service.into()).unwrap())
+        };
+        let (running, _factory) = prepare(0);
+        let replaced: Vec<_> = (1..=MAX_UNUSED_SERVICES + 1).map(|number| prepare(number).0).collect();
+        assert!(registry.is_loaded(running) && !registry.is_loaded(replaced[0]) && registry.is_loaded(replaced[1]));
+        registry.load(&genesis(replaced[0]), &Arc::default()).unwrap();
+    }
+
+    #[test]
+    fn components_that_no_peer_runs_are_deleted() {
+        let dir = tempfile::tempdir().unwrap();
+        let registry = registry(dir.path());
+        let kv = genesis(Digest::of(KV));
+        registry.prepare(&kv, &Bytes::from_static(KV)).unwrap();
+        registry.keep_only(&BTreeSet::from([kv.component])).unwrap();
+        registry.load(&kv, &Arc::default()).unwrap();
+        registry.keep_only(&BTreeSet::new()).unwrap();
+        assert!(registry.load(&kv, &Arc::default()).is_err());
+        assert_eq!(dir.path().join("compiled").read_dir().unwrap().count(), 0);
+    }
+}

@@ -1,0 +1,390 @@
+//! Runs the jobs of one peer, and passes each to the part for the peer's kind of component.
+//!
+//! A machine that dies is rebuilt from the latest snapshot and the log ([`Runner`]). If a query killed it, only that
+//! query fails. If a command did, the replica decides what follows. If a snapshot from the leader has already replaced
+//! the log, there is no machine until the replica has that snapshot restored.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use crate::machine::{Genesis, Kind, Machine, Rebuild as _, Runner};
+use crate::protocol::RequestError;
+use crate::raft::SnapshotMeta;
+use crate::replica::{Job, Query};
+use crate::server::config::Isolation;
+use crate::server::workers::backend::build::{Built, FirstQueryMachine};
+use crate::server::workers::backend::capture::CaptureBudget;
+use crate::server::workers::backend::host::BackendHost;
+use crate::server::workers::backup::BackupState;
+use crate::server::workers::canary::CanaryFeed;
+use crate::server::workers::common::{Common, Wait};
+use crate::server::workers::components::ComponentRegistry;
+use crate::server::workers::job::{MachineEvent, MachineJob};
+use crate::server::workers::rebuild::{HostError, RebuildError, RebuildSource};
+use crate::server::workers::service::host::ServiceHost;
+use crate::server::workers::service::usage::SharedUsage;
+use crate::server::workers::task::Tasks;
+use crate::service::Service;
+use crate::store::{Store, StoreError};
+use crate::types::Incarnation;
+use crate::wasm::Meter;
+
+const STATE_REPLACED: &str = "the peer's state was replaced";
+
+/// Everything that a peer has on the worker threads.
+pub(crate) struct MachineHost {
+    common: Common,
+    runtime: Runtime,
+    isolation: Isolation,
+    capture_budget: CaptureBudget,
+    /// The machine's next deadline, as last reported.
+    deadline_ms: Option<u64>,
+    /// Whether the cluster can have anything to send, as last reported.
+    may_send: bool,
+    memory_bytes: Arc<AtomicU64>,
+    state_usage: SharedUsage,
+}
+
+/// The part for one kind of component. It is chosen by [`MachineHost::set_kind`].
+enum Runtime {
+    /// Also until the first machine has started.
+    Backend(BackendHost),
+    Service(ServiceHost),
+}
+
+impl MachineHost {
+    pub(crate) fn new(
+        incarnation: Incarnation,
+        genesis: Genesis,
+        registry: Arc<ComponentRegistry>,
+        store: Store,
+        isolation: Isolation,
+        capture_budget: CaptureBudget,
+    ) -> Self {
+        Self {
+            common: Common::new(RebuildSource::new(incarnation, genesis, registry, store)),
+            runtime: Runtime::Backend(BackendHost::new(isolation, capture_budget.clone())),
+            isolation,
+            capture_budget,
+            deadline_ms: None,
+            may_send: false,
+            memory_bytes: Arc::default(),
+            state_usage: SharedUsage::default(),
+        }
+    }
+
+    /// The memory of a backend's main machine, in bytes. Zero while it is unloaded.
+    pub(crate) fn memory_bytes(&self) -> Arc<AtomicU64> {
+        Arc::clone(&self.memory_bytes)
+    }
+
+    /// The size of a service's state, also while its machine is unloaded.
+    pub(crate) fn state_usage(&self) -> SharedUsage {
+        self.state_usage.clone()
+    }
+
+    /// Records the resources that all instances of the component use.
+    pub(crate) fn meter(&self) -> Arc<Meter> {
+        Arc::clone(&self.common.source.meter)
+    }
+
+    /// A query machine to build while the peer starts from this snapshot, if that would save time.
+    pub(crate) fn first_query_machine(&self, snapshot: &SnapshotMeta) -> Option<FirstQueryMachine> {
+        let Runtime::Backend(backend) = &self.runtime else { return None };
+        backend.first_query_machine(&self.common.source, snapshot)
+    }
+
+    /// Runs or queues a job, then runs the queued jobs that can proceed. Returns the events for the event loop. After
+    /// the machine has stopped, jobs do nothing.
+    pub(super) fn run(&mut self, job: MachineJob) -> Vec<MachineEvent> {
+        self.step(job);
+        while self.common.wait.is_none()
+            && let Some(job) = self.common.queue.pop_front()
+        {
+            self.step(job);
+        }
+        std::mem::take(&mut self.common.events)
+    }
+
+    /// Takes the work that jobs have left for other threads.
+    pub(super) fn take_tasks(&mut self) -> Tasks {
+        std::mem::take(&mut self.common.tasks)
+    }
+
+    /// Removes and returns the matching queries that wait for a query machine.
+    pub(super) fn take_queries(&mut self, is_wanted: &dyn Fn(&Query) -> bool) -> Vec<Query> {
+        let Runtime::Backend(backend) = &mut self.runtime else { return Vec::new() };
+        backend.take_queries(is_wanted)
+    }
+
+    fn step(&mut self, job: MachineJob) {
+        let first_event = self.common.events.len();
+        if let Runtime::Service(service) = &mut self.runtime {
+            service.notice_damage(&mut self.common);
+        }
+        if let Err(error) = self.dispatch(job).and_then(|()| self.start_queries()) {
+            self.fail(error.to_string());
+        }
+        self.report(first_event);
+    }
+
+    /// Runs a job, or queues it while there is no machine.
+    fn dispatch(&mut self, job: MachineJob) -> Result<(), HostError> {
+        let common = &mut self.common;
+        let has_started = common.runner.is_some() || matches!(common.wait, Some(Wait::Rebuild(_)));
+        match (job, &mut self.runtime, &common.wait) {
+            (MachineJob::Live(job), Runtime::Service(service), _) => service.live_queries.take(job),
+            (MachineJob::Live(job), Runtime::Backend(_), _) if has_started => job.refuse(),
+            // The kind is not known yet. Dropping the query sends its client to another peer.
+            (MachineJob::Live(_), ..) => {}
+            (MachineJob::CheckDamage, Runtime::Service(service), _) => service.check_damage(common),
+            (MachineJob::Committed(result), runtime, _) => {
+                if let Runtime::Service(service) = runtime {
+                    service.checkpoints.commit_ended();
+                }
+                if let Err(reason) = result.complete(common) {
+                    self.fail(reason);
+                }
+            }
+            (MachineJob::Returned(returned), Runtime::Backend(backend), _) => backend.end_loan(common, *returned),
+            (MachineJob::Built(Built::Main(result)), Runtime::Backend(backend), _) => {
+                backend.rebuilt(common, result)?
+            }
+            (job, Runtime::Backend(backend), &Some(Wait::Rebuild((last, _)))) => {
+                backend.run_during_rebuild(common, last, job);
+            }
+            (MachineJob::RetryStart, _, Some(Wait::Start(snapshot))) => {
+                let snapshot = snapshot.clone();
+                self.start(snapshot)?;
+            }
+            (MachineJob::Replica(Job::Restore(meta)), _, Some(_)) => {
+                // The snapshot replaces the state to which the queued jobs would lead.
+                std::mem::take(&mut common.queue).into_iter().for_each(|job| self.decline(job));
+                self.start(Some(meta))?;
+            }
+            (MachineJob::Built(Built::Query { number, result }), Runtime::Backend(backend), _) => {
+                backend.query_machine_built(common, number, result);
+            }
+            (MachineJob::FirstQueryMachineOrdered, Runtime::Backend(backend), _) => {
+                backend.expect_first_query_machine()
+            }
+            (MachineJob::SnapshotDone(result), Runtime::Backend(backend), _) => backend.finish_snapshot(common, result),
+            (MachineJob::SnapshotDone(_), Runtime::Service(_), _) => common.events.push(MachineEvent::SnapshotDeclined),
+            (MachineJob::Start(snapshot), ..) => self.start(snapshot)?,
+            (
+                job @ (MachineJob::Replica(_)
+                | MachineJob::Canary(_)
+                | MachineJob::Backup(_)
+                | MachineJob::View(_)
+                | MachineJob::Inspect(_)
+                | MachineJob::Unload),
+                _,
+                Some(_),
+            ) => {
+                common.queue.push_back(job);
+            }
+            (job, ..) => self.run_on_machine(job)?,
+        }
+        Ok(())
+    }
+
+    /// Runs a job that needs the main machine. All other jobs that arrive here are obsolete.
+    fn run_on_machine(&mut self, job: MachineJob) -> Result<(), HostError> {
+        let Common { runner: Some(runner), source, events, .. } = &mut self.common else { return Ok(()) };
+        if runner.is_unloaded() && matches!(job, MachineJob::Inspect(_)) {
+            // The event loop gives all other jobs itself.
+            events.push(MachineEvent::Reloaded);
+        }
+        if job.needs_state()
+            && let Err(error) = runner.reload(source)
+        {
+            self.decline(job);
+            return Err(error);
+        }
+        match job {
+            MachineJob::Replica(job) => return self.run_replica_job(job),
+            MachineJob::Canary(order) => {
+                let target = runner.target().clone();
+                self.common.end_canary("another canary has taken its place");
+                // If it cannot start, dropping the order notifies the client.
+                self.common.canary = CanaryFeed::begin(target, &self.common.source, order);
+            }
+            MachineJob::Backup(reply) => {
+                if let Some(state) = BackupState::of(runner, source) {
+                    // The client may have disconnected.
+                    let _ = reply.send(state);
+                }
+            }
+            MachineJob::View(reply) => {
+                if let Some(machine) = runner.machine() {
+                    // The client may have disconnected.
+                    let _ = reply.send(machine.view());
+                }
+            }
+            MachineJob::Inspect(inspect) => runner.machine().map_or((), inspect),
+            MachineJob::Unload => {
+                runner.unload();
+                match &mut self.runtime {
+                    Runtime::Backend(backend) => backend.drop_query_machines(&mut self.common),
+                    Runtime::Service(service) => service.checkpoints.close_database(&mut self.common),
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn run_replica_job(&mut self, job: Job) -> Result<(), HostError> {
+        let common = &mut self.common;
+        let Some(runner) = &common.runner else { return Ok(()) };
+        let (applied, is_alive) = (runner.applied(), runner.machine().is_some());
+        match (job, &mut self.runtime) {
+            (Job::Apply(run), Runtime::Backend(backend)) => backend.apply(common, run)?,
+            (Job::Apply(run), Runtime::Service(service)) => service.apply(common, &run)?,
+            // The replica would keep issuing declined queries until the next snapshot is restored.
+            (Job::Query(_, queries), _) if !is_alive => common.fail_queries(queries, &RequestError::Overloaded),
+            (Job::Query(at, queries), _) if applied < at => common.decline(queries),
+            (Job::Query(_, queries), Runtime::Backend(backend)) => backend.query(common, queries)?,
+            (Job::Query(_, queries), Runtime::Service(_)) => ServiceHost::query(common, queries),
+            (Job::Snapshot(meta), Runtime::Backend(backend)) => backend.snapshot(common, meta)?,
+            (Job::SnapshotAsIs(meta), Runtime::Backend(backend)) => backend.snapshot_in_place(common, meta)?,
+            (Job::Snapshot(meta) | Job::SnapshotAsIs(meta), Runtime::Service(service)) => {
+                service.checkpoints.begin_commit(common, meta);
+            }
+            (Job::Restore(meta), _) => self.start(Some(meta))?,
+            (Job::Rewind(to, chain), runtime) => {
+                common.end_canary(STATE_REPLACED);
+                common.state_mark.replace();
+                match runtime {
+                    Runtime::Backend(backend) => backend.rewound(common, to),
+                    Runtime::Service(service) => service.live_queries.state_replaced(),
+                }
+                if let Some(runner) = &mut common.runner {
+                    runner.rewind((to, chain), &mut common.source)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces all machines by one with the state of a snapshot, or with the initial state.
+    fn start(&mut self, snapshot: Option<SnapshotMeta>) -> Result<(), HostError> {
+        // The old machines are dropped first, since both states might not fit into memory.
+        self.drop_state();
+        let common = &mut self.common;
+        common.end_canary(STATE_REPLACED);
+        common.runner = None;
+        common.wait = None;
+        common.restore_count += 1;
+        common.source.set_snapshot(snapshot.clone());
+        let event = match common.source.begin() {
+            Ok(machine) => {
+                let event = match snapshot {
+                    Some(meta) => restored(&machine, common.source.snapshot_size(&meta)?, meta),
+                    None => MachineEvent::Started,
+                };
+                common.runner = Some(Runner::new(machine));
+                common.events.push(event);
+                return Ok(());
+            }
+            Err(RebuildError::MissingComponent(missing)) => MachineEvent::MissingComponent(missing),
+            Err(RebuildError::Store(error @ StoreError::DiskFull { .. })) => {
+                MachineEvent::LacksSpace(error.to_string())
+            }
+            Err(error) => return Err(error.into()),
+        };
+        common.wait = Some(Wait::Start(snapshot));
+        common.events.push(event);
+        Ok(())
+    }
+
+    /// Discards everything that was derived from the current state.
+    fn drop_state(&mut self) {
+        self.common.state_mark.replace();
+        match &mut self.runtime {
+            Runtime::Backend(backend) => backend.state_replaced(&mut self.common),
+            Runtime::Service(service) => service.live_queries.state_replaced(),
+        }
+    }
+
+    /// Chooses the runtime. The kind stays the same for the life of a cluster, unless an upgrade moves a service to a
+    /// backend that accepts its state.
+    fn set_kind(&mut self, kind: Kind) {
+        let runtime = match (kind, &self.runtime) {
+            (Kind::Service, Runtime::Backend(_)) => Runtime::Service(ServiceHost::default()),
+            (Kind::Backend, Runtime::Service(_)) => {
+                self.common.events.extend([MachineEvent::LiveDeadline(None), MachineEvent::ChangesFull(false)]);
+                Runtime::Backend(BackendHost::new(self.isolation, self.capture_budget.clone()))
+            }
+            _ => return,
+        };
+        self.drop_state();
+        self.runtime = runtime;
+    }
+
+    /// Hands the queries that can run now to other threads.
+    fn start_queries(&mut self) -> Result<(), HostError> {
+        if let Some(kind) = self.common.machine().map(Machine::kind) {
+            self.set_kind(kind);
+        }
+        match &mut self.runtime {
+            Runtime::Backend(backend) => backend.start_queries(&mut self.common),
+            Runtime::Service(service) => service.start_live_queries(&mut self.common),
+        }
+    }
+
+    /// There is no machine any more. The peer stops, unless the leader can replace a lost state.
+    fn fail(&mut self, reason: String) {
+        self.common.drop_machine();
+        let Some(loss) = self.common.source.lost_state() else {
+            return self.common.events.push(MachineEvent::Stopped(reason));
+        };
+        self.set_kind(Kind::Service);
+        if let Runtime::Service(service) = &mut self.runtime {
+            service.lose_state(&mut self.common, loss);
+        }
+    }
+
+    /// Drops a job, and notifies the replica if it waits for a result.
+    fn decline(&mut self, job: MachineJob) {
+        match job {
+            MachineJob::Replica(Job::Query(_, queries)) => self.common.decline(queries),
+            MachineJob::Replica(Job::Snapshot(_) | Job::SnapshotAsIs(_)) => {
+                self.common.events.push(MachineEvent::SnapshotFailed("there was no machine".to_owned()));
+            }
+            MachineJob::SnapshotDone(_) => self.common.events.push(MachineEvent::SnapshotDeclined),
+            _ => {}
+        }
+    }
+
+    /// Reports what a job has changed. Its events begin at `first_event`.
+    fn report(&mut self, first_event: usize) {
+        let common = &mut self.common;
+        if let Runtime::Service(service) = &mut self.runtime {
+            service.report(common, first_event);
+        }
+        if !matches!(common.wait, Some(Wait::Rebuild(_))) {
+            let memory = common.machine().and_then(Machine::memory);
+            self.memory_bytes.store(memory.map_or(0, |memory| memory.used_bytes), Ordering::Relaxed);
+        }
+        let Some(machine) = common.machine() else { return };
+        self.state_usage.set(machine.service().map(Service::usage));
+        let (deadline_ms, may_send) = (machine.next_deadline_ms(), machine.may_send());
+        if std::mem::replace(&mut self.may_send, may_send) != may_send {
+            common.events.push(MachineEvent::MaySend(may_send));
+        }
+        if std::mem::replace(&mut self.deadline_ms, deadline_ms) != deadline_ms {
+            // It precedes the entries that changed it, or the leader would act on the old deadline once more.
+            common.events.insert(first_event, MachineEvent::Deadline(deadline_ms));
+        }
+    }
+}
+
+fn restored(machine: &Machine, size_bytes: u64, meta: SnapshotMeta) -> MachineEvent {
+    let (chain, sessions, access) = (machine.chain(), machine.sessions(), machine.access().clone());
+    let (level, component, settings) = (machine.level(), machine.component(), machine.settings().into());
+    MachineEvent::Restored { meta, size_bytes, chain, sessions, access, level, component, settings }
+}
+
+#[cfg(test)]
+mod tests;

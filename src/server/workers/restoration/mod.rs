@@ -1,0 +1,197 @@
+//! Builds the first snapshot of a cluster that is created from a backup.
+//!
+//! A machine is restored from the backup's snapshot and replays the log that follows it. It does so under the old
+//! cluster's ID, seed and settings, which determine what the component sees. The result must match the backup's hash
+//! chain. The state then [begins a timeline](Machine::begin_timeline), and is written as a snapshot of the new cluster,
+//! whose log starts after it. A forced recovery does the same with the files of its peer.
+
+pub(crate) mod machine;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::machine::{Budget, ComponentSource, Factory, Fault, Genesis, Kind, Machine, Rulings, StartError};
+use crate::protocol::{MAX_COMPONENT_BYTES, MAX_CONFIG_BYTES};
+use crate::raft::{Configuration, Entry, SnapshotMeta};
+use crate::server::workers::backend::snapshot::{SnapshotFailure, write_machine};
+use crate::server::workers::components::{ComponentRegistry, RegistryError};
+use crate::server::workers::rebuild::snapshot_header;
+use crate::server::workers::restoration::machine::{RestoredMachine, Storage};
+use crate::settings::{Budgets, Setting};
+use crate::store::{BackupError, BackupHeader, BackupPart, BackupReader, SnapshotHeader, Snapshots, StoreError};
+use crate::types::{ClusterId, Digest, Incarnation, Index};
+use crate::wasm::generate_seed;
+
+/// Maximum total size of a backup's components, in bytes. They stay in memory until the state is restored. Each has at
+/// most 64 MiB, and most backups have only one; others come from upgrades since the last snapshot.
+const MAX_COMPONENTS_BYTES: usize = 1 << 30;
+
+/// The new cluster, as far as it is known before the backup is read.
+pub(crate) struct Restoration {
+    pub(crate) registry: Arc<ComponentRegistry>,
+    pub(crate) snapshots: Snapshots,
+    /// Disk space that the snapshot must leave free, in bytes.
+    pub(crate) min_free_bytes: u64,
+    pub(crate) cluster: ClusterId,
+    /// The peer that gets the snapshot.
+    pub(crate) first: Incarnation,
+    pub(crate) configuration: Configuration,
+    /// The settings that override those of the backup.
+    pub(crate) changes: Vec<Setting>,
+    pub(crate) now_ms: u64,
+    /// The budget for replaying the log.
+    pub(crate) budget: Budget,
+}
+
+/// The initial state of the new cluster. Its snapshot is durable.
+pub(crate) struct RestoredCluster {
+    pub(crate) meta: SnapshotMeta,
+    pub(crate) genesis: Genesis,
+    pub(crate) component: Bytes,
+}
+
+/// Why a backup was not restored.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RestorationError {
+    #[error("the backup cannot be used: {0}")]
+    Backup(#[from] BackupError),
+    #[error("the backup cannot be used: {0}")]
+    Invalid(String),
+    #[error("a component of the backup cannot run here: {0}")]
+    Backend(#[from] RegistryError),
+    #[error("the state in the backup cannot be restored: {0}")]
+    Start(#[from] StartError),
+    #[error(
+        "the backend cannot apply the backup's entries {from} to {to}: {fault}; a backup of a stopped node can be made \
+         again with --to, to end before them"
+    )]
+    Apply { from: Index, to: Index, fault: Fault },
+    #[error("the restored state differs from that of the old cluster: its hash chain at entry {0} does not match")]
+    Diverged(Index),
+    #[error("the settings cannot be changed: {0}")]
+    Settings(String),
+    #[error("there is no room for the state on this node's disk")]
+    NoRoom,
+    #[error("the restored state cannot be written: {0}")]
+    Write(#[from] SnapshotFailure),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+impl Restoration {
+    /// Restores the state from a backup as it is uploaded, and writes it to disk. This runs components, so the calling
+    /// thread needs a stack that is large enough for guests.
+    pub(crate) fn run(&self, mut upload: impl FnMut() -> Option<Bytes>) -> Result<RestoredCluster, RestorationError> {
+        let mut backup = BackupReader::new(|| Ok(upload()));
+        let header = backup.header()?;
+        self.check(&header)?;
+        let mut components =
+            Components { registry: &self.registry, genesis: &header.genesis, uploaded: BTreeMap::new() };
+        let storage = Storage { snapshots: self.snapshots.clone(), peer: self.first };
+        let add = |component, budgets| components.add(component, budgets);
+        let (mut restored, mut next) = RestoredMachine::open(&mut backup, &header.genesis, storage, add)?;
+        let rulings = Rulings { budget: self.budget, rulings: header.rulings.clone() };
+        while let Some(part) = next {
+            match part {
+                BackupPart::Component(component) => {
+                    drop(components.add(component, restored.machine.settings().base.budgets)?);
+                }
+                BackupPart::Entries(entries) => {
+                    for entries in entries.chunks(restored.max_batch_entries()) {
+                        apply(&mut restored.machine, entries, &rulings, &mut components)?;
+                        if restored.has_many_changes() {
+                            restored.commit(self.cluster, self.configuration.clone())?;
+                        }
+                    }
+                }
+                // The reader has checked the order of the parts, and the component has read what it needs of the state.
+                BackupPart::Header(_) | BackupPart::Snapshot(_) | BackupPart::State(_) | BackupPart::End => {}
+            }
+            next = backup.next()?;
+        }
+        let machine = &mut restored.machine;
+        if header.chain.is_some_and(|chain| chain != machine.chain()) {
+            return Err(RestorationError::Diverged(header.position.index));
+        }
+
+        machine.override_settings(self.changes.clone(), &mut components).map_err(RestorationError::Settings)?;
+        machine.begin_timeline(header.made_ms, self.now_ms, generate_seed()).map_err(StartError::from)?;
+        let (component, settings) = (machine.component(), machine.settings().base);
+        let genesis = Genesis { cluster: self.cluster, component, settings, config: header.genesis.config.clone() };
+        let component = components.bytes(genesis.component)?;
+        Ok(RestoredCluster { meta: self.write(restored)?, genesis, component })
+    }
+
+    fn check(&self, header: &BackupHeader) -> Result<(), RestorationError> {
+        let Genesis { config, settings, .. } = &header.genesis;
+        settings.check().map_err(|error| RestorationError::Invalid(error.to_string()))?;
+        if config.len() > MAX_CONFIG_BYTES {
+            return Err(RestorationError::Invalid("the backend's config is too large".to_owned()));
+        }
+        let wanted_bytes = header.size_hint_bytes.saturating_add(self.min_free_bytes);
+        if self.snapshots.free_bytes()? < wanted_bytes { Err(RestorationError::NoRoom) } else { Ok(()) }
+    }
+
+    /// Writes the first snapshot of the new cluster.
+    fn write(&self, mut restored: RestoredMachine) -> Result<SnapshotMeta, RestorationError> {
+        let meta = restored.meta(self.configuration.clone());
+        if restored.machine.kind() == Kind::Service {
+            restored.commit(self.cluster, self.configuration.clone())?;
+        } else {
+            let header = SnapshotHeader { cluster: self.cluster, ..snapshot_header(&restored.machine, &meta) };
+            write_machine(&mut restored.machine, self.snapshots.create(self.first, &header)?, &|| {})?;
+        }
+        Ok(meta)
+    }
+}
+
+fn apply(
+    machine: &mut Machine,
+    entries: &[Entry],
+    rulings: &Rulings,
+    components: &mut Components<'_>,
+) -> Result<(), RestorationError> {
+    let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return Ok(()) };
+    let failed = |fault| RestorationError::Apply { from: first.index, to: last.index, fault };
+    machine.apply(entries, rulings, components).map(drop).map_err(failed)
+}
+
+/// The components that have been read from the backup so far.
+struct Components<'a> {
+    registry: &'a ComponentRegistry,
+    /// What the old cluster was created with.
+    genesis: &'a Genesis,
+    uploaded: BTreeMap<Digest, Bytes>,
+}
+
+impl Components<'_> {
+    /// Compiles a component, test-starts it within these budgets, and stores it.
+    fn add(&mut self, component: Bytes, budgets: Budgets) -> Result<Factory, RestorationError> {
+        let total_bytes = self.uploaded.values().map(Bytes::len).sum::<usize>() + component.len();
+        if component.len() as u64 > MAX_COMPONENT_BYTES || total_bytes > MAX_COMPONENTS_BYTES {
+            return Err(RestorationError::Invalid("its components are too large".to_owned()));
+        }
+        let digest = Digest::of(&component);
+        let factory = self.registry.prepare(&self.genesis.running(digest, budgets), &component)?;
+        self.uploaded.insert(digest, component);
+        Ok(factory)
+    }
+
+    fn bytes(&self, digest: Digest) -> Result<Bytes, RestorationError> {
+        let missing = || RestorationError::Invalid(format!("it lacks component {digest}"));
+        self.uploaded.get(&digest).cloned().ok_or_else(missing)
+    }
+}
+
+impl ComponentSource for Components<'_> {
+    fn factory(&mut self, component: Digest, budgets: Budgets) -> Result<Factory, Fault> {
+        let missing = || Fault::Host(format!("the backup lacks component {component}"));
+        let bytes = self.uploaded.get(&component).ok_or_else(missing)?;
+        let factory = self.registry.factory(&self.genesis.running(component, budgets), bytes);
+        factory.map_err(|error| Fault::Host(error.to_string()))
+    }
+}
