@@ -43,8 +43,7 @@ mod sys;
 #[cfg(feature = "client")]
 pub mod client;
 #[cfg(feature = "load")]
-#[doc(hidden)]
-pub mod load;
+mod tools;
 #[cfg(feature = "client")]
 pub mod transport;
 
@@ -56,22 +55,10 @@ pub mod store;
 #[doc(hidden)]
 pub mod archive;
 #[cfg(feature = "server")]
-mod cert_dir;
-#[cfg(feature = "server")]
-mod check;
-#[cfg(feature = "server")]
 #[doc(hidden)]
 pub mod cli;
 #[cfg(feature = "server")]
 mod comparison;
-#[cfg(feature = "server")]
-mod data;
-#[cfg(feature = "server")]
-mod history;
-#[cfg(feature = "server")]
-mod local;
-#[cfg(feature = "server")]
-mod project;
 #[cfg(feature = "server")]
 mod server;
 #[cfg(feature = "server")]
@@ -80,3 +67,6 @@ pub mod wasm;
 
 #[cfg(feature = "server")]
 pub use server::node;
+#[cfg(feature = "load")]
+#[doc(hidden)]
+pub use tools::load;

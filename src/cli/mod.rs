@@ -19,7 +19,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser, Subcommand};
 
-use crate::project::FileName;
+use crate::tools::project::FileName;
 use crate::wasm::COMPILE_COMMAND;
 use common::output::Output;
 

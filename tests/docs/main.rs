@@ -145,7 +145,7 @@ fn ci_runs_the_commands_that_are_left_to_it() {
 /// The templates are built and run by `tests/languages/run` and by the commands of the pages.
 #[test]
 fn code_in_the_pages_is_code_that_is_tested() {
-    let templates = "src/project/templates";
+    let templates = "src/tools/project/templates";
     check_code(
         "README.md",
         &[sources(&format!("{templates}/service-typescript")), sources("tests/docs/programs")].concat(),

@@ -63,7 +63,7 @@ pub(in crate::cli) fn read_component(path: &Path) -> Result<Bytes, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::project::is_service;
+    use crate::tools::project::is_service;
 
     #[test]
     fn the_exports_of_a_component_determine_its_kind() {

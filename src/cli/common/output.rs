@@ -7,21 +7,21 @@ use std::process::ExitCode;
 use serde_json::{Value, json};
 
 use crate::archive::ArchiveError;
-use crate::cert_dir::CertDirError;
-use crate::check::CheckError;
 use crate::cli::common::{logging, printable};
 use crate::client::fleet::FleetError;
 use crate::client::{
     CallError, CreateError, EventsError, KvError, MembershipError, ServiceError, SessionError, SessionFailure,
 };
-use crate::data::DataError;
-use crate::history::HistoryError;
-use crate::local::LocalError;
-use crate::project::ProjectError;
 use crate::protocol::{NOT_A_CALL, NodeRefusal, PeerFailure, RequestError, StreamRefusal};
 use crate::server::config::SettingsError;
 use crate::server::node::{ConfigError, NodeError};
 use crate::service;
+use crate::tools::cert_dir::CertDirError;
+use crate::tools::check::CheckError;
+use crate::tools::data::DataError;
+use crate::tools::history::HistoryError;
+use crate::tools::local::LocalError;
+use crate::tools::project::ProjectError;
 use crate::transport::{TlsError, TransportError};
 
 /// Prints results as text for people, or as one line of JSON for programs.

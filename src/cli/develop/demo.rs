@@ -19,11 +19,11 @@ use crate::cli::common::runtime::runtime;
 use crate::cli::common::signals::Signals;
 use crate::cli::compile;
 use crate::client::{Client, Kv, KvError, LightSession, NewCluster, SessionError, SessionOptions};
-use crate::local::{LocalCluster, LocalHttp, bind_any};
 use crate::protocol::PeerStatus;
 use crate::server::node::{Endpoints, LogFormat};
 use crate::settings::Settings;
 use crate::sys::files::disk_size;
+use crate::tools::local::{LocalCluster, LocalHttp, bind_any};
 use crate::types::{Index, PeerId};
 use crate::util::temporary;
 

@@ -21,9 +21,9 @@ use crate::cli::develop::dev::deployment::{Deployment, cluster_names, create_or_
 use crate::cli::develop::dev::endpoints::EndpointsFile;
 use crate::cli::develop::dev::printer::Printer;
 use crate::client::NewCluster;
-use crate::local::{ADMIN, LocalCluster, LocalHttp, PEER_NAME, bind};
-use crate::project::{Builder, ClientFile, Project, is_service};
 use crate::server::node::LogFormat;
+use crate::tools::local::{ADMIN, LocalCluster, LocalHttp, PEER_NAME, bind};
+use crate::tools::project::{Builder, ClientFile, Project, is_service};
 use crate::types::PeerId;
 
 /// Maximum number of local nodes.

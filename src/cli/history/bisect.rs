@@ -13,7 +13,7 @@ use super::{query, records, workspace};
 use crate::cli::common::connect::ActingAs;
 use crate::cli::common::output::{Failure, Output};
 use crate::cli::common::units::utc;
-use crate::history::{Bisection, Point, Replay, Script, Workspace, bisect};
+use crate::tools::history::{Bisection, Point, Replay, Script, Workspace, bisect};
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("test").args(["query", "run"]).required(true).multiple(true))]

@@ -5,7 +5,7 @@ use std::io::{IsTerminal as _, stdout};
 use super::moment::progress;
 use super::records;
 use crate::cli::common::output::{Failure, complain, print_next};
-use crate::history::{Filter, Keys, Replay, Span, Step};
+use crate::tools::history::{Filter, Keys, Replay, Span, Step};
 use crate::types::Index;
 
 /// Prints a line of JSON for each selected call.

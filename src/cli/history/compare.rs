@@ -10,7 +10,7 @@ use super::text::{LISTS, call_as_text, effect_as_text};
 use crate::cli::common::output::{Failure, Output, print_next};
 use crate::cli::common::printable::in_line;
 use crate::comparison::Compared;
-use crate::history::{Candidate, FunctionSummary, HistoryError, Replay, Span};
+use crate::tools::history::{Candidate, FunctionSummary, HistoryError, Replay, Span};
 
 /// Compares the rest of a replay, or up to `max_differences`.
 pub(super) fn run(

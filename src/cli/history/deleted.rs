@@ -7,7 +7,7 @@ use super::moment::progress;
 use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::common::printable::in_line;
 use crate::cli::using::data::export;
-use crate::history::{DeletedItems, Filter, ItemGroup, Omissions, Point, Replay, Span, Unsaved};
+use crate::tools::history::{DeletedItems, Filter, ItemGroup, Omissions, Point, Replay, Span, Unsaved};
 
 /// Collects what the selected calls up to `to` have deleted. Fails if that is nothing.
 pub(super) fn collect(

@@ -8,7 +8,7 @@ use super::times::parse_moment;
 use crate::cli::common::output::{Failure, complain};
 use crate::cli::common::progress::Progress;
 use crate::cli::common::units::utc;
-use crate::history::{Point, Replay, Span, Workspace, last_upgrade};
+use crate::tools::history::{Point, Replay, Span, Workspace, last_upgrade};
 use crate::types::{HashChain, Index};
 
 /// The last entry that a state has.

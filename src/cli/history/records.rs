@@ -7,10 +7,10 @@ use crate::cli::common::units::utc;
 use crate::comparison::{JsonAnswer, reply_of};
 use crate::description::guess_json;
 use crate::description::streams::EventFormat;
-use crate::history::{Change, Effect, Invocation, ItemId, Step, caller_kind};
 use crate::machine::Outcome;
 use crate::protocol::{CommandError, DataItem, HttpRequest, LogCaller, LogRecord};
 use crate::service::{PendingRequest, View};
+use crate::tools::history::{Change, Effect, Invocation, ItemId, Step, caller_kind};
 
 /// The keys of a record and of its changes, as people read them. JSON objects are otherwise printed in alphabetical order.
 const ORDER: [&str; 19] = [

@@ -15,7 +15,7 @@ use crate::cli::common::connect::ActingAs;
 use crate::cli::common::input::bytes_of;
 use crate::cli::common::output::{Failure, Output, complain};
 use crate::description::UpgradeArgument;
-use crate::history::{Candidate, Filter, HistoryError, Point, Workspace};
+use crate::tools::history::{Candidate, Filter, HistoryError, Point, Workspace};
 use crate::wasm::Kind;
 
 #[derive(Debug, Args)]

@@ -6,9 +6,9 @@ use super::moment::{Moment, state_at_end};
 use super::source::{ReadingFlags, SourceArguments};
 use super::workspace;
 use crate::cli::common::output::{Failure, complain};
-use crate::history::Point;
 use crate::machine::issued_at_most;
 use crate::sys::clock::wall_clock_ms;
+use crate::tools::history::Point;
 use crate::types::Index;
 
 /// The state of a new cluster.

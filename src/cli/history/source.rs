@@ -12,9 +12,9 @@ use crate::archive::{Archive, ArchiveError, Catalog, Location, Place};
 use crate::cli::common::output::{Failure, complain};
 use crate::cli::common::printable::in_line;
 use crate::cli::repair::store::backup::StoppedPeer;
-use crate::history::{Point, Source, Span, Workspace};
 use crate::raft::PersistentState;
 use crate::sys::clock::wall_clock_ms;
+use crate::tools::history::{Point, Source, Span, Workspace};
 use crate::types::{Index, PeerId};
 
 /// The file by which a node's log_dir is recognized.

@@ -8,8 +8,8 @@ use super::moment::Moment;
 use super::query;
 use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::using::data::export;
-use crate::history::{Filter, Replay, export_state};
 use crate::machine::{Caller, Kind};
+use crate::tools::history::{Filter, Replay, export_state};
 
 pub(super) fn print_answer(
     mut replay: Replay,

@@ -5,7 +5,7 @@ use std::path::Path;
 use chrono::{DateTime, Days, FixedOffset, Local, MappedLocalTime, NaiveDate, NaiveDateTime, NaiveTime, TimeZone, Utc};
 
 use crate::cli::common::output::Failure;
-use crate::history::Point;
+use crate::tools::history::Point;
 use crate::types::Index;
 use crate::util::units::{self, UnitError};
 

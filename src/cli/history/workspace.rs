@@ -9,7 +9,7 @@ use crate::cli::common::output::Failure;
 use crate::cli::common::runtime::block_on;
 use crate::cli::common::signals::Signals;
 use crate::cli::compile;
-use crate::history::Workspace;
+use crate::tools::history::Workspace;
 use crate::util::temporary;
 use crate::wasm::GUEST_THREAD_STACK_BYTES;
 

@@ -23,9 +23,9 @@ use crate::cli::operate::create::target::Target;
 use crate::cli::operate::namesakes::warn_of_namesakes;
 use crate::cli::operate::settings::{SettingFlags, change_after_creation, warn_of_moot_retention};
 use crate::client::{Created, NewCluster};
-use crate::history::Point;
 use crate::protocol::PeerStatus;
 use crate::settings::{ClusterSettings, Setting};
+use crate::tools::history::Point;
 use crate::types::{Digest, PeerId};
 
 #[derive(Debug, Args)]

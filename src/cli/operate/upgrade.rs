@@ -24,12 +24,12 @@ use crate::cli::operate::upgrade::waves::Waves;
 use crate::client::{Client, ClusterAdmin, MembershipError, SessionError};
 use crate::description::{self, Description, UpgradeArgument};
 use crate::interface::{Interface, breaking};
-use crate::project::{is_described, is_service};
 use crate::protocol::{
     CanaryEnd, CanaryReport, MAX_CANARY_MS, MAX_MIGRATION_BYTES, RequestError, UpgradePlan, UpgradeRefusal,
     UpgradeTarget,
 };
 use crate::server::node::parse_millis;
+use crate::tools::project::{is_described, is_service};
 use crate::types::{Digest, Index, PeerId};
 
 #[derive(Debug, Args)]

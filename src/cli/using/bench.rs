@@ -13,8 +13,8 @@ use clap::Args;
 
 use crate::cli::common::connect::{Identity, Peers};
 use crate::cli::common::output::{Failure, Output, complain};
-use crate::load::{self, LoadError, Phase, Plan};
 use crate::server::node::parse_size;
+use crate::tools::load::{self, LoadError, Phase, Plan};
 use crate::util::units::{self, UnitError};
 
 use cluster::{BenchedCluster, Requests};

@@ -7,7 +7,7 @@ import sys
 from pathlib import Path
 
 ROOT = Path(__file__).parents[4]
-TEMPLATE = ROOT / "src/project/templates/service-python"
+TEMPLATE = ROOT / "src/tools/project/templates/service-python"
 PAGE = (ROOT / "docs/guides/python.md").read_text(encoding="utf-8")
 
 

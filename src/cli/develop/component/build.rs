@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::cli::common::output::{Failure, Output};
 use crate::cli::common::units::size;
-use crate::project::{FileName, Project};
+use crate::tools::project::{FileName, Project};
 use crate::types::Digest;
 
 #[derive(Debug, Args)]

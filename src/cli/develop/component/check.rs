@@ -8,7 +8,6 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use clap::Args;
 
-use crate::check::{self, Earlier, Plan, read_samples};
 use crate::cli::common::component_file::read_component;
 use crate::cli::common::input::bytes_of;
 use crate::cli::common::output::{Failure, Output};
@@ -16,6 +15,7 @@ use crate::cli::compile;
 use crate::description::UpgradeArgument;
 use crate::server::node::parse_size;
 use crate::settings::{Budgets, Settings};
+use crate::tools::check::{self, Earlier, Plan, read_samples};
 
 const SAMPLES_HELP: &str = "\
 The file of samples has one step per line. Empty lines and lines that begin with # are ignored.

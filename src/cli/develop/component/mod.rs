@@ -11,7 +11,7 @@ mod update;
 use clap::Subcommand;
 
 use crate::cli::common::output::{Failure, Output};
-use crate::project::FileName;
+use crate::tools::project::FileName;
 
 #[derive(Debug, Subcommand)]
 pub(in crate::cli) enum Component {

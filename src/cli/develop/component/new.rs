@@ -5,7 +5,7 @@ use clap::{Args, ValueEnum};
 use serde_json::json;
 
 use crate::cli::common::output::{Failure, Output};
-use crate::project::{self, Language};
+use crate::tools::project::{self, Language};
 
 /// Maximum length of a project name, in bytes.
 const MAX_NAME_BYTES: usize = 64;

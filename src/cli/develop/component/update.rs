@@ -6,7 +6,7 @@ use clap::Args;
 use serde_json::json;
 
 use crate::cli::common::output::{Failure, Output};
-use crate::project::{self, Project};
+use crate::tools::project::{self, Project};
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Update {

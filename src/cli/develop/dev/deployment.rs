@@ -10,9 +10,9 @@ use tokio::sync::mpsc;
 use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::operate::upgrade::plan;
 use crate::client::{Client, MembershipError, NewCluster, SessionError};
-use crate::local::LocalCluster;
-use crate::project::{Build, Builder, ClientFile, ProjectError};
 use crate::protocol::{RequestError, UpgradePlan, UpgradeRefusal, UpgradeTarget};
+use crate::tools::local::LocalCluster;
+use crate::tools::project::{Build, Builder, ClientFile, ProjectError};
 use crate::types::{Digest, PeerId};
 
 /// Timeout of an upgrade, which includes compiling the component on all nodes.

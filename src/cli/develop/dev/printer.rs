@@ -14,8 +14,8 @@ use tokio::sync::Notify;
 use crate::cli::common::output::complain;
 use crate::cli::common::printable::{for_terminal, in_line};
 use crate::client::Client;
-use crate::local::Replays;
 use crate::sys::clock::wall_clock_ms;
+use crate::tools::local::Replays;
 use crate::types::{ClusterId, NodeAddr};
 use crate::wasm::{OutputLine, observe_output};
 

@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use crate::cert_dir::{CA, OverwritePolicy, TOKEN, file_name, read_pem, store, write};
 use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::operate::node::cert::previous::Previous;
 use crate::server::node::path_parser;
 use crate::server::token::SigningKey;
+use crate::tools::cert_dir::{CA, OverwritePolicy, TOKEN, file_name, read_pem, store, write};
 use crate::transport::TlsFiles;
 use crate::transport::issue::CertificateAuthority;
 use crate::types::NodeAddr;

@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use clap::Args;
 use serde_json::{Value, json};
 
-use crate::cert_dir::{TOKEN, read_pem};
 use crate::cli::common::claims;
 use crate::cli::common::output::{Failure, Output};
 use crate::cli::operate::node::cert::CertDir;
 use crate::server::node::path_parser;
 use crate::server::token::{SigningKey, TokenClaims};
+use crate::tools::cert_dir::{TOKEN, read_pem};
 use crate::transport::TlsFiles;
 
 #[derive(Debug, Args)]

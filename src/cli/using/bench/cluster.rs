@@ -9,7 +9,7 @@ use bytes::Bytes;
 use crate::cli::using::bench::service_call::ServiceCall;
 use crate::client::{self, Client, KvCommand, KvQuery, LightSession, Prepared, Session, SessionOptions};
 use crate::codec;
-use crate::load::{LoadClient, Service, key_name};
+use crate::tools::load::{LoadClient, Service, key_name};
 use crate::transport::{ConnectError, Credentials};
 use crate::types::PeerId;
 

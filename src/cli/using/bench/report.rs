@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::cli::common::output::Output;
-use crate::load::{Latencies, Measurement, Phase, Plan};
+use crate::tools::load::{Latencies, Measurement, Phase, Plan};
 
 /// The header of the table of steps.
 pub(super) const HEADER: &str =

@@ -8,9 +8,9 @@ use clap::{Args, ValueEnum};
 use crate::cli::common::connect::{Identity, Peers};
 use crate::cli::common::output::Failure;
 use crate::client::{Client, DataDownload};
-use crate::data::Format;
 use crate::protocol::DataRead;
 use crate::server::node::parse_millis;
+use crate::tools::data::Format;
 
 /// The name of standard input and standard output.
 pub(super) const STANDARD: &str = "-";

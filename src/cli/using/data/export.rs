@@ -8,7 +8,7 @@ use serde_json::json;
 use super::arguments::{STANDARD, counted};
 use crate::cli::common::output::{Failure, Output, complain, print_text};
 use crate::cli::common::progress::Progress;
-use crate::data::{Destination, Exported, Exporter, Writer};
+use crate::tools::data::{Destination, Exported, Exporter, Writer};
 use crate::types::Index;
 
 /// The destination that an argument names.

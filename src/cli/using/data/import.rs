@@ -10,11 +10,11 @@ use super::arguments::{STANDARD, Source, counted};
 use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::common::progress::{Progress, amount};
 use crate::client::{DataWriter, MembershipError};
-use crate::data::{
-    Batches, Checked, DataError, Format, Input, Items, Mistake, Options, Stop, Totals, check, find_table,
-};
 use crate::protocol::{DataItem, DataWrite, DataWritten, ImportItem, Imported, Lifetime, RequestError};
 use crate::sys::clock::wall_clock_ms;
+use crate::tools::data::{
+    Batches, Checked, DataError, Format, Input, Items, Mistake, Options, Stop, Totals, check, find_table,
+};
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Import {

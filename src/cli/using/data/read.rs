@@ -15,9 +15,9 @@ use crate::cli::common::progress::Progress;
 use crate::cli::common::signals::Signals;
 use crate::cli::common::units::size;
 use crate::client::{Client, ClusterAdmin, DataDownload};
-use crate::data::{Columns, DataError, Exporter, Format, Writer, encode_key, find_table};
 use crate::description::{DataType, Description, Table, prefix_of};
 use crate::protocol::{DataItem, DataRead, TableSize, TimerPage};
+use crate::tools::data::{Columns, DataError, Exporter, Format, Writer, encode_key, find_table};
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Tables {

@@ -4,9 +4,9 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::check::{InstanceUse, Promise, RandomMessages, Report, RunSummary, UpgradeSummary};
 use crate::cli::common::units::size;
 use crate::settings::Budgets;
+use crate::tools::check::{InstanceUse, Promise, RandomMessages, Report, RunSummary, UpgradeSummary};
 use crate::wasm::Usage;
 
 /// Maximum number of findings printed for each rule. Further ones usually have the same cause.
@@ -161,7 +161,7 @@ fn random_name(messages: RandomMessages) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::check::tests::{BROKEN, COUNTER, report_of, report_with_seed};
+    use crate::tools::check::tests::{BROKEN, COUNTER, report_of, report_with_seed};
 
     #[test]
     fn the_text_has_the_verdicts_the_findings_and_what_was_not_tested() {

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
-use crate::cert_dir::{OverwritePolicy, read_pem, write};
 use crate::cli::common::output::{Failure, Output, complain};
+use crate::tools::cert_dir::{OverwritePolicy, read_pem, write};
 use crate::transport::issue::{CertificateAuthority, Issued};
 
 const END_OF_CERTIFICATE: &str = "-----END CERTIFICATE-----";

@@ -9,8 +9,8 @@ use rustls::pki_types::pem::PemObject as _;
 use x509_parser::extensions::GeneralName;
 
 use crate::access::ADMIN_PREFIX;
-use crate::cert_dir::read_pem;
 use crate::cli::common::output::{Failure, complain};
+use crate::tools::cert_dir::read_pem;
 use crate::types::NodeAddr;
 
 /// The contents of a certificate that is about to be replaced. It may have expired, or be from another CA.

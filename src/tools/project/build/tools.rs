@@ -4,10 +4,10 @@ use std::io::{IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
-use crate::project::error::ProjectError;
+use crate::tools::project::error::ProjectError;
 
 /// Runs a tool in the project's directory. Its output goes to standard error, because standard output is for results.
-pub(in crate::project) fn run(dir: &Path, command: &mut Command) -> Result<(), ProjectError> {
+pub(in crate::tools::project) fn run(dir: &Path, command: &mut Command) -> Result<(), ProjectError> {
     let result =
         command.current_dir(dir).stdin(Stdio::null()).stdout(std::io::stderr()).stderr(Stdio::inherit()).output();
     standard_output(command, result).map(drop)

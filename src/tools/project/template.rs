@@ -14,10 +14,10 @@ use super::language::Language;
 const NAME: &str = "{{name}}";
 const EXTENSION: &str = "{{extension}}";
 
-static TEMPLATES: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/src/project/templates");
+static TEMPLATES: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/src/tools/project/templates");
 
-pub(super) const BACKEND_CONTRACT: &str = include_str!("../../wit/zraft.wit");
-const SERVICE_CONTRACT: &str = include_str!("../../wit/service.wit");
+pub(super) const BACKEND_CONTRACT: &str = include_str!("../../../wit/zraft.wit");
+const SERVICE_CONTRACT: &str = include_str!("../../../wit/service.wit");
 
 static RUST_BACKEND_SDK: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/bundled/sdk");
 static RUST_SERVICE_SDK: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/bundled/service");

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 
 use super::{Filter, HistoryError, Replay};
-use crate::data::{Destination, Exporter};
 use crate::protocol::{DataPart, DataRead};
 use crate::service::StoreError;
+use crate::tools::data::{Destination, Exporter};
 
 /// Writes the items that a filter selects by table and key. The caller finishes the export.
 pub(crate) fn export_state(

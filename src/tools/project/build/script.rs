@@ -7,12 +7,12 @@ use std::thread;
 
 use super::inputs::{Inputs, reported_by};
 use super::tools::{find, output_of};
-use crate::project::error::ProjectError;
+use crate::tools::project::error::ProjectError;
 use crate::types::Digest;
 use crate::util::temporary::private_directory;
 use crate::wasm::{GUEST_THREAD_STACK_BYTES, Wasm, with_script};
 
-const ENGINE: &[u8] = include_bytes!("../../../bundled/components/quickjs.wasm");
+const ENGINE: &[u8] = include_bytes!("../../../../bundled/components/quickjs.wasm");
 
 /// The SDK's program, relative to the directory in which it is installed.
 const BUNDLER: &str = "node_modules/zraft-service/dist/build/main.js";

@@ -5,9 +5,9 @@ use zraft_test_support::components::cache_dir;
 use super::*;
 use crate::settings::{Budgets, Settings};
 
-pub(crate) const BROKEN: &[u8] = include_bytes!("../../tests/components/broken.wasm");
+pub(crate) const BROKEN: &[u8] = include_bytes!("../../../tests/components/broken.wasm");
 
-pub(crate) const COUNTER: &[u8] = include_bytes!("../../guests/dist/counter.wasm");
+pub(crate) const COUNTER: &[u8] = include_bytes!("../../../guests/dist/counter.wasm");
 
 /// Small budgets, so that endless calls fail soon.
 const SMALL: Budgets =
@@ -105,12 +105,12 @@ fn a_different_order_is_named_as_the_likely_cause() {
 
 #[test]
 fn an_upgrade_must_take_over_the_state() {
-    const BANK: &[u8] = include_bytes!("../../tests/components/bank.wasm");
-    const BANK_2: &[u8] = include_bytes!("../../tests/components/bank-2.wasm");
+    const BANK: &[u8] = include_bytes!("../../../tests/components/bank.wasm");
+    const BANK_2: &[u8] = include_bytes!("../../../tests/components/bank-2.wasm");
     let good = report_of_upgrade(BANK_2, Some(BANK), "3 100", None);
     assert_eq!(good.findings, []);
     assert!(good.is_tried(Promise::Upgrade) && good.rules().any(|rule| rule == Promise::Upgrade));
-    let refused = report_of_upgrade(include_bytes!("../../guests/dist/kv.wasm"), Some(COUNTER), "", None);
+    let refused = report_of_upgrade(include_bytes!("../../../guests/dist/kv.wasm"), Some(COUNTER), "", None);
     assert_eq!(refused.findings.len(), 1, "{:?}", refused.findings);
     assert!(refused.findings[0].message.contains("refuses the state of the earlier component at the start"));
     assert_eq!((refused.broken(), refused.findings[0].promise), (1, Promise::Upgrade));
@@ -141,10 +141,10 @@ fn the_check_ends_early_if_many_calls_fail() {
 #[test]
 fn the_bundled_backends_pass_with_random_bytes_and_with_samples() {
     let bundled: [(&[u8], &str); 4] = [
-        (include_bytes!("../../guests/dist/kv.wasm"), include_str!("../../guests/bundled/kv/samples.txt")),
-        (include_bytes!("../../guests/dist/counter.wasm"), "write 1\nwrite -7\nephemeral s 3\nend s\nquery null"),
-        (include_bytes!("../../guests/dist/lock.wasm"), include_str!("../../guests/bundled/lock/samples.txt")),
-        (include_bytes!("../../guests/dist/queue.wasm"), include_str!("../../guests/bundled/queue/samples.txt")),
+        (include_bytes!("../../../guests/dist/kv.wasm"), include_str!("../../../guests/bundled/kv/samples.txt")),
+        (include_bytes!("../../../guests/dist/counter.wasm"), "write 1\nwrite -7\nephemeral s 3\nend s\nquery null"),
+        (include_bytes!("../../../guests/dist/lock.wasm"), include_str!("../../../guests/bundled/lock/samples.txt")),
+        (include_bytes!("../../../guests/dist/queue.wasm"), include_str!("../../../guests/bundled/queue/samples.txt")),
     ];
     for (component, samples) in bundled {
         let with_random_bytes = report_of(component, "", None);
@@ -160,7 +160,7 @@ fn the_bundled_backends_pass_with_random_bytes_and_with_samples() {
 
 #[test]
 fn a_component_that_imports_clocks_gets_one_command_per_call() {
-    let hostile = include_bytes!("../../tests/components/hostile.wasm");
+    let hostile = include_bytes!("../../../tests/components/hostile.wasm");
     let report = report_of(hostile, "", Some("write look\nquery look"));
     let run = report.run.as_ref().unwrap();
     assert!(run.is_one_by_one && run.refused == 0);
@@ -171,7 +171,7 @@ fn a_component_that_imports_clocks_gets_one_command_per_call() {
 
 #[test]
 fn a_service_is_compared_in_rolled_back_and_in_fresh_instances() {
-    const SEATS: &[u8] = include_bytes!("../../guests/dist/seats.wasm");
+    const SEATS: &[u8] = include_bytes!("../../../guests/dist/seats.wasm");
     let report = report_of(SEATS, "", Some("write hold [\"concert\", 1]\nquery free [\"concert\"]"));
     assert_eq!(report.findings, []);
     assert!(report.instances.is_some_and(|used| used.rolled_back > 10 * used.fresh), "{report:?}");
@@ -181,7 +181,7 @@ fn a_service_is_compared_in_rolled_back_and_in_fresh_instances() {
 
 #[test]
 fn a_returned_error_counts_as_a_refusal() {
-    const SEATS: &[u8] = include_bytes!("../../guests/dist/seats.wasm");
+    const SEATS: &[u8] = include_bytes!("../../../guests/dist/seats.wasm");
     let run = report_of(SEATS, "", Some("write hold [\"concert\", 1000]")).run.unwrap();
     assert_eq!(run.refused, run.commands);
 }
@@ -189,7 +189,7 @@ fn a_returned_error_counts_as_a_refusal() {
 #[test]
 fn an_upgrade_of_a_service_is_compared_across_signatures_and_fails_on_a_new_panic() {
     let halves = |changes: &[(&str, &str)]| {
-        let source = include_str!("../../tests/components/halves.wat").to_owned();
+        let source = include_str!("../../../tests/components/halves.wat").to_owned();
         let source = changes.iter().fold(source, |source, (from, to)| source.replace(from, to));
         &*wat::parse_str(source).unwrap().leak()
     };
@@ -218,7 +218,7 @@ fn an_upgrade_of_a_service_is_compared_across_signatures_and_fails_on_a_new_pani
 
 #[test]
 fn samples_run_as_their_callers_and_those_that_never_pass_are_named() {
-    const BOOK: &[u8] = include_bytes!("../../tests/components/book.wasm");
+    const BOOK: &[u8] = include_bytes!("../../../tests/components/book.wasm");
     let place = |price: u32| format!(r#"{{"place":{{"size":1,"price":{price},"side":"buy"}}}}"#);
     let [first, second] = [1, 2].map(place);
     let samples = format!(
@@ -236,7 +236,7 @@ fn samples_run_as_their_callers_and_those_that_never_pass_are_named() {
 
 #[test]
 fn a_crash_in_the_call_of_a_user_has_its_cause() {
-    const SAMPLER: &[u8] = include_bytes!("../../tests/components/sampler.wasm");
+    const SAMPLER: &[u8] = include_bytes!("../../../tests/components/sampler.wasm");
     let findings = report_of(SAMPLER, "", Some("user ann\nwrite write-then [\"crash\"]")).findings;
     let of_ann = findings.iter().find(|finding| finding.message.contains("by ann")).unwrap();
     assert!(of_ann.message.contains("crashed on request"), "{findings:?}");
@@ -287,7 +287,7 @@ fn emitting(digit: &str) -> &'static [u8] {
         ),
         (r#"(export "zraft:backend/machine"#, r#"(export "zraft:backend/streams@0.1.0" (instance $exported))"#.to_owned()),
     ];
-    let source = include_str!("../../tests/components/minimal.wat")
+    let source = include_str!("../../../tests/components/minimal.wat")
         .replace("(instantiate $machine)", r#"(instantiate $machine (with "emit" (func $events "emit")))"#);
     let source = edits.iter().fold(source, |source, (part, code)| source.replace(part, &format!("{code} {part}")));
     wat::parse_str(source).unwrap().leak()
@@ -313,13 +313,13 @@ fn other_events_of_a_backend_are_a_difference_after_an_upgrade() {
     let first = &differences(eight, seven)[0];
     assert!(first.contains(r#"emitted "8" as event 1 into s, and "", emitted "7" as"#), "{first}");
 
-    let without_streams = wat::parse_str(include_str!("../../tests/components/minimal.wat")).unwrap().leak();
+    let without_streams = wat::parse_str(include_str!("../../../tests/components/minimal.wat")).unwrap().leak();
     assert_eq!(differences(seven, without_streams), [""; 0]);
 }
 
 #[test]
 fn a_service_emits_and_records_requests_in_a_check() {
-    const COURIER: &[u8] = include_bytes!("../../tests/components/courier.wasm");
+    const COURIER: &[u8] = include_bytes!("../../../tests/components/courier.wasm");
     let report = report_of(COURIER, "", Some("write ship [1, \"/parcels\", 60000]\nquery outcome [1]"));
     assert_eq!(report.findings, []);
     assert_eq!(report.run.unwrap().refused, 0);

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 
 use super::{Invocation, ItemId};
-use crate::data::{DataError, encode_key, find_table};
 use crate::description::{Description, Table, prefix_of};
 use crate::machine::{Caller, CallerKind, Machine};
+use crate::tools::data::{DataError, encode_key, find_table};
 use crate::types::Digest;
 
 /// Selects the calls that meet all of its conditions.

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::tools::{find, run};
-use crate::project::error::ProjectError;
-use crate::project::language::Language;
+use crate::tools::project::error::ProjectError;
+use crate::tools::project::language::Language;
 
 const TOOL: &str = "componentize-js";
 

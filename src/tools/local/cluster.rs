@@ -8,13 +8,13 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 
 use super::error::LocalError;
-use crate::cert_dir::{self, OverwritePolicy};
 use crate::client::Client;
 use crate::server::node::{
     ArchiveLocation, Config, Endpoints, HttpConfig, HttpTls, Listen, Node, NodeOptions, TargetLocations, Tuning,
     possible_connections,
 };
 use crate::server::token::{SigningKey, TokenClaims, TokenKeys, TokenRules};
+use crate::tools::cert_dir::{self, OverwritePolicy};
 use crate::transport::issue::CertificateAuthority;
 use crate::transport::{Credentials, TlsFiles};
 use crate::types::{NodeAddr, PeerId};

@@ -5,8 +5,8 @@ use std::process::Command;
 
 use super::inputs::{Inputs, reported_by};
 use super::tools::{ask, find, run};
-use crate::project::error::ProjectError;
-use crate::project::language::Language;
+use crate::tools::project::error::ProjectError;
+use crate::tools::project::language::Language;
 
 const TOOL: &str = "componentize-py";
 

@@ -7,12 +7,12 @@ use futures_util::FutureExt as _;
 use serde_json::{Value, json};
 
 use crate::component::{Budget, Fault, Moment};
-use crate::data::batches::{Batches, KeyLines, Stop, Totals};
 use crate::description::Description;
 use crate::feature_level::FeatureLevel;
 use crate::interface::Interface;
 use crate::protocol::{Condition, DataPart, DataRead, ImportBatch, ImportItem};
 use crate::service::{Completed, Functions, Invocation, Returned, Service, ServiceFactory, State, Transaction};
+use crate::tools::data::batches::{Batches, KeyLines, Stop, Totals};
 
 /// A component with a unique index, whose fuel suffices for a few rows at a time.
 struct Desks(Arc<Interface>, Arc<Description>);

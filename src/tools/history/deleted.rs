@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{Change, Effect, Filter, HistoryError, ItemId, Keys, Point, Replay};
-use crate::data::{Destination, Exporter};
 use crate::description::compare::{Change as TypeChange, compare_rows};
 use crate::description::{Description, split_name};
 use crate::protocol::{Condition, DataItem};
 use crate::service::View;
+use crate::tools::data::{Destination, Exporter};
 use crate::types::Index;
 
 /// Maximum size of the collected items, which are kept in memory, in bytes.

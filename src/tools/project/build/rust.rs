@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::inputs::{Inputs, add_prerequisites};
 use super::tools::{ask, find};
-use crate::project::error::ProjectError;
+use crate::tools::project::error::ProjectError;
 
 /// This target produces components.
 const WASIP2: &str = "wasm32-wasip2";

@@ -1,7 +1,7 @@
 //! Why local nodes cannot be started, stopped or reached.
 
-use crate::cert_dir::CertDirError;
 use crate::server::node::NodeError;
+use crate::tools::cert_dir::CertDirError;
 use crate::transport::{TlsError, TransportError};
 
 #[derive(Debug, thiserror::Error)]

@@ -1,10 +1,10 @@
 //! Why the past cannot be run.
 
 use crate::archive::ArchiveError;
-use crate::data::DataError;
 use crate::machine::{Fault, StartError};
 use crate::service;
 use crate::store::{BackupError, StoreError};
+use crate::tools::data::DataError;
 use crate::types::Index;
 
 #[derive(Debug, thiserror::Error)]

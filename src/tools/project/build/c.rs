@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::tools::{ask, find, run};
-use crate::project::error::ProjectError;
+use crate::tools::project::error::ProjectError;
 
 /// The C library of Debian's wasi-libc.
 const DEBIAN_LIBC: &str = "/usr/lib/wasm32-wasi/libc.a";

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::tools::{ask, find, run};
-use crate::project::error::ProjectError;
+use crate::tools::project::error::ProjectError;
 
 /// The first version that exports functions to WebAssembly.
 const MIN_VERSION: (u32, u32) = (1, 24);
