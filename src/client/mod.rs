@@ -105,72 +105,36 @@
 //! Feature `client` alone builds this module, without the WebAssembly engine and the database.
 
 mod admin;
-mod archive;
-mod attempts;
-mod backup;
-mod calls;
-mod client_streams;
-mod cluster_admin;
 mod connection;
-mod coordination;
-mod creation;
-mod data;
-mod drain;
-mod events;
-mod exchange;
-pub mod fleet;
-pub mod generated;
-mod indexed;
-mod kv;
 pub mod kv_api;
-mod kv_session;
-mod light_session;
-pub(crate) mod local;
-mod locate;
-mod logs;
-mod may_stop;
-mod members;
-mod membership;
-mod multiplexed;
-mod node_activity;
-mod node_connection;
-mod outbound;
-mod path;
-mod peers;
-mod planned_upgrade;
-mod polled_status;
-mod pool;
-mod principal;
-mod refusal;
-mod seed;
-mod service;
+mod routing;
 pub mod session;
-mod settings;
-mod shorthands;
-#[cfg(feature = "server")]
-pub(crate) mod survey;
-mod timers;
 mod typed;
-#[cfg(feature = "server")]
-pub(crate) mod upstream;
+
+pub use admin::fleet;
+pub use typed::generated;
 
 pub use crate::protocol::{Cursor, Start};
-pub use archive::ArchiveRequestError;
-pub use backup::{BackupDownload, BackupUpload};
-pub use calls::CallError;
-pub use cluster_admin::{ClusterAdmin, MembershipError};
+pub use admin::archive::ArchiveRequestError;
+pub use admin::backup::{BackupDownload, BackupUpload};
+pub use admin::cluster_admin::{ClusterAdmin, MembershipError};
+pub use admin::creation::{CreateError, Created, NewCluster};
+pub use admin::data::{DataDownload, DataWriter, Tables};
+pub use admin::logs::{LogEvent, Logs};
 pub use connection::Client;
-pub use coordination::{Election, Lease, LeaseError, Locks};
-pub use creation::{CreateError, Created, NewCluster};
-pub use data::{DataDownload, DataWriter, Tables};
-pub use events::{EventEntry, Events, EventsError};
-pub use indexed::Indexed;
-pub use kv::{CompareAndSet, Kv, KvError, KvPage};
-pub use kv_api::{KvCommand, KvEntry, KvExpected, KvQuery, KvReply};
-pub use kv_session::{KvSession, KvWatched, KvWatchedPrefix};
-pub use light_session::{LightSession, SessionError, SessionOptions, Written};
-pub use logs::{LogEvent, Logs};
-pub use refusal::CallRefusal;
-pub use service::{Called, Live, LiveAnswer, Prepared, Service, ServiceError};
+pub use connection::calls::CallError;
+pub use session::indexed::Indexed;
+pub use session::light::{LightSession, SessionError, SessionOptions, Written};
 pub use session::{Ending, Follow, Notice, Notices, PendingWrite, Session, SessionFailure, SessionTicket, Watched};
-pub use typed::{Api, Bincode, Codec, Json, Typed, TypedError, TypedPendingWrite, TypedWatched};
+pub use typed::backend::{Api, Bincode, Codec, Json, Typed, TypedError, TypedPendingWrite, TypedWatched};
+pub use typed::coordination::{Election, Lease, LeaseError, Locks};
+pub use typed::events::{EventEntry, Events, EventsError};
+pub use typed::kv::{CompareAndSet, Kv, KvError, KvPage};
+pub use typed::kv_session::{KvSession, KvWatched, KvWatchedPrefix};
+pub use typed::refusal::CallRefusal;
+pub use typed::service::{Called, Live, LiveAnswer, Prepared, Service, ServiceError};
+
+pub use kv_api::{KvCommand, KvEntry, KvExpected, KvQuery, KvReply};
+
+#[cfg(feature = "server")]
+pub(crate) use {connection::local, connection::upstream, routing::survey};

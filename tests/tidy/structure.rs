@@ -13,7 +13,7 @@ const MAX_CYCLE: usize = 3;
 const MAX_LOOSE_FILES: usize = 16;
 
 /// The modules of `src` that cover several subjects. The files of the others are the parts of one thing.
-const GROUPED_MODULES: [&str; 6] = ["cli", "server", "service", "store", "tools", "transport"];
+const GROUPED_MODULES: [&str; 7] = ["cli", "client", "server", "service", "store", "tools", "transport"];
 
 /// A path from the crate root, such as `["server", "node", "peer"]`.
 type ItemPath = Vec<String>;

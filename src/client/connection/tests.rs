@@ -10,8 +10,8 @@ use tokio::time::Instant;
 
 use super::*;
 use crate::access::AccessList;
-use crate::client::drain::MIN_SILENCE_TIMEOUT;
-use crate::client::multiplexed::{HandlerRef, OnSilence, StreamHandler};
+use crate::client::connection::drain::MIN_SILENCE_TIMEOUT;
+use crate::client::connection::multiplexed::{HandlerRef, OnSilence, StreamHandler};
 use crate::client::{LightSession, SessionOptions};
 use crate::codec;
 use crate::protocol::{

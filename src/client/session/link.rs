@@ -6,9 +6,9 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use crate::client::local::{BoxFuture, LocalNode};
-use crate::client::multiplexed::{HandlerRef, SessionStream};
-use crate::client::node_connection::StreamHandle;
+use crate::client::connection::local::{BoxFuture, LocalNode};
+use crate::client::connection::multiplexed::{HandlerRef, SessionStream};
+use crate::client::connection::node_connection::StreamHandle;
 use crate::client::{CallError, Client};
 use crate::protocol::{Request, SessionRequest, SessionStart};
 use crate::types::PeerId;

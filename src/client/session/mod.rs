@@ -19,7 +19,9 @@
 mod attachment;
 mod failure;
 mod follow;
+pub(super) mod indexed;
 mod keepalive;
+pub(super) mod light;
 mod limits;
 mod link;
 mod notice;

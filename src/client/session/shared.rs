@@ -13,7 +13,7 @@ use bytes::Bytes;
 use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot, watch};
 use tokio::time::Instant;
 
-use crate::client::multiplexed::{HandlerRef, StreamHandler};
+use crate::client::connection::multiplexed::{HandlerRef, StreamHandler};
 use crate::client::session::SessionFailure;
 use crate::client::session::attachment::{AttachError, AttachTarget, Attachment, DetachReason, DetachedStream};
 use crate::client::session::link::{Connected, Link};

@@ -8,9 +8,9 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use crate::client::attempts::{pause_after, reason_of};
-use crate::client::node_activity::MAX_WAIT_FOR_TURN;
-use crate::client::peers::PeerSelector;
+use crate::client::connection::node_activity::MAX_WAIT_FOR_TURN;
+use crate::client::routing::attempts::{pause_after, reason_of};
+use crate::client::routing::peers::PeerSelector;
 use crate::client::session::attachment::{AttachError, DetachReason, DetachedStream};
 use crate::client::session::link::Connected;
 use crate::client::session::shared::SharedSession;

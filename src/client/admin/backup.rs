@@ -1,0 +1,162 @@
+//! Backups: streams of bytes that a node sends or receives.
+
+use std::panic::AssertUnwindSafe;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::client::connection::calls::{BODY_CHUNK_BYTES, explained};
+use crate::client::connection::exchange::Exchange;
+use crate::client::{CallError, Client, ClusterAdmin, CreateError, SessionError};
+use crate::protocol::extension::{ExtensionRequest, WireRequest};
+use crate::protocol::fleet::FleetRequest;
+use crate::protocol::{Reply, Request};
+use crate::settings::Setting;
+use crate::transport::FrameError;
+use crate::types::{ClusterId, PeerId};
+
+/// Completes the error message for nodes that predate backups.
+const NO_BACKUPS: &str = "has no backups";
+
+/// A backup that a node sends.
+pub struct BackupDownload(Exchange);
+
+/// A backup from which a node creates a cluster.
+pub struct BackupUpload {
+    exchange: Exchange,
+    /// This type was released as unwind-safe. Only `finish` uses the client, and it consumes the upload.
+    client: AssertUnwindSafe<Client>,
+    peers: Vec<PeerId>,
+    /// What a node lacks if it does not know the request.
+    lack: &'static str,
+}
+
+impl ClusterAdmin {
+    /// Starts a backup of a whole cluster: its state, sessions, access list, settings and component. The backup
+    /// includes every write that was acknowledged before this call. Needs an admin certificate, or admin access to the
+    /// cluster. The node must start within `timeout`.
+    ///
+    /// The first peer that answers promptly takes it. Name only followers to spare the leader, which is usually busier.
+    ///
+    /// # Errors
+    /// [`SessionError::Call`] if no peer answers, [`SessionError::Failed`] if it refuses to take a
+    /// backup.
+    pub async fn backup(&self, timeout: Duration) -> Result<BackupDownload, SessionError> {
+        let (peer, _) = self.locate().await?;
+        let node = peer.node();
+        // The node gives up slightly earlier than the client, so that its own error still arrives.
+        let timeout_ms = timeout.mul_f32(0.9).as_millis().try_into().unwrap_or(u64::MAX);
+        let request = Request::Backup { peer: peer.name().to_owned(), timeout_ms };
+        match Exchange::ask(&self.client, node, &request, timeout).await.map_err(SessionError::Call)? {
+            (exchange, Reply::BackupFollows) => Ok(BackupDownload(exchange)),
+            (_, Reply::Failed(error)) => Err(SessionError::Failed(explained(error, node, NO_BACKUPS))),
+            _ => Err(SessionError::Call(CallError::Mismatched { node: node.clone() })),
+        }
+    }
+}
+
+impl Client {
+    /// Starts restoring a cluster from a backup, which the caller sends with [`BackupUpload::send`]. The cluster gets a
+    /// new ID and these peers. The first peer's node coordinates the creation. Needs an admin certificate.
+    ///
+    /// # Errors
+    /// [`CreateError`].
+    pub async fn restore(&self, peers: Vec<PeerId>) -> Result<BackupUpload, CreateError> {
+        self.restore_with_settings(peers, &[]).await
+    }
+
+    /// Like [`restore`](Self::restore), but `changes` override the backup's settings from the cluster's first entry on.
+    /// Nodes before version 0.3.0 refuse any changes.
+    ///
+    /// # Errors
+    /// [`CreateError`].
+    pub async fn restore_with_settings(
+        &self,
+        peers: Vec<PeerId>,
+        changes: &[Setting],
+    ) -> Result<BackupUpload, CreateError> {
+        let node = peers.first().ok_or(CreateError::NoPeers)?.node().clone();
+        let (request, lack): (WireRequest, _) = if self.skips_silent {
+            let request = FleetRequest::RestoreSkippingSilent { peers: peers.clone(), changes: changes.to_vec() };
+            (ExtensionRequest::Fleet(request).into(), "knows no fleets")
+        } else if changes.is_empty() {
+            (Request::Restore { peers: peers.clone() }.into(), NO_BACKUPS)
+        } else {
+            (
+                ExtensionRequest::Restore { peers: peers.clone(), changes: changes.to_vec() }.into(),
+                "cannot restore with other settings",
+            )
+        };
+        let request = self.encode_wire(&request).map_err(CreateError::Refused)?;
+        let begun =
+            async { Exchange::on(self.node_connection(&node, Self::SILENCE_TIMEOUT).await?, &request).await }.await;
+        // Without a backup the node creates nothing.
+        let exchange = begun.map_err(CreateError::Unreachable)?;
+        Ok(BackupUpload { exchange, client: AssertUnwindSafe(self.clone()), peers, lack })
+    }
+
+    /// Whether a node is too old for [`restore_with_settings`](Self::restore_with_settings). Asking first spares a backup
+    /// that can be read only once.
+    #[cfg(feature = "server")]
+    pub(crate) async fn lacks_restore_with_settings(&self, first: &PeerId) -> bool {
+        // Any other node refuses this for its lack of peers.
+        let probe = ExtensionRequest::Restore { peers: Vec::new(), changes: Vec::new() }.into();
+        let reply = self.call_wire(first.node(), &probe, &Bytes::new(), Self::SILENCE_TIMEOUT).await;
+        matches!(reply, Ok(Reply::Failed(error)) if crate::client::connection::calls::is_unknown_request(&error))
+    }
+}
+
+impl BackupDownload {
+    /// Returns the next bytes of the backup, or `None` at its end. The caller should verify the backup's checksums and
+    /// its end marker.
+    ///
+    /// # Errors
+    /// [`SessionError`]. The backup is incomplete and must be discarded.
+    pub async fn next(&mut self) -> Result<Option<Bytes>, SessionError> {
+        let Self(exchange) = self;
+        match exchange.frame().await.map_err(SessionError::Call)? {
+            // The node has aborted the backup, and sends the reason.
+            Some(frame) if frame.is_empty() => match exchange.reply().await.map_err(SessionError::Call)? {
+                Reply::Failed(error) => Err(SessionError::Failed(error)),
+                _ => Err(SessionError::Call(CallError::Mismatched { node: exchange.node.clone() })),
+            },
+            frame => Ok(frame),
+        }
+    }
+}
+
+impl BackupUpload {
+    /// Sends the next bytes. Returns whether the node wants more: if it does not, [`finish`](Self::finish) returns its
+    /// reason.
+    ///
+    /// # Errors
+    /// [`CreateError::Unreachable`] if the connection is lost. No cluster was created.
+    pub async fn send(&mut self, mut bytes: Bytes) -> Result<bool, CreateError> {
+        let exchange = &mut self.exchange;
+        while !bytes.is_empty() {
+            let chunk = bytes.split_to(bytes.len().min(BODY_CHUNK_BYTES));
+            match exchange.writer.write_parts([Bytes::new(), chunk]).await {
+                Ok(()) => {}
+                Err(FrameError::Stopped { .. }) => return Ok(false),
+                Err(source) => return Err(CreateError::Unreachable(exchange.lost(source))),
+            }
+        }
+        Ok(true)
+    }
+
+    /// Ends the backup and waits until its cluster is created on all nodes. That may take minutes: a node restores the
+    /// state first. The peers on the other nodes receive the state afterwards, and the cluster serves once a majority
+    /// has it.
+    ///
+    /// # Errors
+    /// [`CreateError`]. Only after [`CreateError::Unknown`] may the cluster exist.
+    pub async fn finish(self) -> Result<ClusterId, CreateError> {
+        let Self { mut exchange, client, peers, lack } = self;
+        exchange.writer.finish();
+        let reply = exchange.reply().await.map(|reply| match reply {
+            Reply::Failed(error) => Reply::Failed(explained(error, &exchange.node, lack)),
+            reply => reply,
+        });
+        CreateError::or_created(&exchange.node, reply).inspect(|_| client.forget_lists_with(&peers))
+    }
+}

@@ -1,0 +1,18 @@
+//! Administration of clusters and fleets.
+
+pub(super) mod archive;
+pub(super) mod backup;
+pub(super) mod cluster_admin;
+pub(super) mod creation;
+pub(super) mod data;
+pub mod fleet;
+pub(super) mod logs;
+mod may_stop;
+mod membership;
+mod operations;
+pub(super) mod outbound;
+mod planned_upgrade;
+mod seed;
+mod settings;
+mod shorthands;
+mod timers;

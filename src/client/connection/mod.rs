@@ -1,0 +1,323 @@
+//! The [`Client`]: an identity, its connections to nodes, and single requests on them.
+
+pub(super) mod calls;
+mod client_streams;
+pub(super) mod drain;
+pub(super) mod exchange;
+pub(crate) mod local;
+pub(super) mod multiplexed;
+pub(super) mod node_activity;
+pub(super) mod node_connection;
+pub(super) mod path;
+pub(super) mod pool;
+pub(super) mod principal;
+#[cfg(feature = "server")]
+pub(crate) mod upstream;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use crate::access::Claims;
+use crate::client::CallError;
+use crate::client::connection::local::LocalNode;
+use crate::client::connection::node_activity::NodeActivity;
+use crate::client::connection::node_connection::{NodeConnection, StreamHandle};
+use crate::client::connection::pool::Pool;
+use crate::client::connection::principal::Principal;
+use crate::client::routing::members::Directory;
+use crate::codec;
+use crate::protocol::Request;
+use crate::protocol::fleet::qualify;
+use crate::transport::{ConnectError, Credentials, Endpoint, Role, TransportError};
+use crate::types::{ClusterId, NodeAddr, PeerId};
+
+/// How long a call waits for a connection to its preferred peer before it asks one that is already connected.
+const DETOUR_DELAY: Duration = Duration::from_millis(25);
+
+/// How long it waits before it dials the other peers as well, if none of them is connected (compare RFC 8305).
+const PARALLEL_DIAL_DELAY: Duration = Duration::from_millis(75);
+
+/// Connections to any number of nodes. They are opened when first needed and shared by all clones, which are cheap.
+///
+/// A client follows each cluster that it has used when the members change, so a list of peers stays valid after all of
+/// them have been replaced. It does that in the background, on the runtime in which it was created.
+#[derive(Clone)]
+pub struct Client {
+    inner: Arc<ClientInner>,
+    /// `None` for a client that follows no clusters.
+    pub(in crate::client) directory: Option<Arc<Directory>>,
+    /// The client on whose behalf this one sends requests.
+    pub(in crate::client) on_behalf_of: Option<Arc<Principal>>,
+    /// The node in this process, which serves that client without a connection.
+    local: Option<Arc<dyn LocalNode>>,
+    /// The only cluster that reads, writes and sessions may reach.
+    cluster: Option<ClusterId>,
+    /// Whether new clusters take their names without the consent of silent nodes.
+    pub(in crate::client) skips_silent: bool,
+}
+
+struct ClientInner {
+    pool: Pool,
+    /// Bytes of components that were sent so far.
+    uploaded_bytes: AtomicU64,
+    /// A random number that selects which peer of a cluster is tried first. It spreads clients over the peers, while
+    /// all light sessions of one client start at the same peer, which can batch their requests.
+    first_choice: usize,
+}
+
+impl Client {
+    /// Timeout for a node's first response to a new connection.
+    pub(in crate::client) const SILENCE_TIMEOUT: Duration = pool::SILENCE_TIMEOUT;
+
+    /// Creates a client with this certificate. Must be called within a tokio runtime.
+    ///
+    /// # Errors
+    /// [`TransportError`] if no UDP socket can be opened.
+    pub fn new(credentials: Credentials) -> Result<Self, TransportError> {
+        let client = Self::on_endpoint(Endpoint::client(credentials)?);
+        Ok(Self { directory: Some(Arc::new(Directory::new())), ..client })
+    }
+
+    /// Creates a client that dials from this endpoint, and follows no clusters.
+    pub(crate) fn on_endpoint(endpoint: Endpoint) -> Self {
+        // Without randomness all clients begin with the same peer, which works too.
+        let first_choice = getrandom::u32().map_or(0, |random| random as usize);
+        let inner = ClientInner { pool: Pool::new(endpoint), uploaded_bytes: AtomicU64::new(0), first_choice };
+        Self {
+            inner: Arc::new(inner),
+            directory: None,
+            on_behalf_of: None,
+            local: None,
+            cluster: None,
+            skips_silent: false,
+        }
+    }
+
+    /// Returns a client with the same connections for the tasks of the directory, which must not keep it alive.
+    pub(in crate::client) fn without_directory(&self) -> Self {
+        Self {
+            inner: Arc::clone(&self.inner),
+            directory: None,
+            on_behalf_of: None,
+            local: None,
+            cluster: None,
+            skips_silent: false,
+        }
+    }
+
+    /// Returns a client that sends requests on behalf of another one, with that client's rights, over the same
+    /// connections. Nodes do so to forward the requests of their HTTP clients, and administrators may act as any client.
+    /// Others are refused.
+    #[must_use]
+    pub fn on_behalf_of(&self, client: &Role) -> Self {
+        self.acting_as(client, Claims::default())
+    }
+
+    /// Returns a client that acts as the user with this name in access lists, as if that user had sent a token with
+    /// these claims. It shares this client's connections, and needs an admin certificate.
+    #[must_use]
+    pub fn as_user(&self, name: &str, claims: Claims) -> Self {
+        self.acting_as(&Role::Client(name.to_owned()), claims)
+    }
+
+    /// Returns a client that acts as a caller with neither a certificate nor a token. It shares this client's
+    /// connections, and needs an admin certificate.
+    #[must_use]
+    pub fn as_anonymous(&self) -> Self {
+        self.on_behalf_of(&Role::anonymous())
+    }
+
+    pub(crate) fn acting_as(&self, client: &Role, claims: Claims) -> Self {
+        let principal = Principal { identity: client.to_string(), claims };
+        Self { on_behalf_of: Some(Arc::new(principal)), local: None, ..self.clone() }
+    }
+
+    /// Sends the requests for the node in this process directly to it. That node knows where its clusters are, so
+    /// the client need not follow them.
+    #[cfg(feature = "server")]
+    pub(crate) fn with_local(self, local: Arc<dyn LocalNode>) -> Self {
+        Self { local: Some(local), directory: None, ..self }
+    }
+
+    /// Makes sure that no request reaches another cluster, even if it has taken the name. Needs feature level 7.
+    #[cfg(feature = "server")]
+    pub(crate) fn only_for(self, cluster: ClusterId) -> Self {
+        Self { cluster: Some(cluster), ..self }
+    }
+
+    /// The name of a peer in a request.
+    pub(in crate::client) fn name_of(&self, peer: &PeerId) -> String {
+        self.cluster.map_or_else(|| peer.name().to_owned(), |cluster| qualify(peer.name(), cluster))
+    }
+
+    /// Returns a client that [creates](Self::create) and [restores](Self::restore) clusters even while some nodes of the
+    /// fleet are silent. If one of those has a cluster of the same name, or gets one meanwhile, the name is ambiguous.
+    #[must_use]
+    pub fn skipping_silent_nodes(&self) -> Self {
+        Self { skips_silent: true, ..self.clone() }
+    }
+
+    /// Returns the node with this address, if it runs in this process.
+    pub(in crate::client) fn local(&self, node: &NodeAddr) -> Option<&Arc<dyn LocalNode>> {
+        self.local.as_ref().filter(|local| local.address() == node)
+    }
+
+    /// How many bytes of components this client has sent so far, to show the progress of a command.
+    #[cfg(feature = "server")]
+    pub(crate) fn uploaded_bytes(&self) -> u64 {
+        self.inner.uploaded_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(in crate::client) fn note_upload(&self, bytes: usize) {
+        self.inner.uploaded_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    /// Which peer of a cluster to ask first: an arbitrary number, to be taken modulo the number of peers.
+    pub(in crate::client) fn first_choice(&self) -> usize {
+        self.inner.first_choice
+    }
+
+    /// Replaces the client's certificate with another one of the same identity. Connections stay open, except those to
+    /// nodes that the new credentials do not trust.
+    ///
+    /// # Errors
+    /// [`TransportError::OtherIdentity`] or [`TransportError::Tls`]. The previous certificate then stays in use.
+    pub fn renew(&self, credentials: Credentials) -> Result<(), TransportError> {
+        self.inner.pool.endpoint().renew(credentials).map(drop)
+    }
+
+    /// Returns the latest refusal by a node that had reached a limit on connections. Reads and writes retry such a node
+    /// until they time out, so they might be slow without failing. The first refusal is also logged as a warning.
+    #[must_use]
+    pub fn refused_connection(&self) -> Option<ConnectError> {
+        self.inner.pool.refusal()
+    }
+
+    /// Closes each connection as soon as no request uses it.
+    #[cfg(feature = "server")]
+    pub(crate) fn disconnect(&self) {
+        self.inner.pool.clear();
+    }
+
+    /// Returns the multiplexed stream to a node, once there is a [connection](Self::node_connection).
+    pub(in crate::client) async fn stream(
+        &self,
+        node: &NodeAddr,
+        timeout: Duration,
+    ) -> Result<StreamHandle, CallError> {
+        let connection = self.node_connection(node, timeout).await?;
+        let stream = connection.stream(self.on_behalf_of.as_ref(), Instant::now() + timeout).await;
+        stream.map_err(|error| error.into_call_error(node, timeout))
+    }
+
+    /// Returns the multiplexed stream to a node, if it is available without waiting.
+    pub(in crate::client) fn ready_stream(&self, node: &NodeAddr) -> Option<StreamHandle> {
+        if self.on_behalf_of.is_some() {
+            return None;
+        }
+        self.inner.pool.available(node).map(StreamHandle::of)
+    }
+
+    /// Encodes a request that begins a stream.
+    pub(in crate::client) fn encode(&self, request: &Request) -> Vec<u8> {
+        let Some(client) = &self.on_behalf_of else { return codec::encode(request) };
+        codec::encode(&client.wrap(request.clone()))
+    }
+
+    /// Returns the connection to a node, once there is one. A handshake has its own time limits, so `timeout` applies only
+    /// if it is shorter than [`SILENCE_TIMEOUT`](Self::SILENCE_TIMEOUT), or if clients are queuing to dial the node.
+    pub(in crate::client) async fn node_connection(
+        &self,
+        node: &NodeAddr,
+        timeout: Duration,
+    ) -> Result<Arc<NodeConnection>, CallError> {
+        if let Some(connection) = self.inner.pool.available(node) {
+            return Ok(connection);
+        }
+
+        let mut opened = Box::pin(self.inner.pool.connect(node));
+        Ok(match Box::pin(tokio::time::timeout(timeout, &mut opened)).await {
+            Ok(opened) => opened?,
+            Err(_) if timeout >= Self::SILENCE_TIMEOUT && !NodeActivity::of(node).is_crowded() => opened.await?,
+            Err(_) => return Err(ConnectError::Timeout { node: node.clone(), after: timeout }.into()),
+        })
+    }
+
+    /// Connects to the preferred peer's node. Returns one of the others instead if that takes long: the preferred peer
+    /// might be a dead leader, and the others will know its successor.
+    ///
+    /// If the previous attempt has failed too, returns that error in place of another peer. The caller would otherwise
+    /// never learn that the node is out of reach, and follow each hint that names it.
+    pub(in crate::client) async fn connect_or_detour(
+        &self,
+        preferred: &PeerId,
+        others: Vec<PeerId>,
+        timeout: Duration,
+    ) -> Result<Option<PeerId>, CallError> {
+        if self.is_connected(preferred.node()) {
+            return Ok(None);
+        }
+        let failure = self.inner.pool.recent_failure(preferred.node());
+        let connected = || others.iter().position(|other| self.is_connected(other.node()));
+        let detour = async {
+            let (activity, mut since) = (NodeActivity::of(preferred.node()), Instant::now());
+            for delay in [DETOUR_DELAY, PARALLEL_DIAL_DELAY - DETOUR_DELAY] {
+                sleep(delay).await;
+                if let Some(position) = connected().filter(|_| !activity.was_heard_since(since)) {
+                    return position;
+                }
+            }
+
+            // A node that answers other clients of this process is slow, and more handshakes would not help.
+            let mut pause = PARALLEL_DIAL_DELAY;
+            while activity.was_heard_since(since) {
+                since = Instant::now();
+                sleep(pause).await;
+                pause *= 2;
+            }
+            self.inner.pool.connect_any(others.iter().map(PeerId::node).collect()).await
+        };
+        tokio::select! {
+            biased;
+            connection = self.node_connection(preferred.node(), timeout) => connection.map(|_| None),
+            position = detour => failure.map_or_else(|| Ok(Some(others[position].clone())), |error| Err(error.into())),
+        }
+    }
+
+    /// How often a connection has become unavailable. While this stays the same, there is no need to call
+    /// [`take_lost`](Self::take_lost).
+    pub(in crate::client) fn losses(&self) -> u64 {
+        self.inner.pool.losses()
+    }
+
+    /// Returns whether the connection to a node has become unavailable: it was lost, or the node is silent or shutting
+    /// down. Each loss is reported once.
+    pub(in crate::client) fn take_lost(&self, node: &NodeAddr) -> bool {
+        self.inner.pool.take_lost(node)
+    }
+
+    /// Returns whether there is a usable connection to a node.
+    pub(in crate::client) fn is_connected(&self, node: &NodeAddr) -> bool {
+        self.local(node).is_some() || self.inner.pool.available(node).is_some()
+    }
+
+    /// Returns whether the node could be reached.
+    #[cfg(feature = "server")]
+    pub(crate) async fn connect_to(&self, node: &NodeAddr) -> bool {
+        self.node_connection(node, Self::SILENCE_TIMEOUT).await.is_ok()
+    }
+
+    /// Tries to connect to a node in the background, for later requests.
+    pub(in crate::client) fn dial(&self, node: &NodeAddr) {
+        if self.local(node).is_none() {
+            // A request that needs the connection will report the error.
+            drop(self.inner.pool.connect(node));
+        }
+    }
+}
+
+#[cfg(all(test, feature = "server"))]
+pub(in crate::client) mod tests;

@@ -1,0 +1,486 @@
+//! The multiplexed stream: one stream of a connection that carries many numbered requests and sessions at the same
+//! time.
+//!
+//! One task serves the stream: it writes queued frames, reads the answers, and has a single timer for all deadlines.
+//! That timer also detects silent nodes. QUIC acknowledges every packet promptly, so a node is silent if no datagram at
+//! all arrives within the [silence timeout](silence_timeout) after something was sent to it. New requests then go to
+//! other nodes long before a request times out. Pending requests keep waiting, since the node might only have paused.
+//! If its process [has ended](ProcessWatch), they fail immediately.
+
+mod state;
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, Sleep, sleep_until, timeout_at};
+
+use crate::client::connection::drain::{BUSY_SILENCE_TIMEOUT, DrainState, silence_timeout};
+use crate::client::connection::multiplexed::state::{PendingRequest, SendStamp, StreamState};
+use crate::client::connection::path::Path;
+use crate::client::connection::principal::Principal;
+use crate::codec::{self, DecodeError};
+use crate::protocol::{
+    MAX_FRAME_BYTES, MAX_MULTIPLEXED_REQUESTS, MultiplexedRequest, Reply, Request, RequestError, SessionEvent,
+    SessionRequest,
+};
+use crate::transport::{
+    Connection, ConnectionLost, FrameError, FrameReader, FrameWriter, MultiplexedReader, MultiplexedWriter,
+    ProcessWatch,
+};
+
+/// Sessions stop sending while this many bytes wait to be written.
+const MAX_QUEUED_BYTES: usize = 256 << 10;
+
+/// How long a node may take to acknowledge a packet (RFC 9000, section 18.2).
+const MAX_ACK_DELAY: Duration = Duration::from_millis(25);
+
+/// Makes sure that the first probe is sent, however short the round trip is.
+const MIN_TRIAL: Duration = Duration::from_millis(10);
+
+/// Why a request was not answered.
+#[derive(Debug)]
+pub(in crate::client) enum ReplyError {
+    /// No answer came in time.
+    Timeout,
+    /// Nothing has arrived from the node for this long.
+    Silent(Duration),
+    /// The stream has ended.
+    Lost(FrameError),
+    /// The answer cannot be decoded.
+    Malformed(DecodeError),
+    /// The node does not serve the stream.
+    Refused(RequestError),
+}
+
+/// What happens to an unanswered request when the node is silent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::client) enum OnSilence {
+    /// It waits until its deadline, since it must not be retried.
+    Wait,
+    /// It fails, so that its caller can ask another node.
+    Fail,
+}
+
+/// Why a stream has ended.
+#[derive(Clone, Debug)]
+enum StreamEnd {
+    Lost(FrameError),
+    /// The node does not serve it for this client.
+    Refused(RequestError),
+}
+
+impl From<FrameError> for StreamEnd {
+    fn from(error: FrameError) -> Self {
+        Self::Lost(error)
+    }
+}
+
+impl From<StreamEnd> for ReplyError {
+    fn from(end: StreamEnd) -> Self {
+        match end {
+            StreamEnd::Lost(error) => Self::Lost(error),
+            StreamEnd::Refused(error) => Self::Refused(error),
+        }
+    }
+}
+
+impl From<FrameError> for ReplyError {
+    fn from(error: FrameError) -> Self {
+        Self::Lost(error)
+    }
+}
+
+/// A session, as the stream sees it. The stream's task calls these methods, so they must not block.
+pub(in crate::client) trait StreamHandler: Send + Sync {
+    /// A frame has arrived from the node, or the stream has ended. `stream` is [`HandlerRef::stream`].
+    fn on_frame(&self, stream: u64, frame: Result<Bytes, FrameError>);
+
+    /// The node is silent: it has not even acknowledged what was sent.
+    fn on_silence(&self, stream: u64);
+}
+
+/// The receiver of a session's frames.
+pub(in crate::client) struct HandlerRef {
+    pub(in crate::client) handler: Weak<dyn StreamHandler>,
+    /// The handler's own number for the stream, passed back with each call.
+    pub(in crate::client) stream: u64,
+}
+
+/// The multiplexed stream of a connection. Dropping it ends the stream.
+pub(in crate::client) struct MultiplexedStream {
+    shared: Arc<StreamInner>,
+    /// The task that serves the stream.
+    _task: JoinSet<()>,
+}
+
+struct StreamInner {
+    connection: Connection,
+    drain: DrainState,
+    /// A permit for each unanswered request.
+    request_permits: Arc<Semaphore>,
+    /// Notified when everything queued has been written.
+    flushed: Notify,
+    /// Notified when something is sent.
+    asked: Notify,
+    state: Mutex<StreamState>,
+}
+
+/// Waits for the answer to a request. Dropping it discards the answer.
+pub(in crate::client) struct ReplyFuture {
+    shared: Arc<StreamInner>,
+    number: u64,
+    answer: oneshot::Receiver<Result<Reply, ReplyError>>,
+    _permit: OwnedSemaphorePermit,
+}
+
+/// The part of the stream that belongs to a session. Dropping it tells the node to stop serving the session here.
+pub(in crate::client) struct SessionStream {
+    shared: Arc<StreamInner>,
+    number: u64,
+}
+
+impl MultiplexedStream {
+    /// Opens the stream, on behalf of a client if this node forwards its requests. Must be called within a tokio
+    /// runtime. `drain` is suspended when the node is silent, and started when the stream ends. That happens before the
+    /// pending requests fail, so that their callers already see the connection as unusable. The end of a client's stream
+    /// does not affect the connection.
+    pub(in crate::client) async fn open(
+        path: &Path,
+        drain: DrainState,
+        client: Option<&Principal>,
+    ) -> Result<Self, FrameError> {
+        let (send, recv) = path.open_stream().await?;
+        let mut writer = FrameWriter::new(send, MAX_FRAME_BYTES);
+        let request = match client {
+            None => Request::Numbered,
+            Some(client) => client.wrap(Request::Numbered),
+        };
+        writer.write(&codec::encode(&request)).await?;
+        let writer = MultiplexedWriter::over(writer, MAX_FRAME_BYTES);
+        let reader = FrameReader::new(recv, MAX_FRAME_BYTES);
+        let (pending_requests, sessions) = (BTreeMap::new(), BTreeMap::new());
+        let state = StreamState {
+            writer,
+            driver: None,
+            pending_requests,
+            sessions,
+            unacked: None,
+            next_timeout: None,
+            next: 0,
+            failure: None,
+        };
+        let shared = Arc::new(StreamInner {
+            connection: Connection::clone(path),
+            drain,
+            request_permits: Arc::new(Semaphore::new(MAX_MULTIPLEXED_REQUESTS)),
+            flushed: Notify::new(),
+            asked: Notify::new(),
+            state: Mutex::new(state),
+        });
+        let mut task = JoinSet::new();
+        let inner = Arc::clone(&shared);
+        let is_of_client = client.is_some();
+        task.spawn(async move {
+            let end = tokio::select! {
+                end = inner.serve(reader, is_of_client) => end,
+                () = inner.process_ended() => StreamEnd::Lost(ConnectionLost::process_ended().into()),
+            };
+            if !is_of_client || matches!(end, StreamEnd::Lost(FrameError::Lost(_))) {
+                inner.drain.start();
+            }
+            inner.fail(&end);
+        });
+        Ok(Self { shared, _task: task })
+    }
+
+    /// Sends a request, once fewer than [`MAX_MULTIPLEXED_REQUESTS`] are unanswered. The returned future waits for the
+    /// answer until the deadline.
+    pub(in crate::client) async fn ask(
+        &self,
+        request: &Request,
+        deadline: Instant,
+        on_silence: OnSilence,
+    ) -> Result<ReplyFuture, ReplyError> {
+        let permit = match self.try_permit() {
+            Some(permit) => permit,
+            None => self.shared.permit_until(deadline).await.ok_or(ReplyError::Timeout)?,
+        };
+        self.ask_with(permit, request, (Instant::now(), deadline), on_silence)
+    }
+
+    /// Acquires a permit for a request, unless [`MAX_MULTIPLEXED_REQUESTS`] are unanswered.
+    pub(in crate::client) fn try_permit(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.shared.request_permits).try_acquire_owned().ok()
+    }
+
+    /// Like [`ask`](Self::ask), for a request that has its permit.
+    pub(in crate::client) fn ask_with(
+        &self,
+        permit: OwnedSemaphorePermit,
+        request: &Request,
+        (now, deadline): (Instant, Instant),
+        on_silence: OnSilence,
+    ) -> Result<ReplyFuture, ReplyError> {
+        let (reply_sender, answer) = oneshot::channel();
+        let received = self.shared.connection.received_datagrams();
+        let pending = PendingRequest { reply_sender, sent_at: now, deadline, received, on_silence };
+        let number = self.shared.state().ask(request, pending)?;
+        self.shared.asked.notify_one();
+        Ok(ReplyFuture { shared: Arc::clone(&self.shared), number, answer, _permit: permit })
+    }
+
+    /// Asks the node to serve a session, with [`Request::Session`]. `handler` receives the session's frames.
+    pub(in crate::client) fn attach(
+        &self,
+        request: &Request,
+        handler: HandlerRef,
+    ) -> Result<SessionStream, ReplyError> {
+        let mut state = self.shared.state();
+        let number = state.begin(request)?;
+        state.sessions.insert(number, handler);
+        drop(state);
+        Ok(SessionStream { shared: Arc::clone(&self.shared), number })
+    }
+
+    /// Sends a frame that the node ignores, to detect a silent node even when no request is pending.
+    pub(in crate::client) fn probe(&self) {
+        let mut state = self.shared.state();
+        if state.failure.is_none() {
+            state.note_send(SendStamp { at: Instant::now(), received: self.shared.connection.received_datagrams() });
+            let _ = state.queue_probe();
+            self.shared.asked.notify_one();
+        }
+    }
+
+    pub(in crate::client) fn has_ended(&self) -> bool {
+        self.shared.state().failure.is_some()
+    }
+}
+
+impl Future for ReplyFuture {
+    type Output = Result<Reply, ReplyError>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let answer = ready!(Pin::new(&mut self.answer).poll(context));
+        Poll::Ready(answer.unwrap_or(Err(ReplyError::Timeout)))
+    }
+}
+
+impl Drop for ReplyFuture {
+    fn drop(&mut self) {
+        if !self.answer.is_terminated() {
+            drop(self.shared.state().pending_requests.remove(&self.number));
+        }
+    }
+}
+
+impl SessionStream {
+    /// Whether the write queue has room for a request.
+    pub(in crate::client) fn has_room(&self) -> bool {
+        self.shared.has_room()
+    }
+
+    /// Waits until the write queue has room for a request. Cancel safe.
+    pub(in crate::client) fn room(&self) -> impl Future<Output = ()> + Send + use<> {
+        let shared = Arc::clone(&self.shared);
+        async move { shared.room().await }
+    }
+
+    /// Queues a request. Call it only if the queue [has room](Self::has_room).
+    pub(in crate::client) fn send(&self, request: &SessionRequest, now: Instant) {
+        let mut state = self.shared.state();
+        if state.failure.is_none() {
+            state.note_send(SendStamp { at: now, received: self.shared.connection.received_datagrams() });
+            // A frame cannot be too large here: the session has checked the size of the data.
+            let _ = state.queue(self.number, &MultiplexedRequest::Session(request));
+            self.shared.asked.notify_one();
+        }
+    }
+}
+
+impl Drop for SessionStream {
+    fn drop(&mut self) {
+        let mut state = self.shared.state();
+        if state.sessions.remove(&self.number).is_some() && state.failure.is_none() {
+            let _ = state.queue(self.number, &MultiplexedRequest::Detach);
+        }
+    }
+}
+
+impl StreamInner {
+    fn state(&self) -> MutexGuard<'_, StreamState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn permit_until(&self, deadline: Instant) -> Option<OwnedSemaphorePermit> {
+        let permit = Box::pin(timeout_at(deadline, Arc::clone(&self.request_permits).acquire_owned()));
+        permit.await.ok().map(|permit| permit.expect("the semaphore is never closed"))
+    }
+
+    fn has_room(&self) -> bool {
+        self.state().writer.queued_bytes() < MAX_QUEUED_BYTES
+    }
+
+    /// Waits until the write queue has room for a session's request.
+    async fn room(&self) {
+        loop {
+            let flushed = self.flushed.notified();
+            if self.has_room() {
+                return;
+            }
+            flushed.await;
+        }
+    }
+
+    /// Writes requests and reads answers until the stream fails.
+    async fn serve(&self, mut reader: FrameReader, is_of_client: bool) -> StreamEnd {
+        let mut timer = pin!(sleep_until(Instant::now()));
+        if is_of_client && let Err(end) = self.wait_for_acceptance(&mut reader, timer.as_mut()).await {
+            return end;
+        }
+        let mut reader = MultiplexedReader::over(reader, MAX_FRAME_BYTES);
+        loop {
+            let mut next_frame = tokio::select! {
+                frame = reader.next() => frame.and_then(|frame| frame.ok_or(FrameError::Finished)).map(Some),
+                error = poll_fn(|context| self.poll_work(context, timer.as_mut())) => return error.into(),
+            };
+            if matches!(next_frame, Ok(Some(_))) {
+                self.drain.node().note_answer();
+            }
+            // Frames that arrived together are handled without waiting in between.
+            loop {
+                match next_frame {
+                    Ok(Some((number, frame))) => self.handle_frame(number, frame),
+                    Ok(None) => break,
+                    Err(error) => return error.into(),
+                }
+                next_frame = reader.arrived();
+            }
+        }
+    }
+
+    /// Waits for the first frame on the stream of a client: an empty one, or a refusal.
+    async fn wait_for_acceptance(&self, reader: &mut FrameReader, mut timer: Pin<&mut Sleep>) -> Result<(), StreamEnd> {
+        let first = tokio::select! {
+            frame = reader.next() => frame?.ok_or(FrameError::Finished)?,
+            error = poll_fn(|context| self.poll_work(context, timer.as_mut())) => return Err(error.into()),
+        };
+        if first.is_empty() {
+            return Ok(());
+        }
+        Err(match codec::decode(&first) {
+            Ok(Reply::Failed(error)) => StreamEnd::Refused(error),
+            _ => FrameError::Violation { reason: "the stream began with another answer".to_owned() }.into(),
+        })
+    }
+
+    /// Passes a frame to the request or the session that it is for.
+    fn handle_frame(&self, number: u64, frame: Bytes) {
+        let for_session = self.state().received(number, frame);
+        if let Some((handler, stream, frame)) = for_session {
+            handler.on_frame(stream, Ok(frame));
+        }
+    }
+
+    /// Waits until the node's process has ended. Probes only while something waits for a node that is silent, and for a
+    /// round trip at the start, which shows whether probes mean anything on this network.
+    async fn process_ended(&self) {
+        let mut process = ProcessWatch::new(&self.connection);
+        self.asked.notified().await;
+        let trial_ends = Instant::now() + 2 * self.connection.rtt() + MIN_TRIAL;
+        if process.has_ended(|| Instant::now() < trial_ends).await {
+            return;
+        }
+
+        let mut since = Instant::now();
+        loop {
+            while !self.state().is_waiting() {
+                self.asked.notified().await;
+                since = Instant::now();
+            }
+            let (node, received) = (self.drain.node(), self.connection.received_datagrams());
+            sleep_until(since + MAX_ACK_DELAY + 2 * self.connection.rtt()).await;
+
+            let is_heard = || self.connection.received_datagrams() != received || node.was_heard_since(since);
+            if process.has_ended(|| self.state().is_waiting() && !is_heard()).await {
+                return;
+            }
+            since = node.heard_at().filter(|heard_at| *heard_at > since).unwrap_or_else(Instant::now);
+        }
+    }
+
+    /// Fails all pending requests, and notifies all sessions that the stream has ended.
+    fn fail(&self, end: &StreamEnd) {
+        let (pending_requests, sessions) = {
+            let mut state = self.state();
+            state.failure = Some(end.clone());
+            (std::mem::take(&mut state.pending_requests), std::mem::take(&mut state.sessions))
+        };
+        pending_requests.into_values().for_each(|pending| drop(pending.reply_sender.send(Err(end.clone().into()))));
+        for HandlerRef { handler, stream } in sessions.into_values() {
+            let frame = match end {
+                StreamEnd::Lost(error) => Err(error.clone()),
+                // Report it as if the node had refused each session.
+                StreamEnd::Refused(error) => Ok(codec::encode(&SessionEvent::Detached(error.clone())).into()),
+            };
+            handler.upgrade().inspect(|handler| handler.on_frame(stream, frame));
+        }
+    }
+
+    /// Returns the silence timeout if the node has exceeded it.
+    fn handle_timeout(&self, state: &mut StreamState) -> Option<Duration> {
+        let (now, usual) = (Instant::now(), silence_timeout(&self.connection));
+        let active_until = self.drain.node().heard_at().map(|at| at + usual).filter(|until| *until > now);
+        let timeout = if active_until.is_some() { usual.max(BUSY_SILENCE_TIMEOUT) } else { usual };
+        let is_silent = state.handle_timeout(now, self.connection.received_datagrams(), timeout);
+        if let Some(until) = active_until.filter(|_| state.is_waiting()) {
+            state.schedule_timeout(until);
+        }
+        is_silent.then_some(timeout)
+    }
+
+    /// Writes what is queued and handles timeouts. Ready only if writing fails.
+    fn poll_work(&self, context: &mut Context<'_>, mut timer: Pin<&mut Sleep>) -> Poll<FrameError> {
+        let mut state = self.state();
+        let mut silent_for = None;
+        while let Some(next_timeout) = state.next_timeout {
+            if timer.deadline() != next_timeout {
+                timer.as_mut().reset(next_timeout);
+            }
+            if timer.as_mut().poll(context).is_pending() {
+                break;
+            }
+            silent_for = self.handle_timeout(&mut state).or(silent_for);
+        }
+        // A timeout may have queued a probe.
+        if !state.writer.is_flushed() {
+            if let Poll::Ready(Err(error)) = pin!(state.writer.flush()).poll(context) {
+                return Poll::Ready(error);
+            }
+            if state.writer.is_flushed() {
+                self.flushed.notify_waiters();
+            }
+        }
+        state.driver = Some(context.waker().clone());
+        if let Some(silent_for) = silent_for {
+            self.drain.suspend(self.connection.received_datagrams());
+            let sessions = state.sessions.values();
+            let handlers: Vec<_> = sessions.filter_map(|it| Some((it.handler.upgrade()?, it.stream))).collect();
+            for pending in state.take_failed_by_silence() {
+                // The caller may have given up.
+                let _ = pending.reply_sender.send(Err(ReplyError::Silent(silent_for)));
+            }
+            // A handler may drop its `SessionStream`, which takes this lock.
+            drop(state);
+            handlers.into_iter().for_each(|(handler, stream)| handler.on_silence(stream));
+        }
+        Poll::Pending
+    }
+}

@@ -1,0 +1,179 @@
+//! The pending requests, sessions and unwritten bytes of a multiplexed stream, and the detection of a silent node.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::task::Waker;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use crate::client::connection::drain::MIN_SILENCE_TIMEOUT;
+use crate::client::connection::multiplexed::{HandlerRef, OnSilence, ReplyError, StreamEnd, StreamHandler};
+use crate::codec;
+use crate::protocol::{MultiplexedRequest, Reply, Request, SessionRequest};
+use crate::transport::{FrameError, MultiplexedWriter};
+
+pub(super) struct StreamState {
+    pub(super) writer: MultiplexedWriter,
+    /// Wakes the stream's task while it waits.
+    pub(super) driver: Option<Waker>,
+    /// The unanswered requests, by number.
+    pub(super) pending_requests: BTreeMap<u64, PendingRequest>,
+    /// The sessions, by number. They are long-lived, so a separate map keeps `pending_requests` small and fast.
+    pub(super) sessions: BTreeMap<u64, HandlerRef>,
+    /// What sessions have sent since the last datagram arrived.
+    pub(super) unacked: Option<UnackedSends>,
+    /// When the shared timer must fire. A timer for each call would take a large part of the call's cost.
+    pub(super) next_timeout: Option<Instant>,
+    /// The next request's number.
+    pub(super) next: u64,
+    /// Why the stream has ended, if it has.
+    pub(super) failure: Option<StreamEnd>,
+}
+
+/// An unanswered request.
+pub(super) struct PendingRequest {
+    /// Dropped at the deadline, which fails the waiting future with a timeout.
+    pub(super) reply_sender: oneshot::Sender<Result<Reply, ReplyError>>,
+    /// When the request was sent, or the last probe for it.
+    pub(super) sent_at: Instant,
+    pub(super) deadline: Instant,
+    /// How many datagrams had arrived from the node by then.
+    pub(super) received: u64,
+    pub(super) on_silence: OnSilence,
+}
+
+/// The first and the last frame that sessions have sent and the node may not have acknowledged.
+pub(super) struct UnackedSends {
+    pub(super) first: SendStamp,
+    pub(super) last: SendStamp,
+}
+
+/// When something was sent, and how many datagrams had arrived from the node by then.
+#[derive(Clone, Copy)]
+pub(super) struct SendStamp {
+    pub(super) at: Instant,
+    pub(super) received: u64,
+}
+
+impl StreamState {
+    /// Queues a request under a new number.
+    pub(super) fn begin(&mut self, request: &Request) -> Result<u64, StreamEnd> {
+        if let Some(error) = &self.failure {
+            return Err(error.clone());
+        }
+        let number = self.next;
+        self.next += 1;
+        self.queue(number, &MultiplexedRequest::Request(request))?;
+        Ok(number)
+    }
+
+    /// Queues a request that expects an answer.
+    pub(super) fn ask(&mut self, request: &Request, pending: PendingRequest) -> Result<u64, StreamEnd> {
+        let number = self.begin(request)?;
+        self.schedule_timeout(pending.deadline.min(pending.sent_at + MIN_SILENCE_TIMEOUT));
+        self.pending_requests.insert(number, pending);
+        Ok(number)
+    }
+
+    /// Queues a no-op: a `Detach` for an unused number.
+    pub(super) fn queue_probe(&mut self) -> Result<(), FrameError> {
+        let number = self.next;
+        self.next += 1;
+        self.queue(number, &MultiplexedRequest::Detach)
+    }
+
+    /// Whether the node has not answered or acknowledged something yet.
+    pub(super) fn is_waiting(&self) -> bool {
+        !self.pending_requests.is_empty() || self.unacked.is_some()
+    }
+
+    /// Records that a session has sent a frame.
+    pub(super) fn note_send(&mut self, stamp: SendStamp) {
+        match &mut self.unacked {
+            Some(unacked) => unacked.last = stamp,
+            None => {
+                self.unacked = Some(UnackedSends { first: stamp, last: stamp });
+                self.schedule_timeout(stamp.at + MIN_SILENCE_TIMEOUT);
+            }
+        }
+    }
+
+    pub(super) fn schedule_timeout(&mut self, at: Instant) {
+        self.next_timeout = Some(self.next_timeout.map_or(at, |earlier| earlier.min(at)));
+    }
+
+    /// Fails the requests whose deadline has passed. Returns whether the node is silent: no datagram has arrived since
+    /// something was sent at least `silence_timeout` ago. `received` is the number of datagrams that have arrived so
+    /// far.
+    ///
+    /// A node can acknowledge a request and then fall silent. So a probe is sent after the silence timeout, shared by
+    /// all pending requests.
+    pub(super) fn handle_timeout(&mut self, now: Instant, received: u64, silence_timeout: Duration) -> bool {
+        let (mut is_silent, mut is_probe_due, mut next_timeout) = (false, false, None);
+        self.pending_requests.retain(|_, pending| {
+            let silent_at = pending.sent_at + silence_timeout;
+            is_silent |= silent_at <= now && pending.received == received;
+            is_probe_due |= silent_at <= now && pending.received != received && pending.deadline > now;
+            let next = [silent_at, pending.deadline].into_iter().filter(|at| *at > now).min();
+            next_timeout = next_timeout.into_iter().chain(next).min();
+            pending.deadline > now
+        });
+        if is_probe_due {
+            for pending in self.pending_requests.values_mut().filter(|pending| pending.received != received) {
+                pending.sent_at = now;
+                pending.received = received;
+            }
+            next_timeout = next_timeout.into_iter().chain([now + silence_timeout]).min();
+            // An error means that the stream has ended, which fails all requests.
+            let _ = self.queue_probe();
+        }
+        if let Some(UnackedSends { first, last }) = self.unacked.take()
+            && let Some(first) = [first, last].into_iter().find(|stamp| stamp.received == received)
+        {
+            let silent_at = first.at + silence_timeout;
+            if silent_at <= now {
+                is_silent = true;
+            } else {
+                self.unacked = Some(UnackedSends { first, last });
+                next_timeout = next_timeout.into_iter().chain([silent_at]).min();
+            }
+        }
+        self.next_timeout = next_timeout;
+        is_silent
+    }
+
+    /// Removes the requests that fail when the node is silent.
+    pub(super) fn take_failed_by_silence(&mut self) -> Vec<PendingRequest> {
+        let all = std::mem::take(&mut self.pending_requests).into_iter();
+        let (failed, waiting): (BTreeMap<_, _>, _) =
+            all.partition(|(_, pending)| pending.on_silence == OnSilence::Fail);
+        self.pending_requests = waiting;
+        failed.into_values().collect()
+    }
+
+    pub(super) fn queue(
+        &mut self,
+        number: u64,
+        request: &MultiplexedRequest<&Request, &SessionRequest>,
+    ) -> Result<(), FrameError> {
+        codec::with_encoded(request, |frame| self.writer.queue_copy(number, frame))?;
+        if let Some(driver) = self.driver.take() {
+            driver.wake();
+        }
+        Ok(())
+    }
+
+    /// Handles a frame. The answer to a pending request goes to its caller, who may have given up. A session's frame is
+    /// returned with its handler, to be delivered outside the lock: the handler may send a request.
+    pub(super) fn received(&mut self, number: u64, frame: Bytes) -> Option<(Arc<dyn StreamHandler>, u64, Bytes)> {
+        if let Some(pending) = self.pending_requests.remove(&number) {
+            let _ = pending.reply_sender.send(codec::decode(&frame).map_err(ReplyError::Malformed));
+            return None;
+        }
+        let HandlerRef { handler, stream } = self.sessions.get(&number)?;
+        Some((handler.upgrade()?, *stream, frame))
+    }
+}

@@ -1,0 +1,129 @@
+//! A client's connection to a node.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::client::connection::client_streams::{ClientStreams, Opening};
+use crate::client::connection::drain::{DrainState, Silence};
+use crate::client::connection::multiplexed::{MultiplexedStream, ReplyError};
+use crate::client::connection::path::Path;
+use crate::client::connection::principal::Principal;
+use crate::client::routing::polled_status::PolledStatus;
+use crate::transport::{FrameError, FrameReader};
+use crate::types::NodeAddr;
+
+/// How often a suspended connection is checked for a sign of life at first. Later, the interval is a share of the time
+/// for which it has been suspended.
+const RESUME_INTERVAL: Duration = Duration::from_millis(10);
+const SHARE_OF_SUSPENSION: u32 = 4;
+
+/// How often a suspended connection is probed. QUIC's own retransmissions back off exponentially.
+const SUSPENDED_PROBE_INTERVAL: Duration = Duration::from_millis(200);
+
+/// A connection to a node, with its multiplexed stream.
+pub(in crate::client) struct NodeConnection {
+    pub(in crate::client) node: NodeAddr,
+    pub(in crate::client) connection: Path,
+    pub(in crate::client) multiplexed: MultiplexedStream,
+    pub(in crate::client) drain: DrainState,
+    pub(in crate::client) polled_status: PolledStatus,
+    client_streams: ClientStreams,
+    /// Waits for the node to announce its shutdown.
+    _shutdown_listener: JoinSet<()>,
+}
+
+/// A multiplexed stream to a node: the connection's own, or that of a client whose requests this node forwards.
+pub(in crate::client) struct StreamHandle {
+    pub(in crate::client) connection: Arc<NodeConnection>,
+    of_client: Option<Opening>,
+}
+
+impl NodeConnection {
+    /// `is_node` is whether this side is a node too. A relayed path lasts until its `offer` ends.
+    pub(in crate::client) async fn open(
+        node: NodeAddr,
+        (connection, offer): (Path, Option<FrameReader>),
+        drain: DrainState,
+        is_node: bool,
+    ) -> Result<Self, FrameError> {
+        let multiplexed = MultiplexedStream::open(&connection, drain.clone(), None).await?;
+        let mut shutdown_listener = JoinSet::new();
+        let (shutting_down, draining) = (connection.clone(), drain.clone());
+        shutdown_listener.spawn(async move {
+            // An error means that the connection is lost, which starts draining too.
+            match offer {
+                Some(mut offer) => drop(offer.next().await),
+                None => drop(shutting_down.told_to_go_away().await),
+            }
+            draining.start();
+        });
+        Ok(Self {
+            node,
+            connection,
+            multiplexed,
+            drain,
+            polled_status: PolledStatus::default(),
+            client_streams: ClientStreams::new(is_node),
+            _shutdown_listener: shutdown_listener,
+        })
+    }
+
+    /// Waits until a silent node is heard again, and resumes the connection. Waits forever if the connection has ended.
+    pub(in crate::client) async fn resumed(&self, silence: Silence) {
+        let heard = || async {
+            // The datagram might be the one that ends the connection.
+            while self.connection.received_datagrams() == silence.received || self.connection.is_closed() {
+                sleep(RESUME_INTERVAL.max(silence.since.elapsed() / SHARE_OF_SUSPENSION)).await;
+            }
+        };
+        while timeout(SUSPENDED_PROBE_INTERVAL, heard()).await.is_err() {
+            self.multiplexed.probe();
+        }
+        self.drain.resume();
+    }
+
+    /// Waits until the connection is drained or suspended. Probes the node whenever nothing has arrived for `interval`,
+    /// because a client that only listens would not notice its silence.
+    pub(in crate::client) async fn unavailable(&self, interval: Duration) {
+        loop {
+            let received = self.connection.received_datagrams();
+            if timeout(interval, self.drain.unavailable()).await.is_ok() {
+                return;
+            }
+            if self.connection.received_datagrams() == received {
+                self.multiplexed.probe();
+            }
+        }
+    }
+
+    /// Returns the multiplexed stream for a forwarded client, or the connection's own.
+    pub(in crate::client) async fn stream(
+        self: Arc<Self>,
+        client: Option<&Arc<Principal>>,
+        deadline: Instant,
+    ) -> Result<StreamHandle, ReplyError> {
+        let of_client = match client {
+            None => None,
+            // Boxed because only nodes forward requests, so that other callers' futures stay small.
+            Some(client) => {
+                Some(Box::pin(self.client_streams.of(client, (&self.connection, &self.drain), deadline)).await?)
+            }
+        };
+        Ok(StreamHandle { connection: self, of_client })
+    }
+}
+
+impl StreamHandle {
+    /// The stream of the connection itself.
+    pub(in crate::client) fn of(connection: Arc<NodeConnection>) -> Self {
+        Self { connection, of_client: None }
+    }
+
+    pub(in crate::client) fn multiplexed(&self) -> &MultiplexedStream {
+        let of_client = self.of_client.as_ref().and_then(|stream| stream.get());
+        of_client.unwrap_or(&self.connection.multiplexed)
+    }
+}

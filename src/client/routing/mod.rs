@@ -1,0 +1,9 @@
+//! Finds where a cluster is, and which of its peers gets the next request.
+
+pub(super) mod attempts;
+pub(super) mod locate;
+pub(super) mod members;
+pub(super) mod peers;
+pub(super) mod polled_status;
+#[cfg(feature = "server")]
+pub(crate) mod survey;

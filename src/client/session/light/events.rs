@@ -1,0 +1,55 @@
+//! Sends the requests about events of a light session. All of them can be retried.
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+use tokio::time::Instant;
+
+use super::{Attempts, CallKind, LightSession, SessionError, TRUST_IN_LEADER, invalid};
+use crate::client::admin::outbound::NO_EVENTS;
+use crate::client::connection::calls::explained;
+use crate::codec;
+use crate::protocol::Reply;
+use crate::protocol::extension::EventsRequest;
+
+impl LightSession {
+    /// Returns a session with the same cluster that prefers no leader, so that consumers spread over the peers.
+    pub(in crate::client) fn for_any_peer(&self) -> Self {
+        Self { client: self.client.clone(), peers: Mutex::new(self.selector()), ..*self }
+    }
+
+    /// Tries one peer after another. `request` gets the milliseconds for which the node may wait: up to `max_wait` at the
+    /// first peer, and zero after a failure, since the next peer must first show that it is up to date.
+    pub(crate) async fn ask_events<T: DeserializeOwned>(
+        &self,
+        request: impl Fn(u64) -> EventsRequest,
+        max_wait: Duration,
+    ) -> Result<T, SessionError> {
+        if self.begins_with_own {
+            self.peers().return_to_first(TRUST_IN_LEADER);
+        }
+        let peer = self.choose()?;
+        let first = if !max_wait.is_zero() && self.client.is_connected(peer.node()) {
+            let times = (self.options.attempt_timeout, max_wait);
+            let wait_ms = max_wait.as_millis().try_into().unwrap_or(u64::MAX);
+            Some(self.client.call_events(&peer, request(wait_ms), times).await)
+        } else {
+            None
+        };
+
+        let request = &request;
+        let attempt = |peer, (timeout, _)| async move {
+            self.client.call_events(&peer, request(0), (timeout, Duration::ZERO)).await
+        };
+        let mut attempts = Attempts::default();
+        match self.run_attempts(attempt, CallKind::Query, (Instant::now(), peer, first), &mut attempts).await {
+            Ok(Reply::Answered { reply: Ok(reply) }) if let Ok(answer) = codec::decode_shared(&reply) => Ok(answer),
+            Ok(_) => Err(invalid("the answer does not belong to the request; this is a bug in zraft".to_owned())),
+            Err(SessionError::Failed(error)) => {
+                Err(SessionError::Failed(explained(error, "a node of the cluster", NO_EVENTS)))
+            }
+            Err(error) => Err(error),
+        }
+    }
+}

@@ -1,0 +1,251 @@
+//! Receives the answers to a live query, failing over from peer to peer.
+
+use std::convert::Infallible;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use crate::client::connection::calls::{explained, node_timeout_ms};
+use crate::client::connection::exchange::Exchange;
+use crate::client::connection::local::{LocalNode, SharedJson};
+use crate::client::routing::attempts::{Reasons, is_too_late, pause_after, reason_of};
+use crate::client::routing::peers::PeerSelector;
+use crate::client::session::light::NO_SERVICES;
+use crate::client::typed::service::live::LiveQuery;
+use crate::client::typed::service::live::mailbox::{Answer, Mailbox};
+use crate::client::typed::service::{Arguments, Prepared};
+use crate::client::{CallError, Client, LightSession, ServiceError, SessionError, SessionOptions};
+use crate::protocol::{HostRefusal, Reply, Request, RequestError};
+use crate::transport::FrameError;
+use crate::types::PeerId;
+
+/// The node is probed if nothing has arrived from it for this long.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Maximum backoff between attempts. The backoff is reset after a peer has served the query for longer than this.
+const MAX_PAUSE: Duration = Duration::from_secs(1);
+
+/// Follows a live query for as long as any peer answers.
+pub(super) struct Follower {
+    query: Arc<LiveQuery>,
+    mailbox: Arc<Mailbox>,
+    call: Arc<Prepared>,
+    peers: PeerSelector,
+    /// The number of failed attempts since a peer last served the query.
+    attempts: u32,
+    /// When the current peer first answered.
+    answering_since: Option<Instant>,
+    /// When the current series of failures began.
+    failing_since: Instant,
+    reasons: Reasons,
+}
+
+/// Why a peer stopped serving the query.
+enum Ended {
+    /// The peer has failed. `is_lost` is set if its node might be down.
+    Failed { is_lost: bool, reason: String },
+    /// The node no longer has the peer, and has named a member.
+    Moved(PeerId),
+    /// An upgrade has changed or removed the function.
+    InterfaceChanged,
+    /// Other peers would refuse too.
+    Refused(ServiceError),
+}
+
+impl Ended {
+    fn by_peer() -> Self {
+        Self::Failed { is_lost: false, reason: "the peer has ended the query".to_owned() }
+    }
+}
+
+impl From<CallError> for Ended {
+    fn from(error: CallError) -> Self {
+        match error {
+            CallError::Lost { source: FrameError::Finished, .. } => Self::by_peer(),
+            error => Self::Failed { is_lost: error.is_loss(), reason: error.to_string() },
+        }
+    }
+}
+
+impl Follower {
+    pub(super) fn new(query: Arc<LiveQuery>, mailbox: Arc<Mailbox>) -> Self {
+        let session = query.service.session();
+        // Any peer can answer, so start at the client's random choice to spread the load.
+        let peers = session.selector();
+        let call = Arc::clone(&query.call);
+        let (answering_since, failing_since, reasons) = (None, Instant::now(), Reasons::default());
+        Self { query, mailbox, call, peers, attempts: 0, answering_since, failing_since, reasons }
+    }
+
+    pub(super) async fn run(mut self, failover_timeout: Duration) {
+        let error = self.follow(failover_timeout).await;
+        self.mailbox.fail(error);
+    }
+
+    /// Follows the query until no peer can serve it, and returns the reason.
+    async fn follow(&mut self, failover_timeout: Duration) -> ServiceError {
+        let mut timeout = self.session().options().request_timeout;
+        loop {
+            let client = self.session().client().clone();
+            let chosen = self.peers.choose_unless_lost(client.losses(), |node| client.take_lost(node));
+            let Some(mut peer) = chosen else { return ServiceError::Session(SessionError::NoPeers) };
+            let began = Instant::now();
+            let SessionOptions { request_timeout, attempt_timeout, retry_pause, .. } = self.session().options();
+            let left = request_timeout.max(timeout).saturating_sub(self.failing_since.elapsed());
+            let Err(ended) = self.ask(&mut peer, attempt_timeout.min(left)).await;
+            if let Some(since) = self.answering_since.take() {
+                self.failing_since = Instant::now();
+                timeout = failover_timeout;
+                self.attempts = if since.elapsed() > MAX_PAUSE { 0 } else { self.attempts };
+            }
+            match ended {
+                Ended::Refused(error) => return error,
+                Ended::InterfaceChanged => {
+                    if let Err(error) = Box::pin(self.prepare_with_refresh(&peer)).await {
+                        return error;
+                    }
+                }
+                Ended::Moved(member) => {
+                    self.peers.failed(&peer);
+                    self.reasons.note(&peer, format!("its cluster is at {member}"), false);
+                    self.peers.learn(vec![member]);
+                }
+                Ended::Failed { is_lost, reason } => {
+                    self.peers.attempt_failed((&peer, began), is_lost);
+                    self.reasons.note(&peer, reason, left < attempt_timeout);
+                }
+            }
+            self.attempts = self.attempts.saturating_add(1);
+            let peers = u32::try_from(self.peers.len()).unwrap_or(u32::MAX);
+            if self.attempts.is_multiple_of(peers) {
+                // The pause leaves time for another attempt.
+                let left = timeout.saturating_sub(self.failing_since.elapsed());
+                sleep(pause_after(self.attempts / peers, retry_pause, MAX_PAUSE).min(left / 2)).await;
+            }
+            if self.failing_since.checked_add(timeout).is_some_and(|deadline| is_too_late(deadline, timeout)) {
+                let after = self.failing_since.elapsed();
+                return ServiceError::Session(SessionError::Timeout { after, last: self.reasons.to_string() });
+            }
+        }
+    }
+
+    /// Receives answers from one peer until it stops serving the query. A peer that is slow to connect is replaced.
+    async fn ask(&mut self, peer: &mut PeerId, timeout: Duration) -> Result<Infallible, Ended> {
+        let client = self.session().client().clone();
+        if let Some(other) = Box::pin(client.connect_or_detour(peer, self.peers.alternatives(peer), timeout)).await? {
+            self.peers.lost_leader();
+            self.reasons.note_detour(&std::mem::replace(peer, other));
+        }
+        if let Some(local) = client.local(peer.node()) {
+            return self.ask_local(&**local, peer, timeout).await;
+        }
+        // Boxed, so that the task of a local query stays small.
+        Box::pin(self.ask_remote(&client, peer, timeout)).await
+    }
+
+    async fn ask_remote(&mut self, client: &Client, peer: &PeerId, timeout: Duration) -> Result<Infallible, Ended> {
+        let timeout_ms = node_timeout_ms(timeout);
+        let request = Request::Live { peer: client.name_of(peer), request: self.call.data.clone(), timeout_ms };
+        // Boxed, so that the task stays small for the hours in which it only waits for answers.
+        let (mut exchange, first) = Box::pin(Exchange::ask(client, peer.node(), &request, timeout)).await?;
+        self.receive(peer, first, None)?;
+        self.peers.succeeded(peer, false);
+        let node = Arc::clone(&exchange.connection);
+        let mut unavailable = pin!(node.unavailable(PROBE_INTERVAL));
+        loop {
+            tokio::select! {
+                reply = exchange.reply() => self.receive(peer, reply?, None)?,
+                () = &mut unavailable => {
+                    // The node is stopping or silent. The other peers are at least as up to date.
+                    let reason = "its node is silent, or stops".to_owned();
+                    return Err(Ended::Failed { is_lost: true, reason });
+                }
+            }
+        }
+    }
+
+    /// Receives the answers of a peer in this process. If it is silent it is merely busy, so it is not probed.
+    async fn ask_local(
+        &mut self,
+        local: &dyn LocalNode,
+        peer: &PeerId,
+        timeout: Duration,
+    ) -> Result<Infallible, Ended> {
+        let beginning =
+            local.live(self.session().client().name_of(peer), self.call.data.clone(), node_timeout_ms(timeout));
+        let begun = Box::pin(tokio::time::timeout(timeout, beginning)).await;
+        let begun = begun.map_err(|_| CallError::Timeout { node: peer.node().clone(), after: timeout })?;
+        let mut answers = begun.map_err(|error| refused(peer, error, self.peers.len() > 1))?;
+        self.peers.succeeded(peer, false);
+        while let Some((reply, json)) = answers.next().await {
+            self.receive(peer, reply, Some(json))?;
+        }
+        Err(Ended::by_peer())
+    }
+
+    fn receive(&mut self, peer: &PeerId, reply: Reply, json: Option<SharedJson>) -> Result<(), Ended> {
+        match reply {
+            Reply::Live { reply: Err(reason), .. }
+                if HostRefusal::decode(&reason) == Some(HostRefusal::InterfaceChanged) =>
+            {
+                Err(Ended::InterfaceChanged)
+            }
+            Reply::Live { index, reply } => {
+                self.answering_since.get_or_insert_with(Instant::now);
+                self.mailbox.put(Answer { index, reply, call: Arc::clone(&self.call), json });
+                Ok(())
+            }
+            Reply::Failed(error) => Err(refused(peer, error, self.peers.len() > 1)),
+            _ => Err(CallError::Mismatched { node: peer.node().clone() }.into()),
+        }
+    }
+
+    /// Encodes the call again with the interface of the peer that rejected it.
+    async fn prepare_with_refresh(&mut self, peer: &PeerId) -> Result<(), ServiceError> {
+        let LiveQuery { service, function, arguments, .. } = &*self.query;
+        match service.refresh_from(peer).await {
+            Ok(interface) => {
+                self.call = Prepared::new(interface, function, &Arguments::Json(arguments))?.into();
+                Ok(())
+            }
+            // The next attempt asks again.
+            Err(error) => {
+                self.reasons.note(peer, error.to_string(), false);
+                Ok(())
+            }
+        }
+    }
+
+    fn session(&self) -> &LightSession {
+        self.query.service.session()
+    }
+}
+
+/// Maps a peer's refusal to its effect on the query.
+fn refused(peer: &PeerId, error: RequestError, has_others: bool) -> Ended {
+    match error {
+        RequestError::Invalid { ref reason }
+            if let Some(refusal) = HostRefusal::decode(reason).filter(|refusal| refusal.ends_live_query()) =>
+        {
+            // For a function that was removed, the new interface yields the error.
+            if refusal.is_about_caller() {
+                Ended::Refused(ServiceError::Refused(reason.clone()))
+            } else {
+                Ended::InterfaceChanged
+            }
+        }
+        RequestError::NoSuchPeer { .. } if has_others => Ended::Failed { is_lost: false, reason: error.to_string() },
+        RequestError::NotLeader { leader: Some(member) } => Ended::Moved(member),
+        RequestError::NotLeader { leader: None }
+        | RequestError::NoLeader
+        | RequestError::Overloaded
+        | RequestError::PeerStopped { .. }
+        | RequestError::Quarantined
+        | RequestError::Stopping => Ended::Failed { is_lost: false, reason: reason_of(&error) },
+        error => {
+            Ended::Refused(ServiceError::Session(SessionError::Failed(explained(error, peer.node(), NO_SERVICES))))
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Live queries: subscriptions to the answer of a query.
+//!
+//! Each has a task that fails over from node to node. The task always reads what the node sends, and keeps only the
+//! newest answer, because unread answers would block other requests on the same connection.
+
+mod follower;
+mod mailbox;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::Value;
+use tokio::task::JoinSet;
+
+use crate::client::typed::service::Prepared;
+use crate::client::{Service, ServiceError};
+use crate::types::Index;
+use follower::Follower;
+use mailbox::{Answer, Mailbox, Update};
+
+/// An answer to a live query.
+#[derive(Clone, Debug, PartialEq)]
+pub struct LiveAnswer {
+    /// The answer reflects the state after this entry.
+    pub index: Index,
+    /// The answer.
+    pub result: Value,
+}
+
+/// The answers to a live query. Dropping it ends the query.
+pub struct Live {
+    query: Arc<LiveQuery>,
+    mailbox: Arc<Mailbox>,
+    /// The task that receives answers. Empty until the first answer is requested, and after a failure.
+    follower: JoinSet<()>,
+    /// How long the query looks for another peer after it has lost one.
+    failover_timeout: Duration,
+}
+
+/// The function and arguments of a live query.
+struct LiveQuery {
+    service: Service,
+    function: String,
+    arguments: Value,
+    /// The call as it was encoded when the query started.
+    call: Arc<Prepared>,
+}
+
+impl Live {
+    pub(super) fn new(service: Service, function: &str, arguments: Value, call: Prepared) -> Self {
+        let failover_timeout = service.session().options().request_timeout;
+        let query = LiveQuery { service, function: function.to_owned(), arguments, call: Arc::new(call) };
+        Self { query: Arc::new(query), mailbox: Arc::default(), follower: JoinSet::new(), failover_timeout }
+    }
+
+    /// Sets how long the query looks for another peer after it has lost one. The first answer still has the session's
+    /// timeout.
+    #[cfg(feature = "server")]
+    pub(crate) fn with_failover_timeout(self, failover_timeout: Duration) -> Self {
+        Self { failover_timeout, ..self }
+    }
+
+    /// Waits for the next answer, which differs from the previous one. The query fails over to another node if
+    /// necessary. If answers change faster than they are read, only the newest is returned. Cancel safe.
+    ///
+    /// # Errors
+    /// [`ServiceError`]. No error ends the query. After [`ServiceError::Returned`] and [`ServiceError::Refused`] the
+    /// next call waits for another answer. After any other error it subscribes again, and also if the function is
+    /// [not for this caller](ServiceError::refusal).
+    pub async fn next(&mut self) -> Result<LiveAnswer, ServiceError> {
+        let Answer { index, reply, call, .. } = self.next_answer().await?;
+        Ok(LiveAnswer { index, result: call.read(&reply.map_err(ServiceError::refused)?)? })
+    }
+
+    /// Like [`next`](Self::next), but returns the answer as JSON text. It is encoded once for all who get it from the
+    /// node in this process.
+    #[cfg(feature = "server")]
+    pub(crate) async fn next_json(&mut self) -> Result<(Index, Arc<str>), ServiceError> {
+        let Answer { index, reply, call, json } = self.next_answer().await?;
+        let json = json.unwrap_or_default();
+        if let Some(text) = json.get() {
+            return Ok((index, Arc::clone(text)));
+        }
+        let result = call.read(&reply.map_err(ServiceError::refused)?)?;
+        Ok((index, Arc::clone(json.get_or_init(|| result.to_string().into()))))
+    }
+
+    async fn next_answer(&mut self) -> Result<Answer, ServiceError> {
+        loop {
+            match self.mailbox.take() {
+                Some(Update::Answer(answer)) => return Ok(answer),
+                Some(Update::Failed(error)) => {
+                    self.follower.shutdown().await;
+                    return Err(error);
+                }
+                None if self.follower.is_empty() => {
+                    let follower = Follower::new(Arc::clone(&self.query), Arc::clone(&self.mailbox));
+                    self.follower.spawn(follower.run(self.failover_timeout));
+                }
+                None => self.mailbox.filled().await,
+            }
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Encodes a call and decodes its reply.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::client::ServiceError;
+use crate::client::typed::service::rust_values;
+use crate::interface::{Call, Function, Interface, ValueError, encode_arguments};
+
+/// An encoded call of a service.
+#[derive(Clone, Debug)]
+pub struct Prepared {
+    /// The bytes to send as a write or a query.
+    pub data: Bytes,
+    interface: Arc<Interface>,
+    /// A function of the interface.
+    name: String,
+}
+
+/// The arguments of a call.
+pub(super) enum Arguments<'a> {
+    Json(&'a Value),
+    /// Serialized from Rust types by serde.
+    Rust(Value),
+}
+
+impl Arguments<'_> {
+    pub(super) fn of_rust(arguments: &impl Serialize) -> Result<Self, ServiceError> {
+        let arguments = serde_json::to_value(arguments).map_err(|error| ServiceError::Arguments(error.to_string()))?;
+        Ok(Self::Rust(arguments))
+    }
+}
+
+impl Prepared {
+    pub(super) fn new(interface: Arc<Interface>, name: &str, arguments: &Arguments<'_>) -> Result<Self, ServiceError> {
+        let function = interface.find(name).ok_or_else(|| ServiceError::NoSuchFunction {
+            name: name.to_owned(),
+            functions: interface.functions.keys().cloned().collect(),
+        })?;
+        let values = match arguments {
+            Arguments::Json(arguments) => function.arguments_from_json(arguments),
+            Arguments::Rust(arguments) => {
+                function.arguments_from_json(&rust_values::arguments(function, arguments.clone()))
+            }
+        };
+        let values = values.map_err(|error| ServiceError::Arguments(format!("{name}: {error}")))?;
+        let arguments = encode_arguments(&values);
+        let call = Call { window: 1, function: name.to_owned(), digest: function.digest(), arguments };
+        Ok(Self { data: call.encode(), interface, name: call.function })
+    }
+
+    fn function(&self) -> &Function {
+        self.interface.find(&self.name).expect("the call was made of it")
+    }
+
+    /// Decodes the reply to the call: the function's result, or null if it returns nothing.
+    ///
+    /// # Errors
+    /// [`ServiceError::Returned`] if the function has returned an error, or [`ServiceError::Malformed`].
+    pub fn read(&self, reply: &Bytes) -> Result<Value, ServiceError> {
+        read_reply(self.function(), reply)
+    }
+
+    /// Like [`read`](Self::read), as a Rust type.
+    ///
+    /// # Errors
+    /// The same as [`read`](Self::read).
+    pub fn read_as<R: DeserializeOwned>(&self, reply: &Bytes) -> Result<R, ServiceError> {
+        let result = rust_values::result(self.function(), self.read(reply)?);
+        serde_json::from_value(result).map_err(|error| ServiceError::Malformed(error.to_string()))
+    }
+}
+
+pub(super) fn read_reply(function: &Function, reply: &Bytes) -> Result<Value, ServiceError> {
+    function.answer_to_json(reply).map_err(malformed)?.map_err(ServiceError::Returned)
+}
+
+pub(super) fn malformed(error: ValueError) -> ServiceError {
+    ServiceError::Malformed(error.to_string())
+}
