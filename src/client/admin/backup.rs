@@ -47,7 +47,7 @@ impl ClusterAdmin {
         // The node gives up slightly earlier than the client, so that its own error still arrives.
         let timeout_ms = timeout.mul_f32(0.9).as_millis().try_into().unwrap_or(u64::MAX);
         let request = Request::Backup { peer: peer.name().to_owned(), timeout_ms };
-        match Exchange::ask(&self.client, node, &request, timeout).await.map_err(SessionError::Call)? {
+        match Exchange::ask(&self.client, node, &request, timeout.into()).await.map_err(SessionError::Call)? {
             (exchange, Reply::BackupFollows) => Ok(BackupDownload(exchange)),
             (_, Reply::Failed(error)) => Err(SessionError::Failed(explained(error, node, NO_BACKUPS))),
             _ => Err(SessionError::Call(CallError::Mismatched { node: node.clone() })),

@@ -97,7 +97,7 @@ impl ClusterAdmin {
         let timeout_ms = timeout.mul_f32(0.9).as_millis().try_into().unwrap_or(u64::MAX);
         let request = Request::ReadData { peer: peer.name().to_owned(), read, timeout_ms };
         let mismatched = || SessionError::Call(CallError::Mismatched { node: node.clone() });
-        match Exchange::ask(&self.client, node, &request, timeout).await.map_err(SessionError::Call)? {
+        match Exchange::ask(&self.client, node, &request, timeout.into()).await.map_err(SessionError::Call)? {
             (exchange, Reply::DataFollows { index, description }) => {
                 let description =
                     description.as_deref().map(Description::parse).transpose().map_err(|_| mismatched())?;

@@ -5,6 +5,7 @@
 
 use std::fmt;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -13,9 +14,11 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::client::Client;
 use crate::client::connection::drain::silence_timeout;
-use crate::client::connection::multiplexed::{OnSilence, ReplyError, ReplyFuture};
+use crate::client::connection::exchange::Exchange;
+use crate::client::connection::multiplexed::{Asking, OnSilence, ReplyError, ReplyFuture};
 use crate::client::connection::node_connection::{NodeConnection, StreamHandle};
 use crate::client::connection::path::Path;
+use crate::client::connection::timeout::Timeout;
 use crate::codec::{self, DecodeError};
 use crate::protocol::extension::{EventsRequest, ExtensionRequest, Wire, WireRequest};
 use crate::protocol::{MAX_FRAME_BYTES, NodeRefusal, Reply, Request, RequestError};
@@ -129,7 +132,7 @@ impl Client {
         if let Some(local) = self.local(node) {
             local.call(request.clone(), timeout).await
         } else if request.may_be_multiplexed() {
-            self.ask(node, request, timeout, OnSilence::Wait).await?.await
+            self.ask(node, request, timeout.into(), OnSilence::Wait).await?.await
         } else {
             self.call_with_body(node, request, &Bytes::new(), timeout).await
         }
@@ -141,13 +144,13 @@ impl Client {
         &self,
         node: &NodeAddr,
         request: &Request,
-        timeout: Duration,
+        timeout: Timeout,
         on_silence: OnSilence,
     ) -> Result<CallFuture, CallError> {
-        let stream = self.stream(node, timeout).await?;
-        match stream.multiplexed().ask(request, Instant::now() + timeout, on_silence).await {
-            Ok(reply) => Ok(CallFuture { stream, reply, timeout }),
-            Err(error) => Err(error.into_call_error(node, timeout)),
+        let stream = self.stream(node, timeout.idle).await?;
+        match stream.multiplexed().ask(request, timeout, on_silence).await {
+            Ok(reply) => Ok(CallFuture { stream, reply, timeout: timeout.idle }),
+            Err(error) => Err(error.into_call_error(node, timeout.idle)),
         }
     }
 
@@ -157,13 +160,15 @@ impl Client {
         &self,
         node: &NodeAddr,
         request: &Request,
-        (now, timeout): (Instant, Duration),
+        now: Instant,
+        timeout: Timeout,
         on_silence: OnSilence,
     ) -> Option<CallFuture> {
         let stream = self.ready_stream(node).filter(|_| request.may_be_multiplexed())?;
         let permit = stream.multiplexed().try_permit()?;
-        let reply = stream.multiplexed().ask_with(permit, request, (now, now + timeout), on_silence).ok()?;
-        Some(CallFuture { stream, reply, timeout })
+        let asking = Asking { asked_at: now, sent_at: now, timeout, on_silence };
+        let reply = stream.multiplexed().ask_with(permit, request, asking).ok()?;
+        Some(CallFuture { stream, reply, timeout: timeout.idle })
     }
 
     /// Sends a request and its body on a stream of their own, and waits for the answer. If nothing arrives from the
@@ -198,24 +203,25 @@ impl Client {
         &self,
         peer: &PeerId,
         request: EventsRequest,
-        (timeout, wait): (Duration, Duration),
+        timeout: Timeout,
+        wait: Duration,
     ) -> Result<Reply, CallError> {
-        let (node, name, timeout_ms) = (peer.node(), self.name_of(peer), node_timeout_ms(timeout));
-        let late = |_| CallError::Timeout { node: node.clone(), after: timeout + wait };
+        let node = peer.node();
+        let name = self.name_of(peer);
+        let timeout_ms = node_timeout_ms(timeout.idle);
+        let with_wait = Timeout { idle: timeout.idle + wait, total: timeout.total.saturating_add(wait) };
         if let Some(local) = self.local(node) {
-            return tokio::time::timeout(timeout + wait, local.events(name, request, timeout_ms)).await.map_err(late);
+            let answer = tokio::time::timeout(with_wait.idle, local.events(name, request, timeout_ms)).await;
+            return answer.map_err(|_| CallError::Timeout { node: node.clone(), after: with_wait.idle });
         }
 
         let principal = self.on_behalf_of.as_ref().map(|it| (it.identity.clone(), it.claims.clone()));
         let request =
             WireRequest::from(ExtensionRequest::Events { peer: name, principal, request, timeout_ms }).encode();
-        let connection = self.node_connection(node, timeout).await?;
-        let exchange = async {
-            let exchanged = self.exchange(&connection.connection, &request, &Bytes::new()).await;
-            exchanged.map_err(|error| error.into_call_error(node, timeout))
-        };
-        let answer = connection.while_available(PROBE_INTERVAL, exchange);
-        tokio::time::timeout(timeout + wait, answer).await.map_err(late)?
+        let connection = self.node_connection(node, timeout.idle).await?;
+        let asking = Exchange::first_reply(Exchange::on(Arc::clone(&connection), &request), node, with_wait);
+        let (_, reply) = connection.while_available(PROBE_INTERVAL, asking).await?;
+        Ok(reply)
     }
 
     pub(in crate::client) fn encode_wire(&self, request: &WireRequest) -> Result<Vec<u8>, RequestError> {

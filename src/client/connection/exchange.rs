@@ -4,8 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::time::{Instant, timeout_at};
 
 use crate::client::connection::node_connection::NodeConnection;
+use crate::client::connection::timeout::Timeout;
 use crate::client::{CallError, Client};
 use crate::codec;
 use crate::protocol::{MAX_FRAME_BYTES, Reply, Request};
@@ -27,15 +29,32 @@ impl Exchange {
         client: &Client,
         node: &NodeAddr,
         request: &Request,
-        timeout: Duration,
+        timeout: Timeout,
     ) -> Result<(Self, Reply), CallError> {
-        let asked = tokio::time::timeout(timeout, async {
-            let mut exchange = Self::begin(client, node, request, timeout).await?;
-            exchange.writer.finish();
-            let reply = exchange.reply().await?;
-            Ok((exchange, reply))
-        });
-        asked.await.unwrap_or_else(|_| Err(CallError::Timeout { node: node.clone(), after: timeout }))
+        Self::first_reply(Self::begin(client, node, request, timeout.idle), node, timeout).await
+    }
+
+    /// Waits until the request is sent, and for the first frame of the answer. Each byte of that counts as progress.
+    pub(in crate::client) async fn first_reply(
+        sending: impl Future<Output = Result<Self, CallError>>,
+        node: &NodeAddr,
+        timeout: Timeout,
+    ) -> Result<(Self, Reply), CallError> {
+        let began = Instant::now();
+        let late = || CallError::Timeout { node: node.clone(), after: timeout.idle };
+        let mut expiry = timeout.expiry(began, None);
+        let mut exchange = timeout_at(expiry, sending).await.map_err(|_| late())??;
+        exchange.writer.finish();
+
+        loop {
+            if let Ok(reply) = timeout_at(expiry, exchange.reply()).await {
+                return Ok((exchange, reply?));
+            }
+            expiry = timeout.expiry(began, exchange.reader.progress_at());
+            if expiry <= Instant::now() {
+                return Err(late());
+            }
+        }
     }
 
     pub(in crate::client) async fn begin(
@@ -64,7 +83,7 @@ impl Exchange {
     /// Reads the next frame as a reply. Cancel safe.
     pub(in crate::client) async fn reply(&mut self) -> Result<Reply, CallError> {
         let frame = self.frame().await?.ok_or_else(|| self.lost(FrameError::Finished))?;
-        codec::decode(&frame).map_err(|source| CallError::Malformed { node: self.node.clone(), source })
+        codec::decode_shared(&frame).map_err(|source| CallError::Malformed { node: self.node.clone(), source })
     }
 
     pub(in crate::client) fn lost(&self, source: FrameError) -> CallError {

@@ -11,6 +11,7 @@ pub(super) mod node_connection;
 pub(super) mod path;
 pub(super) mod pool;
 pub(super) mod principal;
+pub(super) mod timeout;
 #[cfg(feature = "server")]
 pub(crate) mod upstream;
 

@@ -65,6 +65,9 @@ async fn answer_multiplexed(connection: &Connection, reader: FrameReader, writer
     // The number of a request that is answered after the next one.
     let mut later = None;
     while let Ok(Some((number, frame))) = reader.next().await {
+        if frame.is_empty() {
+            continue;
+        }
         let request = match codec::decode(&frame).unwrap() {
             MultiplexedRequest::<Request>::Request(Request::Query { request, .. }) => request,
             // Sessions in these tests begin with a query in place of `Request::Session`.
@@ -186,7 +189,7 @@ async fn the_connection_to_a_node_that_has_paused_is_used_again() {
     let before = Arc::downgrade(&client.node_connection(&node, TIMEOUT).await.unwrap());
 
     is_cut.store(true, Ordering::SeqCst);
-    client.ask(&node, &query("a"), TIMEOUT, OnSilence::Fail).await.unwrap().await.unwrap_err();
+    client.ask(&node, &query("a"), TIMEOUT.into(), OnSilence::Fail).await.unwrap().await.unwrap_err();
     assert!(client.take_lost(&node));
     let unsent = client.call(&node, &query("b"), Duration::from_millis(20)).await.unwrap_err();
     assert!(!unsent.may_have_arrived(), "nothing is sent to a silent node: {unsent}");
@@ -217,7 +220,7 @@ async fn a_retryable_request_fails_when_its_node_freezes_after_receiving_it() {
     let (client, node, address, _) = client_and_node(Some(advertised));
     let is_cut = Arc::new(AtomicBool::new(false));
     tokio::spawn(proxy(front, address, Arc::clone(&is_cut)));
-    let call = client.ask(&node, &query("never"), TIMEOUT, OnSilence::Fail).await.unwrap();
+    let call = client.ask(&node, &query("never"), TIMEOUT.into(), OnSilence::Fail).await.unwrap();
     // The answer to a later request shows that the node has received the one before.
     client.call(&node, &query("a"), TIMEOUT).await.unwrap();
     is_cut.store(true, Ordering::SeqCst);
@@ -304,7 +307,7 @@ async fn a_node_that_shuts_down_is_skipped_and_answers_pending_requests() {
 async fn a_request_is_sent_at_once_only_on_a_usable_stream_of_its_own_client_that_has_room() {
     let (client, node, ..) = client_and_node(None);
     let try_ask =
-        |client: &Client, text| client.try_ask(&node, &query(text), (Instant::now(), TIMEOUT), OnSilence::Wait);
+        |client: &Client, text| client.try_ask(&node, &query(text), Instant::now(), TIMEOUT.into(), OnSilence::Wait);
     assert!(try_ask(&client, "a").is_none(), "there is no connection");
     client.call(&node, &query("a"), TIMEOUT).await.unwrap();
     assert_eq!(try_ask(&client, "b").unwrap().await.unwrap(), Reply::Answered { reply: Ok("b".into()) });

@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout_at};
 use super::budget::{Charge, MemoryBudget};
 use crate::transport::error::ConnectionLost;
 
-/// How long the rest of a frame may take to arrive after its first byte.
+/// How long the sender may pause within a frame.
 const FRAME_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Maximum number of chunks read from the stream in one call. Each is at most a packet.
@@ -50,8 +50,8 @@ pub enum FrameError {
         /// The application's code for the reason.
         code: u64,
     },
-    /// The sender began a frame and did not complete it in time.
-    #[error("the sender began a frame and did not complete it in {after:?}")]
+    /// The sender began a frame, and then paused for too long.
+    #[error("the sender began a frame, and then sent nothing for {after:?}")]
     Stalled {
         /// The timeout.
         after: Duration,
@@ -99,7 +99,8 @@ pub struct FrameReader {
     stream: RecvStream,
     max_bytes: usize,
     buffer: BytesMut,
-    begun: Option<Instant>,
+    /// Since when the reader has waited for more bytes of an incomplete frame.
+    waiting_since: Option<Instant>,
     charge: Option<Charge>,
 }
 
@@ -107,7 +108,7 @@ impl FrameReader {
     /// Reads frames of at most `max_bytes` from `stream`. The length field is not counted.
     #[must_use]
     pub fn new(stream: RecvStream, max_bytes: usize) -> Self {
-        Self { stream, max_bytes, buffer: BytesMut::new(), begun: None, charge: None }
+        Self { stream, max_bytes, buffer: BytesMut::new(), waiting_since: None, charge: None }
     }
 
     /// Charges received bytes to a budget, until [`FrameReader::dealt_with`] is called or the reader is dropped.
@@ -136,7 +137,7 @@ impl FrameReader {
     }
 
     /// Reads the next frame. Returns `None` when the sender has finished the stream after a complete frame. Waits
-    /// without limit for a frame to begin, but not for it to be completed. Cancel safe: no data is lost if it is
+    /// without limit for a frame to begin, but not for it to continue. Cancel safe: no data is lost if it is
     /// dropped while waiting.
     ///
     /// # Errors
@@ -144,7 +145,6 @@ impl FrameReader {
     pub async fn next(&mut self) -> Result<Option<Bytes>, FrameError> {
         loop {
             if let Some(frame) = self.take()? {
-                self.begun = None;
                 return Ok(Some(frame));
             }
             if !self.fill().await? {
@@ -158,7 +158,12 @@ impl FrameReader {
     /// # Errors
     /// [`FrameError::TooLarge`]. The stream cannot be used afterwards.
     pub fn arrived(&mut self) -> Result<Option<Bytes>, FrameError> {
-        self.take().inspect(|frame| self.begun = self.begun.filter(|_| frame.is_none()))
+        self.take()
+    }
+
+    /// When the last bytes of an incomplete frame were read, if [`next`](Self::next) has waited for more since.
+    pub(crate) fn progress_at(&self) -> Option<Instant> {
+        self.waiting_since
     }
 
     /// Returns the next frame, if the buffer holds all of it.
@@ -182,10 +187,12 @@ impl FrameReader {
         let count = if self.buffer.is_empty() {
             self.stream.read_chunks(&mut chunks).await?
         } else {
-            let deadline = *self.begun.get_or_insert_with(Instant::now) + FRAME_TIMEOUT;
+            let deadline = *self.waiting_since.get_or_insert_with(Instant::now) + FRAME_TIMEOUT;
             let read = timeout_at(deadline, self.stream.read_chunks(&mut chunks)).await;
             read.map_err(|_| FrameError::Stalled { after: FRAME_TIMEOUT })??
         };
+        self.waiting_since = None;
+
         let Some(count) = count else { return Ok(false) };
         let bytes = chunks[..count].iter().map(Bytes::len).sum();
         if self.charge.as_mut().is_some_and(|charge| !charge.add(bytes)) {

@@ -14,6 +14,8 @@ const FRAGMENT_BYTES: usize = 16 << 10;
 const HEADER_BYTES: usize = 8;
 /// The overhead of an incomplete frame, beyond its bytes.
 const PART_OVERHEAD_BYTES: usize = 128;
+/// The number of the frames that ask for [receipts](MultiplexedWriter::with_receipts). No sequence ever reaches it.
+const RECEIPT_NUMBER: u64 = u64::MAX >> 1;
 
 /// Writes numbered frames.
 #[derive(Debug)]
@@ -23,6 +25,7 @@ pub struct MultiplexedWriter {
     /// The long frames that are being sent, in the order of their turns.
     long: VecDeque<LongFrames>,
     long_bytes: usize,
+    asks_for_receipts: bool,
 }
 
 /// The waiting frames of one number, the first of which is long.
@@ -49,7 +52,14 @@ impl MultiplexedWriter {
             max_bytes,
             long: VecDeque::new(),
             long_bytes: 0,
+            asks_for_receipts: false,
         }
+    }
+
+    /// Puts an empty frame between the fragments of long frames. A node answers each at once, which shows the sender that
+    /// a long frame is still arriving. QUIC knows that too, but quinn does not report it.
+    pub(crate) fn with_receipts(self) -> Self {
+        Self { asks_for_receipts: true, ..self }
     }
 
     /// Queues a frame for [`MultiplexedWriter::flush`]. A short frame is copied.
@@ -153,6 +163,9 @@ impl MultiplexedWriter {
         self.long_bytes -= fragment.len();
         let header = number << 1 | u64::from(has_more);
         self.frames.queue_in_two(&header.to_le_bytes(), &fragment)?;
+        if has_more && self.asks_for_receipts {
+            self.queue_whole(RECEIPT_NUMBER, &[])?;
+        }
         if !parts.is_empty() {
             self.long.push_back(LongFrames { number, parts });
         }
@@ -198,6 +211,15 @@ impl MultiplexedReader {
             if let Some(whole) = self.take(frame)? {
                 return Ok(Some(whole));
             }
+        }
+    }
+
+    /// Like [`next`](Self::next), but also returns after a fragment, with `None`. The stream must stay open.
+    pub(crate) async fn next_fragment(&mut self) -> Result<Option<(u64, Bytes)>, FrameError> {
+        match self.frames.next().await? {
+            Some(fragment) => self.take(fragment),
+            None if self.incomplete.is_empty() => Err(FrameError::Finished),
+            None => Err(FrameError::Truncated),
         }
     }
 

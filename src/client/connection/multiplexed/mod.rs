@@ -6,10 +6,13 @@
 //! all arrives within the [silence timeout](silence_timeout) after something was sent to it. New requests then go to
 //! other nodes long before a request times out. Pending requests keep waiting, since the node might only have paused.
 //! If its process [has ended](ProcessWatch), they fail immediately.
+//!
+//! On a slow link, a request or its answer can wait behind much data. So whatever arrives on the stream counts as
+//! *progress* for all of them, and extends their [timeouts](Timeout). That hides no failure: a node that still serves the
+//! stream also refuses each request whose own time is up.
 
 mod state;
 
-use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -19,12 +22,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, Sleep, sleep_until, timeout_at};
+use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::client::connection::drain::{BUSY_SILENCE_TIMEOUT, DrainState, silence_timeout};
 use crate::client::connection::multiplexed::state::{PendingRequest, SendStamp, StreamState};
 use crate::client::connection::path::Path;
 use crate::client::connection::principal::Principal;
+use crate::client::connection::timeout::Timeout;
 use crate::codec::{self, DecodeError};
 use crate::protocol::{
     MAX_FRAME_BYTES, MAX_MULTIPLEXED_REQUESTS, MultiplexedRequest, Reply, Request, RequestError, SessionEvent,
@@ -66,6 +70,15 @@ pub(in crate::client) enum OnSilence {
     Wait,
     /// It fails, so that its caller can ask another node.
     Fail,
+}
+
+/// How a request waits for its answer.
+pub(in crate::client) struct Asking {
+    /// When its timeout began.
+    pub(in crate::client) asked_at: Instant,
+    pub(in crate::client) sent_at: Instant,
+    pub(in crate::client) timeout: Timeout,
+    pub(in crate::client) on_silence: OnSilence,
 }
 
 /// Why a stream has ended.
@@ -163,19 +176,9 @@ impl MultiplexedStream {
             Some(client) => client.wrap(Request::Numbered),
         };
         writer.write(&codec::encode(&request)).await?;
-        let writer = MultiplexedWriter::over(writer, MAX_FRAME_BYTES);
+        let state = StreamState::new(MultiplexedWriter::over(writer, MAX_FRAME_BYTES).with_receipts());
         let reader = FrameReader::new(recv, MAX_FRAME_BYTES);
-        let (pending_requests, sessions) = (BTreeMap::new(), BTreeMap::new());
-        let state = StreamState {
-            writer,
-            driver: None,
-            pending_requests,
-            sessions,
-            unacked: None,
-            next_timeout: None,
-            next: 0,
-            failure: None,
-        };
+
         let shared = Arc::new(StreamInner {
             connection: Connection::clone(path),
             drain,
@@ -201,18 +204,20 @@ impl MultiplexedStream {
     }
 
     /// Sends a request, once fewer than [`MAX_MULTIPLEXED_REQUESTS`] are unanswered. The returned future waits for the
-    /// answer until the deadline.
+    /// answer for the rest of the timeout.
     pub(in crate::client) async fn ask(
         &self,
         request: &Request,
-        deadline: Instant,
+        timeout: Timeout,
         on_silence: OnSilence,
     ) -> Result<ReplyFuture, ReplyError> {
+        let asked_at = Instant::now();
         let permit = match self.try_permit() {
             Some(permit) => permit,
-            None => self.shared.permit_until(deadline).await.ok_or(ReplyError::Timeout)?,
+            // Boxed because few requests wait here, and the others' futures stay small.
+            None => Box::pin(self.shared.permit_within(timeout)).await.ok_or(ReplyError::Timeout)?,
         };
-        self.ask_with(permit, request, (Instant::now(), deadline), on_silence)
+        self.ask_with(permit, request, Asking { asked_at, sent_at: Instant::now(), timeout, on_silence })
     }
 
     /// Acquires a permit for a request, unless [`MAX_MULTIPLEXED_REQUESTS`] are unanswered.
@@ -225,12 +230,11 @@ impl MultiplexedStream {
         &self,
         permit: OwnedSemaphorePermit,
         request: &Request,
-        (now, deadline): (Instant, Instant),
-        on_silence: OnSilence,
+        Asking { asked_at, sent_at, timeout, on_silence }: Asking,
     ) -> Result<ReplyFuture, ReplyError> {
         let (reply_sender, answer) = oneshot::channel();
         let received = self.shared.connection.received_datagrams();
-        let pending = PendingRequest { reply_sender, sent_at: now, deadline, received, on_silence };
+        let pending = PendingRequest { reply_sender, sent_at, received, asked_at, timeout, on_silence };
         let number = self.shared.state().ask(request, pending)?;
         self.shared.asked.notify_one();
         Ok(ReplyFuture { shared: Arc::clone(&self.shared), number, answer, _permit: permit })
@@ -293,6 +297,11 @@ impl SessionStream {
         async move { shared.room().await }
     }
 
+    /// When anything last arrived on the whole stream.
+    pub(in crate::client) fn progress_at(&self) -> Option<Instant> {
+        self.shared.state().progress_at
+    }
+
     /// Queues a request. Call it only if the queue [has room](Self::has_room).
     pub(in crate::client) fn send(&self, request: &SessionRequest, now: Instant) {
         let mut state = self.shared.state();
@@ -319,9 +328,10 @@ impl StreamInner {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn permit_until(&self, deadline: Instant) -> Option<OwnedSemaphorePermit> {
-        let permit = Box::pin(timeout_at(deadline, Arc::clone(&self.request_permits).acquire_owned()));
-        permit.await.ok().map(|permit| permit.expect("the semaphore is never closed"))
+    async fn permit_within(&self, timeout: Timeout) -> Option<OwnedSemaphorePermit> {
+        let acquiring = Arc::clone(&self.request_permits).acquire_owned();
+        let permit = timeout.run(|| self.state().progress_at, acquiring).await?;
+        Some(permit.expect("the semaphore is never closed"))
     }
 
     fn has_room(&self) -> bool {
@@ -347,23 +357,28 @@ impl StreamInner {
         }
         let mut reader = MultiplexedReader::over(reader, MAX_FRAME_BYTES);
         loop {
-            let mut next_frame = tokio::select! {
-                frame = reader.next() => frame.and_then(|frame| frame.ok_or(FrameError::Finished)).map(Some),
-                error = poll_fn(|context| self.poll_work(context, timer.as_mut())) => return error.into(),
+            let read = tokio::select! {
+                read = reader.next_fragment() => read,
+                error = poll_fn(|context| self.poll_work(context, timer.as_mut())) => Err(error),
             };
-            if matches!(next_frame, Ok(Some(_))) {
-                self.drain.node().note_answer();
-            }
-            // Frames that arrived together are handled without waiting in between.
-            loop {
-                match next_frame {
-                    Ok(Some((number, frame))) => self.handle_frame(number, frame),
-                    Ok(None) => break,
-                    Err(error) => return error.into(),
-                }
-                next_frame = reader.arrived();
+            if let Err(error) = read.and_then(|first| self.handle_frames(first, &mut reader)) {
+                return error.into();
             }
         }
+    }
+
+    /// Handles the frame that a fragment has completed, if any, and all that have arrived together with it.
+    fn handle_frames(&self, first: Option<(u64, Bytes)>, reader: &mut MultiplexedReader) -> Result<(), FrameError> {
+        self.drain.node().note_answer();
+        self.state().progress_at = Some(Instant::now());
+
+        if let Some((number, frame)) = first {
+            self.handle_frame(number, frame);
+        }
+        while let Some((number, frame)) = reader.arrived()? {
+            self.handle_frame(number, frame);
+        }
+        Ok(())
     }
 
     /// Waits for the first frame on the stream of a client: an empty one, or a refusal.

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use crate::client::connection::drain::MIN_SILENCE_TIMEOUT;
 use crate::client::connection::multiplexed::{HandlerRef, OnSilence, ReplyError, StreamEnd, StreamHandler};
+use crate::client::connection::timeout::Timeout;
 use crate::codec;
 use crate::protocol::{MultiplexedRequest, Reply, Request, SessionRequest};
 use crate::transport::{FrameError, MultiplexedWriter};
@@ -27,6 +28,8 @@ pub(super) struct StreamState {
     pub(super) unacked: Option<UnackedSends>,
     /// When the shared timer must fire. A timer for each call would take a large part of the call's cost.
     pub(super) next_timeout: Option<Instant>,
+    /// When the last frame or fragment arrived.
+    pub(super) progress_at: Option<Instant>,
     /// The next request's number.
     pub(super) next: u64,
     /// Why the stream has ended, if it has.
@@ -35,13 +38,15 @@ pub(super) struct StreamState {
 
 /// An unanswered request.
 pub(super) struct PendingRequest {
-    /// Dropped at the deadline, which fails the waiting future with a timeout.
+    /// Dropped when the time is up, which fails the waiting future with a timeout.
     pub(super) reply_sender: oneshot::Sender<Result<Reply, ReplyError>>,
     /// When the request was sent, or the last probe for it.
     pub(super) sent_at: Instant,
-    pub(super) deadline: Instant,
     /// How many datagrams had arrived from the node by then.
     pub(super) received: u64,
+    /// When the timeout began.
+    pub(super) asked_at: Instant,
+    pub(super) timeout: Timeout,
     pub(super) on_silence: OnSilence,
 }
 
@@ -59,6 +64,20 @@ pub(super) struct SendStamp {
 }
 
 impl StreamState {
+    pub(super) fn new(writer: MultiplexedWriter) -> Self {
+        Self {
+            writer,
+            driver: None,
+            pending_requests: BTreeMap::new(),
+            sessions: BTreeMap::new(),
+            unacked: None,
+            next_timeout: None,
+            progress_at: None,
+            next: 0,
+            failure: None,
+        }
+    }
+
     /// Queues a request under a new number.
     pub(super) fn begin(&mut self, request: &Request) -> Result<u64, StreamEnd> {
         if let Some(error) = &self.failure {
@@ -73,7 +92,7 @@ impl StreamState {
     /// Queues a request that expects an answer.
     pub(super) fn ask(&mut self, request: &Request, pending: PendingRequest) -> Result<u64, StreamEnd> {
         let number = self.begin(request)?;
-        self.schedule_timeout(pending.deadline.min(pending.sent_at + MIN_SILENCE_TIMEOUT));
+        self.schedule_timeout(pending.asked_at + pending.timeout.idle.min(MIN_SILENCE_TIMEOUT));
         self.pending_requests.insert(number, pending);
         Ok(number)
     }
@@ -105,21 +124,24 @@ impl StreamState {
         self.next_timeout = Some(self.next_timeout.map_or(at, |earlier| earlier.min(at)));
     }
 
-    /// Fails the requests whose deadline has passed. Returns whether the node is silent: no datagram has arrived since
+    /// Fails the requests whose time is up. Returns whether the node is silent: no datagram has arrived since
     /// something was sent at least `silence_timeout` ago. `received` is the number of datagrams that have arrived so
     /// far.
     ///
     /// A node can acknowledge a request and then fall silent. So a probe is sent after the silence timeout, shared by
     /// all pending requests.
     pub(super) fn handle_timeout(&mut self, now: Instant, received: u64, silence_timeout: Duration) -> bool {
-        let (mut is_silent, mut is_probe_due, mut next_timeout) = (false, false, None);
+        let mut is_silent = false;
+        let mut is_probe_due = false;
+        let mut next_timeout = None;
         self.pending_requests.retain(|_, pending| {
+            let expiry = pending.timeout.expiry(pending.asked_at, self.progress_at);
             let silent_at = pending.sent_at + silence_timeout;
             is_silent |= silent_at <= now && pending.received == received;
-            is_probe_due |= silent_at <= now && pending.received != received && pending.deadline > now;
-            let next = [silent_at, pending.deadline].into_iter().filter(|at| *at > now).min();
+            is_probe_due |= silent_at <= now && pending.received != received && expiry > now;
+            let next = [silent_at, expiry].into_iter().filter(|at| *at > now).min();
             next_timeout = next_timeout.into_iter().chain(next).min();
-            pending.deadline > now
+            expiry > now
         });
         if is_probe_due {
             for pending in self.pending_requests.values_mut().filter(|pending| pending.received != received) {

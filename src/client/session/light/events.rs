@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use super::{Attempts, CallKind, LightSession, SessionError, TRUST_IN_LEADER, invalid};
 use crate::client::admin::outbound::NO_EVENTS;
 use crate::client::connection::calls::explained;
+use crate::client::connection::timeout::Timeout;
 use crate::codec;
 use crate::protocol::Reply;
 use crate::protocol::extension::EventsRequest;
@@ -31,16 +32,17 @@ impl LightSession {
         }
         let peer = self.choose()?;
         let first = if !max_wait.is_zero() && self.client.is_connected(peer.node()) {
-            let times = (self.options.attempt_timeout, max_wait);
+            let timeout = Timeout { idle: self.options.attempt_timeout, total: self.options.request_timeout };
             let wait_ms = max_wait.as_millis().try_into().unwrap_or(u64::MAX);
-            Some(self.client.call_events(&peer, request(wait_ms), times).await)
+            Some(self.client.call_events(&peer, request(wait_ms), timeout, max_wait).await)
         } else {
             None
         };
 
         let request = &request;
-        let attempt = |peer, (timeout, _)| async move {
-            self.client.call_events(&peer, request(0), (timeout, Duration::ZERO)).await
+        let attempt = |peer, (idle, deadline): (Duration, Instant)| async move {
+            let timeout = Timeout { idle, total: deadline.saturating_duration_since(Instant::now()) };
+            self.client.call_events(&peer, request(0), timeout, Duration::ZERO).await
         };
         let mut attempts = Attempts::default();
         match self.run_attempts(attempt, CallKind::Query, (Instant::now(), peer, first), &mut attempts).await {

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use crate::client::connection::calls::{explained, node_timeout_ms};
 use crate::client::connection::multiplexed::OnSilence;
+use crate::client::connection::timeout::Timeout;
 use crate::client::routing::attempts::{Reasons, is_too_late, reason_of};
 use crate::client::routing::peers::PeerSelector;
 use crate::client::{CallError, Client};
@@ -348,7 +349,8 @@ impl LightSession {
         let result = match self.client.local(peer.node()) {
             Some(local) => Some(local.call(first(), timeout).await),
             None => {
-                let call = self.client.try_ask(peer.node(), &first(), (started, timeout), kind.on_silence());
+                let timeout = Timeout { idle: timeout, total: request_timeout };
+                let call = self.client.try_ask(peer.node(), &first(), started, timeout, kind.on_silence());
                 match call {
                     Some(call) => Some(call.await),
                     None => None,
@@ -474,6 +476,7 @@ impl LightSession {
         }
         let request = &request(&peer, node_timeout_ms(timeout));
         if is_remote && request.may_be_multiplexed() {
+            let timeout = Timeout { idle: timeout, total: deadline.saturating_duration_since(Instant::now()) };
             self.client.ask(peer.node(), request, timeout, kind.on_silence()).await?.await
         } else {
             // Boxed because it is rare and large.

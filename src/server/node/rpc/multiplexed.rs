@@ -136,6 +136,11 @@ impl<'a> MultiplexedServer<'a> {
     fn receive(&mut self, number: u64, frame: &Bytes) -> Result<(), FrameError> {
         self.drain_guard.get_or_insert_with(|| self.listener.drain.request());
         let session = self.sessions.get(&number).copied();
+        // The client asks for a receipt. Nodes before version 0.4.0 refuse the frame, which serves as one too.
+        if frame.is_empty() && session.is_none() {
+            return self.writer.queue_copy(number, &[]);
+        }
+
         let event = match (codec::decode_shared(frame), session) {
             (Ok(MultiplexedRequest::Request(Request::Session { .. })), Some(_)) => {
                 let reason = format!("the client has given the number {number} to two sessions");

@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep};
 use crate::client::connection::calls::{explained, node_timeout_ms};
 use crate::client::connection::exchange::Exchange;
 use crate::client::connection::local::{LocalNode, SharedJson};
+use crate::client::connection::timeout::Timeout;
 use crate::client::routing::attempts::{Reasons, is_too_late, pause_after, reason_of};
 use crate::client::routing::peers::PeerSelector;
 use crate::client::session::light::NO_SERVICES;
@@ -94,7 +95,7 @@ impl Follower {
             let began = Instant::now();
             let SessionOptions { request_timeout, attempt_timeout, retry_pause, .. } = self.session().options();
             let left = request_timeout.max(timeout).saturating_sub(self.failing_since.elapsed());
-            let Err(ended) = self.ask(&mut peer, attempt_timeout.min(left)).await;
+            let Err(ended) = self.ask(&mut peer, Timeout { idle: attempt_timeout.min(left), total: left }).await;
             if let Some(since) = self.answering_since.take() {
                 self.failing_since = Instant::now();
                 timeout = failover_timeout;
@@ -132,21 +133,23 @@ impl Follower {
     }
 
     /// Receives answers from one peer until it stops serving the query. A peer that is slow to connect is replaced.
-    async fn ask(&mut self, peer: &mut PeerId, timeout: Duration) -> Result<Infallible, Ended> {
+    async fn ask(&mut self, peer: &mut PeerId, timeout: Timeout) -> Result<Infallible, Ended> {
         let client = self.session().client().clone();
-        if let Some(other) = Box::pin(client.connect_or_detour(peer, self.peers.alternatives(peer), timeout)).await? {
+        if let Some(other) =
+            Box::pin(client.connect_or_detour(peer, self.peers.alternatives(peer), timeout.idle)).await?
+        {
             self.peers.lost_leader();
             self.reasons.note_detour(&std::mem::replace(peer, other));
         }
         if let Some(local) = client.local(peer.node()) {
-            return self.ask_local(&**local, peer, timeout).await;
+            return self.ask_local(&**local, peer, timeout.idle).await;
         }
         // Boxed, so that the task of a local query stays small.
         Box::pin(self.ask_remote(&client, peer, timeout)).await
     }
 
-    async fn ask_remote(&mut self, client: &Client, peer: &PeerId, timeout: Duration) -> Result<Infallible, Ended> {
-        let timeout_ms = node_timeout_ms(timeout);
+    async fn ask_remote(&mut self, client: &Client, peer: &PeerId, timeout: Timeout) -> Result<Infallible, Ended> {
+        let timeout_ms = node_timeout_ms(timeout.idle);
         let request = Request::Live { peer: client.name_of(peer), request: self.call.data.clone(), timeout_ms };
         // Boxed, so that the task stays small for the hours in which it only waits for answers.
         let (mut exchange, first) = Box::pin(Exchange::ask(client, peer.node(), &request, timeout)).await?;
