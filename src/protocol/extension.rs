@@ -13,9 +13,11 @@ use crate::codec::{self, DecodeError};
 use crate::protocol::archive::{ArchiveAnswer, ArchiveRequest};
 use crate::protocol::fleet::{FleetReply, FleetRequest};
 use crate::protocol::location::{Location, Survey, SurveyAnswer};
-use crate::protocol::{Headers, ImportBatch, OutboundChange, ReadEvents, Reply, Request, Retry, UpgradeCluster};
+use crate::protocol::{
+    Headers, ImportBatch, OutboundChange, ReadEvents, Reply, Request, Retry, SessionSecret, UpgradeCluster,
+};
 use crate::settings::Setting;
-use crate::types::{Digest, PeerId};
+use crate::types::{Digest, PeerId, SessionId};
 
 /// Above all tags of the public enums, and small enough to be encoded as one byte.
 const TAG: u8 = 128;
@@ -65,6 +67,21 @@ pub(crate) enum ExtensionRequest {
         request: EventsRequest,
         timeout_ms: u64,
     },
+    /// Like [`SessionRequest::Ping`](super::SessionRequest::Ping), but out of band. The answer is [`Reply::Answered`], with
+    /// the number of triggers that have fired on the session's stream, as a `u64`.
+    Ping {
+        ping: SessionPing,
+        /// The identity of the client for which a node or an administrator holds the session.
+        on_behalf_of: Option<String>,
+    },
+}
+
+/// Names a session that a stream serves, and proves that the sender owns it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SessionPing {
+    pub(crate) peer: String,
+    pub(crate) session: SessionId,
+    pub(crate) secret: SessionSecret,
 }
 
 /// A request about the streams of a cluster, or about its calls to and from the outside.

@@ -6,7 +6,7 @@ use crate::access::{self, ANONYMOUS, AccessControl, SharedClaims};
 use crate::machine::{BackendAnswer, Command, Key, Outcome, SessionTerms};
 use crate::protocol::{
     CommandReply, MAX_SESSION_TIMEOUT_MS, MAX_TRIGGERS, MAX_WATCHED_BYTES, MIN_SESSION_TIMEOUT_MS, RequestError,
-    SessionEvent, SessionRefusal, SessionRequest, SessionStart, TriggerId, TriggerReason,
+    SessionEvent, SessionRefusal, SessionRequest, SessionSecret, SessionStart, TriggerId, TriggerReason,
 };
 use crate::replica::streams::{RequestKind, Resuming};
 use crate::replica::writes::Waiter;
@@ -111,6 +111,12 @@ impl Replica {
                 self.propose(stream, Waiter::Closing(stream), &Command::CloseSession { session });
             }
         }
+    }
+
+    /// The stream that serves a session, if the session belongs to this client.
+    #[must_use]
+    pub fn stream_of(&self, session: SessionId, identity: &str, secret: SessionSecret) -> Option<SessionStreamId> {
+        self.streams.stream_of(session, identity, secret)
     }
 
     /// Reports that a client closed a stream. Its session stays open until it times out.

@@ -177,6 +177,16 @@ impl SessionStreams {
         self.streams.get(stream)?.session()
     }
 
+    /// The stream that serves a session, if the session belongs to this client.
+    pub(super) fn stream_of(
+        &self,
+        session: SessionId,
+        identity: &str,
+        secret: SessionSecret,
+    ) -> Option<SessionStreamId> {
+        self.open.get(&session).filter(|open| open.terms.is_owner(identity, secret))?.stream
+    }
+
     /// Counts a request that has arrived. Returns false if the stream has too many unanswered ones.
     pub(super) fn admit(&mut self, stream: SessionStreamId, kind: RequestKind, max_writes: u64) -> bool {
         let Some(stream) = self.streams.get_mut(stream) else { return false };

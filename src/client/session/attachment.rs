@@ -1,12 +1,11 @@
 //! A session's stream to one node.
 
 use tokio::sync::oneshot;
-use tokio::time::Instant;
 
 use crate::client::CallError;
 use crate::client::session::link::Link;
 use crate::protocol::{RequestError, SessionEnd};
-use crate::types::PeerId;
+use crate::types::{PeerId, SessionId};
 
 /// A stream on which a node serves the session, or has been asked to. Dropping it ends the stream, but not the session.
 pub(super) struct Attachment {
@@ -17,6 +16,8 @@ pub(super) struct Attachment {
     pub(super) attaching: Option<oneshot::Sender<Result<(), AttachError>>>,
     /// Whether the node has sent anything after that answer.
     pub(super) has_served: bool,
+    /// How many triggers have fired on this stream.
+    pub(super) fired: u64,
     /// Boxed because it is needed only when the stream begins and ends.
     pub(super) target: Box<AttachTarget>,
 }
@@ -25,7 +26,16 @@ pub(super) struct Attachment {
 pub(super) struct AttachTarget {
     pub(super) peer: PeerId,
     /// When the attempt began.
-    pub(super) requested_at: Instant,
+    pub(super) requested_at_ms: u64,
+}
+
+/// A ping that is sent out of band.
+pub(super) struct OutOfBandPing {
+    /// The number of the stream that it bypasses.
+    pub(super) stream: u64,
+    pub(super) sent_at_ms: u64,
+    pub(super) session: SessionId,
+    pub(super) peer: PeerId,
 }
 
 /// Why a node does not serve the session.

@@ -10,6 +10,9 @@ use std::collections::VecDeque;
 ///
 /// Only what a majority has confirmed counts: a pong, an attached stream, the reply to a write. The answer to a query
 /// does not: the entry that expires the session may already be in the log, after the index that was read.
+///
+/// On a slow link, a ping or its pong can wait behind data. The stream has not stalled while anything arrives on it, but
+/// only the leader's answer confirms the session. So after half of the timeout, a ping is sent *out of band*.
 #[derive(Debug)]
 pub(super) struct Keepalive {
     timeout_ms: u64,
@@ -21,6 +24,10 @@ pub(super) struct Keepalive {
     last_number: u64,
     /// When a ping was last sent on this stream.
     pinged_at_ms: u64,
+    /// When one was last sent out of band.
+    out_of_band_at_ms: u64,
+    /// When anything last arrived on the stream, as far as that was reported.
+    progress_at_ms: u64,
 }
 
 /// Whether the client has lost or regained the certainty that its session is alive.
@@ -37,9 +44,9 @@ impl Keepalive {
     const MAX_INTERVAL_MS: u64 = 5000;
     /// Maximum interval between pings while a call is waiting for an answer, so that a hung node is noticed soon.
     const MAX_BUSY_INTERVAL_MS: u64 = 500;
-    /// How long a ping may stay unanswered before the stream counts as stalled.
+    /// How long a ping may stay unanswered, without progress, before the stream counts as stalled.
     const MAX_SILENCE_MS: u64 = 2000;
-    /// Maximum number of unanswered pings. The stream counts as stalled before this is reached.
+    /// Maximum number of unanswered pings.
     const MAX_PINGS: usize = 4;
 
     pub(super) fn new(timeout_ms: u64) -> Self {
@@ -50,6 +57,8 @@ impl Keepalive {
             pings: VecDeque::new(),
             last_number: 0,
             pinged_at_ms: 0,
+            out_of_band_at_ms: 0,
+            progress_at_ms: 0,
         }
     }
 
@@ -66,6 +75,7 @@ impl Keepalive {
     pub(super) fn detached(&mut self) {
         self.pings.clear();
         self.pinged_at_ms = 0;
+        self.out_of_band_at_ms = 0;
     }
 
     fn next_ping_ms(&self, is_busy: bool) -> Option<u64> {
@@ -94,6 +104,24 @@ impl Keepalive {
         self.confirmed(sent_at_ms);
     }
 
+    fn next_out_of_band_ms(&self) -> Option<u64> {
+        Some(self.confirmed_at_ms?.max(self.out_of_band_at_ms) + (self.timeout_ms / 2).max(1))
+    }
+
+    /// Returns whether a ping is due out of band, and records it as sent. Its answer [confirms](Self::confirmed) this time.
+    pub(super) fn ping_out_of_band(&mut self, now_ms: u64) -> bool {
+        let is_due = self.next_out_of_band_ms().is_some_and(|at| at <= now_ms);
+        if is_due {
+            self.out_of_band_at_ms = now_ms;
+        }
+        is_due
+    }
+
+    /// Records that something has arrived on the stream at this time, for any of its users.
+    pub(super) fn progressed(&mut self, at_ms: u64) {
+        self.progress_at_ms = at_ms;
+    }
+
     /// Whether a ping is unanswered.
     pub(super) fn is_waiting(&self) -> bool {
         !self.pings.is_empty()
@@ -101,7 +129,7 @@ impl Keepalive {
 
     fn stalls_at_ms(&self) -> Option<u64> {
         let silence_ms = Self::MAX_SILENCE_MS.min(2 * self.interval_ms());
-        self.pings.front().map(|(_, sent_at_ms)| sent_at_ms + silence_ms)
+        self.pings.front().map(|(_, sent_at_ms)| self.progress_at_ms.max(*sent_at_ms) + silence_ms)
     }
 
     /// Whether the oldest ping has been unanswered for too long.
@@ -127,9 +155,14 @@ impl Keepalive {
 
     /// When the next ping, stall or suspension is due. `is_attached`: there is a stream for pings.
     pub(super) fn deadline_ms(&self, is_attached: bool, is_busy: bool) -> Option<u64> {
-        let of_stream = [self.next_ping_ms(is_busy), self.stalls_at_ms()].into_iter().flatten().filter(|_| is_attached);
-        let of_session = self.alive_until_ms().filter(|_| !self.is_suspended);
-        of_stream.chain(of_session).min()
+        let of_session = if self.is_suspended { None } else { self.alive_until_ms() };
+        if !is_attached {
+            return of_session;
+        }
+        [of_session, self.next_ping_ms(is_busy), self.next_out_of_band_ms(), self.stalls_at_ms()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 }
 
@@ -172,6 +205,28 @@ mod tests {
         assert!(!keepalive.is_stalled(u64::MAX));
         keepalive.pong(2);
         assert_eq!(keepalive.confirmed_at_ms, Some(250), "a pong on an earlier stream is ignored");
+    }
+
+    #[test]
+    fn progress_postpones_a_stall_but_confirms_nothing() {
+        let mut keepalive = Keepalive::new(1000);
+        keepalive.confirmed(0);
+        keepalive.ping(250);
+        keepalive.progressed(900);
+        assert!(!keepalive.is_stalled(1399) && keepalive.is_stalled(1400));
+        assert_eq!(keepalive.liveness_change(1000), Some(LivenessChange::Suspended));
+    }
+
+    #[test]
+    fn a_ping_goes_out_of_band_after_half_of_the_timeout() {
+        let mut keepalive = Keepalive::new(1000);
+        keepalive.confirmed(100);
+        keepalive.ping(400);
+        assert_eq!(keepalive.deadline_ms(true, false), Some(600));
+        assert!(!keepalive.ping_out_of_band(599) && keepalive.ping_out_of_band(600));
+        assert!(!keepalive.ping_out_of_band(1099) && keepalive.ping_out_of_band(1100));
+        keepalive.confirmed(1500);
+        assert!(!keepalive.ping_out_of_band(1999));
     }
 
     #[test]

@@ -6,12 +6,15 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use crate::client::connection::exchange::Exchange;
 use crate::client::connection::local::{BoxFuture, LocalNode};
 use crate::client::connection::multiplexed::{HandlerRef, SessionStream};
 use crate::client::connection::node_connection::StreamHandle;
 use crate::client::{CallError, Client};
-use crate::protocol::{Request, SessionRequest, SessionStart};
-use crate::types::PeerId;
+use crate::codec;
+use crate::protocol::extension::{ExtensionRequest, SessionPing, WireRequest};
+use crate::protocol::{Reply, Request, SessionRequest, SessionSecret, SessionStart};
+use crate::types::{PeerId, SessionId};
 
 /// Maximum number of requests that wait for the node in this process. They share their data with the session.
 const MAX_QUEUED_LOCAL_REQUESTS: usize = 64;
@@ -80,6 +83,14 @@ impl Link {
         }
     }
 
+    /// When anything last arrived on the stream that carries the session. Nothing queues on the way to a local node.
+    pub(super) fn progress_at(&self) -> Option<Instant> {
+        match self {
+            Self::Remote { stream, .. } => stream.progress_at(),
+            Self::Local(_) => None,
+        }
+    }
+
     /// Waits until the queue has room for a request. Cancel safe.
     pub(super) fn room(&self) -> BoxFuture<'static, ()> {
         match self {
@@ -98,5 +109,29 @@ impl Link {
             // An error means that the node has stopped serving the session, which it reports in a frame.
             Self::Local(sender) => drop(sender.try_send(request)),
         }
+    }
+}
+
+/// Pings a session on a QUIC stream of its own, where no data is ahead of it. Returns how many triggers have fired on the
+/// session's stream, if the leader confirms the session. Nodes before version 0.4.0 refuse it.
+pub(super) async fn ping_out_of_band(
+    client: &Client,
+    peer: &PeerId,
+    session: SessionId,
+    secret: SessionSecret,
+) -> Option<u64> {
+    if client.local(peer.node()).is_some() {
+        return None;
+    }
+    let ping = SessionPing { peer: client.name_of(peer), session, secret };
+    let on_behalf_of = client.on_behalf_of.as_ref().map(|principal| principal.identity.clone());
+    let request = WireRequest::from(ExtensionRequest::Ping { ping, on_behalf_of }).encode();
+
+    let connection = client.node_connection(peer.node(), Client::SILENCE_TIMEOUT).await.ok()?;
+    let mut exchange = Exchange::on(connection, &request).await.ok()?;
+    exchange.writer.finish();
+    match exchange.reply().await.ok()? {
+        Reply::Answered { reply } => codec::decode(&reply.ok()?).ok(),
+        _ => None,
     }
 }

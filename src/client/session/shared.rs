@@ -15,7 +15,9 @@ use tokio::time::Instant;
 
 use crate::client::connection::multiplexed::{HandlerRef, StreamHandler};
 use crate::client::session::SessionFailure;
-use crate::client::session::attachment::{AttachError, AttachTarget, Attachment, DetachReason, DetachedStream};
+use crate::client::session::attachment::{
+    AttachError, AttachTarget, Attachment, DetachReason, DetachedStream, OutOfBandPing,
+};
 use crate::client::session::link::{Connected, Link};
 use crate::client::session::outstanding::Outstanding;
 use crate::client::session::state::{Completion, SessionState};
@@ -273,7 +275,6 @@ impl SharedSession {
         peer: PeerId,
         start: SessionStart,
     ) -> Result<(), AttachError> {
-        let requested_at = Instant::now();
         let (attaching, attached) = oneshot::channel();
         {
             // The node's answer needs this lock, so it cannot arrive before the attachment is stored.
@@ -283,9 +284,9 @@ impl SharedSession {
             let handler: Weak<Self> = Arc::downgrade(self);
             let handler = HandlerRef { handler, stream: number };
             let stream = node.attach(&peer, start, handler).map_err(AttachError::Call)?;
-            let target = Box::new(AttachTarget { peer, requested_at });
+            let target = Box::new(AttachTarget { peer, requested_at_ms: inner.ms(Instant::now()) });
             inner.attachment =
-                Some(Attachment { number, stream, attaching: Some(attaching), has_served: false, target });
+                Some(Attachment { number, stream, attaching: Some(attaching), has_served: false, fired: 0, target });
         }
         attached.await.expect("only the task that runs this future drops an unanswered attachment")
     }
@@ -314,6 +315,33 @@ impl SharedSession {
         let earlier = inner.next_wakeup_at.filter(|at| *at > now);
         inner.next_wakeup_at = due.into_iter().chain(earlier).min();
         Some(Waits { until: inner.next_wakeup_at, has_notice, room })
+    }
+
+    /// When anything last arrived on the stream that carries the session.
+    pub(super) fn progress_at(&self) -> Option<Instant> {
+        self.lock().progress_at()
+    }
+
+    /// Returns the ping to send out of band, if one is due.
+    pub(super) fn ping_out_of_band(&self) -> Option<OutOfBandPing> {
+        let mut inner = self.lock();
+        let sent_at_ms = inner.ms(Instant::now());
+        if !inner.state.ping_out_of_band(sent_at_ms) {
+            return None;
+        }
+        let attachment = inner.attachment.as_ref()?;
+        let peer = attachment.target.peer.clone();
+        Some(OutOfBandPing { stream: attachment.number, sent_at_ms, session: inner.state.session()?, peer })
+    }
+
+    /// Handles the answer to such a ping. It must not overtake the triggers that have `fired` before it, since one of them
+    /// might revoke a lease.
+    pub(super) fn pong_out_of_band(&self, ping: &OutOfBandPing, fired: u64) {
+        self.update(|inner, _| {
+            if inner.attachment.as_ref().is_some_and(|it| it.number == ping.stream && it.fired >= fired) {
+                inner.state.pong_out_of_band(ping.sent_at_ms);
+            }
+        });
     }
 
     /// Returns a stream that has ended since the last call.
@@ -364,7 +392,8 @@ impl SessionInner {
             return;
         };
         if let Some(attaching) = attachment.attaching.take() {
-            let (node, requested_at) = (attachment.target.peer.node().clone(), attachment.target.requested_at);
+            let node = attachment.target.peer.node().clone();
+            let requested_at_ms = attachment.target.requested_at_ms;
             let attached = match frame.map(|frame| first_event(&frame)) {
                 Ok(Ok(SessionEvent::Attached { session })) => Ok(session),
                 Ok(Ok(SessionEvent::Ended(end))) => Err(AttachError::Ended(end)),
@@ -374,7 +403,7 @@ impl SessionInner {
                 Err(source) => Err(AttachError::Call(CallError::Lost { node, source })),
             };
             match &attached {
-                Ok(session) => self.state.attached(*session, self.ms(requested_at), self.ms(now)),
+                Ok(session) => self.state.attached(*session, requested_at_ms, self.ms(now)),
                 Err(_) => self.attachment = None,
             }
             // If the task has given up waiting, it ends the stream.
@@ -384,6 +413,7 @@ impl SessionInner {
         match frame.map(|frame| codec::decode(&frame)) {
             Ok(Ok(SessionEvent::Detached(error))) => self.detach(DetachReason::Refused(error), now),
             Ok(Ok(event)) => {
+                attachment.fired += u64::from(matches!(event, SessionEvent::Fired { .. }));
                 if !std::mem::replace(&mut attachment.has_served, true) {
                     self.set_trouble(None);
                 }
@@ -418,8 +448,15 @@ impl SessionInner {
         }
     }
 
-    /// Ends the stream if its pings stay unanswered.
+    fn progress_at(&self) -> Option<Instant> {
+        self.attachment.as_ref()?.stream.progress_at()
+    }
+
+    /// Ends the stream if its pings stay unanswered, and nothing else arrives either.
     fn check_stall(&mut self, now: Instant) {
+        if let Some(at) = self.progress_at() {
+            self.state.progressed(self.ms(at));
+        }
         if self.state.is_stalled(self.ms(now)) {
             self.detach(DetachReason::Stalled, now);
         }

@@ -322,8 +322,23 @@ impl SessionState {
         self.is_attached && self.keepalive.is_stalled(now_ms)
     }
 
-    /// When [`tick`](Self::tick), [`send`](Self::send) or [`is_stalled`](Self::is_stalled) will next have something to
-    /// do.
+    /// Records that something has arrived on the stream at this time, for any of its users.
+    pub(super) fn progressed(&mut self, at_ms: u64) {
+        self.keepalive.progressed(at_ms);
+    }
+
+    /// Returns whether a ping is due out of band, and records it as sent.
+    pub(super) fn ping_out_of_band(&mut self, now_ms: u64) -> bool {
+        self.is_attached && self.keepalive.ping_out_of_band(now_ms)
+    }
+
+    /// Records the leader's answer to the ping that was sent out of band at this time.
+    pub(super) fn pong_out_of_band(&mut self, sent_at_ms: u64) {
+        self.keepalive.confirmed(sent_at_ms);
+    }
+
+    /// When [`tick`](Self::tick), [`send`](Self::send), [`is_stalled`](Self::is_stalled) or
+    /// [`ping_out_of_band`](Self::ping_out_of_band) will next have something to do.
     pub(super) fn deadline_ms(&self, now_ms: u64) -> Option<u64> {
         if self.ending.is_some() {
             return None;

@@ -8,11 +8,13 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use crate::client::connection::local::BoxFuture;
 use crate::client::connection::node_activity::MAX_WAIT_FOR_TURN;
+use crate::client::connection::timeout::Timeout;
 use crate::client::routing::attempts::{pause_after, reason_of};
 use crate::client::routing::peers::PeerSelector;
-use crate::client::session::attachment::{AttachError, DetachReason, DetachedStream};
-use crate::client::session::link::Connected;
+use crate::client::session::attachment::{AttachError, DetachReason, DetachedStream, OutOfBandPing};
+use crate::client::session::link::{Connected, ping_out_of_band};
 use crate::client::session::shared::SharedSession;
 use crate::client::session::{Ending, Notice, SessionFailure};
 use crate::client::{CallError, Client, SessionOptions};
@@ -49,6 +51,8 @@ pub(super) struct Task {
     shared: Arc<SharedSession>,
     /// The current attempt to attach the session to a node.
     dialing: Option<Pin<Box<dyn Future<Output = Dialed> + Send>>>,
+    /// The latest ping out of band, until it is answered.
+    pinging: Option<BoxFuture<'static, ()>>,
     notices: mpsc::Sender<Notice>,
     /// The peers that have failed, with the reason, while the session is being opened.
     failed: Vec<(PeerId, String)>,
@@ -77,7 +81,17 @@ impl Task {
     pub(super) fn new(config: SessionConfig, shared: Arc<SharedSession>, notices: mpsc::Sender<Notice>) -> Self {
         // The first choice does not matter: every session ends up at the leader.
         let peers = PeerSelector::new(config.client.follow(config.peers.clone(), 0), 0, config.options);
-        Self { config, peers, shared, dialing: None, notices, failed: Vec::new(), attempts: 0, names_epoch: false }
+        Self {
+            config,
+            peers,
+            shared,
+            dialing: None,
+            pinging: None,
+            notices,
+            failed: Vec::new(),
+            attempts: 0,
+            names_epoch: false,
+        }
     }
 
     /// Runs until the session has ended and all notices are read, or until the owner has dropped the session.
@@ -87,10 +101,15 @@ impl Task {
             if let Some(detached_stream) = self.shared.detached_stream() {
                 self.redial_after(*detached_stream);
             }
+            if let Some(ping) = self.shared.ping_out_of_band() {
+                self.send_out_of_band(ping);
+            }
+
             let Some(waits) = self.shared.next_wakeup(self.notices.is_closed()) else { return };
             tokio::select! {
                 () = self.shared.woken() => {}
                 dialed = dialed(&mut self.dialing) => self.finish_dialing(dialed),
+                () = maybe(self.pinging.as_mut()) => self.pinging = None,
                 // An error means that the user has dropped the receiver.
                 _ = async { drop(self.notices.reserve().await) }, if waits.has_notice => {
                     let _ = self.shared.lock().state.next_notice().map(|notice| self.notices.try_send(notice));
@@ -99,6 +118,17 @@ impl Task {
                 () = maybe(waits.until.map(tokio::time::sleep_until)) => {}
             }
         }
+    }
+
+    fn send_out_of_band(&mut self, ping: OutOfBandPing) {
+        let client = self.config.client.clone();
+        let secret = self.config.secret;
+        let shared = Arc::clone(&self.shared);
+        self.pinging = Some(Box::pin(async move {
+            if let Some(fired) = ping_out_of_band(&client, &ping.peer, ping.session, secret).await {
+                shared.pong_out_of_band(&ping, fired);
+            }
+        }));
     }
 
     fn finish_dialing(&mut self, (peer, began, attached): Dialed) {
@@ -248,9 +278,10 @@ impl Task {
                 Ok(node) => node,
                 Err(error) => return (peer, began, Err(AttachError::Call(error))),
             };
-            let attached = tokio::time::timeout(after, shared.attach(node, peer.clone(), start)).await;
-            let timeout = |_| Err(AttachError::Call(CallError::Timeout { node: peer.node().clone(), after }));
-            let attached = attached.unwrap_or_else(timeout);
+            let timeout = Timeout { idle: after, total: Duration::MAX };
+            let attached = timeout.run(|| shared.progress_at(), shared.attach(node, peer.clone(), start)).await;
+            let late = || Err(AttachError::Call(CallError::Timeout { node: peer.node().clone(), after }));
+            let attached = attached.unwrap_or_else(late);
             (peer, began, attached)
         }));
     }

@@ -280,6 +280,7 @@ impl EventLoop {
                 self.attach_session(stream, &peer, (&identity, claims), start, sender);
             }
             Event::SessionRequest { stream, request, trace } => self.session_request(stream, request, trace),
+            Event::PingSession { ping, identity, reply } => self.ping_session(&ping, &identity, reply),
             Event::EndSessionStream { stream, error } => self.end_session_stream(stream, error),
             Event::DetachSession { stream } => self.detach_session(stream),
             Event::Admissions { reply } => drop(reply.send(self.admissions.clone())),

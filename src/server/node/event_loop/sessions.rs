@@ -2,11 +2,15 @@
 //!
 //! The leader's replica holds the state of a session stream (`replica::streams`). This file only does the routing.
 
+use tokio::sync::oneshot;
+
 use crate::access;
 use crate::access::{Access, SharedClaims};
+use crate::protocol::extension::SessionPing;
 use crate::protocol::{RequestError, SessionEvent, SessionRequest, SessionStart};
 use crate::replica::SessionStreamId;
 use crate::server::node::event_loop::state::{EventLoop, ServedSession};
+use crate::server::node::messages::out_of_band::OutOfBandPings;
 use crate::server::node::messages::session_events::SessionSender;
 use crate::server::telemetry::latencies::{Counted, OpenRequests};
 use crate::server::telemetry::request_trace::{RequestTrace, TraceKey};
@@ -37,8 +41,13 @@ impl EventLoop {
         {
             return sender.end(error);
         }
-        let open = OpenRequests::default();
-        self.session_streams.insert(stream, ServedSession { peer: incarnation, sender, open });
+        let served = ServedSession {
+            peer: incarnation,
+            sender,
+            open: OpenRequests::default(),
+            out_of_band: OutOfBandPings::default(),
+        };
+        self.session_streams.insert(stream, served);
         let now = self.now_of(incarnation);
         if let Some(peer) = self.running_peer(incarnation) {
             peer.replica.attach_with_claims(stream, (identity, claims), start, now);
@@ -78,6 +87,15 @@ impl EventLoop {
         }
     }
 
+    /// Handles a ping that has bypassed its session's stream. It gets no answer unless this node serves the session.
+    pub(super) fn ping_session(&mut self, ping: &SessionPing, identity: &str, reply: oneshot::Sender<u64>) {
+        let Ok((_, peer)) = self.peer_named(&ping.peer) else { return };
+        let Some(stream) = peer.replica.stream_of(ping.session, identity, ping.secret) else { return };
+        let Some(served) = self.session_streams.get_mut(&stream) else { return };
+        let request = served.out_of_band.ping(reply);
+        self.session_request(stream, request, None);
+    }
+
     /// Ends a session stream with an error. The session stays open.
     pub(super) fn end_session_stream(&mut self, stream: SessionStreamId, error: RequestError) {
         let Some(ServedSession { peer, .. }) = self.session_streams.get(&stream) else { return };
@@ -98,6 +116,9 @@ impl EventLoop {
     /// Sends a replica's event to the client of a session stream.
     pub(super) fn send_session_event(&mut self, stream: SessionStreamId, event: SessionEvent) {
         let Some(client) = self.session_streams.get_mut(&stream) else { return };
+        if client.out_of_band.intercept(&event) {
+            return;
+        }
         if let SessionEvent::Written { seq, result } = &event {
             let result = result.as_ref().map(|(index, _)| *index);
             self.traces.end(client.peer, TraceKey::Session(stream, *seq), result);

@@ -23,6 +23,7 @@ use crate::server::node::event_loop::liveness::Quiescence;
 use crate::server::node::event_loop::reservations::Reservations;
 use crate::server::node::messages::drain::ConnectionDrain;
 use crate::server::node::messages::event::{AdminChange, Event};
+use crate::server::node::messages::out_of_band::OutOfBandPings;
 use crate::server::node::messages::replies::ReplyTo;
 use crate::server::node::messages::session_events::SessionSender;
 use crate::server::node::messages::wire::{ClusterSpec, PeerRecord};
@@ -203,6 +204,7 @@ pub(super) struct ServedSession {
     pub(super) peer: Incarnation,
     pub(super) sender: SessionSender,
     pub(super) open: OpenRequests,
+    pub(super) out_of_band: OutOfBandPings,
 }
 
 /// A graceful shutdown.

@@ -13,6 +13,7 @@ use crate::client::survey::Findings;
 use crate::feature_level::FeatureLevel;
 use crate::machine::{Caller, Command, MachineView};
 use crate::protocol::archive::{ArchiveAnswer, ArchiveRequest};
+use crate::protocol::extension::SessionPing;
 use crate::protocol::location::{Location, Survey, SurveyAnswer};
 use crate::protocol::{
     ChangeMembers, MAX_REQUEST_TIMEOUT_MS, Membership, NodeReport, NodeStatus, PeerFailure, RequestError,
@@ -132,6 +133,8 @@ pub(in crate::server::node) enum Event {
     },
     /// A client's request on its session stream.
     SessionRequest { stream: SessionStreamId, request: SessionRequest, trace: Option<Box<RequestTrace>> },
+    /// A client's ping that bypasses its session stream. Returns how many triggers have fired on that stream.
+    PingSession { ping: Box<SessionPing>, identity: String, reply: oneshot::Sender<u64> },
     /// Ends a session stream because its client sent an invalid request.
     EndSessionStream { stream: SessionStreamId, error: RequestError },
     /// A session stream has ended.

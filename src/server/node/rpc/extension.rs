@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::access::Claims;
+use crate::codec;
 use crate::protocol::extension::{EventsRequest, ExtensionReply, ExtensionRequest, WireReply};
 use crate::protocol::fleet::FleetRequest;
 use crate::protocol::location::Location;
@@ -36,6 +37,12 @@ impl Listener {
                     Err(error) => return refuse(writer, error).await,
                 }
             }
+            ExtensionRequest::Ping { on_behalf_of: Some(client), .. } => {
+                match client_behind(identity, client, &Claims::default()) {
+                    Ok(client) => (client.clone(), self.quotas.of(&client), Claims::default()),
+                    Err(error) => return refuse(writer, error).await,
+                }
+            }
             _ => (identity.clone(), Arc::clone(quota), Claims::default()),
         };
 
@@ -44,6 +51,7 @@ impl Listener {
             request,
             ExtensionRequest::Locate { .. }
                 | ExtensionRequest::Survey(_)
+                | ExtensionRequest::Ping { .. }
                 | ExtensionRequest::Archive { .. }
                 | ExtensionRequest::Events { request: EventsRequest::Read(_) | EventsRequest::Streams, .. }
                 | ExtensionRequest::Fleet(
@@ -110,6 +118,12 @@ impl Listener {
             ExtensionRequest::Events { peer, request, timeout_ms, .. } => {
                 let _permit = quota.permit().ok_or(RequestError::Overloaded)?;
                 self.answer_events((identity, claims), peer, request, timeout_ms).await.map(WireReply::Public)
+            }
+            ExtensionRequest::Ping { ping, .. } => {
+                // Like pings on the session's stream, it needs no permit: at most one for each session waits.
+                let event = |reply| Event::PingSession { ping: Box::new(ping), identity: identity.to_string(), reply };
+                let fired = self.ask(event).await.map_err(|_| RequestError::NotYourSession)?;
+                Ok(WireReply::Public(Reply::Answered { reply: Ok(codec::encode(&fired).into()) }))
             }
             ExtensionRequest::Import { .. } if identity.is_node() => denied(),
             ExtensionRequest::Import { peer, batch, timeout_ms } => {

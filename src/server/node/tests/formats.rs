@@ -26,7 +26,7 @@ use crate::machine::{
     Machine, Moment, NoOtherBackends, Origin, Ruling, Rulings, SessionTerms, StartError, StateReader,
 };
 use crate::protocol::archive::{ArchiveAnswer, ArchiveRequest};
-use crate::protocol::extension::{ExtensionReply, ExtensionRequest, WireReply, WireRequest};
+use crate::protocol::extension::{ExtensionReply, ExtensionRequest, SessionPing, WireReply, WireRequest};
 use crate::protocol::location::{Presence, Survey, testing};
 use crate::protocol::{
     BackendFault, CanaryDifference, CanaryEnd, CanaryReport, ChangeMembers, ChangeRefusal, CreateCluster, DataItem,
@@ -734,6 +734,13 @@ fn the_format_of_a_planned_upgrade_is_stable() {
     let upgrade = UpgradeCluster { component: Digest([2; 32]), component_size_bytes: 3, migration: None };
     let request = ExtensionRequest::UpgradeFrom { peer: name("kv"), from: Digest([1; 32]), upgrade, timeout_ms: 4 };
     assert_eq!(codec::encode(&request), [&b"\x07\x02kv"[..], &[1; 32], &[2; 32], &[3, 0, 4]].concat());
+}
+
+#[test]
+fn pings_out_of_band() {
+    let ping = SessionPing { peer: "kv".to_owned(), session: SessionId(3), secret: SessionSecret(4) };
+    let request = ExtensionRequest::Ping { ping, on_behalf_of: Some("a".to_owned()) };
+    assert_eq!(codec::encode(&request), b"\x0a\x02kv\x03\x04\x01\x01a");
 }
 
 #[test]
