@@ -115,8 +115,8 @@ pub enum ConnectError {
         /// The requested ALPN name.
         protocol: &'static str,
     },
-    /// This endpoint was closed.
-    #[error("cannot dial {node}: this endpoint is closed")]
+    /// This endpoint was closed, or the runtime that drove it has ended.
+    #[error("cannot dial {node}: this endpoint is closed, or the tokio runtime in which it was created has ended")]
     EndpointClosed {
         /// The node dialed.
         node: NodeAddr,
@@ -163,6 +163,10 @@ impl ConnectionLost {
     /// The remote host reported that nothing listens on the port any more.
     pub(crate) fn process_ended() -> Self {
         Self::Broken { reason: "the process at the other end has ended".to_owned() }
+    }
+
+    pub(crate) fn runtime_ended() -> Self {
+        Self::Broken { reason: "the tokio runtime in which it was opened has ended".to_owned() }
     }
 }
 

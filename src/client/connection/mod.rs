@@ -44,7 +44,8 @@ const PARALLEL_DIAL_DELAY: Duration = Duration::from_millis(75);
 /// Connections to any number of nodes. They are opened when first needed and shared by all clones, which are cheap.
 ///
 /// A client follows each cluster that it has used when the members change, so a list of peers stays valid after all of
-/// them have been replaced. It does that in the background, on the runtime in which it was created.
+/// them have been replaced. It does that in the background, on the runtime in which it was created. Once that has
+/// ended, all calls fail, so tests with runtimes of their own cannot share a client.
 #[derive(Clone)]
 pub struct Client {
     inner: Arc<ClientInner>,

@@ -151,9 +151,12 @@ impl Pool {
     fn slot(&self, slots: &mut BTreeMap<NodeAddr, Slot>, node: &NodeAddr) -> Slot {
         let mut previous = None;
         if let Some(slot) = slots.get(node) {
+            let is_abandoned = slot.has_changed().is_err();
             previous = match &*slot.borrow() {
                 Some(Ok(connection)) if !connection.drain.is_available() => Some(Arc::clone(connection)),
                 Some(Err(failure)) => failure.suspended.clone(),
+                // The runtime of the attempt has ended.
+                None if is_abandoned => None,
                 Some(Ok(_)) | None => return slot.clone(),
             };
         }

@@ -12,7 +12,7 @@ use super::*;
 use crate::access::AccessList;
 use crate::client::connection::drain::MIN_SILENCE_TIMEOUT;
 use crate::client::connection::multiplexed::{HandlerRef, OnSilence, StreamHandler};
-use crate::client::{LightSession, SessionOptions};
+use crate::client::{LightSession, SessionError, SessionOptions};
 use crate::codec;
 use crate::protocol::{
     MAX_FRAME_BYTES, MAX_MULTIPLEXED_REQUESTS, Membership, MultiplexedRequest, Reply, Request, RequestError,
@@ -30,7 +30,12 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// Runs a node that echoes each query and counts the streams. It answers the first change of an access list as if
 /// the leader had changed, and carries out the second.
 async fn run_node(endpoint: Endpoint, streams: Arc<AtomicUsize>) {
-    let connection = endpoint.accept().await.unwrap().connection;
+    while let Some(incoming) = endpoint.accept().await {
+        tokio::spawn(serve_connection(incoming.connection, Arc::clone(&streams)));
+    }
+}
+
+async fn serve_connection(connection: Connection, streams: Arc<AtomicUsize>) {
     let has_refused = Arc::new(AtomicBool::new(false));
     while let Ok((send, recv)) = connection.accept_bi().await {
         streams.fetch_add(1, Ordering::SeqCst);
@@ -136,6 +141,47 @@ pub(in crate::client) async fn proxy(front: UdpSocket, node: std::net::SocketAdd
 fn query(text: &str) -> Request {
     let request = Bytes::copy_from_slice(text.as_bytes());
     Request::Query { peer: "kv".to_owned(), request, timeout_ms: 1_000 }
+}
+
+fn new_runtime() -> tokio::runtime::Runtime {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap()
+}
+
+/// Runs a query that must end long before its timeout.
+fn query_on(runtime: &tokio::runtime::Runtime, session: &LightSession) -> Result<Bytes, SessionError> {
+    runtime.block_on(async { tokio::time::timeout(TIMEOUT, session.query("a")).await.expect("it hangs") })
+}
+
+fn patient_session(client: Client, node: &NodeAddr) -> LightSession {
+    let options =
+        SessionOptions { request_timeout: 100 * TIMEOUT, attempt_timeout: 100 * TIMEOUT, ..Default::default() };
+    LightSession::with_options(client, vec![format!("kv@{node}").parse().unwrap()], options)
+}
+
+#[test]
+fn a_client_whose_runtime_has_ended_says_so() {
+    let first = new_runtime();
+    let (client, node, ..) = first.block_on(async { client_and_node(None) });
+    let session = patient_session(client, &node);
+    query_on(&first, &session).unwrap();
+    drop(first);
+
+    let error = query_on(&new_runtime(), &session).unwrap_err().to_string();
+    assert!(error.contains("the tokio runtime in which it was created has ended"), "{error}");
+}
+
+#[test]
+fn a_client_outlives_the_runtimes_that_only_use_it() {
+    let home = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+    let (client, node, ..) = home.block_on(async { client_and_node(None) });
+    let client = client.without_directory();
+    // This runtime ends while it dials.
+    new_runtime().block_on(async { client.dial(&node) });
+
+    let session = patient_session(client, &node);
+    for _ in 0..2 {
+        assert_eq!(query_on(&new_runtime(), &session).unwrap(), "a");
+    }
 }
 
 #[tokio::test]

@@ -145,6 +145,12 @@ struct StreamInner {
     state: Mutex<StreamState>,
 }
 
+/// The task of a stream. It owns the timeouts of all requests, so the stream must end with it, even if its runtime drops it.
+struct Driver {
+    inner: Arc<StreamInner>,
+    is_of_client: bool,
+}
+
 /// Waits for the answer to a request. Dropping it discards the answer.
 pub(in crate::client) struct ReplyFuture {
     shared: Arc<StreamInner>,
@@ -188,18 +194,7 @@ impl MultiplexedStream {
             state: Mutex::new(state),
         });
         let mut task = JoinSet::new();
-        let inner = Arc::clone(&shared);
-        let is_of_client = client.is_some();
-        task.spawn(async move {
-            let end = tokio::select! {
-                end = inner.serve(reader, is_of_client) => end,
-                () = inner.process_ended() => StreamEnd::Lost(ConnectionLost::process_ended().into()),
-            };
-            if !is_of_client || matches!(end, StreamEnd::Lost(FrameError::Lost(_))) {
-                inner.drain.start();
-            }
-            inner.fail(&end);
-        });
+        task.spawn(Driver { inner: Arc::clone(&shared), is_of_client: client.is_some() }.run(reader));
         Ok(Self { shared, _task: task })
     }
 
@@ -265,6 +260,31 @@ impl MultiplexedStream {
 
     pub(in crate::client) fn has_ended(&self) -> bool {
         self.shared.state().failure.is_some()
+    }
+}
+
+impl Driver {
+    async fn run(self, reader: FrameReader) {
+        let end = tokio::select! {
+            end = self.inner.serve(reader, self.is_of_client) => end,
+            () = self.inner.process_ended() => StreamEnd::Lost(ConnectionLost::process_ended().into()),
+        };
+        if !self.is_of_client || matches!(end, StreamEnd::Lost(FrameError::Lost(_))) {
+            self.inner.drain.start();
+        }
+        self.inner.fail(&end);
+    }
+}
+
+impl Drop for Driver {
+    fn drop(&mut self) {
+        if !self.is_of_client {
+            self.inner.drain.start();
+        }
+        // If the stream's owner has dropped it, nobody is left to see this reason.
+        if self.inner.state().failure.is_none() {
+            self.inner.fail(&StreamEnd::Lost(ConnectionLost::runtime_ended().into()));
+        }
     }
 }
 
