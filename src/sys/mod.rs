@@ -28,5 +28,7 @@ pub(crate) mod signals;
 #[cfg(all(unix, feature = "server"))]
 pub(crate) mod socket;
 #[cfg(feature = "client")]
+pub(crate) mod suspend;
+#[cfg(feature = "client")]
 pub(crate) mod udp;
 pub(crate) mod user;

@@ -24,6 +24,7 @@ use crate::client::session::state::{Completion, SessionState};
 use crate::client::{CallError, Watched, Written};
 use crate::codec::{self, DecodeError};
 use crate::protocol::{Reply, SessionEvent, SessionStart, TriggerId};
+use crate::sys::suspend::time_asleep;
 use crate::transport::FrameError;
 use crate::types::{PeerId, SessionId};
 
@@ -116,7 +117,10 @@ pub(super) struct SessionInner {
     streams: u64,
     /// An ended stream that the task has not handled yet.
     detached_stream: Option<Box<DetachedStream>>,
+    /// The origin of the state's clock. It moves back when the machine sleeps, since the session's timeout runs meanwhile.
     started: Instant,
+    /// How long the machine had slept when that was last checked.
+    time_asleep: Duration,
     /// The callers of unanswered writes, under the same numbers as the writes.
     pending_writes: Outstanding<PendingCall<Written>>,
     pending_queries: BTreeMap<TriggerId, PendingCall<Watched>>,
@@ -161,6 +165,7 @@ impl SharedSession {
             streams: 0,
             detached_stream: None,
             started: Instant::now(),
+            time_asleep: time_asleep(),
             pending_writes: Outstanding::default(),
             pending_queries: BTreeMap::new(),
             followed: BTreeMap::new(),
@@ -237,9 +242,10 @@ impl SharedSession {
         })
     }
 
-    /// Brings the status up to date with the clock. After a pause of the process, the task may not have run yet.
+    /// Brings the status up to date with the clock. After a pause of the process, or a sleep of the machine, the task may
+    /// not have run yet.
     pub(super) fn refresh_status(&self) {
-        self.update(|_, _| ());
+        self.update(|inner, _| inner.note_sleep(time_asleep()));
     }
 
     pub(super) fn disarm(&self, trigger: TriggerId) -> Result<(), SessionFailure> {
@@ -298,6 +304,7 @@ impl SharedSession {
         if has_no_reader {
             while inner.state.next_notice().is_some() {}
         }
+        inner.note_sleep(time_asleep());
         inner.time_out_calls(now);
         inner.settle(now);
         let has_notice = inner.state.has_notice();
@@ -365,6 +372,15 @@ impl StreamHandler for SharedSession {
 impl SessionInner {
     fn ms(&self, at: Instant) -> u64 {
         at.saturating_duration_since(self.started).as_millis().try_into().unwrap_or(u64::MAX)
+    }
+
+    /// Advances the state's clock by the time that the machine has slept since the last call. Until then it is behind,
+    /// which only makes confirmations look older. So calls and answers need not read the system's clocks for this.
+    fn note_sleep(&mut self, time_asleep: Duration) {
+        if let Some(slept) = time_asleep.checked_sub(self.time_asleep) {
+            self.started -= slept;
+            self.time_asleep = time_asleep;
+        }
     }
 
     /// Continues after the writes up to this number, which another program has sent.
@@ -606,6 +622,7 @@ mod tests {
     use tokio::sync::Semaphore;
 
     use super::*;
+    use crate::protocol::TriggerReason;
     use crate::types::Index;
 
     /// An attached session. Its last confirmation lies in the future, so that no ping is due during a test.
@@ -648,6 +665,44 @@ mod tests {
         write(Some(sooner));
         assert!(is_woken(&shared).await, "the call must time out at its deadline");
         assert_eq!(next_wakeup_at(), sooner);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_timeout_runs_while_the_machine_sleeps() {
+        let (status, receiver) = watch::channel(SessionStatus::default());
+        let shared = SharedSession::new(60_000, Duration::from_secs(5), status);
+        shared.lock().state.attached(SessionId(1), 0, 0);
+        let at_start = shared.lock().time_asleep;
+        let is_suspended_after = |seconds| {
+            shared.update(|inner, _| inner.note_sleep(at_start + Duration::from_secs(seconds)));
+            receiver.borrow().is_suspended
+        };
+        assert!(!is_suspended_after(40) && !is_suspended_after(59));
+        assert!(is_suspended_after(60));
+    }
+
+    #[tokio::test]
+    async fn a_pong_out_of_band_waits_for_the_triggers_that_fired_before_it() {
+        let (status, receiver) = watch::channel(SessionStatus::default());
+        let shared = SharedSession::new(60_000, Duration::from_secs(5), status);
+        let peer: PeerId = "kv@a:1".parse().unwrap();
+        let (sender, _requests) = tokio::sync::mpsc::channel(8);
+        let target = Box::new(AttachTarget { peer, requested_at_ms: 0 });
+        let stream = Link::Local(sender);
+        shared.update(|inner, _| {
+            inner.attachment =
+                Some(Attachment { number: 1, stream, attaching: None, has_served: true, fired: 0, target });
+            inner.state.attached(SessionId(1), 0, 0);
+            inner.started -= Duration::from_secs(60);
+        });
+        let ping = shared.ping_out_of_band().unwrap();
+
+        shared.pong_out_of_band(&ping, 1);
+        assert!(receiver.borrow().is_suspended);
+        let fired = SessionEvent::Fired { id: TriggerId(1), reason: TriggerReason::SessionExpired };
+        shared.on_frame(1, Ok(codec::encode(&fired).into()));
+        shared.pong_out_of_band(&ping, 1);
+        assert!(!receiver.borrow().is_suspended);
     }
 
     #[tokio::test]
