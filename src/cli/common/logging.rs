@@ -77,7 +77,7 @@ fn write(line: &[u8], priority: Priority) {
 fn write_lines(queue: &Queue) {
     loop {
         queue.write_next(&mut io::stderr(), |lines| {
-            tracing::warn!(target: GAP_TARGET, lines, "log lines were dropped: standard error was not read in time");
+            tracing::warn!(target: GAP_TARGET, lines, "log lines were dropped: standard error did not take them");
         });
     }
 }
@@ -90,6 +90,10 @@ fn report_panic(panic: &PanicHookInfo<'_>) {
         text.push_str(&format!("\nstack backtrace:\n{backtrace}"));
     }
     print_line(&text);
+    // The process ends with its main thread, which does not get to finish the log.
+    if std::thread::current().name() == Some("main") {
+        finish();
+    }
 }
 
 /// Takes each formatted event in one write.

@@ -3,7 +3,7 @@
 //! tracing-appender does the same, but bounds its queue in lines, and does not report a gap in the log.
 
 use std::collections::VecDeque;
-use std::io::Write;
+use std::io::{ErrorKind, Write};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -12,6 +12,9 @@ const MAX_QUEUED_BYTES: usize = 4 << 20;
 
 /// The additional room for lines of [`Priority::High`].
 const RESERVED_BYTES: usize = 64 << 10;
+
+/// The pause before another attempt, if standard error is full and another process has made it non-blocking.
+const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Priority {
@@ -33,6 +36,10 @@ struct State {
     bytes: usize,
     /// The number of dropped lines that have not been reported.
     dropped: usize,
+    /// The number of lines whose writes have failed in a row, as on a full disk.
+    failed: usize,
+    /// Whether the output ends in the middle of a line.
+    is_torn: bool,
     writing_since: Option<Instant>,
 }
 
@@ -62,20 +69,24 @@ impl Queue {
     }
 
     /// Waits for a line, and writes it. At the end of a gap, `report` gets the number of dropped lines, and may push one.
-    pub(super) fn write_next(&self, out: &mut impl Write, report: impl FnOnce(usize)) {
+    pub(super) fn write_next(&self, out: &mut impl Write, report: impl Fn(usize)) {
         let state = self.has_lines.wait_while(self.lock(), |state| state.lines.is_empty());
         let mut state = state.unwrap_or_else(PoisonError::into_inner);
         let line = state.lines.pop_front().expect("it has waited for one");
         state.bytes -= line.text.len();
         state.writing_since = Some(Instant::now());
         let dropped = if state.bytes <= MAX_QUEUED_BYTES / 2 { std::mem::take(&mut state.dropped) } else { 0 };
+        let text = if state.is_torn { [b"\n", &line.text[..]].concat() } else { line.text };
         drop(state);
 
         if dropped > 0 {
             report(dropped);
         }
-        // With one write each, lines stay whole in a pipe that processes share. There is nowhere to report an error.
-        let _ = out.write_all(&line.text);
+        let written = write_patiently(out, &text);
+        let failed = self.lock().note_write(&text, written);
+        if failed > 0 {
+            report(failed);
+        }
 
         let mut state = self.lock();
         state.writing_since = None;
@@ -109,6 +120,36 @@ impl Queue {
     }
 }
 
+impl State {
+    /// Records how many bytes of a line were written. Returns the number of lost lines if this one has ended a gap.
+    fn note_write(&mut self, text: &[u8], written: usize) -> usize {
+        if written == text.len() {
+            self.is_torn = false;
+            return std::mem::take(&mut self.failed);
+        }
+        if let Some(last) = text[..written].last() {
+            self.is_torn = *last != b'\n';
+        }
+        self.failed += 1;
+        0
+    }
+}
+
+/// Returns how many bytes were written before an error. With one write each, lines stay whole in a pipe that processes
+/// share.
+fn write_patiently(out: &mut impl Write, text: &[u8]) -> usize {
+    let mut written = 0;
+    while written < text.len() {
+        match out.write(&text[written..]) {
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            Err(error) if error.kind() == ErrorKind::WouldBlock => std::thread::sleep(RETRY_PAUSE),
+            Ok(0) | Err(_) => break,
+            Ok(count) => written += count,
+        }
+    }
+    written
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -140,6 +181,37 @@ mod tests {
 
         queue.push(b"later", Priority::Normal);
         assert_eq!(drain(&queue), "later");
+    }
+
+    #[test]
+    fn lines_that_a_full_disk_has_lost_are_reported_on_a_new_line() {
+        let queue = Queue::default();
+        let mut disk = [0; 6];
+        let mut room = &mut disk[..];
+        for line in ["one\n", "two\n", "three\n"] {
+            queue.push(line.as_bytes(), Priority::Normal);
+            queue.write_next(&mut room, |_| panic!("the gap has not ended"));
+        }
+        assert_eq!(&disk, b"one\ntw");
+
+        queue.push(b"four\n", Priority::Normal);
+        assert_eq!(drain(&queue), "\nfour\n2 dropped");
+    }
+
+    #[test]
+    fn a_non_blocking_pipe_loses_nothing() {
+        /// Takes one byte at every other attempt.
+        struct Pipe(usize);
+        impl Write for Pipe {
+            fn write(&mut self, _: &[u8]) -> std::io::Result<usize> {
+                self.0 += 1;
+                if self.0.is_multiple_of(2) { Ok(1) } else { Err(ErrorKind::WouldBlock.into()) }
+            }
+            fn flush(&mut self) -> std::io::Result<()> {
+                Ok(())
+            }
+        }
+        assert_eq!(write_patiently(&mut Pipe(0), b"one"), 3);
     }
 
     #[test]
