@@ -42,7 +42,7 @@ pub(super) struct Secrets {
     /// The lines as they are written, without comments.
     pub(super) lines: Vec<String>,
     pub(super) keys: Vec<Vec<u8>>,
-    /// How lines with `#` were read, since the operator might have meant them otherwise.
+    /// How lines that look like comments were read, since the operator might have meant them otherwise.
     warning: Option<&'static str>,
 }
 
@@ -149,7 +149,20 @@ fn parse(text: &str, format: SecretFormat) -> Result<Secrets, String> {
             })
         }
     };
-    Ok(Secrets { keys: lines.iter().map(key).collect::<Result<_, _>>()?, lines, warning })
+    let keys = lines.iter().map(key).collect::<Result<_, _>>()?;
+
+    // Any text can be a key, so these cannot be refused.
+    if matches!(format, SecretFormat::Text) && lines.iter().any(|line| looks_like_a_label(line)) {
+        let warning = "a line looks like a label or has a remark, but each whole line is a key; put comments on lines \
+                       of their own, after '#'";
+        return Ok(Secrets { lines, keys, warning: Some(warning) });
+    }
+    Ok(Secrets { lines, keys, warning })
+}
+
+fn looks_like_a_label(line: &str) -> bool {
+    let is_heading = line.ends_with(':') || (line.starts_with('[') && line.ends_with(']'));
+    !line.starts_with('#') && (is_heading || line.starts_with("//") || line.contains(char::is_whitespace))
 }
 
 /// Removes the lines that begin with `#`, which would be keys that anybody can guess, and returns a warning about them.
@@ -241,6 +254,16 @@ mod tests {
         assert!(secrets.keys.is_empty() && secrets.warning.unwrap().contains("holds no secret"));
         assert!(parse(comments, SecretFormat::HeaderValue).is_err());
         assert!(parse(comments, SecretFormat::Base64).is_err());
+    }
+
+    #[test]
+    fn other_labels_stay_keys_with_a_warning() {
+        for label in ["// production", "production:", "[production]", "whsec_12345678 # production"] {
+            let secrets = parse(&format!("{label}\nwhsec_87654321"), SecretFormat::Text).unwrap();
+            assert_eq!(secrets.keys.len(), 2);
+            assert!(secrets.warning.unwrap().contains("looks like a label"), "{label}");
+        }
+        assert_eq!(parse("Bearer 12345678", SecretFormat::HeaderValue).unwrap().warning, None);
     }
 
     #[test]
