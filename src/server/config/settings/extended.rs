@@ -169,6 +169,10 @@ fn address_towards(seeds: &[NodeAddr]) -> Result<NodeAddr, SettingsError> {
         match seed.as_str().to_socket_addrs() {
             Ok(addresses) => {
                 for address in addresses {
+                    if !failures.is_empty() && is_own_host_name(seed, address) {
+                        failures.push(format!("{seed}: it resolves to the loopback address {}", address.ip()));
+                        continue;
+                    }
                     match source_address(address) {
                         Ok(own) => return Ok(own),
                         Err(error) => failures.push(format!("{address}: {error}")),
@@ -184,6 +188,12 @@ fn address_towards(seeds: &[NodeAddr]) -> Result<NodeAddr, SettingsError> {
         value: "derived from the route to a seed node".to_owned(),
         reason: format!("{}; try again once the network is up, or set 'node'", failures.join("; ")),
     }))
+}
+
+/// Debian maps a machine's own name to 127.0.1.1. It is then the only seed that resolves before DNS works, and must not stand
+/// in for those that have failed.
+fn is_own_host_name(seed: &NodeAddr, address: SocketAddr) -> bool {
+    address.ip() == Ipv4Addr::new(127, 0, 1, 1) && seed.host().parse::<IpAddr>().is_err()
 }
 
 fn source_address(seed: SocketAddr) -> io::Result<NodeAddr> {
