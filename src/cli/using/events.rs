@@ -13,8 +13,8 @@ use crate::cli::common::printable::in_line;
 use crate::cli::common::runtime::block_on;
 use crate::cli::common::signals::Signals;
 use crate::cli::common::units::size;
-use crate::client::{EventEntry, EventsError, LightSession, SessionError};
-use crate::protocol::{RequestError, Start, StreamInfo};
+use crate::client::{EventEntry, EventsError, LightSession};
+use crate::protocol::{Start, StreamInfo};
 use crate::types::Index;
 
 /// The pause after no peer has answered a follower.
@@ -113,7 +113,7 @@ async fn follow(session: &LightSession, stream: &str, start: Start, mut printer:
                 has_warned = false;
                 entry.iter().try_for_each(|entry| printer.print(entry))?;
             }
-            Err(EventsError::Session(error)) if is_outage(&error) => {
+            Err(EventsError::Session(error)) if error.is_outage() => {
                 if !std::mem::replace(&mut has_warned, true) {
                     complain(format_args!("warning: {error}; waiting to continue after {}", events.cursor()));
                 }
@@ -123,16 +123,6 @@ async fn follow(session: &LightSession, stream: &str, start: Start, mut printer:
         }
     }
     Ok(())
-}
-
-fn is_outage(error: &SessionError) -> bool {
-    use RequestError::{NoLeader, Overloaded, PeerStopped, Quarantined, Stopping, TooMuch};
-    match error {
-        SessionError::Failed(error) => {
-            matches!(error, NoLeader | Overloaded | PeerStopped { .. } | Quarantined | Stopping | TooMuch)
-        }
-        error => matches!(error, SessionError::AllFailed(_) | SessionError::Timeout { .. } | SessionError::Call(_)),
-    }
 }
 
 impl Printer {

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
+use crate::client::routing::retry::CallKind;
 use crate::client::{CallError, ClusterAdmin, MembershipError};
+use crate::protocol::ArchiveStatus;
 use crate::protocol::archive::{ArchiveAnswer, ArchiveRequest};
 use crate::protocol::extension::{ExtensionReply, ExtensionRequest};
-use crate::protocol::{ArchiveStatus, RequestError};
 use crate::settings::TargetName;
 use crate::types::{Index, NodeAddr, PeerId};
 
@@ -121,7 +122,9 @@ impl ClusterAdmin {
         loop {
             let leader = self.get_conf(time_left()).await?.leader;
             match self.ask_about_archive(&leader, request, time_left()).await {
-                Err(ArchiveRequestError::Cluster(error)) if !is_denial(&error) && time_left() > 2 * RETRY_PAUSE => {
+                Err(ArchiveRequestError::Cluster(error))
+                    if !error.next_step(CallKind::IdempotentChange).is_final() && time_left() > 2 * RETRY_PAUSE =>
+                {
                     sleep(RETRY_PAUSE).await;
                 }
                 answer => return Ok((leader, answer?)),
@@ -149,8 +152,4 @@ impl ClusterAdmin {
             Err(error) => Err(MembershipError::Call(error).into()),
         }
     }
-}
-
-fn is_denial(error: &MembershipError) -> bool {
-    matches!(error, MembershipError::Failed(RequestError::AccessDenied(_) | RequestError::PermissionDenied { .. }))
 }

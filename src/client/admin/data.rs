@@ -4,11 +4,12 @@
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
+use bytes::Bytes;
 use serde::de::DeserializeOwned;
-use tokio::time::Instant;
 
 use crate::client::connection::calls::{explained, is_unknown_request};
 use crate::client::connection::exchange::Exchange;
+use crate::client::routing::retry::CallKind;
 use crate::client::{CallError, ClusterAdmin, LightSession, MembershipError, SessionError, SessionOptions};
 use crate::codec;
 use crate::description::{Description, guess_json};
@@ -227,9 +228,6 @@ impl DataDownload {
 }
 
 impl DataWriter {
-    /// How long a leader gets before the change is sent again.
-    const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
-
     /// The peer that has last answered as the leader.
     #[must_use]
     pub fn leader(&self) -> &PeerId {
@@ -305,30 +303,13 @@ impl DataWriter {
     /// Sends a change until its outcome is known. `lack` explains the refusal of a node that predates the request.
     async fn send<R: Into<WireRequest>, T: DeserializeOwned>(
         &mut self,
-        request: impl Fn(&PeerId, u64) -> R + Copy,
+        request: impl Fn(&PeerId, u64) -> R,
         lack: &str,
         timeout: Duration,
     ) -> Result<T, MembershipError> {
-        let (deadline, mut unknown) = (Instant::now() + timeout, None);
-        loop {
-            let limit = deadline.saturating_duration_since(Instant::now()).min(Self::ATTEMPT_TIMEOUT);
-            let error = match self.admin.ask_leader(request, limit, true).await {
-                Ok((leader, reply)) => return self.answered(leader, reply),
-                Err(error) => error.explained(lack),
-            };
-            let error = match error {
-                MembershipError::Unknown(_) | MembershipError::Failed(RequestError::Unknown) => {
-                    unknown = Some(error);
-                    None
-                }
-                MembershipError::Failed(ref refusal) if !is_transient(refusal) => return Err(error),
-                error => Some(error),
-            };
-            tokio::time::sleep(SessionOptions::default().retry_pause).await;
-            if Instant::now() >= deadline {
-                return Err(unknown.or(error).expect("the attempt has failed with one of them"));
-            }
-        }
+        let answer = self.admin.ask_leader_with(request, &Bytes::new(), timeout, CallKind::IdempotentChange).await;
+        let (leader, reply) = answer.map_err(|error| error.explained(lack))?;
+        self.answered(leader, reply)
     }
 
     fn answered<T: DeserializeOwned>(&mut self, leader: PeerId, reply: Reply) -> Result<T, MembershipError> {
@@ -360,12 +341,6 @@ fn is_result_for(imported: &Imported, count: usize) -> bool {
         Imported::Refused { item, .. } => item.is_none_or(|item| item < count as u64),
         Imported::Staged => false,
     }
-}
-
-/// Whether another peer, or the same one later, might accept the request.
-fn is_transient(error: &RequestError) -> bool {
-    use RequestError::{NoLeader, NotApplied, Overloaded, PeerStopped, Quarantined, Stopping};
-    matches!(error, NoLeader | NotApplied | Overloaded | PeerStopped { .. } | Quarantined | Stopping)
 }
 
 /// Nodes of version 0.2.0 drop the fields of a table before a migration can read them, and their plans allow that.

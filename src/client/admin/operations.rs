@@ -6,7 +6,8 @@ use bytes::Bytes;
 use tokio::task::JoinSet;
 
 use crate::access::{ANONYMOUS, AccessControl, AccessList};
-use crate::client::admin::cluster_admin::{Kind, no_such_peer};
+use crate::client::admin::cluster_admin::no_such_peer;
+use crate::client::routing::retry::CallKind;
 use crate::client::{CallError, Client, ClusterAdmin, MembershipError, SessionError};
 use crate::protocol::location::Location;
 use crate::protocol::{
@@ -30,7 +31,7 @@ impl ClusterAdmin {
         let leader = self.get_conf(timeout).await?.leader;
         // A leader answers this from its machine's state, and only after a majority has confirmed its leadership. So a
         // denial of access proves as much as the access list would.
-        match self.access(timeout).await {
+        match self.read_access(CallKind::Probe, timeout).await {
             Ok(_) | Err(MembershipError::Failed(RequestError::AccessDenied(_))) => Ok(leader),
             Err(error) => Err(error),
         }
@@ -55,8 +56,12 @@ impl ClusterAdmin {
     /// # Errors
     /// [`MembershipError`].
     pub async fn access(&self, timeout: Duration) -> Result<AccessControl, MembershipError> {
+        self.read_access(CallKind::AdminRead, timeout).await
+    }
+
+    async fn read_access(&self, kind: CallKind, timeout: Duration) -> Result<AccessControl, MembershipError> {
         let request = |peer: &PeerId, timeout_ms| Request::Access { peer: peer.name().to_owned(), timeout_ms };
-        match self.ask_leader(request, timeout, false).await? {
+        match self.ask_leader_with(request, &Bytes::new(), timeout, kind).await? {
             (_, Reply::Access(access)) => Ok(access),
             (leader, _) => Err(MembershipError::Call(CallError::Mismatched { node: leader.node().clone() })),
         }
@@ -149,7 +154,7 @@ impl ClusterAdmin {
             upgrade: upgrade.clone(),
             timeout_ms,
         };
-        match self.ask_leader_with(request, &component, timeout, Kind::Change).await? {
+        match self.ask_leader_with(request, &component, timeout, CallKind::Change).await? {
             (_, Reply::Upgraded { index }) => Ok(index),
             (leader, _) => Err(MembershipError::Unknown(CallError::Mismatched { node: leader.node().clone() })),
         }
@@ -193,7 +198,8 @@ impl ClusterAdmin {
     pub async fn delete(&self, timeout: Duration) -> Result<(), MembershipError> {
         self.check_one_cluster().await?;
         let request = |peer: &PeerId, _| Request::Delete { peer: peer.name().to_owned(), is_forced: false };
-        match self.ask_leader_with(request, &Bytes::new(), timeout, Kind::Deletion).await? {
+        // A caller who names a former member means that one.
+        match self.without_following().ask_leader(request, timeout, true).await? {
             (_, Reply::Deleted) => Ok(()),
             (leader, _) => Err(MembershipError::Unknown(CallError::Mismatched { node: leader.node().clone() })),
         }

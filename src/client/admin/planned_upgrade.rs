@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::client::admin::cluster_admin::{Kind, no_such_peer};
+use crate::client::admin::cluster_admin::no_such_peer;
 use crate::client::connection::calls::is_unknown_request;
-use crate::client::session::light::read_interface;
+use crate::client::routing::retry::CallKind;
+use crate::client::session::light::interface::read_interface;
 use crate::client::{CallError, ClusterAdmin, MembershipError, SessionError};
 use crate::interface::Interface;
 use crate::protocol::extension::ExtensionRequest;
@@ -59,7 +60,7 @@ impl ClusterAdmin {
             upgrade: upgrade.clone(),
             timeout_ms,
         };
-        match self.ask_leader_with(request, &component, timeout, Kind::Change).await {
+        match self.ask_leader_with(request, &component, timeout, CallKind::Change).await {
             Ok((_, Reply::Upgraded { index })) => Ok(index),
             Ok((leader, _)) => Err(MembershipError::Unknown(CallError::Mismatched { node: leader.node().clone() })),
             Err(MembershipError::Failed(error)) if is_unknown_request(&error) => {

@@ -15,6 +15,20 @@ use crate::types::PeerId;
 /// A retry starts only if this much time, or a tenth of the call's timeout, is left.
 const MIN_ATTEMPT: Duration = Duration::from_millis(100);
 
+/// One request to one peer.
+#[derive(Clone)]
+pub(in crate::client) struct Attempt {
+    pub(in crate::client) peer: PeerId,
+    pub(in crate::client) began: Instant,
+}
+
+impl Attempt {
+    /// An attempt that begins now.
+    pub(in crate::client) fn at(peer: PeerId) -> Self {
+        Self { peer, began: Instant::now() }
+    }
+}
+
 /// Returns whether too little time is left for another attempt of a call with this timeout.
 pub(in crate::client) fn is_too_late(deadline: Instant, timeout: Duration) -> bool {
     deadline.saturating_duration_since(Instant::now()) <= MIN_ATTEMPT.min(timeout / 10)

@@ -88,13 +88,7 @@ impl Client {
         node: &NodeAddr,
         survey: &Survey,
     ) -> Result<SurveyAnswer, CallError> {
-        let ask = || self.call_extension(node, ExtensionRequest::Survey(survey.clone()), TIMEOUT);
-        let answer = match ask().await {
-            // An idle connection shows only now that the node has restarted.
-            Err(CallError::Lost { .. }) => ask().await,
-            answer => answer,
-        };
-        match answer? {
+        match self.call_reconnecting(node, ExtensionRequest::Survey(survey.clone()), TIMEOUT).await? {
             Some(ExtensionReply::Survey(answer)) => Ok(answer),
             Some(_) => Err(CallError::Mismatched { node: node.clone() }),
             None => self.survey_by_status(node, survey).await,
@@ -107,6 +101,20 @@ impl Client {
         // Such a node does not report its connections, and might have only peers without a leader.
         let known_nodes = locations.iter().flat_map(Location::nodes).cloned().collect();
         Ok(survey.answer(status.node, locations.into_iter(), known_nodes))
+    }
+
+    /// Like [`call_extension`](Self::call_extension), for an idempotent request to a node that may have restarted. An idle
+    /// connection shows that only when it is used, so the request is then sent once more, on a new one.
+    pub(in crate::client) async fn call_reconnecting(
+        &self,
+        node: &NodeAddr,
+        request: ExtensionRequest,
+        timeout: Duration,
+    ) -> Result<Option<ExtensionReply>, CallError> {
+        match self.call_extension(node, request.clone(), timeout).await {
+            Err(CallError::Lost { .. }) => self.call_extension(node, request, timeout).await,
+            answer => answer,
+        }
     }
 
     /// Returns `None` if the node's version lacks the request.

@@ -5,5 +5,8 @@ pub(super) mod locate;
 pub(super) mod members;
 pub(super) mod peers;
 pub(super) mod polled_status;
+pub(super) mod retry;
 #[cfg(feature = "server")]
 pub(crate) mod survey;
+#[cfg(all(test, feature = "server"))]
+pub(super) mod tests;

@@ -8,8 +8,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::client::SessionOptions;
+use crate::client::routing::attempts::Attempt;
 use crate::client::routing::members::Members;
+use crate::client::routing::retry::{Outcome, Step};
+use crate::client::{Client, SessionOptions};
 use crate::types::{NodeAddr, PeerId};
 
 /// The known peers of a cluster, the leader, and recent failures.
@@ -25,6 +27,15 @@ pub(in crate::client) struct PeerSelector {
     next: usize,
     /// How many connections the client had lost when [`PeerSelector::choose_unless_lost`] last checked the peers.
     losses: u64,
+}
+
+/// When a call makes its next attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::client) enum Retry {
+    Never(Outcome),
+    Now,
+    /// After a pause, because no peer can serve the request at the moment.
+    Later,
 }
 
 /// The recent history of a peer.
@@ -54,10 +65,54 @@ impl PeerSelector {
         Self { members, peers, options, leader: None, last_responder: None, next: first, losses: 0 }
     }
 
+    /// Returns the peer to ask next, or `None` if no peer is known.
+    pub(in crate::client) fn choose_for(&mut self, client: &Client) -> Option<PeerId> {
+        self.choose_unless_lost(client.losses(), |node| client.take_lost(node))
+    }
+
+    /// Applies the step that follows a failed attempt.
+    pub(in crate::client) fn apply(&mut self, step: &Step, attempt: &Attempt, client: &Client) -> Retry {
+        let Attempt { peer, began } = attempt;
+        match *step {
+            Step::Stop(outcome) => return Retry::Never(outcome),
+            Step::Abandon { is_lost } => {
+                self.attempt_failed(peer, *began, is_lost);
+                return Retry::Never(Outcome::Unknown);
+            }
+            Step::FailOver { is_lost, .. } => {
+                self.attempt_failed(peer, *began, is_lost);
+                return Retry::Now;
+            }
+            Step::Redirect(ref leader) => {
+                if self.follow_leader_hint(leader.clone(), |node| client.is_connected(node)) {
+                    return Retry::Now;
+                }
+                // A connection shows that the leader's node is back.
+                client.dial(leader.node());
+            }
+            Step::FindLeader => self.lost_leader(),
+            Step::Wait => {}
+            Step::BackOff => self.overloaded(peer),
+            Step::Skip => self.failed(peer),
+        }
+        Retry::Later
+    }
+
+    /// Whether this many attempts complete a round through all peers. A call pauses then, because peers may name each
+    /// other as the leader.
+    pub(in crate::client) fn completes_round(&self, attempts: u32) -> bool {
+        (attempts as usize).is_multiple_of(self.peers.len())
+    }
+
+    /// The number of complete rounds in this many attempts.
+    pub(in crate::client) fn rounds(&self, attempts: u32) -> u32 {
+        attempts / u32::try_from(self.peers.len().max(1)).unwrap_or(u32::MAX)
+    }
+
     /// Returns the leader, if it is known; otherwise the peer that answered last; otherwise the next peer that has not
     /// just failed. If all have failed, returns the next peer whose node is not down, or else the next peer: connecting
     /// to a node that is down is slow.
-    pub(in crate::client) fn choose(&mut self) -> Option<PeerId> {
+    fn choose(&mut self) -> Option<PeerId> {
         if let Some(known) = self.leader.as_ref().or(self.last_responder.as_ref()) {
             return Some(known.clone());
         }
@@ -75,16 +130,12 @@ impl PeerSelector {
     /// number of connections that the client has lost so far; if it has not changed, no peer is checked. If it has, all
     /// peers are checked, because a loss counts from when it is noticed: an old loss that is noticed late would make a
     /// restarted peer, which now leads, look as if it had just failed.
-    pub(in crate::client) fn choose_unless_lost(
-        &mut self,
-        losses: u64,
-        mut has_lost: impl FnMut(&NodeAddr) -> bool,
-    ) -> Option<PeerId> {
+    fn choose_unless_lost(&mut self, losses: u64, mut has_lost: impl FnMut(&NodeAddr) -> bool) -> Option<PeerId> {
         self.update_members();
         if std::mem::replace(&mut self.losses, losses) != losses {
             let ids = self.peers.iter().map(|peer| &peer.id);
             let lost: Vec<_> = ids.filter(|peer| has_lost(peer.node())).cloned().collect();
-            lost.iter().for_each(|peer| self.attempt_failed((peer, Instant::now()), true));
+            lost.iter().for_each(|peer| self.attempt_failed(peer, Instant::now(), true));
         }
         self.choose()
     }
@@ -128,7 +179,7 @@ impl PeerSelector {
     }
 
     /// Adds those of these peers that are not known.
-    pub(in crate::client) fn learn(&mut self, peers: Vec<PeerId>) {
+    pub(in crate::client) fn learn(&mut self, peers: impl IntoIterator<Item = PeerId>) {
         for peer in peers {
             self.health(&peer);
         }
@@ -166,19 +217,19 @@ impl PeerSelector {
     }
 
     /// Records that a peer cannot serve requests at the moment.
-    pub(in crate::client) fn failed(&mut self, peer: &PeerId) {
-        self.attempt_failed((peer, Instant::now()), false);
+    fn failed(&mut self, peer: &PeerId) {
+        self.attempt_failed(peer, Instant::now(), false);
     }
 
     /// Records that a peer is too busy, or too far behind, to answer. Only the leader is still preferred.
-    pub(in crate::client) fn overloaded(&mut self, peer: &PeerId) {
+    fn overloaded(&mut self, peer: &PeerId) {
         self.last_responder.take_if(|last_responder| last_responder == peer);
     }
 
     /// Records a failed attempt at a peer. The failure counts from when the attempt began, because a long attempt says
     /// nothing about a peer that has answered since or might have recovered. `is_lost` is set if the peer's node might
     /// be down.
-    pub(in crate::client) fn attempt_failed(&mut self, (peer, began): (&PeerId, Instant), is_lost: bool) {
+    fn attempt_failed(&mut self, peer: &PeerId, began: Instant, is_lost: bool) {
         let known = self.health(peer);
         if known.answered_at.is_some_and(|answered| answered > began) {
             return;
@@ -193,11 +244,7 @@ impl PeerSelector {
     /// followed. A peer whose node might be down is followed only once that node is connected again: the hinting peer
     /// might not have noticed the failure, or the client might reach nodes only under other names, for example through
     /// tunnels, so that another known peer is that leader.
-    pub(in crate::client) fn follow_leader_hint(
-        &mut self,
-        leader: PeerId,
-        is_connected: impl FnOnce(&NodeAddr) -> bool,
-    ) -> bool {
+    fn follow_leader_hint(&mut self, leader: PeerId, is_connected: impl FnOnce(&NodeAddr) -> bool) -> bool {
         let fail_timeout = self.options.leader_fail_timeout;
         let known = self.health(&leader);
         let is_usable =
@@ -302,12 +349,12 @@ mod tests {
     #[test]
     fn if_all_have_failed_those_that_are_down_are_asked_last() {
         let mut peers = peers(Duration::MAX);
-        peers.attempt_failed((&peer("b"), Instant::now()), true);
+        peers.attempt_failed(&peer("b"), Instant::now(), true);
         peers.failed(&peer("a"));
         peers.failed(&peer("c"));
         assert_eq!(chosen(&mut peers, 4), "acac");
-        peers.attempt_failed((&peer("a"), Instant::now()), true);
-        peers.attempt_failed((&peer("c"), Instant::now()), true);
+        peers.attempt_failed(&peer("a"), Instant::now(), true);
+        peers.attempt_failed(&peer("c"), Instant::now(), true);
         assert_eq!(chosen(&mut peers, 3), "abc");
     }
 
@@ -322,10 +369,10 @@ mod tests {
     fn a_long_failed_attempt_does_not_count_against_a_peer_that_is_back() {
         let mut peers = peers(Duration::from_millis(500));
         let began = Instant::now().checked_sub(Duration::from_secs(1)).unwrap();
-        peers.attempt_failed((&peer("b"), began), false);
+        peers.attempt_failed(&peer("b"), began, false);
         assert!(peers.follow_leader_hint(peer("b"), |_| false), "the failure is a second old");
         peers.succeeded(&peer("b"), true);
-        peers.attempt_failed((&peer("b"), began), false);
+        peers.attempt_failed(&peer("b"), began, false);
         assert_eq!(chosen(&mut peers, 2), "bb", "b has answered since");
         peers.failed(&peer("b"));
         assert!(!peers.follow_leader_hint(peer("b"), |_| true));
@@ -353,7 +400,7 @@ mod tests {
         let mut peers = peers(Duration::MAX);
         peers.succeeded(&peer("b"), false);
         assert_eq!(chosen(&mut peers, 2), "bb");
-        peers.attempt_failed((&peer("d"), Instant::now()), true);
+        peers.attempt_failed(&peer("d"), Instant::now(), true);
         assert!(!peers.follow_leader_hint(peer("d"), |_| false));
         assert_eq!(chosen(&mut peers, 3), "abc");
     }

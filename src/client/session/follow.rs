@@ -11,11 +11,12 @@ use tokio::time::{Instant, sleep};
 use super::shared::{PendingCall, SharedSession};
 use super::{Session, SessionFailure, Watched, check_size};
 use crate::client::Indexed;
-use crate::protocol::{RequestError, TriggerId};
+use crate::client::routing::retry::{CallKind, Cause, is_transient};
+use crate::protocol::TriggerId;
 use crate::types::Digest;
 
-/// The pause before a query is repeated that an overloaded leader has refused.
-const OVERLOAD_PAUSE: Duration = Duration::from_millis(100);
+/// The pause before a refused query is retried.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The answers to a query of a backend: the current one, and then each that differs from the one before.
 ///
@@ -102,8 +103,10 @@ impl<T, E: From<SessionFailure>> Follow<T, E> {
         let deadline = self.session.deadline();
         loop {
             match self.ask(deadline).await {
-                Err(SessionFailure::Failed(RequestError::Overloaded)) if Instant::now() < deadline => {
-                    sleep(OVERLOAD_PAUSE).await;
+                Err(SessionFailure::Failed(error))
+                    if is_transient(CallKind::Query, Cause::Refused(&error)) && Instant::now() < deadline =>
+                {
+                    sleep(RETRY_PAUSE).await;
                 }
                 answer => return answer,
             }

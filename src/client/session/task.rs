@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
-use tokio::time::Instant;
 
 use crate::client::connection::local::BoxFuture;
 use crate::client::connection::node_activity::MAX_WAIT_FOR_TURN;
 use crate::client::connection::timeout::Timeout;
-use crate::client::routing::attempts::{pause_after, reason_of};
-use crate::client::routing::peers::PeerSelector;
+use crate::client::routing::attempts::{Attempt, pause_after, reason_of};
+use crate::client::routing::peers::{PeerSelector, Retry};
+use crate::client::routing::retry::{CallKind, Cause, Step, next_step};
 use crate::client::session::attachment::{AttachError, DetachReason, DetachedStream, OutOfBandPing};
 use crate::client::session::link::{Connected, ping_out_of_band};
 use crate::client::session::shared::SharedSession;
@@ -62,13 +62,10 @@ pub(super) struct Task {
     names_epoch: bool,
 }
 
-/// The peer that was dialed, when the attempt began, and its result.
-type Dialed = (PeerId, Instant, Result<(), AttachError>);
-
-/// When to try the next peer.
-enum Retry {
-    Immediately,
-    Later,
+/// An attempt to attach the session, and its result.
+struct Dialed {
+    attempt: Attempt,
+    attached: Result<(), AttachError>,
 }
 
 impl Task {
@@ -131,16 +128,17 @@ impl Task {
         }));
     }
 
-    fn finish_dialing(&mut self, (peer, began, attached): Dialed) {
+    fn finish_dialing(&mut self, Dialed { attempt, attached }: Dialed) {
         self.dialing = None;
         let Err(error) = attached else {
-            self.peers.succeeded(&peer, true);
+            self.peers.succeeded(&attempt.peer, true);
             return self.failed.clear();
         };
+
         self.shared.lock().abandon_attachment();
         match error {
-            AttachError::Call(error) => self.fail_over((&peer, began), error.is_loss(), error.to_string()),
-            AttachError::Refused(error) => self.refused(&peer, error),
+            AttachError::Call(error) => self.retry(&attempt, Cause::Unanswered(&error), error.to_string()),
+            AttachError::Refused(error) => self.refused(attempt.peer, &error),
             AttachError::Ended(end) => self.shared.lock().state.end(end.into()),
         }
     }
@@ -150,55 +148,54 @@ impl Task {
         if has_served {
             self.attempts = 0;
         }
-        let now = Instant::now();
         match cause {
-            DetachReason::Refused(error) => self.refused(&peer, error),
-            DetachReason::Stalled => self.fail_over((&peer, now), false, "the node does not answer".to_owned()),
-            DetachReason::Lost(reason) => self.fail_over((&peer, now), true, reason),
+            DetachReason::Refused(error) => self.refused(peer, &error),
+            DetachReason::Stalled => {
+                let reason = "the node does not answer".to_owned();
+                self.retry(&Attempt::at(peer), Cause::Interrupted { is_lost: false }, reason);
+            }
+            DetachReason::Lost(reason) => self.retry(&Attempt::at(peer), Cause::Interrupted { is_lost: true }, reason),
         }
     }
 
-    /// Handles a peer's refusal to serve the session: gives up if every peer would refuse, and otherwise tries another
-    /// one.
-    fn refused(&mut self, peer: &PeerId, error: RequestError) {
-        let reason = reason_of(&error);
-        // The peer answered, so it no longer counts as unreachable.
+    fn refused(&mut self, peer: PeerId, error: &RequestError) {
+        // A node of an earlier version knows no epochs.
+        if self.names_epoch && matches!(error, RequestError::Invalid { .. }) {
+            self.failed.retain(|(failed, _)| *failed != peer);
+            return self.dial_in(None, Duration::ZERO);
+        }
+        self.retry(&Attempt::at(peer), Cause::Refused(error), reason_of(error));
+    }
+
+    /// Dials the next peer after a failure, unless every peer would fail too.
+    fn retry(&mut self, attempt: &Attempt, cause: Cause<'_>, reason: String) {
+        let peer = &attempt.peer;
+        let may_move = self.shared.lock().may_move;
+        let step = next_step(CallKind::Session { may_move }, cause);
+        let retry = self.peers.apply(&step, attempt, &self.config.client);
+        if let Retry::Never(_) = retry {
+            let Cause::Refused(error) = cause else { unreachable!("only a refusal ends a session") };
+            return self.give_up(error.clone());
+        }
+
         self.failed.retain(|(failed, _)| failed != peer);
-        let retry = match error {
-            // A node of an earlier version.
-            RequestError::Invalid { .. } if self.names_epoch => return self.dial_in(None, Duration::ZERO),
-            RequestError::NotYourSession
-            | RequestError::PermissionDenied { .. }
-            | RequestError::AccessDenied(_)
-            | RequestError::Invalid { .. }
-            | RequestError::NotOpened(_) => return self.give_up(error),
-            RequestError::Superseded if self.shared.lock().may_move => return self.give_up(error),
-            RequestError::NoSuchPeer { .. } | RequestError::PeerStopped { .. } => {
-                return self.fail_over((peer, Instant::now()), false, reason);
+        let is_open = self.shared.lock().state.session().is_some();
+        if !is_open && matches!(step, Step::FailOver { may_recover: false, .. }) {
+            self.failed.push((peer.clone(), reason.clone()));
+            if self.peers.all_failed(&self.failed) {
+                let lines: Vec<_> = self.failed.iter().map(|(peer, reason)| format!("{peer}: {reason}")).collect();
+                return self.shared.lock().fail(SessionFailure::AllFailed(lines.join("; ")));
             }
-            RequestError::NotLeader { leader: Some(leader) } if self.follow_leader_hint(&leader) => Retry::Immediately,
-            RequestError::NotLeader { .. } => {
-                self.peers.lost_leader();
-                Retry::Later
-            }
-            RequestError::NoLeader | RequestError::Stopping => {
-                self.peers.failed(peer);
-                Retry::Later
-            }
-            _ => Retry::Later,
-        };
-        self.redial(retry, format!("{peer}: {reason}"));
-    }
-
-    /// Returns whether to ask the peer that another one has named as the leader. If not, connects to its node in the
-    /// background, to find out whether it is back.
-    fn follow_leader_hint(&mut self, leader: &PeerId) -> bool {
-        let client = &self.config.client;
-        let is_usable = self.peers.follow_leader_hint(leader.clone(), |node| client.is_connected(node));
-        if !is_usable {
-            client.dial(leader.node());
         }
-        is_usable
+
+        {
+            let mut inner = self.shared.lock();
+            inner.set_trouble(Some(format!("{peer}: {reason}")));
+            inner.drop_cancelled_queries();
+        }
+        self.attempts = self.attempts.saturating_add(1);
+        let must_pause = retry == Retry::Later || self.peers.completes_round(self.attempts);
+        self.dial(if must_pause { self.pause() } else { Duration::ZERO });
     }
 
     fn give_up(&mut self, error: RequestError) {
@@ -209,39 +206,10 @@ impl Task {
         }
     }
 
-    /// Tries another peer after an attempt at this one, which began at the given time, has failed.
-    fn fail_over(&mut self, (peer, began): (&PeerId, Instant), is_lost: bool, reason: String) {
-        self.peers.attempt_failed((peer, began), is_lost);
-        if self.shared.lock().state.session().is_none() {
-            self.failed.retain(|(failed, _)| failed != peer);
-            self.failed.push((peer.clone(), reason.clone()));
-            if self.peers.all_failed(&self.failed) {
-                let lines: Vec<_> = self.failed.iter().map(|(peer, reason)| format!("{peer}: {reason}")).collect();
-                return self.shared.lock().fail(SessionFailure::AllFailed(lines.join("; ")));
-            }
-        }
-        self.redial(Retry::Immediately, format!("{peer}: {reason}"));
-    }
-
-    fn redial(&mut self, retry: Retry, trouble: String) {
-        {
-            let mut inner = self.shared.lock();
-            inner.set_trouble(Some(trouble));
-            inner.drop_cancelled_queries();
-        }
-        self.attempts = self.attempts.saturating_add(1);
-        let pause = match retry {
-            // Peers may name each other as the leader: pause after each round through all of them.
-            Retry::Immediately if !(self.attempts as usize).is_multiple_of(self.peers.len()) => Duration::ZERO,
-            Retry::Immediately | Retry::Later => self.pause(),
-        };
-        self.dial(pause);
-    }
-
     /// The pause before the next attempt. It grows with each round through all peers, and stays short enough that the
     /// session does not expire because of it.
     fn pause(&self) -> Duration {
-        let rounds = self.attempts / u32::try_from(self.peers.len()).unwrap_or(u32::MAX);
+        let rounds = self.peers.rounds(self.attempts);
         let max_pause = Self::MAX_PAUSE.min(Duration::from_millis(self.config.timeout_ms) / 4);
         pause_after(rounds.saturating_sub(Self::QUICK_ROUNDS), self.config.options.retry_pause, max_pause)
     }
@@ -251,8 +219,7 @@ impl Task {
     }
 
     fn dial_in(&mut self, epoch: Option<u64>, pause: Duration) {
-        let client = &self.config.client;
-        let Some(peer) = self.peers.choose_unless_lost(client.losses(), |node| client.take_lost(node)) else {
+        let Some(peer) = self.peers.choose_for(&self.config.client) else {
             return self.shared.lock().fail(SessionFailure::NoPeers);
         };
         let secret = self.config.secret;
@@ -263,26 +230,29 @@ impl Task {
             (None, _) => SessionStart::Open { timeout_ms: self.config.timeout_ms, secret },
         };
         self.names_epoch = matches!(start, SessionStart::ResumeInEpoch { .. });
-        let (client, after) = (self.config.client.clone(), self.config.options.attempt_timeout);
+
+        let client = self.config.client.clone();
+        let after = self.config.options.attempt_timeout;
         let shared = Arc::clone(&self.shared);
         let others = self.peers.alternatives(&peer);
         self.dialing = Some(Box::pin(async move {
             tokio::time::sleep(pause).await;
-            let began = Instant::now();
-            // Connecting has its own timeouts, which allow for high-latency links.
-            let peer = match client.connect_or_detour(&peer, others, MAX_WAIT_FOR_TURN).await {
-                Ok(detour) => detour.unwrap_or(peer),
-                Err(error) => return (peer, began, Err(AttachError::Call(error))),
-            };
-            let node = match Connected::to(&client, &peer).await {
-                Ok(node) => node,
-                Err(error) => return (peer, began, Err(AttachError::Call(error))),
-            };
-            let timeout = Timeout { idle: after, total: Duration::MAX };
-            let attached = timeout.run(|| shared.progress_at(), shared.attach(node, peer.clone(), start)).await;
-            let late = || Err(AttachError::Call(CallError::Timeout { node: peer.node().clone(), after }));
-            let attached = attached.unwrap_or_else(late);
-            (peer, began, attached)
+            let mut attempt = Attempt::at(peer);
+            let attached = async {
+                // Connecting has its own timeouts, which allow for high-latency links.
+                let detour = client.connect_or_detour(&attempt.peer, others, MAX_WAIT_FOR_TURN).await;
+                if let Some(other) = detour.map_err(AttachError::Call)? {
+                    attempt.peer = other;
+                }
+                let peer = &attempt.peer;
+                let node = Connected::to(&client, peer).await.map_err(AttachError::Call)?;
+
+                let timeout = Timeout { idle: after, total: Duration::MAX };
+                let attached = timeout.run(|| shared.progress_at(), shared.attach(node, peer.clone(), start)).await;
+                attached.ok_or_else(|| AttachError::Call(CallError::Timeout { node: peer.node().clone(), after }))?
+            }
+            .await;
+            Dialed { attempt, attached }
         }));
     }
 }

@@ -98,13 +98,7 @@ impl Client {
         request: FleetRequest,
         timeout: Duration,
     ) -> Result<Option<FleetReply>, CallError> {
-        let ask = || self.call_extension(node, ExtensionRequest::Fleet(request.clone()), timeout);
-        let answer = match ask().await {
-            // An idle connection shows only now that the node has restarted.
-            Err(CallError::Lost { .. }) => ask().await,
-            answer => answer,
-        };
-        match answer? {
+        match self.call_reconnecting(node, ExtensionRequest::Fleet(request), timeout).await? {
             Some(ExtensionReply::Fleet(reply)) => Ok(Some(reply)),
             Some(_) => Err(CallError::Mismatched { node: node.clone() }),
             None => Ok(None),

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use crate::client::admin::fleet::{FleetAdmin, FleetError, Move};
+use crate::client::routing::retry::CallKind;
 use crate::client::{ClusterAdmin, MembershipError};
 use crate::protocol::extension::ExtensionRequest;
 use crate::protocol::fleet::FleetRequest;
@@ -59,7 +60,9 @@ impl FleetAdmin {
             let left = deadline.saturating_duration_since(Instant::now());
             let limit = left.clamp(RETRY_PAUSE, Duration::from_millis(MAX_REQUEST_TIMEOUT_MS));
             match admin.set_new_conf(&Vec::from_iter(new.clone()), &peers, limit).await {
-                Err(error) if may_pass(&error) && !left.is_zero() => sleep(RETRY_PAUSE).await,
+                Err(error) if !error.next_step(CallKind::Move).is_final() && !left.is_zero() => {
+                    sleep(RETRY_PAUSE).await
+                }
                 result => return Ok(result?),
             }
         }
@@ -109,13 +112,4 @@ impl FleetAdmin {
 
 fn step_down(leader: &PeerId, timeout_ms: u64) -> ExtensionRequest {
     ExtensionRequest::Fleet(FleetRequest::StepDown { peer: leader.name().to_owned(), timeout_ms })
-}
-
-/// Whether a change is worth looking at again.
-fn may_pass(error: &MembershipError) -> bool {
-    match error {
-        MembershipError::NotChanged(refusal) => refusal.may_pass(),
-        MembershipError::Unknown(_) | MembershipError::Timeout { .. } => true,
-        MembershipError::Failed(_) | MembershipError::Call(_) => false,
-    }
 }

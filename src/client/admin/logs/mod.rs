@@ -12,6 +12,7 @@ use tokio::task::JoinSet;
 
 use crate::client::connection::calls::explained;
 use crate::client::routing::members::Members;
+use crate::client::routing::retry::{CallKind, Cause, is_transient};
 use crate::client::{CallError, Client, ClusterAdmin, MembershipError};
 use crate::protocol::{LogCursor, LogPage, LogRecord, LogScope, MAX_PEERS, Reply, Request, RequestError};
 use crate::types::PeerId;
@@ -82,7 +83,7 @@ pub struct Logs {
 enum Contact {
     Answers,
     Silent,
-    /// It denies access, or no longer exists.
+    /// Waiting does not help: it denies access, for example, or no longer exists.
     Refuses,
 }
 
@@ -219,10 +220,8 @@ impl Logs {
             self.contacts.remove(&feed.peer);
             return Ok(());
         }
-        let contact = match error {
-            MembershipError::Failed(RequestError::AccessDenied(_) | RequestError::NoSuchPeer { .. }) => {
-                Contact::Refuses
-            }
+        let contact = match &error {
+            MembershipError::Failed(error) if !is_transient(CallKind::Tail, Cause::Refused(error)) => Contact::Refuses,
             _ => Contact::Silent,
         };
         if self.contacts.insert(feed.peer.clone(), contact) == Some(Contact::Answers) {

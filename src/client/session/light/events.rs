@@ -6,10 +6,13 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-use super::{Attempts, CallKind, LightSession, SessionError, TRUST_IN_LEADER, invalid};
+use super::LightSession;
+use super::attempts::Attempts;
+use super::error::{SessionError, invalid};
 use crate::client::admin::outbound::NO_EVENTS;
 use crate::client::connection::calls::explained;
 use crate::client::connection::timeout::Timeout;
+use crate::client::routing::retry::CallKind;
 use crate::codec;
 use crate::protocol::Reply;
 use crate::protocol::extension::EventsRequest;
@@ -27,10 +30,7 @@ impl LightSession {
         request: impl Fn(u64) -> EventsRequest,
         max_wait: Duration,
     ) -> Result<T, SessionError> {
-        if self.begins_with_own {
-            self.peers().return_to_first(TRUST_IN_LEADER);
-        }
-        let peer = self.choose()?;
+        let peer = self.choose_first()?;
         let first = if !max_wait.is_zero() && self.client.is_connected(peer.node()) {
             let timeout = Timeout { idle: self.options.attempt_timeout, total: self.options.request_timeout };
             let wait_ms = max_wait.as_millis().try_into().unwrap_or(u64::MAX);
@@ -40,12 +40,9 @@ impl LightSession {
         };
 
         let request = &request;
-        let attempt = |peer, (idle, deadline): (Duration, Instant)| async move {
-            let timeout = Timeout { idle, total: deadline.saturating_duration_since(Instant::now()) };
-            self.client.call_events(&peer, request(0), timeout, Duration::ZERO).await
-        };
-        let mut attempts = Attempts::default();
-        match self.run_attempts(attempt, CallKind::Query, (Instant::now(), peer, first), &mut attempts).await {
+        let send =
+            |peer, timeout| async move { self.client.call_events(&peer, request(0), timeout, Duration::ZERO).await };
+        match Attempts::new(self, CallKind::Query, Instant::now()).run(peer, first, send).await {
             Ok(Reply::Answered { reply: Ok(reply) }) if let Ok(answer) = codec::decode_shared(&reply) => Ok(answer),
             Ok(_) => Err(invalid("the answer does not belong to the request; this is a bug in zraft".to_owned())),
             Err(SessionError::Failed(error)) => {

@@ -11,9 +11,10 @@ use crate::client::connection::calls::{explained, node_timeout_ms};
 use crate::client::connection::exchange::Exchange;
 use crate::client::connection::local::{LocalNode, SharedJson};
 use crate::client::connection::timeout::Timeout;
-use crate::client::routing::attempts::{Reasons, is_too_late, pause_after, reason_of};
+use crate::client::routing::attempts::{Attempt, Reasons, is_too_late, pause_after, reason_of};
 use crate::client::routing::peers::PeerSelector;
-use crate::client::session::light::NO_SERVICES;
+use crate::client::routing::retry::{CallKind, Cause, next_step};
+use crate::client::session::light::interface::NO_SERVICES;
 use crate::client::typed::service::live::LiveQuery;
 use crate::client::typed::service::live::mailbox::{Answer, Mailbox};
 use crate::client::typed::service::{Arguments, Prepared};
@@ -45,27 +46,26 @@ pub(super) struct Follower {
 
 /// Why a peer stopped serving the query.
 enum Ended {
-    /// The peer has failed. `is_lost` is set if its node might be down.
-    Failed { is_lost: bool, reason: String },
-    /// The node no longer has the peer, and has named a member.
-    Moved(PeerId),
+    Refused(RequestError),
+    Unanswered(CallError),
+    /// The stream has ended or stalled. `is_lost` is set if the node might be down.
+    Interrupted {
+        is_lost: bool,
+        reason: &'static str,
+    },
     /// An upgrade has changed or removed the function.
     InterfaceChanged,
-    /// Other peers would refuse too.
-    Refused(ServiceError),
 }
 
 impl Ended {
-    fn by_peer() -> Self {
-        Self::Failed { is_lost: false, reason: "the peer has ended the query".to_owned() }
-    }
+    const BY_PEER: Self = Self::Interrupted { is_lost: false, reason: "the peer has ended the query" };
 }
 
 impl From<CallError> for Ended {
     fn from(error: CallError) -> Self {
         match error {
-            CallError::Lost { source: FrameError::Finished, .. } => Self::by_peer(),
-            error => Self::Failed { is_lost: error.is_loss(), reason: error.to_string() },
+            CallError::Lost { source: FrameError::Finished, .. } => Self::BY_PEER,
+            error => Self::Unanswered(error),
         }
     }
 }
@@ -76,8 +76,16 @@ impl Follower {
         // Any peer can answer, so start at the client's random choice to spread the load.
         let peers = session.selector();
         let call = Arc::clone(&query.call);
-        let (answering_since, failing_since, reasons) = (None, Instant::now(), Reasons::default());
-        Self { query, mailbox, call, peers, attempts: 0, answering_since, failing_since, reasons }
+        Self {
+            query,
+            mailbox,
+            call,
+            peers,
+            attempts: 0,
+            answering_since: None,
+            failing_since: Instant::now(),
+            reasons: Reasons::default(),
+        }
     }
 
     pub(super) async fn run(mut self, failover_timeout: Duration) {
@@ -87,49 +95,74 @@ impl Follower {
 
     /// Follows the query until no peer can serve it, and returns the reason.
     async fn follow(&mut self, failover_timeout: Duration) -> ServiceError {
-        let mut timeout = self.session().options().request_timeout;
+        let SessionOptions { request_timeout, attempt_timeout, retry_pause, .. } = self.session().options();
+        let mut timeout = request_timeout;
         loop {
-            let client = self.session().client().clone();
-            let chosen = self.peers.choose_unless_lost(client.losses(), |node| client.take_lost(node));
-            let Some(mut peer) = chosen else { return ServiceError::Session(SessionError::NoPeers) };
-            let began = Instant::now();
-            let SessionOptions { request_timeout, attempt_timeout, retry_pause, .. } = self.session().options();
+            let chosen = self.peers.choose_for(self.query.service.session().client());
+            let Some(mut attempt) = chosen.map(Attempt::at) else {
+                return ServiceError::Session(SessionError::NoPeers);
+            };
             let left = request_timeout.max(timeout).saturating_sub(self.failing_since.elapsed());
-            let Err(ended) = self.ask(&mut peer, Timeout { idle: attempt_timeout.min(left), total: left }).await;
+            let Err(ended) =
+                self.ask(&mut attempt.peer, Timeout { idle: attempt_timeout.min(left), total: left }).await;
             if let Some(since) = self.answering_since.take() {
                 self.failing_since = Instant::now();
                 timeout = failover_timeout;
                 self.attempts = if since.elapsed() > MAX_PAUSE { 0 } else { self.attempts };
             }
-            match ended {
-                Ended::Refused(error) => return error,
-                Ended::InterfaceChanged => {
-                    if let Err(error) = Box::pin(self.prepare_with_refresh(&peer)).await {
-                        return error;
-                    }
-                }
-                Ended::Moved(member) => {
-                    self.peers.failed(&peer);
-                    self.reasons.note(&peer, format!("its cluster is at {member}"), false);
-                    self.peers.learn(vec![member]);
-                }
-                Ended::Failed { is_lost, reason } => {
-                    self.peers.attempt_failed((&peer, began), is_lost);
-                    self.reasons.note(&peer, reason, left < attempt_timeout);
-                }
+            if let Err(error) = Box::pin(self.prepare_retry(&attempt, ended, left < attempt_timeout)).await {
+                return error;
             }
+
+            // Any peer can answer, so only a whole round of failures is worth a pause.
             self.attempts = self.attempts.saturating_add(1);
-            let peers = u32::try_from(self.peers.len()).unwrap_or(u32::MAX);
-            if self.attempts.is_multiple_of(peers) {
+            if self.peers.completes_round(self.attempts) {
                 // The pause leaves time for another attempt.
                 let left = timeout.saturating_sub(self.failing_since.elapsed());
-                sleep(pause_after(self.attempts / peers, retry_pause, MAX_PAUSE).min(left / 2)).await;
+                sleep(pause_after(self.peers.rounds(self.attempts), retry_pause, MAX_PAUSE).min(left / 2)).await;
             }
             if self.failing_since.checked_add(timeout).is_some_and(|deadline| is_too_late(deadline, timeout)) {
                 let after = self.failing_since.elapsed();
                 return ServiceError::Session(SessionError::Timeout { after, last: self.reasons.to_string() });
             }
         }
+    }
+
+    /// Handles the end of an attempt. Fails if other peers would refuse too.
+    async fn prepare_retry(&mut self, attempt: &Attempt, ended: Ended, is_cut_short: bool) -> Result<(), ServiceError> {
+        let peer = &attempt.peer;
+        let cause = match &ended {
+            Ended::InterfaceChanged => return self.prepare_with_refresh(peer).await,
+            Ended::Refused(RequestError::Invalid { reason })
+                if let Some(refusal) = HostRefusal::decode(reason).filter(|refusal| refusal.ends_live_query()) =>
+            {
+                if refusal.is_about_caller() {
+                    return Err(ServiceError::Refused(reason.clone()));
+                }
+                // For a function that was removed, the new interface yields the error.
+                return self.prepare_with_refresh(peer).await;
+            }
+            Ended::Refused(error) => Cause::Refused(error),
+            Ended::Unanswered(error) => Cause::Unanswered(error),
+            Ended::Interrupted { is_lost, .. } => Cause::Interrupted { is_lost: *is_lost },
+        };
+        let step = next_step(CallKind::Live { has_one_peer: self.peers.len() == 1 }, cause);
+        self.peers.apply(&step, attempt, self.query.service.session().client());
+
+        match ended {
+            Ended::Refused(error) if step.is_final() => {
+                return Err(ServiceError::Session(SessionError::Failed(explained(error, peer.node(), NO_SERVICES))));
+            }
+            Ended::Refused(RequestError::NotLeader { leader: Some(member) }) => {
+                self.reasons.note(peer, format!("its cluster is at {member}"), false);
+            }
+            Ended::Refused(error) => self.reasons.note(peer, reason_of(&error), is_cut_short),
+            Ended::Unanswered(error) => self.reasons.note(peer, error.to_string(), is_cut_short),
+            Ended::Interrupted { reason, .. } => self.reasons.note(peer, reason.to_owned(), is_cut_short),
+            Ended::InterfaceChanged => {}
+        }
+        assert!(!step.is_final(), "only a refusal ends a live query");
+        Ok(())
     }
 
     /// Receives answers from one peer until it stops serving the query. A peer that is slow to connect is replaced.
@@ -162,8 +195,7 @@ impl Follower {
                 reply = exchange.reply() => self.receive(peer, reply?, None)?,
                 () = &mut unavailable => {
                     // The node is stopping or silent. The other peers are at least as up to date.
-                    let reason = "its node is silent, or stops".to_owned();
-                    return Err(Ended::Failed { is_lost: true, reason });
+                    return Err(Ended::Interrupted { is_lost: true, reason: "its node is silent, or stops" });
                 }
             }
         }
@@ -180,12 +212,12 @@ impl Follower {
             local.live(self.session().client().name_of(peer), self.call.data.clone(), node_timeout_ms(timeout));
         let begun = Box::pin(tokio::time::timeout(timeout, beginning)).await;
         let begun = begun.map_err(|_| CallError::Timeout { node: peer.node().clone(), after: timeout })?;
-        let mut answers = begun.map_err(|error| refused(peer, error, self.peers.len() > 1))?;
+        let mut answers = begun.map_err(Ended::Refused)?;
         self.peers.succeeded(peer, false);
         while let Some((reply, json)) = answers.next().await {
             self.receive(peer, reply, Some(json))?;
         }
-        Err(Ended::by_peer())
+        Err(Ended::BY_PEER)
     }
 
     fn receive(&mut self, peer: &PeerId, reply: Reply, json: Option<SharedJson>) -> Result<(), Ended> {
@@ -200,7 +232,7 @@ impl Follower {
                 self.mailbox.put(Answer { index, reply, call: Arc::clone(&self.call), json });
                 Ok(())
             }
-            Reply::Failed(error) => Err(refused(peer, error, self.peers.len() > 1)),
+            Reply::Failed(error) => Err(Ended::Refused(error)),
             _ => Err(CallError::Mismatched { node: peer.node().clone() }.into()),
         }
     }
@@ -223,32 +255,5 @@ impl Follower {
 
     fn session(&self) -> &LightSession {
         self.query.service.session()
-    }
-}
-
-/// Maps a peer's refusal to its effect on the query.
-fn refused(peer: &PeerId, error: RequestError, has_others: bool) -> Ended {
-    match error {
-        RequestError::Invalid { ref reason }
-            if let Some(refusal) = HostRefusal::decode(reason).filter(|refusal| refusal.ends_live_query()) =>
-        {
-            // For a function that was removed, the new interface yields the error.
-            if refusal.is_about_caller() {
-                Ended::Refused(ServiceError::Refused(reason.clone()))
-            } else {
-                Ended::InterfaceChanged
-            }
-        }
-        RequestError::NoSuchPeer { .. } if has_others => Ended::Failed { is_lost: false, reason: error.to_string() },
-        RequestError::NotLeader { leader: Some(member) } => Ended::Moved(member),
-        RequestError::NotLeader { leader: None }
-        | RequestError::NoLeader
-        | RequestError::Overloaded
-        | RequestError::PeerStopped { .. }
-        | RequestError::Quarantined
-        | RequestError::Stopping => Ended::Failed { is_lost: false, reason: reason_of(&error) },
-        error => {
-            Ended::Refused(ServiceError::Session(SessionError::Failed(explained(error, peer.node(), NO_SERVICES))))
-        }
     }
 }

@@ -1,0 +1,378 @@
+//! The client's retry policy: what a call does after a failed attempt.
+//!
+//! [`next_step`] is a pure function of the kind of call and the cause of the failure. The
+//! [selector](super::peers::PeerSelector::apply) applies the step. Each caller has its own deadline and pauses, and
+//! reports the failure in its own type of error.
+//!
+//! # Invariants
+//! - A request that must not run twice is never sent again after it may have run.
+//! - No error says that nothing was applied if the attempt may have run.
+//! - A request that was certainly not applied is retried if another peer, or a later attempt, can serve it. Only a
+//!   probe reports an outage at once.
+
+use crate::client::CallError;
+use crate::protocol::{ChangeRefusal, RequestError};
+use crate::transport::{CloseCode, ConnectError};
+use crate::types::PeerId;
+
+/// What a call does, as far as that matters for its retries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::client) enum CallKind {
+    /// A read of a light session, or the query of a [`Follow`](crate::client::Follow).
+    Query,
+    /// A write without a request ID.
+    Write,
+    /// A write with a request ID: it runs once, however often it is sent.
+    WriteOnce,
+    /// The stream of a session. `may_move` is set if another program may take the session over.
+    Session { may_move: bool },
+    /// The stream of a live query.
+    Live { has_one_peer: bool },
+    /// Follows events or logs, without a deadline.
+    Tail,
+    /// An administrative request that changes nothing.
+    AdminRead,
+    /// An administrative read that checks whether the cluster is available now.
+    Probe,
+    /// An administrative change that must not run twice.
+    Change,
+    /// An administrative change that may run twice: a part of an import, or a request to the archiver.
+    IdempotentChange,
+    /// A change of members in a fleet's plan. Each attempt reads the members first.
+    Move,
+}
+
+/// Why an attempt has failed.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::client) enum Cause<'a> {
+    /// The peer has answered with an error.
+    Refused(&'a RequestError),
+    /// The request got no answer.
+    Unanswered(&'a CallError),
+    /// A stream has ended or stalled without an error of the peer. `is_lost` is set if the node might be down.
+    Interrupted { is_lost: bool },
+}
+
+/// What a call does next.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::client) enum Step {
+    /// End the call.
+    Stop(Outcome),
+    /// End the call with an unknown outcome, because the peer has failed. Later calls avoid that peer.
+    Abandon { is_lost: bool },
+    /// Ask this peer, which leads or is a member of a cluster that has moved.
+    Redirect(PeerId),
+    /// Pause, and ask any peer: this one knows no leader.
+    FindLeader,
+    /// Pause, and ask the same peer again.
+    Wait,
+    /// Pause, and ask the same peer again only if it leads.
+    BackOff,
+    /// Pause, and avoid this peer for a while.
+    Skip,
+    /// Ask another peer at once. `is_lost` is set if the node might be down. A call may end early once each peer has
+    /// failed without `may_recover`.
+    FailOver { is_lost: bool, may_recover: bool },
+}
+
+/// What the error that ends a call says about its request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::client) enum Outcome {
+    /// The cluster has refused the last attempt. That says nothing about an earlier one that got no answer.
+    Refused,
+    /// The error is the result of the request's log entry. With a request ID, every attempt has this result.
+    Recorded,
+    /// The request might have been applied, or might still be.
+    Unknown,
+}
+
+/// Decides what a call does after a failed attempt.
+pub(in crate::client) fn next_step(kind: CallKind, cause: Cause<'_>) -> Step {
+    let is_in_doubt = cause.may_have_run() && !kind.is_idempotent();
+    match cause {
+        Cause::Refused(error) => after_refusal(kind, error),
+        Cause::Unanswered(error) if is_in_doubt => Step::Abandon { is_lost: error.is_loss() },
+        Cause::Unanswered(error) => Step::FailOver { is_lost: error.is_loss(), may_recover: may_recover(kind, error) },
+        Cause::Interrupted { is_lost } if is_in_doubt => Step::Abandon { is_lost },
+        Cause::Interrupted { is_lost } => Step::FailOver { is_lost, may_recover: !kind.is_session() },
+    }
+}
+
+/// Whether waiting might help, even if every peer fails like this.
+pub(in crate::client) fn is_transient(kind: CallKind, cause: Cause<'_>) -> bool {
+    match next_step(kind, cause) {
+        Step::FailOver { may_recover, .. } => may_recover,
+        step => !step.is_final(),
+    }
+}
+
+fn after_refusal(kind: CallKind, error: &RequestError) -> Step {
+    let stop = Step::Stop(Outcome::Refused);
+    let fail_over = |may_recover| Step::FailOver { is_lost: false, may_recover };
+    let wait_if = |may_pass| if may_pass { Step::Wait } else { Step::Stop(Outcome::Refused) };
+    match error {
+        RequestError::NotLeader { leader: Some(leader) } => Step::Redirect(leader.clone()),
+        RequestError::NotLeader { leader: None } => Step::FindLeader,
+        RequestError::NotApplied | RequestError::NotChanged(ChangeRefusal::NotStable) => Step::Wait,
+
+        RequestError::NoLeader | RequestError::Overloaded if kind == CallKind::Probe => stop,
+        // A live query is not tied to the leader, even if a redirect has led there.
+        RequestError::Overloaded if matches!(kind, CallKind::Live { .. }) => Step::Skip,
+        RequestError::Overloaded => Step::BackOff,
+        // An operator is told at once that all nodes are stopping.
+        RequestError::Stopping if kind.is_administrative() => fail_over(kind.is_persistent()),
+        RequestError::NoLeader | RequestError::Stopping => Step::Skip,
+
+        RequestError::NoSuchPeer { .. } if kind == (CallKind::Live { has_one_peer: true }) => stop,
+        // The peer may have left the cluster; the others may still be members.
+        RequestError::NoSuchPeer { .. } => fail_over(false),
+        RequestError::PeerStopped { .. } | RequestError::Quarantined => fail_over(kind.is_persistent()),
+
+        RequestError::Unknown => match kind {
+            CallKind::WriteOnce | CallKind::Session { .. } | CallKind::IdempotentChange | CallKind::Move => Step::Wait,
+            CallKind::Write | CallKind::Change => Step::Stop(Outcome::Unknown),
+            CallKind::Query | CallKind::Live { .. } | CallKind::Tail | CallKind::AdminRead | CallKind::Probe => stop,
+        },
+        RequestError::Skipped { .. } if !kind.is_session() => Step::Stop(Outcome::Recorded),
+        RequestError::NotChanged(refusal) if kind == CallKind::Move => wait_if(refusal.may_pass()),
+        RequestError::Superseded => wait_if(kind == CallKind::Session { may_move: false }),
+        RequestError::TooMuch => wait_if(kind.is_session() || kind == CallKind::Tail),
+
+        // A leader can deny a write before it looks at the request ID, so a denial is no recorded outcome.
+        RequestError::AccessDenied(_)
+        | RequestError::PermissionDenied { .. }
+        | RequestError::Invalid { .. }
+        | RequestError::NotYourSession
+        | RequestError::NotOpened(_) => stop,
+
+        // These end only the stream of a session, which must stay alive.
+        RequestError::DiskFull { .. }
+        | RequestError::BackendFault { .. }
+        | RequestError::Skipped { .. }
+        | RequestError::AccessNotSet(_)
+        | RequestError::NotCreated { .. }
+        | RequestError::NotChanged(_)
+        | RequestError::NotDeleted { .. }
+        | RequestError::PartlyDeleted { .. }
+        | RequestError::NotTransferred { .. }
+        | RequestError::NotUpgraded(_) => wait_if(kind.is_session()),
+    }
+}
+
+/// Whether a peer with this error might answer before the call's time is up.
+fn may_recover(kind: CallKind, error: &CallError) -> bool {
+    // A session that cannot be opened fails after one round. An open one never gives up.
+    if kind.is_session() {
+        return false;
+    }
+
+    // An operator is told at once that no node is up.
+    let waits_for_restart = kind.is_persistent() || !kind.is_administrative();
+    match error {
+        CallError::Lost { .. } | CallError::Timeout { .. } | CallError::Connect(ConnectError::Timeout { .. }) => true,
+        CallError::Connect(ConnectError::Unreachable { .. }) => waits_for_restart,
+        CallError::Connect(ConnectError::NotAdmitted { code, .. }) => {
+            waits_for_restart && matches!(*code, CloseCode::SHUTDOWN | CloseCode::LIMIT)
+        }
+        CallError::Stopped { .. } => kind.is_persistent(),
+        CallError::Absent(refusal) => kind.is_persistent() && is_transient(kind, Cause::Refused(refusal)),
+        CallError::Connect(
+            ConnectError::NoCertificate { .. }
+            | ConnectError::RefusedByServer { .. }
+            | ConnectError::ServerNotTrusted { .. }
+            | ConnectError::WrongNode { .. }
+            | ConnectError::Incompatible { .. }
+            | ConnectError::EndpointClosed { .. },
+        )
+        | CallError::Malformed { .. }
+        | CallError::Mismatched { .. } => false,
+    }
+}
+
+impl CallKind {
+    /// Whether the request may be sent again after it may have run.
+    pub(in crate::client) fn is_idempotent(self) -> bool {
+        !matches!(self, Self::Write | Self::Change)
+    }
+
+    /// Whether the call waits even for peers that only an operator or a snapshot brings back.
+    pub(in crate::client) fn is_persistent(self) -> bool {
+        matches!(self, Self::Tail | Self::IdempotentChange)
+    }
+
+    fn is_session(self) -> bool {
+        matches!(self, Self::Session { .. })
+    }
+
+    fn is_administrative(self) -> bool {
+        matches!(self, Self::AdminRead | Self::Probe | Self::Change | Self::IdempotentChange | Self::Move)
+    }
+}
+
+impl Cause<'_> {
+    /// Whether the request may have run, or may still run, without the client's knowledge.
+    pub(in crate::client) fn may_have_run(self) -> bool {
+        match self {
+            Self::Refused(error) => *error == RequestError::Unknown,
+            Self::Unanswered(error) => error.may_have_arrived(),
+            Self::Interrupted { .. } => true,
+        }
+    }
+}
+
+impl Step {
+    /// Whether the call ends.
+    pub(in crate::client) fn is_final(&self) -> bool {
+        matches!(self, Self::Stop(_) | Self::Abandon { .. })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::access::{Access, AccessDenied};
+    use crate::protocol::{BackendFault, GuestFault, SessionRefusal};
+    use crate::transport::FrameError;
+    use crate::types::{Index, NodeAddr};
+
+    const KINDS: [CallKind; 13] = [
+        CallKind::Query,
+        CallKind::Write,
+        CallKind::WriteOnce,
+        CallKind::Session { may_move: false },
+        CallKind::Session { may_move: true },
+        CallKind::Live { has_one_peer: false },
+        CallKind::Live { has_one_peer: true },
+        CallKind::Tail,
+        CallKind::AdminRead,
+        CallKind::Probe,
+        CallKind::Change,
+        CallKind::IdempotentChange,
+        CallKind::Move,
+    ];
+
+    fn node() -> NodeAddr {
+        "a:1".parse().unwrap()
+    }
+
+    /// Each row has a column for each of [`KINDS`]. [`symbol`] is the legend.
+    fn refusals() -> Vec<(&'static str, RequestError)> {
+        let fault = BackendFault { kind: GuestFault::BrokenContract, message: String::new() };
+        let denied = AccessDenied { client: String::new(), needed: Access::Write };
+        vec![
+            (">>> >> >> > >>>>>", RequestError::NotLeader { leader: Some("kv@a:1".parse().unwrap()) }),
+            ("lll ll ll l lllll", RequestError::NotLeader { leader: None }),
+            ("www ww ww w wwwww", RequestError::NotApplied),
+            ("www ww ww w wwwww", RequestError::NotChanged(ChangeRefusal::NotStable)),
+            ("sss ss ss s s.sss", RequestError::NoLeader),
+            ("bbb bb ss b b.bbb", RequestError::Overloaded),
+            ("sss ss ss s fffFf", RequestError::Stopping),
+            ("fff ff f. f fffff", RequestError::NoSuchPeer { name: String::new(), node: node() }),
+            ("fff ff ff F fffFf", RequestError::PeerStopped { reason: String::new() }),
+            ("fff ff ff F fffFf", RequestError::Quarantined),
+            (".?w ww .. . ..?ww", RequestError::Unknown),
+            ("=== ww == = =====", RequestError::Skipped { index: Index(1), fault }),
+            ("... ww .. . ....w", RequestError::NotChanged(ChangeRefusal::InProgress)),
+            ("... ww .. . .....", RequestError::NotChanged(ChangeRefusal::Diverged)),
+            ("... w. .. . .....", RequestError::Superseded),
+            ("... ww .. w .....", RequestError::TooMuch),
+            ("... ww .. . .....", RequestError::DiskFull { nodes: Vec::new() }),
+            ("... ww .. . .....", RequestError::BackendFault { message: String::new() }),
+            ("... ww .. . .....", RequestError::PartlyDeleted { failures: Vec::new() }),
+            ("... .. .. . .....", RequestError::AccessDenied(denied)),
+            ("... .. .. . .....", RequestError::PermissionDenied { identity: String::new() }),
+            ("... .. .. . .....", RequestError::Invalid { reason: String::new() }),
+            ("... .. .. . .....", RequestError::NotYourSession),
+            ("... .. .. . .....", RequestError::NotOpened(SessionRefusal::TooManySessions)),
+        ]
+    }
+
+    fn call_errors() -> Vec<(&'static str, CallError)> {
+        let after = Duration::ZERO;
+        let not_admitted = ConnectError::NotAdmitted { node: node(), code: CloseCode::LIMIT, reason: String::new() };
+        vec![
+            ("F!F ff FF F FF!FF", CallError::Lost { node: node(), source: FrameError::Finished }),
+            ("F!F ff FF F FF!FF", CallError::Timeout { node: node(), after }),
+            ("f!f ff ff f ff!ff", CallError::Mismatched { node: node() }),
+            ("FFF ff FF F FFFFF", ConnectError::Timeout { node: node(), after }.into()),
+            ("FFF ff FF F fffFf", ConnectError::Unreachable { node: node(), reason: String::new() }.into()),
+            ("FFF ff FF F fffFf", not_admitted.into()),
+            ("fff ff ff f fffff", ConnectError::NoCertificate { node: node() }.into()),
+            ("fff ff ff F fffFf", CallError::Stopped { node: node(), reason: String::new() }),
+            ("fff ff ff F fffFf", CallError::Absent(RequestError::Stopping)),
+            ("fff ff ff f fffff", CallError::Absent(RequestError::NoSuchPeer { name: String::new(), node: node() })),
+        ]
+    }
+
+    fn symbol(step: Step) -> char {
+        match step {
+            Step::Stop(Outcome::Refused) => '.',
+            Step::Stop(Outcome::Recorded) => '=',
+            Step::Stop(Outcome::Unknown) => '?',
+            Step::Abandon { .. } => '!',
+            Step::Redirect(_) => '>',
+            Step::FindLeader => 'l',
+            Step::Wait => 'w',
+            Step::BackOff => 'b',
+            Step::Skip => 's',
+            Step::FailOver { may_recover: false, .. } => 'f',
+            Step::FailOver { may_recover: true, .. } => 'F',
+        }
+    }
+
+    fn for_each_cause(check: impl Fn(&str, Cause<'_>)) {
+        refusals().iter().for_each(|(row, error)| check(row, Cause::Refused(error)));
+        call_errors().iter().for_each(|(row, error)| check(row, Cause::Unanswered(error)));
+        check("F!F ff FF F FF!FF", Cause::Interrupted { is_lost: true });
+    }
+
+    #[test]
+    fn each_kind_of_call_takes_the_step_in_the_table() {
+        for_each_cause(|row, cause| {
+            let steps = String::from_iter(KINDS.map(|kind| symbol(next_step(kind, cause))));
+            assert_eq!(steps, row.replace(' ', ""), "{cause:?}");
+        });
+    }
+
+    #[test]
+    fn a_request_that_must_not_run_twice_ends_as_unknown_exactly_if_it_may_have_run() {
+        for_each_cause(|_, cause| {
+            for kind in [CallKind::Write, CallKind::Change] {
+                let is_unknown = matches!(next_step(kind, cause), Step::Stop(Outcome::Unknown) | Step::Abandon { .. });
+                assert_eq!(is_unknown, cause.may_have_run(), "{kind:?} after {cause:?}");
+            }
+        });
+    }
+
+    #[test]
+    fn a_write_that_may_run_twice_is_retried_until_its_outcome_is_known() {
+        for_each_cause(|_, cause| {
+            for kind in [CallKind::WriteOnce, CallKind::IdempotentChange, CallKind::Session { may_move: true }] {
+                assert!(!cause.may_have_run() || !next_step(kind, cause).is_final(), "{kind:?} after {cause:?}");
+            }
+        });
+    }
+
+    #[test]
+    fn only_a_probe_gives_up_on_a_busy_or_leaderless_cluster() {
+        for error in [RequestError::Overloaded, RequestError::NoLeader] {
+            for kind in KINDS {
+                assert_eq!(is_transient(kind, Cause::Refused(&error)), kind != CallKind::Probe, "{kind:?}: {error}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_request_that_has_not_arrived_goes_to_another_peer() {
+        for (_, error) in call_errors().iter().filter(|(_, error)| !error.may_have_arrived()) {
+            for kind in KINDS {
+                assert!(
+                    matches!(next_step(kind, Cause::Unanswered(error)), Step::FailOver { .. }),
+                    "{kind:?}: {error}"
+                );
+            }
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! Whole calls that are retried, against nodes that answer from a script.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::client::{Client, MembershipError};
+use crate::codec;
+use crate::protocol::extension::{ExtensionReply, ExtensionRequest, Wire, WireReply, WireRequest};
+use crate::protocol::location::{Location, Presence};
+use crate::protocol::{DataWrite, MAX_FRAME_BYTES, Membership, Reply, Request, RequestError, UpgradeTarget};
+use crate::transport::issue::{CertificateAuthority, Issued};
+use crate::transport::{Credentials, Endpoint, FrameReader, FrameWriter, Incoming, Limits, bind};
+use crate::types::{ClusterId, Incarnation, Index, NodeAddr, PeerId, Term};
+
+/// Only a test that fails waits this long.
+pub(in crate::client) const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The delay before each frame of an answer.
+const FRAME_DELAY: Duration = Duration::from_millis(10);
+
+/// A client, and the authority for its nodes on 127.0.0.1.
+pub(in crate::client) struct Network {
+    authority: CertificateAuthority,
+    pub(in crate::client) client: Client,
+}
+
+/// The frames of each answer. The last answer is repeated.
+type Script = Arc<Mutex<VecDeque<Vec<Bytes>>>>;
+
+impl Network {
+    pub(in crate::client) fn new() -> Self {
+        let authority = CertificateAuthority::create("test CA", 1).unwrap();
+        let client = Client::new(credentials(&authority, &authority.issue_client("ann", 1).unwrap())).unwrap();
+        Self { authority, client: client.without_directory() }
+    }
+
+    /// Starts a node that claims to lead a cluster of one, and answers all other requests from the script.
+    pub(in crate::client) fn node(&self, script: impl IntoIterator<Item = Vec<Bytes>>) -> PeerId {
+        let socket = bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let address: NodeAddr = socket.local_addr().unwrap().to_string().parse().unwrap();
+        let credentials = credentials(&self.authority, &self.authority.issue_node(&address, &[], 1).unwrap());
+        let endpoint = Endpoint::server_on(socket, credentials, Limits::default()).unwrap();
+
+        let peer = PeerId::new("kv", address).unwrap();
+        tokio::spawn(serve(endpoint, peer.clone(), Arc::new(Mutex::new(script.into_iter().collect()))));
+        peer
+    }
+}
+
+fn credentials(authority: &CertificateAuthority, issued: &Issued) -> Credentials {
+    let ca = authority.pem().cert_pem.as_bytes();
+    Credentials::from_pem(ca, issued.cert_pem.as_bytes(), issued.key_pem.as_bytes()).unwrap()
+}
+
+async fn serve(endpoint: Endpoint, peer: PeerId, script: Script) {
+    let Some(Incoming { connection, .. }) = endpoint.accept().await else { return };
+    while let Ok((send, recv)) = connection.accept_bi().await {
+        let reader = FrameReader::new(recv, MAX_FRAME_BYTES);
+        tokio::spawn(answer(reader, FrameWriter::new(send, MAX_FRAME_BYTES), peer.clone(), Arc::clone(&script)));
+    }
+}
+
+async fn answer(mut reader: FrameReader, mut writer: FrameWriter, peer: PeerId, script: Script) {
+    let Ok(Some(request)) = reader.next().await else { return };
+    let frames = match WireRequest::decode(&request).unwrap() {
+        Wire::Public(Request::Numbered) => std::future::pending().await,
+        Wire::Public(Request::Members { .. }) => {
+            let peers = vec![peer.clone()];
+            let membership = Membership { leader: peer, index: Index(1), peers, joining: vec![], leaving: vec![] };
+            vec![frame(Reply::Members(membership))]
+        }
+        Wire::Extension(ExtensionRequest::Locate { .. }) => {
+            vec![WireReply::Extension(ExtensionReply::Location(Some(location(peer)))).encode().into()]
+        }
+        _ => {
+            let mut script = script.lock().unwrap();
+            if script.len() > 1 { script.pop_front().unwrap() } else { script[0].clone() }
+        }
+    };
+
+    for frame in frames {
+        tokio::time::sleep(FRAME_DELAY).await;
+        if writer.write(&frame).await.is_err() {
+            return;
+        }
+    }
+    writer.finish();
+}
+
+fn location(peer: PeerId) -> Location {
+    Location {
+        cluster: ClusterId(1),
+        presence: Presence::Current(Incarnation(1)),
+        members: [peer.clone()].into(),
+        incarnations: None,
+        index: Index(1),
+        term: Term(1),
+        leader: None,
+        peer,
+    }
+}
+
+pub(in crate::client) fn frame(reply: Reply) -> Bytes {
+    codec::encode(&reply).into()
+}
+
+fn refusal(error: RequestError) -> Vec<Bytes> {
+    vec![frame(Reply::Failed(error))]
+}
+
+fn written() -> Vec<Bytes> {
+    vec![frame(Reply::Written { index: Index(7), reply: Ok(Bytes::new()) })]
+}
+
+#[tokio::test]
+async fn a_change_outlasts_an_overload_and_an_election() {
+    let network = Network::new();
+    let peer = network.node([refusal(RequestError::Overloaded), refusal(RequestError::NoLeader), written()]);
+    assert_eq!(network.client.admin(vec![peer]).rotate_seed(TIMEOUT).await.unwrap(), Index(7));
+}
+
+#[tokio::test]
+async fn a_change_that_gets_no_answer_is_not_sent_again() {
+    let network = Network::new();
+    let peer = network.node([vec![], written()]);
+    let error = network.client.admin(vec![peer]).rotate_seed(TIMEOUT).await.unwrap_err();
+    assert!(matches!(error, MembershipError::Unknown(_)), "{error:?}");
+}
+
+#[tokio::test]
+async fn an_overload_that_lasts_until_the_deadline_is_the_error() {
+    let network = Network::new();
+    let admin = network.client.admin(vec![network.node([refusal(RequestError::Overloaded)])]);
+    admin.get_conf(TIMEOUT).await.unwrap();
+    let error = admin.access(Duration::from_secs(2)).await.unwrap_err();
+    assert!(matches!(error, MembershipError::Failed(RequestError::Overloaded)), "{error:?}");
+}
+
+#[tokio::test]
+async fn a_probe_reports_an_overload_at_once() {
+    let network = Network::new();
+    let peer = network.node([refusal(RequestError::Overloaded), written()]);
+    let error = network.client.admin(vec![peer]).serving_leader(TIMEOUT).await.unwrap_err();
+    assert!(matches!(error, MembershipError::Failed(RequestError::Overloaded)), "{error:?}");
+}
+
+#[tokio::test]
+async fn a_write_of_data_stays_in_doubt_if_its_retry_is_refused() {
+    let network = Network::new();
+    let peer = network.node([vec![], refusal(RequestError::DiskFull { nodes: Vec::new() })]);
+    let mut writer = network.client.admin(vec![peer]).data_writer().await.unwrap();
+    let write = DataWrite::Prepare(UpgradeTarget { description: None, has_migration: false, drop: Vec::new() });
+    let error = writer.write(&write, TIMEOUT).await.unwrap_err();
+    assert!(matches!(error, MembershipError::Unknown(_)), "{error:?}");
+}
