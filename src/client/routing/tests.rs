@@ -6,13 +6,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::client::{Client, MembershipError};
+use crate::access::{Access, AccessDenied};
+use crate::client::{Client, LightSession, MembershipError, SessionError};
 use crate::codec;
 use crate::protocol::extension::{ExtensionReply, ExtensionRequest, Wire, WireReply, WireRequest};
 use crate::protocol::location::{Location, Presence};
-use crate::protocol::{DataWrite, MAX_FRAME_BYTES, Membership, Reply, Request, RequestError, UpgradeTarget};
+use crate::protocol::{
+    BackendFault, DataWrite, GuestFault, MAX_FRAME_BYTES, Membership, MultiplexedRequest, Reply, Request, RequestError,
+    UpgradeTarget,
+};
 use crate::transport::issue::{CertificateAuthority, Issued};
-use crate::transport::{Credentials, Endpoint, FrameReader, FrameWriter, Incoming, Limits, bind};
+use crate::transport::{
+    Credentials, Endpoint, FrameReader, FrameWriter, Incoming, Limits, MultiplexedReader, MultiplexedWriter, bind,
+};
 use crate::types::{ClusterId, Incarnation, Index, NodeAddr, PeerId, Term};
 
 /// Only a test that fails waits this long.
@@ -66,7 +72,7 @@ async fn serve(endpoint: Endpoint, peer: PeerId, script: Script) {
 async fn answer(mut reader: FrameReader, mut writer: FrameWriter, peer: PeerId, script: Script) {
     let Ok(Some(request)) = reader.next().await else { return };
     let frames = match WireRequest::decode(&request).unwrap() {
-        Wire::Public(Request::Numbered) => std::future::pending().await,
+        Wire::Public(Request::Numbered) => return answer_multiplexed(reader, writer, &script).await,
         Wire::Public(Request::Members { .. }) => {
             let peers = vec![peer.clone()];
             let membership = Membership { leader: peer, index: Index(1), peers, joining: vec![], leaving: vec![] };
@@ -75,10 +81,7 @@ async fn answer(mut reader: FrameReader, mut writer: FrameWriter, peer: PeerId, 
         Wire::Extension(ExtensionRequest::Locate { .. }) => {
             vec![WireReply::Extension(ExtensionReply::Location(Some(location(peer)))).encode().into()]
         }
-        _ => {
-            let mut script = script.lock().unwrap();
-            if script.len() > 1 { script.pop_front().unwrap() } else { script[0].clone() }
-        }
+        _ => next_answer(&script),
     };
 
     for frame in frames {
@@ -88,6 +91,23 @@ async fn answer(mut reader: FrameReader, mut writer: FrameWriter, peer: PeerId, 
         }
     }
     writer.finish();
+}
+
+async fn answer_multiplexed(reader: FrameReader, writer: FrameWriter, script: &Script) {
+    let mut reader = MultiplexedReader::over(reader, MAX_FRAME_BYTES);
+    let mut writer = MultiplexedWriter::over(writer, MAX_FRAME_BYTES);
+    while let Ok(Some((number, request))) = reader.next().await {
+        let request: MultiplexedRequest<Request> = codec::decode(&request).unwrap();
+        if matches!(request, MultiplexedRequest::Request(_)) {
+            writer.queue(number, &next_answer(script)[0]).unwrap();
+            writer.flush().await.unwrap();
+        }
+    }
+}
+
+fn next_answer(script: &Script) -> Vec<Bytes> {
+    let mut script = script.lock().unwrap();
+    if script.len() > 1 { script.pop_front().unwrap() } else { script[0].clone() }
 }
 
 fn location(peer: PeerId) -> Location {
@@ -155,4 +175,26 @@ async fn a_write_of_data_stays_in_doubt_if_its_retry_is_refused() {
     let write = DataWrite::Prepare(UpgradeTarget { description: None, has_migration: false, drop: Vec::new() });
     let error = writer.write(&write, TIMEOUT).await.unwrap_err();
     assert!(matches!(error, MembershipError::Unknown(_)), "{error:?}");
+}
+
+#[tokio::test]
+async fn only_a_recorded_outcome_settles_a_write_that_may_have_run() {
+    let network = Network::new();
+    let write = async |last: RequestError| {
+        let peer = network.node([refusal(RequestError::Unknown), refusal(last)]);
+        LightSession::new(network.client.clone(), vec![peer]).write_once("id", "command").await.unwrap_err()
+    };
+
+    let fault = BackendFault { kind: GuestFault::BrokenContract, message: String::new() };
+    let error = write(RequestError::Skipped { index: Index(7), fault }).await;
+    assert!(matches!(error, SessionError::Failed(RequestError::Skipped { .. })), "{error:?}");
+
+    for refusal in [
+        RequestError::AccessDenied(AccessDenied { client: "ann".to_owned(), needed: Access::Write }),
+        RequestError::DiskFull { nodes: Vec::new() },
+        RequestError::NoSuchPeer { name: "kv".to_owned(), node: "a:1".parse().unwrap() },
+    ] {
+        let error = write(refusal).await;
+        assert!(matches!(error, SessionError::Unknown(_)), "{error:?}");
+    }
 }

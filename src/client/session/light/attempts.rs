@@ -201,7 +201,7 @@ impl<'a> Attempts<'a> {
         let retry = self.session.peers().apply(&step, attempt, &self.session.client);
         match retry {
             Retry::Never(Outcome::Refused) => return Err(self.unless_in_doubt(SessionError::Failed(error))),
-            Retry::Never(Outcome::Recorded) => return Err(self.unless_in_doubt(SessionError::Failed(error))),
+            Retry::Never(Outcome::Recorded) => return Err(SessionError::Failed(error)),
             Retry::Never(Outcome::Unknown) => {
                 let reason = format!("{peer} lost the leadership, or its time was up, before it was done");
                 return Err(SessionError::Unknown(reason));
