@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::client::admin::cluster_admin::attempts::Download;
 use crate::client::connection::calls::{BODY_CHUNK_BYTES, explained};
 use crate::client::connection::exchange::Exchange;
 use crate::client::{CallError, Client, ClusterAdmin, CreateError, SessionError};
@@ -39,18 +40,14 @@ impl ClusterAdmin {
     /// The first peer that answers promptly takes it. Name only followers to spare the leader, which is usually busier.
     ///
     /// # Errors
-    /// [`SessionError::Call`] if no peer answers, [`SessionError::Failed`] if it refuses to take a
-    /// backup.
+    /// [`SessionError::Call`] or [`SessionError::Timeout`] if no peer answers, [`SessionError::Failed`] if the cluster
+    /// refuses to take a backup.
     pub async fn backup(&self, timeout: Duration) -> Result<BackupDownload, SessionError> {
-        let (peer, _) = self.locate().await?;
-        let node = peer.node();
-        // The node gives up slightly earlier than the client, so that its own error still arrives.
-        let timeout_ms = timeout.mul_f32(0.9).as_millis().try_into().unwrap_or(u64::MAX);
-        let request = Request::Backup { peer: peer.name().to_owned(), timeout_ms };
-        match Exchange::ask(&self.client, node, &request, timeout.into()).await.map_err(SessionError::Call)? {
-            (exchange, Reply::BackupFollows) => Ok(BackupDownload(exchange)),
-            (_, Reply::Failed(error)) => Err(SessionError::Failed(explained(error, node, NO_BACKUPS))),
-            _ => Err(SessionError::Call(CallError::Mismatched { node: node.clone() })),
+        let request = |peer: &PeerId, timeout_ms| Request::Backup { peer: peer.name().to_owned(), timeout_ms };
+        let Download { exchange, first, .. } = self.begin_download(request, timeout, NO_BACKUPS).await?;
+        match first {
+            Reply::BackupFollows => Ok(BackupDownload(exchange)),
+            _ => Err(SessionError::Call(CallError::Mismatched { node: exchange.node })),
         }
     }
 }

@@ -7,7 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
-use crate::client::connection::calls::{explained, is_unknown_request};
+use crate::client::admin::cluster_admin::attempts::Download;
+use crate::client::connection::calls::is_unknown_request;
 use crate::client::connection::exchange::Exchange;
 use crate::client::routing::retry::CallKind;
 use crate::client::{CallError, ClusterAdmin, LightSession, MembershipError, SessionError, SessionOptions};
@@ -57,10 +58,10 @@ impl ClusterAdmin {
     /// this call. The node must start within `timeout`.
     ///
     /// # Errors
-    /// [`SessionError::Call`] if no peer answers, [`SessionError::Failed`] if it refuses.
+    /// [`SessionError::Call`] or [`SessionError::Timeout`] if no peer answers, [`SessionError::Failed`] if the cluster
+    /// refuses.
     pub async fn read_data(&self, read: DataRead, timeout: Duration) -> Result<DataDownload, SessionError> {
-        let (peer, _) = self.locate().await?;
-        self.read_data_at(&peer, read, timeout).await
+        DataDownload::new(self.begin_read(read, timeout).await?)
     }
 
     /// Like [`read_data`](Self::read_data), and also finds the [cursor](DataDownload::cursor) at which the changes of the
@@ -87,26 +88,13 @@ impl ClusterAdmin {
         Ok(DataDownload { cursor: Some(cursor), ..download })
     }
 
-    async fn read_data_at(
-        &self,
-        peer: &PeerId,
-        read: DataRead,
-        timeout: Duration,
-    ) -> Result<DataDownload, SessionError> {
-        let node = peer.node();
-        // The node gives up slightly earlier than the client, so that its own error still arrives.
-        let timeout_ms = timeout.mul_f32(0.9).as_millis().try_into().unwrap_or(u64::MAX);
-        let request = Request::ReadData { peer: peer.name().to_owned(), read, timeout_ms };
-        let mismatched = || SessionError::Call(CallError::Mismatched { node: node.clone() });
-        match Exchange::ask(&self.client, node, &request, timeout.into()).await.map_err(SessionError::Call)? {
-            (exchange, Reply::DataFollows { index, description }) => {
-                let description =
-                    description.as_deref().map(Description::parse).transpose().map_err(|_| mismatched())?;
-                Ok(DataDownload { exchange, index, description, cursor: None, has_ended: false })
-            }
-            (_, Reply::Failed(error)) => Err(SessionError::Failed(explained(error, node, NO_DATA))),
-            _ => Err(mismatched()),
-        }
+    async fn begin_read(&self, read: DataRead, timeout: Duration) -> Result<Download, SessionError> {
+        let request = |peer: &PeerId, timeout_ms| Request::ReadData {
+            peer: peer.name().to_owned(),
+            read: read.clone(),
+            timeout_ms,
+        };
+        self.begin_download(request, timeout, NO_DATA).await
     }
 
     /// Returns the tables of a service, and counts up to `max_rows` rows of each.
@@ -135,11 +123,11 @@ impl ClusterAdmin {
         target: UpgradeTarget,
         timeout: Duration,
     ) -> Result<(UpgradePlan, Option<Description>), SessionError> {
-        let (peer, location) = self.locate().await?;
-        let is_older_node = location.incarnations.is_none();
+        let begun = self.begin_read(DataRead::Plan(target.clone()), timeout).await?;
+        let is_older_node = begun.location.incarnations.is_none();
         let refusals = if is_older_node { drops_before_migration(&target) } else { Vec::new() };
 
-        let mut download = self.read_data_at(&peer, DataRead::Plan(target), timeout).await?;
+        let mut download = DataDownload::new(begun)?;
         let DataPart::Plan(mut plan) = download.part().await? else { return Err(download.mismatched()) };
         plan.refusals.extend(refusals);
         Ok((plan, download.description))
@@ -171,6 +159,13 @@ impl ClusterAdmin {
 }
 
 impl DataDownload {
+    fn new(Download { exchange, first, .. }: Download) -> Result<Self, SessionError> {
+        let mismatched = || SessionError::Call(CallError::Mismatched { node: exchange.node.clone() });
+        let Reply::DataFollows { index, description } = first else { return Err(mismatched()) };
+        let description = description.as_deref().map(Description::parse).transpose().map_err(|_| mismatched())?;
+        Ok(Self { exchange, index, description, cursor: None, has_ended: false })
+    }
+
     /// The data is as of this entry.
     #[must_use]
     pub fn index(&self) -> Index {

@@ -12,8 +12,8 @@ use crate::codec;
 use crate::protocol::extension::{ExtensionReply, ExtensionRequest, Wire, WireReply, WireRequest};
 use crate::protocol::location::{Location, Presence};
 use crate::protocol::{
-    BackendFault, DataWrite, GuestFault, MAX_FRAME_BYTES, Membership, MultiplexedRequest, Reply, Request, RequestError,
-    UpgradeTarget,
+    BackendFault, DataRead, DataWrite, GuestFault, MAX_FRAME_BYTES, Membership, MultiplexedRequest, Reply, Request,
+    RequestError, UpgradeTarget,
 };
 use crate::transport::issue::{CertificateAuthority, Issued};
 use crate::transport::{
@@ -197,4 +197,17 @@ async fn only_a_recorded_outcome_settles_a_write_that_may_have_run() {
         let error = write(refusal).await;
         assert!(matches!(error, SessionError::Unknown(_)), "{error:?}");
     }
+}
+
+#[tokio::test]
+async fn an_export_and_a_backup_follow_a_cluster_that_has_moved() {
+    let network = Network::new();
+    let data = vec![frame(Reply::DataFollows { index: Index(7), description: None })];
+    let backup = vec![frame(Reply::BackupFollows), Bytes::from_static(b"state")];
+    let new = network.node([refusal(RequestError::Overloaded), data, backup]);
+    let former = network.node([refusal(RequestError::NotLeader { leader: Some(new) })]);
+    let admin = network.client.admin(vec![former]);
+
+    assert_eq!(admin.read_data(DataRead::Tables { max_rows: 0 }, TIMEOUT).await.unwrap().index(), Index(7));
+    assert_eq!(admin.backup(TIMEOUT).await.unwrap().next().await.unwrap().unwrap(), "state");
 }

@@ -8,18 +8,28 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
 use super::{ClusterAdmin, MembershipError};
-use crate::client::connection::calls::node_timeout_ms;
+use crate::client::connection::calls::{explained, node_timeout_ms};
 use crate::client::connection::drain::MIN_SILENCE_TIMEOUT;
+use crate::client::connection::exchange::Exchange;
 use crate::client::routing::attempts::{Attempt, Reasons, is_too_late, reason_of};
 use crate::client::routing::peers::{PeerSelector, Retry};
 use crate::client::routing::retry::{CallKind, Step};
 use crate::client::{CallError, SessionError, SessionOptions};
 use crate::protocol::extension::{Wire, WireRequest};
+use crate::protocol::location::Location;
 use crate::protocol::{Reply, Request, RequestError};
 use crate::types::PeerId;
 
 /// How long a leader gets for an idempotent change, before it is sent again.
 const IDEMPOTENT_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// An answer of many frames that has begun.
+pub(in crate::client) struct Download {
+    pub(in crate::client) exchange: Exchange,
+    pub(in crate::client) first: Reply,
+    /// The view of the peer that was asked first.
+    pub(in crate::client) location: Location,
+}
 
 /// The attempts of one request.
 struct Attempts<'a> {
@@ -80,6 +90,31 @@ impl ClusterAdmin {
                 }
                 Err(error) => attempts.prepare_retry(&attempt, error).await?,
             }
+        }
+    }
+
+    /// Sends a read that any voter answers with many frames. It follows the cluster until the first frame has arrived.
+    /// `lack` explains the refusal of a node that predates the request.
+    pub(in crate::client) async fn begin_download(
+        &self,
+        request: impl Fn(&PeerId, u64) -> Request,
+        timeout: Duration,
+        lack: &str,
+    ) -> Result<Download, SessionError> {
+        let (peer, location) = self.locate().await?;
+        let mut attempts = Attempts::new(self, CallKind::AdminRead, timeout);
+        attempts.peers.learn(location.members.iter().cloned());
+        attempts.reached.insert(peer.clone());
+
+        let mut attempt = Attempt::at(peer);
+        loop {
+            let error = match attempts.download(&mut attempt.peer, &request).await {
+                Ok((_, Reply::Failed(error))) => MembershipError::Failed(explained(error, attempt.peer.node(), lack)),
+                Ok((exchange, first)) => return Ok(Download { exchange, first, location }),
+                Err(error) => MembershipError::Call(error),
+            };
+            attempts.prepare_retry(&attempt, error).await.map_err(of_download)?;
+            attempt = attempts.next_attempt().map_err(of_download)?;
         }
     }
 }
@@ -155,6 +190,16 @@ impl<'a> Attempts<'a> {
         }
     }
 
+    async fn download(
+        &mut self,
+        peer: &mut PeerId,
+        request: impl Fn(&PeerId, u64) -> Request,
+    ) -> Result<(Exchange, Reply), CallError> {
+        self.connect(peer, self.time_left().min(SessionOptions::default().attempt_timeout)).await?;
+        let limit = self.time_left();
+        Exchange::ask(&self.admin.client, peer.node(), &request(peer, node_timeout_ms(limit)), limit.into()).await
+    }
+
     /// Connects to a peer, or replaces it with one that is connected sooner.
     async fn connect(&mut self, peer: &mut PeerId, timeout: Duration) -> Result<(), CallError> {
         if let Some(other) = self.admin.client.connect_or_detour(peer, self.peers.alternatives(peer), timeout).await? {
@@ -228,5 +273,14 @@ fn accepted(reply: Reply) -> Result<Reply, MembershipError> {
         Reply::Failed(RequestError::NotChanged(refusal)) => Err(MembershipError::NotChanged(refusal)),
         Reply::Failed(error) => Err(MembershipError::Failed(error)),
         reply => Ok(reply),
+    }
+}
+
+fn of_download(error: MembershipError) -> SessionError {
+    match error {
+        MembershipError::NotChanged(refusal) => SessionError::Failed(RequestError::NotChanged(refusal)),
+        MembershipError::Timeout { after, last } => SessionError::Timeout { after, last },
+        MembershipError::Failed(error) => SessionError::Failed(error),
+        MembershipError::Unknown(error) | MembershipError::Call(error) => SessionError::Call(error),
     }
 }

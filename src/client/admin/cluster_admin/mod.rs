@@ -1,6 +1,6 @@
 //! Finds the peer that gets an administrative request.
 
-mod attempts;
+pub(super) mod attempts;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
