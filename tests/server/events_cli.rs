@@ -60,18 +60,22 @@ fn no_printed_cursor_skips_an_event() {
 }
 
 #[test]
-fn a_follower_of_a_backend_outlasts_an_outage() {
+fn a_follower_of_a_backend_outlasts_outages_from_its_start_on() {
     let mut nodes = Nodes::start(1);
     nodes.create("ticker", "tests/components/ticker.wasm", &[]);
     let peer = nodes.peers("ticker")[0].to_string();
     let moot = nodes.run_err(0, &["settings", &peer, "--event-retention-bytes", "1GiB"]);
     assert!(moot.contains("keeps at most 8.0 MiB"), "{moot}");
     nodes.run_ok(&["write", &peer, "\u{1}before"]);
+    nodes.run_err(1, &["events", &peer.replace("ticker@", "other@"), "ticks", "--follow"]);
+    nodes.kill(0);
 
     let mut command = nodes.command(&["events", &peer, "ticks", "--follow", "--limit", "2", "--timeout-ms", "3000"]);
     let mut follower = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(follower.stdout.take().unwrap()).lines().map(Result::unwrap);
     let mut warnings = BufReader::new(follower.stderr.take().unwrap()).lines().map(Result::unwrap);
+    assert!(warnings.next().unwrap().contains("waiting to begin"));
+    nodes.start_node(0);
     assert!(lines.next().unwrap().ends_with(r#""event":"before"}"#));
 
     nodes.kill(0);

@@ -45,6 +45,12 @@ struct Printer {
     events_left: usize,
 }
 
+/// Waits for a cluster that is unavailable, with one warning for each outage.
+#[derive(Default)]
+struct Outage {
+    has_warned: bool,
+}
+
 impl Events {
     pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
         block_on(async {
@@ -105,24 +111,43 @@ async fn print_past(session: &LightSession, stream: &str, start: Start, mut prin
 }
 
 async fn follow(session: &LightSession, stream: &str, start: Start, mut printer: Printer) -> Result<(), Failure> {
-    let mut events = session.events(stream, start).await?;
-    let mut has_warned = false;
+    let mut outage = Outage::default();
+    let mut events = loop {
+        match session.events(stream, start).await {
+            Ok(events) => break events,
+            Err(error) => outage.wait(error, "begin").await?,
+        }
+    };
+
+    outage.end();
     while printer.wants_more() {
         match events.next_or_progress().await {
             Ok(entry) => {
-                has_warned = false;
+                outage.end();
                 entry.iter().try_for_each(|entry| printer.print(entry))?;
             }
-            Err(EventsError::Session(error)) if error.is_outage() => {
-                if !std::mem::replace(&mut has_warned, true) {
-                    complain(format_args!("warning: {error}; waiting to continue after {}", events.cursor()));
-                }
-                tokio::time::sleep(RETRY_PAUSE).await;
-            }
-            Err(error) => return Err(error.into()),
+            Err(error) => outage.wait(error, &format!("continue after {}", events.cursor())).await?,
         }
     }
     Ok(())
+}
+
+impl Outage {
+    /// Pauses before the next attempt, or fails if waiting does not help. `purpose` completes "waiting to …".
+    async fn wait(&mut self, error: EventsError, purpose: &str) -> Result<(), Failure> {
+        if !matches!(&error, EventsError::Session(error) if error.is_outage()) {
+            return Err(error.into());
+        }
+        if !std::mem::replace(&mut self.has_warned, true) {
+            complain(format_args!("warning: {error}; waiting to {purpose}"));
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+        Ok(())
+    }
+
+    fn end(&mut self) {
+        self.has_warned = false;
+    }
 }
 
 impl Printer {
