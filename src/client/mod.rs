@@ -107,6 +107,7 @@
 mod admin;
 mod connection;
 pub mod kv_api;
+mod pending;
 mod routing;
 pub mod session;
 mod typed;

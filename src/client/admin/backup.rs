@@ -20,7 +20,11 @@ use crate::types::{ClusterId, PeerId};
 const NO_BACKUPS: &str = "has no backups";
 
 /// A backup that a node sends.
-pub struct BackupDownload(Exchange);
+pub struct BackupDownload {
+    exchange: Exchange,
+    /// Whether the node has aborted the backup. Its next frame is the reason.
+    is_aborted: bool,
+}
 
 /// A backup from which a node creates a cluster.
 pub struct BackupUpload {
@@ -46,7 +50,7 @@ impl ClusterAdmin {
         let request = |peer: &PeerId, timeout_ms| Request::Backup { peer: peer.name().to_owned(), timeout_ms };
         let Download { exchange, first, .. } = self.begin_download(request, timeout, NO_BACKUPS).await?;
         match first {
-            Reply::BackupFollows => Ok(BackupDownload(exchange)),
+            Reply::BackupFollows => Ok(BackupDownload { exchange, is_aborted: false }),
             _ => Err(SessionError::Call(CallError::Mismatched { node: exchange.node })),
         }
     }
@@ -105,19 +109,20 @@ impl Client {
 
 impl BackupDownload {
     /// Returns the next bytes of the backup, or `None` at its end. The caller should verify the backup's checksums and
-    /// its end marker.
+    /// its end marker. Cancel safe.
     ///
     /// # Errors
     /// [`SessionError`]. The backup is incomplete and must be discarded.
     pub async fn next(&mut self) -> Result<Option<Bytes>, SessionError> {
-        let Self(exchange) = self;
-        match exchange.frame().await.map_err(SessionError::Call)? {
-            // The node has aborted the backup, and sends the reason.
-            Some(frame) if frame.is_empty() => match exchange.reply().await.map_err(SessionError::Call)? {
-                Reply::Failed(error) => Err(SessionError::Failed(error)),
-                _ => Err(SessionError::Call(CallError::Mismatched { node: exchange.node.clone() })),
-            },
-            frame => Ok(frame),
+        if !self.is_aborted {
+            match self.exchange.frame().await.map_err(SessionError::Call)? {
+                Some(frame) if frame.is_empty() => self.is_aborted = true,
+                frame => return Ok(frame),
+            }
+        }
+        match self.exchange.reply().await.map_err(SessionError::Call)? {
+            Reply::Failed(error) => Err(SessionError::Failed(error)),
+            _ => Err(SessionError::Call(CallError::Mismatched { node: self.exchange.node.clone() })),
         }
     }
 }

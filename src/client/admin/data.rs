@@ -191,7 +191,7 @@ impl DataDownload {
         self.description.as_ref().map_or_else(|| guess_json(item), |description| description.item_to_json(item))
     }
 
-    /// Returns the next keys or timers, or `None` after the last.
+    /// Returns the next keys or timers, or `None` after the last. Cancel safe.
     ///
     /// # Errors
     /// [`SessionError`]. The data is incomplete.

@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::shared::{PendingCall, SharedSession};
 use super::{Session, SessionFailure, Watched, check_size};
 use crate::client::Indexed;
+use crate::client::pending::Pending;
 use crate::client::routing::retry::{CallKind, Cause, is_transient};
 use crate::protocol::TriggerId;
 use crate::types::Digest;
@@ -30,6 +31,14 @@ pub struct Follow<T = Bytes, E = SessionFailure> {
     trigger: Option<Trigger>,
     /// The digest of the last answer, which can be large, unless an error has been returned since.
     last: Option<Digest>,
+    /// The query that replaces the last answer. There is none while the trigger is armed.
+    pending: Pending<Result<Answer, SessionFailure>>,
+}
+
+/// An answer, and the trigger that fires when it might have changed.
+struct Answer {
+    watched: Watched,
+    trigger: Trigger,
 }
 
 /// An armed trigger. Dropping it disarms it.
@@ -57,7 +66,7 @@ impl Session {
     }
 
     pub(in crate::client) fn follow_as<T, E>(&self, request: Bytes, decode: fn(Bytes) -> Result<T, E>) -> Follow<T, E> {
-        Follow { session: self.handle(), request, decode, trigger: None, last: None }
+        Follow { session: self.handle(), request, decode, trigger: None, last: None, pending: Pending::new() }
     }
 }
 
@@ -85,9 +94,19 @@ impl<T, E: From<SessionFailure>> Follow<T, E> {
         }
     }
 
-    /// Asks once, and returns the answer if it differs from the last. Cancel safe.
+    /// Asks once the last answer is [outdated](Self::outdated), and returns the answer if it differs. Cancel safe: the
+    /// next call continues the query.
     pub(crate) async fn refresh(&mut self) -> Result<Option<Indexed<T>>, E> {
-        let (Watched { index, reply, .. }, trigger) = self.ask_patiently().await.inspect_err(|_| self.last = None)?;
+        assert!(self.trigger.is_none(), "only an outdated answer is refreshed");
+        let answer = self.pending.finish(|| ask_patiently(self.session.handle(), self.request.clone())).await;
+        let Answer { watched: Watched { index, reply, .. }, trigger } =
+            match answer.unwrap_or(Err(SessionFailure::Dropped)) {
+                Ok(answer) => answer,
+                Err(failure) => {
+                    self.last = None;
+                    return Err(failure.into());
+                }
+            };
         self.trigger = Some(trigger);
 
         let digest = Digest::of(&reply);
@@ -96,33 +115,32 @@ impl<T, E: From<SessionFailure>> Follow<T, E> {
         }
         Ok(Some(Indexed { index, value: (self.decode)(reply)? }))
     }
+}
 
-    /// Asks until the leader has time to answer, or the session's timeout for requests has passed.
-    async fn ask_patiently(&self) -> Result<(Watched, Trigger), SessionFailure> {
-        check_size(&self.request)?;
-        let deadline = self.session.deadline();
-        loop {
-            match self.ask(deadline).await {
-                Err(SessionFailure::Failed(error))
-                    if is_transient(CallKind::Query, Cause::Refused(&error)) && Instant::now() < deadline =>
-                {
-                    sleep(RETRY_PAUSE).await;
-                }
-                answer => return answer,
+/// Asks until the leader has time to answer, or the session's timeout for requests has passed.
+async fn ask_patiently(session: Session, request: Bytes) -> Result<Answer, SessionFailure> {
+    check_size(&request)?;
+    let deadline = session.deadline();
+    loop {
+        match ask(&session, request.clone(), deadline).await {
+            Err(SessionFailure::Failed(error))
+                if is_transient(CallKind::Query, Cause::Refused(&error)) && Instant::now() < deadline =>
+            {
+                sleep(RETRY_PAUSE).await;
             }
+            answer => return answer,
         }
     }
+}
 
-    async fn ask(&self, deadline: Instant) -> Result<(Watched, Trigger), SessionFailure> {
-        let session = &self.session;
-        let permit = session.acquire(&session.query_permits, 1, deadline).await?;
+async fn ask(session: &Session, request: Bytes, deadline: Instant) -> Result<Answer, SessionFailure> {
+    let permit = session.acquire(&session.query_permits, 1, deadline).await?;
 
-        let ((sender, answer), (waker, fired)) = (oneshot::channel(), oneshot::channel());
-        let id =
-            session.shared.follow(self.request.clone(), PendingCall::new(sender, Some(deadline), permit), waker)?;
-        let trigger = Trigger { shared: Arc::clone(&session.shared), id, fired };
-        Ok((answer.await.unwrap_or(Err(SessionFailure::Dropped))?, trigger))
-    }
+    let (sender, answer) = oneshot::channel();
+    let (waker, fired) = oneshot::channel();
+    let id = session.shared.follow(request, PendingCall::new(sender, Some(deadline), permit), waker)?;
+    let trigger = Trigger { shared: Arc::clone(&session.shared), id, fired };
+    Ok(Answer { watched: answer.await.unwrap_or(Err(SessionFailure::Dropped))?, trigger })
 }
 
 impl Drop for Trigger {

@@ -1,10 +1,12 @@
 //! Follows a stream of events.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
+use crate::client::pending::Pending;
 use crate::client::{LightSession, SessionError};
 use crate::description::streams::EventFormat;
 use crate::protocol::extension::EventsRequest;
@@ -44,9 +46,9 @@ pub enum EventsError {
 
 /// A consumer of a stream. It gets each entry once and in order, and fails over to other peers by itself.
 ///
-/// It asks for events only while it is awaited, so a consumer that pauses takes no memory on either side.
+/// It asks for the next page of events only when it is awaited, so a consumer that pauses holds at most one page.
 pub struct Events {
-    session: LightSession,
+    session: Arc<LightSession>,
     stream: String,
     cursor: Cursor,
     /// The entries of the current page that were not returned yet, and the last index that the page covers.
@@ -54,6 +56,8 @@ pub struct Events {
     through: Index,
     format: Option<EventFormat>,
     format_id: u64,
+    /// The request for the page after the cursor. There is none while entries are left.
+    pending: Pending<Result<Page, EventsError>>,
 }
 
 impl EventEntry {
@@ -80,11 +84,20 @@ impl LightSession {
     /// # Errors
     /// [`EventsError`].
     pub async fn events(&self, stream: &str, start: Start) -> Result<Events, EventsError> {
-        let session = self.for_any_peer();
-        let page = poll(&session, (stream, start, 0), Duration::ZERO).await?;
+        let session = Arc::new(self.for_any_peer());
+        let read = ReadEvents { stream: stream.to_owned(), start, known_format: 0, wait_ms: 0 };
+        let page = poll(Arc::clone(&session), read, Duration::ZERO).await?;
 
-        let (stream, cursor, through) = (stream.to_owned(), page.after, page.after.index);
-        let mut events = Events { session, stream, cursor, records: Bytes::new(), through, format: None, format_id: 0 };
+        let mut events = Events {
+            session,
+            stream: stream.to_owned(),
+            cursor: page.after,
+            records: Bytes::new(),
+            through: page.after.index,
+            format: None,
+            format_id: 0,
+            pending: Pending::new(),
+        };
         events.begin_page(page)?;
         Ok(events)
     }
@@ -111,7 +124,7 @@ impl Events {
     }
 
     /// Like [`next`](Self::next), but also returns for a progress mark, with `None`: there are no further events up to the
-    /// [cursor](Self::cursor). One arrives about a second after any write, and every ten seconds.
+    /// [cursor](Self::cursor). One arrives about a second after any write, and every ten seconds. Cancel safe.
     ///
     /// # Errors
     /// [`EventsError`]. No error moves the cursor.
@@ -120,15 +133,18 @@ impl Events {
         self.try_next()
     }
 
-    /// Asks for the next page, unless the current one has entries left.
+    /// Asks for the next page, unless the current one has entries left. Cancel safe: the next call continues the request,
+    /// with the first `max_wait`.
     pub(crate) async fn fill(&mut self, max_wait: Duration) -> Result<(), EventsError> {
         if !self.records.is_empty() {
             return Ok(());
         }
-        // Boxed, because its future is large, and would be copied for each entry.
-        let polling =
-            Box::pin(poll(&self.session, (&self.stream, Start::After(self.cursor), self.format_id), max_wait));
-        let page = polling.await?;
+        let request = || {
+            let start = Start::After(self.cursor);
+            let read = ReadEvents { stream: self.stream.clone(), start, known_format: self.format_id, wait_ms: 0 };
+            poll(Arc::clone(&self.session), read, max_wait)
+        };
+        let page = self.pending.finish(request).await.ok_or(SessionError::Failed(RequestError::Stopping))??;
         self.begin_page(page)
     }
 
@@ -162,24 +178,23 @@ impl Events {
     }
 
     fn begin_page(&mut self, page: Page) -> Result<(), EventsError> {
+        assert!(self.records.is_empty(), "a page replaces no unread entries");
         if page.records.is_empty() {
             self.cursor = self.cursor.at(page.through.max(self.cursor.index));
             return Ok(());
         }
         if page.format_id != self.format_id {
-            (self.format, self.format_id) = (EventFormat::parse(&page.format).map_err(unreadable)?, page.format_id);
+            self.format = EventFormat::parse(&page.format).map_err(unreadable)?;
+            self.format_id = page.format_id;
         }
-        (self.records, self.through) = (page.records, page.through);
+        self.records = page.records;
+        self.through = page.through;
         Ok(())
     }
 }
 
-async fn poll(
-    session: &LightSession,
-    (stream, start, known_format): (&str, Start, u64),
-    max_wait: Duration,
-) -> Result<Page, EventsError> {
-    let request = |wait_ms| EventsRequest::Read(ReadEvents { stream: stream.to_owned(), start, known_format, wait_ms });
+async fn poll(session: Arc<LightSession>, read: ReadEvents, max_wait: Duration) -> Result<Page, EventsError> {
+    let request = |wait_ms| EventsRequest::Read(ReadEvents { wait_ms, ..read.clone() });
     Ok(session.ask_events::<Result<Page, StreamRefusal>>(request, max_wait).await??)
 }
 

@@ -90,7 +90,8 @@ impl Live {
             match self.mailbox.take() {
                 Some(Update::Answer(answer)) => return Ok(answer),
                 Some(Update::Failed(error)) => {
-                    self.follower.shutdown().await;
+                    // The task ends by itself. Waiting for that would lose the error if this future is dropped.
+                    self.follower.detach_all();
                     return Err(error);
                 }
                 None if self.follower.is_empty() => {
