@@ -138,4 +138,6 @@ pub use typed::service::{Called, Live, LiveAnswer, Prepared, Service, ServiceErr
 pub use kv_api::{KvCommand, KvEntry, KvExpected, KvQuery, KvReply};
 
 #[cfg(feature = "server")]
+pub(crate) use admin::status_poll;
+#[cfg(feature = "server")]
 pub(crate) use {connection::local, connection::upstream, routing::survey};

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use clap::Args;
-use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 use crate::cli::common::connect::Identity;
@@ -61,10 +60,10 @@ impl List {
         }
 
         let mut peers = Vec::new();
-        for (node, status) in nodes.iter().zip(join_all(nodes.iter().map(|node| client.status(node))).await) {
+        for (node, status) in client.statuses(&nodes).await {
             match status {
                 Ok(status) => peers.extend(status.peers),
-                Err(error) => drop(failed.insert(node.clone(), error)),
+                Err(error) => drop(failed.insert(node, error)),
             }
         }
         for (node, error) in &failed {

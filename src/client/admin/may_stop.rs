@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use crate::client::admin::status_poll::{Polled, StatusPoll};
 use crate::client::{CallError, Client};
 use crate::protocol::{NodeStatus, PeerStatus, ProbeResult};
 use crate::types::{ClusterId, Index, NodeAddr, PeerId};
@@ -62,30 +62,32 @@ impl Client {
 
     /// Returns the peers on these nodes. Nodes that are down, stopping or full are added to `excluded` instead.
     async fn peers_on(&self, nodes: BTreeSet<NodeAddr>, excluded: &mut BTreeSet<NodeAddr>) -> Others {
-        let mut calls = JoinSet::new();
+        let mut poll = StatusPoll::new();
         for node in nodes {
-            let client = self.clone();
-            calls.spawn(async move {
-                let asking = async {
-                    let connection = client.node_connection(&node, STATUS_TIMEOUT).await.ok()?;
-                    let status = client.status(&node).await.ok()?;
-                    (!status.is_disk_full && !connection.drain.is_draining()).then_some(status)
-                };
-                let status = timeout(STATUS_TIMEOUT, asking).await.ok().flatten();
-                status.ok_or(node)
-            });
+            poll.ask(node.clone(), self.clone().status_if_writable(node));
         }
 
         let mut others = Others::new();
-        while let Some(Ok(answer)) = calls.join_next().await {
-            match answer {
-                Ok(status) => {
-                    status.peers.into_iter().for_each(|peer| others.entry(peer.cluster).or_default().push(peer))
-                }
-                Err(node) => drop(excluded.insert(node)),
+        while let Some(Polled { node, result }) = poll.next().await {
+            let Some(status) = result else {
+                excluded.insert(node);
+                continue;
+            };
+            for peer in status.peers {
+                others.entry(peer.cluster).or_default().push(peer);
             }
         }
         others
+    }
+
+    /// Returns the status of a node, unless it is down, stopping or full.
+    async fn status_if_writable(self, node: NodeAddr) -> Option<NodeStatus> {
+        let asking = async {
+            let connection = self.node_connection(&node, STATUS_TIMEOUT).await.ok()?;
+            let status = self.status(&node).await.ok()?;
+            (!status.is_disk_full && !connection.drain.is_draining()).then_some(status)
+        };
+        timeout(STATUS_TIMEOUT, asking).await.ok().flatten()
     }
 }
 

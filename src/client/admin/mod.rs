@@ -15,4 +15,5 @@ mod planned_upgrade;
 mod seed;
 mod settings;
 mod shorthands;
+pub(crate) mod status_poll;
 mod timers;

@@ -3,8 +3,6 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use tokio::task::JoinSet;
-
 use crate::client::admin::fleet::{FleetAdmin, FleetError};
 use crate::placement::{self, PlacementError, Zones};
 use crate::protocol::PeerStatus;
@@ -85,19 +83,17 @@ impl FleetAdmin {
 
     /// Returns the most recent view of each cluster that has a peer on an answering node, and marks the other nodes as silent.
     pub(crate) async fn clusters(&self, nodes: &mut [FleetNode]) -> Vec<PeerStatus> {
-        let mut calls = JoinSet::new();
         // A node that answers no polls might still run, with an earlier version or without seeds.
         let may_have_peers = |node: &FleetNode| node.silence.is_none() || node.state < NodeState::Drained;
-        for (number, node) in nodes.iter().enumerate().filter(|(_, node)| may_have_peers(node)) {
-            let (client, node) = (self.client.clone(), node.node.clone());
-            calls.spawn(async move { (number, client.status(&node).await) });
-        }
+        let asked = nodes.iter().filter(|node| may_have_peers(node)).map(|node| node.node.clone()).collect();
+        let mut statuses = self.client.statuses(&asked).await;
 
         let mut peers = Vec::new();
-        for (number, status) in calls.join_all().await {
-            match status {
-                Ok(status) => peers.extend(status.peers),
-                Err(error) => nodes[number].silence = nodes[number].silence.take().or(Some(error.to_string())),
+        for node in nodes {
+            match statuses.remove(&node.node) {
+                Some(Ok(status)) => peers.extend(status.peers),
+                Some(Err(error)) if node.silence.is_none() => node.silence = Some(error.to_string()),
+                Some(Err(_)) | None => {}
             }
         }
         latest_of_each_cluster(peers)

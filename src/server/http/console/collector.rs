@@ -8,9 +8,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::client::status_poll::{Polled, StatusPoll};
 use crate::protocol::{NodeReport, PeerStatus, RequestError};
 use crate::server::http::console::overview::{NodeInfo, Overview};
 use crate::server::http::console::remote::{self, FullReport, NodeAnswer, RemoteError};
@@ -63,19 +63,21 @@ impl Collector {
 }
 
 /// Another node's response, with the connection that it arrived on.
-type PollResult = (NodeAddr, Result<(Connection, NodeAnswer), RemoteError>);
+struct Answered {
+    connection: Connection,
+    answer: NodeAnswer,
+}
 
 struct Nodes {
     http: HttpState,
     others: BTreeMap<NodeAddr, OtherNode>,
-    polls: JoinSet<PollResult>,
+    poll: StatusPoll<Result<Answered, RemoteError>>,
     latest: Option<(Instant, Arc<Overview>)>,
 }
 
 #[derive(Default)]
 struct OtherNode {
     connection: Option<Connection>,
-    is_being_polled: bool,
     /// The last response and its arrival time, in milliseconds since the Unix epoch.
     answer: Option<(u64, NodeAnswer)>,
     /// The error from the last poll, if it failed.
@@ -84,7 +86,7 @@ struct OtherNode {
 
 impl Nodes {
     fn new(http: HttpState) -> Self {
-        Self { http, others: BTreeMap::new(), polls: JoinSet::new(), latest: None }
+        Self { http, others: BTreeMap::new(), poll: StatusPoll::new(), latest: None }
     }
 
     async fn serve(mut self, mut waiting: mpsc::Receiver<PageRequest>) {
@@ -138,28 +140,22 @@ impl Nodes {
         let deadline = Instant::now() + POLL_WAIT;
         let mut started = BTreeSet::new();
         // Earlier calls did not wait for silent nodes, so their responses might have arrived since.
-        while let Some(polled) = self.polls.try_join_next() {
-            if let Ok(polled) = polled {
-                self.record(polled);
-            }
+        while let Some(polled) = self.poll.try_next() {
+            self.record(polled);
         }
+
         loop {
             self.find_others(own_peers, own);
             for (node, seen) in &mut self.others {
-                if !seen.is_being_polled && started.insert(node.clone()) {
-                    seen.is_being_polled = true;
-                    self.polls.spawn(poll(endpoint.clone(), node.clone(), seen.connection.take()));
+                if !self.poll.is_pending(node) && started.insert(node.clone()) {
+                    self.poll.ask(node.clone(), fetch(endpoint.clone(), node.clone(), seen.connection.take()));
                 }
             }
-            if !self.others.values().any(|node| node.is_being_polled && node.silence.is_none()) {
+            if !self.others.iter().any(|(node, seen)| self.poll.is_pending(node) && seen.silence.is_none()) {
                 return;
             }
-            match timeout_at(deadline, self.polls.join_next()).await {
-                Ok(Some(Ok(polled))) => self.record(polled),
-                // A task panicked. It is not known which one, so allow all nodes to be polled again.
-                Ok(Some(Err(_))) => self.others.values_mut().for_each(|node| node.is_being_polled = false),
-                Ok(None) | Err(_) => return,
-            }
+            let Ok(Some(polled)) = timeout_at(deadline, self.poll.next()).await else { return };
+            self.record(polled);
         }
     }
 
@@ -186,11 +182,10 @@ impl Nodes {
         }
     }
 
-    fn record(&mut self, (node, answer): PollResult) {
+    fn record(&mut self, Polled { node, result }: Polled<Result<Answered, RemoteError>>) {
         let Some(seen) = self.others.get_mut(&node) else { return };
-        seen.is_being_polled = false;
-        match answer {
-            Ok((connection, answer)) => {
+        match result {
+            Ok(Answered { connection, answer }) => {
                 seen.connection = Some(connection);
                 seen.answer = Some((wall_clock_ms(), answer));
                 seen.silence = None;
@@ -211,15 +206,14 @@ impl OtherNode {
     }
 }
 
-async fn poll(endpoint: Endpoint, node: NodeAddr, connection: Option<Connection>) -> PollResult {
+async fn fetch(endpoint: Endpoint, node: NodeAddr, connection: Option<Connection>) -> Result<Answered, RemoteError> {
     let request = async {
         let connection = match connection {
             Some(connection) => connection,
             None => remote::connect(&endpoint, &node).await?,
         };
         let answer = remote::fetch_status(&connection).await?;
-        Ok((connection, answer))
+        Ok(Answered { connection, answer })
     };
-    let answer = timeout(ANSWER_TIMEOUT, request).await.unwrap_or(Err(RemoteError::Timeout(ANSWER_TIMEOUT)));
-    (node, answer)
+    timeout(ANSWER_TIMEOUT, request).await.unwrap_or(Err(RemoteError::Timeout(ANSWER_TIMEOUT)))
 }
