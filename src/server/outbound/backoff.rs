@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use chrono::NaiveDateTime;
+use tokio::time::Instant;
 
 use crate::protocol::SendFailure;
 use crate::sys::clock::{since_epoch, to_ms, wall_clock_ms};
@@ -19,6 +20,20 @@ const MAX_RETRY_AFTER: Duration = Duration::from_secs(86_400);
 /// The three forms of a date that a recipient must accept (RFC 9110, 5.6.7).
 const HTTP_DATES: [&str; 3] = ["%a, %d %b %Y %T GMT", "%A, %d-%b-%y %T GMT", "%a %b %e %T %Y"];
 
+/// The time on both clocks.
+#[derive(Clone, Copy)]
+pub(super) struct Now {
+    pub(super) instant: Instant,
+    /// In milliseconds since the Unix epoch. It only tells operators when a retry is due.
+    pub(super) wall_clock_ms: u64,
+}
+
+impl Now {
+    pub(super) fn read() -> Self {
+        Self { instant: Instant::now(), wall_clock_ms: wall_clock_ms() }
+    }
+}
+
 /// A failed attempt.
 #[derive(Debug)]
 pub(super) struct Failed {
@@ -34,17 +49,22 @@ impl From<String> for Failed {
 
 impl Failed {
     /// Adds it to the earlier failures, and returns the pause before the next attempt.
-    pub(super) fn record(self, failure: &mut Option<SendFailure>) -> Duration {
+    pub(super) fn record(self, failure: &mut Option<SendFailure>, now: Now, random: u32) -> Duration {
         let earlier = failure.as_ref().map_or(0, |failure| failure.attempts);
         let backoff = FIRST_PAUSE.saturating_mul(1 << earlier.min(16)).min(MAX_PAUSE);
         // Requests that have failed together must not return together.
-        let jitter = f64::from(getrandom::u32().unwrap_or(0)) / f64::from(u32::MAX);
+        let jitter = f64::from(random) / f64::from(u32::MAX);
         let pause = backoff.mul_f64(1.0 - jitter / 2.0).max(self.retry_after.unwrap_or_default().min(MAX_RETRY_AFTER));
 
-        let retry_at_ms = wall_clock_ms().saturating_add(to_ms(pause));
+        let retry_at_ms = now.wall_clock_ms.saturating_add(to_ms(pause));
         *failure = Some(SendFailure { attempts: earlier.saturating_add(1), reason: self.reason, retry_at_ms });
         pause
     }
+}
+
+/// Draws the number for [`Failed::record`]. Without randomness, retries still work.
+pub(super) fn random() -> u32 {
+    getrandom::u32().unwrap_or(0)
 }
 
 /// Whether a later attempt might get another status. A provider answers 409 while an earlier attempt with the key runs.
@@ -68,12 +88,16 @@ mod tests {
 
     #[test]
     fn pauses_double_up_to_a_limit_and_are_never_shorter_than_the_endpoint_asks() {
-        let mut failure = None;
-        for attempt in 0..40 {
-            let most = FIRST_PAUSE.saturating_mul(1 << attempt.min(20)).min(MAX_PAUSE);
-            assert!((most / 2..=most).contains(&Failed::from(String::new()).record(&mut failure)), "{attempt}");
+        let now = Now::read();
+        for (random, divisor) in [(0, 1), (u32::MAX, 2)] {
+            let mut failure = None;
+            for attempt in 0..40 {
+                let most = FIRST_PAUSE.saturating_mul(1 << attempt.min(20)).min(MAX_PAUSE);
+                assert_eq!(Failed::from(String::new()).record(&mut failure, now, random), most / divisor, "{attempt}");
+            }
         }
-        let asking = |value| Failed { reason: String::new(), retry_after: retry_after(value) }.record(&mut None);
+        let asking =
+            |value| Failed { reason: String::new(), retry_after: retry_after(value) }.record(&mut None, now, 0);
         assert_eq!(asking(" 7"), Duration::from_secs(7));
         let dates = ["Fri, 31 Dec 9999 23:59:59 GMT", "Thursday, 01-Jan-65 00:00:00 GMT", "Thu Jan  1 00:00:00 2065"];
         assert_eq!(dates.map(asking), [MAX_RETRY_AFTER; 3]);

@@ -1,7 +1,6 @@
 //! What a sender needs of its node.
 
 use std::pin::Pin;
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -25,21 +24,13 @@ pub(crate) struct Leader {
     pub(super) name: String,
     pub(super) feed: Arc<Feed>,
     pub(super) endpoints: Endpoints,
-    /// Whether full disks keep the cluster from taking writes.
-    pub(super) lacks_space: AtomicBool,
     propose: Propose,
     warnings: Mutex<LogRateLimit<String>>,
 }
 
 impl Leader {
-    pub(crate) fn new(
-        name: String,
-        feed: Arc<Feed>,
-        endpoints: Endpoints,
-        lacks_space: bool,
-        propose: Propose,
-    ) -> Self {
-        Self { name, feed, endpoints, lacks_space: lacks_space.into(), propose, warnings: Mutex::default() }
+    pub(crate) fn new(name: String, feed: Arc<Feed>, endpoints: Endpoints, propose: Propose) -> Self {
+        Self { name, feed, endpoints, propose, warnings: Mutex::default() }
     }
 
     /// Proposes a command until it is applied. Applying it twice must be harmless.

@@ -5,18 +5,25 @@
 //!
 //! - `config` validates the settings. `secrets` reads their files, and keeps their contents out of the log.
 //! - `endpoint` makes one attempt, and `backoff` decides when the next is due.
-//! - `sender` follows the machine, and drives `requests` and `pushes`. `leader` is their way back into the log.
+//! - `request_queue` and `pusher` decide what is sent and committed, and when. They take outcomes and time, and return
+//!   actions, which `requests` and `pushes` carry out. `message` is what a push sends.
+//! - `sender` follows the machine for both. `leader` is their way back into the log.
 //! - `signatures` signs what is sent, and verifies the `webhooks` that arrive.
 
 mod backoff;
 mod config;
 mod endpoint;
 mod leader;
+mod message;
+mod pusher;
 mod pushes;
+mod request_queue;
 mod requests;
 mod secrets;
 mod sender;
 mod signatures;
+#[cfg(test)]
+mod tests;
 mod webhooks;
 
 pub(crate) use config::{EndpointSettings, WebhookSettings, without_values};

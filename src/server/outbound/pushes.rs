@@ -1,40 +1,22 @@
-//! Pushes streams to endpoints, one event at a time and in order, as Standard Webhooks specifies.
-//!
-//! A push is a consumer like any other, whose cursor is in the replicated state. That is not updated for every event, so a
-//! new leader repeats the last few, with the IDs that they had.
+//! Pushes streams to endpoints. Each push has a task, which carries out what its [`Pusher`] decides.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bytes::Bytes;
-use chrono::{DateTime, SecondsFormat};
-use data_encoding::{BASE64, HEXLOWER};
-use serde_json::json;
-use tokio::sync::{Notify, watch};
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use tokio::sync::Notify;
 use tokio::task::AbortHandle;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until};
 
-use super::backoff::Failed;
+use super::backoff::{Failed, Now, random};
 use super::endpoint::failure_of;
 use super::leader::Leader;
-use crate::codec;
-use crate::description::streams::EventFormat;
-use crate::machine::{Caller, Event, OutsideCommand, Push};
-use crate::protocol::{Cursor, HttpRequest, Page, PushInfo, ReadEvents, Record, SendFailure, Start};
-use crate::settings::ExtendedSettings;
-use crate::types::{Digest, Index};
-
-/// The time between two entries with the progress of a push, unless it delivers [`PROGRESS_BYTES`] sooner.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
-
-/// A new leader continues at the stored cursor, so that must stay within even the smallest retention.
-const PROGRESS_BYTES: u64 = ExtendedSettings::MIN_EVENT_RETENTION_BYTES / 4;
-
-/// How long a poll waits for events.
-const POLL_WAIT_MS: u64 = 10_000;
+use super::message::Message;
+use super::pusher::{Action, Outcome, Pusher};
+use crate::machine::{Caller, OutsideCommand, Push};
+use crate::protocol::{Cursor, HttpRequest, HttpResponse, Page, PushInfo, ReadEvents, Start};
+use crate::types::Index;
 
 /// The pause after the machine could not be read.
 const READ_PAUSE: Duration = Duration::from_millis(500);
@@ -49,30 +31,27 @@ pub(super) struct Pushes {
     running: Mutex<Option<BTreeMap<String, Running>>>,
 }
 
+/// The numbers of pushes that deliver nothing.
+#[derive(Default)]
+pub(super) struct PushCounts {
+    pub(super) failing: u64,
+    pub(super) stopped: u64,
+}
+
 /// A push with its task, which ends when this is dropped.
 struct Running {
-    pusher: Arc<Pusher>,
+    driver: Arc<Driver>,
     task: AbortHandle,
 }
 
-struct Pusher {
+struct Driver {
     leader: Arc<Leader>,
     name: String,
     /// As it was when the task began.
     push: Push,
-    /// The last entry with events that were all delivered.
-    delivered: watch::Sender<Index>,
-    /// Ends the wait for the next entry with the progress.
-    progress_due: Notify,
-    has_read: AtomicBool,
-    trouble: Mutex<Trouble>,
-    retry: Notify,
-}
-
-#[derive(Default)]
-struct Trouble {
-    failure: Option<SendFailure>,
-    stopped: Option<String>,
+    pusher: Mutex<Pusher>,
+    /// Wakes the task when another one has changed the pusher.
+    changed: Notify,
 }
 
 impl Pushes {
@@ -83,23 +62,23 @@ impl Pushes {
     /// Runs exactly these pushes.
     pub(super) fn update(&self, pushes: BTreeMap<String, Push>) {
         let Some(running) = &mut *self.running() else { return };
-        running.retain(|name, it| pushes.get(name).is_some_and(|push| push.set_at == it.pusher.push.set_at));
+        running.retain(|name, it| pushes.get(name).is_some_and(|push| push.set_at == it.driver.push.set_at));
         for (name, push) in pushes {
-            running.entry(name.clone()).or_insert_with(|| {
-                let pusher = Arc::new(Pusher::new(Arc::clone(&self.leader), name, push));
-                Running { task: tokio::spawn(Arc::clone(&pusher).run()).abort_handle(), pusher }
-            });
+            running.entry(name.clone()).or_insert_with(|| Running::start(Arc::clone(&self.leader), name, push));
         }
     }
 
     /// Stops all pushes, and commits their last progress. Otherwise retention could overtake what they have delivered.
     pub(super) async fn pause(&self) {
-        let stopped: Vec<_> = self.running().iter().flatten().map(|(_, running)| running.stop()).collect();
-        for pusher in stopped {
-            let through = *pusher.delivered.borrow();
-            if through > pusher.push.cursor.index() {
-                pusher.commit(through).await;
+        let mut commands = Vec::new();
+        for (_, Running { driver, task }) in self.running().iter().flatten() {
+            task.abort();
+            if let Some(through) = driver.pusher().pause() {
+                commands.push(driver.progress(through));
             }
+        }
+        for command in commands {
+            self.leader.commit(command).await;
         }
 
         // Until now, a listing needed them, because their stored cursors can have expired.
@@ -110,39 +89,33 @@ impl Pushes {
         *self.running() = None;
     }
 
-    /// The numbers of failing and of stopped pushes.
-    pub(super) fn counts(&self) -> (u64, u64) {
-        self.running().iter().flatten().fold((0, 0), |(failing, stopped), (_, running)| {
-            let trouble = running.pusher.trouble();
-            (failing + u64::from(trouble.failure.is_some()), stopped + u64::from(trouble.stopped.is_some()))
-        })
+    pub(super) fn counts(&self) -> PushCounts {
+        let mut counts = PushCounts::default();
+        for (_, running) in self.running().iter().flatten() {
+            let pusher = running.driver.pusher();
+            counts.failing += u64::from(pusher.is_failing());
+            counts.stopped += u64::from(pusher.stopped().is_some());
+        }
+        counts
     }
 
     /// Returns whether the push was waiting.
     pub(super) fn retry(&self, name: &str) -> bool {
-        let Some(pusher) = self.find(name) else { return false };
-        let trouble = pusher.trouble();
-        let is_waiting = trouble.failure.is_some() || trouble.stopped.is_some();
-        if is_waiting {
-            pusher.retry.notify_one();
-        }
-        is_waiting
+        let Some(driver) = self.find(name) else { return false };
+        let was_waiting = driver.pusher().retry();
+        driver.changed.notify_one();
+        was_waiting
     }
 
-    /// Adds what only the task of a push knows.
+    /// Adds what only the pusher knows.
     pub(super) fn describe(&self, info: &mut PushInfo) {
-        let Some(pusher) = self.find(&info.name) else { return };
-        let trouble = pusher.trouble();
-        info.failure.clone_from(&trouble.failure);
-        // Once a task has read, it can be ahead of the stored cursor, whose expiry then means nothing.
-        if pusher.has_read.load(Ordering::Relaxed) || trouble.stopped.is_some() {
-            info.stopped.clone_from(&trouble.stopped);
+        if let Some(driver) = self.find(&info.name) {
+            driver.pusher().describe(info);
         }
-        info.cursor = info.cursor.at(*pusher.delivered.borrow());
     }
 
-    fn find(&self, name: &str) -> Option<Arc<Pusher>> {
-        Some(Arc::clone(&self.running().as_ref()?.get(name)?.pusher))
+    fn find(&self, name: &str) -> Option<Arc<Driver>> {
+        Some(Arc::clone(&self.running().as_ref()?.get(name)?.driver))
     }
 
     fn running(&self) -> MutexGuard<'_, Option<BTreeMap<String, Running>>> {
@@ -151,9 +124,10 @@ impl Pushes {
 }
 
 impl Running {
-    fn stop(&self) -> Arc<Pusher> {
-        self.task.abort();
-        Arc::clone(&self.pusher)
+    fn start(leader: Arc<Leader>, name: String, push: Push) -> Self {
+        let pusher = Mutex::new(Pusher::new(push.cursor, Instant::now()));
+        let driver = Arc::new(Driver { leader, name, push, pusher, changed: Notify::new() });
+        Self { task: tokio::spawn(Arc::clone(&driver).run()).abort_handle(), driver }
     }
 }
 
@@ -163,146 +137,86 @@ impl Drop for Running {
     }
 }
 
-impl Pusher {
-    fn new(leader: Arc<Leader>, name: String, push: Push) -> Self {
-        Self {
-            leader,
-            name,
-            delivered: watch::Sender::new(push.cursor.index()),
-            push,
-            progress_due: Notify::new(),
-            has_read: AtomicBool::new(false),
-            trouble: Mutex::default(),
-            retry: Notify::new(),
-        }
-    }
-
+impl Driver {
+    /// Carries out the pusher's actions. Never returns.
     async fn run(self: Arc<Self>) {
-        tokio::join!(self.deliver_or_stop(), self.commit_progress());
-    }
-
-    async fn deliver_or_stop(&self) {
+        let mut actions = FuturesUnordered::new();
         loop {
-            let Err(reason) = self.deliver().await;
-            tracing::error!(cluster = self.leader.name, push = self.name, reason, "a push has stopped");
-            *self.trouble() = Trouble { failure: None, stopped: Some(reason) };
-            self.retry.notified().await;
-            *self.trouble() = Trouble::default();
-        }
-    }
-
-    /// Delivers events, until the push needs an operator.
-    async fn deliver(&self) -> Result<Infallible, String> {
-        let mut cursor = self.push.cursor.at(*self.delivered.borrow());
-        let mut recent_bytes = 0;
-        loop {
-            let Page { through, format, mut records, .. } = self.read(cursor, POLL_WAIT_MS).await?;
-            self.has_read.store(true, Ordering::Relaxed);
-            let format = EventFormat::parse(&format)?;
-            while !records.is_empty() {
-                let record = Record::take(&mut records).ok_or("a page of the stream is damaged")?;
-                for position in 0..record.events.len() {
-                    let (id, request) = self.message(&record, position, format.as_ref())?;
-                    self.send(&id, &request, cursor).await?;
-                }
-                cursor = cursor.at(record.index);
-                self.delivered.send_replace(record.index);
-
-                recent_bytes +=
-                    record.events.iter().map(|event| event.len() + Event::OVERHEAD_BYTES).sum::<usize>() as u64;
-                if recent_bytes >= PROGRESS_BYTES {
-                    self.progress_due.notify_one();
-                    recent_bytes = 0;
-                }
+            let now = Instant::now();
+            while let Some(action) = self.pusher().poll(now) {
+                actions.push(self.perform(action));
             }
-            cursor = cursor.at(through);
+
+            let wake_at = self.pusher().wake_at();
+            tokio::select! {
+                Some(ended) = actions.next() => {
+                    if let Some(outcome) = ended {
+                        self.pusher().handle(outcome, Now::read(), random());
+                    }
+                }
+                () = self.changed.notified() => {}
+                () = sleep_until(wake_at.unwrap_or(now)), if wake_at.is_some() => {}
+            }
         }
     }
 
-    async fn read(&self, cursor: Cursor, wait_ms: u64) -> Result<Page, String> {
+    async fn perform(&self, action: Action) -> Option<Outcome> {
+        match action {
+            Action::Read { after, wait_ms } => Some(self.read(after, wait_ms).await),
+            Action::Send(message) => Some(self.send(&message).await),
+            Action::Commit(through) => {
+                self.leader.commit(self.progress(through)).await;
+                Some(Outcome::Committed)
+            }
+            Action::Report(reason) => {
+                tracing::error!(cluster = self.leader.name, push = self.name, reason, "a push has stopped");
+                None
+            }
+        }
+    }
+
+    async fn read(&self, after: Cursor, wait_ms: u64) -> Outcome {
         let read =
-            ReadEvents { stream: self.push.stream.clone(), start: Start::After(cursor), known_format: 0, wait_ms };
+            ReadEvents { stream: self.push.stream.clone(), start: Start::After(after), known_format: 0, wait_ms };
         loop {
             match self.leader.feed.poll(&Caller::host(), &read).await {
-                Ok(Ok(page)) => return Ok(Page::clone(&page)),
-                Ok(Err(refusal)) => return Err(cannot_continue(refusal.to_string())),
+                Ok(Ok(page)) => return Outcome::Read(Page::clone(&page)),
+                Ok(Err(refusal)) => return Outcome::Stop(cannot_continue(refusal.to_string())),
                 Err(_) => sleep(READ_PAUSE).await,
             }
         }
     }
 
-    /// Returns the ID and the request for an event. The ID covers its contents, because a restored cluster can have other
-    /// events at the same index.
-    fn message(
-        &self,
-        record: &Record,
-        position: usize,
-        format: Option<&EventFormat>,
-    ) -> Result<(String, HttpRequest), String> {
-        let event = &record.events[position];
-        let digest = Digest::of(&codec::encode(&(self.push.salt, record.index, record.time_ms, position, event)));
-        let time = i64::try_from(record.time_ms).ok().and_then(DateTime::from_timestamp_millis).unwrap_or_default();
-
-        let mut body = json!({
-            "type": self.push.stream,
-            "timestamp": time.to_rfc3339_opts(SecondsFormat::Millis, true),
-            "cluster": self.leader.name,
-            "index": record.index.0,
-            "position": position,
-        });
-        match format {
-            Some(format) => body["data"] = format.to_json(event)?,
-            None => (body["data"], body["base64"]) = (json!(BASE64.encode(event)), json!(true)),
-        }
-
-        let headers = vec![("content-type".to_owned(), "application/json".to_owned())];
-        let (path, body) = (self.push.path.clone(), Bytes::from(body.to_string()));
-        Ok((
-            format!("msg_{}", HEXLOWER.encode(&digest.0[..16])),
-            HttpRequest { method: "POST".to_owned(), path, headers, body },
-        ))
+    async fn send(&self, message: &Message) -> Outcome {
+        let request = match message.request(&self.leader.name, &self.push) {
+            Ok(request) => request,
+            Err(reason) => return Outcome::Stop(reason),
+        };
+        let failed = match self.attempt(&request, &message.id(&self.push)).await {
+            Ok(response) if (200..300).contains(&response.status) => return Outcome::Accepted,
+            Ok(response) if response.status == GONE => {
+                return Outcome::Stop("the endpoint has answered 410 Gone".to_owned());
+            }
+            Ok(response) => failure_of(&response),
+            Err(failed) => failed,
+        };
+        self.leader.warn(&self.push.endpoint, &failed.reason);
+        Outcome::Failed(failed)
     }
 
-    /// Retries a message until it is accepted, or retention overtakes `cursor`.
-    async fn send(&self, id: &str, request: &HttpRequest, cursor: Cursor) -> Result<(), String> {
+    async fn attempt(&self, request: &HttpRequest, id: &str) -> Result<HttpResponse, Failed> {
         let Leader { name: cluster, endpoints, .. } = &*self.leader;
-        loop {
-            let attempt = async {
-                endpoints.check_push(cluster, &self.push.endpoint)?;
-                endpoints.endpoint(cluster, &self.push.endpoint)?.slot().await.send(request, id).await
-            };
-            let failed: Failed = match attempt.await {
-                Ok(response) if (200..300).contains(&response.status) => break,
-                Ok(response) if response.status == GONE => return Err("the endpoint has answered 410 Gone".to_owned()),
-                Ok(response) => failure_of(&response),
-                Err(failed) => failed,
-            };
-
-            self.leader.warn(&self.push.endpoint, &failed.reason);
-            let pause = failed.record(&mut self.trouble().failure);
-            drop(timeout(pause, self.retry.notified()).await);
-            self.read(cursor, 0).await?;
-        }
-        self.trouble().failure = None;
-        Ok(())
+        endpoints.check_push(cluster, &self.push.endpoint)?;
+        endpoints.endpoint(cluster, &self.push.endpoint)?.slot().await.send(request, id).await
     }
 
-    async fn commit_progress(&self) {
-        let mut delivered = self.delivered.subscribe();
-        let mut committed = self.push.cursor.index();
-        while let Ok(through) = delivered.wait_for(|index| *index > committed).await.map(|index| *index) {
-            self.commit(through).await;
-            committed = through;
-            drop(timeout(PROGRESS_INTERVAL, self.progress_due.notified()).await);
-        }
+    /// The command that moves the stored cursor.
+    fn progress(&self, through: Index) -> OutsideCommand {
+        OutsideCommand::Pushed { name: self.name.clone(), set_at: self.push.set_at, through }
     }
 
-    async fn commit(&self, through: Index) {
-        self.leader.commit(OutsideCommand::Pushed { name: self.name.clone(), set_at: self.push.set_at, through }).await;
-    }
-
-    fn trouble(&self) -> MutexGuard<'_, Trouble> {
-        self.trouble.lock().unwrap_or_else(PoisonError::into_inner)
+    fn pusher(&self) -> MutexGuard<'_, Pusher> {
+        self.pusher.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -319,4 +233,81 @@ pub(super) fn might_not_continue(reason: String) -> String {
 /// Describes a push as the replicated state has it.
 pub(super) fn info((name, Push { stream, endpoint, path, cursor, .. }): (String, Push)) -> PushInfo {
     PushInfo { name, stream, endpoint, path, cursor, failure: None, stopped: None }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures_util::FutureExt as _;
+    use tokio::sync::{mpsc, oneshot};
+
+    use super::*;
+    use crate::machine::Command;
+    use crate::server::outbound::tests::{cursor, leader, page, push, record};
+
+    /// An entry that is applied when the test says so.
+    struct Proposal {
+        command: Command,
+        applied: oneshot::Sender<bool>,
+    }
+
+    /// Starts a push whose stored cursor is 10. It has delivered entry 11 and has 12 left, and its task has not run yet.
+    fn start() -> (Pushes, mpsc::Receiver<Proposal>) {
+        let (log, proposals) = mpsc::channel(1);
+        let pushes = Pushes::new(leader(Box::new(move |command| {
+            let (applied, answer) = oneshot::channel();
+            assert!(log.try_send(Proposal { command: Command::decode(&command).unwrap(), applied }).is_ok());
+            Box::pin(async { answer.await.unwrap() })
+        })));
+        pushes.update(BTreeMap::from([("notes".to_owned(), push(10))]));
+
+        let driver = pushes.find("notes").unwrap();
+        for outcome in [Outcome::Read(page(10, &[record(11, &[1]), record(12, &[1])], 12)), Outcome::Accepted] {
+            driver.pusher().poll(Instant::now());
+            driver.pusher().handle(outcome, Now::read(), 0);
+        }
+        (pushes, proposals)
+    }
+
+    fn listed(pushes: &Pushes) -> PushInfo {
+        let mut listed = info(("notes".to_owned(), push(10)));
+        pushes.describe(&mut listed);
+        listed
+    }
+
+    fn progress_through_11() -> Command {
+        let command = OutsideCommand::Pushed { name: "notes".to_owned(), set_at: push(10).set_at, through: Index(11) };
+        Command::Outside { by: None, command: Box::new(command) }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_push_is_listed_with_its_true_cursor_until_a_pause_has_committed_that() {
+        let (pushes, mut proposals) = start();
+        let mut pausing = pin!(pushes.pause());
+        assert!(pausing.as_mut().now_or_never().is_none());
+        let proposal = proposals.try_recv().unwrap();
+        assert_eq!(proposal.command, progress_through_11());
+        assert_eq!(listed(&pushes).cursor, cursor(11));
+
+        proposal.applied.send(true).unwrap();
+        pausing.await;
+        assert!(pushes.find("notes").is_none());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_task_sends_while_it_commits_and_a_move_replaces_it() {
+        let (pushes, mut proposals) = start();
+        let mut proposal = proposals.recv().await.unwrap();
+        assert_eq!(proposal.command, progress_through_11());
+        // The clock is paused, so this ends only when the task is idle.
+        sleep(Duration::from_millis(1)).await;
+        assert!(listed(&pushes).failure.unwrap().reason.contains("[endpoints.post]"));
+
+        pushes.update(BTreeMap::from([("notes".to_owned(), push(11))]));
+        assert_eq!(pushes.counts().failing, 1, "its own progress does not restart it");
+        pushes.update(BTreeMap::from([("notes".to_owned(), Push { set_at: Index(20), ..push(5) })]));
+        proposal.applied.closed().await;
+        assert_eq!(listed(&pushes).cursor, cursor(5));
+    }
 }

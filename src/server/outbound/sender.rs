@@ -4,16 +4,16 @@
 //! log yet, under the same keys. Only the counts and the backoff of failed attempts are lost.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
 use super::pushes::Pushes;
+use super::request_queue::{NewRequest, RequestQueue};
 use super::requests::Requests;
 use crate::machine::{Machine, OutboundView};
-use crate::protocol::{OutboundStatus, RequestError, RequestInfo, Retry};
+use crate::protocol::{HttpRequest, OutboundStatus, RequestError, RequestInfo, Retry};
 use crate::server::outbound::leader::Leader;
 use crate::service::{PendingRequest, StoreError};
 use crate::types::{Index, PeerId, Term};
@@ -31,6 +31,8 @@ const MAX_NEW_REQUESTS: usize = 1_000;
 pub(crate) struct Sender {
     pub(crate) handle: SenderHandle,
     task: AbortHandle,
+    /// What the requests were last told. It spares the event loop their lock in each round.
+    lacks_space: bool,
 }
 
 /// What operators see of a sender. Cheap to clone.
@@ -50,6 +52,14 @@ pub(crate) struct SenderMetrics {
     pub(crate) failing_requests: u64,
     pub(crate) failing_pushes: u64,
     pub(crate) stopped_pushes: u64,
+}
+
+/// The result of one look at the machine.
+struct Look {
+    /// Without its state.
+    view: OutboundView,
+    pending: u64,
+    new: Vec<NewRequest>,
 }
 
 impl SenderMetrics {
@@ -80,10 +90,12 @@ impl SenderMetrics {
 
 impl Sender {
     /// Starts the sender of the leader of `term`.
-    pub(crate) fn start(leader: Leader, term: Term) -> Self {
+    pub(crate) fn start(leader: Leader, term: Term, lacks_space: bool) -> Self {
         let leader = Arc::new(leader);
-        let (requests, pushes) = (Requests::new(Arc::clone(&leader)), Pushes::new(Arc::clone(&leader)));
-        let handle = SenderHandle { leader, requests: Arc::new(requests), pushes: Arc::new(pushes) };
+        let requests = Arc::new(Requests::new(Arc::clone(&leader)));
+        requests.set_lacks_space(lacks_space);
+        let pushes = Arc::new(Pushes::new(Arc::clone(&leader)));
+        let handle = SenderHandle { leader, requests, pushes };
 
         let running = handle.clone();
         let task = tokio::spawn(async move {
@@ -92,14 +104,14 @@ impl Sender {
                 () = running.requests.run() => {}
             }
         });
-        Self { handle, task: task.abort_handle() }
+        Self { handle, task: task.abort_handle(), lacks_space }
     }
 
     /// Holds requests back while full disks would refuse their responses.
-    pub(crate) fn set_lacks_space(&self, lacks_space: bool) {
-        let lacked_space = self.handle.leader.lacks_space.swap(lacks_space, Ordering::Relaxed);
-        if lacked_space && !lacks_space {
-            self.handle.requests.release_held();
+    pub(crate) fn set_lacks_space(&mut self, lacks_space: bool) {
+        if self.lacks_space != lacks_space {
+            self.lacks_space = lacks_space;
+            self.handle.requests.set_lacks_space(lacks_space);
         }
     }
 }
@@ -113,9 +125,15 @@ impl Drop for Sender {
 
 impl SenderHandle {
     pub(crate) fn metrics(&self) -> SenderMetrics {
-        let (failing_pushes, stopped_pushes) = self.pushes.counts();
-        let (is_paused, pending_requests, failing_requests) = self.requests.counts();
-        SenderMetrics { is_paused, pending_requests, failing_requests, failing_pushes, stopped_pushes }
+        let pushes = self.pushes.counts();
+        let requests = self.requests.inspect(RequestQueue::counts);
+        SenderMetrics {
+            is_paused: requests.is_paused,
+            pending_requests: requests.pending,
+            failing_requests: requests.failing,
+            failing_pushes: pushes.failing,
+            stopped_pushes: pushes.stopped,
+        }
     }
 
     /// Ends the backoff of something. Returns whether it was waiting.
@@ -129,8 +147,12 @@ impl SenderHandle {
 
     /// Adds what only the sender knows.
     pub(crate) fn complete(&self, status: &mut OutboundStatus) {
-        status.requests.iter_mut().for_each(|request| request.failure = self.requests.failure(request.id));
-        status.pushes.iter_mut().for_each(|push| self.pushes.describe(push));
+        for request in &mut status.requests {
+            request.failure = self.requests.inspect(|queue| queue.failure(request.id));
+        }
+        for push in &mut status.pushes {
+            self.pushes.describe(push);
+        }
     }
 
     /// Passes on what each entry has changed, until the feed ends.
@@ -155,20 +177,21 @@ impl SenderHandle {
 
     /// Looks at the machine. Returns whether it has more new requests.
     async fn look(&self, term: Term, visible: Index) -> Result<bool, RequestError> {
-        let after = self.requests.last_id();
+        let after = self.requests.inspect(RequestQueue::last_id);
         let read = move |mut view: OutboundView| {
-            let Some(state) = view.state.take() else { return Ok((view, 0, Vec::new())) };
+            let Some(state) = view.state.take() else { return Ok(Look { view, pending: 0, new: Vec::new() }) };
             let mut new = Vec::new();
             for request in state.requests_after(after).take(if view.is_paused { 0 } else { MAX_NEW_REQUESTS }) {
                 let PendingRequest { id, index, endpoint, deadline_ms, .. } = request?;
                 if index > visible {
                     break;
                 }
-                new.push((id, endpoint, Duration::from_millis(deadline_ms.saturating_sub(view.time_ms))));
+                let time_left = Duration::from_millis(deadline_ms.saturating_sub(view.time_ms));
+                new.push(NewRequest { id, endpoint, time_left });
             }
-            Ok::<_, StoreError>((view, state.pending_requests()?, new))
+            Ok::<_, StoreError>(Look { view, pending: state.pending_requests()?, new })
         };
-        let (view, pending, new) = self.leader.feed.read_view(Machine::outbound, read).await?;
+        let Look { view, pending, new } = self.leader.feed.read_view(Machine::outbound, read).await?;
 
         // The entries of earlier terms can have answered a request, or have paused the cluster.
         if view.applied.term != term {
@@ -198,7 +221,7 @@ pub(crate) fn read_status(mut view: OutboundView, after: u64) -> Result<Outbound
     status.pending = state.pending_requests()?;
     for request in state.requests_after(after).take(OutboundStatus::MAX_LISTED) {
         let PendingRequest { id, kind, endpoint, key, deadline_ms, request, .. } = request?;
-        let (method, path) = (request.method, request.path);
+        let HttpRequest { method, path, .. } = request;
         status.requests.push(RequestInfo { id, kind, endpoint, method, path, key, deadline_ms, failure: None });
     }
     Ok(status)

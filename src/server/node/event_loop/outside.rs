@@ -63,7 +63,9 @@ impl EventLoop {
         peer.outside.make_visible(visible);
         let duty = (peer.may_send && raft.is_leader()).then(|| raft.term());
         if peer.outside.sender.as_ref().map(|sender| sender.0) == duty {
-            peer.outside.sender.iter().for_each(|sender| sender.1.set_lacks_space(lacks_space));
+            if let Some((_, sender)) = peer.outside.sender.as_deref_mut() {
+                sender.set_lacks_space(lacks_space);
+            }
             return;
         }
         peer.outside.sender = duty.map(|term| {
@@ -78,9 +80,8 @@ impl EventLoop {
                 })
             };
             let feed = peer.outside.feed(incarnation, visible, &self.parts.workers);
-            let leader =
-                Leader::new(name.to_owned(), feed, self.parts.endpoints.clone(), lacks_space, Box::new(propose));
-            Box::new((term, Sender::start(leader, term)))
+            let leader = Leader::new(name.to_owned(), feed, self.parts.endpoints.clone(), Box::new(propose));
+            Box::new((term, Sender::start(leader, term, lacks_space)))
         });
     }
 }
