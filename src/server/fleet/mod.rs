@@ -24,7 +24,6 @@ use crate::client::Client;
 use crate::feature_level::FeatureLevel;
 use crate::protocol::fleet::{CatalogEntry, FleetNode, Lookup, NodeFacts, NodeState, Poll, PollAnswer};
 use crate::server::fleet::table::Table;
-use crate::store::HintFile;
 use crate::transport::Endpoint;
 use crate::types::{ClusterId, NodeAddr};
 
@@ -40,6 +39,16 @@ const CLAIM_ROUNDS: usize = 4;
 /// How long, and for how many names, a node remembers that a client has asked for one that it does not know.
 const MISS_KEPT: Duration = Duration::from_secs(3);
 const MAX_MISSES: usize = 1024;
+
+/// The settings with which a node joins its fleet.
+pub(crate) struct FleetConfig {
+    pub(crate) node: NodeAddr,
+    pub(crate) seeds: BTreeSet<NodeAddr>,
+    /// How long a node that has met no other waits to be polled.
+    pub(crate) grace: Duration,
+    pub(crate) zone: Option<String>,
+    pub(crate) level: FeatureLevel,
+}
 
 /// Cheap to clone.
 #[derive(Clone)]
@@ -67,19 +76,10 @@ struct Shared {
 struct Claim<'a>(&'a AtomicUsize);
 
 impl Fleet {
-    /// Reads the hints. The node polls no others until [`run`](Self::run).
-    pub(crate) fn new(
-        node: NodeAddr,
-        (seeds, grace): (&BTreeSet<NodeAddr>, Duration),
-        (zone, level): (Option<String>, FeatureLevel),
-        endpoint: Endpoint,
-        file: &HintFile,
-    ) -> Result<Self, getrandom::Error> {
-        let saved = file.recover().map(Option::unwrap_or_default).unwrap_or_else(|_| {
-            tracing::warn!("the file `fleet` cannot be read, and is replaced with what the other nodes know");
-            Saved::default()
-        });
-        let mut table = Table::new(node.clone(), seeds, saved, getrandom::u64()?);
+    /// Starts from the saved hints. The node polls no others until [`run`](Self::run).
+    pub(crate) fn new(config: FleetConfig, endpoint: Endpoint, saved: Saved) -> Result<Self, getrandom::Error> {
+        let FleetConfig { node, seeds, grace, zone, level } = config;
+        let mut table = Table::new(node.clone(), &seeds, saved, getrandom::u64()?);
         let architecture = std::env::consts::ARCH.to_owned();
         let facts = NodeFacts { zone, architecture, level: Some(level), ..NodeFacts::default() };
         *table.facts_mut(&node).expect("a table has its own node") = facts;
@@ -101,6 +101,18 @@ impl Fleet {
     /// Reaches the other nodes, with this node's certificate.
     pub(crate) fn client(&self) -> &Client {
         &self.0.client
+    }
+
+    /// Whether the table has changed since [`take_hints`](Self::take_hints).
+    pub(crate) fn has_unsaved_hints(&self) -> bool {
+        self.table().is_unsaved
+    }
+
+    /// Returns the part of the table that survives a restart, which then counts as saved.
+    pub(crate) fn take_hints(&self) -> Saved {
+        let mut table = self.table();
+        table.is_unsaved = false;
+        table.saved()
     }
 
     /// Sets the names that this node holds.

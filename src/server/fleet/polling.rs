@@ -1,4 +1,4 @@
-//! The tasks that keep the table up to date: one for each other node, one for the seeds, and one that saves it.
+//! The tasks that keep the table up to date: one for each other node, one for the seeds, and one for the issuer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -10,7 +10,6 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use crate::protocol::fleet::{FleetReply, FleetRequest, PollAnswer};
 use crate::server::fleet::Fleet;
-use crate::store::HintFile;
 use crate::transport::{CloseCode, Protocol, Role};
 use crate::types::NodeAddr;
 
@@ -36,14 +35,15 @@ const MAX_ADDRESSES_OF_SEED: usize = 16;
 const SEED_PATIENCE: Duration = Duration::from_secs(5);
 const SEED_WARNING_INTERVAL: Duration = Duration::from_secs(600);
 
-const SAVE_INTERVAL: Duration = Duration::from_secs(2);
+/// How often the name of the issuer is looked up, since a new certificate can change it.
+const ISSUER_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Fleet {
     /// Runs until it is dropped.
-    pub(crate) async fn run(self, file: HintFile) {
+    pub(crate) async fn run(self) {
         let mut tasks = JoinSet::new();
         tasks.spawn(self.clone().contact_seeds());
-        tasks.spawn(self.clone().save(file));
+        tasks.spawn(self.clone().follow_issuer());
 
         let mut pollers: BTreeMap<NodeAddr, AbortHandle> = BTreeMap::new();
         let mut changed = self.0.changed.subscribe();
@@ -157,23 +157,11 @@ impl Fleet {
         }
     }
 
-    /// Writes the table when it has changed, and keeps the name of this node's issuer up to date.
-    async fn save(self, file: HintFile) {
-        let mut is_failing = false;
+    async fn follow_issuer(self) {
         loop {
             let issuer = self.0.endpoint.credentials().issuer_name();
             self.set_facts(|facts| facts.issuer = issuer);
-            sleep(SAVE_INTERVAL).await;
-
-            if !std::mem::take(&mut self.table().is_unsaved) && !is_failing {
-                continue;
-            }
-            let (file, saved) = (file.clone(), self.table().saved());
-            let Ok(written) = tokio::task::spawn_blocking(move || file.write(&saved)).await else { return };
-            if let Some(error) = written.as_ref().err().filter(|_| !is_failing) {
-                tracing::warn!(%error, "cannot record the nodes of the fleet; retrying");
-            }
-            is_failing = written.is_err();
+            sleep(ISSUER_INTERVAL).await;
         }
     }
 }

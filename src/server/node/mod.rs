@@ -54,6 +54,7 @@
 //! | `archiving` | the tasks with which leaders upload to the archives of their clusters |
 //! | `snapshot_transfer` | sending snapshots to other nodes |
 //! | `safety` | guards against full disks and damaged data |
+//! | `hints` | saving what the node has learned about other nodes and their clusters |
 //! | `offline` | inspecting and repairing the files of a stopped node |
 //!
 //! A subject that spans directories usually has a file of the same name in each: an upgrade, for example, is in
@@ -64,6 +65,7 @@ mod backup;
 mod coordinator;
 mod error;
 mod event_loop;
+mod hints;
 mod io_threads;
 mod messages;
 mod network;

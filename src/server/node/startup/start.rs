@@ -17,8 +17,8 @@ use crate::machine::Factory;
 use crate::raft;
 use crate::server::config::options::NodeOptions;
 use crate::server::config::{Config, Isolation, Listen};
-use crate::server::discovery::{Discovery, hints};
-use crate::server::fleet::Fleet;
+use crate::server::discovery::Discovery;
+use crate::server::fleet::{Fleet, FleetConfig};
 use crate::server::http;
 use crate::server::http::listener::server::HttpServer;
 use crate::server::node::archiving::Archiving;
@@ -26,6 +26,7 @@ use crate::server::node::coordinator::Coordinator;
 use crate::server::node::error::NodeError;
 use crate::server::node::event_loop::Ended;
 use crate::server::node::event_loop::state::{EventLoop, Parts};
+use crate::server::node::hints;
 use crate::server::node::messages::drain::ConnectionDrain;
 use crate::server::node::messages::event::Event;
 use crate::server::node::messages::wire::PeerRecord;
@@ -79,7 +80,7 @@ pub(in crate::server::node) async fn run(
     let hint_file = HintFile::in_dir(&config.log_dir);
     let seeds = options.seed_nodes.iter().filter(|seed| **seed != node).cloned().collect();
     let discovery =
-        Discovery::new(&node, seeds, options.ready_grace, hints::open(hint_file.clone(), !peers.is_empty()));
+        Discovery::new(&node, seeds, options.ready_grace, hints::open_discovery(hint_file.clone(), !peers.is_empty()));
     let archiving = Archiving::new(options.archive_targets.clone(), store.clone(), min_free_bytes, events.clone());
     let (parts, endpoint, transfer_thread) =
         start_parts((config, &options), store, &peers, archiving, discovery, threads, events.clone())?;
@@ -93,7 +94,8 @@ pub(in crate::server::node) async fn run(
         parts.endpoints.clone(),
     );
     let (archiving, fleet) = (Arc::clone(&parts.archiving), parts.coordinator.fleet.clone());
-    let polling = fleet.clone().map(|fleet| fleet.run(hint_file.of_fleet()));
+    let polling = fleet.clone().map(Fleet::run);
+    let saving_fleet = fleet.clone().map(|fleet| hints::save(hint_file.of_fleet(), fleet));
     let set_room = move |bytes| {
         archiving.set_disk_room(bytes);
         fleet.iter().for_each(|fleet| fleet.set_facts(|facts| facts.room_bytes = bytes));
@@ -114,13 +116,13 @@ pub(in crate::server::node) async fn run(
         tokio::spawn(certificates::watch(endpoints, http_control, credentials, events)),
         tokio::spawn(recent.sample(latencies)),
     ];
-    let polling = polling.map(tokio::spawn);
+    let fleet_tasks = [polling.map(tokio::spawn), saving_fleet.map(tokio::spawn)];
     let listening_on = endpoint.local_addr()?;
     tracing::info!(%node, %listening_on, snapshots_at = %transfer_thread.address, "the node is up");
     // The node runs even if the caller of `Node::start` is gone.
     let _ = ready.send(());
     let ended = event_loop.run(inbox).await;
-    tasks.iter().chain(&polling).for_each(JoinHandle::abort);
+    tasks.iter().chain(fleet_tasks.iter().flatten()).for_each(JoinHandle::abort);
     transfer_thread.stop().await;
     if let Some(http) = http {
         http.stop().await;
@@ -162,8 +164,14 @@ fn start_parts(
         bytes_per_second: tuning.snapshot_bytes_per_second,
     })?;
     let (workers, worker_threads) = start_workers(tuning.guest_threads, events.clone())?;
-    let (seeds, facts) = ((&options.seed_nodes, options.ready_grace), (options.zone.clone(), tuning.feature_level));
-    let join = || Fleet::new(node.clone(), seeds, facts, endpoint.clone(), &fleet_file);
+    let fleet_config = FleetConfig {
+        node: node.clone(),
+        seeds: options.seed_nodes.clone(),
+        grace: options.ready_grace,
+        zone: options.zone.clone(),
+        level: tuning.feature_level,
+    };
+    let join = || Fleet::new(fleet_config, endpoint.clone(), hints::read_fleet(&fleet_file));
     let fleet = (!options.seed_nodes.is_empty()).then(join).transpose()?;
     let coordinator = Coordinator::new(
         node.clone(),

@@ -1,0 +1,178 @@
+//! Reads and saves the two files of hints: what `discovery` knows about former peers, and the table of the `fleet`.
+//!
+//! No promise depends on a hint. So a damaged file is replaced, and a failed write is retried in the background.
+
+use std::time::Duration;
+
+use serde::Serialize;
+use tokio::sync::watch;
+
+use crate::server::discovery::hints::Hints;
+use crate::server::fleet::{Fleet, Saved};
+use crate::store::HintFile;
+
+/// The fleet's table changes with every name on every node, so it is written at most this often.
+const FLEET_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The owner of the hints in one file.
+pub(super) trait HintSource: Send + 'static {
+    type Content: Serialize + Send + 'static;
+
+    /// What the log calls the content.
+    const SUBJECT: &'static str;
+
+    /// The pause after a failed write, for example on a full disk.
+    const RETRY_PAUSE: Duration;
+
+    /// Waits until there is something to save. Returns false if there never will be.
+    fn changed(&mut self) -> impl Future<Output = bool> + Send;
+
+    /// Returns the content, which then counts as unchanged.
+    fn latest(&mut self) -> Self::Content;
+}
+
+/// Reads the hints of `discovery`, and starts a task that saves each value of the returned sender.
+pub(super) fn open_discovery(file: HintFile, has_peers: bool) -> watch::Sender<Hints> {
+    let mut hints = file.recover().map(Option::unwrap_or_default).unwrap_or_else(|_| {
+        // The error itself would advise to restore the directory.
+        tracing::warn!("the file `hints` cannot be read, and is replaced: clients of former peers are not redirected");
+        Hints { may_lack_peers: true, ..Hints::default() }
+    });
+    hints.may_lack_peers |= !has_peers;
+
+    // This must be durable before the first peer is created. A disk that is too full for it gets no peers either.
+    let is_unsaved = hints.may_lack_peers && file.write(&hints).is_err();
+    let (sender, mut receiver) = watch::channel(hints);
+    if is_unsaved {
+        receiver.mark_changed();
+    }
+    tokio::spawn(save(file, receiver));
+    sender
+}
+
+/// Reads the table of the fleet.
+pub(super) fn read_fleet(file: &HintFile) -> Saved {
+    file.recover().map(Option::unwrap_or_default).unwrap_or_else(|_| {
+        tracing::warn!("the file `fleet` cannot be read, and is replaced with what the other nodes know");
+        Saved::default()
+    })
+}
+
+/// Writes the file whenever its content has changed.
+pub(super) async fn save<S: HintSource>(file: HintFile, mut source: S) {
+    let mut is_failing = false;
+    while is_failing || source.changed().await {
+        let content = source.latest();
+        let file = file.clone();
+        let Ok(written) = tokio::task::spawn_blocking(move || file.write(&content)).await else { return };
+        if let Err(error) = &written {
+            if !is_failing {
+                tracing::warn!(%error, "cannot record {}; retrying", S::SUBJECT);
+            }
+            tokio::time::sleep(S::RETRY_PAUSE).await;
+        }
+        is_failing = written.is_err();
+    }
+}
+
+impl HintSource for watch::Receiver<Hints> {
+    type Content = Hints;
+    const SUBJECT: &'static str = "where former clusters are";
+    const RETRY_PAUSE: Duration = Duration::from_secs(5);
+
+    async fn changed(&mut self) -> bool {
+        watch::Receiver::changed(self).await.is_ok()
+    }
+
+    fn latest(&mut self) -> Hints {
+        self.borrow_and_update().clone()
+    }
+}
+
+impl HintSource for Fleet {
+    type Content = Saved;
+    const SUBJECT: &'static str = "the nodes of the fleet";
+    const RETRY_PAUSE: Duration = FLEET_INTERVAL;
+
+    async fn changed(&mut self) -> bool {
+        loop {
+            tokio::time::sleep(FLEET_INTERVAL).await;
+            if self.has_unsaved_hints() {
+                return true;
+            }
+        }
+    }
+
+    fn latest(&mut self) -> Saved {
+        self.take_hints()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::mpsc;
+    use tokio::time::Instant;
+
+    use super::*;
+
+    /// A source that changes once, and reports when each write begins. Its content is the number of the write.
+    struct OneChange {
+        writes: u32,
+        began: mpsc::UnboundedSender<Instant>,
+    }
+
+    impl HintSource for OneChange {
+        type Content = u32;
+        const SUBJECT: &'static str = "a number";
+        const RETRY_PAUSE: Duration = Duration::from_secs(7);
+
+        async fn changed(&mut self) -> bool {
+            self.writes == 0
+        }
+
+        fn latest(&mut self) -> u32 {
+            self.began.send(Instant::now()).unwrap();
+            self.writes += 1;
+            self.writes
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_failed_write_is_retried_after_a_pause_with_the_latest_content() {
+        let dir = tempfile::tempdir().unwrap();
+        let log_dir = dir.path().join("log");
+        let file = HintFile::in_dir(&log_dir);
+        let (began, mut writes) = mpsc::unbounded_channel();
+        let saving = tokio::spawn(save(file.clone(), OneChange { writes: 0, began }));
+
+        let first = writes.recv().await.unwrap();
+        let second = writes.recv().await.expect("the directory is missing");
+        assert!(second - first >= OneChange::RETRY_PAUSE);
+
+        std::fs::create_dir(&log_dir).unwrap();
+        saving.await.unwrap();
+        assert_eq!(file.read().unwrap(), Some(2 + writes.len() as u32));
+    }
+
+    #[tokio::test]
+    async fn a_node_without_peers_records_that_before_it_gets_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = HintFile::in_dir(dir.path());
+        let may_lack_peers = |has_peers| open_discovery(file.clone(), has_peers).borrow().may_lack_peers;
+        assert!(!may_lack_peers(true));
+        assert!(may_lack_peers(false));
+        assert!(may_lack_peers(true), "it has restarted with some of its peers");
+    }
+
+    #[tokio::test]
+    async fn damaged_files_are_replaced() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = HintFile::in_dir(dir.path());
+        std::fs::write(file.path(), "damaged").unwrap();
+        std::fs::write(file.of_fleet().path(), "damaged").unwrap();
+
+        assert_eq!(read_fleet(&file.of_fleet()), Saved::default());
+        open_discovery(file.clone(), true);
+        assert_eq!(file.read().unwrap(), Some(Hints { may_lack_peers: true, ..Hints::default() }));
+    }
+}
