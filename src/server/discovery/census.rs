@@ -12,7 +12,7 @@ use crate::types::NodeAddr;
 
 pub(crate) struct Census {
     /// The nodes that must answer. A name of several stands for itself until the fleet has found them.
-    pub(crate) seeds: BTreeSet<NodeAddr>,
+    seeds: BTreeSet<NodeAddr>,
     grace: Duration,
     obstacle: Obstacle,
 }
@@ -33,6 +33,14 @@ enum Obstacle {
 impl Census {
     pub(crate) fn new(seeds: BTreeSet<NodeAddr>, grace: Duration) -> Self {
         Self { seeds, grace, obstacle: Obstacle::Asking }
+    }
+
+    pub(crate) fn seeds(&self) -> &BTreeSet<NodeAddr> {
+        &self.seeds
+    }
+
+    pub(crate) fn set_seeds(&mut self, seeds: BTreeSet<NodeAddr>) {
+        self.seeds = seeds;
     }
 
     /// Returns whether a survey of all nodes completes the census. It began when the node had been running for `uptime`.

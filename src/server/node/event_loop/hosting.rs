@@ -65,9 +65,7 @@ impl EventLoop {
         self.parts.workers.add(incarnation, host);
         self.parts.workers.give(incarnation, MachineJob::Start(snapshot));
         let name = record.peer.name().to_owned();
-        self.parts.discovery.departures.remove(&name, record.genesis.cluster);
-        self.parts.discovery.unchecked_names.insert(name.clone());
-        self.have_absent_peers_changed = true;
+        self.parts.discovery.peer_hosted(&name, record.genesis.cluster);
         if replica.is_rolled_back() {
             // Its replacement might already own the name.
             self.by_name.entry(name).or_insert(incarnation);
@@ -249,14 +247,11 @@ impl EventLoop {
             // First, so that the HTTP listener never takes the cluster for deleted.
             self.admissions.add_elsewhere(name);
         }
-        self.have_absent_peers_changed = true;
         self.release_name(name, incarnation);
         self.parts.workers.remove(incarnation);
         self.parts.store.remove_peer(incarnation);
 
-        // A replacement that has failed to join leaves the peer missing, as before.
-        let is_missing = departure.presence == Presence::Left && self.parts.discovery.missing.contains(peer.cluster());
-        if peer.has_caught_up || !is_missing {
+        if self.parts.discovery.peer_removed(&departure, peer.has_caught_up) {
             self.record_departure(departure);
         }
         self.publish_catalog();

@@ -14,13 +14,13 @@ impl EventLoop {
     pub(super) fn locate(&self, name: &str) -> WatchedLocation {
         match self.hosted(name) {
             Some(peer) => (Some(peer.location()), Some(peer.location_version.subscribe())),
-            None => (self.absent_location(name), None),
+            None => (self.parts.discovery.absent_peer(name), None),
         }
     }
 
     pub(super) fn answer_survey(&self, survey: &Survey) -> SurveyAnswer {
         let hosted = self.peers.values().map(HostedPeer::location);
-        let all = hosted.chain(self.missing_locations()).chain(self.parts.discovery.departures.all().cloned());
+        let all = hosted.chain(self.missing_locations()).chain(self.parts.discovery.former_peers().cloned());
         let of_fleet = self.parts.coordinator.fleet.iter().flat_map(Fleet::answering);
         survey.answer(self.parts.node.clone(), all, self.parts.network.live_nodes().cloned().chain(of_fleet).collect())
     }
@@ -43,7 +43,7 @@ impl EventLoop {
             unsure => unsure,
         };
 
-        let location = self.absent_location(name).filter(|location| location.presence != Presence::Deleted);
+        let location = self.parts.discovery.absent_peer(name).filter(|location| location.presence != Presence::Deleted);
         let location = location.filter(|location| cluster.is_none_or(|cluster| cluster == location.cluster));
         let others = location.iter().flat_map(|it| it.members.iter().filter(|member| **member != it.peer));
         let others: Vec<_> = others.collect();
@@ -57,14 +57,15 @@ impl EventLoop {
 
     /// A peer of the living cluster that had this name here, if it has another one now.
     fn renamed_cluster(&self, name: &str) -> Option<PeerId> {
-        let (fleet, former) = (self.parts.coordinator.fleet.as_ref()?, self.parts.discovery.departures.get(name)?);
+        let fleet = self.parts.coordinator.fleet.as_ref()?;
+        let former = self.parts.discovery.former_peer(name)?;
         let lives_as = |name: &str| fleet.has_heard_of(name, Some(former.cluster));
         former.members.iter().find(|member| lives_as(member.name())).filter(|_| !lives_as(name)).cloned()
     }
 
     /// The peers that other nodes count on, and that do not exist.
     pub(super) fn missing_locations(&self) -> Vec<Location> {
-        let mut locations = self.parts.discovery.missing.locations(|_| true);
+        let mut locations = self.parts.discovery.missing_peers();
         locations.retain(|location| self.hosted_of(location.cluster, location.peer.name()).is_none());
         locations
     }
@@ -80,25 +81,14 @@ impl EventLoop {
     /// Remembers a former peer, unless another one has its name.
     pub(super) fn record_departure(&mut self, location: Location) {
         if !self.by_name.contains_key(location.peer.name()) {
-            self.parts.discovery.departures.add(location, self.round_times.compared.wall_ms);
-            self.have_absent_peers_changed = true;
+            self.parts.discovery.record_departure(location, self.round_times.compared.wall_ms);
         }
     }
 
     /// Passes changes of the absent peers on to the disk and the HTTP listener.
     pub(super) fn publish_absent_peers(&self) {
         let discovery = &self.parts.discovery;
-        discovery.save();
-        let missing = discovery.missing.locations(|_| true);
-        let has_its_name = |it: &&Location| it.members.iter().any(|member| member.name() == it.peer.name());
-        let is_latest = |it: &&Location| discovery.departures.get(it.peer.name()) == Some(*it);
-        let elsewhere = discovery.departures.moved().filter(has_its_name).filter(is_latest).chain(&missing);
-        let names = elsewhere.map(|location| location.peer.name().to_owned()).collect();
-        self.admissions.set_elsewhere(names, discovery.may_lack_names());
-    }
-
-    fn absent_location(&self, name: &str) -> Option<Location> {
-        let discovery = &self.parts.discovery;
-        discovery.missing.locations(|missing| missing == name).pop().or_else(|| discovery.departures.get(name).cloned())
+        self.parts.hints.send_if_modified(|saved| discovery.update_hints(saved));
+        self.admissions.set_elsewhere(discovery.names_elsewhere(), discovery.may_lack_names());
     }
 }

@@ -210,7 +210,7 @@ impl EventLoop {
         self.tick_catching_up();
         self.tick_surveys();
         self.tick_fleet();
-        if std::mem::take(&mut self.have_absent_peers_changed) {
+        if self.parts.discovery.take_change() {
             self.publish_absent_peers();
         }
         self.expire_membership_changes(now.monotonic_ms);

@@ -42,12 +42,7 @@ impl EventLoop {
         clusters.extend(self.probe_missing_peers());
         let mut result = ProbeResult::of_all(clusters);
 
-        let discovery = &self.parts.discovery;
-        let unnamed = discovery.missing.unnamed().next().map(|(cluster, leader)| {
-            format!("the leader of cluster {cluster}, on {leader}, counts on a peer that this node does not have")
-        });
-        let of_census = discovery.census.as_ref().map(|census| census.reason());
-        result.failure = self.stopping().or(of_census).or(unnamed).or(result.failure);
+        result.failure = self.stopping().or(self.parts.discovery.uncertainty()).or(result.failure);
         result
     }
 
@@ -62,7 +57,7 @@ impl EventLoop {
         let reaches_others = self.parts.coordinator.fleet.as_ref().is_some_and(|fleet| !fleet.answering().is_empty());
         if reaches_others || result.clusters.values().any(Option::is_none) {
             result.failure = self.stopping();
-        } else if self.parts.discovery.departures.moved().next().is_some() {
+        } else if self.parts.discovery.has_moved_clusters() {
             result.failure.get_or_insert_with(|| "all its clusters have moved to other nodes".to_owned());
         }
         result

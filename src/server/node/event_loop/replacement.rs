@@ -103,14 +103,8 @@ impl EventLoop {
 
     /// Makes the node unready, unless the leader's message was for a peer that has just left or been replaced.
     fn note_missing_peer(&mut self, cluster: ClusterId, leader: &NodeAddr) {
-        let discovery = &mut self.parts.discovery;
-        let is_accounted_for = discovery.missing.contains(cluster)
-            || discovery.departures.all().any(|location| location.cluster == cluster)
-            || self.peers.values().any(|peer| peer.cluster() == cluster && peer.has_caught_up);
-        if !is_accounted_for {
-            discovery.missing.heard_from_leader(cluster, leader);
-            self.have_absent_peers_changed = true;
-        }
+        let is_replaced = || self.peers.values().any(|peer| peer.cluster() == cluster && peer.has_caught_up);
+        self.parts.discovery.heard_from_leader(cluster, leader, is_replaced);
     }
 
     /// Returns the warnings for `zraft status` about peers that local leaders are going to replace.

@@ -5,7 +5,7 @@ use std::hash::BuildHasherDefault;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::feature_level::FeatureLevel;
 use crate::protocol::fleet::split_qualified;
@@ -16,6 +16,7 @@ use crate::replica::{Now, SessionStreamId, Ticket};
 use crate::server::clocks::{Clocks, Times};
 use crate::server::config::Isolation;
 use crate::server::discovery::Discovery;
+use crate::server::discovery::hints::Hints;
 use crate::server::http::admissions::Admissions;
 use crate::server::node::archiving::Archiving;
 use crate::server::node::coordinator::Coordinator;
@@ -71,6 +72,8 @@ pub(in crate::server::node) struct Parts {
     pub(in crate::server::node) network: Network,
     pub(in crate::server::node) threads: Threads,
     pub(in crate::server::node) discovery: Discovery,
+    /// Each new value is saved.
+    pub(in crate::server::node) hints: watch::Sender<Hints>,
     pub(in crate::server::node) store_histories: StoreHistories,
     pub(in crate::server::node) snapshot_transfers: SnapshotTransfers,
     pub(in crate::server::node) coordinator: Coordinator,
@@ -101,8 +104,6 @@ pub(in crate::server::node) struct EventLoop {
     pub(super) discarding: Vec<(BTreeSet<Incarnation>, oneshot::Sender<()>)>,
     /// The peers that have not caught up, each with the read that will prove it: see `probes`.
     pub(super) catching_up: BTreeMap<Incarnation, Option<oneshot::Receiver<Reply>>>,
-    /// Whether a peer has left, returned or gone missing since the last tick.
-    pub(super) have_absent_peers_changed: bool,
 
     /// When the leaders are next counted and spread: see `fleet`.
     pub(super) next_spread_ms: u64,
@@ -236,7 +237,6 @@ impl EventLoop {
             starting: Vec::new(),
             discarding: Vec::new(),
             catching_up: BTreeMap::new(),
-            have_absent_peers_changed: true,
             next_spread_ms: 0,
             waiting_clients: HashMap::default(),
             next_ticket: 0,

@@ -45,7 +45,7 @@ impl EventLoop {
             self.parts.store_histories.warnings(),
             self.clocks.compared.warnings(),
             self.replacement_warnings(),
-            self.survey_warnings(),
+            self.parts.discovery.warnings(&self.missing_locations()),
             self.peers.values().flat_map(|peer| peer.warnings(now_ms)).collect(),
             named().flat_map(|peer| peer.archive_warnings(peer.now(self.round_times))).collect(),
             named().filter_map(failure_warning).collect(),

@@ -304,8 +304,6 @@ pub(in crate::server::node) type WatchedLocation = (Option<Location>, Option<wat
 pub(in crate::server::node) struct Surveyed {
     pub(in crate::server::node) survey: Survey,
     pub(in crate::server::node) findings: Findings,
-    /// On the node's monotonic clock.
-    pub(in crate::server::node) began_ms: u64,
 }
 
 /// What an administrator's command changes.

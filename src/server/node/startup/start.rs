@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
 use crate::machine::Factory;
@@ -18,6 +18,7 @@ use crate::raft;
 use crate::server::config::options::NodeOptions;
 use crate::server::config::{Config, Isolation, Listen};
 use crate::server::discovery::Discovery;
+use crate::server::discovery::hints::Hints;
 use crate::server::fleet::{Fleet, FleetConfig};
 use crate::server::http;
 use crate::server::http::listener::server::HttpServer;
@@ -78,12 +79,10 @@ pub(in crate::server::node) async fn run(
     options.warning(&node).inspect(|warning| tracing::warn!("{warning}"));
     options.endpoints.warnings().for_each(|warning| tracing::warn!("{warning}"));
     let hint_file = HintFile::in_dir(&config.log_dir);
-    let seeds = options.seed_nodes.iter().filter(|seed| **seed != node).cloned().collect();
-    let discovery =
-        Discovery::new(&node, seeds, options.ready_grace, hints::open_discovery(hint_file.clone(), !peers.is_empty()));
+    let hints = hints::open_discovery(hint_file.clone(), !peers.is_empty());
     let archiving = Archiving::new(options.archive_targets.clone(), store.clone(), min_free_bytes, events.clone());
     let (parts, endpoint, transfer_thread) =
-        start_parts((config, &options), store, &peers, archiving, discovery, threads, events.clone())?;
+        start_parts((config, &options), store, &peers, archiving, hints, threads, events.clone())?;
     let listener = Listener::new(
         parts.coordinator.clone(),
         transfer_thread.address.clone(),
@@ -136,7 +135,7 @@ fn start_parts(
     store: Store,
     peers: &[RestoredPeer],
     archiving: Arc<Archiving>,
-    discovery: Discovery,
+    hints: watch::Sender<Hints>,
     threads: Threads,
     events: mpsc::Sender<Event>,
 ) -> Result<(Parts, Endpoint, SnapshotTransferThread), NodeError> {
@@ -164,6 +163,8 @@ fn start_parts(
         bytes_per_second: tuning.snapshot_bytes_per_second,
     })?;
     let (workers, worker_threads) = start_workers(tuning.guest_threads, events.clone())?;
+    let other_seeds = options.seed_nodes.iter().filter(|seed| **seed != node).cloned().collect();
+    let discovery = Discovery::new(node.clone(), other_seeds, options.ready_grace, hints.borrow().clone());
     let fleet_config = FleetConfig {
         node: node.clone(),
         seeds: options.seed_nodes.clone(),
@@ -207,6 +208,7 @@ fn start_parts(
         ),
         threads,
         discovery,
+        hints,
         store_histories,
         snapshot_transfers,
         coordinator,
