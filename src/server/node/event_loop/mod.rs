@@ -18,7 +18,7 @@
 //!   `backup`, `archive`
 //! - the node: `failover`, `quiescence`, `clock`, `disk_space`, `fleet`, `store_histories`, `shutdown`
 //!
-//! `busy_poll`, `liveness`, `reservations` and `wakes` are self-contained data structures that the loop uses.
+//! `busy_poll`, `liveness` and `wakes` are self-contained data structures that the loop uses.
 
 pub(super) mod abandoned_queries;
 mod admissions;
@@ -49,7 +49,6 @@ pub(super) mod recovery;
 pub(super) mod removal_check;
 pub(super) mod replacement;
 pub(super) mod requests;
-pub(super) mod reservations;
 pub(super) mod sessions;
 pub(super) mod shutdown;
 pub(super) mod state;

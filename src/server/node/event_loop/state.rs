@@ -1,5 +1,7 @@
 //! The state of the event loop, and the peer lookups that the other files of this directory share.
 
+pub(super) mod reservations;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::BuildHasherDefault;
 use std::sync::Arc;
@@ -21,7 +23,7 @@ use crate::server::http::admissions::Admissions;
 use crate::server::node::archiving::Archiving;
 use crate::server::node::coordinator::Coordinator;
 use crate::server::node::event_loop::liveness::Quiescence;
-use crate::server::node::event_loop::reservations::Reservations;
+use crate::server::node::event_loop::state::reservations::Reservations;
 use crate::server::node::messages::drain::ConnectionDrain;
 use crate::server::node::messages::event::{AdminChange, Event};
 use crate::server::node::messages::out_of_band::OutOfBandPings;
