@@ -26,8 +26,7 @@ impl EventLoop {
             |peer: &PeerId, cluster, is_hosted| CatalogEntry { name: peer.name().to_owned(), cluster, is_hosted };
 
         let hosted = self.peers.values().map(|peer| entry(&peer.record.peer, peer.cluster(), true));
-        let specs = self.starting.iter().map(|starting| &starting.spec).chain(self.reservations.specs());
-        let reserved = specs.flat_map(|spec| {
+        let reserved = self.creations.specs().flat_map(|spec| {
             let here = spec.peers.iter().filter(|(_, peer)| *peer.node() == self.parts.node);
             here.map(|(_, peer)| entry(peer, spec.cluster, false))
         });

@@ -3,17 +3,18 @@
 //! A new peer is first reserved (`reserve_peers`), then its files are created (`start_peers`), and once they are
 //! durable it is hosted (`peer_created`). At startup, the node hosts all peers in its store directly.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tokio::sync::{oneshot, watch};
 
+use crate::protocol::PeerFailure;
 use crate::protocol::fleet::NodeState;
 use crate::protocol::location::{Location, Presence};
-use crate::protocol::{NodeRefusal, PeerFailure};
 use crate::raft::{PersistentState, WriteToken};
 use crate::replica::Replica;
-use crate::server::node::event_loop::state::{EventLoop, StartingPeers};
+use crate::server::node::event_loop::state::EventLoop;
+use crate::server::node::event_loop::state::creations::{CreatedPeer, NameUse, NewPeer, Restrictions, StartReply};
 use crate::server::node::messages::wire::{ClusterSpec, PeerRecord};
 use crate::server::node::peer::HostedPeer;
 use crate::server::node::peer::archive::PeerArchive;
@@ -122,69 +123,49 @@ impl EventLoop {
 
     /// Reserves the names of the peers to be created on this node. Returns the peers that cannot be created, and why.
     pub(super) fn reserve_peers(&mut self, spec: ClusterSpec) -> Vec<PeerFailure> {
-        let now = self.now();
         self.remove_superseded_peers(&spec);
-        let here = spec.peers.iter().filter(|(_, peer)| *peer.node() == self.parts.node);
-        let taken = here.filter(|(_, peer)| self.is_name_taken(peer.name()) || self.reservations.has_peer(peer));
-        let failures: Vec<_> = taken
-            .map(|(_, peer)| PeerFailure { peer: peer.clone(), reason: self.describe_name_conflict(peer.name()) })
-            .collect();
-        if failures.is_empty() && self.full_disks.contains(&self.parts.node) {
-            return spec.failures_on(&self.parts.node, "the disk of the node is full: make room there");
+        let now_ms = self.now().monotonic_ms;
+        let fleet = self.parts.coordinator.fleet.as_ref();
+        let restrictions = Restrictions {
+            is_disk_full: self.full_disks.contains(&self.parts.node),
+            is_drained: fleet.is_some_and(|fleet| fleet.own_state() != NodeState::Active),
+        };
+        let name_use = |name: &str| match self.by_name.get(name) {
+            Some(holder) => name_use_by(self.peers.get(holder)),
+            None => NameUse::default(),
+        };
+
+        if let Err(failures) = self.creations.reserve(spec, now_ms, restrictions, name_use) {
+            return failures;
         }
-        let is_drained =
-            self.parts.coordinator.fleet.as_ref().is_some_and(|fleet| fleet.own_state() != NodeState::Active);
-        if failures.is_empty() && is_drained {
-            let reason =
-                format!("the node is drained: choose another, or run `zraft drain {} --cancel`", self.parts.node);
-            return spec.failures_on(&self.parts.node, &reason);
-        }
-        if failures.is_empty() && self.reservations.is_full() {
-            let reason = "too many clusters are being created or changed on this node; try again later";
-            return spec.failures_on(&self.parts.node, reason);
-        }
-        if failures.is_empty() {
-            self.reservations.add(spec, now.monotonic_ms);
-            self.publish_catalog();
-        }
-        failures
+        self.publish_catalog();
+        Vec::new()
     }
 
     /// Creates the files of reserved peers, and replies once they are durable.
-    pub(super) fn start_peers(&mut self, id: Incarnation, reply: oneshot::Sender<Result<(), String>>) {
-        let Some(spec) = self.reservations.take(id) else {
-            let _ = reply.send(Err("it was not prepared here, or too long ago".to_owned()));
-            return;
-        };
-        let missing: BTreeMap<_, _> = spec.records_on(&self.parts.node).collect();
-        for (incarnation, record) in &missing {
-            self.by_name.insert(record.peer.name().to_owned(), *incarnation);
-            self.parts.store.create_peer(*incarnation, record.encode(), spec.bootstrap(*incarnation));
+    pub(super) fn start_peers(&mut self, id: Incarnation, reply: StartReply) {
+        for NewPeer { incarnation, record, bootstrap } in self.creations.start(id, reply) {
+            self.by_name.insert(record.peer.name().to_owned(), incarnation);
+            self.parts.store.create_peer(incarnation, record.encode(), bootstrap);
         }
-        self.starting.push(StartingPeers { spec, missing, reply });
     }
 
     /// Hosts a new peer whose files have become durable.
     pub(super) fn peer_created(&mut self, incarnation: Incarnation) {
-        // None if the peer was discarded meanwhile.
-        let mut starting = self.starting.iter_mut();
-        let Some((record, spec)) =
-            starting.find_map(|starting| Some((starting.missing.remove(&incarnation)?, &starting.spec)))
-        else {
+        let Some(CreatedPeer { peer, is_new_cluster, replies }) = self.creations.files_created(incarnation) else {
             return;
         };
-        let is_new_cluster = spec.is_new_cluster();
         let mut restored = PersistentState::default();
-        restored.replay(&spec.bootstrap(incarnation)).expect("an empty log takes a first entry");
-        let base_component = record.genesis.component;
-        self.host_peer(incarnation, record, restored, base_component);
+        restored.replay(&peer.bootstrap).expect("an empty log takes a first entry");
+        let base_component = peer.record.genesis.component;
+        self.host_peer(incarnation, peer.record, restored, base_component);
         if is_new_cluster && let Some(peer) = self.peers.get_mut(&incarnation) {
             peer.replica.wait_for_seed(SEED_WAIT_TICKS);
         }
-        let done: Vec<_> = self.starting.extract_if(.., |starting| starting.missing.is_empty()).collect();
+
         self.publish_catalog();
-        for done in done {
-            let _ = done.reply.send(Ok(()));
+        for reply in replies {
+            let _ = reply.send(Ok(()));
         }
     }
 
@@ -197,11 +178,8 @@ impl EventLoop {
 
     /// Deletes peers, whether they are reserved, being created, or hosted. Replies once no restart can bring them back.
     pub(super) fn discard_peers(&mut self, incarnations: &[Incarnation], reply: oneshot::Sender<()>) {
-        self.reservations.discard(incarnations);
-        let discarded = self.starting.extract_if(.., |starting| starting.spec.contains_any(incarnations));
-        let missing: Vec<_> = discarded.flat_map(|starting| starting.missing).collect();
         let mut removed = BTreeSet::new();
-        for (incarnation, record) in missing {
+        for (incarnation, record) in self.creations.discard(incarnations) {
             self.release_name(record.peer.name(), incarnation);
             self.parts.store.remove_peer(incarnation);
             removed.insert(incarnation);
@@ -222,20 +200,7 @@ impl EventLoop {
         }
         self.delete_unused_components();
         self.publish_catalog();
-
-        if removed.is_empty() {
-            let _ = reply.send(());
-        } else {
-            self.discarding.push((removed, reply));
-        }
-    }
-
-    /// Handles the removal of a peer that has become durable.
-    pub(super) fn peer_removed(&mut self, incarnation: Incarnation) {
-        let done = self.discarding.extract_if(.., |(peers, _)| peers.remove(&incarnation) && peers.is_empty());
-        for (_, reply) in done {
-            let _ = reply.send(());
-        }
+        self.creations.await_removal(removed, reply);
     }
 
     /// Removes a hosted peer and its files, and remembers what has become of its cluster.
@@ -262,8 +227,7 @@ impl EventLoop {
     /// Runs synchronously, so that it cannot delete the component of a cluster that is prepared afterwards.
     pub(super) fn delete_unused_components(&self) {
         let hosted = self.peers.values().flat_map(HostedPeer::components);
-        let starting = self.starting.iter().map(|starting| starting.spec.component);
-        let in_use = hosted.chain(starting).chain(self.reservations.components()).collect();
+        let in_use = hosted.chain(self.creations.components()).collect();
         if let Err(error) = self.parts.registry.keep_only(&in_use) {
             tracing::warn!(%error, "could not delete components that no peer runs");
         }
@@ -271,23 +235,7 @@ impl EventLoop {
 
     /// Whether a peer is hosted, being created, or reserved.
     pub(super) fn has_peer(&self, incarnation: Incarnation) -> bool {
-        let peer = [incarnation];
-        let is_starting = || self.starting.iter().any(|starting| starting.spec.contains_any(&peer));
-        self.peers.contains_key(&incarnation) || is_starting() || self.reservations.contains_any(&peer)
-    }
-
-    /// Whether a name is unavailable to new peers. A peer whose files were rolled back shares its name with its
-    /// replacement.
-    fn is_name_taken(&self, name: &str) -> bool {
-        let is_replaceable = |peer| self.peers.get(peer).is_some_and(|peer| peer.replica.is_rolled_back());
-        self.by_name.get(name).is_some_and(|peer| !is_replaceable(peer))
-    }
-
-    /// Explains why a new peer cannot have a name that is taken.
-    fn describe_name_conflict(&self, name: &str) -> String {
-        let holder = self.by_name.get(name).and_then(|peer| self.peers.get(peer));
-        let excluded = holder.filter(|peer| peer.replica.raft().is_excluded()).and_then(HostedPeer::limitation);
-        NodeRefusal::NameTaken { name, limitation: excluded.as_deref() }.encode()
+        self.peers.contains_key(&incarnation) || self.creations.contains(incarnation)
     }
 
     /// Releases a peer's name. If the peer was meant to replace one that is still here, that one gets the name back.
@@ -301,5 +249,14 @@ impl EventLoop {
             self.by_name.insert(name.to_owned(), *other);
         }
         self.republish_admission(name);
+    }
+}
+
+/// How a peer uses the name that it holds. `holder` is `None` while its files are being created.
+fn name_use_by(holder: Option<&HostedPeer>) -> NameUse {
+    NameUse {
+        // A peer whose files were rolled back shares its name with its replacement.
+        is_taken: !holder.is_some_and(|peer| peer.replica.is_rolled_back()),
+        limitation: holder.filter(|peer| peer.replica.raft().is_excluded()).and_then(HostedPeer::limitation),
     }
 }

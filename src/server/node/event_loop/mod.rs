@@ -214,7 +214,7 @@ impl EventLoop {
         }
         self.expire_membership_changes(now.monotonic_ms);
         self.replace_rolled_back_peers(now.monotonic_ms);
-        if self.reservations.expire(now.monotonic_ms) {
+        if self.creations.expire(now.monotonic_ms) {
             self.delete_unused_components();
             self.publish_catalog();
         }

@@ -113,7 +113,7 @@ impl EventLoop {
     /// peers still counts them as members. Also drops the cluster's earlier reservations.
     pub(super) fn remove_superseded_peers(&mut self, spec: &ClusterSpec) {
         let Some(introduction) = &spec.introduction else { return };
-        self.reservations.discard_superseded(spec);
+        self.creations.discard_superseded(spec);
         let is_superseded = |incarnation: &Incarnation| {
             self.peers.get(incarnation).is_some_and(|peer| {
                 let is_member = introduction.peers.contains_key(incarnation);

@@ -1,6 +1,7 @@
 //! The state of the event loop, and the peer lookups that the other files of this directory share.
 
-pub(super) mod reservations;
+pub(super) mod creations;
+mod reservations;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::BuildHasherDefault;
@@ -23,13 +24,12 @@ use crate::server::http::admissions::Admissions;
 use crate::server::node::archiving::Archiving;
 use crate::server::node::coordinator::Coordinator;
 use crate::server::node::event_loop::liveness::Quiescence;
-use crate::server::node::event_loop::state::reservations::Reservations;
+use crate::server::node::event_loop::state::creations::Creations;
 use crate::server::node::messages::drain::ConnectionDrain;
 use crate::server::node::messages::event::{AdminChange, Event};
 use crate::server::node::messages::out_of_band::OutOfBandPings;
 use crate::server::node::messages::replies::ReplyTo;
 use crate::server::node::messages::session_events::SessionSender;
-use crate::server::node::messages::wire::{ClusterSpec, PeerRecord};
 use crate::server::node::network::Network;
 use crate::server::node::peer::{HostedPeer, RestoredPeer};
 use crate::server::node::safety::disk_space::FullDisks;
@@ -98,12 +98,7 @@ pub(in crate::server::node) struct EventLoop {
     /// What each peer's admission was derived from: its component, the entry that set its access list, its level, and
     /// whether it was replaying its log.
     pub(super) admission_versions: BTreeMap<Incarnation, (Option<Digest>, Index, FeatureLevel, bool)>,
-    /// Names and components of peers that are prepared but not yet started.
-    pub(super) reservations: Reservations,
-    /// Peers that are being created.
-    pub(super) starting: Vec<StartingPeers>,
-    /// The coordinators that wait until the removal of these peers is durable.
-    pub(super) discarding: Vec<(BTreeSet<Incarnation>, oneshot::Sender<()>)>,
+    pub(super) creations: Creations,
     /// The peers that have not caught up, each with the read that will prove it: see `probes`.
     pub(super) catching_up: BTreeMap<Incarnation, Option<oneshot::Receiver<Reply>>>,
 
@@ -140,14 +135,6 @@ pub(in crate::server::node) struct EventLoop {
     pub(super) round_times: Times,
     /// The beginning of this round in microseconds since `started_at`, for measuring latencies.
     pub(super) round_us: u64,
-}
-
-/// Peers of one cluster that are being created here, until their files are durable.
-pub(super) struct StartingPeers {
-    pub(super) spec: ClusterSpec,
-    /// The peers whose files are not durable yet.
-    pub(super) missing: BTreeMap<Incarnation, PeerRecord>,
-    pub(super) reply: oneshot::Sender<Result<(), String>>,
 }
 
 /// A client that is waiting for a replica's reply.
@@ -230,14 +217,12 @@ impl EventLoop {
         let mut event_loop = Self {
             quiescence: Quiescence::new(parts.seed, parts.drop_machines_after_ms),
             startup_progress: StartupProgress::new(restored.iter().map(|peer| peer.stored.incarnation), Instant::now()),
+            creations: Creations::new(parts.node.clone()),
             parts,
             peers: BTreeMap::new(),
             by_name: BTreeMap::new(),
             admissions: Admissions::default(),
             admission_versions: BTreeMap::new(),
-            reservations: Reservations::default(),
-            starting: Vec::new(),
-            discarding: Vec::new(),
             catching_up: BTreeMap::new(),
             next_spread_ms: 0,
             waiting_clients: HashMap::default(),

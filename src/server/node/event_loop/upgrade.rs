@@ -17,7 +17,7 @@ impl EventLoop {
             UpgradeEvent::Begin { begin, reply } => self.begin_upgrade(begin, reply),
             UpgradeEvent::Keep { component, reply } => {
                 let now_ms = self.now().monotonic_ms;
-                self.reservations.keep_component(component, now_ms);
+                self.creations.keep_component(component, now_ms);
                 let _ = reply.send(());
             }
             UpgradeEvent::Ready { component } => self.component_ready(component),

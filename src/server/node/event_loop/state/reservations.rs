@@ -16,7 +16,7 @@ const MAX_RESERVATIONS: usize = 64;
 
 /// The reservations of a node.
 #[derive(Default)]
-pub(in crate::server::node) struct Reservations {
+pub(super) struct Reservations {
     /// Keyed by [`ClusterSpec::id`].
     specs: BTreeMap<Incarnation, Reservation>,
     /// Components for upgrades, and when their reservations expire.
@@ -30,54 +30,51 @@ struct Reservation {
 
 impl Reservations {
     /// Reserves the names and the component of peers, if there are any.
-    pub(in crate::server::node) fn add(&mut self, spec: ClusterSpec, now_ms: u64) {
+    pub(super) fn add(&mut self, spec: ClusterSpec, now_ms: u64) {
+        assert!(!self.is_full(), "a full node refuses further reservations");
         if let Some(id) = spec.id() {
             self.specs.insert(id, Reservation { spec, expires_ms: now_ms + RESERVED_MS });
         }
     }
 
-    pub(in crate::server::node) fn is_full(&self) -> bool {
+    pub(super) fn is_full(&self) -> bool {
         self.specs.len() >= MAX_RESERVATIONS
     }
 
     /// Whether a peer's name is reserved.
-    pub(in crate::server::node) fn has_peer(&self, peer: &PeerId) -> bool {
+    pub(super) fn has_peer(&self, peer: &PeerId) -> bool {
         self.specs.values().any(|reservation| reservation.spec.peers.iter().any(|(_, other)| other == peer))
     }
 
-    pub(in crate::server::node) fn contains_any(&self, incarnations: &[Incarnation]) -> bool {
-        self.specs.values().any(|reservation| reservation.spec.contains_any(incarnations))
-    }
-
-    pub(in crate::server::node) fn specs(&self) -> impl Iterator<Item = &ClusterSpec> {
+    pub(super) fn specs(&self) -> impl Iterator<Item = &ClusterSpec> {
         self.specs.values().map(|reservation| &reservation.spec)
     }
 
     /// The components that are reserved.
-    pub(in crate::server::node) fn components(&self) -> impl Iterator<Item = Digest> + '_ {
+    pub(super) fn components(&self) -> impl Iterator<Item = Digest> + '_ {
         self.specs.values().map(|reservation| reservation.spec.component).chain(self.components.keys().copied())
     }
 
     /// Reserves a component for an upgrade. The number of uploads that fit into [`RESERVED_MS`] bounds these
     /// reservations.
-    pub(in crate::server::node) fn keep_component(&mut self, component: Digest, now_ms: u64) {
+    pub(super) fn keep_component(&mut self, component: Digest, now_ms: u64) {
         self.components.insert(component, now_ms + RESERVED_MS);
     }
 
     /// Removes and returns a reservation whose peers are about to start.
-    pub(in crate::server::node) fn take(&mut self, id: Incarnation) -> Option<ClusterSpec> {
+    pub(super) fn take(&mut self, id: Incarnation) -> Option<ClusterSpec> {
         Some(self.specs.remove(&id)?.spec)
     }
 
     /// Drops the reservations that include any of these peers.
-    pub(in crate::server::node) fn discard(&mut self, incarnations: &[Incarnation]) {
+    pub(super) fn discard(&mut self, incarnations: &[Incarnation]) {
         self.specs.retain(|_, reservation| !reservation.spec.contains_any(incarnations));
     }
 
     /// Drops the reservations of an earlier leader of the same cluster, and those of this leader's failed changes. The
     /// earlier coordinator might have crashed, or been unable to reach this node. If it still tries to start those
     /// peers, it gets an error that they were not prepared.
-    pub(in crate::server::node) fn discard_superseded(&mut self, spec: &ClusterSpec) {
+    pub(super) fn discard_superseded(&mut self, spec: &ClusterSpec) {
         let Some(Introduction { term, .. }) = &spec.introduction else { return };
         self.specs.retain(|_, reservation| {
             let is_earlier = reservation.spec.introduction.as_ref().is_some_and(|earlier| earlier.term <= *term);
@@ -86,7 +83,7 @@ impl Reservations {
     }
 
     /// Drops expired reservations, and returns whether there were any.
-    pub(in crate::server::node) fn expire(&mut self, now_ms: u64) -> bool {
+    pub(super) fn expire(&mut self, now_ms: u64) -> bool {
         let specs = self.specs.extract_if(.., |_, reservation| reservation.expires_ms <= now_ms).count();
         let components = self.components.extract_if(.., |_, expires_ms| *expires_ms <= now_ms).count();
         specs + components > 0
