@@ -133,7 +133,7 @@ impl EventLoop {
             if !self.jobs.is_empty() {
                 self.parts.workers.give_all(self.jobs.drain(..));
             }
-            if self.advance_shutdown() {
+            if self.shutdown.is_some() && self.advance_shutdown() {
                 break Ended::Stopped;
             }
             if let Some(busy_poll) = &mut busy_poll {

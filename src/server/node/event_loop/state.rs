@@ -2,6 +2,7 @@
 
 pub(super) mod creations;
 mod reservations;
+pub(super) mod shutdown;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::BuildHasherDefault;
@@ -25,6 +26,7 @@ use crate::server::node::archiving::Archiving;
 use crate::server::node::coordinator::Coordinator;
 use crate::server::node::event_loop::liveness::Quiescence;
 use crate::server::node::event_loop::state::creations::Creations;
+use crate::server::node::event_loop::state::shutdown::Shutdown;
 use crate::server::node::messages::drain::ConnectionDrain;
 use crate::server::node::messages::event::{AdminChange, Event};
 use crate::server::node::messages::out_of_band::OutOfBandPings;
@@ -195,17 +197,6 @@ pub(super) struct ServedSession {
     pub(super) sender: SessionSender,
     pub(super) open: OpenRequests,
     pub(super) out_of_band: OutOfBandPings,
-}
-
-/// A graceful shutdown.
-pub(super) struct Shutdown {
-    pub(super) deadline_ms: u64,
-    /// For each local leader, the voters to which it has tried to transfer leadership.
-    pub(super) tried: BTreeMap<Incarnation, BTreeSet<Incarnation>>,
-    /// The time since which no request has been open.
-    pub(super) idle_since_ms: Option<u64>,
-    /// Whether only the last uploads to archives remain.
-    pub(super) is_drained: bool,
 }
 
 impl EventLoop {
