@@ -29,7 +29,7 @@ use crate::server::node::timing::ELECTION_TICKS;
 use crate::server::workers::host::MachineHost;
 use crate::server::workers::job::MachineJob;
 use crate::sys::clock::to_ms;
-use crate::types::{Digest, Incarnation, Term};
+use crate::types::{Digest, Incarnation};
 use crate::wasm::generate_seed;
 
 /// How long the first writes of a cluster wait for its seed.
@@ -97,8 +97,6 @@ impl EventLoop {
             may_send: false,
             membership_change: MembershipChangeState::default(),
             leader_transfer: None,
-            counted_term: Term::ZERO,
-            pinned_term: Term::ZERO,
             has_machine: true,
             first_query_machine,
             memory_bytes,
@@ -207,6 +205,7 @@ impl EventLoop {
     pub(super) fn remove_peer(&mut self, incarnation: Incarnation, departure: Location) {
         let Some(peer) = self.peers.remove(&incarnation) else { return };
         self.quiescence.remove(incarnation);
+        self.leader_balancer.peer_removed(incarnation);
         let name = peer.record.peer.name();
         if departure.presence == Presence::Left {
             // First, so that the HTTP listener never takes the cluster for deleted.

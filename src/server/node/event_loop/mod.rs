@@ -16,7 +16,7 @@
 //! - peers on this node: `hosting`, `removal_check`, `replacement`, `recovery`, `surveys`
 //! - clusters, for the coordinator: `membership`, `leader_transfer`, `deletion`, `upgrade`, `canary`, `components`,
 //!   `backup`, `archive`
-//! - the node: `failover`, `quiescence`, `clock`, `disk_space`, `fleet`, `store_histories`, `shutdown`
+//! - the node: `failover`, `quiescence`, `clock`, `disk_space`, `fleet`, `leader_balancer`, `store_histories`, `shutdown`
 //!
 //! `busy_poll`, `liveness` and `wakes` are self-contained data structures that the loop uses.
 
@@ -35,6 +35,7 @@ pub(super) mod effects;
 pub(super) mod failover;
 mod fleet;
 pub(super) mod hosting;
+mod leader_balancer;
 pub(super) mod leader_transfer;
 pub(super) mod live_queries;
 pub(super) mod liveness;
@@ -208,7 +209,7 @@ impl EventLoop {
         self.tick_removal_checks();
         self.tick_catching_up();
         self.tick_surveys();
-        self.tick_fleet();
+        self.tick_leader_balancer();
         if self.parts.discovery.take_change() {
             self.publish_absent_peers();
         }

@@ -1,6 +1,7 @@
 //! The state of the event loop, and the peer lookups that the other files of this directory share.
 
 pub(super) mod creations;
+pub(super) mod leader_balancer;
 mod reservations;
 pub(super) mod shutdown;
 
@@ -26,6 +27,7 @@ use crate::server::node::archiving::Archiving;
 use crate::server::node::coordinator::Coordinator;
 use crate::server::node::event_loop::liveness::Quiescence;
 use crate::server::node::event_loop::state::creations::Creations;
+use crate::server::node::event_loop::state::leader_balancer::LeaderBalancer;
 use crate::server::node::event_loop::state::shutdown::Shutdown;
 use crate::server::node::messages::drain::ConnectionDrain;
 use crate::server::node::messages::event::{AdminChange, Event};
@@ -103,9 +105,8 @@ pub(in crate::server::node) struct EventLoop {
     pub(super) creations: Creations,
     /// The peers that have not caught up, each with the read that will prove it: see `probes`.
     pub(super) catching_up: BTreeMap<Incarnation, Option<oneshot::Receiver<Reply>>>,
+    pub(super) leader_balancer: LeaderBalancer,
 
-    /// When the leaders are next counted and spread: see `fleet`.
-    pub(super) next_spread_ms: u64,
     /// The clients that are waiting for a replica's reply.
     pub(super) waiting_clients: HashMap<Ticket, WaitingClient, BuildHasherDefault<IdHasher>>,
     pub(super) next_ticket: u64,
@@ -215,7 +216,7 @@ impl EventLoop {
             admissions: Admissions::default(),
             admission_versions: BTreeMap::new(),
             catching_up: BTreeMap::new(),
-            next_spread_ms: 0,
+            leader_balancer: LeaderBalancer::default(),
             waiting_clients: HashMap::default(),
             next_ticket: 0,
             session_streams: HashMap::new(),

@@ -52,7 +52,7 @@ use crate::server::workers::backend::build::FirstQueryMachine;
 use crate::server::workers::components::MissingComponent;
 use crate::server::workers::service::usage::SharedUsage;
 use crate::store::StoredPeer;
-use crate::types::{Digest, Index, LogPosition, PeerId, Term};
+use crate::types::{Digest, Index, LogPosition, PeerId};
 
 /// A peer that this node hosts.
 pub(in crate::server::node) struct HostedPeer {
@@ -96,9 +96,6 @@ pub(in crate::server::node) struct HostedPeer {
     pub(in crate::server::node) membership_change: MembershipChangeState,
     /// The client that is waiting for a leadership transfer.
     pub(in crate::server::node) leader_transfer: Option<WaitingTransfer>,
-    /// The term in which the peer was last counted as a leader, and the one for which an operator has made it lead.
-    pub(in crate::server::node) counted_term: Term,
-    pub(in crate::server::node) pinned_term: Term,
     /// Whether the machine is in memory, or is about to be.
     pub(in crate::server::node) has_machine: bool,
     /// The pending request to build a query machine alongside the main one. `None` once it is submitted or obsolete.
