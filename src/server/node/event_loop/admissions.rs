@@ -15,7 +15,7 @@ impl EventLoop {
         let (applied, _) = peer.replica.machine();
         // A peer that joins, or belongs to a restored cluster, begins without the access list.
         let is_empty = applied == Index::ZERO && peer.applies_entries();
-        let is_replaying = is_empty || peer.is_replaying(self.startup_progress.is_waiting(incarnation));
+        let is_replaying = is_empty || peer.is_replaying(self.readiness.is_starting(incarnation));
         let level = peer.replica.feature_level();
         // The log of a joining peer does not show the upgrades that it will get.
         let component = peer.check_has_joined().is_ok().then_some(component);

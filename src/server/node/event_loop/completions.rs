@@ -64,7 +64,7 @@ impl EventLoop {
                 peer.missing_component = None;
                 peer.lacks_space = None;
                 peer.replica.machine_started();
-                self.startup_progress.done(incarnation, Instant::now());
+                self.readiness.startup_ended(incarnation, Instant::now());
             }
             MachineEvent::Rebuilding => peer.replica.machine_starts(),
             MachineEvent::MissingComponent(missing) => self.machine_lacks_component(incarnation, missing),
@@ -100,7 +100,7 @@ impl EventLoop {
                 peer.replica.settings_restored(*settings);
                 self.delete_old_snapshots(incarnation);
                 self.delete_duplicate_snapshot(incarnation, meta.position);
-                self.startup_progress.done(incarnation, Instant::now());
+                self.readiness.startup_ended(incarnation, Instant::now());
             }
             MachineEvent::SnapshotTaken(meta, size_bytes) => {
                 peer.snapshot_failure = None;
@@ -143,7 +143,7 @@ impl EventLoop {
             tracing::error!(peer = %peer.record.peer, "{text}");
             self.parts.recent.add(Severity::Error, Some(peer.record.peer.name()), text);
         }
-        self.startup_progress.done(incarnation, Instant::now());
+        self.readiness.startup_ended(incarnation, Instant::now());
     }
 
     /// Stops a peer permanently after a failure. The node's other peers keep running.
@@ -159,7 +159,7 @@ impl EventLoop {
         peer.archive = PeerArchive::default();
         peer.outside = PeerOutside::default();
         self.parts.workers.remove(incarnation);
-        self.startup_progress.done(incarnation, Instant::now());
+        self.readiness.startup_ended(incarnation, Instant::now());
         self.fail_clients(incarnation, &RequestError::PeerStopped { reason: reason.to_owned() });
     }
 

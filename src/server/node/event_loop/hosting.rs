@@ -113,7 +113,7 @@ impl EventLoop {
             self.parts.network.greet(node);
         }
         self.peers.insert(incarnation, peer);
-        self.catching_up.insert(incarnation, None);
+        self.readiness.peer_hosted(incarnation);
         self.publish_admission(incarnation);
         self.quiescence.add(incarnation);
         self.touched.insert(incarnation);

@@ -56,12 +56,12 @@ impl EventLoop {
             leaders: leaders.into_iter().collect(),
             peers: self.peers.len(),
             leaderless,
-            is_starting_or_stopping: self.startup_progress.waiting() > 0 || self.shutdown.is_some(),
+            is_starting_or_stopping: self.readiness.starting_count() > 0 || self.shutdown.is_some(),
             is_disk_full: self.full_disks.contains(&self.parts.node),
         }
     }
 
-    /// How many entries the successor's machine is behind. `None` if the leader is busy, or the successor lacks its state.
+    /// How many entries the successor's machine is behind. `None` if the leader is busy, or the successor not ready.
     fn successor_lag(&self, handover: &Handover<'_>) -> Option<u64> {
         let leader = &self.peers[&handover.leader];
         let raft = leader.replica.raft();

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use crate::access::Access;
 use crate::protocol::RequestError;
 use crate::server::node::event_loop::state::EventLoop;
+use crate::server::node::event_loop::state::probes::Probes;
 use crate::server::node::peer::HostedPeer;
 use crate::server::telemetry::functions::MeteredPeer;
 use crate::server::telemetry::metrics::NodeMetrics;
@@ -15,17 +16,17 @@ impl EventLoop {
     pub(super) fn metrics(&self) -> NodeMetrics {
         let peers = self.by_name.values().filter_map(|incarnation| Some((incarnation, self.peers.get(incarnation)?)));
         let of_peer = |(incarnation, peer): (&Incarnation, &HostedPeer)| {
-            let not_ready = self.not_ready(*incarnation, peer);
+            let not_ready = self.condition_of(*incarnation).not_ready();
             peer.metrics(not_ready, |node| self.quiescence.is_alive(node), self.now().monotonic_ms)
         };
-        let ready = self.readiness();
+        let Probes { ready, serving } = self.probes();
         NodeMetrics {
-            serving: self.serving(&ready),
+            serving,
             ready,
             clusters: peers.map(of_peer).collect(),
             is_stopping: self.shutdown.is_some(),
             is_disk_full: self.full_disks.contains(&self.parts.node),
-            starting: self.startup_progress.waiting(),
+            starting: self.readiness.starting_count(),
             busy_threads: self.parts.threads.busy_times(),
             client_connections: self.parts.drain.client_count(),
             clock_ahead_ms: self.clocks.compared.ahead_of_majority_ms(self.now().monotonic_ms),

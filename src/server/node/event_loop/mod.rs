@@ -207,7 +207,7 @@ impl EventLoop {
         self.tick_quiescence();
         self.exchange_time();
         self.tick_removal_checks();
-        self.tick_catching_up();
+        self.tick_readiness();
         self.tick_surveys();
         self.tick_leader_balancer();
         if self.parts.discovery.take_change() {

@@ -2,6 +2,8 @@
 
 pub(super) mod creations;
 pub(super) mod leader_balancer;
+pub(super) mod probes;
+pub(super) mod readiness;
 mod reservations;
 pub(super) mod shutdown;
 
@@ -10,7 +12,7 @@ use std::hash::BuildHasherDefault;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 
 use crate::feature_level::FeatureLevel;
 use crate::protocol::fleet::split_qualified;
@@ -28,6 +30,7 @@ use crate::server::node::coordinator::Coordinator;
 use crate::server::node::event_loop::liveness::Quiescence;
 use crate::server::node::event_loop::state::creations::Creations;
 use crate::server::node::event_loop::state::leader_balancer::LeaderBalancer;
+use crate::server::node::event_loop::state::readiness::Readiness;
 use crate::server::node::event_loop::state::shutdown::Shutdown;
 use crate::server::node::messages::drain::ConnectionDrain;
 use crate::server::node::messages::event::{AdminChange, Event};
@@ -45,7 +48,6 @@ use crate::server::telemetry::latencies::{Counted, Latencies, OpenRequests};
 use crate::server::telemetry::recent::Recent;
 use crate::server::telemetry::refusals::RefusalLog;
 use crate::server::telemetry::request_trace::RequestTraces;
-use crate::server::telemetry::startup_progress::StartupProgress;
 use crate::server::telemetry::threads::Threads;
 use crate::server::workers::backend::capture::CaptureBudget;
 use crate::server::workers::components::ComponentRegistry;
@@ -103,8 +105,7 @@ pub(in crate::server::node) struct EventLoop {
     /// whether it was replaying its log.
     pub(super) admission_versions: BTreeMap<Incarnation, (Option<Digest>, Index, FeatureLevel, bool)>,
     pub(super) creations: Creations,
-    /// The peers that have not caught up, each with the read that will prove it: see `probes`.
-    pub(super) catching_up: BTreeMap<Incarnation, Option<oneshot::Receiver<Reply>>>,
+    pub(super) readiness: Readiness,
     pub(super) leader_balancer: LeaderBalancer,
 
     /// The clients that are waiting for a replica's reply.
@@ -124,7 +125,6 @@ pub(in crate::server::node) struct EventLoop {
     pub(super) jobs: Vec<(Incarnation, MachineJob)>,
 
     pub(super) quiescence: Quiescence,
-    pub(super) startup_progress: StartupProgress,
     pub(super) full_disks: FullDisks,
     pub(super) architectures: Architectures,
     /// Set while the certificates on disk cannot be used.
@@ -208,14 +208,13 @@ impl EventLoop {
         let clocks = Clocks::new(&parts.node, start, logged_ms);
         let mut event_loop = Self {
             quiescence: Quiescence::new(parts.seed, parts.drop_machines_after_ms),
-            startup_progress: StartupProgress::new(restored.iter().map(|peer| peer.stored.incarnation), Instant::now()),
+            readiness: Readiness::new(restored.iter().map(|peer| peer.stored.incarnation), Instant::now()),
             creations: Creations::new(parts.node.clone()),
             parts,
             peers: BTreeMap::new(),
             by_name: BTreeMap::new(),
             admissions: Admissions::default(),
             admission_versions: BTreeMap::new(),
-            catching_up: BTreeMap::new(),
             leader_balancer: LeaderBalancer::default(),
             waiting_clients: HashMap::default(),
             next_ticket: 0,

@@ -6,6 +6,7 @@ use std::time::SystemTime;
 use crate::protocol::{FollowerContact, NodeReport, NodeStatus};
 use crate::server::node::event_loop::liveness::LOST_TICKS;
 use crate::server::node::event_loop::state::EventLoop;
+use crate::server::node::event_loop::state::probes::Probes;
 use crate::server::node::peer::HostedPeer;
 use crate::server::telemetry::{architectures, functions};
 use crate::sys::clock::{to_ms, wall_clock_ms};
@@ -19,7 +20,7 @@ impl EventLoop {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             engine: wasm::ENGINE.to_owned(),
             is_disk_full: self.full_disks.contains(&self.parts.node),
-            starting: self.startup_progress.waiting(),
+            starting: self.readiness.starting_count(),
             peers: self
                 .by_name
                 .values()
@@ -60,9 +61,9 @@ impl EventLoop {
             |(name, peer): (&String, &Incarnation)| Some((name.clone(), self.peers.get(peer)?.service_usage()?));
         let archive = |peer: &HostedPeer| Some((peer.record.peer.name().to_owned(), peer.archive_status(now_ms)?));
         let no_rollback_reason = self.parts.registry.check_rollback().err();
-        let ready = self.readiness();
+        let Probes { ready, serving } = self.probes();
         NodeReport {
-            serving: Some(self.serving(&ready)),
+            serving: Some(serving),
             ready: Some(ready),
             fleet: self.parts.coordinator.fleet.as_ref().map(|fleet| fleet.zones()).unwrap_or_default(),
             rollback: no_rollback_reason.is_none(),
