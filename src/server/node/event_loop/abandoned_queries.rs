@@ -11,9 +11,7 @@ impl EventLoop {
     pub(super) fn take_back_abandoned_queries(&mut self) {
         let now_ms = self.now().monotonic_ms;
         let has_gone = |requester| match requester {
-            Requester::Client(ticket) => {
-                self.waiting_clients.get(&ticket).is_none_or(|client| client.reply.is_closed())
-            }
+            Requester::Client(ticket) => self.waiting_clients.has_gone(ticket),
             Requester::Session { stream, .. } => !self.session_streams.contains_key(&stream),
         };
         let is_abandoned = |query: &Query| query.deadline_ms <= now_ms || has_gone(query.requester);

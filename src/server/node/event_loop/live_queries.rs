@@ -23,7 +23,7 @@ impl EventLoop {
         known: LiveUpdate,
         updates: mpsc::Sender<LiveUpdate>,
     ) {
-        let id = LiveQueryId(self.next_ticket);
+        let id = LiveQueryId(self.waiting_clients.new_id());
         // If there is no such peer, the channel closes. The client gets the actual error when it retries.
         let Ok((incarnation, peer)) = self.peer_named(name) else { return };
         if peer.stopped.is_some() {
@@ -41,7 +41,6 @@ impl EventLoop {
         peer.has_machine = true;
         let (visible, workers) = (peer.live_clients.visible(), self.parts.workers.clone());
         let (latest, answers) = watch::channel(None);
-        self.next_ticket += 1;
         self.jobs.push((incarnation, MachineJob::Live(LiveJob::Watch(LiveQuery { id, caller, request, latest }))));
         tokio::spawn(async move {
             forward(answers, visible, known, updates).await;

@@ -69,7 +69,8 @@ use crate::protocol::RequestError;
 use crate::replica::{Job, Now, Wanted};
 use crate::server::node::event_loop::busy_poll::BusyPoll;
 use crate::server::node::event_loop::requests::ClientWrite;
-use crate::server::node::event_loop::state::{EventLoop, Parts, RequestKind};
+use crate::server::node::event_loop::state::waiting_clients::RequestKind;
+use crate::server::node::event_loop::state::{EventLoop, Parts};
 use crate::server::node::messages::event::Event;
 use crate::server::workers::job::MachineJob;
 use crate::store::StoreError;
@@ -160,9 +161,7 @@ impl EventLoop {
 
     /// Fails the requests that are still open, and closes the node's other parts.
     async fn close(self) {
-        for (_, client) in self.waiting_clients {
-            client.fail(RequestError::Stopping);
-        }
+        self.waiting_clients.fail_all(&RequestError::Stopping);
         for (_, stream) in self.session_streams {
             stream.sender.end(RequestError::Stopping);
         }

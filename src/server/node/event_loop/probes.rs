@@ -2,9 +2,10 @@
 
 use crate::protocol::MAX_REQUEST_TIMEOUT_MS;
 use crate::replica::Wanted;
+use crate::server::node::event_loop::state::EventLoop;
 use crate::server::node::event_loop::state::probes::{NodeCondition, PeerCondition, Probes};
 use crate::server::node::event_loop::state::readiness::{LaggingPeer, ReadinessAction};
-use crate::server::node::event_loop::state::{EventLoop, RequestKind};
+use crate::server::node::event_loop::state::waiting_clients::RequestKind;
 use crate::types::Incarnation;
 
 impl EventLoop {

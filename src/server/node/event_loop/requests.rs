@@ -10,16 +10,14 @@ use crate::codec;
 use crate::machine::Command;
 use crate::protocol::{Reply, RequestError};
 use crate::replica::{Answer, Ticket, Wanted};
-use crate::server::node::event_loop::state::{EventLoop, RequestKind, WaitingClient};
+use crate::server::node::event_loop::state::EventLoop;
+use crate::server::node::event_loop::state::waiting_clients::{RequestKind, WaitingClient};
 use crate::server::node::messages::event::{AdminChange, SetAccess};
 use crate::server::node::messages::replies::ReplyTo;
 use crate::server::node::peer::HostedPeer;
 use crate::server::telemetry::latencies::Latencies;
 use crate::server::telemetry::request_trace::{RequestTrace, TraceKey};
 use crate::types::{Digest, Incarnation};
-
-/// Maximum number of clients waiting for a reply, across all peers of the node.
-const MAX_WAITING_CLIENTS: usize = 1 << 16;
 
 /// A write without a session.
 pub(super) struct ClientWrite {
@@ -167,7 +165,7 @@ impl EventLoop {
             refuse(&self.parts.latencies, request, reply, error);
             return None;
         }
-        if self.waiting_clients.len() >= MAX_WAITING_CLIENTS {
+        if self.waiting_clients.is_full() {
             refuse(&self.parts.latencies, request, reply, RequestError::Overloaded);
             return None;
         }
@@ -176,17 +174,15 @@ impl EventLoop {
             RequestKind::Query | RequestKind::Live => peer.usage.queries += 1,
             _ => {}
         }
-        let ticket = Ticket(self.next_ticket);
-        self.next_ticket += 1;
         let client = WaitingClient { peer: incarnation, request, since_us: self.round_us, reply };
-        self.waiting_clients.insert(ticket, client);
+        let ticket = self.waiting_clients.add(client);
         self.touched.insert(incarnation);
         Some((ticket, peer))
     }
 
     /// Sends a replica's answer to the client that waits for it.
     pub(super) fn answer_client(&mut self, Answer { ticket, result }: Answer) {
-        let Some(client) = self.waiting_clients.remove(&ticket) else { return };
+        let Some(client) = self.waiting_clients.remove(ticket) else { return };
         self.traces.end(client.peer, TraceKey::Client(ticket), result.as_ref().map(|(index, _)| *index));
         if let Some(kind) = client.request.counted() {
             self.parts.latencies.ended(kind, self.round_us.saturating_sub(client.since_us), result.as_ref());
@@ -224,7 +220,7 @@ impl EventLoop {
 
     /// Fails all requests and session streams of a peer that has stopped or was removed.
     pub(super) fn fail_clients(&mut self, incarnation: Incarnation, error: &RequestError) {
-        for (_, client) in self.waiting_clients.extract_if(|_, client| client.peer == incarnation) {
+        for client in self.waiting_clients.remove_of(incarnation) {
             if let Some(kind) = client.request.counted() {
                 self.parts.latencies.ended::<()>(kind, 0, Err(error));
             }

@@ -6,20 +6,20 @@ pub(super) mod probes;
 pub(super) mod readiness;
 mod reservations;
 pub(super) mod shutdown;
+pub(super) mod waiting_clients;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::hash::BuildHasherDefault;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::{mpsc, watch};
 
 use crate::feature_level::FeatureLevel;
+use crate::protocol::RequestError;
 use crate::protocol::fleet::split_qualified;
-use crate::protocol::{Reply, RequestError};
 use crate::raft;
 use crate::raft::Write;
-use crate::replica::{Now, SessionStreamId, Ticket};
+use crate::replica::{Now, SessionStreamId};
 use crate::server::clocks::{Clocks, Times};
 use crate::server::config::Isolation;
 use crate::server::discovery::Discovery;
@@ -32,10 +32,10 @@ use crate::server::node::event_loop::state::creations::Creations;
 use crate::server::node::event_loop::state::leader_balancer::LeaderBalancer;
 use crate::server::node::event_loop::state::readiness::Readiness;
 use crate::server::node::event_loop::state::shutdown::Shutdown;
+use crate::server::node::event_loop::state::waiting_clients::WaitingClients;
 use crate::server::node::messages::drain::ConnectionDrain;
-use crate::server::node::messages::event::{AdminChange, Event};
+use crate::server::node::messages::event::Event;
 use crate::server::node::messages::out_of_band::OutOfBandPings;
-use crate::server::node::messages::replies::ReplyTo;
 use crate::server::node::messages::session_events::SessionSender;
 use crate::server::node::network::Network;
 use crate::server::node::peer::{HostedPeer, RestoredPeer};
@@ -44,7 +44,7 @@ use crate::server::node::snapshot_transfer::SnapshotTransfers;
 use crate::server::outbound::Endpoints;
 use crate::server::store_histories::StoreHistories;
 use crate::server::telemetry::architectures::Architectures;
-use crate::server::telemetry::latencies::{Counted, Latencies, OpenRequests};
+use crate::server::telemetry::latencies::{Latencies, OpenRequests};
 use crate::server::telemetry::recent::Recent;
 use crate::server::telemetry::refusals::RefusalLog;
 use crate::server::telemetry::request_trace::RequestTraces;
@@ -56,7 +56,6 @@ use crate::server::workers::pool::{WorkerPool, WorkerThreads};
 use crate::store::Store;
 use crate::sys::clock::wall_clock_ms;
 use crate::types::{Digest, Incarnation, Index, NodeAddr};
-use crate::util::id_map::IdHasher;
 
 /// The node's other parts and settings, which the event loop uses.
 pub(in crate::server::node) struct Parts {
@@ -108,9 +107,7 @@ pub(in crate::server::node) struct EventLoop {
     pub(super) readiness: Readiness,
     pub(super) leader_balancer: LeaderBalancer,
 
-    /// The clients that are waiting for a replica's reply.
-    pub(super) waiting_clients: HashMap<Ticket, WaitingClient, BuildHasherDefault<IdHasher>>,
-    pub(super) next_ticket: u64,
+    pub(super) waiting_clients: WaitingClients,
     pub(super) session_streams: HashMap<SessionStreamId, ServedSession>,
     pub(super) traces: RequestTraces,
 
@@ -140,58 +137,6 @@ pub(in crate::server::node) struct EventLoop {
     pub(super) round_us: u64,
 }
 
-/// A client that is waiting for a replica's reply.
-pub(super) struct WaitingClient {
-    pub(super) peer: Incarnation,
-    pub(super) request: RequestKind,
-    /// When the request arrived: see [`EventLoop::round_us`].
-    pub(super) since_us: u64,
-    pub(super) reply: ReplyTo,
-}
-
-/// The kind of a client's request, which determines the form of the reply.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum RequestKind {
-    Write,
-    /// A write with a request ID.
-    WriteOnce,
-    Query,
-    /// The first result of a live query.
-    Live,
-    Access,
-    /// Carries the feature level that the list needs.
-    SetAccess(FeatureLevel),
-    Upgrade,
-    Settings,
-    Timers,
-    AdminWrite(AdminChange),
-}
-
-impl RequestKind {
-    /// The category under which metrics count the request, if any.
-    pub(super) fn counted(self) -> Option<Counted> {
-        match self {
-            Self::Write | Self::WriteOnce => Some(Counted::Write),
-            Self::Query | Self::Live => Some(Counted::Query),
-            Self::Access | Self::SetAccess(_) | Self::Upgrade | Self::Settings | Self::Timers | Self::AdminWrite(_) => {
-                None
-            }
-        }
-    }
-}
-
-impl WaitingClient {
-    /// Fails the request because the peer will not reply. The outcome of a write is then unknown.
-    pub(super) fn fail(self, error: RequestError) {
-        let is_write = !matches!(
-            self.request,
-            RequestKind::Query | RequestKind::Live | RequestKind::Access | RequestKind::Settings | RequestKind::Timers
-        );
-        let error = if is_write { RequestError::Unknown } else { error };
-        self.reply.send(Reply::Failed(error));
-    }
-}
-
 /// A session stream: the peer that serves it, and the channel to its client.
 pub(super) struct ServedSession {
     pub(super) peer: Incarnation,
@@ -216,8 +161,7 @@ impl EventLoop {
             admissions: Admissions::default(),
             admission_versions: BTreeMap::new(),
             leader_balancer: LeaderBalancer::default(),
-            waiting_clients: HashMap::default(),
-            next_ticket: 0,
+            waiting_clients: WaitingClients::default(),
             session_streams: HashMap::new(),
             traces: RequestTraces::default(),
             touched: BTreeSet::new(),

@@ -3,7 +3,8 @@
 use crate::feature_level::FeatureLevel;
 use crate::protocol::{RequestError, UpgradeRefusal};
 use crate::replica::Answer;
-use crate::server::node::event_loop::state::{EventLoop, RequestKind};
+use crate::server::node::event_loop::state::EventLoop;
+use crate::server::node::event_loop::state::waiting_clients::RequestKind;
 use crate::server::node::messages::event::UpgradeEvent;
 use crate::server::node::messages::plan::{BeginUpgrade, UpgradePlan};
 use crate::server::node::messages::replies::ReplyTo;
