@@ -97,6 +97,7 @@ impl EventLoop {
             may_send: false,
             membership_change: MembershipChangeState::default(),
             leader_transfer: None,
+            admission_version: None,
             has_machine: true,
             first_query_machine,
             memory_bytes,
@@ -239,7 +240,6 @@ impl EventLoop {
 
     /// Releases a peer's name. If the peer was meant to replace one that is still here, that one gets the name back.
     fn release_name(&mut self, name: &str, incarnation: Incarnation) {
-        self.admission_versions.remove(&incarnation);
         if self.by_name.get(name) != Some(&incarnation) {
             return;
         }

@@ -55,7 +55,7 @@ use crate::server::workers::job::MachineJob;
 use crate::server::workers::pool::{WorkerPool, WorkerThreads};
 use crate::store::Store;
 use crate::sys::clock::wall_clock_ms;
-use crate::types::{Digest, Incarnation, Index, NodeAddr};
+use crate::types::{Incarnation, NodeAddr};
 
 /// The node's other parts and settings, which the event loop uses.
 pub(in crate::server::node) struct Parts {
@@ -100,9 +100,6 @@ pub(in crate::server::node) struct EventLoop {
     /// Index of the peers by name.
     pub(super) by_name: BTreeMap<String, Incarnation>,
     pub(super) admissions: Admissions,
-    /// What each peer's admission was derived from: its component, the entry that set its access list, its level, and
-    /// whether it was replaying its log.
-    pub(super) admission_versions: BTreeMap<Incarnation, (Option<Digest>, Index, FeatureLevel, bool)>,
     pub(super) creations: Creations,
     pub(super) readiness: Readiness,
     pub(super) leader_balancer: LeaderBalancer,
@@ -159,7 +156,6 @@ impl EventLoop {
             peers: BTreeMap::new(),
             by_name: BTreeMap::new(),
             admissions: Admissions::default(),
-            admission_versions: BTreeMap::new(),
             leader_balancer: LeaderBalancer::default(),
             waiting_clients: WaitingClients::default(),
             session_streams: HashMap::new(),

@@ -36,6 +36,7 @@ use std::sync::atomic::AtomicU64;
 
 use tokio::sync::{oneshot, watch};
 
+use crate::feature_level::FeatureLevel;
 use crate::protocol::RequestError;
 use crate::raft::WriteToken;
 use crate::replica::Replica;
@@ -96,6 +97,8 @@ pub(in crate::server::node) struct HostedPeer {
     pub(in crate::server::node) membership_change: MembershipChangeState,
     /// The client that is waiting for a leadership transfer.
     pub(in crate::server::node) leader_transfer: Option<WaitingTransfer>,
+    /// What its published admission was derived from. `None` if that must be published again.
+    pub(in crate::server::node) admission_version: Option<AdmissionVersion>,
     /// Whether the machine is in memory, or is about to be.
     pub(in crate::server::node) has_machine: bool,
     /// The pending request to build a query machine alongside the main one. `None` once it is submitted or obsolete.
@@ -124,6 +127,16 @@ impl HostedPeer {
         let is_needed = || self.replica.has_reads() || raft.configuration().members().len() <= 1;
         if self.first_query_machine.is_some() && is_needed() { self.first_query_machine.take() } else { None }
     }
+}
+
+/// The facts from which the admission of a peer is derived.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::server::node) struct AdmissionVersion {
+    pub(in crate::server::node) component: Option<Digest>,
+    /// The entry that set the access list.
+    pub(in crate::server::node) access_set_at: Index,
+    pub(in crate::server::node) level: FeatureLevel,
+    pub(in crate::server::node) is_replaying: bool,
 }
 
 /// A client that is waiting for a leadership transfer.
