@@ -8,7 +8,8 @@
 //! The event loop never waits for the disk, a component or the network. These have their own threads, tasks and queues,
 //! and report back with an [`Event`].
 //!
-//! `state` defines the state. Most other files add methods to it:
+//! `state` defines the state, and the types that decide on creations, readiness, the spreading of leaders and shutdown.
+//! Most other files add methods to it:
 //!
 //! - clients: `requests`, `sessions`, `live_queries`, `outside`, `abandoned_queries`, `locations`, `status`, `metrics`, `probes`
 //! - replicas: `effects` carries out their effects, `completions` reports the results, `peer_messages` delivers
@@ -16,7 +17,8 @@
 //! - peers on this node: `hosting`, `removal_check`, `replacement`, `recovery`, `surveys`
 //! - clusters, for the coordinator: `membership`, `leader_transfer`, `deletion`, `upgrade`, `canary`, `components`,
 //!   `backup`, `archive`
-//! - the node: `failover`, `quiescence`, `clock`, `disk_space`, `fleet`, `leader_balancer`, `store_histories`, `shutdown`
+//! - the node: `failover`, `quiescence`, `clock`, `disk_space`, `fleet`, `leader_balancer`, `store_histories`,
+//!   `shutdown`
 //!
 //! `busy_poll`, `liveness` and `wakes` are self-contained data structures that the loop uses.
 

@@ -1,4 +1,7 @@
-//! The state of the event loop, and the peer lookups that the other files of this directory share.
+//! The state of the event loop, and the peer lookups that the other files of the loop share.
+//!
+//! Each submodule owns one concern. Its type has private fields, takes events and the time, and returns actions. It
+//! knows no replica, store or socket, so its tests need none. The loop gathers the facts, and carries the actions out.
 
 pub(super) mod creations;
 pub(super) mod leader_balancer;
