@@ -2,6 +2,8 @@
 
 import base64
 import json
+import sys
+import time
 from concurrent.futures import Future
 from typing import Any
 
@@ -17,10 +19,10 @@ GRANTED = {"granted": {"token": 9}}
 class Bench:
     """A session with a timeout of 10 s, which has asked for a lock at time 0."""
 
-    def __init__(self) -> None:
+    def __init__(self, core: Core | None = None) -> None:
         self.now = 0.0
         self.sent: list[Any] = []
-        core = Core("http://127.0.0.1:1", None, 30, now=lambda: self.now)
+        core = core or Core("http://127.0.0.1:1", None, 30, now=lambda: self.now)
         self.locker: Locker[Future[Any]] = Locker(core, "lock", 60, None, Future)
         self._link = Link("zraft.2", None, self.sent.append)
         self.locker.conversation.attach(self._link)
@@ -61,3 +63,15 @@ def test_an_old_grant_is_confirmed_before_it_is_handed_out() -> None:
     next(bench.acquiring)
     bench.answer(GRANTED, at=21)
     assert not bench.locker.is_lost(bench.acquired())
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="it fakes the clocks of Linux")
+def test_a_lease_expires_while_the_machine_sleeps(monkeypatch: pytest.MonkeyPatch) -> None:
+    slept_s = 0
+    monkeypatch.setattr(time, "clock_gettime", lambda clock: slept_s if clock == time.CLOCK_BOOTTIME else 0)
+    bench = Bench(Core("http://127.0.0.1:1", None, 30))
+    bench.answer(GRANTED, at=0)
+    holding = bench.acquired()
+    assert not bench.locker.is_lost(holding)
+    slept_s = 60
+    assert bench.locker.is_lost(holding)

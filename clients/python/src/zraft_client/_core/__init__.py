@@ -5,7 +5,7 @@
 - `attempts`: the retry loop of one request
 - `requests`: calls, queries, streams and sessions as HTTP requests
 - `values`, `tokens`: validation and encoding of arguments and tokens
-- `limits`: timeouts
+- `limits`, `clock`: timeouts, and the clock that a client uses unless a test replaces it
 - `events`: the parser for server-sent events
 - `following`: reconnection when an event stream ends, and live queries
 - `streams`: the entries and the cursor of a stream of events

@@ -11,6 +11,7 @@ from typing import Any
 from urllib.parse import quote, urlencode
 
 from zraft_client._core.attempts import Attempts, ClientContext, RequestSpec
+from zraft_client._core.clock import boot_time
 from zraft_client._core.limits import Limits
 from zraft_client._core.nodes import Nodes
 from zraft_client._core.steps import Answer, Steps
@@ -42,7 +43,7 @@ class Core:
         timeout_s: float,
         *,
         random: Random | None = None,
-        now: Callable[[], float] = time.monotonic,
+        now: Callable[[], float] = boot_time,
     ) -> None:
         random = random or Random()
         self.timeout_s = checked(timeout_s)
