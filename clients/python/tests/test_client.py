@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import trustme
 from clients import opened
-from mock_node import Received, Reply, event, serving, sockets
+from mock_node import MockNode, Received, Reply, event, serving, sockets
 from real_cluster import until
 
 from zraft_client import AsyncClient, UnavailableError, ZraftError, _http
@@ -104,3 +104,23 @@ def test_no_answer_is_lost_when_asyncio_stops_waiting() -> None:
 
     with serving(lambda _: Reply(parts=parts())) as node:
         asyncio.run(main(node.url))
+
+
+def test_a_live_query_opens_although_each_wait_is_cancelled() -> None:
+    proceed = threading.Event()
+
+    def answering(_: Received) -> Reply:
+        proceed.wait(60)
+        return Reply(parts=[event(1)], stays_open=True)
+
+    async def main(node: MockNode) -> None:
+        async with AsyncClient(node.url) as client, client.live("seats", "free", {}) as live:
+            while not node.received:
+                with pytest.raises(asyncio.TimeoutError):
+                    await asyncio.wait_for(anext(live), 0.001)
+            proceed.set()
+            assert await anext(live) == 1
+
+    with serving(answering) as node:
+        asyncio.run(asyncio.wait_for(main(node), 20))
+        assert len(node.received) == 1

@@ -4,7 +4,7 @@ import asyncio
 from abc import abstractmethod
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import aclosing, suppress
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, TypeAlias, TypeVar
 
 import httpx
 
@@ -13,6 +13,7 @@ from zraft_client._core.mailbox import Inbox, Update
 from zraft_client._core.steps import Answer, Steps
 
 T = TypeVar("T")
+OpenStream: TypeAlias = Callable[[Steps[Answer]], Awaitable[httpx.Response]]
 
 
 class AsyncLiveQuery(AsyncIterator[T], Generic[T]):
@@ -37,47 +38,46 @@ class AsyncLiveQuery(AsyncIterator[T], Generic[T]):
 class AsyncHttpLiveQuery(AsyncLiveQuery[T]):
     """A live query over HTTP, which fails over to another node. It also feeds an `AsyncEventStream`."""
 
-    def __init__(
-        self,
-        following: Following[asyncio.Future[Any]],
-        open_stream: Callable[[Steps[Answer]], Awaitable[httpx.Response]],
-    ) -> None:
+    def __init__(self, following: Following[asyncio.Future[Any]], open_stream: OpenStream) -> None:
         self._following = following
         self._open_stream = open_stream
-        self._stream: httpx.Response | None = None
         self._reader: asyncio.Task[None] | None = None
         self._is_closed = False
 
     async def __anext__(self) -> T:
+        inbox = self._following.inbox
         while not self._is_closed:
             if self._reader is None:
-                self._stream = await self._open_stream(self._following.open())
-                self._reader = asyncio.create_task(read(self._following, self._stream), name="zraft live query")
-            elif (update := await take(self._following.inbox)) is None:
-                self._reader = None
-            else:
-                answer: T = update.unwrap()
+                inbox.reopen()
+                self._reader = asyncio.create_task(read(self._following, self._open_stream), name="zraft live query")
+            if isinstance(taken := inbox.take(), Update):
+                answer: T = taken.unwrap()
                 return answer
-        # Another task might have closed the query while a stream was being opened.
-        await self.close()
+            if taken is not None and not self._reader.done():
+                await asyncio.wait([taken, self._reader], return_when=asyncio.FIRST_COMPLETED)
+                continue
+            reader, self._reader = self._reader, None
+            if not reader.cancelled():
+                # This raises the error if the stream could not be opened.
+                reader.result()
         raise StopAsyncIteration
 
     async def close(self) -> None:
         self._is_closed = True
-        if self._reader is not None and self._stream is not None:
-            self._reader.cancel()
+        if self._reader is not None and self._reader.cancel():
             await asyncio.wait([self._reader])
-            # A task that is cancelled before it starts does not run its cleanup.
-            await self._stream.aclose()
-            self._following.inbox.end()
 
     def __del__(self) -> None:
         if self._reader is not None and not (loop := self._reader.get_loop()).is_closed():
             loop.call_soon_threadsafe(self._reader.cancel)
 
 
-async def read(following: Following[asyncio.Future[Any]], stream: httpx.Response) -> None:
-    """Reads a stream in a separate task, so that a slow consumer still gets the latest result."""
+async def read(following: Following[asyncio.Future[Any]], open_stream: OpenStream) -> None:
+    """Opens and reads a stream in a separate task.
+
+    A slow consumer thus still gets the latest result, and one that stops waiting does not cancel the request.
+    """
+    stream = await open_stream(following.open())
     was_closed = True
     try:
         async with aclosing(stream):
