@@ -18,6 +18,8 @@ class Received:
     """A request."""
 
     path: str
+    port: int
+    """The client's port, which identifies the connection."""
 
 
 @dataclass
@@ -54,7 +56,7 @@ class Handler(BaseHTTPRequestHandler):
 
     def do_POST(self) -> None:
         self.rfile.read(int(self.headers.get("content-length", 0)))
-        received = Received(self.path)
+        received = Received(self.path, self.client_address[1])
         self.server.received.append(received)
         reply = self.server.answering(received)
         self.send_response(reply.status)
@@ -95,7 +97,10 @@ def serving(answering: Answering, tls: ssl.SSLContext | None = None) -> Iterator
 
 @contextmanager
 def sockets(tls: ssl.SSLContext | None = None) -> Iterator[str]:
-    """Serves sessions that ignore calls and resumes, and answer queries with 1. The query `stop` closes the socket."""
+    """Serves sessions that ignore calls and resumes, and answer queries with 1.
+
+    The query `stop` closes the socket, and `text` returns a string of the given length.
+    """
 
     def handle(socket: ServerConnection) -> None:
         with suppress(ConnectionClosed):
@@ -104,10 +109,12 @@ def sockets(tls: ssl.SSLContext | None = None) -> Iterator[str]:
                     socket.send(json.dumps({"session": "opened", "ticket": "7.a", "timeout_ms": 10_000}))
                 elif message.get("query") == "stop":
                     socket.close(1013)
+                elif message.get("query") == "text":
+                    socket.send(json.dumps({"id": message["id"], "result": "x" * message["arguments"][0]}))
                 elif "query" in message:
                     socket.send(json.dumps({"id": message["id"], "result": 1}))
 
-    with serve(handle, "127.0.0.1", 0, ssl=tls) as server:
+    with serve(handle, "127.0.0.1", 0, ssl=tls, ping_interval=None) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         yield url_of(server.socket.getsockname()[1], tls)
 

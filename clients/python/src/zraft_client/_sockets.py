@@ -2,16 +2,24 @@
 
 import asyncio
 import ssl
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
-from zraft_client._core.link import PROTOCOLS, Loss
+from zraft_client._core.link import PROTOCOLS, Link, Loss
 from zraft_client._core.requests import MAX_ANSWER_BYTES
 from zraft_client._core.steps import Answer, Lost, Outcome, Request
 
 if TYPE_CHECKING:
     from websockets.exceptions import ConnectionClosed
+    from websockets.protocol import Protocol
 
 CLOSE_TIMEOUT_S = 3.0
+
+FRAGMENT_CHARS = 16 << 10
+"""A longer message is sent in fragments, with pings between them. The pongs show that the node is receiving it."""
+
+NODE_PING = b"\x89\x00"
+"""A node sends this frame even if it does not read, so it is no sign of progress."""
 
 FINAL = {1002: "the node counts the calls differently", 1009: "a message was too large for the node"}
 """The close codes with which a node also ends the session."""
@@ -44,6 +52,23 @@ def options(request: Request, tls: ssl.SSLContext) -> dict[str, Any]:
         "compression": None,
         "proxy": None,
     }
+
+
+def watch(protocol: "Protocol", link: Link) -> None:
+    """Reports arriving bytes to the link. websockets itself shows only whole messages."""
+    receive_data = protocol.receive_data
+
+    def receive(data: bytes | bytearray) -> None:
+        if data != NODE_PING:
+            link.heard = True
+        receive_data(data)
+
+    protocol.receive_data = receive  # type: ignore[method-assign]
+
+
+def fragments(text: str) -> Iterator[str]:
+    """Splits a message."""
+    return (text[at : at + FRAGMENT_CHARS] for at in range(0, len(text), FRAGMENT_CHARS))
 
 
 def failures() -> tuple[type[Exception], ...]:

@@ -141,9 +141,14 @@ async def write(socket: "ClientConnection", outbox: asyncio.Queue[str | None]) -
     """Sends messages in a separate task, so that a cancelled caller cannot leave a numbered call unsent."""
     from websockets.exceptions import ConnectionClosed
 
+    async def with_pings(text: str) -> AsyncIterator[str]:
+        for fragment in _sockets.fragments(text):
+            yield fragment
+            await socket.ping()
+
     with suppress(ConnectionClosed):
         while (text := await outbox.get()) is not None:
-            await socket.send(text)
+            await socket.send(text if len(text) <= _sockets.FRAGMENT_CHARS else with_pings(text))
     await socket.close()
 
 
@@ -191,6 +196,7 @@ async def open_socket(
     token = (await run(steps, send)).token
     outbox: asyncio.Queue[str | None] = asyncio.Queue()
     link = Link(sockets[-1].subprotocol, token, outbox.put_nowait)
+    _sockets.watch(sockets[-1].protocol, link)
     conversation.attach(link)
     return sockets[-1], link, outbox
 

@@ -1,5 +1,6 @@
 """Sessions for the synchronous client."""
 
+import selectors
 import ssl
 import threading
 import time
@@ -118,6 +119,7 @@ class Session:
         outbox: SimpleQueue[str | None] = SimpleQueue()
         threading.Thread(target=write, args=[socket, outbox], name="zraft session writer", daemon=True).start()
         link = Link(socket.subprotocol, token, outbox.put)
+        _sockets.watch(socket.protocol, link)
         self._conversation.attach(link)
         return socket, link
 
@@ -159,10 +161,28 @@ def write(socket: "ClientConnection", outbox: SimpleQueue[str | None]) -> None:
     """Sends messages in a separate thread, so that a slow link blocks neither callers nor the reader."""
     from websockets.exceptions import ConnectionClosed
 
+    def with_pings(text: str) -> Iterator[str]:
+        for fragment in _sockets.fragments(text):
+            yield fragment
+            wait_for_room(socket)
+            socket.ping()
+
     with suppress(ConnectionClosed):
         while (text := outbox.get()) is not None:
-            socket.send(text)
+            wait_for_room(socket)
+            socket.send(text if len(text) <= _sockets.FRAGMENT_CHARS else with_pings(text))
     socket.close()
+
+
+def wait_for_room(socket: "ClientConnection") -> None:
+    """Waits until the socket is writable or closed. websockets receives nothing while a write is blocked."""
+    # Unlike `select`, `poll` takes any descriptor. Windows has only the former, but without that limit.
+    new_selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
+    with suppress(OSError, ValueError), new_selector() as selector:
+        selector.register(socket.socket, selectors.EVENT_WRITE)
+        # Closing a socket does not always end the wait.
+        while not selector.select(timeout=1) and socket.socket.fileno() >= 0:
+            pass
 
 
 class SessionLiveQuery(LiveQuery[Any]):

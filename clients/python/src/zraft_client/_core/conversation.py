@@ -164,7 +164,7 @@ class Conversation(Generic[F]):
 
     def tick(self, link: Link) -> Loss | None:
         """Must be called every `limits.tick_s`. Returns a `Loss` if the socket must be abandoned."""
-        link.quiet_ticks += 1
+        link.count_tick()
         with self._lock:
             is_ready = self._is_ready
             if link.quiet_ticks * self.limits.tick_s > self._max_silence_s():
@@ -220,7 +220,7 @@ class Conversation(Generic[F]):
         return [*self._calls.unanswered(), *self._queries.values(), *live]
 
     def _max_silence_s(self) -> float:
-        """Returns the silence timeout. Each loss doubles it, since a large message can delay pongs on a slow link."""
+        """Returns the silence timeout. Each loss doubles it, since a link can be too slow to show progress in time."""
         if not self._is_ready and self.ended is None:
             return self.dialer.max_silence_s()
         return self.limits.silence_s * (1 << max((request.losses for request in self._waiting()), default=0))

@@ -13,7 +13,7 @@ class Limits:
     tick_s: float = 1.0
     """How often a session checks its socket and its token."""
     silence_s: float = 5.0
-    """How long a session waits for any message from its node, despite pings."""
+    """How long a session waits for any sign of progress from its node, despite pings."""
     connect_s: float = 3.0
     """How long a node may take to accept a socket, in the first round of attempts."""
     first_pause_s: float = 0.05

@@ -13,7 +13,7 @@ PROTOCOLS = "zraft.2", "zraft"
 """The WebSocket subprotocols of versions 2 and 1."""
 
 QUIET_TICKS = 2
-"""A node is pinged after this many ticks without a message."""
+"""A node is pinged after this many ticks without progress."""
 
 RENEWAL = "token"
 """The `id` of a message that renews the token."""
@@ -29,7 +29,7 @@ class Loss:
 
 
 class Link:
-    """An open socket. Only the thread that reads from the socket modifies this object."""
+    """An open socket. Except for `heard`, only the thread that reads its messages modifies this object."""
 
     def __init__(self, protocol: str | None, token: str | None, send: Callable[[str | None], None]) -> None:
         """`token` authenticated the socket. `send` queues a message; passing None closes the socket and the session.
@@ -40,11 +40,19 @@ class Link:
         self.send = send
         self.quiet_ticks = 0
         """Counts ticks instead of time, because a suspended process had no chance to hear from the node."""
+        self.heard = False
+        """Whether part of a message, or a pong, has arrived since the last tick."""
         self._token = token
         self._offered: str | None = None
         """The token that the node has yet to accept."""
         self._renew_at: float | None = None
         """A Unix time in seconds, or None until the next tick schedules the renewal."""
+
+    def count_tick(self) -> None:
+        """Updates `quiet_ticks`."""
+        if self.heard:
+            self.heard, self.quiet_ticks = False, 0
+        self.quiet_ticks += 1
 
     def keep_alive(self, tokens: Token, unix_time: float) -> None:
         """Pings a quiet node, and renews the token before it expires. `tokens` may block."""
