@@ -3,6 +3,7 @@
 import socket
 import ssl
 import time
+from collections.abc import AsyncIterator, Iterator
 from contextlib import suppress
 from typing import Any, TypedDict
 
@@ -17,16 +18,19 @@ CONNECT_TIMEOUT_S = 3.0
 NODE_GRACE_S = 0.5
 """Extra time for the node's own timeout error to arrive, which is more informative than the client's."""
 
+PART_BYTES = 16 << 10
+"""A larger request body is written in parts, since the timeout for silence applies to each write."""
+
 LIMITS = httpx.Limits(max_connections=1_000, max_keepalive_connections=50)
 """Each live query and each stream of events uses a separate connection."""
 
 
 class Options(TypedDict):
-    """The httpx options of both clients."""
+    """The options of both clients' transports."""
 
     verify: ssl.SSLContext
     limits: httpx.Limits
-    trust_env: bool
+    socket_options: list[tuple[int, int, int]]
 
 
 def default_tls(*, is_used: bool) -> ssl.SSLContext:
@@ -40,16 +44,36 @@ def default_tls(*, is_used: bool) -> ssl.SSLContext:
 
 
 def options(tls: ssl.SSLContext) -> Options:
+    """Limits the unsent bytes of a socket, so that the wait for the response begins only when the request has left."""
+    try:
+        unsent = socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, PART_BYTES
+        with socket.socket() as probe:
+            probe.setsockopt(*unsent)
+    except (AttributeError, OSError):
+        # The platform lacks this option.
+        return {"verify": tls, "limits": LIMITS, "socket_options": []}
+    return {"verify": tls, "limits": LIMITS, "socket_options": [unsent]}
+
+
+def new_client(tls: ssl.SSLContext) -> httpx.Client:
     """Ignores the environment, because proxies would buffer events and a `.netrc` would replace the token."""
-    return {"verify": tls, "limits": LIMITS, "trust_env": False}
+    return httpx.Client(transport=httpx.HTTPTransport(**options(tls)), trust_env=False)
+
+
+def new_async_client(tls: ssl.SSLContext) -> httpx.AsyncClient:
+    """Like `new_client`, for `asyncio`."""
+    return httpx.AsyncClient(transport=httpx.AsyncHTTPTransport(**options(tls)), trust_env=False)
 
 
 def build(http: httpx.Client | httpx.AsyncClient, request: Request) -> httpx.Request:
     """Converts a request for httpx."""
     timeout = httpx.Timeout(request.timeout_s + NODE_GRACE_S, connect=min(request.timeout_s, CONNECT_TIMEOUT_S))
-    return http.build_request(
+    built = http.build_request(
         request.method, request.url, headers=dict(request.headers), content=request.body, timeout=timeout
     )
+    if request.body is not None and len(request.body) > PART_BYTES:
+        built.stream = Upload(request.body, request.left_s, built.extensions["timeout"])
+    return built
 
 
 def wants_stream(request: Request) -> bool:
@@ -98,11 +122,32 @@ class TooLargeError(httpx.ReadError):
     """The response exceeds this client's size limit."""
 
 
+class Upload(httpx.SyncByteStream, httpx.AsyncByteStream):
+    """Yields a request body in parts, enforcing a deadline."""
+
+    def __init__(self, body: bytes, left_s: float, timeouts: dict[str, float]) -> None:
+        self._body = body
+        self._deadline = time.monotonic() + left_s + NODE_GRACE_S
+        self._timeouts = timeouts
+
+    def __iter__(self) -> Iterator[bytes]:
+        for at in range(0, len(self._body), PART_BYTES):
+            if (left_s := self._deadline - time.monotonic()) <= 0:
+                raise httpx.WriteTimeout("the request could not be sent in time")
+            # The wait for the response must also end by the deadline.
+            self._timeouts["read"] = min(self._timeouts["read"], left_s)
+            yield self._body[at : at + PART_BYTES]
+
+    async def __aiter__(self) -> AsyncIterator[bytes]:
+        for part in self:
+            yield part
+
+
 class Body:
     """Collects a response body, enforcing a size limit and a deadline."""
 
     def __init__(self, request: Request) -> None:
-        self._deadline = time.monotonic() + request.timeout_s + NODE_GRACE_S
+        self._deadline = time.monotonic() + request.left_s + NODE_GRACE_S
         self._parts: list[bytes] = []
         self._size = 0
 

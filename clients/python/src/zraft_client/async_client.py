@@ -43,7 +43,7 @@ class AsyncClient:
         """`nodes` are the HTTP URLs of the nodes. `timeout` limits a request including all retries, in seconds."""
         self._core = Core(nodes, token, timeout)
         self._tls = tls or _http.default_tls(is_used=self._core.nodes.uses_tls)
-        self._http = httpx.AsyncClient(**_http.options(self._tls))
+        self._http = _http.new_async_client(self._tls)
 
     async def call(
         self,

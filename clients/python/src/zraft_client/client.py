@@ -44,7 +44,7 @@ class Client:
         """`nodes` are the HTTP URLs of the nodes. `timeout` limits a request including all retries, in seconds."""
         self._core = Core(nodes, token, timeout)
         self._tls = tls or _http.default_tls(is_used=self._core.nodes.uses_tls)
-        self._http = httpx.Client(**_http.options(self._tls))
+        self._http = _http.new_client(self._tls)
 
     def call(
         self,

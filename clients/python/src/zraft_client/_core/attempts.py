@@ -139,7 +139,7 @@ class Attempts:
             headers["authorization"] = f"Bearer {token}"
         if self._spec.request_id is not None:
             headers["idempotency-key"] = self._spec.request_id
-        return Request(self._spec.method, node + self._spec.path, headers, self._spec.body, timeout_s)
+        return Request(self._spec.method, node + self._spec.path, headers, self._spec.body, timeout_s, left_s)
 
     def _record_failure(self, node: str, outcome: Outcome) -> None:
         """Records a failed attempt. Raises its error if a retry cannot succeed."""

@@ -14,6 +14,9 @@ class Request:
     headers: Mapping[str, str]
     body: bytes | None
     timeout_s: float
+    """How long the node may be silent."""
+    left_s: float
+    """The time until the caller's deadline. Only that ends a transfer that advances."""
 
 
 @dataclass(frozen=True)
