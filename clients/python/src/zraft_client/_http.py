@@ -3,12 +3,13 @@
 import socket
 import ssl
 import time
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import suppress
-from typing import Any, TypedDict
+from typing import Any, Generic, TypedDict, TypeVar
 
 import httpx
 
+from zraft_client._core.owner import Owner
 from zraft_client._core.requests import MAX_ANSWER_BYTES
 from zraft_client._core.steps import Answer, Lost, Outcome, Request
 
@@ -23,6 +24,27 @@ PART_BYTES = 16 << 10
 
 LIMITS = httpx.Limits(max_connections=1_000, max_keepalive_connections=50)
 """Each live query and each stream of events uses a separate connection."""
+
+C = TypeVar("C", httpx.Client, httpx.AsyncClient)
+
+
+class Pool(Generic[C]):
+    """Holds an httpx client, and replaces it for a new owner.
+
+    The connections of an event loop do not work on another, and processes that share one read each other's responses.
+    """
+
+    def __init__(self, new: Callable[[ssl.SSLContext], C], tls: ssl.SSLContext) -> None:
+        self._new: Callable[[], C] = lambda: new(tls)
+        self._current: tuple[Owner, C] = Owner(), self._new()
+
+    def get(self, owner: Owner) -> C:
+        """Returns the client for an owner. Once closed, it stays closed for all."""
+        previous, client = self._current
+        if owner != previous and not client.is_closed:
+            client = self._new()
+            self._current = owner, client
+        return client
 
 
 class Options(TypedDict):

@@ -11,6 +11,7 @@ import httpx
 from zraft_client import _http
 from zraft_client._core.conversation import DEFAULT_RESUME_TIMEOUT_S, Conversation
 from zraft_client._core.following import QueryFollowing
+from zraft_client._core.owner import Owner
 from zraft_client._core.requests import DEFAULT_TIMEOUT_S, Core, decode
 from zraft_client._core.steps import Answer, Outcome, Request, Steps, T, Wait
 from zraft_client._core.streams import StreamFollowing
@@ -43,7 +44,7 @@ class AsyncClient:
         """`nodes` are the HTTP URLs of the nodes. `timeout` limits a request including all retries, in seconds."""
         self._core = Core(nodes, token, timeout)
         self._tls = tls or _http.default_tls(is_used=self._core.nodes.uses_tls)
-        self._http = _http.new_async_client(self._tls)
+        self._pool = _http.Pool(_http.new_async_client, self._tls)
 
     async def call(
         self,
@@ -144,6 +145,10 @@ class AsyncClient:
 
     async def __aexit__(self, *_: object) -> None:
         await self.close()
+
+    @property
+    def _http(self) -> httpx.AsyncClient:
+        return self._pool.get(Owner(asyncio.get_running_loop()))
 
     async def _run(self, steps: Steps[T]) -> T:
         return await run(steps, self._exchange)

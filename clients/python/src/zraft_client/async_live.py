@@ -10,6 +10,7 @@ import httpx
 
 from zraft_client._core.following import Following
 from zraft_client._core.mailbox import Inbox, Update
+from zraft_client._core.owner import Owner
 from zraft_client._core.steps import Answer, Steps
 
 T = TypeVar("T")
@@ -49,11 +50,13 @@ class AsyncHttpLiveQuery(AsyncLiveQuery[T]):
         while not self._is_closed:
             if self._reader is None:
                 inbox.reopen()
+                self._following.owner = Owner(asyncio.get_running_loop())
                 self._reader = asyncio.create_task(read(self._following, self._open_stream), name="zraft live query")
             if isinstance(taken := inbox.take(), Update):
                 answer: T = taken.unwrap()
                 return answer
             if taken is not None and not self._reader.done():
+                self._following.check_owner()
                 await asyncio.wait([taken, self._reader], return_when=asyncio.FIRST_COMPLETED)
                 continue
             reader, self._reader = self._reader, None
@@ -64,7 +67,7 @@ class AsyncHttpLiveQuery(AsyncLiveQuery[T]):
 
     async def close(self) -> None:
         self._is_closed = True
-        if self._reader is not None and self._reader.cancel():
+        if self._reader is not None and self._following.owner.absence() is None and self._reader.cancel():
             await asyncio.wait([self._reader])
 
     def __del__(self) -> None:

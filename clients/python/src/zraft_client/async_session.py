@@ -12,6 +12,7 @@ from zraft_client._core.calls import Pending
 from zraft_client._core.conversation import MAX_UNANSWERED, Conversation
 from zraft_client._core.link import Link, Loss
 from zraft_client._core.mailbox import Mailbox
+from zraft_client._core.owner import Owner
 from zraft_client._core.requests import checked
 from zraft_client._core.steps import Answer, Outcome, Request, Steps
 from zraft_client._core.values import Arguments
@@ -41,6 +42,7 @@ class AsyncSession:
         first: Opened,
         timeout_s: float,
     ) -> None:
+        conversation.owner = Owner(asyncio.get_running_loop())
         self._conversation = conversation
         self._open = open_socket
         self._timeout_s = timeout_s
@@ -79,6 +81,8 @@ class AsyncSession:
 
     async def close(self) -> None:
         """Ends the session and deletes its ephemeral data. If disconnected, the data expires later instead."""
+        if self._conversation.owner.absence() is not None:
+            return
         if not self._conversation.end("it was closed"):
             self._task.cancel()
         await asyncio.wait([self._task])
@@ -87,6 +91,7 @@ class AsyncSession:
         self, kind: Literal["call", "query"], function: str, args: Arguments, timeout: float | None, **options: bool
     ) -> tuple[Any, int]:
         timeout = self._timeout_s if timeout is None else checked(timeout)
+        self._conversation.check_owner()
         async with self._slots:
             request = self._conversation.submit(kind, function, args, **options)
             try:
@@ -161,6 +166,7 @@ class AsyncSessionLiveQuery(AsyncLiveQuery[Any]):
         self._has_begun = False
 
     async def __anext__(self) -> Any:
+        self._conversation.check_owner()
         if not self._has_begun:
             self._conversation.begin_live(self._live)
             self._has_begun = True

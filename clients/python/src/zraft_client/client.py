@@ -12,6 +12,7 @@ import httpx
 from zraft_client import _http
 from zraft_client._core.conversation import DEFAULT_RESUME_TIMEOUT_S, Conversation
 from zraft_client._core.following import QueryFollowing
+from zraft_client._core.owner import Owner
 from zraft_client._core.requests import DEFAULT_TIMEOUT_S, Core, decode
 from zraft_client._core.steps import Answer, Outcome, Request, Steps, T, Wait
 from zraft_client._core.streams import StreamFollowing
@@ -44,7 +45,7 @@ class Client:
         """`nodes` are the HTTP URLs of the nodes. `timeout` limits a request including all retries, in seconds."""
         self._core = Core(nodes, token, timeout)
         self._tls = tls or _http.default_tls(is_used=self._core.nodes.uses_tls)
-        self._http = _http.new_client(self._tls)
+        self._pool = _http.Pool(_http.new_client, self._tls)
 
     def call(
         self,
@@ -142,6 +143,10 @@ class Client:
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+    @property
+    def _http(self) -> httpx.Client:
+        return self._pool.get(Owner())
 
     def _run(self, steps: Steps[T]) -> T:
         return run(steps, self._exchange)

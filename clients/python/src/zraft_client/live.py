@@ -13,6 +13,7 @@ import httpx
 from zraft_client import _http
 from zraft_client._core.following import Following
 from zraft_client._core.mailbox import Inbox, Update
+from zraft_client._core.owner import Owner
 from zraft_client._core.steps import Answer, Steps
 
 T = TypeVar("T")
@@ -51,8 +52,10 @@ class HttpLiveQuery(LiveQuery[T]):
     def __next__(self) -> T:
         while not self._is_closed:
             if self._reader is None:
+                self._following.owner = Owner()
                 self._reader = Reader(self._following, self._open_stream(self._following.open()))
-            elif (update := take(self._following.inbox)) is None:
+            self._following.check_owner()
+            if (update := take(self._following.inbox)) is None:
                 self._reader = None
             else:
                 answer: T = update.unwrap()
@@ -63,7 +66,8 @@ class HttpLiveQuery(LiveQuery[T]):
 
     def close(self) -> None:
         self._is_closed = True
-        if (reader := self._reader) is not None:
+        # In a forked process, this would also shut down the parent's connection.
+        if (reader := self._reader) is not None and self._following.owner.absence() is None:
             reader.stop()
 
     def __del__(self) -> None:

@@ -87,6 +87,7 @@ class Session:
         self, kind: Literal["call", "query"], function: str, args: Arguments, timeout: float | None, **options: bool
     ) -> tuple[Any, int]:
         timeout = self._timeout_s if timeout is None else checked(timeout)
+        self._conversation.check_owner()
         with self._slots:
             request = self._conversation.submit(kind, function, args, **options)
             try:
@@ -193,6 +194,7 @@ class SessionLiveQuery(LiveQuery[Any]):
         self._live = live
 
     def __next__(self) -> Any:
+        self._conversation.check_owner()
         if (update := take(self._live.target)) is None:
             raise StopIteration
         return update.unwrap()

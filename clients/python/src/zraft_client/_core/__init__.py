@@ -12,5 +12,6 @@
 - `mailbox`: the latest result of a live query, and the unread messages of a stream
 - `conversation`: the protocol state of a session
 - `calls`: the sequence numbers of a session's calls
+- `owner`: the process and the event loop that a connection belongs to
 - `link`, `dialer`: the current socket of a session, and reconnection
 """

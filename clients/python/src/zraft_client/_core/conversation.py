@@ -10,6 +10,7 @@ from zraft_client._core.calls import Calls, Pending
 from zraft_client._core.dialer import Dialer
 from zraft_client._core.link import RENEWAL, Link, Loss
 from zraft_client._core.mailbox import F, Mailbox, Update
+from zraft_client._core.owner import Owner
 from zraft_client._core.requests import Core, checked
 from zraft_client._core.values import MAX_ARGUMENTS_BYTES, Arguments, check_arguments, encode_value, too_large
 from zraft_client.errors import Applied, SessionEndedError, UnavailableError, ZraftError
@@ -66,6 +67,7 @@ class Conversation(Generic[F]):
     ) -> None:
         self.dialer = Dialer(core, cluster, checked(resume_timeout_s), is_backend=is_backend)
         self.limits = core.limits
+        self.owner = Owner()
         self.observer: Observer | None = None
         self.session_id: int | None = None
         self.timeout_s = 0.0
@@ -84,6 +86,11 @@ class Conversation(Generic[F]):
         self._link: Link | None = None
         self._is_ready = False
         """Whether the connected node is serving the session. Until then, only the resume message is sent."""
+
+    def check_owner(self) -> None:
+        """Raises an error if nothing serves the socket here, so that no answer could ever arrive."""
+        if (absence := self.owner.absence()) is not None:
+            raise SessionEndedError(f"the session cannot be used: {absence}")
 
     def submit(self, kind: Literal["call", "query"], function: str, args: Arguments, **options: bool) -> Pending[F]:
         """Sends a call or a query, now or on the next socket."""

@@ -8,6 +8,7 @@ from typing import ClassVar, Generic
 from zraft_client._core.attempts import error_of_problem
 from zraft_client._core.events import Event, EventReader
 from zraft_client._core.mailbox import F, Inbox, Mailbox, Update
+from zraft_client._core.owner import Owner
 from zraft_client._core.requests import MAX_ANSWER_BYTES, Core
 from zraft_client._core.steps import Answer, Steps
 from zraft_client._core.values import Arguments
@@ -28,6 +29,8 @@ class Following(ABC, Generic[F]):
 
     def __init__(self, core: Core, inbox: Inbox[F], timeout_s: float | None) -> None:
         self.inbox = inbox
+        self.owner = Owner()
+        """The owner of the latest stream."""
         self._core = core
         self._timeout_s = core.timeout_s if timeout_s is None else timeout_s
         self._events = EventReader(MAX_ANSWER_BYTES)
@@ -38,6 +41,11 @@ class Following(ABC, Generic[F]):
         self._final: ZraftError | None = None
         self._refusal: tuple[ZraftError, float] | None = None
         """A transient error that streams have been returning instead of results, and when it first occurred."""
+
+    def check_owner(self) -> None:
+        """Raises an error if nothing reads the stream here, so that no update could ever arrive."""
+        if (absence := self.owner.absence()) is not None:
+            raise ZraftError(f"the iterator cannot be used: {absence}")
 
     def open(self) -> Steps[Answer]:
         """Opens the next stream. Raises `ZraftError` on timeout, or if a node refuses."""

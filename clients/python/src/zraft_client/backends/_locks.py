@@ -80,7 +80,7 @@ class Locker(Generic[F]):
         self._lease.lose(holding)
         released = self._send_release(holding.name)
         self._pass_turn(holding.name, turn)
-        if released is not None:
+        if released is not None and self.conversation.owner.absence() is None:
             yield released, self._timeout_s
 
     def is_lost(self, holding: Holding[F]) -> bool:
@@ -128,6 +128,7 @@ class Locker(Generic[F]):
                     wake(*turns)
 
     def _acquire(self, command: str, name: str, timeout_s: float) -> Waits[F, Holding[F] | None]:
+        self.conversation.check_owner()
         deadline = self._now() + timeout_s
 
         def until(future: F) -> Waits[F, Any]:
