@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { test } from "node:test";
 import { setImmediate } from "node:timers/promises";
 
-import { Lease } from "../dist/backends/lease.js";
+import { instant, Lease } from "../dist/backends/lease.js";
 import { Zraft } from "../dist/index.js";
 import { startNode } from "./mock.js";
 
@@ -36,6 +36,7 @@ test("an option or a value that is missing or misplaced is refused", async () =>
 test("a lease lasts half the session's timeout from when its last confirmation was sent", async (t) => {
   let now = 0;
   t.mock.method(performance, "now", () => now);
+  t.mock.method(Date, "now", () => now);
   const answers = new EventTarget();
   const asked = new EventTarget();
   const controller = new AbortController();
@@ -44,7 +45,7 @@ test("a lease lasts half the session's timeout from when its last confirmation w
     return once(answers, "answer").then(() => true);
   };
   const lease = new Lease();
-  lease.extend(0, 100);
+  lease.extend(instant(), 100);
   lease.add({ controller, confirm });
   t.after(() => lease.lose("the test has ended"));
 
@@ -61,4 +62,19 @@ test("a lease lasts half the session's timeout from when its last confirmation w
     lease.check();
     assert.equal(controller.signal.aborted, isLost);
   }
+});
+
+test("a lease expires while the machine sleeps", async (t) => {
+  t.mock.timers.enable({ apis: ["setInterval", "setTimeout"] });
+  t.mock.method(performance, "now", () => 0);
+  let unixMs = 0;
+  t.mock.method(Date, "now", () => unixMs);
+  const controller = new AbortController();
+  const lease = new Lease();
+  lease.extend(instant(), 10_000);
+  lease.add({ controller, confirm: async () => true });
+
+  unixMs = 60_000;
+  t.mock.timers.tick(1_000);
+  assert.equal(controller.signal.aborted, true);
 });

@@ -9,6 +9,17 @@ const VALID_SHARE = 1 / 2;
 /** The number of confirmations that are requested while one is valid. */
 const CONFIRMATIONS = 5;
 
+/** A point in time on two clocks. The monotonic one can stop while the machine sleeps, and the other can be set back. */
+export interface Instant {
+  readonly monotonicMs: number;
+  readonly unixMs: number;
+}
+
+/** Returns the current time. */
+export function instant(): Instant {
+  return { monotonicMs: performance.now(), unixMs: Date.now() };
+}
+
 /** A lock that the program believes it holds. */
 export interface Holding {
   /** Aborted when the lock is lost or released. */
@@ -24,7 +35,7 @@ export interface Holding {
 export class Lease {
   readonly #holdings = new Set<Holding>();
   #durationMs = 0;
-  #confirmedAt = Number.NEGATIVE_INFINITY;
+  #confirmedAt: Instant = { monotonicMs: Number.NEGATIVE_INFINITY, unixMs: Number.NEGATIVE_INFINITY };
   #isConfirming = false;
   #timer: ReturnType<typeof setInterval> | undefined;
   #expiry: ReturnType<typeof setTimeout> | undefined;
@@ -35,13 +46,14 @@ export class Lease {
   }
 
   get #leftMs(): number {
-    return this.#confirmedAt + this.#durationMs - performance.now();
+    const { monotonicMs, unixMs } = this.#confirmedAt;
+    return this.#durationMs - Math.max(performance.now() - monotonicMs, Date.now() - unixMs);
   }
 
   /** Records that a request sent at `sentAt` has found the session alive. */
-  extend(sentAt: number, sessionTimeoutMs: number): void {
+  extend(sentAt: Instant, sessionTimeoutMs: number): void {
     this.#durationMs = sessionTimeoutMs * VALID_SHARE;
-    this.#confirmedAt = Math.max(this.#confirmedAt, sentAt);
+    this.#confirmed(sentAt);
   }
 
   add(holding: Holding): void {
@@ -72,15 +84,21 @@ export class Lease {
     else if (this.#holdings.size > 0) this.#expiry = setTimeout(() => this.check(), this.#leftMs);
   }
 
+  #confirmed(sentAt: Instant): void {
+    if (sentAt.monotonicMs >= this.#confirmedAt.monotonicMs) this.#confirmedAt = sentAt;
+  }
+
   async #confirm(): Promise<void> {
+    // The timer for the expiry does not count the time that the machine has slept.
+    this.check();
     const [oldest] = this.#holdings;
     if (oldest === undefined || this.#isConfirming) return;
-    const sentAt = performance.now();
+    const sentAt = instant();
     this.#isConfirming = true;
     // After an error, the next attempt might still be in time.
     const isHeld = await oldest.confirm().catch(() => undefined);
     this.#isConfirming = false;
-    if (isHeld) this.#confirmedAt = Math.max(this.#confirmedAt, sentAt);
+    if (isHeld) this.#confirmed(sentAt);
     else if (isHeld === false && this.#holdings.has(oldest)) this.lose("the session has expired");
   }
 }

@@ -2,7 +2,7 @@ import { ZraftError } from "../error.js";
 import type { SessionEvent, SessionOptions, SessionState } from "../session.js";
 import { untilAborted, within } from "../time.js";
 import { type Backend, type BackendSession, decoded, type Written } from "./backend.js";
-import { Lease } from "./lease.js";
+import { type Instant, instant, Lease } from "./lease.js";
 
 /** Options for acquiring a lock. If either one stops the wait, the session leaves the lock's queue. */
 export interface AcquireOptions {
@@ -88,7 +88,7 @@ export class Locks {
           await untilAborted(reached, signal);
           signal.throwIfAborted();
           isQueued = true;
-          const askedAt = performance.now();
+          const askedAt = instant();
           const asked = this.#session.write({ [command]: name }, { ephemeral: true });
           asked.catch((error: ZraftError) => {
             isQueued = error.applied === "maybe";
@@ -128,7 +128,7 @@ export class Locks {
   async #grant(
     name: string,
     asked: Promise<Written<unknown>>,
-    askedAt: number,
+    askedAt: Instant,
     signal: AbortSignal,
   ): Promise<number | undefined> {
     let sentAt = askedAt;
@@ -147,7 +147,7 @@ export class Locks {
 
       // The grant might be old, for example if this process was paused.
       signal.throwIfAborted();
-      sentAt = performance.now();
+      sentAt = instant();
       place = placeOf(await this.#session.query(this.#placeQuery(name)));
     }
   }
