@@ -2,7 +2,7 @@ import { describe, ZraftError } from "./error.js";
 import type { Limits } from "./limits.js";
 import { backoffMs, type Node, type Nodes } from "./nodes.js";
 import { headersOf, Refusal, send } from "./requests.js";
-import { abandon, PROTOCOLS, Socket } from "./socket.js";
+import { abandon, type Connection, type NodeWebSocket, PROTOCOLS, Socket } from "./socket.js";
 import { sleep, untilAborted, within } from "./time.js";
 import { type Token, tokenOf } from "./token.js";
 
@@ -133,10 +133,16 @@ export class Dialer {
     const { token: tokens, limits, WebSocket } = this.#access;
     const protocols = token === undefined ? [...PROTOCOLS] : [...PROTOCOLS, `bearer.${token}`];
     const socket = new WebSocket(`${node.url.replace(/^http/, "ws")}${this.#path}/session`, protocols) as WebSocket;
+    let connection: Connection | undefined;
+    (socket as unknown as Partial<NodeWebSocket>).on?.("upgrade", (response) => {
+      connection = response.socket;
+    });
     if (await opened(socket, signal)) {
       this.#nodes.worked(node);
       this.#openedAt = performance.now();
-      return new Socket(socket, node.url, limits, tokens, token);
+      const open = new Socket(socket, node.url, limits, tokens, token);
+      if (connection !== undefined) open.watch(connection);
+      return open;
     }
     abandon(socket);
     signal.throwIfAborted();

@@ -2,7 +2,7 @@
 export interface Limits {
   /** How often a session checks its socket and its token. */
   tickMs: number;
-  /** How long a session waits for any message from its node, despite pings. */
+  /** How long a session waits for any sign of progress from its node, despite pings. */
   silenceMs: number;
   /** How long a node may take to accept a socket, in the first round of attempts. */
   connectMs: number;

@@ -223,7 +223,7 @@ export class Session {
     else this.#resume();
   }
 
-  /** Returns the silence timeout. Each loss doubles it, since a large message can delay pongs on a slow link. */
+  /** Returns the silence timeout. Each loss doubles it, since browsers do not show a message that is arriving. */
   #maxSilenceMs(): number {
     const { silenceMs } = this.#limits;
     if (!this.#isReady) return this.#dialer.isOverdue ? 0 : this.#dialer.limitMs(silenceMs);

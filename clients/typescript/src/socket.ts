@@ -20,8 +20,11 @@ const FINAL = new Map([
   [1009, "a message was too large for the node"],
 ]);
 
-/** A node is pinged after this many ticks without a message. */
+/** A node is pinged after this many ticks without progress. */
 const QUIET_TICKS = 2;
+
+/** A longer message is sent in fragments, with pings between them. The pongs show that the node is receiving it. */
+const FRAGMENT_BYTES = 16 << 10;
 
 /** The `id` of a message that renews the token. */
 const RENEWAL = "token";
@@ -54,6 +57,18 @@ export interface Owner {
   maxSilenceMs(): number;
 }
 
+/** The connection below a socket. Only the `ws` package reveals it. */
+export interface Connection {
+  on(event: "data", listener: (part: Uint8Array) => void): void;
+}
+
+/** What the `ws` package adds to the standard. */
+export interface NodeWebSocket {
+  on(event: "upgrade", listener: (response: { socket: Connection }) => void): void;
+  send(fragment: Uint8Array, options: { binary: false; fin: boolean }): void;
+  ping(): void;
+}
+
 /** An open socket to a node. It sends pings, detects an unresponsive node, and renews the token. */
 export class Socket {
   readonly version: 1 | 2;
@@ -67,6 +82,9 @@ export class Socket {
   #offered: string | undefined;
   #renewAt = Number.POSITIVE_INFINITY;
   #quietTicks = 0;
+  /** The size of the send buffer at the last tick. */
+  #lastUnsentBytes = 0;
+  #canFragment = false;
   #timer: ReturnType<typeof setInterval> | undefined;
   /** `undefined` once the socket has ended. */
   #resolveLost: ((loss: Loss) => void) | undefined;
@@ -94,6 +112,16 @@ export class Socket {
     return this.#socket.bufferedAmount;
   }
 
+  /** Counts arriving bytes as progress. The standard shows only whole messages. */
+  watch(connection: Connection): void {
+    this.#canFragment = true;
+    connection.on("data", (part) => {
+      // A node sends its empty ping frames even if it does not read.
+      const isPing = part.length === 2 && part[0] === 0x89;
+      if (!isPing) this.#quietTicks = 0;
+    });
+  }
+
   /** Starts passing messages to the owner. */
   start(owner: Owner): void {
     if (this.#resolveLost === undefined) return;
@@ -102,7 +130,10 @@ export class Socket {
   }
 
   send(text: string): void {
-    if (this.#resolveLost !== undefined) this.#socket.send(text);
+    if (this.#resolveLost === undefined) return;
+    if (this.#canFragment && text.length > FRAGMENT_BYTES)
+      sendFragments(this.#socket as unknown as NodeWebSocket, text);
+    else this.#socket.send(text);
   }
 
   /** Closes the socket. A `final` loss also ends the session on the node. */
@@ -137,7 +168,10 @@ export class Socket {
 
   /** Counts ticks instead of time, because a suspended process had no chance to hear from the node. */
   #tick(owner: Owner): void {
-    this.#quietTicks += 1;
+    // A small message also leaves the buffer if the node is dead.
+    const isDraining = this.#lastUnsentBytes > FRAGMENT_BYTES && this.unsentBytes < this.#lastUnsentBytes;
+    this.#lastUnsentBytes = this.unsentBytes;
+    this.#quietTicks = isDraining ? 1 : this.#quietTicks + 1;
     if (this.#quietTicks * this.#limits.tickMs > owner.maxSilenceMs()) {
       // A node that loses power does not close the connection.
       this.close({ kind: "broken", reason: `${this.#url} does not answer` });
@@ -162,6 +196,15 @@ export class Socket {
     this.#offered = await tokenOf(this.#tokens).catch(() => undefined);
     if (this.#offered === undefined || this.#offered === this.#token) this.#planRenewal();
     else this.send(JSON.stringify({ id: RENEWAL, token: this.#offered }));
+  }
+}
+
+function sendFragments(socket: NodeWebSocket, text: string): void {
+  const bytes = new TextEncoder().encode(text);
+  for (let at = 0; at < bytes.length; at += FRAGMENT_BYTES) {
+    const end = at + FRAGMENT_BYTES;
+    socket.send(bytes.subarray(at, end), { binary: false, fin: end >= bytes.length });
+    socket.ping();
   }
 }
 
