@@ -9,7 +9,7 @@ import { byteLength, MAX_ARGUMENTS_BYTES, toJson, tooLarge } from "./json.js";
 import { LIMITS, type Limits } from "./limits.js";
 import { follow, readStreams, type Source } from "./live.js";
 import { Nodes } from "./nodes.js";
-import { type Request, request } from "./requests.js";
+import { type Read, type Request, request } from "./requests.js";
 import { Session, type SessionOptions } from "./session.js";
 import { SharedSockets } from "./shared.js";
 import { EventStream, type EventStreamOptions } from "./streams.js";
@@ -103,12 +103,12 @@ export class Zraft {
    * retries on other nodes until the timeout.
    */
   async call<T = unknown>(cluster: string, name: string, args: object = [], options: CallOptions = {}): Promise<T> {
-    return this.#command(post(path(cluster, "call", name), args), (response) => response.json(), options);
+    return this.#command(post(path(cluster, "call", name), args), readJson<T>, options);
   }
 
   /** Calls a function as a read-only query. It observes every command that was acknowledged before it. */
   async query<T = unknown>(cluster: string, name: string, args: object = [], options: QueryOptions = {}): Promise<T> {
-    return this.#request(post(path(cluster, "query", name), args), (response) => response.json(), options);
+    return this.#request(post(path(cluster, "query", name), args), readJson<T>, options);
   }
 
   /**
@@ -187,10 +187,7 @@ export class Zraft {
 
   #transport(cluster: string): Transport {
     const headers = { "content-type": "application/octet-stream" };
-    const read = async (response: Response) => ({
-      reply: new Uint8Array(await response.arrayBuffer()),
-      index: Number(response.headers.get("zraft-index")),
-    });
+    const read = (reply: Uint8Array, headers: Headers) => ({ reply, index: Number(headers.get("zraft-index")) });
     return {
       write: (body, options) =>
         this.#command({ method: "POST", path: path(cluster, "write"), headers, body }, read, options),
@@ -218,7 +215,7 @@ export class Zraft {
   }
 
   /** Sends a request with a request ID. */
-  #command<T>(spec: Request, read: (response: Response) => Promise<T>, options: CallOptions): Promise<T> {
+  #command<T>(spec: Request, read: Read<T>, options: CallOptions): Promise<T> {
     const { requestId = randomId() } = options;
     if (!REQUEST_ID.test(requestId)) {
       // Callers expect a `TypeError` here. It also gets the properties that describe the outcome of a call.
@@ -231,7 +228,7 @@ export class Zraft {
     return this.#request({ ...spec, requestId }, read, options);
   }
 
-  #request<T>(spec: Request, read: (response: Response) => Promise<T>, options: QueryOptions): Promise<T> {
+  #request<T>(spec: Request, read: Read<T>, options: QueryOptions): Promise<T> {
     const { token } = this.#options;
     return request(this.#nodes, spec, read, {
       token,
@@ -246,6 +243,10 @@ function post(path: string, args: object) {
   const bytes = byteLength(body);
   if (bytes > MAX_ARGUMENTS_BYTES) throw tooLarge(bytes, MAX_ARGUMENTS_BYTES);
   return { method: "POST", path, body, headers: { "content-type": "application/json" } } as const;
+}
+
+function readJson<T>(body: Uint8Array): T {
+  return JSON.parse(new TextDecoder().decode(body));
 }
 
 function path(...parts: string[]): string {

@@ -12,6 +12,8 @@ export interface Node {
   notBefore: number;
   /** The end of the delay that it requested with `Retry-After`. */
   busyUntil: number;
+  /** The probe in flight, which all requests share. It resolves to whether the node has responded. */
+  probe?: Promise<boolean> | undefined;
 }
 
 /** Selects the node for each attempt. It sticks to the node that last responded, until that node fails. */

@@ -1,7 +1,7 @@
 import { type Applied, amended, describe, NoSuchStreamError, readProblem, ZraftError } from "./error.js";
 import { parsed } from "./json.js";
 import type { Node, Nodes } from "./nodes.js";
-import { within } from "./time.js";
+import { sleep, within } from "./time.js";
 import { type Token, tokenOf } from "./token.js";
 
 /** Maximum time that a node waits for the cluster. */
@@ -9,6 +9,12 @@ const MAX_NODE_TIMEOUT_MS = 10_000;
 
 /** Minimum time to wait for an unresponsive node before trying another. */
 const MIN_ATTEMPT_MS = 1_000;
+
+/** A longer request body might take a while to send. */
+const LARGE_BODY_LENGTH = 16 << 10;
+
+/** The number of probes during the time for which a node may be silent. */
+const PROBES = 4;
 
 /** The statuses of transient errors, which a retry might fix. */
 const TRANSIENT = [408, 429, 502, 503, 504];
@@ -24,6 +30,9 @@ export interface Request {
   /** Set only for calls, which are the only requests that write. */
   requestId?: string;
 }
+
+/** Decodes a successful response. */
+export type Read<T> = (body: Uint8Array, headers: Headers) => T;
 
 /** An error response from a node. */
 export class Refusal extends Error {
@@ -76,7 +85,7 @@ export async function send(
 export async function request<T>(
   nodes: Nodes,
   spec: Request,
-  read: (response: Response) => Promise<T>,
+  read: Read<T>,
   { token, timeoutMs, signal }: { token: Token | undefined; timeoutMs: number; signal: AbortSignal | undefined },
 ): Promise<T> {
   const end = performance.now() + timeoutMs;
@@ -105,8 +114,9 @@ export async function request<T>(
       throw error instanceof ZraftError ? failure(error) : error;
     });
     headers.set("zraft-timeout-ms", String(nodeTimeoutMs));
+    const silenceMs = attemptMs < leftMs ? attemptMs : Number.POSITIVE_INFINITY;
     try {
-      const answer = await within(attemptMs, signal, (signal) => send(node, spec, headers, signal).then(read));
+      const answer = await within(leftMs, signal, (signal) => attempt(node, spec, headers, read, silenceMs, signal));
       nodes.worked(node);
       return answer;
     } catch (error) {
@@ -129,6 +139,60 @@ export async function request<T>(
       else throw failure(refusal);
     }
   }
+}
+
+/** Sends a request to one node and reads its answer. Fails after `silenceMs` without progress. */
+function attempt<T>(
+  node: Node,
+  spec: Request,
+  headers: Headers,
+  read: Read<T>,
+  silenceMs: number,
+  signal: AbortSignal,
+): Promise<T> {
+  return within(silenceMs, signal, async (signal, onProgress) => {
+    const needsProbes = Number.isFinite(silenceMs) && (spec.body?.length ?? 0) > LARGE_BODY_LENGTH;
+    const probing = needsProbes ? new AbortController() : undefined;
+    if (probing !== undefined) probe(node, silenceMs / PROBES, onProgress, probing.signal).catch(() => {});
+    const response = await send(node, spec, headers, signal).finally(() => probing?.abort());
+    onProgress();
+    return read(await readBody(response, onProgress), response.headers);
+  });
+}
+
+/**
+ * Probes a node until `signal` is aborted, because `fetch` does not show the progress of an upload. A node that
+ * responds will also answer the request, if only to say that its body or the cluster is late.
+ */
+async function probe(node: Node, pauseMs: number, onResponse: () => void, signal: AbortSignal): Promise<never> {
+  for (;;) {
+    await sleep(pauseMs, signal);
+    node.probe ??= fetch(`${node.url}/livez`, { method: "HEAD", mode: "no-cors", cache: "no-store", signal })
+      .then(() => true)
+      .catch(() => false)
+      .finally(() => {
+        node.probe = undefined;
+      });
+    if (await node.probe) onResponse();
+  }
+}
+
+/** Reads the body of a response, and reports each part that arrives. */
+async function readBody(response: Response, onPart: () => void): Promise<Uint8Array> {
+  const reader = response.body?.getReader();
+  if (reader === undefined) return new Uint8Array(await response.arrayBuffer());
+  const parts: Uint8Array[] = [];
+  for (let part = await reader.read(); !part.done; part = await reader.read()) {
+    parts.push(part.value);
+    onPart();
+  }
+  const body = new Uint8Array(parts.reduce((sum, { length }) => sum + length, 0));
+  let at = 0;
+  for (const part of parts) {
+    body.set(part, at);
+    at += part.length;
+  }
+  return body;
 }
 
 /** Whether only this node might lack what a request names. A missing stream is missing at every node. */

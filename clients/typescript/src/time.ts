@@ -11,11 +11,11 @@ export async function sleep(ms: number, signal?: AbortSignal): Promise<void> {
   });
 }
 
-/** Runs `work` with a signal that is aborted after `ms` milliseconds, or when `signal` is. */
+/** Runs `work` with a signal that is aborted after `ms` milliseconds, or when `signal` is. `restart` resets the time. */
 export async function within<T>(
   ms: number,
   signal: AbortSignal | undefined,
-  work: (signal: AbortSignal) => Promise<T>,
+  work: (signal: AbortSignal, restart: () => void) => Promise<T>,
 ): Promise<T> {
   signal?.throwIfAborted();
   const controller = new AbortController();
@@ -25,11 +25,17 @@ export async function within<T>(
     controller.abort(
       new Error(ms > 0 ? `there was no answer within ${Math.ceil(ms)} ms` : "the time was up before it could be sent"),
     );
-  const timer = Number.isFinite(ms) ? setTimeout(late, ms) : undefined;
+  let timer = Number.isFinite(ms) ? setTimeout(late, ms) : undefined;
+  const restart = () => {
+    if (timer === undefined) return;
+    clearTimeout(timer);
+    timer = setTimeout(late, ms);
+  };
   try {
-    return await work(controller.signal);
+    return await work(controller.signal, restart);
   } finally {
     clearTimeout(timer);
+    timer = undefined;
     signal?.removeEventListener("abort", abort);
   }
 }
