@@ -144,25 +144,25 @@ async fn exchange(socket: &mut WebSocket, work: &mut Work, connection: &Connecti
     let hear = || (Instant::now(), connection.received_bytes());
     let (mut heard_at, mut heard_bytes) = hear();
     loop {
-        let sent = tokio::select! {
+        let message = tokio::select! {
             received = socket.recv(), if work.has_room() => {
                 (heard_at, heard_bytes) = hear();
                 match received {
                     Some(Ok(Message::Text(text))) => match work.begin(&text) {
-                        Some(answer) => socket.send(Message::text(answer)).await,
-                        None => Ok(()),
+                        Some(answer) => Message::text(answer),
+                        None => continue,
                     },
                     Some(Ok(Message::Binary(_))) => {
                         return End::ByNode(close_code::UNSUPPORTED, "send JSON as text".to_owned());
                     }
-                    Some(Ok(Message::Ping(_) | Message::Pong(_))) => Ok(()),
+                    Some(Ok(Message::Ping(_) | Message::Pong(_))) => continue,
                     Some(Ok(Message::Close(frame))) if is_done(frame.as_ref()) => return End::Closed,
                     Some(Err(error)) if is_too_large(&error) => return End::TooLarge,
                     Some(Ok(Message::Close(_)) | Err(_)) | None => return End::Lost,
                 }
             }
             next = work.next() => match next {
-                Ok(message) => socket.send(Message::text(message)).await,
+                Ok(message) => Message::text(message),
                 Err(end) => return end,
             },
             _ = pings.tick() => {
@@ -173,11 +173,15 @@ async fn exchange(socket: &mut WebSocket, work: &mut Work, connection: &Connecti
                 if heard_at.elapsed() > MAX_SILENCE && work.has_room() {
                     return End::Lost;
                 }
-                socket.send(Message::Ping(Default::default())).await
+                Message::Ping(Default::default())
             }
         };
-        if sent.is_err() {
+
+        // Nothing is read during a send, so its time is no silence. The listener ends a send that does not advance.
+        let began = Instant::now();
+        if socket.send(message).await.is_err() {
             return End::Lost;
         }
+        heard_at += began.elapsed();
     }
 }
