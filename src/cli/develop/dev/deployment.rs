@@ -9,8 +9,8 @@ use tokio::sync::mpsc;
 
 use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::operate::upgrade::plan;
-use crate::client::{Client, MembershipError, NewCluster, SessionError};
-use crate::protocol::{RequestError, UpgradePlan, UpgradeRefusal, UpgradeTarget};
+use crate::client::{Client, MembershipError, NewCluster};
+use crate::protocol::{RequestError, UpgradeRefusal};
 use crate::tools::local::LocalCluster;
 use crate::tools::project::{Build, Builder, ClientFile, ProjectError};
 use crate::types::{Digest, PeerId};
@@ -83,7 +83,7 @@ impl<'a> Deployment<'a> {
     ) -> Result<(), Failure> {
         let peer = &local.peers_named(self.name)[0];
         if let Some((_, target)) = build.service.as_ref().filter(|_| exists) {
-            let plan = plan_once_started(client, peer, target).await?;
+            let plan = client.plan_upgrade(peer, target.clone(), UPGRADE_TIMEOUT).await?;
             plan::show(&plan, output).map_err(|refused| {
                 let upgrade = format!("`zraft upgrade {peer} --service service.wasm` takes --drop and --migrate");
                 Failure::failed(format!("{refused}\n{upgrade}, and `zraft delete {peer}` deletes all its data"))
@@ -139,25 +139,6 @@ async fn upgrade_once_complete(client: &Client, peers: Vec<PeerId>, component: B
                 tokio::time::sleep(RETRY_PAUSE).await
             }
             upgraded => return upgraded.map(drop),
-        }
-    }
-}
-
-/// The first build can be ready while the peers are still applying their logs.
-async fn plan_once_started(
-    client: &Client,
-    peer: &PeerId,
-    target: &UpgradeTarget,
-) -> Result<UpgradePlan, SessionError> {
-    let deadline = Instant::now() + UPGRADE_TIMEOUT;
-    loop {
-        match client.plan_upgrade(peer, target.clone(), UPGRADE_TIMEOUT).await {
-            Err(SessionError::Failed(RequestError::Overloaded | RequestError::NoLeader))
-                if Instant::now() < deadline =>
-            {
-                tokio::time::sleep(RETRY_PAUSE).await;
-            }
-            planned => return planned,
         }
     }
 }
