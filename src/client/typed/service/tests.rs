@@ -249,6 +249,8 @@ async fn a_nodes_live_query_begins_at_its_own_peer_and_gives_up_after_its_failov
     let (mut nodes, service) = nodes_and_service_with(options).await;
     let client = service.session().client().clone();
     let peers: Vec<_> = nodes.iter().map(|node| node.peer.clone()).collect();
+    // A slow handshake would lead to a detour.
+    assert!(client.connect_to(peers[0].node()).await);
     let service =
         Service::with_interface(LightSession::beginning_with_first(client, peers, options), service.interface());
     let mut live = service.live("echo", &json!([0])).await.unwrap().with_failover_timeout(Duration::ZERO);
