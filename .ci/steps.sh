@@ -48,9 +48,8 @@ plan() {
     gate c-backend "a backend in C is built and run"
     # These lock the target directory for minutes, so they come after the steps that need it.
     gate lints "clippy, in the container's context"
-    gate client-alone "the client needs neither the engine nor the database"
-    gate rustdoc "the crate's documentation has no warning"
-    gate api "the public APIs, against the last release"
+    gate client-alone "the client builds without the engine and the database"
+    gate api "the public APIs, against the last release; rustdoc has no warning"
 
     stage
     all long-nodes "the long tests of real nodes"
@@ -64,6 +63,7 @@ plan() {
     all campaigns "many flipped bits, rolled back calls and rounds for a lock"
     all new-seeds "long simulations on new seeds"
     all all-components "every component is rebuilt"
+    all feature-sets "clippy, for the library without features and with only the store"
     all platforms "the binary compiles for macOS, and the client for Windows"
     all rolling "a rolling upgrade from the last release, which it builds"
     all packages "each package is installed and run on a clean machine"
@@ -255,10 +255,6 @@ step_lints() {
         cd "$CI_SCRATCH/context"
         # `--all-targets` omits the tests that only run by name.
         cargo clippy --locked --lib --bins --test '*' --bench '*' --tests --features planted -- -D warnings
-        # The smaller feature sets only leave code out, so the library is enough.
-        for feature in '' store client; do
-            cargo clippy --locked --lib --no-default-features --features "$feature" -- -D warnings
-        done
     )
 
     needs_protoc
@@ -267,14 +263,12 @@ step_lints() {
 }
 
 step_client_alone() {
+    lower_priority
+    lint_features client
+
     local dependencies
     dependencies=$(cargo tree --locked --no-default-features --features client --edges normal --prefix none --format '{p}')
     if grep -E '^(wasmtime|redb|cranelift)' <<<"$dependencies"; then fail "the client must not depend on these"; fi
-}
-
-step_rustdoc() {
-    lower_priority
-    RUSTDOCFLAGS="-D warnings" cargo doc --locked --no-deps --document-private-items
 }
 
 step_api() {
@@ -349,6 +343,11 @@ step_all_components() {
     test_rebuilt
 }
 
+step_feature_sets() {
+    lint_features ''
+    lint_features store
+}
+
 step_platforms() {
     needs_component clippy
     needs_python
@@ -375,6 +374,12 @@ step_planted() {
     without_wrapper cargo test --locked --features planted --test chaos -- \
         --planted ack-before-fsync --only power-cut --seconds 15 | tee "$output" || true
     grep --quiet '^violation: ' "$output" || fail "the harness has missed the bug ack-before-fsync"
+}
+
+# lint_features FEATURES: a smaller set of features only leaves code out, so the library is enough.
+lint_features() {
+    needs_component clippy
+    cargo clippy --locked --lib --no-default-features --features "$1" -- -D warnings
 }
 
 # test_rebuilt [COMPONENT…]

@@ -15,13 +15,19 @@ from rules import Fact, find_breaks, parse
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent
 
+# rustdoc's pass over the crate is slow, so the one that lists its API also checks all of its documentation.
+LINT_DOCS = ("--document-private-items", "--deny=warnings")
+NO_LINTS = "--cap-lints=allow"
+
 # Each function takes the released listing, and returns the current one.
 APIS: dict[str, Callable[[set[Fact]], set[Fact]]] = {
-    "rust-crate": lambda released: list_crate(ROOT, "zraft", released),
+    "rust-crate": lambda released: list_crate(ROOT, "zraft", released, "--", *LINT_DOCS),
     "rust-backend-sdk": lambda released: list_crate(
-        ROOT / "guests/sdks/backend", "zraft_backend", released, "--all-features"
+        ROOT / "guests/sdks/backend", "zraft_backend", released, "--all-features", "--", NO_LINTS
     ),
-    "rust-service-sdk": lambda released: list_crate(ROOT / "guests/sdks/rust", "zraft_service", released),
+    "rust-service-sdk": lambda released: list_crate(
+        ROOT / "guests/sdks/rust", "zraft_service", released, "--", NO_LINTS
+    ),
     "python-client": lambda _: python_api.list_api(ROOT / "clients/python/src/zraft_client"),
     "python-sdk": lambda _: python_api.list_api(ROOT / "guests/sdks/python/src/zraft_service"),
     "typescript-client": lambda _: list_typescript(ROOT / "clients/typescript"),
@@ -61,8 +67,8 @@ def list_crate(directory: Path, crate: str, released: set[Fact], *flags: str) ->
     file = Path(metadata["target_directory"]) / "doc" / f"{crate}.json"
     file.unlink(missing_ok=True)
 
-    # The flag for rustdoc also keeps cargo from taking the HTML of an earlier `cargo doc` for the result.
-    command = ["cargo", "rustdoc", "--quiet", "--locked", "--lib", *flags, "--", "--cap-lints=allow"]
+    # The flags for rustdoc also keep cargo from taking the HTML of an earlier `cargo doc` for the result.
+    command = ["cargo", "rustdoc", "--quiet", "--locked", "--lib", *flags]
     subprocess.check_call(command, cwd=directory, env={**os.environ, "RUSTDOC": str(HERE / "rustdoc-json")})
     facts = rust_api.list_api(file, released)
 

@@ -37,8 +37,12 @@ def _is_hidden(item: Json) -> bool:
     return {"other": "#[doc(hidden)]"} in item["attrs"]
 
 
+def _is_private(item: Json) -> bool:
+    return item["visibility"] not in ("public", "default")
+
+
 def _is_covered(item: Json) -> bool:
-    return not _is_hidden(item) or item["deprecation"] is not None
+    return not _is_private(item) and (not _is_hidden(item) or item["deprecation"] is not None)
 
 
 class _Crate:
@@ -61,6 +65,8 @@ class _Crate:
     def _find_paths(self, parent: Json, prefix: str) -> None:
         (contents,) = parent["inner"].values()
         for child in (self.items[child] for child in contents.get("items", contents.get("variants"))):
+            if _is_private(child):
+                continue
             use = child["inner"].get("use")
             target = use or child
             item = self.items.get(target["id"])
@@ -135,6 +141,7 @@ class _Crate:
                 ids = []
 
         # `None` stands for private fields.
+        ids = [None if field is None or _is_private(self.items[field]) else field for field in ids]
         fields = [self.items[field] for field in ids if field is not None]
         for field in fields:
             yield Fact(f"{name}.{field['name']}", self.printer.show(field["inner"]["struct_field"]))

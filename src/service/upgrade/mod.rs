@@ -5,7 +5,7 @@
 //!   changes for the `outside`.
 //! - `leftovers` finds data that the new description does not cover.
 //! - `switch` does all that the plan needs, atomically, at the entry of the upgrade. It takes over what a
-//!   [preparation](crate::service::upgrade::preparation) has done in earlier entries, but does not depend on it.
+//!   [preparation] has done in earlier entries, but does not depend on it.
 //! - `rows` has the steps that pass over a table, and `migration` runs the author's own steps.
 
 mod estimate;
