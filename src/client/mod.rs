@@ -110,6 +110,8 @@ pub mod kv_api;
 mod pending;
 mod routing;
 pub mod session;
+#[cfg(all(test, feature = "server"))]
+mod tests;
 mod typed;
 
 pub use admin::fleet;

@@ -98,6 +98,14 @@ impl Client {
         }
     }
 
+    /// Like [`new`](Self::new), on a simulated endpoint, and with a chosen peer to ask first.
+    #[cfg(all(test, feature = "server"))]
+    pub(in crate::client) fn simulated(endpoint: Endpoint, first_choice: usize) -> Self {
+        let mut client = Self::on_endpoint(endpoint);
+        Arc::get_mut(&mut client.inner).expect("it has no clones yet").first_choice = first_choice;
+        Self { directory: Some(Arc::new(Directory::new())), ..client }
+    }
+
     /// Returns a client with the same connections for the tasks of the directory, which must not keep it alive.
     pub(in crate::client) fn without_directory(&self) -> Self {
         Self {

@@ -2,6 +2,8 @@
 
 #[cfg(feature = "load")]
 mod closing;
+#[cfg(all(test, feature = "server"))]
+pub(super) mod simulated;
 
 use std::fmt;
 use std::net::{SocketAddr, UdpSocket};

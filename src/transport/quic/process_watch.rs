@@ -112,6 +112,12 @@ impl ProcessWatch {
 }
 
 async fn connect(remote: SocketAddr) -> std::io::Result<UdpSocket> {
+    // A simulated network has no ICMP, and its addresses must get no real packets.
+    #[cfg(all(test, feature = "server"))]
+    if super::endpoint::simulated::is_simulated(remote) {
+        return Err(ErrorKind::Unsupported.into());
+    }
+
     let any = if remote.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind(SocketAddr::new(any, 0)).await?;
     socket.connect(remote).await?;

@@ -1,0 +1,118 @@
+//! Transfers that take much longer than the timeouts for silence complete, are not repeated, and harm no other session.
+
+use std::time::Duration;
+
+use super::cluster::{number_in, payload, query};
+use super::network::Link;
+use super::testbed::{GENEROUS_TIMEOUT, Testbed, simulate};
+use crate::client::{Session, Start};
+use crate::types::Index;
+
+const LARGE_BYTES: usize = 900_000;
+const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Runs a transfer of this size on each slow link, and checks that it crosses the link once.
+fn transfer_once(size_bytes: usize, transfer: impl AsyncFn(&Testbed)) {
+    for link in [Link::NARROW, Link::LOSSY] {
+        simulate(link, 0, async |testbed| {
+            transfer(&testbed).await;
+            assert_eq!(testbed.cluster.get().repeated, [], "{link:?}");
+
+            // A copy that the client has abandoned would still be on its way.
+            tokio::time::sleep(Duration::from_secs(5)).await;
+            let carried_bytes = testbed.network.carried_bytes();
+            assert!((size_bytes..size_bytes * 5 / 4).contains(&carried_bytes), "{carried_bytes} bytes on {link:?}");
+        });
+    }
+}
+
+/// Runs calls in a session, while the same client holds a lease in another cluster whose leader is on this node.
+async fn beside_a_lease(testbed: &Testbed, lock_leader: usize, calls: impl AsyncFnOnce(&Session)) {
+    testbed.neighbor.update(|cluster| cluster.elect(Some(lock_leader)));
+    let lease = testbed.locks().with_timeout(SESSION_TIMEOUT).acquire("door").await.unwrap();
+    let (session, _notices) = testbed.session(SESSION_TIMEOUT).await.unwrap();
+    tokio::select! {
+        biased;
+        () = lease.lost() => panic!("the lease is lost"),
+        () = session.suspended() => panic!("the session is suspended"),
+        () = calls(&session) => {}
+    }
+    assert_eq!(testbed.neighbor.get().lock_token(), Some(lease.token()));
+}
+
+#[test]
+fn a_session_writes_and_reads_a_large_value() {
+    for lock_leader in [0, 1] {
+        transfer_once(2 * LARGE_BYTES, async |testbed| {
+            beside_a_lease(testbed, lock_leader, async |session| {
+                session.write(payload(1, LARGE_BYTES)).await.unwrap();
+                assert!(session.query(query(2, LARGE_BYTES)).await.unwrap() == payload(1, LARGE_BYTES));
+            })
+            .await;
+        });
+    }
+}
+
+#[test]
+fn a_session_submits_many_writes_at_once() {
+    const COUNT: u64 = 200;
+    const SIZE_BYTES: usize = 20_000;
+    transfer_once(COUNT as usize * SIZE_BYTES, async |testbed| {
+        beside_a_lease(testbed, 0, async |session| {
+            let mut pending = Vec::new();
+            for id in 1..=COUNT {
+                pending.push(session.submit(payload(id, SIZE_BYTES)).await.unwrap());
+            }
+            for (index, write) in (1..).zip(pending) {
+                assert_eq!(write.await.unwrap().index, Index(index));
+            }
+        })
+        .await;
+        assert!(testbed.cluster.get().log.iter().map(|data| number_in(data)).eq(1..=COUNT));
+    });
+}
+
+#[test]
+fn a_light_session_reads_a_large_value() {
+    transfer_once(LARGE_BYTES, async |testbed| {
+        let answer = testbed.light_session(GENEROUS_TIMEOUT).query(query(1, LARGE_BYTES)).await.unwrap();
+        assert!(answer == payload(0, LARGE_BYTES));
+    });
+}
+
+#[test]
+fn a_light_session_writes_a_large_value_with_a_request_id() {
+    transfer_once(LARGE_BYTES, async |testbed| {
+        let written = testbed.light_session(GENEROUS_TIMEOUT).write_once("id", payload(1, LARGE_BYTES)).await.unwrap();
+        assert_eq!(written.index, Index(1));
+    });
+}
+
+#[test]
+fn a_large_page_of_events_arrives() {
+    // The first request has a shorter timeout than the polls that follow it.
+    for is_in_first_page in [true, false] {
+        transfer_once(LARGE_BYTES, async |testbed| {
+            let write = || testbed.cluster.update(|cluster| cluster.write(payload(1, LARGE_BYTES), None));
+            if is_in_first_page {
+                write();
+            }
+            let mut events = testbed.light_session(GENEROUS_TIMEOUT).events("writes", Start::Oldest).await.unwrap();
+            if !is_in_first_page {
+                // The page is still on its way when the poll's time to wait is up.
+                let idle = tokio::time::timeout(Duration::from_secs(9), events.next()).await;
+                assert!(idle.is_err());
+                write();
+            }
+            assert!(events.next().await.unwrap().events == [payload(1, LARGE_BYTES)]);
+        });
+    }
+}
+
+#[test]
+fn a_large_answer_to_a_live_query_arrives() {
+    transfer_once(LARGE_BYTES, async |testbed| {
+        let answer = testbed.live(LARGE_BYTES).await.next().await.unwrap();
+        assert!(answer.result.as_str().unwrap().as_bytes() == payload(0, LARGE_BYTES));
+    });
+}
