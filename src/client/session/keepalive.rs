@@ -117,6 +117,11 @@ impl Keepalive {
         is_due
     }
 
+    /// Whether nothing has been confirmed since a ping was sent out of band at this time.
+    pub(super) fn is_unconfirmed_since(&self, sent_at_ms: u64) -> bool {
+        self.confirmed_at_ms.is_some_and(|at| at + self.timeout_ms / 2 <= sent_at_ms)
+    }
+
     /// Records that something has arrived on the stream at this time, for any of its users.
     pub(super) fn progressed(&mut self, at_ms: u64) {
         self.progress_at_ms = at_ms;
@@ -225,7 +230,9 @@ mod tests {
         assert_eq!(keepalive.deadline_ms(true, false), Some(600));
         assert!(!keepalive.ping_out_of_band(599) && keepalive.ping_out_of_band(600));
         assert!(!keepalive.ping_out_of_band(1099) && keepalive.ping_out_of_band(1100));
+        assert!(keepalive.is_unconfirmed_since(1100));
         keepalive.confirmed(1500);
+        assert!(!keepalive.is_unconfirmed_since(1100));
         assert!(!keepalive.ping_out_of_band(1999));
     }
 

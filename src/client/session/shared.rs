@@ -351,6 +351,17 @@ impl SharedSession {
         });
     }
 
+    /// Ends the stream after such a ping has got no answer at all. Progress on the stream does not excuse that: a node
+    /// whose event loop hangs still sends receipts.
+    pub(super) fn time_out_ping(&self, ping: &OutOfBandPing) {
+        self.update(|inner, now| {
+            let is_current = inner.attachment.as_ref().is_some_and(|it| it.number == ping.stream);
+            if is_current && inner.state.is_unconfirmed_since(ping.sent_at_ms) {
+                inner.detach(DetachReason::Stalled, now);
+            }
+        });
+    }
+
     /// Returns a stream that has ended since the last call.
     pub(super) fn detached_stream(&self) -> Option<Box<DetachedStream>> {
         let mut inner = self.lock();

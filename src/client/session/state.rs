@@ -337,6 +337,11 @@ impl SessionState {
         self.keepalive.confirmed(sent_at_ms);
     }
 
+    /// Whether nothing has been confirmed since a ping was sent out of band at this time.
+    pub(super) fn is_unconfirmed_since(&self, sent_at_ms: u64) -> bool {
+        self.keepalive.is_unconfirmed_since(sent_at_ms)
+    }
+
     /// When [`tick`](Self::tick), [`send`](Self::send), [`is_stalled`](Self::is_stalled) or
     /// [`ping_out_of_band`](Self::ping_out_of_band) will next have something to do.
     pub(super) fn deadline_ms(&self, now_ms: u64) -> Option<u64> {

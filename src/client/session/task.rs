@@ -121,9 +121,13 @@ impl Task {
         let client = self.config.client.clone();
         let secret = self.config.secret;
         let shared = Arc::clone(&self.shared);
+        // Half of the session's timeout has passed, and the last quarter is for finding another node.
+        let timeout = Duration::from_millis(self.config.timeout_ms) / 4;
         self.pinging = Some(Box::pin(async move {
-            if let Some(fired) = ping_out_of_band(&client, &ping.peer, ping.session, secret).await {
-                shared.pong_out_of_band(&ping, fired);
+            match tokio::time::timeout(timeout, ping_out_of_band(&client, &ping.peer, ping.session, secret)).await {
+                Ok(Some(fired)) => shared.pong_out_of_band(&ping, fired),
+                Ok(None) => {}
+                Err(_) => shared.time_out_ping(&ping),
             }
         }));
     }

@@ -2,14 +2,15 @@
 //!
 //! Each limit is one of the client's timeouts, plus a few round trips for a handshake and the retry.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
 use super::cluster::{payload, query};
 use super::network::Link;
-use super::testbed::{GENEROUS_TIMEOUT, NodeFault, Testbed, simulate};
-use crate::client::Start;
+use super::testbed::{GENEROUS_TIMEOUT, NodeFault, Testbed, first_peers, simulate};
+use crate::client::{LightSession, Start};
 
 #[derive(Clone, Copy, Debug)]
 enum Call {
@@ -77,4 +78,22 @@ fn a_hung_leader_is_noticed_when_an_attempt_times_out() {
     for call in [Call::SessionWrite, Call::Query, Call::WriteOnce] {
         fails_over_within(call, 2100, |testbed| testbed.fail(0, NodeFault::Hang));
     }
+}
+
+#[test]
+fn uploads_to_a_hung_node_do_not_keep_a_session_there_until_it_expires() {
+    // The session leaves after three quarters of its timeout.
+    fails_over_within(Call::SessionWrite, 7600, |testbed| {
+        testbed.fail(0, NodeFault::Hang);
+        // The node still reads its streams, and sends receipts for long frames.
+        let neighbor =
+            Arc::new(LightSession::new(testbed.client.clone(), first_peers(&testbed.neighbor)[..1].to_vec()));
+        tokio::spawn(async move {
+            for id in 1.. {
+                let neighbor = Arc::clone(&neighbor);
+                tokio::spawn(async move { neighbor.write(payload(id, 20_000)).await });
+                sleep(Duration::from_millis(500)).await;
+            }
+        });
+    });
 }
