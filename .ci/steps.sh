@@ -62,6 +62,7 @@ plan() {
     all openapi "the HTTP API against its OpenAPI document, and generated clients"
     all campaigns "many flipped bits, rolled back calls and rounds for a lock"
     all new-seeds "long simulations on new seeds"
+    all client-seeds "the client's simulation on 2,000 new seeds"
     all all-components "every component is rebuilt"
     all feature-sets "clippy, for the library without features and with only the store"
     all platforms "the binary compiles for macOS, and the client for Windows"
@@ -337,6 +338,10 @@ step_new_seeds() {
     echo "to repeat this: CORE_FROM=$CORE_FROM .ci/run new-seeds"
     SIM_SEEDS=600 REPLICA_SIM_SEEDS=1000 CUTS_SEEDS=350 DATA_MODEL_SEEDS=5000 RECOVERY_SEEDS=1000 \
         without_wrapper tests/core/whole
+}
+
+step_client_seeds() {
+    CLIENT_SIM_FROM=$((RANDOM << 15 | RANDOM)) CLIENT_SIM_SEEDS=2000 test_some --lib client::tests::simulation
 }
 
 step_all_components() {
