@@ -13,9 +13,9 @@ without_wrapper() {
     RUSTC_WORKSPACE_WRAPPER='' "$@"
 }
 
-# For CPU-bound steps, so that tests beside them do not time out.
+# lower_priority [NICENESS]: for CPU-bound steps, so that tests beside them do not time out.
 lower_priority() {
-    renice --priority 10 --pid $$ >/dev/null || true
+    renice --priority "${1:-10}" --pid $$ >/dev/null || true
 }
 
 # Builds the binary once in a run. Steps get a copy, because other builds lock the target directory, and replace the file.

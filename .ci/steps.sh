@@ -16,13 +16,19 @@ plan() {
     gate test "its second: unit tests, golden scripts, a few seeds, tidy, smoke tests"
     gate nodes "the other tests of real nodes"
     gate sdks "the SDKs of all languages give the same answers and bytes on the real host"
+    # Much of zraft's build runs on one CPU. These need neither its binary nor its target directory.
+    beside
+    gate guests "the tests and lints of the Rust SDKs and components"
+    gate python-sdk "the SDK for Python"
+    gate packed-sdks "the committed packages of SDKs and clients are those of their sources"
+    gate chart "the Helm chart renders, and refuses bad values"
+    gate book "the manual builds"
 
     # Six nodes miss their deadlines beside anything but work of low priority.
     stage
     gate chaos "two minutes of random faults"
     beside
     gate components "three components are rebuilt and tested"
-    gate guests "the tests and lints of the Rust SDKs and components"
 
     stage
     gate systems "tests that need IPv6, huge pages, namespaces, a wrong clock or a terminal"
@@ -31,25 +37,22 @@ plan() {
     gate proxies "nodes behind nginx and HAProxy"
     gate released "the files, commands and routes of earlier releases"
     gate monitoring "metrics and alerts, as Prometheus reads them"
-    gate chart "the Helm chart renders, and refuses bad values"
-    gate book "the manual builds"
     gate board "the example board in Chromium"
     beside
-    gate pages "the manual's links and code, and the commands of three pages"
     gate contenders "clients in three languages contend for a lock, while leaders are killed"
+    gate pages "the manual's links and code, and the commands of three pages"
     gate python-client "the Python client, with the conformance suite"
     gate typescript-client "the TypeScript client, with the conformance suite"
     gate providers "signatures against the providers' libraries, and a table's copy in SQLite"
     beside
-    gate simulations "optimized simulations on fixed seeds, with their checks of coverage"
     gate typescript-sdk "the SDK for TypeScript, and its test cluster against a node"
-    gate python-sdk "the SDK for Python"
-    gate packed-sdks "the committed packages of SDKs and clients are those of their sources"
     gate c-backend "a backend in C is built and run"
     # These lock the target directory for minutes, so they come after the steps that need it.
     gate lints "clippy, in the container's context"
     gate client-alone "the client builds without the engine and the database"
     gate api "the public APIs, against the last release; rustdoc has no warning"
+    beside
+    gate simulations "optimized simulations on fixed seeds, with their checks of coverage"
 
     stage
     all long-nodes "the long tests of real nodes"
@@ -178,10 +181,12 @@ step_monitoring() {
 }
 
 step_chart() {
+    lower_priority
     tests/kubernetes/lint
 }
 
 step_book() {
+    lower_priority
     tests/docs/book
 }
 
@@ -216,9 +221,10 @@ step_providers() {
     with_zraft tests/providers/run
 }
 
-# .ci/rustc has optimized this program, so it needs no build of its own.
+# .ci/rustc has optimized this program, so it needs no build of its own. It can use all CPUs, so it gets the time that
+# the steps beside it leave idle.
 step_simulations() {
-    lower_priority
+    lower_priority 19
     CORE_WHOLE=1 cargo test --locked --test core
 }
 
