@@ -18,6 +18,8 @@ pub(super) struct Attachment {
     pub(super) has_served: bool,
     /// How many triggers have fired on this stream.
     pub(super) fired: u64,
+    /// A pong that has overtaken some of them.
+    pub(super) early_pong: Option<Box<OutOfBandPong>>,
     /// Boxed because it is needed only when the stream begins and ends.
     pub(super) target: Box<AttachTarget>,
 }
@@ -36,6 +38,13 @@ pub(super) struct OutOfBandPing {
     pub(super) sent_at_ms: u64,
     pub(super) session: SessionId,
     pub(super) peer: PeerId,
+}
+
+/// The leader's answer to such a ping.
+pub(super) struct OutOfBandPong {
+    pub(super) sent_at_ms: u64,
+    /// How many triggers had fired on the stream before it.
+    pub(super) fired: u64,
 }
 
 /// Why a node does not serve the session.

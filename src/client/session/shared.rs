@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use crate::client::connection::multiplexed::{HandlerRef, StreamHandler};
 use crate::client::session::SessionFailure;
 use crate::client::session::attachment::{
-    AttachError, AttachTarget, Attachment, DetachReason, DetachedStream, OutOfBandPing,
+    AttachError, AttachTarget, Attachment, DetachReason, DetachedStream, OutOfBandPing, OutOfBandPong,
 };
 use crate::client::session::link::{Connected, Link};
 use crate::client::session::outstanding::Outstanding;
@@ -291,8 +291,15 @@ impl SharedSession {
             let handler = HandlerRef { handler, stream: number };
             let stream = node.attach(&peer, start, handler).map_err(AttachError::Call)?;
             let target = Box::new(AttachTarget { peer, requested_at_ms: inner.ms(Instant::now()) });
-            inner.attachment =
-                Some(Attachment { number, stream, attaching: Some(attaching), has_served: false, fired: 0, target });
+            inner.attachment = Some(Attachment {
+                number,
+                stream,
+                attaching: Some(attaching),
+                has_served: false,
+                fired: 0,
+                early_pong: None,
+                target,
+            });
         }
         attached.await.expect("only the task that runs this future drops an unanswered attachment")
     }
@@ -341,12 +348,13 @@ impl SharedSession {
         Some(OutOfBandPing { stream: attachment.number, sent_at_ms, session: inner.state.session()?, peer })
     }
 
-    /// Handles the answer to such a ping. It must not overtake the triggers that have `fired` before it, since one of them
-    /// might revoke a lease.
+    /// Handles the answer to such a ping. It waits for the triggers that have `fired` before it, since one of them might
+    /// revoke a lease.
     pub(super) fn pong_out_of_band(&self, ping: &OutOfBandPing, fired: u64) {
         self.update(|inner, _| {
-            if inner.attachment.as_ref().is_some_and(|it| it.number == ping.stream && it.fired >= fired) {
-                inner.state.pong_out_of_band(ping.sent_at_ms);
+            if let Some(attachment) = inner.attachment.as_mut().filter(|it| it.number == ping.stream) {
+                attachment.early_pong = Some(Box::new(OutOfBandPong { sent_at_ms: ping.sent_at_ms, fired }));
+                inner.release_early_pong();
             }
         });
     }
@@ -445,6 +453,7 @@ impl SessionInner {
                     self.set_trouble(None);
                 }
                 self.received(event, self.ms(now));
+                self.release_early_pong();
             }
             Ok(Err(error)) => {
                 self.detach(DetachReason::Lost(format!("a message of the node cannot be decoded ({error})")), now);
@@ -461,6 +470,13 @@ impl SessionInner {
         if let Some(trigger) = fired.filter(|trigger| self.followed.remove(trigger).is_some()) {
             // That removes its notice.
             self.state.disarm(trigger);
+        }
+    }
+
+    fn release_early_pong(&mut self) {
+        let Some(Attachment { fired, early_pong, .. }) = &mut self.attachment else { return };
+        if let Some(pong) = early_pong.take_if(|pong| pong.fired <= *fired) {
+            self.state.pong_out_of_band(pong.sent_at_ms);
         }
     }
 
@@ -701,8 +717,15 @@ mod tests {
         let target = Box::new(AttachTarget { peer, requested_at_ms: 0 });
         let stream = Link::Local(sender);
         shared.update(|inner, _| {
-            inner.attachment =
-                Some(Attachment { number: 1, stream, attaching: None, has_served: true, fired: 0, target });
+            inner.attachment = Some(Attachment {
+                number: 1,
+                stream,
+                attaching: None,
+                has_served: true,
+                fired: 0,
+                early_pong: None,
+                target,
+            });
             inner.state.attached(SessionId(1), 0, 0);
             inner.started -= Duration::from_secs(60);
         });
@@ -712,7 +735,6 @@ mod tests {
         assert!(receiver.borrow().is_suspended);
         let fired = SessionEvent::Fired { id: TriggerId(1), reason: TriggerReason::SessionExpired };
         shared.on_frame(1, Ok(codec::encode(&fired).into()));
-        shared.pong_out_of_band(&ping, 1);
         assert!(!receiver.borrow().is_suspended);
     }
 
