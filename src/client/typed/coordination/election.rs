@@ -62,21 +62,36 @@ impl Election {
 
             let mut leader = kv.follow(self.key.clone());
             if let CompareAndSet::Done(index) = outcome {
-                return Ok(Lease::confirm(session, index.0).await?.until(deposed(leader, index.0)));
+                return Ok(Lease::confirm(session, index.0).await?.until(deposed(
+                    leader,
+                    index.0,
+                    self.sessions.timeout,
+                )));
             }
             while leader.next().await?.value.is_some() {}
         }
     }
 }
 
-/// Waits until the entry is no longer that of the leader with this token.
-async fn deposed(mut leader: Follow<Option<KvEntry>, KvError>, token: u64) {
+/// Waits until the entry is no longer that of the leader with this token, or has been in doubt for `timeout`. On a slow link,
+/// the session can stay alive for longer than its queries take.
+async fn deposed(mut leader: Follow<Option<KvEntry>, KvError>, token: u64, timeout: Duration) {
     loop {
-        match leader.next().await {
-            Ok(entry) if entry.value.as_ref().is_some_and(|entry| entry.index == token) => {}
-            // The session's own timeout decides how long the cluster may be unreachable.
+        leader.outdated().await;
+        if tokio::time::timeout(timeout, is_in_office(&mut leader, token)).await != Ok(true) {
+            return;
+        }
+    }
+}
+
+async fn is_in_office(leader: &mut Follow<Option<KvEntry>, KvError>, token: u64) -> bool {
+    loop {
+        match leader.refresh().await {
+            Ok(None) => return true,
+            Ok(Some(entry)) => return entry.value.is_some_and(|entry| entry.index == token),
+            // The lease's timeout can be longer than that of a call.
             Err(KvError::InSession(SessionFailure::Timeout { .. })) => {}
-            Ok(_) | Err(_) => return,
+            Err(_) => return false,
         }
     }
 }
