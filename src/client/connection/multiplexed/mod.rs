@@ -8,8 +8,9 @@
 //! If its process [has ended](ProcessWatch), they fail immediately.
 //!
 //! On a slow link, a request or its answer can wait behind much data. So whatever arrives on the stream counts as
-//! *progress* for all of them, and extends their [timeouts](Timeout). That hides no failure: a node that still serves the
-//! stream also refuses each request whose own time is up.
+//! *progress* for all of them, and extends their [timeouts](Timeout). A node that still answers requests also refuses
+//! each one whose own time is up. Only receipts do not come from its event loop, so they can extend the wait for a node that
+//! hangs, up to the caller's deadline.
 
 mod state;
 
