@@ -125,7 +125,7 @@ pub use admin::creation::{CreateError, Created, NewCluster};
 pub use admin::data::{DataDownload, DataWriter, Tables};
 pub use admin::logs::{LogEvent, Logs};
 pub use connection::Client;
-pub use connection::calls::CallError;
+pub use connection::error::CallError;
 pub use session::indexed::Indexed;
 pub use session::light::{LightSession, SessionError, SessionOptions, Written};
 pub use session::{Ending, Follow, Notice, Notices, PendingWrite, Session, SessionFailure, SessionTicket, Watched};

@@ -1,7 +1,7 @@
 //! Single requests to a node.
 //!
-//! Small ones share a [multiplexed stream](crate::client::connection::multiplexed). A request with a body has a stream of its own, as have
-//! those that are answered by many frames ([exchanges](crate::client::connection::exchange)).
+//! Small ones share a [multiplexed stream](super::multiplexed). A request with a body has a stream of its own, as have
+//! those that are answered by many frames ([exchanges](super::exchange)).
 
 use std::fmt;
 use std::pin::Pin;
@@ -12,17 +12,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, timeout_at};
 
-use crate::client::Client;
 use crate::client::connection::drain::silence_timeout;
 use crate::client::connection::exchange::Exchange;
 use crate::client::connection::multiplexed::{Asking, OnSilence, ReplyError, ReplyFuture};
 use crate::client::connection::node_connection::{NodeConnection, StreamHandle};
 use crate::client::connection::path::Path;
 use crate::client::connection::timeout::Timeout;
-use crate::codec::{self, DecodeError};
+use crate::client::{CallError, Client};
+use crate::codec;
 use crate::protocol::extension::{EventsRequest, ExtensionRequest, Wire, WireRequest};
 use crate::protocol::{MAX_FRAME_BYTES, NodeRefusal, Reply, Request, RequestError};
-use crate::transport::{ConnectError, FrameError, FrameReader, FrameWriter};
+use crate::transport::{FrameError, FrameReader, FrameWriter};
 use crate::types::{NodeAddr, PeerId};
 
 /// A node that holds a poll is probed if nothing has arrived from it for this long.
@@ -30,73 +30,6 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maximum size of one frame of a body, in bytes.
 pub(in crate::client) const BODY_CHUNK_BYTES: usize = 256 << 10;
-
-/// Why a request was not answered.
-#[derive(Debug, thiserror::Error)]
-pub enum CallError {
-    /// No connection could be opened. The node has not received the request.
-    #[error(transparent)]
-    Connect(#[from] ConnectError),
-    /// The connection was lost. The node may have received the request.
-    #[error("the connection to {node} was lost: {source}")]
-    Lost {
-        /// The node.
-        node: NodeAddr,
-        /// The cause.
-        source: FrameError,
-    },
-    /// The node did not answer in time. It may have received the request.
-    #[error("{node} did not answer within {} ms", after.as_millis())]
-    Timeout {
-        /// The node.
-        node: NodeAddr,
-        /// The timeout.
-        after: Duration,
-    },
-    /// The node's answer cannot be decoded.
-    #[error("the answer of {node} cannot be read; does it run another version of zraft? ({source})")]
-    Malformed {
-        /// The node.
-        node: NodeAddr,
-        /// The cause.
-        source: DecodeError,
-    },
-    /// The peer has stopped and serves nothing until an operator intervenes.
-    #[error("the peer on {node} has stopped: {reason}")]
-    Stopped {
-        /// The node.
-        node: NodeAddr,
-        /// The reason.
-        reason: String,
-    },
-    /// The node has no such peer, possibly because the peer has left its cluster, or the node accepts no more requests.
-    #[error(transparent)]
-    Absent(RequestError),
-    /// The node's answer does not belong to the request.
-    #[error("the answer of {node} does not belong to the request; this is a bug in zraft")]
-    Mismatched {
-        /// The node.
-        node: NodeAddr,
-    },
-}
-
-impl CallError {
-    /// Returns whether the node may have received the request and carried it out.
-    #[must_use]
-    pub fn may_have_arrived(&self) -> bool {
-        !matches!(self, Self::Connect(_) | Self::Stopped { .. } | Self::Absent(_))
-    }
-
-    /// Returns whether the node did not answer in time.
-    pub(in crate::client) fn is_timeout(&self) -> bool {
-        matches!(self, Self::Timeout { .. } | Self::Connect(ConnectError::Timeout { .. }))
-    }
-
-    /// Returns whether the connection failed, so that the node may be down.
-    pub(in crate::client) fn is_loss(&self) -> bool {
-        matches!(self, Self::Connect(_) | Self::Lost { .. })
-    }
-}
 
 /// Waits for the answer to a request. Dropping it discards the answer.
 pub(in crate::client) struct CallFuture {

@@ -3,6 +3,7 @@
 pub(super) mod calls;
 mod client_streams;
 pub(super) mod drain;
+pub(super) mod error;
 pub(super) mod exchange;
 pub(crate) mod local;
 pub(super) mod multiplexed;
