@@ -73,7 +73,8 @@ fn absolute(written: &str, module: &[String]) -> ItemPath {
 /// Reads a file without its comments and tests. A re-export counts as an import only if the file's code uses the name.
 fn uses(text: &str, module: &[String]) -> Uses {
     let text = text.split("mod tests {").next().unwrap();
-    let mut lines = text.lines().map(str::trim).filter(|line| !line.starts_with("//"));
+    // A feature may have the name of a module.
+    let mut lines = text.lines().map(str::trim).filter(|line| !line.starts_with("//") && !line.starts_with("#[cfg("));
     let (mut uses, mut code) = (Uses::default(), String::new());
     while let Some(line) = lines.next() {
         let declared = line.split_once("use ").filter(|(before, _)| before.is_empty() || before.starts_with("pub"));
