@@ -1,7 +1,7 @@
 //! The machine's part in what a cluster exchanges with the outside: its events, its pushes, and whether it may send.
 //!
-//! The machine never sends anything. The leader's node does (`crate::server::outbound`), and reports back with entries. So a replay,
-//! a canary or a check has no way to reach an endpoint.
+//! The machine never sends anything. The leader's node does (`crate::server::outbound`), and reports back with entries.
+//! So a replay, a canary or a check has no way to reach an endpoint.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

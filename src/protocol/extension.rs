@@ -67,8 +67,8 @@ pub(crate) enum ExtensionRequest {
         request: EventsRequest,
         timeout_ms: u64,
     },
-    /// Like [`SessionRequest::Ping`](super::SessionRequest::Ping), but out of band. The answer is [`Reply::Answered`], with
-    /// the number of triggers that have fired on the session's stream, as a `u64`.
+    /// Like [`SessionRequest::Ping`](super::SessionRequest::Ping), but out of band. The answer is [`Reply::Answered`],
+    /// with the number of triggers that have fired on the session's stream, as a `u64`.
     Ping {
         ping: SessionPing,
         /// The identity of the client for which a node or an administrator holds the session.

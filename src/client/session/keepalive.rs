@@ -11,8 +11,8 @@ use std::collections::VecDeque;
 /// Only what a majority has confirmed counts: a pong, an attached stream, the reply to a write. The answer to a query
 /// does not: the entry that expires the session may already be in the log, after the index that was read.
 ///
-/// On a slow link, a ping or its pong can wait behind data. The stream has not stalled while anything arrives on it, but
-/// only the leader's answer confirms the session. So after half of the timeout, a ping is sent *out of band*.
+/// On a slow link, a ping or its pong can wait behind data. The stream has not stalled while anything arrives on it,
+/// but only the leader's answer confirms the session. So after half of the timeout, a ping is sent *out of band*.
 #[derive(Debug)]
 pub(super) struct Keepalive {
     timeout_ms: u64,
@@ -108,7 +108,8 @@ impl Keepalive {
         Some(self.confirmed_at_ms?.max(self.out_of_band_at_ms) + (self.timeout_ms / 2).max(1))
     }
 
-    /// Returns whether a ping is due out of band, and records it as sent. Its answer [confirms](Self::confirmed) this time.
+    /// Returns whether a ping is due out of band, and records it as sent. Its answer [confirms](Self::confirmed) this
+    /// time.
     pub(super) fn ping_out_of_band(&mut self, now_ms: u64) -> bool {
         let is_due = self.next_out_of_band_ms().is_some_and(|at| at <= now_ms);
         if is_due {

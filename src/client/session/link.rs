@@ -112,8 +112,8 @@ impl Link {
     }
 }
 
-/// Pings a session on a QUIC stream of its own, where no data is ahead of it. Returns how many triggers have fired on the
-/// session's stream, if the leader confirms the session. Nodes before version 0.4.0 refuse it.
+/// Pings a session on a QUIC stream of its own, where no data is ahead of it. Returns how many triggers have fired on
+/// the session's stream, if the leader confirms the session. Nodes before version 0.4.0 refuse it.
 pub(super) async fn ping_out_of_band(
     client: &Client,
     peer: &PeerId,

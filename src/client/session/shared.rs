@@ -117,7 +117,8 @@ pub(super) struct SessionInner {
     streams: u64,
     /// An ended stream that the task has not handled yet.
     detached_stream: Option<Box<DetachedStream>>,
-    /// The origin of the state's clock. It moves back when the machine sleeps, since the session's timeout runs meanwhile.
+    /// The origin of the state's clock. It moves back when the machine sleeps, since the session's timeout runs
+    /// meanwhile.
     started: Instant,
     /// How long the machine had slept when that was last checked.
     time_asleep: Duration,
@@ -242,8 +243,8 @@ impl SharedSession {
         })
     }
 
-    /// Brings the status up to date with the clock. After a pause of the process, or a sleep of the machine, the task may
-    /// not have run yet.
+    /// Brings the status up to date with the clock. After a pause of the process, or a sleep of the machine, the task
+    /// may not have run yet.
     pub(super) fn refresh_status(&self) {
         self.update(|inner, _| inner.note_sleep(time_asleep()));
     }
@@ -348,8 +349,8 @@ impl SharedSession {
         Some(OutOfBandPing { stream: attachment.number, sent_at_ms, session: inner.state.session()?, peer })
     }
 
-    /// Handles the answer to such a ping. It waits for the triggers that have `fired` before it, since one of them might
-    /// revoke a lease.
+    /// Handles the answer to such a ping. It waits for the triggers that have `fired` before it, since one of them
+    /// might revoke a lease.
     pub(super) fn pong_out_of_band(&self, ping: &OutOfBandPing, fired: u64) {
         self.update(|inner, _| {
             if let Some(attachment) = inner.attachment.as_mut().filter(|it| it.number == ping.stream) {

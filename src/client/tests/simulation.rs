@@ -23,8 +23,8 @@ use super::workload::{Event, LargeCall, SHORT_SESSION_TIMEOUT, Workload};
 /// The number of seeds in `cargo test`. Each kind of event must occur in a run of at least as many.
 const SAMPLE: u64 = 32;
 
-/// The bandwidths of narrow links. The client sees progress only in whole fragments of 16 KiB. Below this, the losses at
-/// a full router can delay one for longer than the 2 s of an attempt.
+/// The bandwidths of narrow links. The client sees progress only in whole fragments of 16 KiB. Below this, the losses
+/// at a full router can delay one for longer than the 2 s of an attempt.
 const NARROW_BITS_PER_SECOND: RangeInclusive<u32> = 192_000..=256_000;
 
 /// How long the workload of a seed without faults lasts at least.
@@ -101,8 +101,8 @@ fn the_client_keeps_its_promises() {
 }
 
 impl Plan {
-    /// Every third seed is calm: its link is narrow, and nothing fails. The kinds of large call and the first faults take
-    /// turns, so that a small sample has them all.
+    /// Every third seed is calm: its link is narrow, and nothing fails. The kinds of large call and the first faults
+    /// take turns, so that a small sample has them all.
     fn new(seed: u64, rng: &mut ChaCha8Rng) -> Self {
         let is_calm = seed.is_multiple_of(3);
         let narrow = rng.random_range(NARROW_BITS_PER_SECOND);

@@ -133,8 +133,8 @@ impl Events {
         self.try_next()
     }
 
-    /// Asks for the next page, unless the current one has entries left. Cancel safe: the next call continues the request,
-    /// with the first `max_wait`.
+    /// Asks for the next page, unless the current one has entries left. Cancel safe: the next call continues the
+    /// request, with the first `max_wait`.
     pub(crate) async fn fill(&mut self, max_wait: Duration) -> Result<(), EventsError> {
         if !self.records.is_empty() {
             return Ok(());

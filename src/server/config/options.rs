@@ -17,8 +17,8 @@ const MAX_CPUS_OF_SMALL_MACHINE: usize = 4;
 /// More I/O threads than this would wait for the event loop.
 const MAX_DEFAULT_IO_THREADS: usize = 16;
 
-/// Further options of a node, for [`Node::start_with`](crate::server::node::Node::start_with). Later versions add their options
-/// here, which breaks no program.
+/// Further options of a node, for [`Node::start_with`](crate::server::node::Node::start_with). Later versions add their
+/// options here, which breaks no program.
 #[derive(Clone, Debug)]
 pub struct NodeOptions {
     pub(crate) archive_targets: TargetLocations,

@@ -26,9 +26,11 @@ pub(super) const PROGRESS_BYTES: usize = ExtendedSettings::MIN_EVENT_RETENTION_B
 /// How long a read waits for events.
 const POLL_WAIT_MS: u64 = 10_000;
 
-/// The state of one push. Its driver calls [`poll`](Self::poll) after each other call, and at [`wake_at`](Self::wake_at).
+/// The state of one push. Its driver calls [`poll`](Self::poll) after each other call, and at
+/// [`wake_at`](Self::wake_at).
 ///
-/// - It sends events in order, and the next one only when the endpoint has accepted the last. It stops rather than skip.
+/// - It sends events in order, and the next one only when the endpoint has accepted the last. It stops rather than
+///   skip.
 /// - At most one read or attempt is in progress, and at most one commit beside it.
 /// - It commits only entries whose events were all accepted.
 pub(super) struct Pusher {

@@ -252,7 +252,8 @@ mod tests {
         applied: oneshot::Sender<bool>,
     }
 
-    /// Starts a push whose stored cursor is 10. It has delivered entry 11 and has 12 left, and its task has not run yet.
+    /// Starts a push whose stored cursor is 10. It has delivered entry 11 and has 12 left, and its task has not run
+    /// yet.
     fn start() -> (Pushes, mpsc::Receiver<Proposal>) {
         let (log, proposals) = mpsc::channel(1);
         let pushes = Pushes::new(leader(Box::new(move |command| {

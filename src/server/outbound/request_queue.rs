@@ -112,8 +112,8 @@ struct Waiting {
 }
 
 impl RequestQueue {
-    /// Takes what the machine has now, with its requests after [`last_id`](Self::last_id). Returns whether that can have
-    /// made an action due.
+    /// Takes what the machine has now, with its requests after [`last_id`](Self::last_id). Returns whether that can
+    /// have made an action due.
     pub(super) fn update(&mut self, is_paused: bool, pending: u64, new: Vec<NewRequest>, now: Instant) -> bool {
         let has_changed = !new.is_empty() || is_paused != self.is_paused;
         self.is_paused = is_paused;
@@ -131,7 +131,8 @@ impl RequestQueue {
         has_changed
     }
 
-    /// Returns the actions that are due. `max_concurrency` returns an endpoint's setting, if the node has that endpoint.
+    /// Returns the actions that are due. `max_concurrency` returns an endpoint's setting, if the node has that
+    /// endpoint.
     pub(super) fn poll(&mut self, now: Instant, max_concurrency: impl Fn(&str) -> Option<usize>) -> Vec<Action> {
         let mut actions = Vec::new();
         if !self.is_paused {
@@ -184,7 +185,8 @@ impl RequestQueue {
         self.make_due(now, |id, _| only.is_none_or(|only| only == id))
     }
 
-    /// Room on the disks makes the held requests due. The others keep their pause, which their endpoint may have asked for.
+    /// Room on the disks makes the held requests due. The others keep their pause, which their endpoint may have asked
+    /// for.
     pub(super) fn set_lacks_space(&mut self, lacks_space: bool, now: Instant) {
         if self.lacks_space && !lacks_space {
             self.make_due(now, |_, request| request.is_held());

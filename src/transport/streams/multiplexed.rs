@@ -56,8 +56,8 @@ impl MultiplexedWriter {
         }
     }
 
-    /// Puts an empty frame between the fragments of long frames. A node answers each at once, which shows the sender that
-    /// a long frame is still arriving. QUIC knows that too, but quinn does not report it.
+    /// Puts an empty frame between the fragments of long frames. A node answers each at once, which shows the sender
+    /// that a long frame is still arriving. QUIC knows that too, but quinn does not report it.
     pub(crate) fn with_receipts(self) -> Self {
         Self { asks_for_receipts: true, ..self }
     }

@@ -9,8 +9,8 @@
 //!
 //! On a slow link, a request or its answer can wait behind much data. So whatever arrives on the stream counts as
 //! *progress* for all of them, and extends their [timeouts](Timeout). A node that still answers requests also refuses
-//! each one whose own time is up. Only receipts do not come from its event loop, so they can extend the wait for a node that
-//! hangs, up to the caller's deadline.
+//! each one whose own time is up. Only receipts do not come from its event loop, so they can extend the wait for a node
+//! that hangs, up to the caller's deadline.
 
 mod state;
 
@@ -146,7 +146,8 @@ struct StreamInner {
     state: Mutex<StreamState>,
 }
 
-/// The task of a stream. It owns the timeouts of all requests, so the stream must end with it, even if its runtime drops it.
+/// The task of a stream. It owns the timeouts of all requests, so the stream must end with it, even if its runtime
+/// drops it.
 struct Driver {
     inner: Arc<StreamInner>,
     is_of_client: bool,

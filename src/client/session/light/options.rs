@@ -7,8 +7,8 @@ use std::time::Duration;
 pub struct SessionOptions {
     /// Limit for a whole call, including all attempts. Default: 10 s.
     pub request_timeout: Duration,
-    /// Limit for one attempt at one peer, doubled whenever all peers have taken longer. It counts from the last progress, so
-    /// only `request_timeout` ends a transfer that advances. Default: 2 s.
+    /// Limit for one attempt at one peer, doubled whenever all peers have taken longer. It counts from the last
+    /// progress, so only `request_timeout` ends a transfer that advances. Default: 2 s.
     ///
     /// A write without a request ID cannot be retried once it is sent. For it this only limits the time to connect, and
     /// it waits for its answer until `request_timeout` is up.

@@ -73,8 +73,8 @@ impl Election {
     }
 }
 
-/// Waits until the entry is no longer that of the leader with this token, or has been in doubt for `timeout`. On a slow link,
-/// the session can stay alive for longer than its queries take.
+/// Waits until the entry is no longer that of the leader with this token, or has been in doubt for `timeout`. On a slow
+/// link, the session can stay alive for longer than its queries take.
 async fn deposed(mut leader: Follow<Option<KvEntry>, KvError>, token: u64, timeout: Duration) {
     loop {
         leader.outdated().await;

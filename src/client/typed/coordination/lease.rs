@@ -55,7 +55,8 @@ impl Lease {
     /// Waits until the lease may have passed to another client. If this client cannot reach the cluster, that is before
     /// the cluster lets it expire. Stop the protected work then, and drop the lease. Cancel safe.
     ///
-    /// After the machine has slept, this can take up to five seconds to notice. [`is_held`](Self::is_held) knows at once.
+    /// After the machine has slept, this can take up to five seconds to notice. [`is_held`](Self::is_held) knows at
+    /// once.
     pub async fn lost(&self) {
         let mut is_revoked = self.is_revoked.subscribe();
         tokio::select! {

@@ -190,8 +190,8 @@ fn address_towards(seeds: &[NodeAddr]) -> Result<NodeAddr, SettingsError> {
     }))
 }
 
-/// Debian maps a machine's own name to 127.0.1.1. It is then the only seed that resolves before DNS works, and must not stand
-/// in for those that have failed.
+/// Debian maps a machine's own name to 127.0.1.1. It is then the only seed that resolves before DNS works, and must not
+/// stand in for those that have failed.
 fn is_own_host_name(seed: &NodeAddr, address: SocketAddr) -> bool {
     address.ip() == Ipv4Addr::new(127, 0, 1, 1) && seed.host().parse::<IpAddr>().is_err()
 }

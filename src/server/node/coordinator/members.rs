@@ -1,10 +1,10 @@
 //! Changes the members of a cluster. The leader's node coordinates. The change is a compare-and-set: the client names
 //! both the current peers and the desired ones.
 //!
-//! New peers are created like those of a new cluster ([`coordinator`](crate::server::node::coordinator)), except that they
-//! start empty, with an introduction to the other peers. The leader then compares the current peers again and begins
-//! the change. If the change does not begin, the new peers are discarded. A coordinator that crashes before that leaves
-//! them behind, empty.
+//! New peers are created like those of a new cluster ([`coordinator`](crate::server::node::coordinator)), except that
+//! they start empty, with an introduction to the other peers. The leader then compares the current peers again and
+//! begins the change. If the change does not begin, the new peers are discarded. A coordinator that crashes before that
+//! leaves them behind, empty.
 //!
 //! Once its first entry is in the log, a change completes without its coordinator. Removed peers detect their removal
 //! themselves ([`removal_check`](crate::server::node::event_loop::removal_check)).

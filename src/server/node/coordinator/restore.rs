@@ -1,8 +1,8 @@
 //! Creates a cluster from a backup.
 //!
-//! This node restores the state and writes it as a snapshot ([`restoration`](crate::server::workers::restoration)). The first peer
-//! starts from that snapshot. The others start empty, like joining peers, and receive the snapshot from the first. Only
-//! the first peer knows the members, so no other peer can become leader before it has the state.
+//! This node restores the state and writes it as a snapshot ([`restoration`](crate::server::workers::restoration)). The
+//! first peer starts from that snapshot. The others start empty, like joining peers, and receive the snapshot from the
+//! first. Only the first peer knows the members, so no other peer can become leader before it has the state.
 
 use std::sync::Arc;
 

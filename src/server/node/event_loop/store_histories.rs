@@ -1,5 +1,5 @@
-//! Reacts to files that were rolled back to an older copy, on this node or another one. `crate::server::store_histories`
-//! detects the rollback.
+//! Reacts to files that were rolled back to an older copy, on this node or another one.
+//! `crate::server::store_histories` detects the rollback.
 //!
 //! Local peers whose cluster has members on other nodes then count as rolled back. Their leaders are woken, and replace
 //! them. A peer that is alone according to its files might be all that is left of its cluster, so it keeps running.

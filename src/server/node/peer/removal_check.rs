@@ -1,11 +1,11 @@
 //! Whose messages a peer accepts, and whether it is still a member of its cluster.
 //!
 //! **Other peers.** The log lists the members, but a peer also deals with peers that are not in its log. A joining peer
-//! has an empty log, and knows the others from its [`Introduction`](crate::server::node::messages::wire::Introduction). A peer
-//! that was down during a change hears from members that joined in the meantime. It accepts their messages, as section
-//! 4.1 of the thesis requires: their node's certificate proves their address, and they identify the cluster by its
-//! 128-bit ID. It rejects messages from peers whose removal is committed. The exception is a departing leader, which
-//! leads until the change is committed and then names its successor.
+//! has an empty log, and knows the others from its [`Introduction`](crate::server::node::messages::wire::Introduction).
+//! A peer that was down during a change hears from members that joined in the meantime. It accepts their messages, as
+//! section 4.1 of the thesis requires: their node's certificate proves their address, and they identify the cluster by
+//! its 128-bit ID. It rejects messages from peers whose removal is committed. The exception is a departing leader,
+//! which leads until the change is committed and then names its successor.
 //!
 //! **Removed peers.** A removed peer must find out, so that its node can delete its files. Usually its own log shows
 //! it. If it missed the last entries, it stops hearing from a leader, and asks the peers that it knows: the *removal

@@ -4,9 +4,9 @@
 //! A client sends a request on a stream of its own ([`clients`], [`requests`]), or many requests on one [`multiplexed`]
 //! stream, as sessions do. Another node uses one connection for Raft messages ([`peers`]), and others for components
 //! and a coordinator's requests ([`transfers`]). Snapshots have a separate endpoint
-//! ([`snapshot_transfer`](crate::server::node::snapshot_transfer)). [`backups`] sends and receives backups, [`services`] tells
-//! their interfaces, [`live`] serves each live query on its own stream, and [`administration`] handles settings,
-//! timers, rows and logs. [`extension`] serves the newer requests, such as those about events.
+//! ([`snapshot_transfer`](crate::server::node::snapshot_transfer)). [`backups`] sends and receives backups,
+//! [`services`] tells their interfaces, [`live`] serves each live query on its own stream, and [`administration`]
+//! handles settings, timers, rows and logs. [`extension`] serves the newer requests, such as those about events.
 //!
 //! Nodes also forward the requests of their HTTP clients, and a node's own HTTP listener calls it directly ([`handle`],
 //! [`local`]). Such requests have the client's rights and quota. So have the streams that a node relays for a client that
