@@ -55,9 +55,13 @@ pub(super) struct StreamClaims {
 impl StreamClaims {
     /// Whether a new request of this caller would not get the route's claims.
     pub(super) async fn are_outdated(&self, identity: &Identity) -> bool {
-        // Boxed, so that the task of a stream stays small.
-        let kept = Box::pin(kept_claims(&self.gateway, self.route.name(), identity)).await;
-        !kept.is_ok_and(|claims| claims == self.route.claims)
+        // In a task of its own, because it may load the rules for all callers of the cluster. A stream does not poll
+        // this future while it handles an answer or waits for a slow reader, and everyone would wait for that.
+        let (Self { gateway, route }, identity) = (self.clone(), identity.clone());
+        let is_current = tokio::spawn(async move {
+            kept_claims(&gateway, route.name(), &identity).await.is_ok_and(|claims| claims == route.claims)
+        });
+        !is_current.await.unwrap_or(false)
     }
 
     /// Whether a live query might have been refused only because an upgrade has outdated the claims.
