@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot, watch};
+use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::Instant;
 
 use crate::client::connection::multiplexed::{HandlerRef, StreamHandler};
@@ -20,78 +20,15 @@ use crate::client::session::attachment::{
 };
 use crate::client::session::link::{Connected, Link};
 use crate::client::session::outstanding::Outstanding;
+use crate::client::session::pending_call::PendingCall;
 use crate::client::session::state::{Completion, SessionState};
+use crate::client::session::status::SessionStatus;
 use crate::client::{CallError, Watched, Written};
 use crate::codec::{self, DecodeError};
 use crate::protocol::{Reply, SessionEvent, SessionStart, TriggerId};
 use crate::sys::suspend::time_asleep;
 use crate::transport::FrameError;
 use crate::types::{PeerId, SessionId};
-
-/// A call that waits for its answer, and the queue space that it occupies until then.
-pub(super) struct PendingCall<T> {
-    /// `None` once the call has timed out.
-    answer: Option<oneshot::Sender<Result<T, SessionFailure>>>,
-    /// When the call times out, if ever. The session's task watches all deadlines: a timer for each call would take a
-    /// large part of the call's cost.
-    deadline: Option<Instant>,
-    _permit: OwnedSemaphorePermit,
-}
-
-impl<T> PendingCall<T> {
-    pub(super) fn new(
-        answer: oneshot::Sender<Result<T, SessionFailure>>,
-        deadline: Option<Instant>,
-        permit: OwnedSemaphorePermit,
-    ) -> Self {
-        Self { answer: Some(answer), deadline, _permit: permit }
-    }
-
-    /// Delivers the answer. Returns false if the caller has given up.
-    fn answer(self, result: Result<T, SessionFailure>) -> bool {
-        self.answer.is_some_and(|answer| answer.send(result).is_ok())
-    }
-
-    fn is_cancelled(&self) -> bool {
-        self.answer.as_ref().is_none_or(oneshot::Sender::is_closed)
-    }
-
-    /// Fails the call with `failure` if its deadline has passed. Otherwise returns the deadline.
-    fn time_out(&mut self, now: Instant, failure: impl Fn() -> SessionFailure) -> Option<Instant> {
-        let deadline = self.deadline?;
-        if deadline > now {
-            return self.answer.as_ref().map(|_| deadline);
-        }
-        // Sending fails if the caller has given up.
-        self.answer.take().map(|answer| answer.send(Err(failure())));
-        None
-    }
-}
-
-/// The status of a session, as [`Session`](super::Session) sees it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct SessionStatus {
-    pub(super) session: Option<SessionId>,
-    pub(super) is_suspended: bool,
-    /// Whether a node serves the session.
-    pub(super) is_attached: bool,
-    /// Why the session accepts no more calls.
-    pub(super) failure: Option<SessionFailure>,
-    /// Why the last attempt to reach the cluster failed. `None` while the cluster is reached.
-    pub(super) trouble: Option<String>,
-}
-
-impl SessionStatus {
-    /// Whether the session's ephemeral data might be gone.
-    pub(super) fn is_in_doubt(&self) -> bool {
-        self.is_suspended || self.failure.is_some()
-    }
-
-    /// The error for calls after the session's task has ended.
-    pub(super) fn final_failure(&self) -> SessionFailure {
-        self.failure.clone().unwrap_or(SessionFailure::Dropped)
-    }
-}
 
 /// Decodes a node's answer to the request for a session. A node that cannot decode the request sends a plain [`Reply`].
 fn first_event(frame: &[u8]) -> Result<SessionEvent, DecodeError> {
@@ -646,121 +583,4 @@ impl SessionInner {
 }
 
 #[cfg(test)]
-mod tests {
-    use tokio::sync::Semaphore;
-
-    use super::*;
-    use crate::protocol::TriggerReason;
-    use crate::types::Index;
-
-    /// An attached session. Its last confirmation lies in the future, so that no ping is due during a test.
-    fn attached_session() -> (SharedSession, watch::Receiver<SessionStatus>) {
-        let (status, receiver) = watch::channel(SessionStatus::default());
-        let shared = SharedSession::new(60_000, Duration::from_secs(5), status);
-        shared.lock().state.attached(SessionId(1), 1 << 40, 0);
-        (shared, receiver)
-    }
-
-    /// A call and the receiver of its answer.
-    fn call<T>(deadline: Option<Instant>) -> (PendingCall<T>, oneshot::Receiver<Result<T, SessionFailure>>) {
-        let (sender, answer) = oneshot::channel();
-        let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
-        (PendingCall::new(sender, deadline, permit), answer)
-    }
-
-    async fn is_woken(shared: &SharedSession) -> bool {
-        tokio::time::timeout(Duration::ZERO, shared.woken()).await.is_ok()
-    }
-
-    #[tokio::test]
-    async fn a_call_wakes_the_task_only_if_it_would_wake_up_too_late() {
-        let (shared, _status) = attached_session();
-        let next_wakeup_at = || shared.next_wakeup(false).unwrap().until.unwrap();
-        let while_idle = next_wakeup_at();
-        let mut answers = Vec::new();
-        let mut write = |deadline| {
-            let (caller, answer) = call(deadline);
-            shared.write(Bytes::new(), false, caller).unwrap();
-            answers.push(answer);
-        };
-        write(None);
-        assert!(is_woken(&shared).await, "a hanging node must be noticed sooner while a call waits");
-        let while_busy = next_wakeup_at();
-        assert!(while_busy < while_idle);
-        write(Some(while_busy));
-        assert!(!is_woken(&shared).await, "the task wakes up in time");
-        let sooner = while_busy - Duration::from_millis(1);
-        write(Some(sooner));
-        assert!(is_woken(&shared).await, "the call must time out at its deadline");
-        assert_eq!(next_wakeup_at(), sooner);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn the_timeout_runs_while_the_machine_sleeps() {
-        let (status, receiver) = watch::channel(SessionStatus::default());
-        let shared = SharedSession::new(60_000, Duration::from_secs(5), status);
-        shared.lock().state.attached(SessionId(1), 0, 0);
-        let at_start = shared.lock().time_asleep;
-        let is_suspended_after = |seconds| {
-            shared.update(|inner, _| inner.note_sleep(at_start + Duration::from_secs(seconds)));
-            receiver.borrow().is_suspended
-        };
-        assert!(!is_suspended_after(40) && !is_suspended_after(59));
-        assert!(is_suspended_after(60));
-    }
-
-    #[tokio::test]
-    async fn a_pong_out_of_band_waits_for_the_triggers_that_fired_before_it() {
-        let (status, receiver) = watch::channel(SessionStatus::default());
-        let shared = SharedSession::new(60_000, Duration::from_secs(5), status);
-        let peer: PeerId = "kv@a:1".parse().unwrap();
-        let (sender, _requests) = tokio::sync::mpsc::channel(8);
-        let target = Box::new(AttachTarget { peer, requested_at_ms: 0 });
-        let stream = Link::Local(sender);
-        shared.update(|inner, _| {
-            inner.attachment = Some(Attachment {
-                number: 1,
-                stream,
-                attaching: None,
-                has_served: true,
-                fired: 0,
-                early_pong: None,
-                target,
-            });
-            inner.state.attached(SessionId(1), 0, 0);
-            inner.started -= Duration::from_secs(60);
-        });
-        let ping = shared.ping_out_of_band().unwrap();
-
-        shared.pong_out_of_band(&ping, 1);
-        assert!(receiver.borrow().is_suspended);
-        let fired = SessionEvent::Fired { id: TriggerId(1), reason: TriggerReason::SessionExpired };
-        shared.on_frame(1, Ok(codec::encode(&fired).into()));
-        assert!(!receiver.borrow().is_suspended);
-    }
-
-    #[tokio::test]
-    async fn calls_time_out_at_their_deadline_and_the_others_keep_waiting() {
-        let (shared, _status) = attached_session();
-        let (now, later) = (Instant::now(), Instant::now() + Duration::from_secs(60));
-        let [(first, mut late), (second, without_deadline), (third, in_time)] =
-            [Some(now), None, Some(later)].map(call);
-        for caller in [first, second, third] {
-            shared.write(Bytes::new(), false, caller).unwrap();
-        }
-        let (reader, mut late_query) = call(Some(now));
-        shared.query(Bytes::new(), true, reader).unwrap();
-        shared.next_wakeup(false).unwrap();
-        let after = Duration::from_secs(5);
-        assert_eq!(late.try_recv().unwrap(), Err(SessionFailure::Unanswered { after, trouble: None }));
-        assert_eq!(late_query.try_recv().unwrap(), Err(SessionFailure::Timeout { after, trouble: None }));
-        assert_eq!(shared.lock().next_call_deadline, Some(later));
-        shared.lock().drop_cancelled_queries();
-        assert!(shared.lock().pending_queries.is_empty(), "the query has no caller any more");
-        let written = |seq| SessionEvent::Written { seq, result: Ok((Index(seq), Ok(Bytes::new()))) };
-        shared.update(|inner, _| (1..=3).for_each(|seq| inner.received(written(seq), 0)));
-        for (mut answer, index) in [(without_deadline, Index(2)), (in_time, Index(3))] {
-            assert_eq!(answer.try_recv().unwrap().unwrap().index, index);
-        }
-    }
-}
+mod tests;

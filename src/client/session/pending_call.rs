@@ -1,0 +1,46 @@
+//! A caller's end of a write or a query in a session.
+
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::time::Instant;
+
+use crate::client::session::SessionFailure;
+
+/// A call that waits for its answer, and the queue space that it occupies until then.
+pub(super) struct PendingCall<T> {
+    /// `None` once the call has timed out.
+    answer: Option<oneshot::Sender<Result<T, SessionFailure>>>,
+    /// When the call times out, if ever. The session's task watches all deadlines: a timer for each call would take a
+    /// large part of the call's cost.
+    pub(super) deadline: Option<Instant>,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl<T> PendingCall<T> {
+    pub(super) fn new(
+        answer: oneshot::Sender<Result<T, SessionFailure>>,
+        deadline: Option<Instant>,
+        permit: OwnedSemaphorePermit,
+    ) -> Self {
+        Self { answer: Some(answer), deadline, _permit: permit }
+    }
+
+    /// Delivers the answer. Returns false if the caller has given up.
+    pub(super) fn answer(self, result: Result<T, SessionFailure>) -> bool {
+        self.answer.is_some_and(|answer| answer.send(result).is_ok())
+    }
+
+    pub(super) fn is_cancelled(&self) -> bool {
+        self.answer.as_ref().is_none_or(oneshot::Sender::is_closed)
+    }
+
+    /// Fails the call with `failure` if its deadline has passed. Otherwise returns the deadline.
+    pub(super) fn time_out(&mut self, now: Instant, failure: impl Fn() -> SessionFailure) -> Option<Instant> {
+        let deadline = self.deadline?;
+        if deadline > now {
+            return self.answer.as_ref().map(|_| deadline);
+        }
+        // Sending fails if the caller has given up.
+        self.answer.take().map(|answer| answer.send(Err(failure())));
+        None
+    }
+}
