@@ -71,7 +71,8 @@ impl Exchange {
         let node = &connection.node;
         let lost = |source| CallError::Lost { node: node.clone(), source };
         let (send, recv) = connection.connection.open_stream().await.map_err(lost)?;
-        let (mut writer, reader) = (FrameWriter::new(send, MAX_FRAME_BYTES), FrameReader::new(recv, MAX_FRAME_BYTES));
+        let mut writer = FrameWriter::new(send, MAX_FRAME_BYTES);
+        let reader = FrameReader::new(recv, MAX_FRAME_BYTES);
         writer.write(request).await.map_err(lost)?;
         Ok(Self { node: node.clone(), writer, reader, connection })
     }

@@ -39,8 +39,10 @@ impl<T> PendingCall<T> {
         if deadline > now {
             return self.answer.as_ref().map(|_| deadline);
         }
-        // Sending fails if the caller has given up.
-        self.answer.take().map(|answer| answer.send(Err(failure())));
+        if let Some(answer) = self.answer.take() {
+            // The caller may have given up.
+            let _ = answer.send(Err(failure()));
+        }
         None
     }
 }

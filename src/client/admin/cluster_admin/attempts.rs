@@ -163,8 +163,7 @@ impl<'a> Attempts<'a> {
         accepted(connection.while_available(MIN_SILENCE_TIMEOUT, call).await.map_err(MembershipError::Call)?)
     }
 
-    /// Sends a change. One that gets no answer has an unknown outcome, so it goes only to a node that has just
-    /// answered.
+    /// Sends a change. One that gets no answer has an unknown outcome, so the node must first answer a read.
     async fn change(
         &mut self,
         peer: &mut PeerId,

@@ -91,7 +91,7 @@ impl Client {
 }
 
 impl ClusterAdmin {
-    /// Returns calls that go only to the given peers and their leader, even if the cluster has moved.
+    /// Returns calls that are sent only to the given peers and their leader, even if the cluster has moved.
     pub(in crate::client) fn without_following(&self) -> Self {
         Self { members: watch::channel(self.given.clone()).1, ..self.clone() }
     }
@@ -111,7 +111,9 @@ impl ClusterAdmin {
         let mut cluster = None;
         let mut fallback = None;
         let mut unreachable = None;
-        while let Some((first, others)) = candidates.split_first().filter(|_| asked.len() < MAX_ASKED) {
+        while asked.len() < MAX_ASKED
+            && let Some((first, others)) = candidates.split_first()
+        {
             let mut peer = first.clone();
             match self.ask_location(&mut peer, others.to_vec()).await {
                 Ok(Some(Location { presence: Presence::Deleted, .. }) | None) => {}

@@ -442,7 +442,8 @@ impl StreamInner {
                 self.asked.notified().await;
                 since = Instant::now();
             }
-            let (node, received) = (self.drain.node(), self.connection.received_datagrams());
+            let node = self.drain.node();
+            let received = self.connection.received_datagrams();
             sleep_until(since + MAX_ACK_DELAY + 2 * self.connection.rtt()).await;
 
             let is_heard = || self.connection.received_datagrams() != received || node.was_heard_since(since);
@@ -460,20 +461,26 @@ impl StreamInner {
             state.failure = Some(end.clone());
             (std::mem::take(&mut state.pending_requests), std::mem::take(&mut state.sessions))
         };
-        pending_requests.into_values().for_each(|pending| drop(pending.reply_sender.send(Err(end.clone().into()))));
+        for pending in pending_requests.into_values() {
+            // The caller may have given up.
+            let _ = pending.reply_sender.send(Err(end.clone().into()));
+        }
         for HandlerRef { handler, stream } in sessions.into_values() {
             let frame = match end {
                 StreamEnd::Lost(error) => Err(error.clone()),
                 // Report it as if the node had refused each session.
                 StreamEnd::Refused(error) => Ok(codec::encode(&SessionEvent::Detached(error.clone())).into()),
             };
-            handler.upgrade().inspect(|handler| handler.on_frame(stream, frame));
+            if let Some(handler) = handler.upgrade() {
+                handler.on_frame(stream, frame);
+            }
         }
     }
 
     /// Returns the silence timeout if the node has exceeded it.
     fn handle_timeout(&self, state: &mut StreamState) -> Option<Duration> {
-        let (now, usual) = (Instant::now(), silence_timeout(&self.connection));
+        let now = Instant::now();
+        let usual = silence_timeout(&self.connection);
         let active_until = self.drain.node().heard_at().map(|at| at + usual).filter(|until| *until > now);
         let timeout = if active_until.is_some() { usual.max(BUSY_SILENCE_TIMEOUT) } else { usual };
         let is_silent = state.handle_timeout(now, self.connection.received_datagrams(), timeout);

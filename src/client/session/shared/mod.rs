@@ -24,18 +24,28 @@ use crate::client::session::pending_call::PendingCall;
 use crate::client::session::state::{Completion, SessionState};
 use crate::client::session::status::SessionStatus;
 use crate::client::{CallError, Watched, Written};
-use crate::codec::{self, DecodeError};
+use crate::codec;
 use crate::protocol::{Reply, SessionEvent, SessionStart, TriggerId};
 use crate::sys::suspend::time_asleep;
 use crate::transport::FrameError;
-use crate::types::{PeerId, SessionId};
+use crate::types::{NodeAddr, PeerId, SessionId};
 
-/// Decodes a node's answer to the request for a session. A node that cannot decode the request sends a plain [`Reply`].
-fn first_event(frame: &[u8]) -> Result<SessionEvent, DecodeError> {
-    codec::decode(frame).or_else(|error| match codec::decode(frame) {
-        Ok(Reply::Failed(refusal)) => Ok(SessionEvent::Detached(refusal)),
-        _ => Err(error),
-    })
+/// Decodes a node's answer to the request for a session.
+fn decode_attached(node: NodeAddr, frame: Result<Bytes, FrameError>) -> Result<SessionId, AttachError> {
+    let frame = match frame {
+        Ok(frame) => frame,
+        Err(source) => return Err(AttachError::Call(CallError::Lost { node, source })),
+    };
+
+    match codec::decode(&frame) {
+        Ok(SessionEvent::Attached { session }) => Ok(session),
+        Ok(SessionEvent::Ended(end)) => Err(AttachError::Ended(end)),
+        Ok(SessionEvent::Detached(error)) => Err(AttachError::Refused(error)),
+        Ok(_) => Err(AttachError::Call(CallError::Mismatched { node })),
+        // A node that cannot decode the request sends a plain reply.
+        Err(_) if let Ok(Reply::Failed(error)) = codec::decode(&frame) => Err(AttachError::Refused(error)),
+        Err(source) => Err(AttachError::Call(CallError::Malformed { node, source })),
+    }
 }
 
 /// A session's shared state. The lock is never held across an await.
@@ -69,9 +79,8 @@ pub(super) struct SessionInner {
     /// The earliest deadline of a pending call, or an earlier time.
     next_call_deadline: Option<Instant>,
     status: watch::Sender<SessionStatus>,
-    /// The session's ID, whether it is suspended, attached and ended, as last published in `status`. Comparing
-    /// here is cheaper than reading `status`.
-    published: (Option<SessionId>, bool, bool, bool),
+    /// Comparing with this is cheaper than reading `status`.
+    published: Published,
     /// When the task wakes up by itself, if ever.
     next_wakeup_at: Option<Instant>,
     /// Whether the owner has dropped the session.
@@ -80,6 +89,15 @@ pub(super) struct SessionInner {
     pub(super) may_move: bool,
     /// Whether the session's task has ended.
     is_closed: bool,
+}
+
+/// The facts of the state from which the status is derived.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct Published {
+    session: Option<SessionId>,
+    is_suspended: bool,
+    is_attached: bool,
+    has_ended: bool,
 }
 
 /// The events that a session's task waits for, besides being woken.
@@ -110,7 +128,7 @@ impl SharedSession {
             request_timeout,
             next_call_deadline: None,
             status,
-            published: (None, false, false, false),
+            published: Published::default(),
             next_wakeup_at: None,
             is_dropped: false,
             may_move: false,
@@ -130,7 +148,8 @@ impl SharedSession {
 
     /// Makes a change under the lock, does the follow-up work, and wakes the task if necessary.
     fn update<T>(&self, change: impl FnOnce(&mut SessionInner, Instant) -> T) -> T {
-        let (mut inner, now) = (self.lock(), Instant::now());
+        let mut inner = self.lock();
+        let now = Instant::now();
         let result = change(&mut inner, now);
         if inner.settle(now) {
             self.woken.notify_one();
@@ -245,7 +264,8 @@ impl SharedSession {
     /// Returns what the task must wait for, or `None` if it can end. `has_no_reader`: the user has dropped
     /// [`Notices`](super::Notices), so unread notices are discarded.
     pub(super) fn next_wakeup(&self, has_no_reader: bool) -> Option<Waits<impl Future<Output = ()> + Send + use<>>> {
-        let (mut inner, now) = (self.lock(), Instant::now());
+        let mut inner = self.lock();
+        let now = Instant::now();
         if has_no_reader {
             while inner.state.next_notice().is_some() {}
         }
@@ -365,16 +385,8 @@ impl SessionInner {
             return;
         };
         if let Some(attaching) = attachment.attaching.take() {
-            let node = attachment.target.peer.node().clone();
             let requested_at_ms = attachment.target.requested_at_ms;
-            let attached = match frame.map(|frame| first_event(&frame)) {
-                Ok(Ok(SessionEvent::Attached { session })) => Ok(session),
-                Ok(Ok(SessionEvent::Ended(end))) => Err(AttachError::Ended(end)),
-                Ok(Ok(SessionEvent::Detached(error))) => Err(AttachError::Refused(error)),
-                Ok(Ok(_)) => Err(AttachError::Call(CallError::Mismatched { node })),
-                Ok(Err(source)) => Err(AttachError::Call(CallError::Malformed { node, source })),
-                Err(source) => Err(AttachError::Call(CallError::Lost { node, source })),
-            };
+            let attached = decode_attached(attachment.target.peer.node().clone(), frame);
             match &attached {
                 Ok(session) => self.state.attached(*session, requested_at_ms, self.ms(now)),
                 Err(_) => self.attachment = None,
@@ -383,6 +395,7 @@ impl SessionInner {
             let _ = attaching.send(attached.map(drop));
             return;
         }
+
         match frame.map(|frame| codec::decode(&frame)) {
             Ok(Ok(SessionEvent::Detached(error))) => self.detach(DetachReason::Refused(error), now),
             Ok(Ok(event)) => {
@@ -405,7 +418,9 @@ impl SessionInner {
         if let Some(completion) = self.state.received(event, now_ms) {
             self.complete(completion);
         }
-        if let Some(trigger) = fired.filter(|trigger| self.followed.remove(trigger).is_some()) {
+        if let Some(trigger) = fired
+            && self.followed.remove(&trigger).is_some()
+        {
             // That removes its notice.
             self.state.disarm(trigger);
         }
@@ -513,7 +528,8 @@ impl SessionInner {
         if self.next_call_deadline.is_none_or(|at| at > now) {
             return;
         }
-        let (after, status) = (self.request_timeout, self.status.borrow());
+        let after = self.request_timeout;
+        let status = self.status.borrow();
         let unanswered = || SessionFailure::Unanswered { after, trouble: status.trouble.clone() };
         let timeout = || SessionFailure::Timeout { after, trouble: status.trouble.clone() };
         let of_writes = self.pending_writes.iter_mut().filter_map(|caller| caller.time_out(now, unanswered)).min();
@@ -525,7 +541,9 @@ impl SessionInner {
         match completion {
             Completion::Write { seq, result } => {
                 // If the caller has given up, the reply is discarded. The write has run regardless.
-                self.pending_writes.remove(seq).map(|caller| caller.answer(result));
+                if let Some(caller) = self.pending_writes.remove(seq) {
+                    caller.answer(result);
+                }
             }
             Completion::Query { id, result } => {
                 if let Some(caller) = self.pending_queries.remove(&id)
@@ -538,17 +556,24 @@ impl SessionInner {
     }
 
     fn publish(&mut self) {
-        let (session, is_suspended, ending) = (self.state.session(), self.state.is_suspended(), self.state.ending());
-        let is_attached = self.state.is_attached();
-        let current = (session, is_suspended, is_attached, ending.is_some());
-        if std::mem::replace(&mut self.published, current) != current {
-            self.status.send_modify(|status| {
-                status.session = session;
-                status.is_suspended = is_suspended;
-                status.is_attached = is_attached;
-                status.failure = status.failure.take().or_else(|| ending.cloned().map(SessionFailure::Ended));
-            });
+        let ending = self.state.ending();
+        let current = Published {
+            session: self.state.session(),
+            is_suspended: self.state.is_suspended(),
+            is_attached: self.state.is_attached(),
+            has_ended: ending.is_some(),
+        };
+        if current == self.published {
+            return;
         }
+
+        self.published = current;
+        self.status.send_modify(|status| {
+            status.session = current.session;
+            status.is_suspended = current.is_suspended;
+            status.is_attached = current.is_attached;
+            status.failure = status.failure.take().or_else(|| ending.cloned().map(SessionFailure::Ended));
+        });
     }
 
     /// Records that no session could be opened.

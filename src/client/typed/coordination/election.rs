@@ -62,11 +62,8 @@ impl Election {
 
             let mut leader = kv.follow(self.key.clone());
             if let CompareAndSet::Done(index) = outcome {
-                return Ok(Lease::confirm(session, index.0).await?.until(deposed(
-                    leader,
-                    index.0,
-                    self.sessions.timeout,
-                )));
+                let lease = Lease::confirm(session, index.0).await?;
+                return Ok(lease.until(deposed(leader, index.0, self.sessions.timeout)));
             }
             while leader.next().await?.value.is_some() {}
         }

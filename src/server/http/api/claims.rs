@@ -57,7 +57,8 @@ impl StreamClaims {
     pub(super) async fn are_outdated(&self, identity: &Identity) -> bool {
         // In a task of its own, because it may load the rules for all callers of the cluster. A stream does not poll
         // this future while it handles an answer or waits for a slow reader, and everyone would wait for that.
-        let (Self { gateway, route }, identity) = (self.clone(), identity.clone());
+        let Self { gateway, route } = self.clone();
+        let identity = identity.clone();
         let is_current = tokio::spawn(async move {
             kept_claims(&gateway, route.name(), &identity).await.is_ok_and(|claims| claims == route.claims)
         });

@@ -19,7 +19,8 @@ impl Endpoint {
     pub(crate) fn simulated(socket: Arc<dyn AsyncUdpSocket>, credentials: Credentials, seed: u64) -> Self {
         assert!(is_simulated(socket.local_addr().unwrap()), "real probes would be sent to this address");
         let is_node = credentials.identity().is_some_and(Role::is_node);
-        let mut config = tuning::endpoint(credentials.reset_key().copied().filter(|_| is_node));
+        let reset_key = if is_node { credentials.reset_key().copied() } else { None };
+        let mut config = tuning::endpoint(reset_key);
         config.rng_seed(Some(Digest::of(&seed.to_le_bytes()).0));
 
         let keyring = Arc::new(Keyring::new(credentials));
