@@ -92,3 +92,77 @@ async fn is_in_office(leader: &mut Follow<Option<KvEntry>, KvError>, token: u64)
         }
     }
 }
+
+#[cfg(all(test, feature = "server"))]
+mod tests {
+    use std::sync::Arc;
+
+    use bytes::Bytes;
+    use tokio::sync::mpsc;
+    use tokio::time::{Instant, timeout};
+
+    use super::*;
+    use crate::client::connection::local::{BoxFuture, LocalAnswers, LocalNode};
+    use crate::client::routing::tests::Network;
+    use crate::client::{CallError, KvReply};
+    use crate::codec;
+    use crate::protocol::extension::EventsRequest;
+    use crate::protocol::{Reply, Request, RequestError, SessionEvent, SessionRequest, SessionStart};
+    use crate::types::{Index, NodeAddr, SessionId};
+
+    /// Grants each office and answers pings, but no query: as if those waited behind data.
+    struct CongestedNode(NodeAddr);
+
+    impl LocalNode for CongestedNode {
+        fn address(&self) -> &NodeAddr {
+            &self.0
+        }
+
+        fn call(&self, _: Request, _: Duration) -> BoxFuture<'_, Result<Reply, CallError>> {
+            unreachable!()
+        }
+
+        fn live(&self, _: String, _: Bytes, _: u64) -> BoxFuture<'_, Result<Box<dyn LocalAnswers>, RequestError>> {
+            unreachable!()
+        }
+
+        fn events(&self, _: String, _: EventsRequest, _: u64) -> BoxFuture<'_, Reply> {
+            unreachable!()
+        }
+
+        fn attach(
+            &self,
+            _: String,
+            _: SessionStart,
+            mut requests: mpsc::Receiver<SessionRequest>,
+            on_frame: Box<dyn Fn(Bytes) + Send + Sync>,
+        ) {
+            let send = move |event: SessionEvent| on_frame(codec::encode(&event).into());
+            tokio::spawn(async move {
+                send(SessionEvent::Attached { session: SessionId(1) });
+                while let Some(request) = requests.recv().await {
+                    match request {
+                        SessionRequest::Ping { number } => send(SessionEvent::Pong { number }),
+                        SessionRequest::Write { seq, .. } => {
+                            let reply = codec::encode(&KvReply::Written { index: 7 }).into();
+                            send(SessionEvent::Written { seq, result: Ok((Index(7), Ok(reply))) });
+                        }
+                        _ => {}
+                    }
+                }
+            });
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_office_that_cannot_be_confirmed_ends_after_the_timeout_although_its_session_lives() {
+        const TIMEOUT: Duration = Duration::from_secs(25);
+        let peer: PeerId = "kv@127.0.0.1:1".parse().unwrap();
+        let client = Network::new().client.with_local(Arc::new(CongestedNode(peer.node().clone())));
+        let lease = Election::new(client, vec![peer], "office").with_timeout(TIMEOUT).campaign("me").await.unwrap();
+
+        let elected_at = Instant::now();
+        timeout(2 * TIMEOUT, lease.lost()).await.expect("the leader stays in office");
+        assert!(elected_at.elapsed() >= TIMEOUT, "the shorter timeout of a query has ended it");
+    }
+}
