@@ -127,7 +127,7 @@ impl AllSettings {
 
         let node = match (base.node.clone(), added.seed_nodes) {
             (Some(node), _) => node,
-            (None, Some(List(seeds))) if !seeds.is_empty() => address_towards(&seeds)?,
+            (None, Some(List(seeds))) if !seeds.is_empty() => address_towards(&seeds, resolve)?,
             (None, _) => return Err(ConfigError::Missing("node").into()),
         };
         base.node = Some(node.clone());
@@ -163,10 +163,13 @@ impl AllSettings {
 }
 
 /// The address that this machine uses to reach a seed node, with that node's port.
-fn address_towards(seeds: &[NodeAddr]) -> Result<NodeAddr, SettingsError> {
+fn address_towards(
+    seeds: &[NodeAddr],
+    resolve: impl Fn(&NodeAddr) -> io::Result<Vec<SocketAddr>>,
+) -> Result<NodeAddr, SettingsError> {
     let mut failures = Vec::new();
     for seed in seeds {
-        match seed.as_str().to_socket_addrs() {
+        match resolve(seed) {
             Ok(addresses) => {
                 for address in addresses {
                     if !failures.is_empty() && is_own_host_name(seed, address) {
@@ -188,6 +191,10 @@ fn address_towards(seeds: &[NodeAddr]) -> Result<NodeAddr, SettingsError> {
         value: "derived from the route to a seed node".to_owned(),
         reason: format!("{}; try again once the network is up, or set 'node'", failures.join("; ")),
     }))
+}
+
+fn resolve(seed: &NodeAddr) -> io::Result<Vec<SocketAddr>> {
+    Ok(seed.as_str().to_socket_addrs()?.collect())
 }
 
 /// Debian maps a machine's own name to 127.0.1.1. It is then the only seed that resolves before DNS works, and must not
@@ -269,6 +276,18 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, text).unwrap();
         AllSettings::load(file.path())?.options()
+    }
+
+    #[test]
+    fn the_own_host_name_does_not_stand_in_for_seeds_that_cannot_be_resolved() {
+        let seeds = ["other:7400", "own:7400"].map(|seed| seed.parse().unwrap());
+        let without_dns = |seed: &NodeAddr| match seed.host() {
+            "own" => Ok(vec!["127.0.1.1:7400".parse().unwrap()]),
+            _ => Err(io::Error::other("DNS is down")),
+        };
+
+        let error = address_towards(&seeds, without_dns).unwrap_err().to_string();
+        assert!(error.contains("DNS is down") && error.contains("loopback"), "{error}");
     }
 
     #[test]
