@@ -28,7 +28,7 @@ plan() {
     stage
     gate chaos "two minutes of random faults"
     beside
-    gate components "three components are rebuilt and tested"
+    gate engine "the lints of the JavaScript engine"
 
     stage
     gate systems "tests that need IPv6, huge pages, namespaces, a wrong clock or a terminal"
@@ -66,7 +66,7 @@ plan() {
     all campaigns "many flipped bits, rolled back calls and rounds for a lock"
     all new-seeds "long simulations on new seeds"
     all client-seeds "the client's simulation on 2,000 new seeds"
-    all all-components "every component is rebuilt"
+    all components "every component is rebuilt and tested"
     all feature-sets "clippy, for the library without features and with only the store"
     all platforms "the binary compiles for macOS, and the client for Windows"
     all rolling "a rolling upgrade from the last release, which it builds"
@@ -112,17 +112,15 @@ step_chaos() {
     cargo test --locked --test chaos -- --seconds 120 --sample
 }
 
-# `checksums` has shown that the committed components are current, so a sample shows that they can be built.
-step_components() {
+step_engine() {
     lower_priority
-    test_rebuilt kv seats quickjs
-
+    needs_wasm_targets
     rustup target list --installed | grep -x wasm32-unknown-unknown >/dev/null ||
         skip "linting the engine needs rustup's wasm32-unknown-unknown"
+    needs clang
     needs_component clippy
     cd guests/engine
-    # With the profile of `guests/build`, which has built the macros.
-    CARGO_TARGET_DIR=../target/quickjs cargo clippy --locked --release --target wasm32-unknown-unknown -- -D warnings
+    CARGO_TARGET_DIR=../target/quickjs cargo clippy --locked --target wasm32-unknown-unknown -- -D warnings
 }
 
 step_guests() {
@@ -350,8 +348,16 @@ step_client_seeds() {
     CLIENT_SIM_FROM=$((RANDOM << 15 | RANDOM)) CLIENT_SIM_SEEDS=2000 test_some --lib client::tests::simulation
 }
 
-step_all_components() {
-    test_rebuilt
+# Not in the gate, where `checksums` shows that guests/build has run on these sources, and the tests use its results.
+step_components() {
+    needs_wasm_targets
+    needs clang
+    export ZRAFT_COMPONENTS=$PWD/guests/target/check
+    guests/build --check || (($? == SKIPPED))
+    [[ -f $ZRAFT_COMPONENTS/kv.wasm ]] || skip "no component was tested"
+    test_some --lib wasm::tests::conformance
+    [[ -f $ZRAFT_COMPONENTS/quickjs.wasm ]] || skip "the vectors did not run on a rebuilt engine"
+    test_some --test sdks vectors::typescript
 }
 
 step_feature_sets() {
@@ -391,18 +397,6 @@ step_planted() {
 lint_features() {
     needs_component clippy
     cargo clippy --locked --lib --no-default-features --features "$1" -- -D warnings
-}
-
-# test_rebuilt [COMPONENT…]
-test_rebuilt() {
-    needs_wasm_targets
-    needs clang
-    export ZRAFT_COMPONENTS=$PWD/guests/target/check
-    guests/build --check "$@" || (($? == SKIPPED))
-    [[ -f $ZRAFT_COMPONENTS/kv.wasm ]] || skip "no component was tested"
-    test_some --lib wasm::tests::conformance
-    [[ -f $ZRAFT_COMPONENTS/quickjs.wasm ]] || skip "the vectors did not run on a rebuilt engine"
-    test_some --test sdks vectors::typescript
 }
 
 # test_pages PARTS_OF_PATHS
