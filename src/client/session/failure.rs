@@ -112,8 +112,8 @@ pub enum SessionFailure {
     /// The list of peers is empty.
     #[error("no peers were given")]
     NoPeers,
-    /// The session was dropped before the write was answered. The write may still run, once.
-    #[error("the session was dropped before the write was answered; the write may still run, once")]
+    /// The session was dropped, or its runtime has ended, before the call was answered. A write may still run, once.
+    #[error("the session was dropped, or its tokio runtime has ended; an unanswered write may still run, once")]
     Dropped,
 }
 

@@ -419,10 +419,14 @@ impl Session {
     /// immediately.
     ///
     /// # Errors
-    /// [`SessionFailure::Timeout`]. The session keeps trying to close until it is dropped.
+    /// [`SessionFailure::Timeout`]. The session keeps trying to close until it is dropped. [`SessionFailure::Dropped`]
+    /// if its runtime has ended.
     pub async fn close(&self) -> Result<(), SessionFailure> {
-        if self.shared.close().is_err() {
-            return Ok(());
+        match self.shared.close() {
+            Ok(()) => {}
+            Err(SessionFailure::Dropped) => return Err(SessionFailure::Dropped),
+            // It has already ended.
+            Err(_) => return Ok(()),
         }
         match self.wait_until(|_| false).await {
             Err(SessionFailure::Ended(Ending::Closed | Ending::Expired)) => Ok(()),

@@ -604,6 +604,8 @@ impl SessionInner {
         self.pending_writes.take().for_each(drop);
         self.pending_queries.clear();
         self.followed.clear();
+        // Nothing keeps the session alive any more, and a holder of a lease must learn that.
+        self.status.send_modify(|status| status.failure = Some(status.final_failure()));
     }
 }
 

@@ -68,7 +68,7 @@ impl Lease {
     /// Releases the lease, and waits until the cluster has passed it on.
     ///
     /// # Errors
-    /// [`SessionFailure::Timeout`]. The lease then expires.
+    /// [`SessionFailure`]. The lease then expires.
     pub async fn release(self) -> Result<(), SessionFailure> {
         self.session.close().await
     }

@@ -31,7 +31,7 @@ pub struct LiveAnswer {
 pub struct Live {
     query: Arc<LiveQuery>,
     mailbox: Arc<Mailbox>,
-    /// The task that receives answers. Empty until the first answer is requested, and after a failure.
+    /// The task that receives answers. Empty until the first answer is requested, and once it has ended.
     follower: JoinSet<()>,
     /// How long the query looks for another peer after it has lost one.
     failover_timeout: Duration,
@@ -89,16 +89,22 @@ impl Live {
         loop {
             match self.mailbox.take() {
                 Some(Update::Answer(answer)) => return Ok(answer),
-                Some(Update::Failed(error)) => {
-                    // The task ends by itself. Waiting for that would lose the error if this future is dropped.
-                    self.follower.detach_all();
-                    return Err(error);
-                }
+                Some(Update::Failed(error)) => return Err(error),
                 None if self.follower.is_empty() => {
                     let follower = Follower::new(Arc::clone(&self.query), Arc::clone(&self.mailbox));
                     self.follower.spawn(follower.run(self.failover_timeout));
                 }
-                None => self.mailbox.filled().await,
+                None => tokio::select! {
+                    () = self.mailbox.filled() => {}
+                    // The task ends after a failure, or with its runtime.
+                    ended = self.follower.join_next() => {
+                        if let Some(Err(error)) = ended
+                            && error.is_panic()
+                        {
+                            std::panic::resume_unwind(error.into_panic());
+                        }
+                    }
+                },
             }
         }
     }
