@@ -46,7 +46,8 @@ impl Lease {
         self.token
     }
 
-    /// Returns false if the lease may have passed to another client.
+    /// Returns false if the lease may have passed to another client. It is true again if the cluster then confirms that
+    /// it has not.
     #[must_use]
     pub fn is_held(&self) -> bool {
         !self.session.is_suspended() && !*self.is_revoked.borrow()
