@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::client::connection::client_streams::{ClientStreams, Opening};
 use crate::client::connection::drain::{DrainState, Silence};
@@ -31,14 +31,18 @@ pub(in crate::client) struct NodeConnection {
     pub(in crate::client) drain: DrainState,
     pub(in crate::client) polled_status: PolledStatus,
     client_streams: ClientStreams,
+    /// For sessions that attach while `multiplexed` is congested. Each is opened when it is first needed.
+    spare_streams: [Opening; 2],
     /// Waits for the node to announce its shutdown.
     _shutdown_listener: JoinSet<()>,
 }
 
-/// A multiplexed stream to a node: the connection's own, or that of a client whose requests this node forwards.
+/// A multiplexed stream to a node: the connection's own, a spare one, or that of a client whose requests this node
+/// forwards.
 pub(in crate::client) struct StreamHandle {
     pub(in crate::client) connection: Arc<NodeConnection>,
-    of_client: Option<Opening>,
+    /// `None` for the connection's own.
+    other: Option<Opening>,
 }
 
 impl NodeConnection {
@@ -67,6 +71,7 @@ impl NodeConnection {
             drain,
             polled_status: PolledStatus::default(),
             client_streams: ClientStreams::new(is_node),
+            spare_streams: Default::default(),
             _shutdown_listener: shutdown_listener,
         })
     }
@@ -112,18 +117,40 @@ impl NodeConnection {
                 Some(Box::pin(self.client_streams.of(client, (&self.connection, &self.drain), deadline)).await?)
             }
         };
-        Ok(StreamHandle { connection: self, of_client })
+        Ok(StreamHandle { connection: self, other: of_client })
     }
 }
 
 impl StreamHandle {
     /// The stream of the connection itself.
     pub(in crate::client) fn of(connection: Arc<NodeConnection>) -> Self {
-        Self { connection, of_client: None }
+        Self { connection, other: None }
     }
 
     pub(in crate::client) fn multiplexed(&self) -> &MultiplexedStream {
-        let of_client = self.of_client.as_ref().and_then(|stream| stream.get());
-        of_client.unwrap_or(&self.connection.multiplexed)
+        let other = self.other.as_ref().and_then(|stream| stream.get());
+        other.unwrap_or(&self.connection.multiplexed)
+    }
+
+    /// Replaces the connection's own stream with a spare one if it is congested: a session that attaches behind a long
+    /// transfer can expire meanwhile. Sessions that will resend calls prefer another stream than idle ones, such as
+    /// those of leases.
+    pub(in crate::client) async fn avoid_congestion(
+        self,
+        is_busy: bool,
+        deadline: Instant,
+    ) -> Result<Self, ReplyError> {
+        if self.other.is_some() || !self.multiplexed().is_congested() {
+            return Ok(self);
+        }
+
+        let NodeConnection { connection: path, drain, spare_streams: [for_idle, for_busy], .. } = &*self.connection;
+        let preferred = if is_busy { [for_busy, for_idle] } else { [for_idle, for_busy] };
+        let is_free = |spare: &&Opening| !spare.get().is_some_and(MultiplexedStream::is_congested);
+        let Some(spare) = preferred.into_iter().find(is_free).cloned() else { return Ok(self) };
+
+        let opening = spare.get_or_try_init(|| MultiplexedStream::open(path, drain.clone(), None));
+        timeout_at(deadline, opening).await.map_err(|_| ReplyError::Timeout)??;
+        Ok(Self { other: Some(spare), ..self })
     }
 }

@@ -42,10 +42,16 @@ pub(super) enum Link {
 }
 
 impl Connected {
-    pub(super) async fn to(client: &Client, peer: &PeerId) -> Result<Self, CallError> {
+    /// `is_busy`: the session has unanswered calls.
+    pub(super) async fn to(client: &Client, peer: &PeerId, is_busy: bool) -> Result<Self, CallError> {
         let node = match client.local(peer.node()) {
             Some(local) => Node::Local(Arc::clone(local)),
-            None => Node::Remote(client.stream(peer.node(), Client::SILENCE_TIMEOUT).await?),
+            None => {
+                let timeout = Client::SILENCE_TIMEOUT;
+                let stream = client.stream(peer.node(), timeout).await?;
+                let stream = stream.avoid_congestion(is_busy, Instant::now() + timeout).await;
+                Node::Remote(stream.map_err(|error| error.into_call_error(peer.node(), timeout))?)
+            }
         };
         Ok(Self { name: client.name_of(peer), node })
     }

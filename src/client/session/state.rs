@@ -307,7 +307,7 @@ impl SessionState {
     }
 
     /// Whether a call waits for an answer.
-    fn is_busy(&self) -> bool {
+    pub(super) fn is_busy(&self) -> bool {
         let has_queries = || self.reads.as_ref().is_some_and(|reads| !reads.queries.is_empty());
         !self.writes.is_empty() || self.close.is_some() || has_queries()
     }

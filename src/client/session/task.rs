@@ -249,7 +249,8 @@ impl Task {
                     attempt.peer = other;
                 }
                 let peer = &attempt.peer;
-                let node = Connected::to(&client, peer).await.map_err(AttachError::Call)?;
+                let is_busy = shared.lock().state.is_busy();
+                let node = Connected::to(&client, peer, is_busy).await.map_err(AttachError::Call)?;
 
                 let timeout = Timeout { idle: after, total: Duration::MAX };
                 let attached = timeout.run(|| shared.progress_at(), shared.attach(node, peer.clone(), start)).await;

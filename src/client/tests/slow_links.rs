@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
+use tokio::time::sleep;
+
 use super::cluster::{number_in, payload, query};
 use super::network::Link;
 use super::testbed::{GENEROUS_TIMEOUT, Testbed, simulate};
@@ -19,7 +22,7 @@ fn transfer_once(size_bytes: usize, transfer: impl AsyncFn(&Testbed)) {
             assert_eq!(testbed.cluster.get().repeated, [], "{link:?}");
 
             // A copy that the client has abandoned would still be on its way.
-            tokio::time::sleep(Duration::from_secs(5)).await;
+            sleep(Duration::from_secs(5)).await;
             let carried_bytes = testbed.network.carried_bytes();
             assert!((size_bytes..size_bytes * 5 / 4).contains(&carried_bytes), "{carried_bytes} bytes on {link:?}");
         });
@@ -69,6 +72,42 @@ fn a_session_submits_many_writes_at_once() {
         })
         .await;
         assert!(testbed.cluster.get().log.iter().map(|data| number_in(data)).eq(1..=COUNT));
+    });
+}
+
+/// Writes or reads 4 MB in 200 concurrent calls beside a lease, while `fault` happens.
+fn survives_during_a_backlog(link: Link, lock_leader: usize, fault: impl AsyncFn(&Testbed)) {
+    const SIZE_BYTES: usize = 20_000;
+    for is_reading in [false, true] {
+        simulate(link, 0, async |testbed| {
+            beside_a_lease(&testbed, lock_leader, async |session| {
+                let calls = try_join_all((1..=200).map(async |id| match is_reading {
+                    true => session.query(query(id, SIZE_BYTES)).await.map(drop),
+                    false => session.write(payload(id, SIZE_BYTES)).await.map(drop),
+                }));
+                let fault = async {
+                    sleep(Duration::from_secs(2)).await;
+                    fault(&testbed).await;
+                };
+                tokio::join!(calls, fault).0.unwrap();
+            })
+            .await;
+        });
+    }
+}
+
+#[test]
+fn a_lease_follows_its_leader_to_a_node_with_a_backlog() {
+    let link = Link { bits_per_second: 1_000_000, ..Link::NARROW };
+    survives_during_a_backlog(link, 1, async |testbed| testbed.neighbor.update(|cluster| cluster.elect(Some(0))));
+}
+
+#[test]
+fn sessions_outlast_a_short_cut_of_a_link_with_a_backlog() {
+    survives_during_a_backlog(Link::NARROW, 0, async |testbed| {
+        testbed.client_socket.set_connected(false);
+        sleep(Duration::from_secs(3)).await;
+        testbed.client_socket.set_connected(true);
     });
 }
 

@@ -79,6 +79,12 @@ impl Connection {
         self.quic.stats().udp_rx.datagrams
     }
 
+    /// The number of bytes in all datagrams that were sent or received.
+    pub(crate) fn carried_bytes(&self) -> u64 {
+        let stats = self.quic.stats();
+        stats.udp_tx.bytes + stats.udp_rx.bytes
+    }
+
     /// Sets how many bidirectional streams the other side may have open. The limit never drops below a node's initial
     /// allowance. Each allowed stream takes some memory, even while it is not open.
     pub fn allow_bi_streams(&self, count: u32) {

@@ -12,6 +12,7 @@
 //! each one whose own time is up. Only receipts do not come from its event loop, so they can extend the wait for a node
 //! that hangs, up to the caller's deadline.
 
+mod congestion;
 mod state;
 
 use std::future::poll_fn;
@@ -260,6 +261,12 @@ impl MultiplexedStream {
         }
     }
 
+    /// Whether a new request, or its answer, would wait behind much data.
+    pub(in crate::client) fn is_congested(&self) -> bool {
+        let limit = silence_timeout(&self.shared.connection);
+        self.shared.state().congestion.exceeds(limit, Instant::now())
+    }
+
     pub(in crate::client) fn has_ended(&self) -> bool {
         self.shared.state().failure.is_some()
     }
@@ -392,7 +399,7 @@ impl StreamInner {
     /// Handles the frame that a fragment has completed, if any, and all that have arrived together with it.
     fn handle_frames(&self, first: Option<(u64, Bytes)>, reader: &mut MultiplexedReader) -> Result<(), FrameError> {
         self.drain.node().note_answer();
-        self.state().progress_at = Some(Instant::now());
+        self.state().note_progress(Instant::now(), || self.connection.carried_bytes())?;
 
         if let Some((number, frame)) = first {
             self.handle_frame(number, frame);

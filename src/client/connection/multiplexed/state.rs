@@ -10,6 +10,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::client::connection::drain::MIN_SILENCE_TIMEOUT;
+use crate::client::connection::multiplexed::congestion::Congestion;
 use crate::client::connection::multiplexed::{HandlerRef, OnSilence, ReplyError, StreamEnd, StreamHandler};
 use crate::client::connection::timeout::Timeout;
 use crate::codec;
@@ -30,6 +31,7 @@ pub(super) struct StreamState {
     pub(super) next_timeout: Option<Instant>,
     /// When the last frame or fragment arrived.
     pub(super) progress_at: Option<Instant>,
+    pub(super) congestion: Congestion,
     /// The next request's number.
     pub(super) next: u64,
     /// Why the stream has ended, if it has.
@@ -73,6 +75,7 @@ impl StreamState {
             unacked: None,
             next_timeout: None,
             progress_at: None,
+            congestion: Congestion::default(),
             next: 0,
             failure: None,
         }
@@ -102,6 +105,21 @@ impl StreamState {
         let number = self.next;
         self.next += 1;
         self.queue(number, &MultiplexedRequest::Detach)
+    }
+
+    /// Records that a frame or a fragment has arrived, and asks for a receipt if it is time to measure the congestion.
+    pub(super) fn note_progress(
+        &mut self,
+        now: Instant,
+        carried_bytes: impl FnOnce() -> u64,
+    ) -> Result<(), FrameError> {
+        self.progress_at = Some(now);
+        if self.congestion.begin_probe(self.next, now, carried_bytes) {
+            // Only the stream's task gets here, and it writes next.
+            self.writer.queue_copy(self.next, &[])?;
+            self.next += 1;
+        }
+        Ok(())
     }
 
     /// Whether the node has not answered or acknowledged something yet.
@@ -195,7 +213,10 @@ impl StreamState {
             let _ = pending.reply_sender.send(codec::decode(&frame).map_err(ReplyError::Malformed));
             return None;
         }
-        let HandlerRef { handler, stream } = self.sessions.get(&number)?;
+        let Some(HandlerRef { handler, stream }) = self.sessions.get(&number) else {
+            self.congestion.received(number, Instant::now());
+            return None;
+        };
         Some((handler.upgrade()?, *stream, frame))
     }
 }

@@ -1,0 +1,100 @@
+//! Tells whether a new frame would wait behind much data.
+//!
+//! QUIC buffers megabytes of a stream in each direction, and does not say how much. So while data flows, the client
+//! asks for a receipt now and then, which takes the same way as any request and its answer.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// A probe is sent once the connection has carried this many bytes since the last. So small requests cause few.
+const BYTES_PER_PROBE: u64 = 32 << 10;
+
+/// Minimum interval between two looks at the connection's counters, which take its lock.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Times one probe at a time.
+#[derive(Default)]
+pub(super) struct Congestion {
+    checked_at: Option<Instant>,
+    /// What the connection had carried at the last probe.
+    carried_bytes: u64,
+    unanswered: Option<Probe>,
+    last: Option<RoundTrip>,
+}
+
+struct Probe {
+    number: u64,
+    sent_at: Instant,
+}
+
+struct RoundTrip {
+    duration: Duration,
+    ended_at: Instant,
+}
+
+impl Congestion {
+    /// Returns whether a probe is due, and then records it as sent under this number.
+    pub(super) fn begin_probe(&mut self, number: u64, now: Instant, carried_bytes: impl FnOnce() -> u64) -> bool {
+        if self.unanswered.is_some() || self.checked_at.is_some_and(|at| now < at + CHECK_INTERVAL) {
+            return false;
+        }
+        self.checked_at = Some(now);
+
+        let carried_bytes = carried_bytes();
+        if carried_bytes < self.carried_bytes + BYTES_PER_PROBE {
+            return false;
+        }
+        self.carried_bytes = carried_bytes;
+        self.unanswered = Some(Probe { number, sent_at: now });
+        true
+    }
+
+    /// Handles a frame that belongs to no request and no session.
+    pub(super) fn received(&mut self, number: u64, now: Instant) {
+        if let Some(probe) = self.unanswered.take_if(|probe| probe.number == number) {
+            self.last = Some(RoundTrip { duration: now - probe.sent_at, ended_at: now });
+        }
+    }
+
+    /// Whether a round trip on the stream takes longer than `limit`. A slow one counts for as long again as it took,
+    /// since the data that was queued meanwhile is still on its way.
+    pub(super) fn exceeds(&self, limit: Duration, now: Instant) -> bool {
+        let is_overdue = self.unanswered.as_ref().is_some_and(|probe| now > probe.sent_at + limit);
+        is_overdue
+            || self.last.as_ref().is_some_and(|last| last.duration > limit && now < last.ended_at + last.duration)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn only_much_data_causes_a_probe_and_one_at_a_time() {
+        let start = Instant::now();
+        let mut congestion = Congestion::default();
+        assert!(!congestion.begin_probe(1, start, || BYTES_PER_PROBE - 1));
+        assert!(!congestion.begin_probe(1, start, || unreachable!("it has just looked")));
+        assert!(congestion.begin_probe(1, start + SECOND, || BYTES_PER_PROBE));
+        assert!(!congestion.begin_probe(2, start + 2 * SECOND, || u64::MAX));
+
+        congestion.received(1, start + 2 * SECOND);
+        assert!(!congestion.begin_probe(2, start + 2 * SECOND, || BYTES_PER_PROBE + 1));
+    }
+
+    #[test]
+    fn a_stream_is_congested_from_an_overdue_probe_until_its_queue_has_drained() {
+        let start = Instant::now();
+        let is_congested = |congestion: &Congestion, seconds| congestion.exceeds(SECOND, start + seconds * SECOND);
+        let mut congestion = Congestion::default();
+        assert!(congestion.begin_probe(1, start, || BYTES_PER_PROBE));
+        assert!(!is_congested(&congestion, 1) && is_congested(&congestion, 2));
+
+        congestion.received(7, start + SECOND);
+        congestion.received(1, start + 3 * SECOND);
+        assert!(is_congested(&congestion, 5) && !is_congested(&congestion, 6));
+    }
+}
