@@ -11,6 +11,7 @@ use crate::service::call::overlay::Overlay;
 use crate::service::call::{authorization, reads};
 use crate::service::data::reads::{DataReader, DataSink};
 use crate::service::{KeyRange, PendingRequest, State, StoreError, Trace, ViewAnswer};
+use crate::types::Index;
 
 /// An immutable snapshot of a service's state. Any number of threads can use it at the same time.
 #[derive(Clone)]
@@ -100,6 +101,16 @@ impl View {
     /// [`StoreError`] if this node cannot read the state.
     pub fn last_id(&self) -> Result<u64, StoreError> {
         Overlay::new(self.state.clone()).last_id()
+    }
+
+    /// The `last_id` of an export of this view, whose last entry is `applied`. A restore or a forced recovery covers the
+    /// IDs of its lost entries by raising the index, which an export does not carry. Zero if the service has no IDs.
+    ///
+    /// # Errors
+    /// [`StoreError`] if this node cannot read the state.
+    pub fn exported_last_id(&self, applied: Index) -> Result<u64, StoreError> {
+        let last_id = self.last_id()?;
+        Ok(if last_id == 0 { 0 } else { last_id.max(applied.0) })
     }
 
     /// Reads one timer with its data.

@@ -133,7 +133,7 @@ impl ClusterAdmin {
         Ok((plan, download.description))
     }
 
-    /// Returns the highest ID that the service has issued or imported, or zero. Ask for it once a
+    /// Returns the highest ID that the service has imported or can have issued, or zero. Ask for it once a
     /// [read](Self::read_data) has started, and pass it to the [import](DataWriter::import) of that data.
     ///
     /// # Errors

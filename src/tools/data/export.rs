@@ -13,6 +13,7 @@ use super::writer::{Print, Writer};
 use crate::description::{DataType, Description, LineWriter, Marks};
 use crate::protocol::{Condition, Cursor, DataItem, Lifetime};
 use crate::service::View;
+use crate::types::Index;
 
 /// Where an export goes.
 #[derive(Clone, Copy)]
@@ -62,6 +63,7 @@ impl Exporter {
     pub(crate) fn of_view(
         destination: Destination<'_>,
         view: &View,
+        applied: Index,
         table: Option<&str>,
         has_conditions: bool,
     ) -> Result<Self, DataError> {
@@ -75,8 +77,9 @@ impl Exporter {
             (Format::Csv, None) => return Err(DataError::CsvNeedsTable),
         };
 
-        let last_id =
-            view.last_id().map_err(|error| DataError::Failed(format!("the state cannot be read: {error}")))?;
+        let last_id = view
+            .exported_last_id(applied)
+            .map_err(|error| DataError::Failed(format!("the state cannot be read: {error}")))?;
         Self::new(destination, if has_conditions { columns.map(Columns::with_condition) } else { columns }, last_id)
     }
 

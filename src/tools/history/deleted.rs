@@ -199,7 +199,7 @@ impl DeletedItems {
         table: Option<&str>,
     ) -> Result<(Exporter, Omissions), HistoryError> {
         let view = view(latest)?;
-        let mut exporter = Exporter::of_view(destination, &view, table, true)?;
+        let mut exporter = Exporter::of_view(destination, &view, latest.machine().applied().index, table, true)?;
         let mut current = view.description().cloned().unwrap_or_default();
         let convert = |item: &DataItem| {
             let converted = view.convert(latest.machine().moment(), item).map_err(HistoryError::Deleted)?;

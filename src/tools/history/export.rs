@@ -24,7 +24,7 @@ pub(crate) fn export_state(
         return Err(objection.into());
     }
 
-    let mut exporter = Exporter::of_view(destination, &view, filter.table.as_deref(), false)?;
+    let mut exporter = Exporter::of_view(destination, &view, machine.applied().index, filter.table.as_deref(), false)?;
     // The sink can stop the reading only with an error of the store, so the real one is kept here.
     let mut write_error = None;
     let mut sink = |part| {

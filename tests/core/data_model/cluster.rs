@@ -81,6 +81,10 @@ impl Cluster {
         self.service().view().last_id().expect("the state can be read")
     }
 
+    pub fn exported_last_id(&self) -> u64 {
+        self.service().view().exported_last_id(self.machine.applied().index).expect("the state can be read")
+    }
+
     pub fn read(&self, read: &DataRead) -> Vec<DataPart> {
         let mut parts = Vec::new();
         let mut sink = |part| {

@@ -27,7 +27,9 @@ pub struct File {
 impl Sequence {
     pub(super) fn export(&self) -> File {
         let items = self.cluster.items().into_iter().map(|item| (item, Condition::Always, Replaces::Anything));
-        self.write_file(items, self.cluster.last_id())
+        let last_id = self.cluster.exported_last_id();
+        assert!(self.model.last_id == 0 || last_id >= self.highest_id, "an export misses the IDs of a lost timeline");
+        self.write_file(items, last_id)
     }
 
     pub(super) fn save_export(&mut self) {
@@ -43,7 +45,7 @@ impl Sequence {
             (left != Some(&item))
                 .then(|| (item, Condition::of(left), Replaces::Only(left.map(|it| Item::decode(it).1))))
         };
-        let file = self.write_file(before.into_iter().filter_map(undo), self.cluster.last_id());
+        let file = self.write_file(before.into_iter().filter_map(undo), self.cluster.exported_last_id());
         if !file.lines.is_empty() {
             self.undos.push(file);
         }

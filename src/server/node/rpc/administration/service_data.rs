@@ -87,8 +87,8 @@ impl Listener {
         timeout_ms: u64,
     ) -> Result<Reply, RequestError> {
         let view = self.view(identity, peer, timeout_ms).await?;
-        let id =
-            tokio::task::spawn_blocking(move || view.state().last_id()).await.map_err(|_| RequestError::Stopping)?;
+        let read = move || view.state().exported_last_id(view.applied().index);
+        let id = tokio::task::spawn_blocking(read).await.map_err(|_| RequestError::Stopping)?;
         let id = id.map_err(|error| invalid(error.to_string()))?;
         Ok(Reply::Answered { reply: Ok(codec::encode(&id).into()) })
     }
