@@ -8,8 +8,7 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-use super::pending_call::PendingCall;
-use super::shared::SharedSession;
+use super::shared::{PendingCall, SharedSession};
 use super::{Session, SessionFailure, Watched, check_size};
 use crate::client::Indexed;
 use crate::client::pending::Pending;

@@ -9,7 +9,6 @@
 //! | `writes`, `watches`, `keepalive` | its parts: numbered writes, armed triggers, pings and the timeout |
 //! | `outstanding` | a queue of numbered items, for writes and their callers |
 //! | `shared` | the state behind a lock: passes calls, frames and the time to it, and sends its frames |
-//! | `pending_call`, `status` | what it gives to callers: an answer, and whether the session is alive |
 //! | `attachment` | a stream to one node |
 //! | `task` | keeps a stream to the leader and delivers notices |
 //! | `follow`, `scoped` | on top of a session: a query that is asked again after each change; closing on drop |
@@ -27,11 +26,9 @@ mod limits;
 mod link;
 mod notice;
 mod outstanding;
-mod pending_call;
 mod scoped;
 mod shared;
 mod state;
-mod status;
 mod task;
 #[cfg(test)]
 mod tests;
@@ -56,9 +53,7 @@ pub(crate) use scoped::ScopedSession;
 use crate::client::{Client, SessionOptions, Written};
 use crate::protocol::{MAX_DATA_BYTES, SessionSecret, TriggerId};
 use crate::types::{PeerId, SessionId};
-use pending_call::PendingCall;
-use shared::SharedSession;
-use status::SessionStatus;
+use shared::{PendingCall, SessionStatus, SharedSession};
 use task::{SessionConfig, Task};
 
 /// A session with a cluster: writes that run exactly once, ephemeral data, and triggers.

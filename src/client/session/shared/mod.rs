@@ -4,6 +4,11 @@
 //! the stream's task delivers the answer to it. So a write passes through no other task, which would cost a lot of CPU
 //! time with a thousand sessions. The session's [task](super::task) is woken only for deadlines, notices and failover.
 
+mod pending_call;
+mod status;
+#[cfg(test)]
+mod tests;
+
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -13,6 +18,9 @@ use bytes::Bytes;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::Instant;
 
+pub(super) use pending_call::PendingCall;
+pub(super) use status::SessionStatus;
+
 use crate::client::connection::multiplexed::{HandlerRef, StreamHandler};
 use crate::client::session::SessionFailure;
 use crate::client::session::attachment::{
@@ -20,9 +28,7 @@ use crate::client::session::attachment::{
 };
 use crate::client::session::link::{Connected, Link};
 use crate::client::session::outstanding::Outstanding;
-use crate::client::session::pending_call::PendingCall;
 use crate::client::session::state::{Completion, SessionState};
-use crate::client::session::status::SessionStatus;
 use crate::client::{CallError, Watched, Written};
 use crate::codec;
 use crate::protocol::{Reply, SessionEvent, SessionStart, TriggerId};
@@ -608,6 +614,3 @@ impl SessionInner {
         self.status.send_modify(|status| status.failure = Some(status.final_failure()));
     }
 }
-
-#[cfg(test)]
-mod tests;

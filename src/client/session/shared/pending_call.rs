@@ -6,7 +6,7 @@ use tokio::time::Instant;
 use crate::client::session::SessionFailure;
 
 /// A call that waits for its answer, and the queue space that it occupies until then.
-pub(super) struct PendingCall<T> {
+pub(in crate::client::session) struct PendingCall<T> {
     /// `None` once the call has timed out.
     answer: Option<oneshot::Sender<Result<T, SessionFailure>>>,
     /// When the call times out, if ever. The session's task watches all deadlines: a timer for each call would take a
@@ -16,7 +16,7 @@ pub(super) struct PendingCall<T> {
 }
 
 impl<T> PendingCall<T> {
-    pub(super) fn new(
+    pub(in crate::client::session) fn new(
         answer: oneshot::Sender<Result<T, SessionFailure>>,
         deadline: Option<Instant>,
         permit: OwnedSemaphorePermit,
