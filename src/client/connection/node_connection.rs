@@ -1,5 +1,6 @@
 //! A client's connection to a node.
 
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,8 +32,9 @@ pub(in crate::client) struct NodeConnection {
     pub(in crate::client) drain: DrainState,
     pub(in crate::client) polled_status: PolledStatus,
     client_streams: ClientStreams,
-    /// For sessions that attach while `multiplexed` is congested. Each is opened when it is first needed.
-    spare_streams: [Opening; 2],
+    /// For sessions that attach while `multiplexed` is congested. Each is opened when it is first needed. A panic
+    /// leaves it unopened, and released types that hold a connection are unwind safe.
+    spare_streams: AssertUnwindSafe<[Opening; 2]>,
     /// Waits for the node to announce its shutdown.
     _shutdown_listener: JoinSet<()>,
 }
@@ -144,7 +146,8 @@ impl StreamHandle {
             return Ok(self);
         }
 
-        let NodeConnection { connection: path, drain, spare_streams: [for_idle, for_busy], .. } = &*self.connection;
+        let NodeConnection { connection: path, drain, spare_streams, .. } = &*self.connection;
+        let [for_idle, for_busy] = &spare_streams.0;
         let preferred = if is_busy { [for_busy, for_idle] } else { [for_idle, for_busy] };
         let is_free = |spare: &&Opening| !spare.get().is_some_and(MultiplexedStream::is_congested);
         let Some(spare) = preferred.into_iter().find(is_free).cloned() else { return Ok(self) };
