@@ -246,6 +246,18 @@ impl Raft {
         Ok(first..=self.log.last())
     }
 
+    /// The size of the proposals that this leader has yet to commit, in bytes.
+    #[must_use]
+    pub fn uncommitted_bytes(&self) -> usize {
+        if let Role::Leader(leader) = &self.role { leader.uncommitted.bytes() } else { 0 }
+    }
+
+    /// The limit of that size.
+    #[must_use]
+    pub fn max_uncommitted_bytes(&self) -> usize {
+        self.config.max_uncommitted_bytes
+    }
+
     /// Requests the index at which a linearizable read may be served. The answer comes in [`Ready::reads`] or
     /// [`Ready::reads_lost`].
     ///

@@ -44,12 +44,16 @@ impl ApplyQueue {
 
     pub(super) fn push(&mut self, entries: Vec<Entry>) {
         if let Some(first) = entries.first() {
-            let last = self.entries.back().map_or(self.reported().index, |entry| entry.index);
-            assert_eq!(first.index, last.next(), "committed entries arrive without gaps");
+            assert_eq!(first.index, self.last().next(), "committed entries arrive without gaps");
         }
 
         self.waiting_bytes += entries.iter().map(size_bytes).sum::<u64>();
         self.entries.extend(entries);
+    }
+
+    /// The last entry that is committed and durable here, as far as Raft has handed it over.
+    pub(super) fn last(&self) -> Index {
+        self.entries.back().map_or(self.reported().index, |entry| entry.index)
     }
 
     /// After a tick, waiting entries are given to the machine without delay.

@@ -7,40 +7,52 @@ use crate::feature_level::FeatureLevel;
 use crate::machine::Outcome;
 use crate::protocol::{CommandError, RequestError};
 use crate::raft::{ProposeError, Upgrade};
-use crate::replica::writes::{SettledWrite, Waiter};
-use crate::replica::{Answer, Now, Query, QueryAnswer, QueryTime, Replica, Requester, Ticket, Wanted};
+use crate::replica::writes::{NewWrite, SettledWrite, Waiter};
+use crate::replica::{Answer, Now, Origin, Query, QueryAnswer, QueryTime, Replica, Requester, Ticket, Wanted};
 
 impl Replica {
-    /// Queues a client's write, to be proposed by the next [`Replica::effects`]. `data` is an encoded
-    /// [`Command`](crate::machine::Command).
-    pub fn write(&mut self, ticket: Ticket, data: Bytes, deadline_ms: u64) {
+    /// Queues a client's write, which [`Replica::effects`] proposes once it is admitted. `data` is an encoded
+    /// [`Command`](crate::machine::Command). Administration has no `origin`, and does not wait for admission.
+    pub fn write(&mut self, ticket: Ticket, origin: Option<Origin>, data: Bytes, deadline_ms: u64) {
         if !self.raft.is_leader() {
             // Wake a quiescent peer so that it checks on its leader, which might be the node that redirected the client
             // here.
             self.wake();
             let leader = self.leader();
-            self.refuse(ticket, RequestError::NotLeader { leader });
-        } else if self.writes.has_room_for(&data) {
-            self.writes.add(Waiter::Client(ticket), data, deadline_ms);
-        } else {
-            self.refuse(ticket, RequestError::Overloaded);
+            return self.refuse(ticket, RequestError::NotLeader { leader });
+        }
+        if let Err(error) = self.writes.add(NewWrite { waiter: Waiter::Client(ticket), origin, data, deadline_ms }) {
+            self.refuse(ticket, error);
         }
     }
 
     /// Queues a command with a request ID, like [`write`](Self::write).
-    pub fn write_once(&mut self, ticket: Ticket, data: Bytes, deadline_ms: u64) {
+    pub fn write_once(&mut self, ticket: Ticket, origin: Option<Origin>, data: Bytes, deadline_ms: u64) {
         match self.require_level(FeatureLevel::REQUEST_IDS, "writes with request IDs") {
-            Ok(()) => self.write(ticket, data, deadline_ms),
+            Ok(()) => self.write(ticket, origin, data, deadline_ms),
             Err(error) => self.refuse(ticket, error),
         }
     }
 
     /// Queues a command that has claims or an anonymous caller, like [`write`](Self::write).
-    pub fn write_with_caller(&mut self, ticket: Ticket, data: Bytes, deadline_ms: u64) {
+    pub fn write_with_caller(&mut self, ticket: Ticket, origin: Option<Origin>, data: Bytes, deadline_ms: u64) {
         match self.require_callers() {
-            Ok(()) => self.write(ticket, data, deadline_ms),
+            Ok(()) => self.write(ticket, origin, data, deadline_ms),
             Err(error) => self.refuse(ticket, error),
         }
+    }
+
+    /// How many writes wait in front of the log.
+    #[must_use]
+    pub fn waiting_writes(&self) -> usize {
+        self.writes.waiting()
+    }
+
+    /// Refuses the writes that wait for admission and whose clients have gone.
+    pub fn shed_abandoned_writes(&mut self, has_gone: impl Fn(Ticket) -> bool) {
+        let mut settled = Vec::new();
+        self.writes.shed(|write| matches!(write.waiter, Waiter::Client(ticket) if has_gone(ticket)), &mut settled);
+        self.settle(settled);
     }
 
     /// Checks that the log may contain claims and anonymous callers. Older versions cannot read the former, and would
@@ -64,10 +76,17 @@ impl Replica {
 
     /// Queues a command that requires a feature level, like [`write`](Self::write). If the cluster lacks it, the answer
     /// is [`UpgradeRefusal::NotYet`](crate::protocol::UpgradeRefusal::NotYet).
-    pub fn write_at_level(&mut self, ticket: Ticket, data: Bytes, needs: FeatureLevel, deadline_ms: u64) {
+    pub fn write_at_level(
+        &mut self,
+        ticket: Ticket,
+        origin: Option<Origin>,
+        data: Bytes,
+        needs: FeatureLevel,
+        deadline_ms: u64,
+    ) {
         match self.check_level(needs) {
             Err(refusal) if self.raft.is_leader() => self.refuse(ticket, RequestError::NotUpgraded(refusal)),
-            _ => self.write(ticket, data, deadline_ms),
+            _ => self.write(ticket, origin, data, deadline_ms),
         }
     }
 
@@ -93,13 +112,15 @@ impl Replica {
 
     /// Queues a read for a client without a session. See [`Query::client`] for `client`.
     pub fn query(&mut self, ticket: Ticket, client: Option<String>, wanted: Wanted, deadline_ms: u64) {
-        self.query_with_claims(ticket, (client, SharedClaims::default()), wanted, deadline_ms);
+        let origin = Origin::new(client.as_deref(), 0);
+        self.query_with_claims(ticket, origin, (client, SharedClaims::default()), wanted, deadline_ms);
     }
 
-    /// Like [`query`](Self::query), with the claims of the client's token.
+    /// Like [`query`](Self::query), with its origin and the claims of the client's token.
     pub fn query_with_claims(
         &mut self,
         ticket: Ticket,
+        origin: Origin,
         (client, claims): (Option<String>, SharedClaims),
         wanted: Wanted,
         deadline_ms: u64,
@@ -112,6 +133,7 @@ impl Replica {
             let requester = Requester::Client(ticket);
             self.reads.add(Query {
                 requester,
+                origin,
                 client,
                 claims,
                 session: None,

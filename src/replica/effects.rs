@@ -1,6 +1,7 @@
 //! Collects a replica's outputs: those of its Raft peer, the jobs for its machine, and the answers for its clients.
 
 use crate::raft::{Envelope, Message, ReadId};
+use crate::replica::admission::Window;
 use crate::replica::{Answer, Effects, Job, Now, PeerMessage, Replica};
 
 impl Replica {
@@ -21,6 +22,7 @@ impl Replica {
         // A service gets its next batch only after finishing the last one, and another deadline might be due.
         let is_due = self.deadlines.is_due(self.apply_queue.reported_time_ms()) || self.awaits_present_time();
         let has_more = has_more || is_due || self.snapshots.is_service() && self.apply_queue.first().is_some();
+        let has_more = has_more || self.writes.waiting() > 0;
         (!has_more).then(|| std::mem::take(&mut self.answers))
     }
 
@@ -30,8 +32,9 @@ impl Replica {
         let mut settled = Vec::new();
 
         // Hand the new requests to Raft first, so that this `Ready` has their writes and messages.
+        self.update_window();
         if !self.awaits_seed() {
-            self.writes.propose(&mut self.raft, now.wall_ms, &mut settled);
+            self.writes.propose(&mut self.raft, now, |waiter| self.streams.has_ended(waiter), &mut settled);
         }
         self.serve_present_time(now);
         self.advance_time_if_due(now);
@@ -54,6 +57,7 @@ impl Replica {
         }
 
         self.apply_queue.push(ready.apply);
+        self.update_window();
         self.schedule_jobs(now.wall_ms, &mut jobs);
         jobs.extend(self.snapshot_due());
 
@@ -67,8 +71,8 @@ impl Replica {
         self.serve_checks();
         self.schedule_queries(read_request, now, &mut jobs);
 
-        if !self.raft.is_leader() && self.writes.has_new() {
-            self.writes.refuse_new(self.leader().as_ref(), &mut settled);
+        if !self.raft.is_leader() && self.writes.waiting() > 0 {
+            self.writes.redirect(self.leader().as_ref(), &mut settled);
         }
         self.settle(settled);
         self.update_session_leadership();
@@ -98,6 +102,15 @@ impl Replica {
             events: self.streams.events.take(),
             status: ready.status,
             stop: self.apply_control.take_stop(),
+        }
+    }
+
+    fn update_window(&mut self) {
+        let window = self.writes.window();
+        if self.raft.is_leader() {
+            window.observe(self.clock.now_ms, self.apply_queue.last(), self.apply_queue.reported().index);
+        } else {
+            *window = Window::default();
         }
     }
 

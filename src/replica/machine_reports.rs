@@ -1,5 +1,7 @@
 //! What a replica does when its machine has applied entries, or was restored from a snapshot.
 
+use std::time::Duration;
+
 use crate::access::AccessControl;
 use crate::feature_level::FeatureLevel;
 use crate::machine::{Applied, Outcome, SessionTerms};
@@ -9,8 +11,15 @@ use crate::settings::ClusterSettings;
 use crate::types::{HashChain, Index, SessionId};
 
 impl Replica {
-    /// Reports that the machine has applied these entries.
-    pub fn applied(&mut self, applied: Vec<Applied>) {
+    /// Reports that the machine has applied these entries, and how long it has worked on them.
+    pub fn applied(&mut self, applied: Vec<Applied>, took: Duration) {
+        if self.raft.is_leader()
+            && let Some(last) = applied.last()
+        {
+            let took_ns = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
+            self.writes.window().applied(last.position.index, applied.len(), took_ns);
+        }
+
         let reportable = self.hold_passed_retry(applied);
         if !self.divergence.is_suspect() {
             self.notify(reportable);

@@ -8,7 +8,7 @@
 //! - `effects`: the order in which the outputs are collected.
 //! - `machine_reports`: what follows once the machine has applied entries, or was restored.
 //! - `clients`: requests without a session, and their answers.
-//! - `writes`: all writes since the last `effects` are proposed as one append.
+//! - `writes`: all writes since the last `effects` are proposed as one append, as far as `admission` allows.
 //! - `reads`: reads are linearizable (ReadIndex, thesis section 6.4). All reads since the last `effects` share one
 //!   confirmation, and run once the machine has applied the confirmed index. A leader runs them during the
 //!   confirmation, and holds back their answers (`early_reads`).
@@ -29,6 +29,7 @@
 //! Most of these modules add methods to [`Replica`]. The state that they work on is defined in `apply_state`,
 //! `divergence`, `snapshot_schedule` and `state`. `work` and `piggyback` define the public inputs and outputs.
 
+mod admission;
 mod apply_control;
 mod apply_queue;
 mod apply_state;
@@ -67,6 +68,9 @@ use crate::raft::{self, Entry, LogRead, MembershipError, PersistentState, Raft, 
 use crate::settings::{ClusterSettings, Settings};
 use crate::types::{HashChain, Incarnation, Index, LogPosition, PeerId};
 
+#[cfg(feature = "server")]
+pub(crate) use admission::FairQueue;
+pub use admission::Origin;
 pub use archive::SettledLog;
 pub use piggyback::{Directive, PeerMessage, Piggyback, Report};
 pub use work::{Answer, Effects, Job, Now, Query, QueryAnswer, QueryTime, Requester, SessionStreamId, Ticket, Wanted};
@@ -92,7 +96,7 @@ use snapshot_schedule::Snapshots;
 use state::{Deadlines, FeatureLevels, Present, Upgrades};
 use streams::SessionStreams;
 use triggers::Triggers;
-use writes::{Waiter, Writes};
+use writes::{NewWrite, Waiter, Writes};
 
 /// One replica of a cluster.
 ///
@@ -137,13 +141,15 @@ pub struct Replica {
 struct Clock {
     now_ms: u64,
     ticked_ms: u64,
+    /// The time between two ticks.
+    tick_ms: u64,
     /// A gap this long between ticks is a stall: the replica might have missed messages from clients.
     election_timeout_ms: u64,
 }
 
 impl Replica {
     /// Maximum number of pending writes, and of pending reads. A read is pending until the machine has answered it.
-    pub const MAX_WAITING: usize = 1 << 16;
+    pub const MAX_WAITING: usize = writes::MAX_WAITING;
 
     /// Maximum number of queries in one job. Their answers arrive together, and other clusters on the node wait while
     /// the job runs.
@@ -164,14 +170,13 @@ impl Replica {
         let snapshot = restored.snapshot.as_ref();
         let apply_queue = ApplyQueue::new(snapshot);
         let snapshots = Snapshots::new(snapshot);
-        let writes = Writes::new(config.values().max_uncommitted_bytes);
         let election_timeout_ms = tick_ms.saturating_mul(config.values().election_ticks.into());
 
         Self {
             apply_control: ApplyControl::new(snapshots.latest_index),
             raft: Raft::new(id, config, restored, seed),
             settings: settings.into(),
-            writes,
+            writes: Writes::default(),
             reads: Reads::default(),
             streams: SessionStreams::default(),
             triggers: Triggers::new(seed),
@@ -189,7 +194,7 @@ impl Replica {
             applied: Index::ZERO,
             chain: HashChain::default(),
             answers: Vec::new(),
-            clock: Clock { now_ms: 0, ticked_ms: 0, election_timeout_ms },
+            clock: Clock { now_ms: 0, ticked_ms: 0, tick_ms, election_timeout_ms },
         }
     }
 
@@ -204,6 +209,10 @@ impl Replica {
 
         let mut settled = Vec::new();
         self.writes.expire(now.monotonic_ms, &mut settled);
+        // By the next tick, these clients might have given up without learning that nothing was applied.
+        let next_tick_ms = now.monotonic_ms + self.clock.tick_ms;
+        let is_useless = |write: &NewWrite| write.deadline_ms <= next_tick_ms || self.streams.has_ended(write.waiter);
+        self.writes.shed(is_useless, &mut settled);
         self.settle(settled);
         for (query, error) in self.reads.expired(now.monotonic_ms) {
             // Queries of sessions have no deadline: their clients notice when the stream ends.

@@ -9,7 +9,7 @@ use crate::protocol::{
     SessionEvent, SessionRefusal, SessionRequest, SessionSecret, SessionStart, TriggerId, TriggerReason,
 };
 use crate::replica::streams::{RequestKind, Resuming};
-use crate::replica::writes::Waiter;
+use crate::replica::writes::{NewWrite, Waiter};
 use crate::replica::{Now, Query, QueryTime, Replica, Requester, SessionStreamId, Wanted};
 use crate::types::{Index, SessionId};
 use crate::util::fault_injection::{self, Bug};
@@ -141,6 +141,7 @@ impl Replica {
             let wanted = Wanted::Answer(request);
             self.reads.add(Query {
                 requester,
+                origin: self.streams.origin_of(stream),
                 client,
                 claims: self.streams.claims_of(stream),
                 session,
@@ -165,11 +166,11 @@ impl Replica {
 
     /// Queues a command of a stream, to be proposed.
     fn propose(&mut self, stream: SessionStreamId, waiter: Waiter, command: &Command) {
-        let data = command.encode();
-        if self.writes.has_room_for(&data) {
-            self.writes.add(waiter, data, NO_DEADLINE_MS);
-        } else {
-            self.end_stream(stream, RequestError::Overloaded);
+        // Opening a session does not call the component. Closing it must not overtake its writes.
+        let origin = if matches!(waiter, Waiter::Opening(_)) { None } else { Some(self.streams.origin_of(stream)) };
+        let write = NewWrite { waiter, origin, data: command.encode(), deadline_ms: NO_DEADLINE_MS };
+        if let Err(error) = self.writes.add(write) {
+            self.end_stream(stream, error);
         }
     }
 
@@ -367,9 +368,8 @@ impl Replica {
         }
         for session in self.streams.expire(self.clock.now_ms) {
             let data = Command::ExpireSession { session }.encode();
-            if self.writes.has_room_for(&data) {
-                self.writes.add(Waiter::Expiring(session), data, NO_DEADLINE_MS);
-            } else {
+            let write = NewWrite { waiter: Waiter::Expiring(session), origin: None, data, deadline_ms: NO_DEADLINE_MS };
+            if self.writes.add(write).is_err() {
                 self.streams.retry_expiry(session);
             }
         }

@@ -16,8 +16,10 @@ use crate::machine::SessionTerms;
 use crate::protocol::{MAX_TRIGGERS, RequestError, SessionEnd, SessionEvent, SessionSecret};
 use crate::raft::{Raft, ReadId, ReadReady};
 use crate::replica::SessionStreamId;
+use crate::replica::admission::Origin;
 use crate::replica::event_order::EventOrder;
 use crate::replica::read_index_queue::ReadIndexQueue;
+use crate::replica::writes::Waiter;
 use crate::types::{Index, SessionId, Term};
 use crate::util::id_map::IdMap;
 
@@ -72,6 +74,8 @@ struct StreamRecord {
     watched_bytes: usize,
     /// The claims of its client's token.
     claims: SharedClaims,
+    /// Each session takes its turns like a connection of its own.
+    origin: Origin,
 }
 
 enum StreamState {
@@ -141,6 +145,16 @@ impl SessionStreams {
 
     pub(super) fn contains(&self, stream: SessionStreamId) -> bool {
         self.streams.contains(stream)
+    }
+
+    /// Whether a write belongs to a stream that has ended.
+    pub(super) fn has_ended(&self, waiter: Waiter) -> bool {
+        waiter.stream().is_some_and(|stream| !self.contains(stream))
+    }
+
+    /// The origin of an attached stream's requests.
+    pub(super) fn origin_of(&self, stream: SessionStreamId) -> Origin {
+        self.streams.get(stream).expect("the stream is attached").origin
     }
 
     /// Whether there is room for another stream.
@@ -319,6 +333,7 @@ impl SessionStreams {
         debug_assert!(open.stream.is_none(), "a session uses one stream");
 
         of_stream.state = StreamState::Attached(session);
+        of_stream.origin = Origin::new(access::client_of(&open.terms.identity), stream.0);
         open.stream = Some(stream);
         if std::mem::take(&mut open.is_awaited) && now_ms <= self.changed_at_ms.saturating_add(Self::MAX_RETURN_MS) {
             self.returned_at_ms = now_ms;
@@ -475,7 +490,16 @@ impl OpenSession {
 
 impl StreamRecord {
     fn new(state: StreamState, claims: SharedClaims) -> Self {
-        Self { state, heard_at_ms: 0, writes: 0, queries: 0, pings: 0, watched_bytes: 0, claims }
+        Self {
+            state,
+            heard_at_ms: 0,
+            writes: 0,
+            queries: 0,
+            pings: 0,
+            watched_bytes: 0,
+            claims,
+            origin: Origin::default(),
+        }
     }
 
     /// The session that it serves; `None` before it is attached.

@@ -7,7 +7,7 @@ use crate::codec;
 use crate::machine::{BackendAnswer, BackendReply, Caller, Fault, Machine, MachineView, ReadSet, Run, ViewAnswer};
 use crate::protocol::{BackendFault, RequestError, SessionEvent, TimerPage, TriggerId};
 use crate::raft::{Envelope, LogRead, SnapshotMeta, SoftState, Write};
-use crate::replica::PeerMessage;
+use crate::replica::{Origin, PeerMessage};
 use crate::types::{Digest, HashChain, Index, SessionId};
 
 /// Why the timers of a backend cannot be listed.
@@ -51,6 +51,8 @@ pub enum Requester {
 pub struct Query {
     /// The client that waits for it.
     pub requester: Requester,
+    /// Whose turn it takes while queries wait for the machine.
+    pub origin: Origin,
     /// The client's name in the access list; `None` if it has unrestricted access.
     pub client: Option<String>,
     /// The claims of the client's token.

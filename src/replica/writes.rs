@@ -1,5 +1,5 @@
 //! Pending writes: client commands, and the entries that open, use and end sessions. Each waits first to be proposed,
-//! then to be applied.
+//! then to be applied. Those of clients also need admission.
 
 use std::collections::BTreeMap;
 
@@ -7,9 +7,20 @@ use bytes::Bytes;
 
 use crate::machine::Outcome;
 use crate::protocol::RequestError;
-use crate::raft::{Entry, ProposeError, Raft};
-use crate::replica::{Replica, SessionStreamId, Ticket};
+use crate::raft::{Entry, Raft};
+use crate::replica::admission::{FairQueue, Origin, Window};
+use crate::replica::{Now, SessionStreamId, Ticket};
 use crate::types::{Index, LogPosition, PeerId, SessionId, Term};
+
+/// Maximum number of pending writes.
+pub(super) const MAX_WAITING: usize = 1 << 16;
+
+/// Maximum size of the writes that wait to be proposed, in bytes.
+pub(super) const MAX_WAITING_BYTES: usize = 32 << 20;
+
+/// Origins that already wait leave one part in this many of each bound to the others, and admitted writes leave as much
+/// of the uncommitted log to exempt ones.
+const RESERVE_DIVISOR: usize = 8;
 
 /// Identifies who is waiting for a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,6 +35,16 @@ pub(super) enum Waiter {
     Closing(SessionStreamId),
     /// This replica, which expires a session.
     Expiring(SessionId),
+}
+
+impl Waiter {
+    /// The session stream that waits, if any.
+    pub(super) fn stream(self) -> Option<SessionStreamId> {
+        match self {
+            Self::Opening(stream) | Self::Session(stream, _) | Self::Closing(stream) => Some(stream),
+            Self::Client(_) | Self::Expiring(_) => None,
+        }
+    }
 }
 
 /// A write that has completed or failed.
@@ -42,25 +63,36 @@ impl SettledWrite {
 
 /// The waiting writes of one replica.
 ///
-/// - A write is in `new` until it is proposed, and in `proposed` until the entry at its index is applied.
+/// - A write is in `new` until the next proposal, in `queue` while it waits for admission, and in `proposed` until the
+///   entry at its index is applied.
+/// - The writes of one origin are proposed in the order of their arrival.
 /// - Several writes can wait at one index. A peer whose entries were replaced can lead again and propose at the same
 ///   index, while other peers might still hold and commit the former entries.
-/// - The writes in `new` fit in one append: together they are not larger than the limit of uncommitted entries, unless
-///   there is only one.
 /// - Each write is answered exactly once, with its outcome or with an error that says whether it might have been
 ///   applied.
+#[derive(Default)]
 pub(super) struct Writes {
-    new: Vec<QueuedWrite>,
-    /// The size of `new` as log entries.
-    new_bytes: usize,
-    max_new_bytes: usize,
+    new: Vec<NewWrite>,
+    queue: FairQueue<QueuedWrite>,
+    /// The size of `new` and `queue` as log entries.
+    waiting_bytes: usize,
+    window: Window,
     proposed: BTreeMap<(Index, Term), ProposedWrite>,
 }
 
+/// A write that is not in the log.
+pub(super) struct NewWrite {
+    pub(super) waiter: Waiter,
+    /// `None` if it is exempt from admission.
+    pub(super) origin: Option<Origin>,
+    pub(super) data: Bytes,
+    pub(super) deadline_ms: u64,
+}
+
 struct QueuedWrite {
-    waiter: Waiter,
-    data: Bytes,
-    deadline_ms: u64,
+    write: NewWrite,
+    /// Half of the time that it had at first.
+    half_time_ms: u64,
 }
 
 struct ProposedWrite {
@@ -68,31 +100,62 @@ struct ProposedWrite {
     deadline_ms: u64,
 }
 
-impl Writes {
-    pub(super) fn new(max_new_bytes: usize) -> Self {
-        Self { new: Vec::new(), new_bytes: 0, max_new_bytes, proposed: BTreeMap::new() }
-    }
+/// The writes for one append.
+struct Batch {
+    data: Vec<Bytes>,
+    term: Term,
+    last: Index,
+    /// The size of the uncommitted log, with these writes.
+    uncommitted_bytes: usize,
+    max_uncommitted_bytes: usize,
+}
 
+impl Batch {
+    /// A write of any size fits if it is the only one.
+    fn has_room_for(&self, write: &NewWrite) -> bool {
+        let max_bytes = usable(self.max_uncommitted_bytes, write.origin.is_none());
+        self.uncommitted_bytes == 0 || self.uncommitted_bytes + write.entry_bytes() <= max_bytes
+    }
+}
+
+impl Writes {
     /// Whether no write is pending.
     pub(super) fn is_empty(&self) -> bool {
-        self.new.is_empty() && self.proposed.is_empty()
+        self.waiting() == 0 && self.proposed.is_empty()
     }
 
-    /// Whether another write can be queued.
-    pub(super) fn has_room_for(&self, data: &Bytes) -> bool {
-        let fits = self.new.is_empty() || self.new_bytes + entry_bytes(data) <= self.max_new_bytes;
-        fits && self.new.len() + self.proposed.len() < Replica::MAX_WAITING
+    /// How many writes wait to be proposed.
+    pub(super) fn waiting(&self) -> usize {
+        self.new.len() + self.queue.len()
     }
 
-    pub(super) fn add(&mut self, waiter: Waiter, data: Bytes, deadline_ms: u64) {
-        self.new_bytes += entry_bytes(&data);
-        self.new.push(QueuedWrite { waiter, data, deadline_ms });
+    /// Adds a write, unless too many are waiting.
+    pub(super) fn add(&mut self, write: NewWrite) -> Result<(), RequestError> {
+        let may_use_reserve = write.origin.is_none_or(|origin| !self.queue.contains(origin));
+        let bytes = self.waiting_bytes + write.entry_bytes();
+        let count = self.waiting() + self.proposed.len() + 1;
+        if bytes > usable(MAX_WAITING_BYTES, may_use_reserve) || count > usable(MAX_WAITING, may_use_reserve) {
+            return Err(RequestError::Overloaded);
+        }
+
+        self.waiting_bytes = bytes;
+        self.new.push(write);
+        Ok(())
     }
 
-    /// Proposes all new writes in one append. If that exceeds the limit of uncommitted entries, proposes as many as
-    /// fit.
-    pub(super) fn propose(&mut self, raft: &mut Raft, wall_ms: u64, settled: &mut Vec<SettledWrite>) {
-        if self.new.is_empty() || !raft.is_leader() {
+    pub(super) fn window(&mut self) -> &mut Window {
+        &mut self.window
+    }
+
+    /// Proposes the exempt and the admitted writes in one append.
+    pub(super) fn propose(
+        &mut self,
+        raft: &mut Raft,
+        now: Now,
+        has_gone: impl Fn(Waiter) -> bool,
+        settled: &mut Vec<SettledWrite>,
+    ) {
+        if self.waiting() == 0 || !raft.is_leader() || raft.transferring_to().is_some() {
             return;
         }
         // A leader that is about to leave would never learn the outcome. Its clients retry at its successor.
@@ -100,37 +163,86 @@ impl Writes {
             return;
         }
 
-        let new = std::mem::take(&mut self.new);
-        debug_assert_eq!(
-            self.new_bytes,
-            new.iter().map(|write| entry_bytes(&write.data)).sum::<usize>(),
-            "the bytes of new writes add up"
-        );
-        self.new_bytes = 0;
-        match raft.propose(new.iter().map(|write| write.data.clone()).collect(), wall_ms) {
-            Ok(indexes) => self.wait_for(new, *indexes.start(), raft.term()),
-            Err(_) => {
-                for write in new {
-                    match raft.propose(vec![write.data.clone()], wall_ms) {
-                        Ok(indexes) => self.wait_for(vec![write], *indexes.start(), raft.term()),
-                        Err(ProposeError::TooMuchUncommitted) => {
-                            settled.push(SettledWrite::failed(write.waiter, RequestError::Overloaded));
-                        }
-                        // If this peer no longer leads, `refuse_new` answers the write, because it knows the leader's
-                        // address.
-                        Err(ProposeError::NotLeader { .. } | ProposeError::Transferring { .. }) => {
-                            self.add(write.waiter, write.data, write.deadline_ms);
-                        }
-                    }
+        let mut batch = Batch {
+            data: Vec::with_capacity(self.new.len()),
+            term: raft.term(),
+            last: raft.last_index(),
+            uncommitted_bytes: raft.uncommitted_bytes(),
+            max_uncommitted_bytes: raft.max_uncommitted_bytes(),
+        };
+        self.sort_new(&mut batch, now.monotonic_ms, settled);
+        self.admit_queued(&mut batch, now.monotonic_ms, has_gone, settled);
+
+        if !batch.data.is_empty() {
+            let indexes = raft.propose(batch.data, now.wall_ms).expect("this peer leads, and the batch fits");
+            assert_eq!(*indexes.end(), batch.last, "each write waits at its own index");
+        }
+    }
+
+    /// Moves each new write into the batch, or into the queue if it must wait.
+    fn sort_new(&mut self, batch: &mut Batch, now_ms: u64, settled: &mut Vec<SettledWrite>) {
+        for write in std::mem::take(&mut self.new) {
+            let Some(origin) = write.origin else {
+                if batch.has_room_for(&write) {
+                    self.append(write, batch);
+                } else {
+                    self.refuse(write, RequestError::Overloaded, settled);
                 }
+                continue;
+            };
+
+            let queued = QueuedWrite { half_time_ms: write.deadline_ms.saturating_sub(now_ms) / 2, write };
+            let is_next = self.queue.is_empty() && self.window.is_open() && batch.has_room_for(&queued.write);
+            if is_next && (self.window.is_empty() || !self.would_be_late(origin, &queued, now_ms)) {
+                self.append(queued.write, batch);
+            } else {
+                self.queue.push(origin, self.window.cost_ns(origin), queued);
             }
         }
     }
 
-    fn wait_for(&mut self, writes: Vec<QueuedWrite>, first: Index, term: Term) {
-        for (write, index) in writes.into_iter().zip(first.0..) {
-            self.wait_at(write.waiter, (Index(index), term), write.deadline_ms);
+    fn admit_queued(
+        &mut self,
+        batch: &mut Batch,
+        now_ms: u64,
+        has_gone: impl Fn(Waiter) -> bool,
+        settled: &mut Vec<SettledWrite>,
+    ) {
+        while let Some((origin, next)) = self.queue.peek()
+            && self.window.is_open()
+            && batch.has_room_for(&next.write)
+        {
+            if has_gone(next.write.waiter) || self.would_be_late(origin, next, now_ms) {
+                // Its origin keeps the turn, or a long backlog would cost it every one.
+                let dropped = self.queue.pop(0).expect("it was just seen");
+                self.refuse(dropped.write, RequestError::Overloaded, settled);
+            } else {
+                let admitted = self.queue.pop(self.window.cost_ns(origin)).expect("it was just seen");
+                self.append(admitted.write, batch);
+            }
         }
+    }
+
+    fn would_be_late(&self, origin: Origin, queued: &QueuedWrite, now_ms: u64) -> bool {
+        let others = self.queue.len().saturating_sub(1);
+        now_ms + self.window.latency_ms(origin, others, queued.half_time_ms) > queued.write.deadline_ms
+    }
+
+    fn append(&mut self, write: NewWrite, batch: &mut Batch) {
+        self.waiting_bytes -= write.entry_bytes();
+        batch.uncommitted_bytes += write.entry_bytes();
+        batch.last = batch.last.next();
+        batch.data.push(write.data);
+
+        if let Some(origin) = write.origin {
+            self.window.admit(batch.last, origin);
+        }
+        self.wait_at(write.waiter, (batch.last, batch.term), write.deadline_ms);
+    }
+
+    fn refuse(&mut self, write: NewWrite, error: RequestError, settled: &mut Vec<SettledWrite>) {
+        self.waiting_bytes -= write.entry_bytes();
+        settled.push(SettledWrite::failed(write.waiter, error));
     }
 
     /// Registers a client that is waiting for the entry at a position.
@@ -139,19 +251,21 @@ impl Writes {
         assert!(replaced.is_none(), "a position in the log has one write");
     }
 
-    /// Whether any write waits to be proposed.
-    pub(super) fn has_new(&self) -> bool {
-        !self.new.is_empty()
+    /// Refuses the matching writes that wait for admission.
+    pub(super) fn shed(&mut self, is_useless: impl Fn(&NewWrite) -> bool, settled: &mut Vec<SettledWrite>) {
+        for queued in self.queue.extract(|queued| is_useless(&queued.write)) {
+            self.refuse(queued.write, RequestError::Overloaded, settled);
+        }
     }
 
-    /// Refuses the new writes, because this peer does not lead. Proposed writes continue to wait: another leader might
-    /// commit them.
-    pub(super) fn refuse_new(&mut self, leader: Option<&PeerId>, settled: &mut Vec<SettledWrite>) {
-        self.new_bytes = 0;
-        let refused = |write: QueuedWrite| {
-            SettledWrite::failed(write.waiter, RequestError::NotLeader { leader: leader.cloned() })
-        };
-        settled.extend(self.new.drain(..).map(refused));
+    /// Refuses the waiting writes, because this peer does not lead. Proposed writes continue to wait: another leader
+    /// might commit them.
+    pub(super) fn redirect(&mut self, leader: Option<&PeerId>, settled: &mut Vec<SettledWrite>) {
+        let queued = self.queue.extract(|_| true).into_iter().map(|queued| queued.write);
+        for write in queued.chain(std::mem::take(&mut self.new)) {
+            self.refuse(write, RequestError::NotLeader { leader: leader.cloned() }, settled);
+        }
+        assert_eq!(self.waiting_bytes, 0, "the bytes of waiting writes add up");
     }
 
     /// Settles the writes that were waiting for the entry applied at `position`. If another leader's entry has taken a
@@ -195,10 +309,10 @@ impl Writes {
         settled.extend(skipped.into_values().map(unknown));
     }
 
-    /// Answers the writes whose deadline has passed.
+    /// Answers the new and the proposed writes whose deadline has passed.
     pub(super) fn expire(&mut self, monotonic_ms: u64, settled: &mut Vec<SettledWrite>) {
         for write in self.new.extract_if(.., |write| write.deadline_ms <= monotonic_ms) {
-            self.new_bytes -= entry_bytes(&write.data);
+            self.waiting_bytes -= write.entry_bytes();
             settled.push(SettledWrite::failed(write.waiter, RequestError::Overloaded));
         }
         for (_, waiting) in self.proposed.extract_if(.., |_, waiting| waiting.deadline_ms <= monotonic_ms) {
@@ -207,6 +321,12 @@ impl Writes {
     }
 }
 
-fn entry_bytes(data: &Bytes) -> usize {
-    Entry::OVERHEAD_BYTES + data.len()
+impl NewWrite {
+    fn entry_bytes(&self) -> usize {
+        Entry::OVERHEAD_BYTES + self.data.len()
+    }
+}
+
+fn usable(bound: usize, may_use_reserve: bool) -> usize {
+    if may_use_reserve { bound } else { bound - bound / RESERVE_DIVISOR }
 }

@@ -24,7 +24,7 @@ impl Harness {
 
     fn propose_list(&mut self, list: AccessList) {
         let expected = self.replica.access().set_at;
-        self.replica.write(Ticket(99), Command::SetAccess { by: None, expected, list }.encode(), NO_DEADLINE_MS);
+        self.replica.write(Ticket(99), None, Command::SetAccess { by: None, expected, list }.encode(), NO_DEADLINE_MS);
         self.settle();
     }
 

@@ -145,13 +145,10 @@ fn a_fatal_entry_of_the_leaders_own_term_is_skipped() {
     assert_eq!(harness.answer(1), Some(&skipped), "while the machine is rebuilt");
     let outcome = Outcome::Written(Err(CommandError::Fault(fault())));
     let position = LogPosition::new(Term(harness.term()), Index(first));
-    harness.replica.applied(vec![Applied {
-        position,
-        outcome,
-        changed: vec![],
-        events: vec![],
-        chain: chain_at(Index(first)),
-    }]);
+    harness.replica.applied(
+        vec![Applied { position, outcome, changed: vec![], events: vec![], chain: chain_at(Index(first)) }],
+        Duration::ZERO,
+    );
     harness.settle();
     assert_eq!(harness.answer(1), Some(&skipped));
 }
@@ -270,7 +267,7 @@ fn the_result_of_a_retry_is_ignored_after_a_snapshot() {
     let outcome = Outcome::Nothing;
     let changed = vec![];
     let chain = HashChain(u128::MAX);
-    harness.replica.applied(vec![Applied { position, outcome, changed, events: vec![], chain }]);
+    harness.replica.applied(vec![Applied { position, outcome, changed, events: vec![], chain }], Duration::ZERO);
     assert_eq!(harness.replica.machine(), (Index(2), chain_at(Index(2))), "not reported");
     harness.replica.restored(&meta(2, 9), 0, chain_at(Index(9)), vec![], AccessControl::default(), FeatureLevel::FIRST);
     harness.clear_effects();

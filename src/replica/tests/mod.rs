@@ -1,6 +1,7 @@
 //! Tests of one replica. The harness simulates the disk, the machine and the other peers.
 
 mod access;
+mod admission;
 mod apply_control;
 mod deadlines;
 mod feature_levels;
@@ -14,6 +15,7 @@ mod upgrades;
 mod writes;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -74,6 +76,8 @@ struct Harness {
     replica: Replica,
     disk: MemStorage,
     now_ms: u64,
+    /// The time that the machine reports for each entry.
+    cost: Duration,
     messages: Vec<Envelope>,
     jobs: Vec<Job>,
     snapshots: Vec<Envelope>,
@@ -98,6 +102,7 @@ impl Harness {
             replica,
             disk,
             now_ms: 0,
+            cost: Duration::ZERO,
             messages: vec![],
             jobs: vec![],
             snapshots: vec![],
@@ -253,7 +258,7 @@ impl Harness {
     }
 
     fn write_by(&mut self, ticket: u64, text: &str, deadline_ms: u64) {
-        self.replica.write(Ticket(ticket), data(text), deadline_ms);
+        self.replica.write(Ticket(ticket), Some(Origin::default()), data(text), deadline_ms);
     }
 
     fn query(&mut self, ticket: u64) {
@@ -296,7 +301,7 @@ impl Harness {
         if entries.iter().any(|entry| deadlines::is_advance(&entry.payload)) {
             self.replica.deadline_changed(None);
         }
-        self.replica.applied(entries.iter().map(applied).collect());
+        self.replica.applied(entries.iter().map(applied).collect(), self.cost * entries.len() as u32);
     }
 
     /// Applies the machine's entries without carrying out the effects.

@@ -129,13 +129,10 @@ fn a_refused_opening_says_why() {
     harness.attach(1, open(TIMEOUT_MS));
     let position = LogPosition::new(Term(harness.term()), harness.last());
     let outcome = Outcome::Refused(SessionRefusal::TooManySessions);
-    harness.replica.applied(vec![Applied {
-        position,
-        outcome,
-        changed: vec![],
-        events: vec![],
-        chain: HashChain::default(),
-    }]);
+    harness.replica.applied(
+        vec![Applied { position, outcome, changed: vec![], events: vec![], chain: HashChain::default() }],
+        Duration::ZERO,
+    );
     harness.settle();
     let error = RequestError::NotOpened(SessionRefusal::TooManySessions);
     assert_eq!(harness.events_on(1), [SessionEvent::Detached(error)]);

@@ -39,7 +39,10 @@ impl Harness {
     /// The machine reports the outcome of an upgrade.
     fn notify(&mut self, on: Index, outcome: Outcome) {
         let position = LogPosition::new(self.replica.raft().term(), on);
-        self.replica.applied(vec![Applied { position, outcome, changed: vec![], events: vec![], chain: chain_at(on) }]);
+        self.replica.applied(
+            vec![Applied { position, outcome, changed: vec![], events: vec![], chain: chain_at(on) }],
+            Duration::ZERO,
+        );
         self.settle();
     }
 }

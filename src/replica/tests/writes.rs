@@ -58,13 +58,10 @@ fn a_refusal_is_an_outcome() {
     harness.settle();
     let position = LogPosition::new(Term(harness.term()), harness.last());
     let outcome = Outcome::Written(Err(CommandError::Refused("no".to_owned())));
-    harness.replica.applied(vec![Applied {
-        position,
-        outcome,
-        changed: vec![],
-        events: vec![],
-        chain: HashChain::default(),
-    }]);
+    harness.replica.applied(
+        vec![Applied { position, outcome, changed: vec![], events: vec![], chain: HashChain::default() }],
+        Duration::ZERO,
+    );
     harness.settle();
     assert_eq!(harness.answer(1), Some(&Ok((position.index, Err("no".to_owned())))));
 }
@@ -82,8 +79,8 @@ fn concurrent_writes_are_sent_in_one_append() {
 }
 
 #[test]
-fn writes_are_accepted_up_to_the_limit_of_uncommitted_entries() {
-    let max_uncommitted_bytes = 3 * (Entry::OVERHEAD_BYTES + 1);
+fn writes_wait_at_the_limit_of_uncommitted_entries() {
+    let max_uncommitted_bytes = 4 * (Entry::OVERHEAD_BYTES + 1);
     let mut harness = Harness::new(3, settings(), ConfigValues { max_uncommitted_bytes, ..values() });
     harness.win_election();
     harness.write(1, "a");
@@ -92,13 +89,18 @@ fn writes_are_accepted_up_to_the_limit_of_uncommitted_entries() {
     harness.write(3, "c");
     harness.write(4, "d");
     harness.settle();
-    assert_eq!(harness.answers, [(Ticket(4), Err(RequestError::Overloaded))].into());
+    assert_eq!((harness.replica.waiting_writes(), harness.answers.len()), (1, 0));
+
+    // The rest is reserved for exempt writes, which do not wait.
+    harness.replica.write(Ticket(5), None, data("e"), NO_DEADLINE_MS);
+    harness.replica.write(Ticket(6), None, data("f"), NO_DEADLINE_MS);
+    harness.settle();
+    assert_eq!(harness.answers, [(Ticket(6), Err(RequestError::Overloaded))].into());
+
+    harness.replicate();
     harness.replicate();
     harness.run_jobs();
-    assert_eq!(harness.answer(3), Some(&Ok((Index(5), Ok(data("c"))))));
-    harness.write(5, "e");
-    harness.settle();
-    assert_eq!(harness.answer(5), None, "there is room again");
+    assert_eq!(harness.answer(4), Some(&Ok((Index(7), Ok(data("d"))))));
 }
 
 #[test]
@@ -107,16 +109,13 @@ fn only_a_single_write_may_exceed_the_limit_of_uncommitted_entries() {
     let mut harness = Harness::new(3, settings(), ConfigValues { max_uncommitted_bytes, ..values() });
     harness.win_election();
     harness.write(1, "a");
-    harness.write(2, "b");
+    harness.write(2, &"large".repeat(max_uncommitted_bytes));
     harness.write(3, "c");
     harness.settle();
-    assert_eq!(harness.answers, [(Ticket(3), Err(RequestError::Overloaded))].into());
-    harness.replicate();
-    harness.run_jobs();
-    harness.write(4, &"large".repeat(max_uncommitted_bytes));
-    harness.write(5, "e");
-    harness.settle();
-    assert_eq!((harness.answer(4).cloned(), harness.answer(5).cloned()), (None, overloaded()));
+    for waiting in [2, 1, 0] {
+        assert_eq!((harness.replica.waiting_writes(), harness.answers.len()), (waiting, 0));
+        harness.replicate();
+    }
 }
 
 #[test]
@@ -147,8 +146,10 @@ fn too_many_waiting_writes_are_refused() {
     harness.write(most, "a");
     harness.settle();
     assert_eq!(harness.answers, [(Ticket(most), Err(RequestError::Overloaded))].into());
-    harness.replicate();
-    harness.run_jobs();
+    while harness.answer(most - 1).is_none() {
+        harness.replicate();
+        harness.run_jobs();
+    }
     harness.write(most + 1, "a");
     harness.settle();
     assert_eq!(harness.answers.len() as u64, most + 1);

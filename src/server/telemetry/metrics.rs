@@ -50,6 +50,7 @@ pub(crate) struct ClusterMetrics {
     pub(crate) live_queries: u64,
     pub(crate) writes: u64,
     pub(crate) queries: u64,
+    pub(crate) shed_requests: u64,
     pub(crate) faults: u64,
     pub(crate) fuel: u64,
     pub(crate) apply_time: Duration,
@@ -70,6 +71,7 @@ pub(crate) struct ClusterMetrics {
 pub(crate) struct LeaderMetrics {
     /// Number of members that the leader does not hear from.
     pub(crate) silent_members: u64,
+    pub(crate) waiting_writes: u64,
     /// How many entries the slowest member lacks.
     pub(crate) lag_entries: u64,
 }

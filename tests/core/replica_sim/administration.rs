@@ -174,7 +174,7 @@ impl Sim {
             Command::Import { .. } => FeatureLevel::CHECKED_IMPORTS,
             _ => FeatureLevel::SETTINGS,
         };
-        self.replica(leader).write_at_level(ticket, command.encode(), level, deadline_ms);
+        self.replica(leader).write_at_level(ticket, None, command.encode(), level, deadline_ms);
         self.administrator.sent.push(command);
     }
 

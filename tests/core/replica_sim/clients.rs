@@ -7,7 +7,7 @@ use zraft::access::{Access, AccessList, AccessRefusal};
 use zraft::feature_level::FeatureLevel;
 use zraft::machine::{BackendReply, Command};
 use zraft::protocol::{CommandError, RequestError};
-use zraft::replica::{Ticket, Wanted};
+use zraft::replica::{Origin, Ticket, Wanted};
 use zraft::types::{Digest, Incarnation, Index, PeerId};
 
 use super::backend::{ALL_KEYS, KeyState, is_refused, key_of, words};
@@ -126,6 +126,7 @@ impl Sim {
     fn send_write(&mut self, client: usize, node: Incarnation, number: u64, operation: Option<OperationId>) {
         let (ticket, deadline_ms) = self.ask(client, node, ClientRequest::Write { number, operation });
         let data = self.plan.command(number, false);
+        let origin = Some(Origin::new(Some(&name_of(client)), 0));
         let claims = || seats::claims(ticket.0).into();
         // Client 0 bypasses the access check.
         let write = match client {
@@ -134,15 +135,15 @@ impl Sim {
                 let identity = format!("zraft://client/{}", name_of(client));
                 let command = Command::WriteOnce { identity, id: number.to_string(), data };
                 let command = if self.takes_claims(node) { command.with_claims(&claims()) } else { command };
-                return self.replica(node).write_once(ticket, command.encode(), deadline_ms);
+                return self.replica(node).write_once(ticket, origin, command.encode(), deadline_ms);
             }
             TOKEN_CLIENT if self.plan.runs_service => {
                 let command = Command::WriteBy { client: name_of(client), data }.with_claims(&claims());
-                return self.replica(node).write_with_caller(ticket, command.encode(), deadline_ms);
+                return self.replica(node).write_with_caller(ticket, origin, command.encode(), deadline_ms);
             }
             _ => Command::WriteBy { client: name_of(client), data },
         };
-        self.replica(node).write(ticket, write.encode(), deadline_ms);
+        self.replica(node).write(ticket, origin, write.encode(), deadline_ms);
     }
 
     pub(super) fn takes_claims(&self, node: Incarnation) -> bool {
@@ -160,7 +161,7 @@ impl Sim {
         let expected = self.access_set_at;
         let command = Command::SetAccess { by: None, expected, list: AccessList { named, ..AccessList::default() } };
         let (ticket, deadline_ms) = self.ask(client, node, ClientRequest::SetAccess { expected });
-        self.replica(node).write(ticket, command.encode(), deadline_ms);
+        self.replica(node).write(ticket, None, command.encode(), deadline_ms);
     }
 
     pub(super) fn ask_read(&mut self, client: usize, node: Incarnation) {

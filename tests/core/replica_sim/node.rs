@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::convert::Infallible;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
 use zraft::access::AccessControl;
@@ -165,6 +166,8 @@ pub struct Node {
     pub is_state_lost: bool,
     /// Whether the replica was notified that entries must wait for a checkpoint.
     are_changes_full: bool,
+    /// The time that the machine reports for each entry.
+    pub entry_cost: Duration,
     /// Events for the simulation to count.
     pub events: Vec<&'static str>,
 }
@@ -238,6 +241,7 @@ impl Node {
             late_answers: VecDeque::new(),
             is_state_lost: false,
             are_changes_full: false,
+            entry_cost: Duration::ZERO,
             events: Vec::new(),
         }
     }
@@ -542,7 +546,10 @@ impl Node {
                 }
             }
             Report::Deadline(next_ms) => self.replica.deadline_changed(next_ms),
-            Report::Applied(applied) => self.replica.applied(applied),
+            Report::Applied(applied) => {
+                let took = self.entry_cost * applied.len() as u32;
+                self.replica.applied(applied, took);
+            }
             Report::ApplyFailure(died) => self.replica.apply_failed(died),
             Report::ApplyPaused(next) => self.replica.apply_paused(next),
             Report::RunsService => self.replica.runs_service(),

@@ -88,7 +88,7 @@ const INSTANCES: Family = counter(
 type ClusterValue = fn(&ClusterMetrics) -> Option<f64>;
 
 /// The per-cluster metrics and their getters. Those that only the leader knows are absent on other nodes.
-const BY_CLUSTER: [(Family, ClusterValue); 29] = [
+const BY_CLUSTER: [(Family, ClusterValue); 31] = [
     (gauge("zraft_cluster_ready", "1 if this node serves the cluster, as in `/readyz`."), |cluster| {
         Some(flag(cluster.not_ready.is_none()))
     }),
@@ -125,6 +125,12 @@ const BY_CLUSTER: [(Family, ClusterValue); 29] = [
     }),
     (counter("zraft_cluster_queries_total", "Client queries received by this node."), |cluster| {
         number(cluster.queries)
+    }),
+    (counter("zraft_cluster_shed_requests_total", "Requests that this node refused because of overload."), |cluster| {
+        number(cluster.shed_requests)
+    }),
+    (gauge("zraft_cluster_waiting_writes", "Leader only: writes that wait in front of the log."), |cluster| {
+        number(cluster.leader?.waiting_writes)
     }),
     (
         counter("zraft_cluster_faults_total", "Commands and queries that crashed the component on this node."),
@@ -340,7 +346,7 @@ pub(in crate::server::http) mod tests {
             has_leader: true,
             term: 12,
             voters: 3,
-            leader: Some(LeaderMetrics { silent_members: 0, lag_entries: 17 }),
+            leader: Some(LeaderMetrics { silent_members: 0, waiting_writes: 0, lag_entries: 17 }),
             log_entries: 100_000,
             log_bytes: 12_345_678,
             commit: 123_456_789,
@@ -350,6 +356,7 @@ pub(in crate::server::http) mod tests {
             live_queries: 100,
             writes: 98_765_432,
             queries: 987_654_321,
+            shed_requests: 0,
             faults: 3,
             fuel: 123_456_789_012_345,
             apply_time: Duration::from_millis(123_456_789),

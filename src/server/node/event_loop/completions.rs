@@ -74,7 +74,7 @@ impl EventLoop {
                 applied.iter().for_each(|applied| record_outcome(peer, applied, &self.parts.recent));
                 let changes_admission =
                     applied.iter().any(|it| matches!(it.outcome, Outcome::AccessSet(_) | Outcome::Upgraded { .. }));
-                peer.replica.applied(applied);
+                peer.replica.applied(applied, peer.usage.take_apply_time());
                 peer.live_clients.make_visible(peer.replica.machine().0);
                 peer.outside.make_visible(peer.replica.machine().0);
                 match peer.replica.only_answers() {

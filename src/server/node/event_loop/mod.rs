@@ -11,7 +11,7 @@
 //! `state` defines the state, and the types that decide on creations, readiness, the spreading of leaders and shutdown.
 //! Most other files add methods to it:
 //!
-//! - clients: `requests`, `sessions`, `live_queries`, `outside`, `abandoned_queries`, `locations`, `status`, `metrics`, `probes`
+//! - clients: `requests`, `sessions`, `live_queries`, `outside`, `shedding`, `locations`, `status`, `metrics`, `probes`
 //! - replicas: `effects` carries out their effects, `completions` reports the results, `peer_messages` delivers
 //!   messages
 //! - peers on this node: `hosting`, `removal_check`, `replacement`, `recovery`, `surveys`
@@ -22,7 +22,6 @@
 //!
 //! `busy_poll`, `liveness` and `wakes` are self-contained data structures that the loop uses.
 
-pub(super) mod abandoned_queries;
 mod admissions;
 mod archive;
 mod backup;
@@ -53,6 +52,7 @@ pub(super) mod removal_check;
 pub(super) mod replacement;
 pub(super) mod requests;
 pub(super) mod sessions;
+mod shedding;
 pub(super) mod shutdown;
 pub(super) mod state;
 pub(super) mod status;
@@ -191,7 +191,7 @@ impl EventLoop {
     }
 
     fn tick(&mut self) {
-        self.take_back_abandoned_queries();
+        self.shed_useless_requests();
         self.note_waiting_states();
         let now = self.now();
         for incarnation in &self.quiescence.active {

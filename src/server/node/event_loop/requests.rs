@@ -9,7 +9,7 @@ use crate::access::{Access, SharedClaims};
 use crate::codec;
 use crate::machine::Command;
 use crate::protocol::{Reply, RequestError};
-use crate::replica::{Answer, Ticket, Wanted};
+use crate::replica::{Answer, Origin, Ticket, Wanted};
 use crate::server::node::event_loop::state::EventLoop;
 use crate::server::node::event_loop::state::waiting_clients::{RequestKind, WaitingClient};
 use crate::server::node::messages::event::{AdminChange, SetAccess};
@@ -35,6 +35,8 @@ impl EventLoop {
     /// Passes a write to its replica, unless the client lacks access or the cluster's disks are full.
     pub(super) fn write(&mut self, name: &str, write: ClientWrite, timeout_ms: u64, reply: ReplyTo) {
         let ClientWrite { kind, needed, needs_callers, command, trace } = write;
+        let client = needed.as_ref().map(|(client, _)| client.as_str());
+        let origin = kind.needs_admission().then(|| Origin::new(client, reply.connection()));
         let denied = needed.and_then(|(client, access)| self.access_error(name, &client, access));
         let disk_full = || self.nodes_blocking_writes(name).map(|nodes| RequestError::DiskFull { nodes });
         if let Some(error) = denied.or_else(disk_full) {
@@ -45,13 +47,15 @@ impl EventLoop {
         if let Some((ticket, peer)) = self.register_client(name, kind, reply) {
             match kind {
                 // That level includes request IDs.
-                _ if needs_callers => peer.replica.write_with_caller(ticket, command, deadline_ms),
-                RequestKind::WriteOnce => peer.replica.write_once(ticket, command, deadline_ms),
+                _ if needs_callers => peer.replica.write_with_caller(ticket, origin, command, deadline_ms),
+                RequestKind::WriteOnce => peer.replica.write_once(ticket, origin, command, deadline_ms),
                 RequestKind::AdminWrite(change) => {
-                    peer.replica.write_at_level(ticket, command, change.level(), deadline_ms)
+                    peer.replica.write_at_level(ticket, origin, command, change.level(), deadline_ms)
                 }
-                RequestKind::SetAccess(level) => peer.replica.write_at_level(ticket, command, level, deadline_ms),
-                _ => peer.replica.write(ticket, command, deadline_ms),
+                RequestKind::SetAccess(level) => {
+                    peer.replica.write_at_level(ticket, origin, command, level, deadline_ms)
+                }
+                _ => peer.replica.write(ticket, origin, command, deadline_ms),
             }
             let peer = peer.replica.raft().id();
             self.traces.add(peer, TraceKey::Client(ticket), trace);
@@ -93,8 +97,9 @@ impl EventLoop {
         reply: ReplyTo,
     ) {
         let deadline_ms = self.now().monotonic_ms + timeout_ms;
+        let origin = Origin::new(caller.0.as_deref(), reply.connection());
         if let Some((ticket, peer)) = self.register_client(name, kind, reply) {
-            peer.replica.query_with_claims(ticket, caller, Wanted::Answer(request), deadline_ms);
+            peer.replica.query_with_claims(ticket, origin, caller, Wanted::Answer(request), deadline_ms);
         }
     }
 
@@ -166,6 +171,7 @@ impl EventLoop {
             return None;
         }
         if self.waiting_clients.is_full() {
+            peer.usage.request_shed(self.round_times.compared.monotonic_ms);
             refuse(&self.parts.latencies, request, reply, RequestError::Overloaded);
             return None;
         }
@@ -187,10 +193,15 @@ impl EventLoop {
         if let Some(kind) = client.request.counted() {
             self.parts.latencies.ended(kind, self.round_us.saturating_sub(client.since_us), result.as_ref());
         }
-        if let Err(RequestError::BackendFault { .. }) = &result
+        let now_ms = self.now().monotonic_ms;
+        if let Err(error) = &result
             && let Some(peer) = self.peers.get_mut(&client.peer)
         {
-            peer.usage.faults += 1;
+            match error {
+                RequestError::BackendFault { .. } => peer.usage.faults += 1,
+                RequestError::Overloaded => peer.usage.request_shed(now_ms),
+                _ => {}
+            }
         }
         let access_list = || self.peers.get(&client.peer).map(|peer| peer.replica.access().clone());
         let settings = || self.peers.get(&client.peer).map(|peer| *peer.replica.settings());
@@ -198,7 +209,11 @@ impl EventLoop {
             RequestKind::Write
             | RequestKind::WriteOnce
             | RequestKind::AdminWrite(
-                AdminChange::Data(_) | AdminChange::Import | AdminChange::Seed | AdminChange::Outside,
+                AdminChange::Data(_)
+                | AdminChange::Import
+                | AdminChange::Seed
+                | AdminChange::Outside
+                | AdminChange::Webhook,
             ) => Reply::Written { index, reply },
             RequestKind::Timers => {
                 let timers = reply.ok().and_then(|encoded| codec::decode(&encoded).ok());

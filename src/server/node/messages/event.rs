@@ -315,6 +315,8 @@ pub(in crate::server::node) enum AdminChange {
     Seed,
     Import,
     Outside,
+    /// Comes from a client, so it needs admission.
+    Webhook,
 }
 
 impl AdminChange {
@@ -325,7 +327,7 @@ impl AdminChange {
             Self::Timer => FeatureLevel::TIMER_RETRIES,
             Self::Seed => FeatureLevel::SECRET_SEED,
             Self::Import => FeatureLevel::CHECKED_IMPORTS,
-            Self::Outside => FeatureLevel::EVENTS,
+            Self::Outside | Self::Webhook => FeatureLevel::EVENTS,
         }
     }
 }

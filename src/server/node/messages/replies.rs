@@ -39,6 +39,14 @@ impl ReplyTo {
         Self(Some(Destination::Local { sender, _quota: Box::new(quota) }))
     }
 
+    /// A number that tells the multiplexed streams of a client apart. Its other requests share one number.
+    pub(in crate::server::node) fn connection(&self) -> u64 {
+        match &self.0 {
+            Some(Destination::Multiplexed(_, queue)) => queue.number,
+            Some(Destination::Single(_) | Destination::Local { .. }) | None => u64::MAX,
+        }
+    }
+
     /// Whether the client is gone.
     pub(in crate::server::node) fn is_closed(&self) -> bool {
         match &self.0 {
@@ -97,6 +105,8 @@ pub(in crate::server::node) struct OpenRequest {
 
 /// The event loop's end of a multiplexed stream.
 pub(in crate::server::node) struct ReplyQueue {
+    /// No other multiplexed stream and no session stream has this number.
+    pub(in crate::server::node) number: u64,
     pub(in crate::server::node) sender: mpsc::UnboundedSender<Outgoing>,
     /// The budget of the client's identity. Large replies are charged to it while they wait.
     pub(in crate::server::node) budget: MemoryBudget,
@@ -139,7 +149,7 @@ mod tests {
     #[test]
     fn large_replies_are_charged_while_they_wait_for_the_stream() {
         let (sender, mut outgoing) = mpsc::unbounded_channel();
-        let queue = ReplyQueue { sender, budget: MemoryBudget::new(3 * MAX_COPIED_BYTES) };
+        let queue = ReplyQueue { number: 1, sender, budget: MemoryBudget::new(3 * MAX_COPIED_BYTES) };
         let answer = |size| Reply::Answered { reply: Ok(vec![0; size].into()) };
         let large = answer(2 * MAX_COPIED_BYTES);
         let mut send = |reply: &Reply| {

@@ -34,6 +34,7 @@ impl HostedPeer {
             live_queries: self.live_clients.count() as u64,
             writes: usage.writes,
             queries: usage.queries,
+            shed_requests: usage.shed,
             faults: usage.faults + usage.meter.service_crashes(),
             fuel: usage.meter.total_fuel(),
             apply_time: usage.meter.apply_time(),
@@ -53,6 +54,7 @@ impl HostedPeer {
         let matched = status.followers.iter().map(|follower| follower.matched).min();
         LeaderMetrics {
             silent_members: silent as u64,
+            waiting_writes: self.replica.waiting_writes() as u64,
             lag_entries: matched.map_or(0, |matched| status.last.index.0.saturating_sub(matched.0)),
         }
     }

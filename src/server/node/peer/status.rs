@@ -124,7 +124,15 @@ impl HostedPeer {
         let timers =
             has_timers_off.then(|| format!("the timers of {peer} are off: `zraft settings {peer} --timers on`"));
         let deletion = self.missed_deletion().map(|advice| format!("{peer}: {advice}"));
-        let of_peer = [snapshot, stalled, quarantine, level, timers, deletion];
+        let overload = self.usage.is_overloaded(now_ms).then(|| {
+            format!(
+                "{peer} is overloaded, and refuses the requests that it cannot answer in time ({} writes wait in front \
+                 of its log, and {} entries in it): send fewer requests, or make them cheaper",
+                self.replica.waiting_writes(),
+                self.replica.raft().last_index().0.saturating_sub(self.replica.machine().0.0)
+            )
+        });
+        let of_peer = [snapshot, stalled, overload, quarantine, level, timers, deletion];
         let of_sender = self.outside.sender.iter().flat_map(|sender| sender.1.handle.metrics().warnings(peer));
         of_peer.into_iter().flatten().chain(of_service).chain(of_sender).collect()
     }

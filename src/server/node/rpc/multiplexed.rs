@@ -73,7 +73,11 @@ impl<'a> MultiplexedServer<'a> {
             identity,
             claims,
             writer: MultiplexedWriter::over(writer, MAX_FRAME_BYTES),
-            reply_queue: Arc::new(ReplyQueue { sender, budget: quota.bytes().clone() }),
+            reply_queue: Arc::new(ReplyQueue {
+                number: listener.new_session_stream().0,
+                sender,
+                budget: quota.bytes().clone(),
+            }),
             outgoing,
             events: Vec::new(),
             open_requests: 0,

@@ -14,6 +14,10 @@ use crate::server::workers::rebuild::RebuildSource;
 use crate::sys::clock::thread_cpu_time;
 use crate::types::{HashChain, Index};
 
+/// A machine begins no further query of its batch after this time. The others return to the queue, where clients take turns
+/// and late queries are dropped. Unit tests must not depend on their speed.
+pub(super) const TIME_SLICE: Duration = if cfg!(test) { Duration::MAX } else { Duration::from_millis(50) };
+
 /// Queries for one state. Clones share the queue.
 #[derive(Clone)]
 pub(in crate::server::workers) struct QueryBatch(Arc<Mutex<Progress>>);
@@ -41,7 +45,7 @@ pub(in crate::server::workers) struct BatchTask {
 pub(crate) struct Returned {
     pub(in crate::server::workers) number: u64,
     pub(in crate::server::workers) machine: QueryMachine,
-    /// The queries that were left when the machine died.
+    /// The queries that were left when the machine died, or its time slice ended.
     pub(in crate::server::workers) unanswered: VecDeque<Query>,
     /// The stream of each session query that the task has reported or left unanswered.
     pub(in crate::server::workers) streams: Vec<SessionStreamId>,
@@ -59,7 +63,8 @@ impl QueryBatch {
         self.lock().left.is_empty()
     }
 
-    /// Answers queries until none is left or the machine dies. Returns a lower bound on the CPU time of the slowest.
+    /// Answers queries until none is left, the time slice ends or the machine dies. Returns a lower bound on the CPU time
+    /// of the slowest.
     fn answer_with(&self, machine: &mut QueryMachine) -> Duration {
         let (begun, cpu_before) = (Instant::now(), thread_cpu_time());
         let (mut last, mut longest) = (begun, Duration::ZERO);
@@ -70,7 +75,7 @@ impl QueryBatch {
             longest = longest.max(now - std::mem::replace(&mut last, now));
             let mut progress = self.lock();
             progress.answered.push((query, answer));
-            next = progress.left.pop_front_if(|_| machine.exists());
+            next = progress.left.pop_front_if(|_| machine.exists() && now - begun < TIME_SLICE);
         }
         // Wall time includes preemption, and reading the CPU time for each query would cost a system call.
         thread_cpu_time().saturating_sub(cpu_before).saturating_sub(last - begun - longest)

@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use crate::machine::{Run, Runner};
-use crate::replica::{Query, Replica, SessionStreamId};
-use crate::server::workers::backend::query_batch::{QueryBatch, Returned};
+use crate::replica::{FairQueue, Query, Replica, SessionStreamId};
+use crate::server::workers::backend::query_batch::{QueryBatch, Returned, TIME_SLICE};
 use crate::server::workers::backend::query_machine::QueryMachine;
 use crate::server::workers::rebuild::{HostError, RebuildSource};
 use crate::types::{HashChain, Index};
@@ -39,7 +39,9 @@ pub(in crate::server::workers) struct QueryMachines {
     /// The number of queries of each stream that lent machines hold.
     streams: BTreeMap<SessionStreamId, usize>,
     /// The replica limits its outstanding queries, which bounds the length.
-    waiting: VecDeque<Query>,
+    waiting: FairQueue<Query>,
+    /// How many queries fit into a time slice, judging by the last batch.
+    batch_limit: usize,
     /// When the last long query ended, while spares are kept for it.
     last_long: Option<Instant>,
     /// Whether the last attempt to create a machine failed.
@@ -65,7 +67,8 @@ impl QueryMachines {
             last_number: 0,
             loans: BTreeMap::new(),
             streams: BTreeMap::new(),
-            waiting: VecDeque::new(),
+            waiting: FairQueue::default(),
+            batch_limit: Replica::MAX_QUERIES_PER_JOB,
             last_long: None,
             is_failing: false,
             long_query: LONG_QUERY,
@@ -135,18 +138,16 @@ impl QueryMachines {
 
     /// Adds queries for the current state of the main machine, or a later one.
     pub(super) fn enqueue(&mut self, queries: Vec<Query>) {
-        self.waiting.extend(queries);
+        queries.into_iter().for_each(|query| self.waiting.push(query.origin, 1, query));
     }
 
     pub(super) fn take_waiting(&mut self) -> Vec<Query> {
-        std::mem::take(&mut self.waiting).into()
+        self.waiting.extract(|_| true)
     }
 
     /// Removes and returns the waiting queries that match.
     pub(super) fn take_waiting_if(&mut self, is_wanted: &dyn Fn(&Query) -> bool) -> Vec<Query> {
-        let (taken, left): (Vec<_>, Vec<_>) = std::mem::take(&mut self.waiting).into_iter().partition(is_wanted);
-        self.waiting.extend(left);
-        taken
+        self.waiting.extract(is_wanted)
     }
 
     /// Lends machines for the waiting queries.
@@ -155,8 +156,7 @@ impl QueryMachines {
         while !self.waiting.is_empty() {
             let mut here = self.machines.iter().filter(|(_, machine)| machine.is_here()).map(|(number, _)| *number);
             let (Some(first), second) = (here.next(), here.next()) else { break };
-            let queries =
-                self.next_batch(if second.is_none() && self.expects_help() { 1 } else { Replica::MAX_QUERIES_PER_JOB });
+            let queries = self.next_batch(if second.is_none() && self.expects_help() { 1 } else { self.batch_limit });
             if queries.is_empty() {
                 break;
             }
@@ -178,7 +178,9 @@ impl QueryMachines {
         // The machine might have been dropped meanwhile.
         self.machines.entry(number).and_modify(|own| own.take_back(machine));
         self.drop_dead();
-        unanswered.into_iter().rev().for_each(|query| self.waiting.push_front(query));
+        unanswered.into_iter().rev().for_each(|query| self.waiting.put_back(query.origin, query));
+        let fitting = TIME_SLICE.as_micros() / longest.as_micros().max(1);
+        self.batch_limit = fitting.clamp(1, Replica::MAX_QUERIES_PER_JOB as u128) as usize;
         for stream in streams {
             match self.streams.get_mut(&stream) {
                 Some(count) if *count > 1 => *count -= 1,
@@ -215,14 +217,16 @@ impl QueryMachines {
     /// Removes up to `limit` waiting queries, skipping streams that have queries in another batch.
     fn next_batch(&mut self, limit: usize) -> VecDeque<Query> {
         let (mut batch, mut skipped) = (VecDeque::with_capacity(limit.min(self.waiting.len())), Vec::new());
-        while let Some(query) = self.waiting.pop_front_if(|_| batch.len() < limit) {
+        while batch.len() < limit
+            && let Some(query) = self.waiting.pop(1)
+        {
             if query.stream().is_some_and(|stream| self.streams.contains_key(&stream)) {
                 skipped.push(query);
             } else {
                 batch.push_back(query);
             }
         }
-        skipped.into_iter().rev().for_each(|query| self.waiting.push_front(query));
+        skipped.into_iter().rev().for_each(|query| self.waiting.put_back(query.origin, query));
         batch.iter().filter_map(Query::stream).for_each(|stream| *self.streams.entry(stream).or_default() += 1);
         batch
     }

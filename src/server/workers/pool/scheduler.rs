@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
-use crate::replica::Query;
+use crate::replica::{FairQueue, Origin, Query};
 use crate::server::workers::pool::round_robin::RoundRobin;
 use crate::server::workers::service::query::QueryTask;
 use crate::server::workers::task::ReadTask;
@@ -65,7 +65,7 @@ impl Turns {
 /// A peer's pending read tasks. The limits on outstanding queries and on live queries bound their number.
 #[derive(Default)]
 pub(in crate::server::workers) struct ReadTasks {
-    queries: VecDeque<ReadTask>,
+    queries: FairQueue<ReadTask>,
     /// Clients take turns, because one of them can have hundreds of slow live queries.
     live: RoundRobin<Option<String>, ReadTask>,
     /// The queues alternate, because one change can affect thousands of live queries, and other queries should not wait
@@ -80,7 +80,9 @@ impl ReadTasks {
 
     pub(in crate::server::workers) fn push(&mut self, task: ReadTask) {
         match &task {
-            ReadTask::Query(_) | ReadTask::Batch(_) => self.queries.push_back(task),
+            ReadTask::Query(QueryTask { query, .. }) => self.queries.push(query.origin, 1, task),
+            // The queries of a backend have taken turns for their batch.
+            ReadTask::Batch(_) => self.queries.push(Origin::default(), 1, task),
             ReadTask::Live(run) => self.live.push(run.owner.clone(), task),
         }
     }
@@ -88,25 +90,17 @@ impl ReadTasks {
     /// Removes and returns the matching queries of a service.
     pub(in crate::server::workers) fn take_if(&mut self, is_wanted: &dyn Fn(&Query) -> bool) -> Vec<QueryTask> {
         let matches = |task: &ReadTask| matches!(task, ReadTask::Query(task) if is_wanted(&task.query));
-        let mut taken = Vec::new();
-        if self.queries.iter().any(matches) {
-            for task in std::mem::take(&mut self.queries) {
-                match task {
-                    ReadTask::Query(task) if is_wanted(&task.query) => taken.push(task),
-                    task => self.queries.push_back(task),
-                }
-            }
-        }
-        taken
+        let as_query = |task| if let ReadTask::Query(task) = task { Some(task) } else { None };
+        self.queries.extract(matches).into_iter().filter_map(as_query).collect()
     }
 
     pub(in crate::server::workers) fn pop(&mut self, now: Instant) -> Option<ReadTask> {
         let is_live = self.is_live_next;
         self.is_live_next = !is_live;
         if is_live {
-            self.live.pop(now).or_else(|| self.queries.pop_front())
+            self.live.pop(now).or_else(|| self.queries.pop(1))
         } else {
-            self.queries.pop_front().or_else(|| self.live.pop(now))
+            self.queries.pop(1).or_else(|| self.live.pop(now))
         }
     }
 }

@@ -46,6 +46,11 @@ impl WaitingClients {
         self.by_ticket.get(&ticket).is_none_or(|client| client.reply.is_closed())
     }
 
+    /// When the request arrived, in milliseconds since the node started.
+    pub(in crate::server::node) fn arrival_ms(&self, ticket: Ticket) -> Option<u64> {
+        self.by_ticket.get(&ticket).map(|client| client.since_us / 1_000)
+    }
+
     pub(in crate::server::node) fn remove(&mut self, ticket: Ticket) -> Option<WaitingClient> {
         self.by_ticket.remove(&ticket)
     }
@@ -90,6 +95,11 @@ pub(in crate::server::node) enum RequestKind {
 }
 
 impl RequestKind {
+    /// Whether it is a write that waits its turn in front of the log. Administration never does.
+    pub(in crate::server::node) fn needs_admission(self) -> bool {
+        matches!(self, Self::Write | Self::WriteOnce | Self::AdminWrite(AdminChange::Webhook))
+    }
+
     /// The category under which metrics count the request, if any.
     pub(in crate::server::node) fn counted(self) -> Option<Counted> {
         match self {

@@ -119,7 +119,7 @@ impl Listener {
         };
 
         let command = Command::Outside { by: None, command: Box::new(OutsideCommand::Webhook(delivery)) }.encode();
-        let kind = AdminChange::Outside;
+        let kind = AdminChange::Webhook;
         match self.ask(|reply| Event::AdminWrite { peer, kind, command, timeout_ms, reply: reply.into() }).await? {
             Reply::Written { reply, .. } => {
                 Ok(reply.map_or_else(WebhookOutcome::Refused, |_| WebhookOutcome::Accepted))

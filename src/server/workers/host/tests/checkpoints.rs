@@ -105,6 +105,7 @@ fn free(host: &mut MachineHost) -> Value {
     let requester = Requester::Client(Ticket(1));
     let query = Query {
         requester,
+        origin: Default::default(),
         client: None,
         claims: Default::default(),
         session: None,

@@ -23,6 +23,7 @@ pub(super) fn query_at(index: u64) -> MachineJob {
         Index(index),
         vec![Query {
             requester,
+            origin: Default::default(),
             client: None,
             claims: Default::default(),
             session: None,
@@ -70,6 +71,7 @@ fn the_access_list_is_read_before_there_is_a_query_machine() {
     let requester = Requester::Client(Ticket(1));
     let query = Query {
         requester,
+        origin: Default::default(),
         client: None,
         claims: Default::default(),
         session: None,

@@ -62,6 +62,7 @@ fn queries_of_sessions_run_on_the_other_thread_and_outlive_one_that_kills_the_ma
     let requester = Requester::Session { stream: SessionStreamId(1), id: TriggerId(1), watch: false };
     let query = |word: &'static str| Query {
         requester,
+        origin: Default::default(),
         client: None,
         claims: Default::default(),
         session: None,

@@ -37,6 +37,7 @@ fn query(number: u64) -> Query {
     let wanted = Wanted::Answer(Bytes::from_static(b"a"));
     Query {
         requester,
+        origin: Default::default(),
         client: None,
         claims: Default::default(),
         session: None,

@@ -202,6 +202,7 @@ fn meta(index: u64) -> SnapshotMeta {
 fn ask(host: &mut MachineHost, words: &[&'static str]) -> Vec<Result<(), RequestError>> {
     let query = |(number, word): (u64, &&'static str)| Query {
         requester: Requester::Client(Ticket(number)),
+        origin: Default::default(),
         client: None,
         claims: Default::default(),
         session: None,
@@ -329,6 +330,7 @@ fn queries_and_snapshots_for_another_entry_are_declined() {
     let requester = Requester::Client(Ticket(1));
     let query = Query {
         requester,
+        origin: Default::default(),
         client: None,
         claims: Default::default(),
         session: None,

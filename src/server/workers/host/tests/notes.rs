@@ -140,6 +140,7 @@ pub(super) fn query(word: &str) -> Query {
     let (requester, wanted) = (Requester::Client(Ticket(1)), Wanted::Answer(request(word)));
     Query {
         requester,
+        origin: Default::default(),
         client: None,
         claims: Default::default(),
         session: None,

@@ -12,6 +12,7 @@ fn ask_at(host: &mut MachineHost, index: u64, word: &'static str) -> Result<(), 
     let wanted = Wanted::Answer(Bytes::from_static(word.as_bytes()));
     let query = Query {
         requester,
+        origin: Default::default(),
         client: None,
         claims: Default::default(),
         session: None,

@@ -63,6 +63,7 @@ fn query() -> Query {
     let wanted = Wanted::Answer(Seats::default().call("free", &[text("a")]));
     Query {
         requester: Requester::Client(Ticket(1)),
+        origin: Default::default(),
         client: None,
         claims: Default::default(),
         session: None,

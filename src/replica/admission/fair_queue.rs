@@ -1,0 +1,206 @@
+//! A queue in which identities take turns, and so do the connections of each identity.
+//!
+//! This is self-clocked fair queueing on two levels. Turns go by cost, so a client with cheap requests gets many turns
+//! for each of a client with expensive ones.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap, VecDeque};
+
+use twox_hash::XxHash3_64;
+
+/// Where a request comes from. Requests of one origin keep their order.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Origin {
+    /// A hash of the client's name. A collision only makes two clients share their turns.
+    identity: u64,
+    connection: u64,
+}
+
+impl Origin {
+    /// `client` is the name in the access list, or `None` for administrators. `connection` is any number that tells the
+    /// client's connections and sessions apart.
+    #[must_use]
+    pub fn new(client: Option<&str>, connection: u64) -> Self {
+        Self { identity: client.map_or(0, |client| XxHash3_64::oneshot(client.as_bytes())), connection }
+    }
+}
+
+/// The waiting items of all origins. Its owner bounds the length. No identity or connection in it is empty.
+pub(crate) struct FairQueue<T> {
+    identities: Turns<Turns<VecDeque<T>>>,
+    len: usize,
+}
+
+impl<T> Default for FairQueue<T> {
+    fn default() -> Self {
+        Self { identities: Turns::default(), len: 0 }
+    }
+}
+
+impl<T> FairQueue<T> {
+    pub(crate) fn len(&self) -> usize {
+        self.len
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    /// Whether an origin has waiting items.
+    pub(crate) fn contains(&self, origin: Origin) -> bool {
+        self.identities.members.get(&origin.identity).is_some_and(|of| of.members.contains_key(&origin.connection))
+    }
+
+    /// Adds an item behind the others of its origin, each of which costs about `cost`, in any unit.
+    pub(crate) fn push(&mut self, origin: Origin, cost: u64, item: T) {
+        self.identities.join(origin.identity, cost).join(origin.connection, cost).push_back(item);
+        self.len += 1;
+    }
+
+    /// Returns an item that was not served, ahead of the others of its origin.
+    #[cfg(feature = "server")]
+    pub(crate) fn put_back(&mut self, origin: Origin, item: T) {
+        self.identities.join(origin.identity, 0).join(origin.connection, 0).push_front(item);
+        self.len += 1;
+    }
+
+    /// The item whose turn it is.
+    pub(crate) fn peek(&self) -> Option<(Origin, &T)> {
+        let identity = self.identities.first()?;
+        let connections = &self.identities.members[&identity];
+        let connection = connections.first()?;
+        Some((Origin { identity, connection }, connections.members[&connection].front()?))
+    }
+
+    /// Removes that item. Its origin's next turn comes after the others were served for `cost`.
+    pub(crate) fn pop(&mut self, cost: u64) -> Option<T> {
+        let connections = self.identities.first_mut()?;
+        let items = connections.first_mut().expect("no identity is empty");
+        let item = items.pop_front().expect("no connection is empty");
+
+        let has_more = !items.is_empty();
+        connections.end_turn(cost, has_more);
+        let has_more = !connections.members.is_empty();
+        self.identities.end_turn(cost, has_more);
+        self.len -= 1;
+        Some(item)
+    }
+
+    /// Removes and returns the matching items.
+    pub(crate) fn extract(&mut self, mut is_wanted: impl FnMut(&T) -> bool) -> Vec<T> {
+        let mut extracted = Vec::new();
+        self.identities.retain(|connections| {
+            connections.retain(|items| {
+                let mut kept = Vec::from(std::mem::take(items));
+                extracted.extend(kept.extract_if(.., |item| is_wanted(item)));
+                *items = kept.into();
+                !items.is_empty()
+            });
+            !connections.members.is_empty()
+        });
+        self.len -= extracted.len();
+        extracted
+    }
+}
+
+/// Members that take turns. Each has exactly one turn in `order`.
+struct Turns<M> {
+    members: BTreeMap<u64, M>,
+    order: BinaryHeap<Reverse<Turn>>,
+    /// The virtual time: the finish of the last turn.
+    now: u64,
+    last_number: u64,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Turn {
+    /// The virtual time at which the member's next item would end, if all members were served at once.
+    finish: u64,
+    /// Breaks ties in favor of the member that has waited longer.
+    number: u64,
+    member: u64,
+}
+
+impl<M> Default for Turns<M> {
+    fn default() -> Self {
+        Self { members: BTreeMap::new(), order: BinaryHeap::new(), now: 0, last_number: 0 }
+    }
+}
+
+impl<M: Default> Turns<M> {
+    fn join(&mut self, member: u64, cost: u64) -> &mut M {
+        if !self.members.contains_key(&member) {
+            self.schedule(member, cost);
+        }
+        self.members.entry(member).or_default()
+    }
+
+    fn schedule(&mut self, member: u64, cost: u64) {
+        self.last_number += 1;
+        self.order.push(Reverse(Turn { finish: self.now + cost, number: self.last_number, member }));
+    }
+
+    fn first(&self) -> Option<u64> {
+        self.order.peek().map(|Reverse(turn)| turn.member)
+    }
+
+    fn first_mut(&mut self) -> Option<&mut M> {
+        self.members.get_mut(&self.first()?)
+    }
+
+    fn end_turn(&mut self, cost: u64, has_more: bool) {
+        let Reverse(turn) = self.order.pop().expect("a member has the turn");
+        self.now = turn.finish;
+        if has_more {
+            self.schedule(turn.member, cost);
+        } else {
+            self.members.remove(&turn.member);
+        }
+    }
+
+    fn retain(&mut self, mut stays: impl FnMut(&mut M) -> bool) {
+        self.members.retain(|_, member| stays(member));
+        self.order.retain(|Reverse(turn)| self.members.contains_key(&turn.member));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Capital letters cost three times as much as small ones.
+    fn cost(item: char) -> u64 {
+        if item.is_uppercase() { 3 } else { 1 }
+    }
+
+    fn queue(connections: &[(&str, &str)]) -> FairQueue<char> {
+        let mut queue = FairQueue::default();
+        for (connection, (client, items)) in (0..).zip(connections) {
+            items.chars().for_each(|item| queue.push(Origin::new(Some(client), connection), cost(item), item));
+        }
+        queue
+    }
+
+    fn served(mut queue: FairQueue<char>) -> String {
+        std::iter::from_fn(|| queue.pop(cost(*queue.peek()?.1))).collect()
+    }
+
+    #[test]
+    fn identities_take_turns_and_then_their_connections() {
+        assert_eq!(served(queue(&[("one", "abc"), ("one", "mn"), ("other", "xyz")])), "axmybznc");
+    }
+
+    #[test]
+    fn turns_go_by_cost() {
+        assert_eq!(served(queue(&[("one", "ABC"), ("other", "uvwxyz")])), "uvAwxyBzC");
+    }
+
+    #[test]
+    fn an_origin_whose_items_are_extracted_loses_its_turn() {
+        let mut queue = queue(&[("one", "ae"), ("one", "bic"), ("other", "o")]);
+        assert_eq!(queue.extract(|item| "aeio".contains(*item)).len(), 4);
+        assert!(!queue.contains(Origin::new(Some("one"), 0)) && queue.contains(Origin::new(Some("one"), 1)));
+        assert_eq!(queue.len(), 2);
+        assert_eq!(served(queue), "bc");
+    }
+}

@@ -1,0 +1,160 @@
+//! Decides whether a leader may propose another write, much like a congestion window.
+
+use std::collections::VecDeque;
+
+use crate::replica::admission::costs::{Costs, FULL_WEIGHT_NS};
+use crate::replica::admission::fair_queue::Origin;
+use crate::types::Index;
+
+const NS_PER_MS: u64 = 1_000_000;
+
+/// How much committed work the machine should have in front of it. Pings and expiries wait this long.
+const TARGET_BACKLOG_MS: u64 = 100;
+
+/// While a write has been uncommitted for longer than this, the disks or links have enough to do.
+const MAX_COMMIT_MS: u64 = 1_000;
+
+/// Writes can become expensive at any time. So only this many are in the log at first, whatever their estimates.
+const INITIAL_LIMIT: usize = 16;
+/// That limit grows by this factor with each round trip, to this multiple of what is in use.
+const GROWTH: usize = 4;
+/// It shrinks again if it was not used for this long.
+const LIMIT_KEPT_MS: u64 = 2_000;
+
+/// The writes that a leader has admitted in its term, until they are applied.
+pub(in crate::replica) struct Window {
+    /// In the order of the log.
+    admitted: VecDeque<Admitted>,
+    /// The sum of their costs.
+    backlog_ns: u64,
+    costs: Costs,
+
+    /// Maximum length of `admitted`.
+    limit: usize,
+    /// Its greatest length since `peak_since_ms`.
+    peak: usize,
+    peak_since_ms: u64,
+
+    now_ms: u64,
+    /// Since when the machine has had entries without reporting any.
+    working_since_ms: Option<u64>,
+    /// The write whose commit is being timed.
+    timed: Option<TimedWrite>,
+    /// How long the last such commit took.
+    commit_ms: u64,
+}
+
+struct Admitted {
+    index: Index,
+    origin: Origin,
+    cost_ns: u64,
+}
+
+struct TimedWrite {
+    index: Index,
+    since_ms: u64,
+}
+
+impl Default for Window {
+    fn default() -> Self {
+        Self {
+            admitted: VecDeque::new(),
+            backlog_ns: 0,
+            costs: Costs::default(),
+            limit: INITIAL_LIMIT,
+            peak: 0,
+            peak_since_ms: 0,
+            now_ms: 0,
+            working_since_ms: None,
+            timed: None,
+            commit_ms: 0,
+        }
+    }
+}
+
+impl Window {
+    /// Takes the time, the last entry that the machine may apply, and the last one that it has applied.
+    pub(in crate::replica) fn observe(&mut self, now_ms: u64, committed: Index, applied: Index) {
+        self.now_ms = now_ms;
+        if applied < committed {
+            self.working_since_ms.get_or_insert(now_ms);
+        } else {
+            self.working_since_ms = None;
+        }
+        if let Some(timed) = self.timed.take_if(|timed| timed.index <= committed) {
+            self.commit_ms = (now_ms - timed.since_ms).min(MAX_COMMIT_MS);
+        }
+
+        let peak_age_ms = now_ms - self.peak_since_ms;
+        if peak_age_ms >= LIMIT_KEPT_MS {
+            // A quiescent leader gets no calls.
+            let used = if peak_age_ms < 2 * LIMIT_KEPT_MS { self.peak } else { 0 };
+            self.limit = (GROWTH * used).clamp(INITIAL_LIMIT, self.limit);
+            self.peak = self.admitted.len();
+            self.peak_since_ms = now_ms;
+        }
+    }
+
+    pub(in crate::replica) fn is_empty(&self) -> bool {
+        self.admitted.is_empty()
+    }
+
+    /// Whether another write may be proposed.
+    pub(in crate::replica) fn is_open(&self) -> bool {
+        // The machine must not run dry while the next writes are being committed.
+        let size_ms = TARGET_BACKLOG_MS + self.commit_ms;
+        let is_machine_late = self.worked_ms() > size_ms;
+        let is_commit_late = self.timed.as_ref().is_some_and(|timed| self.now_ms - timed.since_ms > MAX_COMMIT_MS);
+        self.admitted.len() < self.limit && self.backlog_ms() < size_ms && !is_machine_late && !is_commit_late
+    }
+
+    pub(in crate::replica) fn cost_ns(&self, origin: Origin) -> u64 {
+        self.costs.of(origin)
+    }
+
+    /// How long a write might take from now, if `others` writes wait with it. Estimates count double, since a late answer
+    /// wastes the work. They count for at most `max_ms` where only running the write would correct them.
+    pub(in crate::replica) fn latency_ms(&self, origin: Origin, others: usize, max_ms: u64) -> u64 {
+        let cost_ns = self.cost_ns(origin);
+        // A backend answers a whole batch at once, so the writes behind this one delay it too.
+        let batch_ms = (self.backlog_ms() + others as u64 * cost_ns / NS_PER_MS).min(TARGET_BACKLOG_MS);
+        2 * batch_ms + (self.commit_ms + 2 * cost_ns / NS_PER_MS).min(max_ms)
+    }
+
+    pub(in crate::replica) fn admit(&mut self, index: Index, origin: Origin) {
+        debug_assert!(self.admitted.back().is_none_or(|last| last.index < index), "a window lasts for one term");
+        let cost_ns = self.cost_ns(origin);
+        self.admitted.push_back(Admitted { index, origin, cost_ns });
+        self.backlog_ns += cost_ns;
+        self.peak = self.peak.max(self.admitted.len());
+        self.timed.get_or_insert(TimedWrite { index, since_ms: self.now_ms });
+    }
+
+    /// Records that the machine has applied a batch of `count` entries, up to `last`.
+    pub(in crate::replica) fn applied(&mut self, last: Index, count: usize, took_ns: u64) {
+        self.working_since_ms = None;
+        let writes = self.admitted.partition_point(|write| write.index <= last);
+        let grown = (self.limit + (GROWTH - 1) * writes).min(GROWTH * self.admitted.len());
+        self.limit = self.limit.max(grown);
+
+        let origins = self.admitted.range(..writes).map(|write| write.origin);
+        self.costs.learn(origins, count.saturating_sub(writes) as u64, took_ns);
+        self.backlog_ns -= self.admitted.drain(..writes).map(|write| write.cost_ns).sum::<u64>();
+
+        // The writes behind an expensive batch might have been admitted as cheap ones.
+        if took_ns >= FULL_WEIGHT_NS {
+            for write in &mut self.admitted {
+                write.cost_ns = self.costs.of(write.origin);
+            }
+            self.backlog_ns = self.admitted.iter().map(|write| write.cost_ns).sum();
+        }
+    }
+
+    fn worked_ms(&self) -> u64 {
+        self.working_since_ms.map_or(0, |since_ms| self.now_ms - since_ms)
+    }
+
+    fn backlog_ms(&self) -> u64 {
+        (self.backlog_ns / NS_PER_MS).saturating_sub(self.worked_ms())
+    }
+}
