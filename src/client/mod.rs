@@ -142,4 +142,4 @@ pub use kv_api::{KvCommand, KvEntry, KvExpected, KvQuery, KvReply};
 #[cfg(feature = "server")]
 pub(crate) use admin::status_poll;
 #[cfg(feature = "server")]
-pub(crate) use {connection::local, connection::upstream, routing::survey};
+pub(crate) use {connection::local, connection::upstream, routing::survey, session::light::deadline::with_deadline};

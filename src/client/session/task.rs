@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use crate::client::connection::local::BoxFuture;
 use crate::client::connection::node_activity::MAX_WAIT_FOR_TURN;
 use crate::client::connection::timeout::Timeout;
-use crate::client::routing::attempts::{Attempt, pause_after, reason_of};
+use crate::client::routing::attempts::{Attempt, pause_after, reason_of, with_jitter};
 use crate::client::routing::peers::{PeerSelector, Retry};
 use crate::client::routing::retry::{CallKind, Cause, Step, next_step};
 use crate::client::session::attachment::{AttachError, DetachReason, DetachedStream, OutOfBandPing};
@@ -199,7 +199,7 @@ impl Task {
         }
         self.attempts = self.attempts.saturating_add(1);
         let must_pause = retry == Retry::Later || self.peers.completes_round(self.attempts);
-        self.dial(if must_pause { self.pause() } else { Duration::ZERO });
+        self.dial(if must_pause { with_jitter(self.pause()) } else { Duration::ZERO });
     }
 
     fn give_up(&mut self, error: RequestError) {

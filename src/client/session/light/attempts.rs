@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::{LightSession, SessionError, SessionOptions};
+use super::{LightSession, SessionError, SessionOptions, deadline};
 use crate::client::CallError;
 use crate::client::connection::calls::node_timeout_ms;
 use crate::client::connection::multiplexed::OnSilence;
 use crate::client::connection::timeout::Timeout;
-use crate::client::routing::attempts::{Attempt, Reasons, is_too_late, reason_of};
+use crate::client::routing::attempts::{Attempt, Reasons, is_too_late, pause_after, reason_of, with_jitter};
 use crate::client::routing::peers::Retry;
 use crate::client::routing::retry::{CallKind, Cause, Outcome, Step, is_transient, next_step};
 use crate::protocol::{Reply, Request, RequestError};
@@ -17,6 +17,9 @@ use crate::types::PeerId;
 
 /// Maximum number of times that the timeout of an attempt is doubled.
 const MAX_DOUBLINGS: u32 = 8;
+
+/// The pause after a refusal for overload doubles, up to this multiple of the usual one.
+const MAX_BACKOFF: u32 = 8;
 
 /// A node's session asks its own peer again if another has not answered for this long, which is less than an election
 /// takes. The own peer is cheap to ask, and knows of a new leader; a write sent to a frozen one could not be retried.
@@ -48,6 +51,7 @@ impl LightSession {
         let peer = self.choose_first()?;
         let started = Instant::now();
         let SessionOptions { request_timeout, attempt_timeout, .. } = self.options;
+        let request_timeout = deadline::limit(request_timeout, started);
         let timeout = if kind.is_idempotent() { request_timeout.min(attempt_timeout) } else { request_timeout };
 
         let first = || request(&peer, node_timeout_ms(timeout));
@@ -139,9 +143,11 @@ impl<'a> Attempts<'a> {
     ) -> Result<Reply, SessionError> {
         let session = self.session;
         let SessionOptions { request_timeout, attempt_timeout, retry_pause, .. } = session.options;
+        let request_timeout = deadline::limit(request_timeout, self.started);
         let deadline = self.started + request_timeout;
         let mut attempt = Attempt { peer, began: self.started };
         let mut count = 0;
+        let mut overloads = 0;
         loop {
             // Double the timeout after each round in which all peers were too slow: a node that has lost its leader
             // might have to load a large state first.
@@ -159,6 +165,7 @@ impl<'a> Attempts<'a> {
                     Err(error) => Err(error),
                 },
             };
+            let is_overloaded = matches!(result, Ok(Reply::Failed(RequestError::Overloaded)));
             let retry = match result {
                 Ok(Reply::Failed(error)) => self.refused(&attempt, error)?,
                 Err(error) => self.unanswered(&attempt, error)?,
@@ -169,7 +176,14 @@ impl<'a> Attempts<'a> {
             };
             assert!(self.kind.is_idempotent() || !self.may_have_run, "a plain write is sent at most once");
 
-            if retry == Retry::Later {
+            if is_overloaded {
+                let pause = with_jitter(pause_after(overloads, retry_pause, retry_pause.saturating_mul(MAX_BACKOFF)));
+                overloads += 1;
+                // With less time than this attempt has waited, the next one would only add to the load.
+                let is_late = Instant::now() + pause + attempt.began.elapsed() >= deadline;
+                self.check_retry(is_late).map_err(|error| self.unless_in_doubt(error))?;
+                sleep(pause).await;
+            } else if retry == Retry::Later {
                 sleep(retry_pause).await;
             }
             self.check_retry(is_too_late(deadline, request_timeout)).map_err(|error| self.unless_in_doubt(error))?;

@@ -4,6 +4,7 @@
 //! silent, since it might be frozen. Other writes are retried only if they were certainly not applied.
 
 mod attempts;
+pub(in crate::client) mod deadline;
 mod error;
 mod events;
 pub(in crate::client) mod interface;

@@ -9,8 +9,10 @@ use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use serde_json::Value;
+use tokio::time::Instant;
 
 use crate::client::SessionOptions;
+use crate::client::with_deadline;
 use crate::protocol::MAX_REQUEST_ID_BYTES;
 use crate::server::http::api::accept;
 use crate::server::http::api::body::AnswerBody;
@@ -103,7 +105,7 @@ impl ClusterRequest {
     ) -> Result<T, ApiError> {
         let worked = match self.timeout {
             None => work.await,
-            Some(timeout) => match tokio::time::timeout(timeout, work).await {
+            Some(timeout) => match tokio::time::timeout(timeout, with_deadline(Instant::now() + timeout, work)).await {
                 Ok(worked) => worked,
                 Err(_) => {
                     let detail = format!("there was no answer within {} ms", timeout.as_millis());
