@@ -44,7 +44,7 @@ impl Raft {
 
     /// Starts a pre-vote: asks the voters whether they would vote for this peer. No term changes, so a peer that was
     /// cut off does not depose a healthy leader when it reconnects. A peer that may not campaign, whose disk is
-    /// stalled, or whose machine is still starting, only forgets its leader.
+    /// stalled, or that leaves the election to others, only forgets its leader.
     pub(super) fn pre_campaign(&mut self) {
         assert!(!self.is_leader(), "a leader does not campaign");
         if self.waits_for_other_leaders() {

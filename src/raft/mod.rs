@@ -23,7 +23,7 @@
 //! - `verdict`: entries that tell the machine how to apply an earlier entry.
 //! - `upgrade`: entries that upgrade the machine to another component.
 //! - `quarantine`: a peer whose machine has diverged.
-//! - `starting`: a peer whose machine is still starting.
+//! - `health`: a peer that would be a poor leader.
 //! - `rollback`: a peer whose files were rolled back to an older copy. `outgrown`: a rolled-back peer that was the only
 //!   member in that copy.
 //! - `contradiction`: a peer with committed entries that the rest of the cluster has lost through such a rollback.
@@ -48,6 +48,7 @@ mod contradiction;
 mod dispatch;
 mod entry;
 mod follower;
+mod health;
 mod inflights;
 mod leader;
 mod leader_timeout;
@@ -71,7 +72,6 @@ mod recovery;
 mod replication;
 mod role;
 mod rollback;
-mod starting;
 mod status;
 mod storage;
 mod transfer;
@@ -89,6 +89,7 @@ pub use mem_storage::MemStorage;
 pub use membership::MembershipError;
 pub use message::{AppendReply, Envelope, Message, ReadId};
 pub use node::{ProposeError, Raft, ReadError};
+pub use progress::Health;
 pub use read_queues::MAX_WAITING_READS;
 pub use ready::{LogRead, LogReadPurpose, ReadReady, Ready, SoftState, Write, WriteToken};
 pub use recovery::LogOutline;

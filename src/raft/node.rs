@@ -15,8 +15,8 @@ use crate::raft::progress::Progress;
 use crate::raft::role::{Follower, Role};
 use crate::raft::validate::{self, InvalidMessage};
 use crate::raft::{
-    Config, ConfigValues, Configuration, Contradiction, Entry, Envelope, LogRead, LogReadPurpose, Message, Payload,
-    PersistentState, ReadId, Ready, SnapshotMeta, SoftState, WriteToken,
+    Config, ConfigValues, Configuration, Contradiction, Entry, Envelope, Health, LogRead, LogReadPurpose, Message,
+    Payload, PersistentState, ReadId, Ready, SnapshotMeta, SoftState, WriteToken,
 };
 use crate::types::{Incarnation, Index, LogPosition, PeerId, Term};
 use crate::util::log_rate_limit::LogRateLimit;
@@ -92,8 +92,7 @@ pub struct Raft {
     refusal_log_limit: LogRateLimit<(Incarnation, Discriminant<InvalidMessage>)>,
     /// The machine has diverged: see `quarantine`.
     pub(super) is_quarantined: bool,
-    /// The machine is still starting: see `starting`.
-    pub(super) is_starting: bool,
+    pub(super) health: Health,
     /// The cluster has lost entries that are committed here: see `contradiction`.
     pub(super) contradiction: Option<Contradiction>,
     /// A configuration that the cluster might have outgrown without this peer's knowledge: see `outgrown`.
@@ -135,7 +134,7 @@ impl Raft {
             refused: 0,
             refusal_log_limit: LogRateLimit::default(),
             is_quarantined: false,
-            is_starting: false,
+            health: Health::Healthy,
             contradiction: None,
             doubted_configuration: None,
             leader_wait_ticks: 0,

@@ -18,6 +18,18 @@ pub(super) enum ProgressState {
     Snapshot(Index),
 }
 
+/// How well a peer could serve clients, from worst to best. Safety never depends on it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Health {
+    /// It applies no entries.
+    Blocked,
+    /// It applies entries, but late.
+    Degraded,
+    /// It keeps up.
+    #[default]
+    Healthy,
+}
+
 /// A follower as its leader sees it.
 ///
 /// Invariants:
@@ -32,6 +44,7 @@ pub(super) struct Progress {
     /// The next entry to send.
     pub(super) next: Index,
     pub(super) state: ProgressState,
+    pub(super) health: Health,
     /// Whether the follower has responded since the last quorum check.
     pub(super) heard: bool,
     /// Whether the follower responded between the last two quorum checks.
@@ -64,6 +77,7 @@ impl Progress {
             matched: Index::ZERO,
             next,
             state: ProgressState::Probe { waiting: false },
+            health: Health::Healthy,
             heard: true,
             was_heard: true,
             round: 0,

@@ -125,7 +125,8 @@ impl Raft {
         if !configuration.is_voter(self.id) {
             return true;
         }
-        let measure = |voter: Incarnation| leader.progress.get(&voter).map(&measure);
+        let measure =
+            |voter: Incarnation| leader.progress.get(&voter).map(|progress| (measure(progress), progress.health));
         let node = |voter: Incarnation| configuration.voters.get(&voter).map(PeerId::node);
         let preference = |voter| (preference(node(self.id), node(voter)), voter);
         let is_ahead = |other: Incarnation| {

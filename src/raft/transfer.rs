@@ -102,7 +102,7 @@ impl Raft {
     /// Campaigns at the leader's request, without a pre-vote: the others would refuse it, because they still hear from
     /// the leader (thesis section 9.6).
     pub(super) fn on_timeout_now(&mut self) {
-        if self.log.configuration().is_voter(self.id) && !self.is_quarantined && !self.leaves_election_to_others() {
+        if self.log.configuration().is_voter(self.id) && !self.is_quarantined && !self.declines_transfer() {
             self.campaign(true);
         }
     }

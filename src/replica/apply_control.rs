@@ -59,8 +59,7 @@ impl Replica {
         // The snapshot must also be later than one that this replica is writing.
         let needs_after = self.quarantine().map(|_| self.raft.snapshot_index().max(self.snapshots.latest_index));
         let retry = self.apply_control.requested_retry(&self.raft).and_then(|on| Some((on, self.retry_result(on)?)));
-        // Report a stalled machine as starting, so that this replica is not chosen to lead.
-        let [applied, mark] = if self.is_stalled() { [None; 2] } else { self.divergence.reported_chains() };
+        let [applied, mark] = self.divergence.reported_chains(self.health());
         Some(Piggyback::Report(Report { applied, mark, retry, needs_after, level: self.levels.own }))
     }
 
@@ -86,10 +85,10 @@ impl Replica {
                 }
             }
             Piggyback::Report(report) if self.raft.knows_all_verdicts() && self.raft.configuration().contains(from) => {
-                let Report { applied, mark, retry, needs_after, level } = report;
-                self.on_feature_level(from, level);
-                self.on_chains(from, mark, applied, needs_after);
-                if let Some((on, has_passed)) = retry.filter(|_| self.raft.configuration().is_voter(from)) {
+                self.on_feature_level(from, report.level);
+                self.on_chains(from, &report);
+                self.raft.set_follower_health(from, report.health());
+                if let Some((on, has_passed)) = report.retry.filter(|_| self.raft.configuration().is_voter(from)) {
                     self.on_retry_result(from, on, has_passed);
                 }
             }

@@ -127,6 +127,9 @@ impl Replica {
     ) {
         if self.quarantine().is_some() {
             self.refuse(ticket, RequestError::Quarantined);
+        } else if self.stale_by().is_some() && !self.raft.is_leader() && matches!(wanted, Wanted::Answer(_)) {
+            let leader = self.leader();
+            self.refuse(ticket, RequestError::NotLeader { leader });
         } else if self.reads.len() >= Self::MAX_WAITING {
             self.refuse(ticket, RequestError::Overloaded);
         } else {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::raft::Health;
 use crate::replica::chains::Chains;
 use crate::types::{Digest, HashChain, Incarnation, Index, Term};
 
@@ -43,8 +44,7 @@ pub(super) struct MachineProgress {
     pub(super) needs_after: Option<Index>,
     /// The last snapshot that the replica received, and the time by which it should have installed it, in milliseconds.
     pub(super) received: Option<(Index, u64)>,
-    /// Whether the replica's latest report said that its machine is still starting.
-    pub(super) is_starting: bool,
+    pub(super) health: Health,
 }
 
 /// Whether a majority agrees with this leader, as far as it knows.
@@ -85,9 +85,13 @@ impl Divergence {
         self.is_suspect
     }
 
-    /// The hash chains that a follower reports: at the last entry, and at an earlier mark.
-    pub(super) fn reported_chains(&self) -> [Option<(Index, HashChain)>; 2] {
-        [self.chains.last(), self.chains.last_mark()]
+    /// The fields `applied` and `mark` of a follower's [`Report`](super::Report).
+    pub(super) fn reported_chains(&self, health: Health) -> [Option<(Index, HashChain)>; 2] {
+        match health {
+            Health::Healthy => [self.chains.last(), self.chains.last_mark()],
+            Health::Degraded => [None, self.chains.last()],
+            Health::Blocked => [None, None],
+        }
     }
 
     /// Compares the chain of another replica at an entry with this leader's. `is_last` is set for the last entry that

@@ -87,7 +87,7 @@ impl Replica {
         self.apply_control.restored();
 
         self.raft.applied(self.applied);
-        self.raft.machine_started();
+        self.machine_started();
 
         self.streams.restored(sessions, self.clock.now_ms);
         self.streams.events.advance_to(self.applied);

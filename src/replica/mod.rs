@@ -17,6 +17,7 @@
 //! - `apply_control`: the leader decides how far machines may apply the log, and how to handle entries that crash a
 //!   component. `apply_queue` holds committed entries until they are applied.
 //! - `quarantine`: replicas compare their hash chains (`chains`), and one that differs from the majority is replaced.
+//! - `health`: whether the peer can do its work, and when a leader hands over to one that is better off.
 //! - `upgrades`: an upgrade entry is not applied until this node has the new component.
 //! - `feature_levels`: what the log may contain while nodes run different versions.
 //! - `deadlines`: the leader advances the log's time when the component has work due.
@@ -42,6 +43,7 @@ mod early_reads;
 mod effects;
 mod event_order;
 mod feature_levels;
+mod health;
 mod idle;
 mod machine_reports;
 mod piggyback;
@@ -72,6 +74,7 @@ use crate::types::{HashChain, Incarnation, Index, LogPosition, PeerId};
 pub(crate) use admission::FairQueue;
 pub use admission::Origin;
 pub use archive::SettledLog;
+pub use health::{DiskTrouble, DiskTroubles, Impairment};
 pub use piggyback::{Directive, PeerMessage, Piggyback, Report};
 pub use work::{Answer, Effects, Job, Now, Query, QueryAnswer, QueryTime, Requester, SessionStreamId, Ticket, Wanted};
 
@@ -91,6 +94,7 @@ pub type Rider = Piggyback;
 use apply_queue::ApplyQueue;
 use apply_state::ApplyControl;
 use divergence::Divergence;
+use health::HealthState;
 use reads::Reads;
 use snapshot_schedule::Snapshots;
 use state::{Deadlines, FeatureLevels, Present, Upgrades};
@@ -118,6 +122,7 @@ pub struct Replica {
     apply_queue: ApplyQueue,
     apply_control: ApplyControl,
     divergence: Divergence,
+    health: HealthState,
     snapshots: Snapshots,
     /// Entries after this one are retained for a backup, subject to the same limit as those retained for followers.
     held_after: Option<Index>,
@@ -174,6 +179,7 @@ impl Replica {
 
         Self {
             apply_control: ApplyControl::new(snapshots.latest_index),
+            health: HealthState::new(config.values().election_ticks),
             raft: Raft::new(id, config, restored, seed),
             settings: settings.into(),
             writes: Writes::default(),
@@ -204,6 +210,7 @@ impl Replica {
         self.clock.now_ms = now.monotonic_ms;
         let stalled_ms =
             now.monotonic_ms.saturating_sub(std::mem::replace(&mut self.clock.ticked_ms, now.monotonic_ms));
+        let transferred_to = self.raft.transferring_to();
         self.raft.tick(now.wall_ms);
         self.apply_queue.tick();
 
@@ -229,7 +236,7 @@ impl Replica {
         self.snapshots.tick(now.monotonic_ms);
         self.add_entry_for_snapshot(now);
 
-        self.transfer_if_machine_unavailable();
+        self.tick_health(transferred_to);
         self.prevent_quiescence();
     }
 
@@ -306,16 +313,6 @@ impl Replica {
     /// Marks this peer as excluded from its cluster, which was recovered without it: see [`Raft::exclude`].
     pub fn exclude(&mut self) {
         self.raft.exclude();
-    }
-
-    /// Reports that the machine is starting, which can take a long time: see [`Raft::machine_starts`].
-    pub fn machine_starts(&mut self) {
-        self.raft.machine_starts();
-    }
-
-    /// Reports that the machine has started.
-    pub fn machine_started(&mut self) {
-        self.raft.machine_started();
     }
 
     /// Reports that the leader's process has exited: see [`Raft::forget_leader`].

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::feature_level::FeatureLevel;
-use crate::raft::Envelope;
+use crate::raft::{Envelope, Health};
 use crate::types::{HashChain, Index};
 
 /// A Raft message, with optional information from the replica layer.
@@ -42,11 +42,15 @@ pub struct Directive {
 }
 
 /// The state of a follower's machine.
+///
+/// It also carries the follower's [health](Self::health), in a form that leaders of all versions understand: none of them
+/// hands over to a follower without `applied`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
-    /// The last entry applied, and the hash chain there; `None` before the machine's first report.
+    /// The last entry applied, and the hash chain there; `None` unless the follower is healthy.
     pub applied: Option<(Index, HashChain)>,
-    /// An earlier entry and its hash chain, for a leader that does not know its own chain at the last one.
+    /// An earlier entry and its hash chain, for a leader that does not know its own chain at the last one. A degraded
+    /// follower reports its last entry here, and a blocked one nothing.
     pub mark: Option<(Index, HashChain)>,
     /// The entry that the leader asked this follower to retry, and whether it passed. An entry that was already applied
     /// counts as passed.
@@ -55,4 +59,16 @@ pub struct Report {
     pub needs_after: Option<Index>,
     /// The highest feature level that the replica supports.
     pub level: FeatureLevel,
+}
+
+impl Report {
+    /// The follower's health.
+    #[must_use]
+    pub fn health(&self) -> Health {
+        match (self.applied, self.mark) {
+            (Some(_), _) => Health::Healthy,
+            (None, Some(_)) => Health::Degraded,
+            (None, None) => Health::Blocked,
+        }
+    }
 }

@@ -1,6 +1,6 @@
 //! Handles replicas whose state has diverged from the others' because of a defect in the hardware, the engine or zraft.
 //!
-//! Each follower reports its hash chain to the leader ([`Report`](crate::replica::Report)), and the leader compares it
+//! Each follower reports its hash chain to the leader ([`Report`]), and the leader compares it
 //! with its own chain at the same entry.
 //!
 //! - If a majority of voters agrees with the leader past the entries at which others differ, the leader notifies the
@@ -21,7 +21,7 @@ use crate::machine::Command;
 use crate::protocol::{MachineStatus, RequestError};
 use crate::raft::{Envelope, Message};
 use crate::replica::divergence::{MachineProgress, Majority};
-use crate::replica::{Answer, Now, Replica, Requester};
+use crate::replica::{Answer, Now, Replica, Report, Requester};
 use crate::types::{Digest, HashChain, Incarnation, Index};
 
 /// How long a replica can keep requesting a snapshot that it has just received, in milliseconds. After that, the leader
@@ -37,23 +37,17 @@ impl Replica {
     }
 
     /// Handles another replica's report of its hash chains, and of whether it needs a newer snapshot.
-    pub(super) fn on_chains(
-        &mut self,
-        from: Incarnation,
-        mark: Option<(Index, HashChain)>,
-        last: Option<(Index, HashChain)>,
-        needs_after: Option<Index>,
-    ) {
+    pub(super) fn on_chains(&mut self, from: Incarnation, report: &Report) {
         debug_assert!(self.raft.is_leader(), "only a leader compares the chains of others");
         if self.divergence.term != self.raft.term() {
             self.divergence.term = self.raft.term();
             self.divergence.machines = BTreeMap::new();
         }
 
-        if let Some((at, chain)) = mark {
+        if let Some((at, chain)) = report.mark {
             self.divergence.compare(from, at, chain, false);
         }
-        if let Some((at, chain)) = last {
+        if let Some((at, chain)) = report.applied.or(report.mark) {
             self.divergence.compare(from, at, chain, true);
             let progress = self.divergence.machines.entry(from).or_default();
             progress.applied = at;
@@ -63,35 +57,14 @@ impl Replica {
         }
 
         let progress = self.divergence.machines.entry(from).or_default();
-        progress.needs_after = needs_after;
-        progress.is_starting = last.is_none();
+        progress.needs_after = report.needs_after;
+        progress.health = report.health();
     }
 
-    /// Whether another replica has reported to this leader that its machine is still starting. Such a replica could
-    /// lead, but not serve clients.
-    #[must_use]
-    pub fn lacks_machine(&self, other: Incarnation) -> bool {
-        let progress = self.divergence.machines.get(&other).filter(|_| self.divergence.term == self.raft.term());
-        progress.is_some_and(|progress| progress.is_starting)
-    }
-
-    /// Transfers leadership if this leader's machine is starting or stalled and another voter's is ready. If the
-    /// machine crashed on an entry, the verdict comes first, because the next leader's machine would crash on it too.
-    pub(super) fn transfer_if_machine_unavailable(&mut self) {
+    /// The machines of other replicas, if this one leads and they have reported in this term.
+    pub(super) fn reported_machines(&self) -> Option<&BTreeMap<Incarnation, MachineProgress>> {
         let is_current = self.raft.is_leader() && self.divergence.term == self.raft.term();
-        let is_free = self.apply_control.has_no_failed_entry() && self.raft.transferring_to().is_none();
-        if !is_current || !(self.raft.is_starting() || self.is_stalled()) || !is_free {
-            return;
-        }
-        let configuration = self.raft.configuration();
-        let can_lead = |(other, progress): &(&Incarnation, &MachineProgress)| {
-            let is_healthy = progress.needs_after.is_none() && progress.differs.is_none();
-            !progress.is_starting && is_healthy && configuration.is_voter(**other)
-        };
-        if let Some(successor) = self.divergence.machines.iter().find(can_lead).map(|(other, _)| *other) {
-            // If it does not take over, the next tick tries again.
-            let _ = self.raft.transfer(successor);
-        }
+        is_current.then_some(&self.divergence.machines)
     }
 
     /// The last quarantine that has ended: its entry, and when it began, by [`Now::monotonic_ms`].
@@ -122,9 +95,7 @@ impl Replica {
     /// The machine of another replica, as it has reported it to this leader in this term.
     #[must_use]
     pub fn machine_of(&self, other: Incarnation) -> Option<MachineStatus> {
-        let is_current = self.raft.is_leader() && self.divergence.term == self.raft.term();
-        let MachineProgress { applied, agrees, differs, .. } =
-            self.divergence.machines.get(&other).filter(|_| is_current)?;
+        let MachineProgress { applied, agrees, differs, .. } = self.reported_machines()?.get(&other)?;
         Some(MachineStatus { applied: *applied, agrees: *agrees, differs: *differs })
     }
 

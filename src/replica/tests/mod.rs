@@ -5,6 +5,7 @@ mod admission;
 mod apply_control;
 mod deadlines;
 mod feature_levels;
+mod health;
 mod quarantine;
 mod reads;
 mod services;

@@ -56,7 +56,7 @@ fn a_leader_without_a_machine_hands_over_to_a_voter_that_has_one() {
     harness.replica.machine_starts();
     harness.receive_with(TWO, harness.term(), reply.clone(), report(None));
     harness.tick();
-    assert!(harness.replica.lacks_machine(TWO));
+    assert_eq!(harness.replica.health_of(TWO), Some(raft::Health::Blocked));
     assert_eq!(harness.replica.raft().transferring_to(), None, "no other voter has a machine either");
     harness.receive_with(TWO, harness.term(), reply, report(Some((Index(1), chain_at(Index(1))))));
     harness.tick();

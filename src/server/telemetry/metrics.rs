@@ -33,6 +33,7 @@ pub(crate) struct ClusterMetrics {
     pub(crate) peer: PeerId,
     /// Why this node cannot serve the cluster; `None` if it can.
     pub(crate) not_ready: Option<String>,
+    pub(crate) is_healthy: bool,
     pub(crate) has_leader: bool,
     pub(crate) term: u64,
     /// Number of voters.

@@ -11,8 +11,7 @@ use bytes::Bytes;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use crate::client::SessionOptions;
-use crate::client::with_deadline;
+use crate::client::{SessionOptions, with_deadline};
 use crate::protocol::MAX_REQUEST_ID_BYTES;
 use crate::server::http::api::accept;
 use crate::server::http::api::body::AnswerBody;

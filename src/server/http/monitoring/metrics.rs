@@ -88,9 +88,12 @@ const INSTANCES: Family = counter(
 type ClusterValue = fn(&ClusterMetrics) -> Option<f64>;
 
 /// The per-cluster metrics and their getters. Those that only the leader knows are absent on other nodes.
-const BY_CLUSTER: [(Family, ClusterValue); 31] = [
+const BY_CLUSTER: [(Family, ClusterValue); 32] = [
     (gauge("zraft_cluster_ready", "1 if this node serves the cluster, as in `/readyz`."), |cluster| {
         Some(flag(cluster.not_ready.is_none()))
+    }),
+    (gauge("zraft_cluster_healthy", "1 if the local peer has working disks, and keeps up."), |cluster| {
+        Some(flag(cluster.is_healthy))
     }),
     (gauge("zraft_cluster_has_leader", "1 if the local peer knows a leader."), |cluster| {
         Some(flag(cluster.has_leader))
@@ -183,7 +186,7 @@ const BY_CLUSTER: [(Family, ClusterValue); 31] = [
 ];
 
 /// Initial buffer capacity for each cluster's metrics, and for the node's.
-const CLUSTER_BYTES: usize = 1850;
+const CLUSTER_BYTES: usize = 2050;
 const NODE_BYTES: usize = 16 << 10;
 
 pub(in crate::server::http) fn routes() -> Router<HttpState> {
@@ -343,6 +346,7 @@ pub(in crate::server::http) mod tests {
         ClusterMetrics {
             peer: PeerId::new(name, "127.0.0.1:7400".parse().unwrap()).unwrap(),
             not_ready: None,
+            is_healthy: true,
             has_leader: true,
             term: 12,
             voters: 3,

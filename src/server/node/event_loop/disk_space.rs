@@ -68,8 +68,6 @@ impl EventLoop {
     pub(super) fn disk_full_changed(&mut self, is_full: bool) {
         if is_full {
             tracing::error!(node = %self.parts.node, "the disk is full: writes are refused until there is room");
-            // Quiescent leaders may have to transfer leadership.
-            self.wake_leaders(|_| true);
         } else {
             tracing::info!(node = %self.parts.node, "the disk has room again: writes are accepted");
         }
@@ -79,6 +77,7 @@ impl EventLoop {
         };
         self.parts.recent.add(severity, None, text);
         self.full_disks.set(&self.parts.node, is_full);
+        self.report_disk_troubles();
         for (incarnation, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.stopped.is_none()) {
             peer.replica.disk_full_changed(is_full);
             self.touched.insert(*incarnation);

@@ -53,6 +53,7 @@ impl EventLoop {
         let mut replica = Replica::new(incarnation, self.parts.raft.clone(), settings, restored, tick_ms, seed)
             .with_feature_level(self.parts.feature_level)
             .with_seed(generate_seed());
+        replica.set_disk_troubles(self.disk_troubles());
         if self.parts.store_histories.is_outdated(incarnation) {
             replica.mark_rolled_back();
         }

@@ -1,6 +1,7 @@
 //! Counts this node's leaders for its fleet, and carries out the transfers that `state::leader_balancer` chooses.
 
-use crate::protocol::Sending;
+use crate::raft::Health;
+use crate::replica::DiskTroubles;
 use crate::server::node::event_loop::state::EventLoop;
 use crate::server::node::event_loop::state::leader_balancer::{Handover, Leadership, NodeLoad};
 use crate::types::Incarnation;
@@ -32,7 +33,7 @@ impl EventLoop {
             let voters = &self.peers[&leader].replica.raft().configuration().voters;
             voters.iter().map(|(voter, peer)| (*voter, peer.node()))
         };
-        let chosen = count.choose(&lighter, voters, |handover| self.successor_lag(handover));
+        let chosen = count.choose(&lighter, voters, |handover| self.is_possible(handover));
         if let Some(Handover { leader, successor, node, .. }) = chosen
             && let Some(peer) = self.running_peer(leader)
             && peer.replica.transfer(successor).is_ok()
@@ -57,23 +58,16 @@ impl EventLoop {
             peers: self.peers.len(),
             leaderless,
             is_starting_or_stopping: self.readiness.starting_count() > 0 || self.shutdown.is_some(),
-            is_disk_full: self.full_disks.contains(&self.parts.node),
+            has_disk_trouble: self.disk_troubles() != DiskTroubles::default(),
         }
     }
 
-    /// How many entries the successor's machine is behind. `None` if the leader is busy, or the successor not ready.
-    fn successor_lag(&self, handover: &Handover<'_>) -> Option<u64> {
+    fn is_possible(&self, handover: &Handover<'_>) -> bool {
         let leader = &self.peers[&handover.leader];
         let raft = leader.replica.raft();
         let is_busy = !raft.configuration().is_settled() || leader.membership_change.is_coordinated();
-        if is_busy || raft.transferring_to().is_some() || leader.replica.lacks_machine(handover.successor) {
-            return None;
-        }
-
-        let successor = raft.address(handover.successor)?;
-        let status = leader.status(raft.id(), &self.parts.snapshot_transfers);
-        let followers = status.followers.iter().filter(|it| it.peer == *successor && it.sending == Sending::Replicate);
-        let machines = followers.filter_map(|follower| follower.machine).filter(|machine| machine.differs.is_none());
-        machines.map(|machine| status.applied.0.saturating_sub(machine.applied.0)).min()
+        !is_busy
+            && raft.transferring_to().is_none()
+            && leader.replica.may_hand_over_to(handover.successor, Health::Healthy)
     }
 }

@@ -1,7 +1,9 @@
 //! Leadership transfers requested by clients.
 //!
 //! The leader's replica performs the transfer (`raft::transfer`). The client waits in the peer's `leader_transfer`
-//! until the result is known.
+//! until the result is known. A transfer to a peer that is worse off is postponed, since it would hold up all writes.
+
+use std::cmp::Reverse;
 
 use tokio::sync::oneshot;
 
@@ -13,7 +15,7 @@ use crate::server::node::network::Network;
 use crate::server::node::peer::WaitingTransfer;
 use crate::types::{Incarnation, NodeAddr, PeerId};
 
-/// Returns the voters on other nodes, best first: those that are connected and have a running machine, and among them
+/// Returns the voters on other nodes, best first: those that are connected and healthy, and among them
 /// the most up to date.
 pub(super) fn transfer_candidates(replica: &Replica, this_node: &NodeAddr, network: &Network) -> Vec<Incarnation> {
     let raft = replica.raft();
@@ -22,9 +24,20 @@ pub(super) fn transfer_candidates(replica: &Replica, this_node: &NodeAddr, netwo
     followers.retain(|follower| voters.get(&follower.id).is_some_and(|peer| peer.node() != this_node));
     let is_down = |voter| network.live_nodes().all(|node| node != voters[&voter].node());
     followers.sort_by_key(|follower| {
-        (is_down(follower.id), replica.lacks_machine(follower.id), std::cmp::Reverse(follower.matched))
+        (is_down(follower.id), Reverse(replica.health_of(follower.id)), Reverse(follower.matched))
     });
     followers.into_iter().map(|follower| follower.id).collect()
+}
+
+fn is_worse_off(leader: &Replica, follower: Incarnation) -> bool {
+    leader.health_of(follower).is_some_and(|health| health < leader.health())
+}
+
+/// A transfer that the leader has accepted.
+struct Begun {
+    leader: Incarnation,
+    to: PeerId,
+    postponed: Option<Incarnation>,
 }
 
 impl EventLoop {
@@ -38,10 +51,10 @@ impl EventLoop {
         reply: oneshot::Sender<Result<PeerId, RequestError>>,
     ) {
         match self.begin_leader_transfer(name, to) {
-            Ok((leader, to)) => {
+            Ok(Begun { leader, to, postponed }) => {
                 let deadline_ms = self.now().monotonic_ms.saturating_add(timeout_ms);
                 let peer = self.peers.get_mut(&leader).expect("its transfer has just begun");
-                let replaced = peer.leader_transfer.replace(WaitingTransfer { to, deadline_ms, reply });
+                let replaced = peer.leader_transfer.replace(WaitingTransfer { to, postponed, deadline_ms, reply });
                 if let Some(WaitingTransfer { to, reply, .. }) = replaced {
                     let reason = "another client has asked for a transfer since".to_owned();
                     let _ = reply.send(Err(RequestError::NotTransferred { to, reason }));
@@ -52,12 +65,8 @@ impl EventLoop {
         }
     }
 
-    /// Returns the leader and the target of the transfer. If the reply is already known, returns it as the error.
-    fn begin_leader_transfer(
-        &mut self,
-        name: &str,
-        to: Option<PeerId>,
-    ) -> Result<(Incarnation, PeerId), Result<PeerId, RequestError>> {
+    /// If the reply is already known, returns it as the error.
+    fn begin_leader_transfer(&mut self, name: &str, to: Option<PeerId>) -> Result<Begun, Result<PeerId, RequestError>> {
         let node = self.parts.node.clone();
         let (leader, _) = self.leader_named(name).map_err(Err)?;
         let peer = self.peers.get_mut(&leader).expect("the leader is hosted");
@@ -76,8 +85,11 @@ impl EventLoop {
             }));
         };
         let to = voters[&candidate].clone();
+        if is_worse_off(&peer.replica, candidate) {
+            return Ok(Begun { leader, to, postponed: Some(candidate) });
+        }
         match peer.replica.transfer(candidate) {
-            Ok(()) => Ok((leader, to)),
+            Ok(()) => Ok(Begun { leader, to, postponed: None }),
             Err(TransferError::InProgress(_)) => Err(Err(RequestError::NotTransferred {
                 to,
                 reason: "another transfer is in progress; try again in a moment".to_owned(),
@@ -90,19 +102,32 @@ impl EventLoop {
     pub(super) fn finish_leader_transfer(&mut self, incarnation: Incarnation) {
         let now_ms = self.now().monotonic_ms;
         let Some(peer) = self.peers.get_mut(&incarnation) else { return };
-        let Some(WaitingTransfer { to, deadline_ms, reply }) = peer.leader_transfer.take() else { return };
+        let Some(WaitingTransfer { to, mut postponed, deadline_ms, reply }) = peer.leader_transfer.take() else {
+            return;
+        };
+        if let Some(successor) = postponed {
+            // Only an active follower reports its health.
+            peer.replica.wake();
+            if !is_worse_off(&peer.replica, successor) && peer.replica.transfer(successor).is_ok() {
+                postponed = None;
+            }
+        }
+
         let raft = peer.replica.raft();
         let not_transferred =
             |reason: &str| Err(RequestError::NotTransferred { to: to.clone(), reason: reason.into() });
         let result = match peer.replica.leader() {
             Some(leader) if leader == to => Ok(leader),
             Some(leader) if leader != peer.record.peer => not_transferred(&format!("{leader} leads now")),
-            Some(_) if raft.is_leader() && raft.transferring_to().is_none() => not_transferred(
+            Some(_) if postponed.is_some() && now_ms >= deadline_ms => not_transferred(
+                "it is starting, is behind, or has a slow or full disk: `zraft status` of its node says which",
+            ),
+            Some(_) if postponed.is_none() && raft.is_leader() && raft.transferring_to().is_none() => not_transferred(
                 "it did not take over in time: is it running, with its state restored, and near the end of the log?",
             ),
             _ if now_ms >= deadline_ms => not_transferred("the new leader is not known yet"),
             _ => {
-                peer.leader_transfer = Some(WaitingTransfer { to, deadline_ms, reply });
+                peer.leader_transfer = Some(WaitingTransfer { to, postponed, deadline_ms, reply });
                 return;
             }
         };

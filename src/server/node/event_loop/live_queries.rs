@@ -29,7 +29,7 @@ impl EventLoop {
         if peer.stopped.is_some() {
             return;
         }
-        let permit = match peer.live_clients.admit(client) {
+        let mut permit = match peer.live_clients.admit(client) {
             Ok(permit) => permit,
             Err(reason) => {
                 // A new channel has room.
@@ -43,7 +43,10 @@ impl EventLoop {
         let (latest, answers) = watch::channel(None);
         self.jobs.push((incarnation, MachineJob::Live(LiveJob::Watch(LiveQuery { id, caller, request, latest }))));
         tokio::spawn(async move {
-            forward(answers, visible, known, updates).await;
+            tokio::select! {
+                () = forward(answers, visible, known, updates) => {}
+                () = permit.revoked() => {}
+            }
             drop(permit);
             workers.give(incarnation, MachineJob::Live(LiveJob::End(id)));
         });
@@ -53,9 +56,11 @@ impl EventLoop {
     pub(super) fn tick_live_queries(&mut self) {
         for incarnation in &self.quiescence.active {
             let Some(peer) = self.peers.get_mut(incarnation) else { continue };
-            let (has_leader, quarantine) = (peer.replica.raft().leader().is_some(), peer.replica.quarantine());
-            if peer.live_clients.tick(has_leader, quarantine.is_some()) {
-                self.jobs.push((*incarnation, MachineJob::Live(LiveJob::EndAll)));
+            let has_leader = peer.replica.raft().leader().is_some();
+            let is_stale = peer.replica.quarantine().is_some() || peer.replica.stale_by().is_some();
+            if peer.live_clients.tick(has_leader, is_stale) {
+                // A job for the host would wait behind whatever holds up the machine.
+                peer.live_clients.revoke_all();
             }
         }
     }

@@ -17,8 +17,8 @@
 //! - peers on this node: `hosting`, `removal_check`, `replacement`, `recovery`, `surveys`
 //! - clusters, for the coordinator: `membership`, `leader_transfer`, `deletion`, `upgrade`, `canary`, `components`,
 //!   `backup`, `archive`
-//! - the node: `failover`, `quiescence`, `clock`, `disk_space`, `fleet`, `leader_balancer`, `store_histories`,
-//!   `shutdown`
+//! - the node: `failover`, `quiescence`, `clock`, `disk_space`, `disk_health`, `fleet`, `leader_balancer`,
+//!   `store_histories`, `shutdown`
 //!
 //! `busy_poll`, `liveness` and `wakes` are self-contained data structures that the loop uses.
 
@@ -31,6 +31,7 @@ pub(super) mod clock;
 pub(super) mod completions;
 pub(super) mod components;
 pub(super) mod deletion;
+mod disk_health;
 pub(super) mod disk_space;
 pub(super) mod effects;
 pub(super) mod failover;
@@ -133,6 +134,7 @@ impl EventLoop {
             if !self.writes.is_empty() {
                 // This round's messages are still queued on this thread, so the disk starts no later than the network.
                 self.parts.store.write_all(self.writes.drain(..));
+                self.parts.disk_watch.note_log_write();
             }
             if !self.jobs.is_empty() {
                 self.parts.workers.give_all(self.jobs.drain(..));
@@ -197,10 +199,6 @@ impl EventLoop {
         for incarnation in &self.quiescence.active {
             let Some(peer) = self.peers.get_mut(incarnation).filter(|peer| peer.stopped.is_none()) else { continue };
             peer.replica.tick(peer.now(self.round_times));
-            if let Some(successor) = self.full_disks.successor(&self.parts.node, peer.replica.raft()) {
-                // If the transfer fails, the next tick begins another.
-                let _ = peer.replica.transfer(successor);
-            }
             peer.tick_archive(*incarnation, &self.parts.archiving, now.monotonic_ms);
             self.touched.insert(*incarnation);
         }
@@ -339,6 +337,7 @@ impl EventLoop {
             }
             Event::StoreFailed(error) => return Some(Ended::StoreFailed(error)),
             Event::DiskFull(is_full) => self.disk_full_changed(is_full),
+            Event::DiskLatency(troubles) => self.disk_latency_changed(troubles),
             Event::CertificateWarning(warning) => self.certificate_warning = warning,
             Event::LogRead { incarnation, read, entries } => self.entries_read(incarnation, read, entries),
             Event::Machine { incarnation, event } => self.handle_machine_event(incarnation, *event),

@@ -54,7 +54,10 @@ impl EventLoop {
         let outage = peer.outage(self.readiness.is_starting(incarnation));
         match outage.or_else(|| peer.lag(self.parts.snapshot_transfers.received_by(incarnation))) {
             Some(reason) => PeerCondition::Unavailable(reason),
-            None => peer.write_blockage(&self.full_disks).map_or(PeerCondition::Ready, PeerCondition::ReadOnly),
+            None => {
+                let blockage = peer.write_blockage(&self.full_disks).or_else(|| self.hung_disk());
+                blockage.map_or(PeerCondition::Ready, PeerCondition::ReadOnly)
+            }
         }
     }
 }

@@ -22,7 +22,7 @@ use crate::protocol::RequestError;
 use crate::protocol::fleet::split_qualified;
 use crate::raft;
 use crate::raft::Write;
-use crate::replica::{Now, SessionStreamId};
+use crate::replica::{DiskTroubles, Now, SessionStreamId};
 use crate::server::clocks::{Clocks, Times};
 use crate::server::config::Isolation;
 use crate::server::discovery::Discovery;
@@ -42,6 +42,7 @@ use crate::server::node::messages::out_of_band::OutOfBandPings;
 use crate::server::node::messages::session_events::SessionSender;
 use crate::server::node::network::Network;
 use crate::server::node::peer::{HostedPeer, RestoredPeer};
+use crate::server::node::safety::disk_latency::DiskWatch;
 use crate::server::node::safety::disk_space::FullDisks;
 use crate::server::node::snapshot_transfer::SnapshotTransfers;
 use crate::server::outbound::Endpoints;
@@ -72,6 +73,7 @@ pub(in crate::server::node) struct Parts {
     /// A random number that is chosen once per process.
     pub(in crate::server::node) seed: u64,
     pub(in crate::server::node) store: Store,
+    pub(in crate::server::node) disk_watch: DiskWatch,
     pub(in crate::server::node) workers: WorkerPool,
     pub(in crate::server::node) worker_threads: WorkerThreads,
     pub(in crate::server::node) registry: Arc<ComponentRegistry>,
@@ -123,6 +125,8 @@ pub(in crate::server::node) struct EventLoop {
 
     pub(super) quiescence: Quiescence,
     pub(super) full_disks: FullDisks,
+    /// The disks of this node that are slow or hang.
+    pub(super) slow_disks: DiskTroubles,
     pub(super) architectures: Architectures,
     /// Set while the certificates on disk cannot be used.
     pub(super) certificate_warning: Option<String>,
@@ -168,6 +172,7 @@ impl EventLoop {
             writes: Vec::new(),
             jobs: Vec::new(),
             full_disks: FullDisks::default(),
+            slow_disks: DiskTroubles::default(),
             architectures: Architectures::default(),
             certificate_warning: None,
             shutdown: None,

@@ -44,6 +44,7 @@ impl EventLoop {
             |peer: &HostedPeer| Some(functions::warning(&peer.record.peer, failing.get(peer.record.peer.name())?));
         let warnings = [
             self.parts.store_histories.warnings(),
+            self.parts.disk_watch.warnings(self.slow_disks),
             self.clocks.compared.warnings(),
             self.replacement_warnings(),
             self.parts.discovery.warnings(&self.missing_locations()),

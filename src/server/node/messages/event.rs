@@ -20,7 +20,7 @@ use crate::protocol::{
     SessionRequest, SessionStart, TimerPage,
 };
 use crate::raft::{Entry, Envelope, LogRead};
-use crate::replica::SessionStreamId;
+use crate::replica::{DiskTroubles, SessionStreamId};
 use crate::server::feed::Feed;
 use crate::server::http::admissions::Admissions;
 use crate::server::node::messages::plan::{
@@ -229,6 +229,8 @@ pub(in crate::server::node) enum Event {
     StoreFailed(StoreError),
     /// The disk has become full, or has free space again.
     DiskFull(bool),
+    /// A disk has become slow, hangs, or has recovered.
+    DiskLatency(DiskTroubles),
     /// Why the certificates on disk were rejected, or `None` once they are usable again.
     CertificateWarning(Option<String>),
     /// Entries were read from the store.

@@ -33,8 +33,8 @@ pub(in crate::server::node) struct LiveClients {
     visible: watch::Sender<Index>,
     /// A reference count per client. Each live query holds a clone of its client's.
     counts: BTreeMap<Option<String>, Arc<()>>,
-    /// A reference count of all live queries.
-    all: Arc<()>,
+    /// Each live query holds a receiver, and ends when this sends.
+    all: watch::Sender<()>,
     leaderless_ticks: u32,
 }
 
@@ -42,7 +42,15 @@ pub(in crate::server::node) struct LiveClients {
 #[derive(Debug)]
 pub(in crate::server::node) struct LiveQueryPermit {
     _of_client: Arc<()>,
-    _of_all: Arc<()>,
+    of_all: watch::Receiver<()>,
+}
+
+impl LiveQueryPermit {
+    /// Waits until the query must end.
+    pub(in crate::server::node) async fn revoked(&mut self) {
+        // An error means that the peer is gone.
+        let _ = self.of_all.changed().await;
+    }
 }
 
 impl LiveClients {
@@ -62,12 +70,17 @@ impl LiveClients {
             let advice = format!("a client may have {max} at a peer: end one of them first");
             return Err(HostRefusal::TooManyLiveQueries { advice: &advice }.encode());
         }
-        Ok(LiveQueryPermit { _of_client: Arc::clone(count), _of_all: Arc::clone(&self.all) })
+        Ok(LiveQueryPermit { _of_client: Arc::clone(count), of_all: self.all.subscribe() })
     }
 
     /// How many live queries there are.
     pub(in crate::server::node) fn count(&self) -> usize {
-        Arc::strong_count(&self.all) - 1
+        self.all.receiver_count()
+    }
+
+    /// Ends all live queries.
+    pub(in crate::server::node) fn revoke_all(&self) {
+        self.all.send_replace(());
     }
 
     /// Makes the effects of the entries up to `index` visible to clients.
@@ -83,12 +96,12 @@ impl LiveClients {
     }
 
     /// Counts a tick. Returns whether the live queries must end because this peer might be stale.
-    pub(in crate::server::node) fn tick(&mut self, has_leader: bool, is_in_quarantine: bool) -> bool {
+    pub(in crate::server::node) fn tick(&mut self, has_leader: bool, is_stale: bool) -> bool {
         if self.count() == 0 {
             self.counts.clear();
         }
         self.leaderless_ticks = if has_leader { 0 } else { self.leaderless_ticks.saturating_add(1) };
-        self.count() > 0 && (is_in_quarantine || self.leaderless_ticks >= MAX_LEADERLESS_TICKS)
+        self.count() > 0 && (is_stale || self.leaderless_ticks >= MAX_LEADERLESS_TICKS)
     }
 }
 

@@ -21,6 +21,7 @@ impl HostedPeer {
         ClusterMetrics {
             peer: self.record.peer.clone(),
             not_ready,
+            is_healthy: replica.impairment().is_none(),
             has_leader: raft.leader.is_some(),
             term: raft.term.0,
             voters: replica.raft().configuration().voters.len() as u64,
@@ -66,7 +67,7 @@ impl HostedPeer {
             return Some(format!("its peer here is receiving a snapshot ({percent}%)"));
         }
         if self.has_caught_up {
-            return None;
+            return self.replica.stale_by().map(|entries| format!("its peer here has fallen {entries} entries behind"));
         }
         let state = if self.votes() { "is catching up with the leader" } else { "is joining, and does not vote yet" };
         Some(format!("its peer here {state}"))

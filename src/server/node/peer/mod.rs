@@ -53,7 +53,7 @@ use crate::server::workers::backend::build::FirstQueryMachine;
 use crate::server::workers::components::MissingComponent;
 use crate::server::workers::service::usage::SharedUsage;
 use crate::store::StoredPeer;
-use crate::types::{Digest, Index, LogPosition, PeerId};
+use crate::types::{Digest, Incarnation, Index, LogPosition, PeerId};
 
 /// A peer that this node hosts.
 pub(in crate::server::node) struct HostedPeer {
@@ -142,6 +142,8 @@ pub(in crate::server::node) struct AdmissionVersion {
 /// A client that is waiting for a leadership transfer.
 pub(in crate::server::node) struct WaitingTransfer {
     pub(in crate::server::node) to: PeerId,
+    /// That peer, while the transfer waits for it to become as healthy as the leader.
+    pub(in crate::server::node) postponed: Option<Incarnation>,
     pub(in crate::server::node) deadline_ms: u64,
     pub(in crate::server::node) reply: oneshot::Sender<Result<PeerId, RequestError>>,
 }

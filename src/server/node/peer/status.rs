@@ -9,6 +9,7 @@ use crate::protocol::{
 };
 use crate::raft;
 use crate::raft::{Contradiction, FollowerState};
+use crate::replica::Impairment;
 use crate::server::node::peer::HostedPeer;
 use crate::server::node::snapshot_transfer::SnapshotTransfers;
 use crate::types::{Incarnation, Index, PeerId};
@@ -132,9 +133,29 @@ impl HostedPeer {
                 self.replica.raft().last_index().0.saturating_sub(self.replica.machine().0.0)
             )
         });
-        let of_peer = [snapshot, stalled, overload, quarantine, level, timers, deletion];
+        let of_peer = [snapshot, stalled, overload, self.lag_warning(), quarantine, level, timers, deletion];
         let of_sender = self.outside.sender.iter().flat_map(|sender| sender.1.handle.metrics().warnings(peer));
         of_peer.into_iter().flatten().chain(of_service).chain(of_sender).collect()
+    }
+
+    /// Says where the entries of a stale peer wait. One that is joining, starting or limited shows that instead.
+    fn lag_warning(&self) -> Option<String> {
+        let entries = self.replica.stale_by()?;
+        if !self.has_caught_up || !self.applies_entries() {
+            return None;
+        }
+
+        let unapplied = self.replica.raft().last_index().0.saturating_sub(self.replica.machine().0.0);
+        let cause = match self.replica.impairment() {
+            Some(Impairment::LogDisk(_)) => "they wait for the disk of its log_dir",
+            Some(Impairment::Checkpoint(_)) => "they wait for the disk of its snapshot_dir",
+            _ if unapplied < entries / 2 => "most have not arrived, so check the link from its leader",
+            _ => "its component is still applying them",
+        };
+        Some(format!(
+            "{} is {entries} entries behind, and leaves its readers to other peers: {cause}",
+            self.record.peer
+        ))
     }
 
     /// What to do about a member that a forced deletion did not reach. It might hold the last copy of the data, so only

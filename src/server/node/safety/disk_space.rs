@@ -1,9 +1,9 @@
-//! Full disks: when writes are refused, and which peer leads in the meantime.
+//! Full disks: when writes are refused.
 //!
 //! A disk counts as full while it still has some free space, so that accepted writes, votes and membership changes
 //! still fit. The cluster therefore keeps a leader and serves reads. Every message between nodes says whether the
-//! sender's disk is full. A leader thus knows whether a quorum could store a write, and refuses the write if not. If a
-//! quorum could, but the leader's own disk is full, the leader transfers leadership to a voter with free space.
+//! sender's disk is full. A leader thus knows whether a quorum could store a write, and refuses the write if not. A
+//! leader whose own disk is full is not healthy, and hands over.
 //!
 //! The log's file does not shrink by itself. Shortly before writes are refused, and for as long as they are, the store
 //! is therefore asked to release unused space.
@@ -15,10 +15,10 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 
-use crate::raft::{Configuration, Raft};
+use crate::raft::Configuration;
 use crate::server::node::messages::event::Event;
 use crate::store::{DiskSpace, Store, StoreError};
-use crate::types::{Incarnation, NodeAddr, PeerId};
+use crate::types::{NodeAddr, PeerId};
 
 /// How often the free space is measured.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -115,20 +115,6 @@ impl FullDisks {
         let full: BTreeSet<_> = nodes.filter(|node| self.contains(node)).cloned().collect();
         Some(full.into_iter().collect())
     }
-
-    /// Picks a successor for a leader whose own disk is full while a quorum has space: the most up-to-date voter with
-    /// free space.
-    pub(in crate::server::node) fn successor(&self, node: &NodeAddr, raft: &Raft) -> Option<Incarnation> {
-        let configuration = raft.configuration();
-        if !raft.is_leader() || !self.contains(node) || self.blocking_writes(configuration).is_some() {
-            return None;
-        }
-        let has_space =
-            |voter: &Incarnation| configuration.voters.get(voter).is_some_and(|peer| !self.contains(peer.node()));
-        let followers = raft.status().followers;
-        let candidates = followers.iter().filter(|follower| has_space(&follower.id));
-        candidates.max_by_key(|follower| follower.matched).map(|follower| follower.id)
-    }
 }
 
 #[cfg(test)]
@@ -136,6 +122,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
+    use crate::types::Incarnation;
 
     fn node(number: u64) -> NodeAddr {
         format!("h{number}:7400").parse().unwrap()

@@ -34,6 +34,7 @@ use crate::server::node::messages::wire::PeerRecord;
 use crate::server::node::network::Network;
 use crate::server::node::peer::RestoredPeer;
 use crate::server::node::rpc::Listener;
+use crate::server::node::safety::disk_latency::DiskWatch;
 use crate::server::node::safety::disk_space;
 use crate::server::node::safety::scrub;
 use crate::server::node::snapshot_transfer::{SnapshotTransferParts, SnapshotTransferThread, SnapshotTransfers};
@@ -102,6 +103,7 @@ pub(in crate::server::node) async fn run(
     let watching_disk = disk_space::watch(parts.store.clone(), min_free_bytes, set_room, events.clone());
     let (latencies, recent) = (parts.latencies.clone(), parts.recent.clone());
     let scrubbing = scrub::run(parts.store.snapshots(), parts.workers.clone());
+    let probing_disks = parts.disk_watch.clone().start(events.clone())?;
     let event_loop = EventLoop::new(parts, peers);
     if let Some(http) = &http {
         http.node_started(Arc::new(listener.clone()), &latencies);
@@ -111,6 +113,7 @@ pub(in crate::server::node) async fn run(
     let tasks = [
         tokio::spawn(listener.run(runtimes)),
         tokio::spawn(watching_disk),
+        tokio::spawn(probing_disks),
         tokio::spawn(scrubbing),
         tokio::spawn(certificates::watch(endpoints, http_control, credentials, events)),
         tokio::spawn(recent.sample(latencies)),
@@ -143,6 +146,7 @@ fn start_parts(
     let rollback_detector = RollbackDetector::open(&config.log_dir, !peers.is_empty(), seeds()?)?;
     let store_histories = StoreHistories::new(config.node.clone(), rollback_detector);
     let fleet_file = HintFile::in_dir(&config.log_dir).of_fleet();
+    let disk_watch = DiskWatch::new(config.log_dir.clone(), config.snapshot_dir.clone());
     let Config { node, listen, snapshot_listener, snapshot_advertised_addr, credentials, tuning, native, .. } = config;
     let native = native.into_iter().map(|(digest, factory)| (digest, Factory::Backend(factory))).collect();
     let registry = open_registry(ComponentRegistry::new(wasm, store.components()).with_native(native), peers);
@@ -194,6 +198,7 @@ fn start_parts(
         latencies: Latencies::new(store.sync_latencies(), workers.apply_latencies()),
         recent: Recent::default(),
         store,
+        disk_watch,
         workers,
         worker_threads,
         registry,

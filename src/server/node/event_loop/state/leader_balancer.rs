@@ -16,9 +16,6 @@ const SETTLE_MS: u64 = 15_000;
 /// Nor does it while more than this share of its peers has no leader.
 const CALM_DIVISOR: usize = 10;
 
-/// A follower whose machine is further behind than this many entries gets no leadership, since it could not serve yet.
-const MAX_SUCCESSOR_LAG: u64 = 1_000;
-
 /// Decides which of this node's leaders may move. All times are in milliseconds since the node started.
 #[derive(Default)]
 pub(in crate::server::node) struct LeaderBalancer {
@@ -45,7 +42,7 @@ pub(in crate::server::node) struct NodeLoad {
     pub(in crate::server::node) leaderless: usize,
     /// Whether machines are still starting, or the node is stopping.
     pub(in crate::server::node) is_starting_or_stopping: bool,
-    pub(in crate::server::node) is_disk_full: bool,
+    pub(in crate::server::node) has_disk_trouble: bool,
 }
 
 /// The result of a count.
@@ -96,20 +93,19 @@ impl LeaderBalancer {
             movable.extend(lasting.filter(|it| self.pinned.get(&it.leader) != Some(&it.term)).map(|it| it.leader));
         }
         self.counted = load.leaders;
-        LeaderCount { leaders: self.counted.len() as u64, may_lead: is_settled && !load.is_disk_full, movable }
+        LeaderCount { leaders: self.counted.len() as u64, may_lead: is_settled && !load.has_disk_trouble, movable }
     }
 }
 
 impl LeaderCount {
     /// Chooses a transfer to the least loaded of the `lighter` nodes that can take over a cluster.
     ///
-    /// `voters` lists the voters of a leader with their nodes. `lag` returns how many entries the successor's
-    /// machine is behind, or `None` if the transfer is impossible now. It is expensive, and is called only as needed.
+    /// `voters` lists the voters of a leader with their nodes. `is_possible` is called only as needed.
     pub(in crate::server::node) fn choose<'a, 'v, V: Iterator<Item = (Incarnation, &'v NodeAddr)>>(
         &self,
         lighter: &'a BTreeMap<NodeAddr, u64>,
         voters: impl Fn(Incarnation) -> V,
-        lag: impl Fn(&Handover<'_>) -> Option<u64>,
+        is_possible: impl Fn(&Handover<'_>) -> bool,
     ) -> Option<Handover<'a>> {
         if lighter.is_empty() {
             return None;
@@ -123,7 +119,7 @@ impl LeaderCount {
             }
         }
         candidates.sort_unstable();
-        candidates.into_iter().find(|handover| lag(handover).is_some_and(|lag| lag <= MAX_SUCCESSOR_LAG))
+        candidates.into_iter().find(|handover| is_possible(handover))
     }
 }
 
@@ -168,8 +164,8 @@ mod tests {
     }
 
     #[test]
-    fn a_node_with_a_full_disk_only_gives_leaders() {
-        let count = second_count(SETTLE_MS, NodeLoad { is_disk_full: true, ..load(1) });
+    fn a_node_with_a_bad_disk_only_gives_leaders() {
+        let count = second_count(SETTLE_MS, NodeLoad { has_disk_trouble: true, ..load(1) });
         assert!(!count.may_lead && count.movable == [A, B]);
     }
 
@@ -196,13 +192,13 @@ mod tests {
         let nodes: [NodeAddr; 3] = ["x:1", "y:1", "z:1"].map(|node| node.parse().unwrap());
         let lighter = [(nodes[0].clone(), 5), (nodes[1].clone(), 3)].into();
         let count = second_count(SETTLE_MS, load(1));
-        let successor = |lag: fn(u64) -> Option<u64>| {
+        let successor = |is_healthy: fn(u64) -> bool| {
             let voters = |leader: Incarnation| (leader.0 + 1..).map(Incarnation).zip(&nodes);
-            count.choose(&lighter, voters, |handover| lag(handover.successor.0)).map(|handover| handover.successor.0)
+            count.choose(&lighter, voters, |handover| is_healthy(handover.successor.0)).map(|it| it.successor.0)
         };
-        assert_eq!(successor(|_| Some(MAX_SUCCESSOR_LAG)), Some(12));
-        assert_eq!(successor(|voter| (voter != 12).then_some(0)), Some(22));
-        assert_eq!(successor(|voter| Some(if voter % 10 == 2 { MAX_SUCCESSOR_LAG + 1 } else { 0 })), Some(11));
-        assert_eq!(successor(|voter| (voter % 10 == 3).then_some(0)), None);
+        assert_eq!(successor(|_| true), Some(12));
+        assert_eq!(successor(|voter| voter != 12), Some(22));
+        assert_eq!(successor(|voter| voter % 10 != 2), Some(11));
+        assert_eq!(successor(|voter| voter % 10 == 3), None);
     }
 }

@@ -52,8 +52,6 @@ pub(crate) enum LiveJob {
     Watch(LiveQuery),
     /// Ends a live query whose client has gone.
     End(LiveQueryId),
-    /// Ends all live queries, because this peer might be missing entries.
-    EndAll,
     /// A run has finished.
     Evaluated(Evaluated),
 }
@@ -136,7 +134,6 @@ impl LiveQueries {
         match job {
             LiveJob::Watch(query) => drop(self.joining.insert(query.id, query)),
             LiveJob::End(id) => self.end(id),
-            LiveJob::EndAll => drop(self.remove_all()),
             LiveJob::Evaluated(evaluated) => {
                 let index = evaluated.index;
                 self.evaluated(evaluated);

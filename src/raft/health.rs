@@ -1,38 +1,49 @@
-//! Handles a peer whose machine is still starting, because its component is being compiled or its state restored. The
-//! peer stores entries and votes. It could not serve clients as a leader, so it gives other peers time to win elections
-//! first.
+//! Handles a peer that would be a poor leader. It stores entries and votes, but gives other peers time to win elections
+//! first. It never refuses to campaign for good, since it might have the only log that can win.
 
-use crate::raft::Raft;
+use crate::raft::role::Role;
+use crate::raft::{Health, Raft};
+use crate::types::Incarnation;
 
-/// A starting peer campaigns anyway after this many election timeouts without a leader, in case no other peer can lead.
-const CAMPAIGN_TIMEOUTS: u32 = 5;
+impl Health {
+    /// For how many election timeouts without a leader the peer does not campaign.
+    fn campaign_delay(self) -> u32 {
+        match self {
+            Self::Blocked => 5,
+            Self::Degraded => 2,
+            Self::Healthy => 0,
+        }
+    }
+}
 
 impl Raft {
-    /// Reports that the machine is starting. Until it has started, this peer neither campaigns nor accepts a leadership
-    /// transfer while another peer could lead.
-    pub fn machine_starts(&mut self) {
-        self.is_starting = true;
-    }
-
-    /// Reports that the machine has started. If this peer held back from an election and there is still no leader, it
-    /// campaigns.
-    pub fn machine_started(&mut self) {
-        if std::mem::take(&mut self.is_starting) && self.leader_silent_ticks >= self.config.election_ticks {
+    /// Reports this peer's health. If it has held back from an election and there is still no leader, it may campaign.
+    pub fn set_health(&mut self, health: Health) {
+        let has_improved = health > std::mem::replace(&mut self.health, health);
+        if has_improved && self.leader_silent_ticks >= self.config.election_ticks {
             self.campaign_if_leaderless();
         }
     }
 
-    /// Whether the machine is still starting.
-    #[must_use]
-    pub fn is_starting(&self) -> bool {
-        self.is_starting
+    /// Reports a follower's health to its leader, which prefers healthy followers for its quorum.
+    pub fn set_follower_health(&mut self, follower: Incarnation, health: Health) {
+        if let Role::Leader(leader) = &mut self.role
+            && let Some(progress) = leader.progress.get_mut(&follower)
+        {
+            progress.health = health;
+        }
     }
 
-    /// Whether this peer should not campaign now, because its machine is still starting.
+    /// Whether this peer should not campaign now, because another might serve better.
     pub(super) fn leaves_election_to_others(&self) -> bool {
-        let wait_ticks = self.config.election_ticks.saturating_mul(CAMPAIGN_TIMEOUTS);
+        let wait_ticks = self.config.election_ticks.saturating_mul(self.health.campaign_delay());
         let has_others = || self.log.configuration().all_voters().into_iter().any(|voter| voter != self.id);
-        self.is_starting && self.leader_silent_ticks < wait_ticks && has_others()
+        self.leader_silent_ticks < wait_ticks && has_others()
+    }
+
+    /// Whether this peer ignores its leader's request to take over. A degraded one might still be better off than that.
+    pub(super) fn declines_transfer(&self) -> bool {
+        self.health == Health::Blocked && self.leaves_election_to_others()
     }
 }
 
@@ -40,7 +51,7 @@ impl Raft {
 mod tests {
     use super::*;
     use crate::raft::{Config, Configuration, Envelope, MemStorage, Message, RoleName, Write};
-    use crate::types::{Incarnation, Term};
+    use crate::types::Term;
 
     const ME: Incarnation = Incarnation(1);
     const OTHER: Incarnation = Incarnation(2);
@@ -50,7 +61,7 @@ mod tests {
         let voters = voters.iter().map(|id| (*id, format!("p{}@h:1", id.0).parse().unwrap()));
         disk.write(&Write::bootstrap(Configuration::of(voters.collect()), 0)).unwrap();
         let mut raft = Raft::new(ME, Config::default(), disk.restored(), 7);
-        raft.machine_starts();
+        raft.set_health(Health::Blocked);
         raft
     }
 
@@ -61,7 +72,7 @@ mod tests {
     #[test]
     fn a_peer_without_a_machine_leaves_elections_to_others_for_a_while() {
         let mut raft = starting(&[ME, OTHER]);
-        tick(&mut raft, CAMPAIGN_TIMEOUTS - 1);
+        tick(&mut raft, Health::Blocked.campaign_delay() - 1);
         assert_eq!(raft.status().role, RoleName::Follower);
         tick(&mut raft, 3);
         assert_eq!(raft.status().role, RoleName::PreCandidate, "perhaps no other peer can lead");
@@ -74,15 +85,15 @@ mod tests {
     fn a_leaderless_peer_campaigns_as_soon_as_its_machine_has_started() {
         let mut raft = starting(&[ME, OTHER]);
         tick(&mut raft, 2);
-        raft.machine_started();
+        raft.set_health(Health::Healthy);
         assert_eq!(raft.status().role, RoleName::PreCandidate);
         let mut raft = starting(&[ME, OTHER]);
-        raft.machine_started();
+        raft.set_health(Health::Healthy);
         assert_eq!(raft.status().role, RoleName::Follower, "a leader may be heard any moment");
     }
 
     #[test]
-    fn a_starting_peer_refuses_a_leadership_transfer() {
+    fn only_a_blocked_peer_refuses_a_leadership_transfer() {
         let mut raft = starting(&[ME, OTHER]);
         let appoint = |raft: &mut Raft| {
             let message = Message::TimeoutNow;
@@ -90,7 +101,7 @@ mod tests {
             raft.status().role
         };
         assert_eq!(appoint(&mut raft), RoleName::Follower);
-        raft.machine_started();
+        raft.set_health(Health::Degraded);
         assert_eq!(appoint(&mut raft), RoleName::Candidate);
     }
 }

@@ -1,0 +1,72 @@
+//! What a replica knows about its health, and the causes of poor health.
+
+use crate::raft::Health;
+use crate::replica::health::handover::Handover;
+use crate::replica::health::lag::Lag;
+
+/// What is wrong with a disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DiskTrouble {
+    /// Its syncs keep taking long.
+    Slow,
+    /// It has little or no free space.
+    Full,
+    /// It does not answer.
+    Hung,
+}
+
+/// What is wrong with the disks of a node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DiskTroubles {
+    /// The disk of the log.
+    pub log: Option<DiskTrouble>,
+    /// The disk of snapshots, and of the states of services.
+    pub state: Option<DiskTrouble>,
+}
+
+/// Why a peer is not healthy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Impairment {
+    /// It has no machine yet.
+    Starting,
+    /// Entries wait for a checkpoint that the disk does not take.
+    Checkpoint(DiskTrouble),
+    /// Each entry must be on this disk before it is applied.
+    LogDisk(DiskTrouble),
+    /// Entries can be applied without this disk for a while.
+    StateDisk(DiskTrouble),
+    /// Its machine lacks entries that other replicas have applied, since its start or for seconds.
+    Behind,
+}
+
+impl Impairment {
+    pub(super) fn health(self) -> Health {
+        match self {
+            Self::Starting | Self::Checkpoint(_) | Self::LogDisk(DiskTrouble::Hung) => Health::Blocked,
+            Self::LogDisk(_) | Self::StateDisk(_) | Self::Behind => Health::Degraded,
+        }
+    }
+
+    /// Whether a leader hands over at once. Otherwise it first gives the others time to notice the same trouble.
+    pub(super) fn is_urgent(self) -> bool {
+        self.health() == Health::Blocked || self == Self::Behind
+    }
+}
+
+pub(in crate::replica) struct HealthState {
+    pub(super) is_starting: bool,
+    pub(super) disks: DiskTroubles,
+    pub(super) lag: Lag,
+    pub(super) handover: Handover,
+}
+
+impl HealthState {
+    pub(in crate::replica) fn new(election_ticks: u32) -> Self {
+        Self {
+            is_starting: false,
+            disks: DiskTroubles::default(),
+            lag: Lag::new(election_ticks),
+            handover: Handover::new(election_ticks),
+        }
+    }
+}
