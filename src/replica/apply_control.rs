@@ -194,12 +194,10 @@ impl Replica {
         } else {
             let next_snapshot = self.snapshots.next_at(&self.settings.base);
             if (self.apply_queue.position().0.index..limit).contains(&next_snapshot) {
-                let entries = self.apply_queue.give(next_snapshot);
-                self.run_committed(entries, jobs);
+                while self.schedule_batch(next_snapshot, jobs) {}
                 jobs.extend(self.snapshot_due());
             }
-            let entries = self.apply_queue.give(limit);
-            self.run_committed(entries, jobs);
+            while self.schedule_batch(limit, jobs) {}
         }
 
         if let Some(on) = self.apply_control.requested_retry(&self.raft) {
@@ -220,9 +218,18 @@ impl Replica {
         if !self.snapshots.holds_entries() {
             let next_snapshot = Some(self.snapshots.next_at(&self.settings.base)).filter(|next| *next > self.applied);
             let limit = limit.min(Index(self.applied.0 + MAX_SERVICE_BATCH_ENTRIES));
-            let entries = self.apply_queue.give(next_snapshot.map_or(limit, |next| next.min(limit)));
-            self.run_committed(entries, jobs);
+            self.schedule_batch(next_snapshot.map_or(limit, |next| next.min(limit)), jobs);
         }
+    }
+
+    /// Gives the machine the next batch of the entries up to `limit`. Returns whether any are left.
+    fn schedule_batch(&mut self, limit: Index, jobs: &mut Vec<Job>) -> bool {
+        let first = self.apply_queue.position().0.index.next();
+        let last = limit.min(self.apply_queue.last());
+        let end = self.writes.window().batch_end(first, last);
+        let entries = self.apply_queue.give(end);
+        self.run_committed(entries, jobs);
+        end < last
     }
 
     /// Reports whether consumers wait for events, so that a follower applies each entry as soon as it is committed.

@@ -16,7 +16,7 @@ use crate::types::{Index, LogPosition, PeerId, SessionId, Term};
 pub(super) const MAX_WAITING: usize = 1 << 16;
 
 /// Maximum size of the writes that wait to be proposed, in bytes.
-pub(super) const MAX_WAITING_BYTES: usize = 32 << 20;
+const MAX_WAITING_BYTES: usize = 32 << 20;
 
 /// Origins that already wait leave one part in this many of each bound to the others, and admitted writes leave as much
 /// of the uncommitted log to exempt ones.

@@ -32,7 +32,7 @@ pub struct StreamView {
 }
 
 impl StreamAccess {
-    #[cfg(test)]
+    #[cfg(all(test, feature = "server"))]
     pub(crate) fn of_anybody() -> Self {
         Self { list: Arc::default(), readers: Callers::Anybody }
     }

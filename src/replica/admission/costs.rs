@@ -1,7 +1,7 @@
 //! Estimates how long the machine takes for a write of each origin.
 //!
 //! A machine applies entries in batches, so only their total time is known. Each batch scales the estimates of its
-//! origins by how far their sum was off. Since batches differ in their mix, that tells expensive origins from cheap ones.
+//! origins by how far their sum was off. One that then looks expensive gets batches of its own, which show whether it is.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,6 +41,15 @@ impl Default for Costs {
 impl Costs {
     pub(super) fn of(&self, origin: Origin) -> u64 {
         self.expensive.get(&origin).copied().unwrap_or(self.shared_ns)
+    }
+
+    /// `None` stands for the entries that need no admission.
+    pub(super) fn is_expensive(&self, origin: Option<Origin>) -> bool {
+        origin.map_or(self.exempt_ns >= EXPENSIVE_NS, |origin| self.expensive.contains_key(&origin))
+    }
+
+    pub(super) fn are_all_cheap(&self) -> bool {
+        self.expensive.is_empty() && !self.is_expensive(None)
     }
 
     /// Learns from a batch that had a write for each item of `origins`, and `exempt` other entries.

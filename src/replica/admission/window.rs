@@ -130,6 +130,22 @@ impl Window {
         self.timed.get_or_insert(TimedWrite { index, since_ms: self.now_ms });
     }
 
+    /// Where a batch of the entries from `first` to `last` must end, so that its time is charged to the right origin.
+    pub(in crate::replica) fn batch_end(&self, first: Index, last: Index) -> Index {
+        if self.costs.are_all_cheap() {
+            return last;
+        }
+        let origin_at = |index: Index| {
+            let place = self.admitted.binary_search_by_key(&index, |write| write.index).ok()?;
+            Some(self.admitted[place].origin)
+        };
+        let is_end = |index: &Index| {
+            let [this, next] = [*index, index.next()].map(origin_at);
+            this != next && (self.costs.is_expensive(this) || self.costs.is_expensive(next))
+        };
+        (first.0..last.0).map(Index).find(is_end).unwrap_or(last)
+    }
+
     /// Records that the machine has applied a batch of `count` entries, up to `last`.
     pub(in crate::replica) fn applied(&mut self, last: Index, count: usize, took_ns: u64) {
         self.working_since_ms = None;

@@ -280,7 +280,7 @@ fn the_number_of_deferred_entries_is_bounded() {
     [TWO, THREE].into_iter().for_each(|from| harness.receive(from, harness.term(), accepted.clone()));
     let mut receivers = |tickets: std::ops::Range<u64>| {
         harness.clear_effects();
-        tickets.for_each(|ticket| harness.write(ticket, "a"));
+        tickets.for_each(|ticket| harness.replica.write(Ticket(ticket), None, data("a"), NO_DEADLINE_MS));
         harness.settle();
         [TWO, THREE].into_iter().filter(|to| harness.messages.iter().any(|envelope| envelope.to == *to)).count()
     };
