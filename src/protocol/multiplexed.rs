@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Request, SessionRequest};
 
-/// Maximum number of unanswered requests on a stream. The node stops reading until it has answered some.
+/// Maximum number of unanswered requests that a client has on a stream. Further ones wait in the client.
 pub const MAX_MULTIPLEXED_REQUESTS: usize = 1024;
 /// Maximum number of multiplexed streams on a connection.
 pub const MAX_MULTIPLEXED_STREAMS: usize = 4;

@@ -17,7 +17,7 @@ use crate::client::connection::exchange::Exchange;
 use crate::client::connection::multiplexed::{Asking, OnSilence, ReplyError, ReplyFuture};
 use crate::client::connection::node_connection::{NodeConnection, StreamHandle};
 use crate::client::connection::path::Path;
-use crate::client::connection::timeout::Timeout;
+use crate::client::connection::timeout::{Timeout, node_timeout_ms};
 use crate::client::{CallError, Client};
 use crate::codec;
 use crate::protocol::extension::{EventsRequest, ExtensionRequest, Wire, WireRequest};
@@ -251,9 +251,4 @@ pub(in crate::client) fn explained(error: RequestError, node: impl fmt::Display,
 pub(in crate::client) fn is_unknown_request(error: &RequestError) -> bool {
     let RequestError::Invalid { reason } = error else { return false };
     matches!(NodeRefusal::decode(reason), Some(NodeRefusal::Malformed { .. }))
-}
-
-/// The node gives up slightly earlier than the client, so that its own error still arrives.
-pub(in crate::client) fn node_timeout_ms(timeout: Duration) -> u64 {
-    (timeout.as_millis() * 9 / 10).try_into().unwrap_or(u64::MAX)
 }

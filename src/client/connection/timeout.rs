@@ -48,6 +48,11 @@ impl Timeout {
     }
 }
 
+/// The node gives up slightly earlier than the client, so that its own error still arrives.
+pub(in crate::client) fn node_timeout_ms(timeout: Duration) -> u64 {
+    (timeout.as_millis() * 9 / 10).try_into().unwrap_or(u64::MAX)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

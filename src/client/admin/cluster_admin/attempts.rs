@@ -8,9 +8,10 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
 use super::{ClusterAdmin, MembershipError};
-use crate::client::connection::calls::{explained, node_timeout_ms};
+use crate::client::connection::calls::explained;
 use crate::client::connection::drain::MIN_SILENCE_TIMEOUT;
 use crate::client::connection::exchange::Exchange;
+use crate::client::connection::timeout::node_timeout_ms;
 use crate::client::routing::attempts::{Attempt, Reasons, is_too_late, reason_of};
 use crate::client::routing::peers::{PeerSelector, Retry};
 use crate::client::routing::retry::{CallKind, Step};

@@ -30,7 +30,7 @@ use crate::client::connection::drain::{BUSY_SILENCE_TIMEOUT, DrainState, silence
 use crate::client::connection::multiplexed::state::{PendingRequest, SendStamp, StreamState};
 use crate::client::connection::path::Path;
 use crate::client::connection::principal::Principal;
-use crate::client::connection::timeout::Timeout;
+use crate::client::connection::timeout::{Timeout, node_timeout_ms};
 use crate::codec::{self, DecodeError};
 use crate::protocol::{
     MAX_FRAME_BYTES, MAX_MULTIPLEXED_REQUESTS, MultiplexedRequest, Reply, Request, RequestError, SessionEvent,
@@ -168,6 +168,17 @@ pub(in crate::client) struct SessionStream {
     number: u64,
 }
 
+/// Shortens the timeout of a request that has waited here, so that the node does not run it after its caller has given up.
+fn with_time_left(mut request: Request, left: Duration) -> Request {
+    if let Request::Write { timeout_ms, .. }
+    | Request::WriteOnce { timeout_ms, .. }
+    | Request::Query { timeout_ms, .. } = &mut request
+    {
+        *timeout_ms = node_timeout_ms(left).min(*timeout_ms);
+    }
+    request
+}
+
 impl MultiplexedStream {
     /// Opens the stream, on behalf of a client if this node forwards its requests. Must be called within a tokio
     /// runtime. `drain` is suspended when the node is silent, and started when the stream ends. That happens before the
@@ -210,12 +221,15 @@ impl MultiplexedStream {
         on_silence: OnSilence,
     ) -> Result<ReplyFuture, ReplyError> {
         let asked_at = Instant::now();
-        let permit = match self.try_permit() {
-            Some(permit) => permit,
-            // Boxed because few requests wait here, and the others' futures stay small.
-            None => Box::pin(self.shared.permit_within(timeout)).await.ok_or(ReplyError::Timeout)?,
-        };
-        self.ask_with(permit, request, Asking { asked_at, sent_at: Instant::now(), timeout, on_silence })
+        if let Some(permit) = self.try_permit() {
+            return self.ask_with(permit, request, Asking { asked_at, sent_at: asked_at, timeout, on_silence });
+        }
+
+        // Boxed because few requests wait here, and the others' futures stay small.
+        let permit = Box::pin(self.shared.permit_within(timeout)).await.ok_or(ReplyError::Timeout)?;
+        let sent_at = Instant::now();
+        let request = with_time_left(request.clone(), timeout.total.saturating_sub(sent_at - asked_at));
+        self.ask_with(permit, &request, Asking { asked_at, sent_at, timeout, on_silence })
     }
 
     /// Acquires a permit for a request, unless [`MAX_MULTIPLEXED_REQUESTS`] are unanswered.

@@ -6,9 +6,8 @@ use tokio::time::{Instant, sleep};
 
 use super::{LightSession, SessionError, SessionOptions, deadline};
 use crate::client::CallError;
-use crate::client::connection::calls::node_timeout_ms;
 use crate::client::connection::multiplexed::OnSilence;
-use crate::client::connection::timeout::Timeout;
+use crate::client::connection::timeout::{Timeout, node_timeout_ms};
 use crate::client::routing::attempts::{Attempt, Reasons, is_too_late, pause_after, reason_of, with_jitter};
 use crate::client::routing::peers::Retry;
 use crate::client::routing::retry::{CallKind, Cause, Outcome, Step, is_transient, next_step};

@@ -13,7 +13,7 @@ use crate::server::node::messages::session_events::SessionFrame;
 use crate::transport::{Charge, MemoryBudget};
 
 /// Replies up to this size are copied into one buffer. They are not charged to the memory budget while queued, since
-/// there are at most [`MAX_MULTIPLEXED_REQUESTS`](crate::protocol::MAX_MULTIPLEXED_REQUESTS) of them.
+/// the client's quota of requests bounds their number.
 pub(in crate::server::node) const MAX_COPIED_BYTES: usize = 4 << 10;
 
 /// The reply channel of one request. Dropping it without a reply tells the client that the node is stopping.

@@ -3,7 +3,8 @@
 //! of the request.
 //!
 //! Answers are sent as they become ready. Unread answers are queued here, and the node stops reading requests while the
-//! queue is too long.
+//! queue is too long. Unanswered requests never stop it: pings would wait behind them, and a request's timeout only begins
+//! once it is read. The client's quota bounds their number.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -105,7 +106,7 @@ impl<'a> MultiplexedServer<'a> {
         let mut is_finished = false;
         while !is_finished || self.open_requests > 0 || !self.writer.is_flushed() {
             let has_room = self.writer.queued_bytes() < MAX_QUEUED_BYTES;
-            let may_read = !is_finished && has_room && self.open_requests < MAX_MULTIPLEXED_REQUESTS;
+            let may_read = !is_finished && has_room;
             tokio::select! {
                 biased;
                 _ = self.outgoing.recv_many(&mut batch, MAX_OUTGOING_AT_ONCE), if has_room => {
@@ -118,7 +119,7 @@ impl<'a> MultiplexedServer<'a> {
                 frame = reader.next(), if may_read => match frame? {
                     Some((number, frame)) => {
                         self.receive(number, &frame)?;
-                        while self.open_requests < MAX_MULTIPLEXED_REQUESTS
+                        while self.events.len() < MAX_MULTIPLEXED_REQUESTS
                             && let Some((number, frame)) = reader.arrived()?
                         {
                             self.receive(number, &frame)?;

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use crate::client::connection::calls::{explained, node_timeout_ms};
+use crate::client::connection::calls::explained;
 use crate::client::connection::exchange::Exchange;
 use crate::client::connection::local::{LocalNode, SharedJson};
-use crate::client::connection::timeout::Timeout;
+use crate::client::connection::timeout::{Timeout, node_timeout_ms};
 use crate::client::routing::attempts::{Attempt, Reasons, is_too_late, pause_after, reason_of};
 use crate::client::routing::peers::PeerSelector;
 use crate::client::routing::retry::{CallKind, Cause, next_step};
