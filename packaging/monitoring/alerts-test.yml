@@ -113,6 +113,18 @@ tests:
           - exp_labels: { severity: warning, cluster: shop, instance: a }
             exp_annotations: { summary: "Cluster shop applies entries 95% of the time on a" }
 
+  - name: one cluster keeps refusing requests, and another had a burst
+    interval: 1m
+    input_series:
+      - { series: 'zraft_cluster_shed_requests_total{cluster="shop",instance="a"}', values: '0+120x10' }
+      - { series: 'zraft_cluster_shed_requests_total{cluster="kv",instance="a"}', values: '0x2 5000x8' }
+    alert_rule_test:
+      - alertname: ZraftOverloaded
+        eval_time: 9m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: shop, instance: a }
+            exp_annotations: { summary: "Cluster shop refuses 2 requests a second on a" }
+
   - name: a certificate near its end
     interval: 15s
     input_series:

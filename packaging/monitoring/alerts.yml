@@ -163,6 +163,14 @@ groups:
         annotations:
           summary: "Cluster {{ or $labels.exported_cluster $labels.cluster }} applies entries {{ $value | humanizePercentage }} of the time on {{ $labels.instance }}"
 
+      - alert: ZraftOverloaded
+        expr: rate(zraft_cluster_shed_requests_total[3m]) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Cluster {{ or $labels.exported_cluster $labels.cluster }} refuses {{ $value | humanize }} requests a second on {{ $labels.instance }}"
+
       - alert: ZraftCertificateExpires
         expr: zraft_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
         labels:
