@@ -18,8 +18,8 @@ pub(super) const MAX_WAITING: usize = 1 << 16;
 /// Maximum size of the writes that wait to be proposed, in bytes.
 const MAX_WAITING_BYTES: usize = 32 << 20;
 
-/// Origins that already wait leave one part in this many of each bound to the others, and admitted writes leave as much
-/// of the uncommitted log to exempt ones.
+/// One part in this many of each bound is reserved for origins that do not wait yet, and exempt writes may exceed it by as
+/// much. They also have such a part of the uncommitted log to themselves.
 const RESERVE_DIVISOR: usize = 8;
 
 /// Identifies who is waiting for a write.
@@ -113,7 +113,8 @@ struct Batch {
 impl Batch {
     /// A write of any size fits if it is the only one.
     fn has_room_for(&self, write: &NewWrite) -> bool {
-        let max_bytes = usable(self.max_uncommitted_bytes, write.origin.is_none());
+        let reserved_bytes = if write.origin.is_some() { self.max_uncommitted_bytes / RESERVE_DIVISOR } else { 0 };
+        let max_bytes = self.max_uncommitted_bytes - reserved_bytes;
         self.uncommitted_bytes == 0 || self.uncommitted_bytes + write.entry_bytes() <= max_bytes
     }
 }
@@ -131,10 +132,14 @@ impl Writes {
 
     /// Adds a write, unless too many are waiting.
     pub(super) fn add(&mut self, write: NewWrite) -> Result<(), RequestError> {
-        let may_use_reserve = write.origin.is_none_or(|origin| !self.queue.contains(origin));
+        let usable = |bound: usize| match write.origin {
+            None => bound + bound / RESERVE_DIVISOR,
+            Some(origin) if self.queue.contains(origin) => bound - bound / RESERVE_DIVISOR,
+            Some(_) => bound,
+        };
         let bytes = self.waiting_bytes + write.entry_bytes();
         let count = self.waiting() + self.proposed.len() + 1;
-        if bytes > usable(MAX_WAITING_BYTES, may_use_reserve) || count > usable(MAX_WAITING, may_use_reserve) {
+        if bytes > usable(MAX_WAITING_BYTES) || count > usable(MAX_WAITING) {
             return Err(RequestError::Overloaded);
         }
 
@@ -213,8 +218,7 @@ impl Writes {
             && batch.has_room_for(&next.write)
         {
             if has_gone(next.write.waiter) || self.would_be_late(origin, next, now_ms) {
-                // Its origin keeps the turn, or a long backlog would cost it every one.
-                let dropped = self.queue.pop(0).expect("it was just seen");
+                let dropped = self.queue.discard().expect("it was just seen");
                 self.refuse(dropped.write, RequestError::Overloaded, settled);
             } else {
                 let admitted = self.queue.pop(self.window.cost_ns(origin)).expect("it was just seen");
@@ -251,10 +255,14 @@ impl Writes {
         assert!(replaced.is_none(), "a position in the log has one write");
     }
 
-    /// Refuses the matching writes that wait for admission.
+    /// Refuses the matching writes that are not in the log.
     pub(super) fn shed(&mut self, is_useless: impl Fn(&NewWrite) -> bool, settled: &mut Vec<SettledWrite>) {
         for queued in self.queue.extract(|queued| is_useless(&queued.write)) {
             self.refuse(queued.write, RequestError::Overloaded, settled);
+        }
+        // These have waited for a transfer, and must not overtake those of their sessions above.
+        for write in self.new.extract_if(.., |write| is_useless(write)).collect::<Vec<_>>() {
+            self.refuse(write, RequestError::Overloaded, settled);
         }
     }
 
@@ -309,12 +317,8 @@ impl Writes {
         settled.extend(skipped.into_values().map(unknown));
     }
 
-    /// Answers the new and the proposed writes whose deadline has passed.
+    /// Answers the proposed writes whose deadline has passed.
     pub(super) fn expire(&mut self, monotonic_ms: u64, settled: &mut Vec<SettledWrite>) {
-        for write in self.new.extract_if(.., |write| write.deadline_ms <= monotonic_ms) {
-            self.waiting_bytes -= write.entry_bytes();
-            settled.push(SettledWrite::failed(write.waiter, RequestError::Overloaded));
-        }
         for (_, waiting) in self.proposed.extract_if(.., |_, waiting| waiting.deadline_ms <= monotonic_ms) {
             settled.push(SettledWrite::failed(waiting.waiter, RequestError::Unknown));
         }
@@ -325,8 +329,4 @@ impl NewWrite {
     fn entry_bytes(&self) -> usize {
         Entry::OVERHEAD_BYTES + self.data.len()
     }
-}
-
-fn usable(bound: usize, may_use_reserve: bool) -> usize {
-    if may_use_reserve { bound } else { bound - bound / RESERVE_DIVISOR }
 }

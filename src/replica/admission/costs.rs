@@ -15,6 +15,8 @@ const MAX_COST_NS: u64 = 1_000_000_000;
 const EXPENSIVE_NS: u64 = 1_000_000;
 /// Maximum number of origins with an estimate of their own. At the limit, all are learned again.
 const MAX_EXPENSIVE_ORIGINS: usize = 1_024;
+/// They are also forgotten after this many batches without any of them, since their connections might have closed.
+const MAX_CHEAP_BATCHES: u32 = 10_000;
 
 /// A batch that takes this long, or was expected to, corrects the estimates fully. A shorter one has less weight, since
 /// its thread might only have been preempted.
@@ -30,11 +32,13 @@ pub(super) struct Costs {
     shared_ns: u64,
     /// Of an entry that needed no admission, such as one that runs timers or a migration.
     exempt_ns: u64,
+    /// The batches since the last one with an expensive origin.
+    cheap_batches: u32,
 }
 
 impl Default for Costs {
     fn default() -> Self {
-        Self { expensive: BTreeMap::new(), shared_ns: MIN_COST_NS, exempt_ns: MIN_COST_NS }
+        Self { expensive: BTreeMap::new(), shared_ns: MIN_COST_NS, exempt_ns: MIN_COST_NS, cheap_batches: 0 }
     }
 }
 
@@ -68,18 +72,20 @@ impl Costs {
         if origins.clone().any(|origin| !self.expensive.contains_key(&origin)) {
             self.shared_ns = corrected(self.shared_ns);
         }
-        if self.expensive.is_empty() && self.shared_ns < EXPENSIVE_NS {
+        if self.are_all_cheap() && self.shared_ns < EXPENSIVE_NS {
             return;
         }
 
+        self.cheap_batches += 1;
         for origin in origins.collect::<BTreeSet<_>>() {
             let cost_ns = corrected(self.expensive.remove(&origin).unwrap_or(former_shared_ns));
             if cost_ns >= EXPENSIVE_NS {
                 self.expensive.insert(origin, cost_ns);
+                self.cheap_batches = 0;
             }
         }
-        if self.expensive.len() > MAX_EXPENSIVE_ORIGINS {
-            self.expensive.clear();
+        if self.expensive.len() > MAX_EXPENSIVE_ORIGINS || self.cheap_batches > MAX_CHEAP_BATCHES {
+            *self = Self { shared_ns: self.shared_ns, ..Self::default() };
         }
     }
 }

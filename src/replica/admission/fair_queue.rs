@@ -2,11 +2,17 @@
 //!
 //! This is self-clocked fair queueing on two levels. Turns go by cost, so a client with cheap requests gets many turns
 //! for each of a client with expensive ones.
+//!
+//! An origin whose items are dropped keeps its turn for its retry. Otherwise it would never be served while a round takes
+//! longer than one of its attempts.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 
 use twox_hash::XxHash3_64;
+
+/// Maximum number of turns that are kept for members that have left. At the limit, all are forgotten.
+const MAX_KEPT_TURNS: usize = 1_024;
 
 /// Where a request comes from. Requests of one origin keep their order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -74,6 +80,15 @@ impl<T> FairQueue<T> {
 
     /// Removes that item. Its origin's next turn comes after the others were served for `cost`.
     pub(crate) fn pop(&mut self, cost: u64) -> Option<T> {
+        self.remove_first(Some(cost))
+    }
+
+    /// Removes that item without serving it.
+    pub(crate) fn discard(&mut self) -> Option<T> {
+        self.remove_first(None)
+    }
+
+    fn remove_first(&mut self, cost: Option<u64>) -> Option<T> {
         let connections = self.identities.first_mut()?;
         let items = connections.first_mut().expect("no identity is empty");
         let item = items.pop_front().expect("no connection is empty");
@@ -107,7 +122,9 @@ impl<T> FairQueue<T> {
 struct Turns<M> {
     members: BTreeMap<u64, M>,
     order: BinaryHeap<Reverse<Turn>>,
-    /// The virtual time: the finish of the last turn.
+    /// The finish of each member that has left without being served.
+    kept: BTreeMap<u64, u64>,
+    /// The virtual time: the latest finish of a served turn.
     now: u64,
     last_number: u64,
 }
@@ -123,21 +140,22 @@ struct Turn {
 
 impl<M> Default for Turns<M> {
     fn default() -> Self {
-        Self { members: BTreeMap::new(), order: BinaryHeap::new(), now: 0, last_number: 0 }
+        Self { members: BTreeMap::new(), order: BinaryHeap::new(), kept: BTreeMap::new(), now: 0, last_number: 0 }
     }
 }
 
 impl<M: Default> Turns<M> {
     fn join(&mut self, member: u64, cost: u64) -> &mut M {
         if !self.members.contains_key(&member) {
-            self.schedule(member, cost);
+            let finish = self.kept.remove(&member).unwrap_or(self.now + cost);
+            self.schedule(member, finish);
         }
         self.members.entry(member).or_default()
     }
 
-    fn schedule(&mut self, member: u64, cost: u64) {
+    fn schedule(&mut self, member: u64, finish: u64) {
         self.last_number += 1;
-        self.order.push(Reverse(Turn { finish: self.now + cost, number: self.last_number, member }));
+        self.order.push(Reverse(Turn { finish, number: self.last_number, member }));
     }
 
     fn first(&self) -> Option<u64> {
@@ -148,19 +166,42 @@ impl<M: Default> Turns<M> {
         self.members.get_mut(&self.first()?)
     }
 
-    fn end_turn(&mut self, cost: u64, has_more: bool) {
+    /// `cost` is `None` if the first member was not served.
+    fn end_turn(&mut self, cost: Option<u64>, has_more: bool) {
+        if cost.is_none() && has_more {
+            return;
+        }
         let Reverse(turn) = self.order.pop().expect("a member has the turn");
-        self.now = turn.finish;
-        if has_more {
-            self.schedule(turn.member, cost);
-        } else {
+        if !has_more {
             self.members.remove(&turn.member);
+        }
+        let Some(cost) = cost else { return self.keep(&turn) };
+
+        self.now = self.now.max(turn.finish);
+        if has_more {
+            self.schedule(turn.member, self.now + cost);
         }
     }
 
     fn retain(&mut self, mut stays: impl FnMut(&mut M) -> bool) {
         self.members.retain(|_, member| stays(member));
-        self.order.retain(|Reverse(turn)| self.members.contains_key(&turn.member));
+        if self.members.len() == self.order.len() {
+            return;
+        }
+        for Reverse(turn) in std::mem::take(&mut self.order) {
+            if self.members.contains_key(&turn.member) {
+                self.order.push(Reverse(turn));
+            } else {
+                self.keep(&turn);
+            }
+        }
+    }
+
+    fn keep(&mut self, turn: &Turn) {
+        if self.kept.len() == MAX_KEPT_TURNS {
+            self.kept.clear();
+        }
+        self.kept.insert(turn.member, turn.finish);
     }
 }
 
@@ -196,7 +237,20 @@ mod tests {
     }
 
     #[test]
-    fn an_origin_whose_items_are_extracted_loses_its_turn() {
+    fn an_origin_that_was_not_served_keeps_its_turn_for_one_retry() {
+        for client in ["one", "other"] {
+            let mut queue = queue(&[("one", "abc"), (client, "x")]);
+            assert_eq!([queue.pop(1), queue.discard()], [Some('a'), Some('x')]);
+            let origin = Origin::new(Some(client), 1);
+            queue.push(origin, 1, 'x');
+            assert_eq!(queue.extract(|item| *item == 'x'), ['x']);
+            "xy".chars().for_each(|item| queue.push(origin, 1, item));
+            assert_eq!(served(queue), "xbyc");
+        }
+    }
+
+    #[test]
+    fn items_are_extracted_from_any_place() {
         let mut queue = queue(&[("one", "ae"), ("one", "bic"), ("other", "o")]);
         assert_eq!(queue.extract(|item| "aeio".contains(*item)).len(), 4);
         assert!(!queue.contains(Origin::new(Some("one"), 0)) && queue.contains(Origin::new(Some("one"), 1)));

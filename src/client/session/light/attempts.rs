@@ -178,8 +178,9 @@ impl<'a> Attempts<'a> {
             if is_overloaded {
                 let pause = with_jitter(pause_after(overloads, retry_pause, retry_pause.saturating_mul(MAX_BACKOFF)));
                 overloads += 1;
-                // With less time than this attempt has waited, the next one would only add to the load.
-                let is_late = Instant::now() + pause + attempt.began.elapsed() >= deadline;
+                // With less time than it has just waited, a write would only add to the load. A query can try another peer.
+                let needed = if self.kind == CallKind::Query { Duration::ZERO } else { attempt.began.elapsed() };
+                let is_late = Instant::now() + pause + needed >= deadline;
                 self.check_retry(is_late).map_err(|error| self.unless_in_doubt(error))?;
                 sleep(pause).await;
             } else if retry == Retry::Later {
