@@ -93,8 +93,9 @@ impl Raft {
     pub(super) fn appoint_successor(&mut self) {
         let leader = self.role.expect_leader();
         let voters = self.log.configuration().voters.keys();
-        let progress = voters.filter_map(|voter| leader.progress.get(voter).map(|progress| (progress.matched, *voter)));
-        if let Some((_, successor)) = progress.max() {
+        let progress = voters
+            .filter_map(|voter| leader.progress.get(voter).map(|progress| (progress.matched, progress.health, *voter)));
+        if let Some((.., successor)) = progress.max() {
             self.send(successor, Message::TimeoutNow);
         }
     }

@@ -62,6 +62,11 @@ pub struct Report {
 }
 
 impl Report {
+    /// Makes a healthy follower count as degraded.
+    pub fn degrade(&mut self) {
+        self.mark = self.applied.take().or(self.mark);
+    }
+
     /// The follower's health.
     #[must_use]
     pub fn health(&self) -> Health {

@@ -31,6 +31,11 @@ impl Replica {
         self.update_health();
     }
 
+    /// Reports that the node is stopping. It hands over its leaders itself, and must not get them back.
+    pub fn node_stops(&mut self) {
+        self.health.is_stopping = true;
+    }
+
     /// Reports the condition of the node's disks.
     pub fn set_disk_troubles(&mut self, disks: DiskTroubles) {
         if std::mem::replace(&mut self.health.disks, disks) != disks {
@@ -50,8 +55,12 @@ impl Replica {
             Some(Impairment::Checkpoint(DiskTrouble::Full))
         } else if state == Some(DiskTrouble::Hung) && self.snapshots.holds_entries() {
             Some(Impairment::Checkpoint(DiskTrouble::Hung))
+        } else if log.is_some() || state.is_some() {
+            log.map(Impairment::LogDisk).or(state.map(Impairment::StateDisk))
+        } else if self.health.is_stopping && !self.raft.is_leader() {
+            Some(Impairment::Stopping)
         } else {
-            log.map(Impairment::LogDisk).or(state.map(Impairment::StateDisk)).or_else(|| self.lag())
+            self.is_behind().then_some(Impairment::Behind)
         }
     }
 
@@ -117,8 +126,8 @@ impl Replica {
         }
         let Some(successor) = successor else { return };
 
+        let is_due = has_waited || self.health() == Health::Blocked || self.is_behind();
         // If the machine has crashed on an entry, the verdict comes first. The next leader's would crash on it too.
-        let is_due = has_waited || impairment.is_some_and(Impairment::is_urgent);
         if is_due && self.apply_control.has_no_failed_entry() {
             tracing::info!(me = %self.raft.id(), to = %successor, ?impairment, "handing over to a healthier peer");
             self.raft.transfer(successor).expect("this peer leads, the successor votes, and no transfer runs");
@@ -126,9 +135,14 @@ impl Replica {
     }
 
     fn better_voter(&self, impairment: Impairment) -> Option<Incarnation> {
-        let least = if impairment.health() == Health::Blocked { Health::Degraded } else { Health::Healthy };
-        // A follower that is as far behind as its leader cannot know it.
-        let least_applied = if impairment == Impairment::Behind { self.applied.next() } else { Index::ZERO };
+        let (least, least_applied) = match impairment {
+            _ if impairment.health() == Health::Blocked => (Health::Degraded, Index::ZERO),
+            // A follower that is as far behind as its leader cannot know it.
+            Impairment::Behind => (Health::Healthy, self.applied.next()),
+            // Among peers with equally bad disks, one that is ahead is better off.
+            _ if self.is_behind() => (Health::Degraded, self.applied.next()),
+            _ => (Health::Healthy, Index::ZERO),
+        };
 
         let machines = self.reported_machines()?.iter();
         let able =
@@ -136,9 +150,8 @@ impl Replica {
         able.max_by_key(|(_, machine)| (machine.health, machine.applied)).map(|(id, _)| *id)
     }
 
-    fn lag(&self) -> Option<Impairment> {
-        let is_behind = self.health.lag.standing() != Standing::Current && self.missing_entries().is_some();
-        is_behind.then_some(Impairment::Behind)
+    fn is_behind(&self) -> bool {
+        self.health.lag.standing() != Standing::Current && self.missing_entries().is_some()
     }
 
     fn missing_entries(&self) -> Option<u64> {
@@ -148,7 +161,7 @@ impl Replica {
     /// The last entry that another replica is known to have applied.
     fn applied_elsewhere(&self) -> Option<Index> {
         if self.raft.is_leader() {
-            return self.reported_machines()?.values().map(|machine| machine.applied).max();
+            return self.reported_machines()?.values().map(|machine| machine.applied.min(self.raft.commit())).max();
         }
         let (_, directive) = self.apply_control.directive?;
         // Without a leader, the rest of the log will not arrive.

@@ -37,24 +37,22 @@ pub enum Impairment {
     StateDisk(DiskTrouble),
     /// Its machine lacks entries that other replicas have applied, since its start or for seconds.
     Behind,
+    /// It follows, and its node is stopping.
+    Stopping,
 }
 
 impl Impairment {
     pub(super) fn health(self) -> Health {
         match self {
             Self::Starting | Self::Checkpoint(_) | Self::LogDisk(DiskTrouble::Hung) => Health::Blocked,
-            Self::LogDisk(_) | Self::StateDisk(_) | Self::Behind => Health::Degraded,
+            Self::LogDisk(_) | Self::StateDisk(_) | Self::Behind | Self::Stopping => Health::Degraded,
         }
-    }
-
-    /// Whether a leader hands over at once. Otherwise it first gives the others time to notice the same trouble.
-    pub(super) fn is_urgent(self) -> bool {
-        self.health() == Health::Blocked || self == Self::Behind
     }
 }
 
 pub(in crate::replica) struct HealthState {
     pub(super) is_starting: bool,
+    pub(super) is_stopping: bool,
     pub(super) disks: DiskTroubles,
     pub(super) lag: Lag,
     pub(super) handover: Handover,
@@ -64,6 +62,7 @@ impl HealthState {
     pub(in crate::replica) fn new(election_ticks: u32) -> Self {
         Self {
             is_starting: false,
+            is_stopping: false,
             disks: DiskTroubles::default(),
             lag: Lag::new(election_ticks),
             handover: Handover::new(election_ticks),

@@ -97,6 +97,18 @@ fn a_replaying_peer_campaigns_late_and_then_hands_over_to_one_that_is_ahead() {
     peer.replicate();
     assert_eq!(peer.transfers(1, [(Degraded, 3), (Healthy, 0)]), []);
     assert_eq!(peer.transfers(1, [(Healthy, 3), (Healthy, 0)]), [TWO]);
+
+    peer.replica.set_disk_troubles(SLOW_LOG);
+    assert_eq!(peer.transfers(1, [(Healthy, 0), (Degraded, 3)]), [THREE]);
+}
+
+#[test]
+fn a_stopping_node_is_not_handed_its_clusters_again() {
+    let mut peer = Harness::settled_leader();
+    peer.replica.node_stops();
+    assert_eq!(peer.replica.health(), Healthy, "the node decides when its leaders hand over");
+    peer.receive(TWO, peer.term() + 1, Message::Heartbeat { commit: Index(1), round: 1 });
+    assert_eq!(peer.replica.health(), Degraded);
 }
 
 #[test]

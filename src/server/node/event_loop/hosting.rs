@@ -128,6 +128,7 @@ impl EventLoop {
         let fleet = self.parts.coordinator.fleet.as_ref();
         let restrictions = Restrictions {
             is_disk_full: self.full_disks.contains(&self.parts.node),
+            is_disk_hung: self.hung_disk().is_some(),
             is_drained: fleet.is_some_and(|fleet| fleet.own_state() != NodeState::Active),
         };
         let name_use = |name: &str| match self.by_name.get(name) {

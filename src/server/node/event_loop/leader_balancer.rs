@@ -1,6 +1,6 @@
 //! Counts this node's leaders for its fleet, and carries out the transfers that `state::leader_balancer` chooses.
 
-use crate::raft::Health;
+use crate::raft::{FollowerState, Health};
 use crate::replica::DiskTroubles;
 use crate::server::node::event_loop::state::EventLoop;
 use crate::server::node::event_loop::state::leader_balancer::{Handover, Leadership, NodeLoad};
@@ -66,8 +66,15 @@ impl EventLoop {
         let leader = &self.peers[&handover.leader];
         let raft = leader.replica.raft();
         let is_busy = !raft.configuration().is_settled() || leader.membership_change.is_coordinated();
-        !is_busy
-            && raft.transferring_to().is_none()
-            && leader.replica.may_hand_over_to(handover.successor, Health::Healthy)
+        let successor = handover.successor;
+        if is_busy || raft.transferring_to().is_some() || !leader.replica.may_hand_over_to(successor, Health::Healthy) {
+            return false;
+        }
+
+        // A peer that has just begun to receive a snapshot or to run a migration does not count as behind yet.
+        let upgrade = raft.upgrades().last().map(|(index, _)| *index);
+        let has_upgraded = leader.replica.machine_of(successor).map(|machine| machine.applied) >= upgrade;
+        has_upgraded
+            && raft.status().followers.iter().any(|it| it.id == successor && it.state == FollowerState::Replicate)
     }
 }

@@ -105,6 +105,9 @@ impl EventLoop {
         let Some(WaitingTransfer { to, mut postponed, deadline_ms, reply }) = peer.leader_transfer.take() else {
             return;
         };
+        if reply.is_closed() {
+            return;
+        }
         if let Some(successor) = postponed {
             // Only an active follower reports its health.
             peer.replica.wake();

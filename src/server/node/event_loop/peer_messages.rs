@@ -1,6 +1,7 @@
 //! Delivers messages from other nodes' peers to local replicas, after checking that the sender is authorized.
 
 use crate::raft::Envelope;
+use crate::replica::Piggyback;
 use crate::server::node::event_loop::state::EventLoop;
 use crate::server::node::messages::wire::PeerFrame;
 use crate::server::node::peer::HostedPeer;
@@ -18,7 +19,14 @@ impl EventLoop {
     }
 
     /// Passes a message to its replica, or refuses it.
-    pub(super) fn deliver_message(&mut self, from: &NodeAddr, frame: PeerFrame) {
+    pub(super) fn deliver_message(&mut self, from: &NodeAddr, mut frame: PeerFrame) {
+        // Peers before version 0.4.0 do not count a full disk against their health.
+        if frame.is_disk_full
+            && let Some(Piggyback::Report(report)) = &mut frame.message.piggyback
+        {
+            report.degrade();
+        }
+
         let now = self.now_of(frame.message.envelope.to);
         let sender = frame.message.envelope.from;
         match self.receiver_of(from, frame.cluster, &frame.message.envelope) {

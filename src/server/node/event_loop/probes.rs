@@ -55,7 +55,9 @@ impl EventLoop {
         match outage.or_else(|| peer.lag(self.parts.snapshot_transfers.received_by(incarnation))) {
             Some(reason) => PeerCondition::Unavailable(reason),
             None => {
-                let blockage = peer.write_blockage(&self.full_disks).or_else(|| self.hung_disk());
+                // A stale peer sends its readers to the leader, so its node still serves.
+                let lag = || Some(format!("its peer here has fallen {} entries behind", peer.replica.stale_by()?));
+                let blockage = peer.write_blockage(&self.full_disks).or_else(|| self.hung_disk()).or_else(lag);
                 blockage.map_or(PeerCondition::Ready, PeerCondition::ReadOnly)
             }
         }

@@ -16,6 +16,7 @@ impl EventLoop {
         tracing::info!(node = %self.parts.node,
             "the node is stopping: it transfers leadership and answers open requests");
         self.shutdown = Some(Shutdown::new(self.now().monotonic_ms));
+        self.peers.values_mut().for_each(|peer| peer.replica.node_stops());
         self.flush_archives();
         false
     }

@@ -67,7 +67,7 @@ impl HostedPeer {
             return Some(format!("its peer here is receiving a snapshot ({percent}%)"));
         }
         if self.has_caught_up {
-            return self.replica.stale_by().map(|entries| format!("its peer here has fallen {entries} entries behind"));
+            return None;
         }
         let state = if self.votes() { "is catching up with the leader" } else { "is joining, and does not vote yet" };
         Some(format!("its peer here {state}"))

@@ -29,21 +29,27 @@ const GOOD_INTERVALS: u32 = 4;
 /// It hangs once a probe is unanswered for this many intervals. They are counted, since the process might have been paused.
 const HUNG_INTERVALS: u32 = 8;
 
-/// What the event loop shares with the watcher.
+/// What the node shares with the watcher.
 #[derive(Clone)]
 pub(in crate::server::node) struct DiskWatch {
     log_dir: PathBuf,
     snapshot_dir: PathBuf,
     has_written: Arc<AtomicBool>,
+    hangs: Arc<AtomicBool>,
 }
 
 impl DiskWatch {
     pub(in crate::server::node) fn new(log_dir: PathBuf, snapshot_dir: PathBuf) -> Self {
-        Self { log_dir, snapshot_dir, has_written: Arc::default() }
+        Self { log_dir, snapshot_dir, has_written: Arc::default(), hangs: Arc::default() }
     }
 
     pub(in crate::server::node) fn note_log_write(&self) {
         self.has_written.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether either disk does not answer.
+    pub(in crate::server::node) fn hangs(&self) -> bool {
+        self.hangs.load(Ordering::Relaxed)
     }
 
     /// Starts the threads. The future notifies the event loop of each change, and the threads end with it.
@@ -56,6 +62,7 @@ impl DiskWatch {
                 tokio::time::sleep(INTERVAL).await;
                 let is_in_use = self.has_written.swap(false, Ordering::Relaxed);
                 let troubles = DiskTroubles { log: log.poll(is_in_use), state: state.poll(is_in_use) };
+                self.hangs.store([troubles.log, troubles.state].contains(&Some(DiskTrouble::Hung)), Ordering::Relaxed);
                 if troubles != reported && events.send(Event::DiskLatency(troubles)).await.is_err() {
                     return;
                 }

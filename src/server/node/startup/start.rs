@@ -96,8 +96,11 @@ pub(in crate::server::node) async fn run(
     let (archiving, fleet) = (Arc::clone(&parts.archiving), parts.coordinator.fleet.clone());
     let polling = fleet.clone().map(Fleet::run);
     let saving_fleet = fleet.clone().map(|fleet| hints::save(hint_file.of_fleet(), fleet));
+    let disk_watch = parts.disk_watch.clone();
     let set_room = move |bytes| {
         archiving.set_disk_room(bytes);
+        // Clients of all versions place no peer on a node without room.
+        let bytes = if disk_watch.hangs() { 0 } else { bytes };
         fleet.iter().for_each(|fleet| fleet.set_facts(|facts| facts.room_bytes = bytes));
     };
     let watching_disk = disk_space::watch(parts.store.clone(), min_free_bytes, set_room, events.clone());

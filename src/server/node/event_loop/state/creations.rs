@@ -43,6 +43,7 @@ struct Discard {
 #[derive(Clone, Copy, Default)]
 pub(in crate::server::node) struct Restrictions {
     pub(in crate::server::node) is_disk_full: bool,
+    pub(in crate::server::node) is_disk_hung: bool,
     pub(in crate::server::node) is_drained: bool,
 }
 
@@ -187,6 +188,8 @@ impl Creations {
     fn refusal(&self, restrictions: Restrictions) -> Option<String> {
         if restrictions.is_disk_full {
             Some("the disk of the node is full: make room there".to_owned())
+        } else if restrictions.is_disk_hung {
+            Some(format!("a disk of the node does not answer: `zraft status {}` names it", self.node))
         } else if restrictions.is_drained {
             Some(format!("the node is drained: choose another, or run `zraft drain {} --cancel`", self.node))
         } else if self.reservations.is_full() {
@@ -308,8 +311,10 @@ mod tests {
             let spec = ClusterSpec { peers, ..spec(1, &[]) };
             creations.reserve(spec, 0, restrictions, |_| NameUse::default()).err().map(|all| all[0].reason.clone())
         };
-        assert!(reserve(0, Restrictions { is_disk_full: true, is_drained: true }).unwrap().contains("disk"));
-        assert!(reserve(0, Restrictions { is_disk_full: false, is_drained: true }).unwrap().contains("drained"));
+        let drained = Restrictions { is_drained: true, ..Restrictions::default() };
+        assert!(reserve(0, Restrictions { is_disk_hung: true, ..drained }).unwrap().contains("does not answer"));
+        assert!(reserve(0, Restrictions { is_disk_full: true, ..drained }).unwrap().contains("disk"));
+        assert!(reserve(0, drained).unwrap().contains("drained"));
         assert!((0..1_000).find_map(|number| reserve(number, Restrictions::default())).unwrap().contains("too many"));
     }
 }

@@ -26,7 +26,7 @@ pub(in crate::server::node) enum PeerCondition {
     BeingCreated,
     /// It cannot even serve reads, for this reason.
     Unavailable(String),
-    /// It or its cluster cannot store writes, for this reason.
+    /// It or its cluster cannot apply new writes, for this reason.
     ReadOnly(String),
     Ready,
 }
