@@ -169,12 +169,12 @@ pub(in crate::client) struct SessionStream {
 }
 
 /// Shortens the timeout of a request that has waited here, so that the node does not run it after its caller has given up.
-fn with_time_left(mut request: Request, left: Duration) -> Request {
+fn with_time_left(mut request: Request, left_ms: u64) -> Request {
     if let Request::Write { timeout_ms, .. }
     | Request::WriteOnce { timeout_ms, .. }
     | Request::Query { timeout_ms, .. } = &mut request
     {
-        *timeout_ms = node_timeout_ms(left).min(*timeout_ms);
+        *timeout_ms = left_ms.min(*timeout_ms);
     }
     request
 }
@@ -228,7 +228,8 @@ impl MultiplexedStream {
         // Boxed because few requests wait here, and the others' futures stay small.
         let permit = Box::pin(self.shared.permit_within(timeout)).await.ok_or(ReplyError::Timeout)?;
         let sent_at = Instant::now();
-        let request = with_time_left(request.clone(), timeout.total.saturating_sub(sent_at - asked_at));
+        let waited_ms = u64::try_from((sent_at - asked_at).as_millis()).unwrap_or(u64::MAX);
+        let request = with_time_left(request.clone(), node_timeout_ms(timeout.total).saturating_sub(waited_ms));
         self.ask_with(permit, &request, Asking { asked_at, sent_at, timeout, on_silence })
     }
 
