@@ -307,10 +307,11 @@ impl Sim {
             }
             (ClientRequest::Read { operation, .. }, error) => {
                 operation.into_iter().for_each(|read| self.history.nothing(read));
-                let is_refused = error == RequestError::Quarantined;
+                let is_refused = matches!(error, RequestError::Quarantined | RequestError::NotLeader { .. });
                 assert!(is_late || is_refused, "a read was given up before its deadline");
                 self.count(match error {
                     RequestError::Quarantined => "read: refused in quarantine",
+                    RequestError::NotLeader { .. } => "read: redirected by a stale peer",
                     RequestError::NoLeader => "read: no leader",
                     RequestError::Overloaded => "read: overloaded",
                     error => panic!("a read failed with '{error}'"),

@@ -1,6 +1,7 @@
 //! Injects random faults and heals them.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use rand::Rng;
 use rand::seq::IteratorRandom;
@@ -72,6 +73,7 @@ impl Sim {
         if self.rng.random_bool(0.002) {
             self.interrupt_archive();
         }
+        self.inject_slowness();
         self.run_administrator();
         self.roll_back_files();
     }
@@ -151,6 +153,8 @@ impl Sim {
     pub(super) fn heal(&mut self) {
         self.blocked.clear();
         self.stalled_disks.clear();
+        self.bad_disks.clear();
+        self.set_entry_cost(Duration::ZERO);
         self.slow_machines.clear();
         self.full_disks.clear();
         self.paused.clear();

@@ -7,8 +7,8 @@ use super::{HEALED_STEPS, SETTLED_STEPS, Sim};
 
 /// The number of answered requests outside sessions.
 #[derive(Debug, PartialEq, Eq)]
-struct Answered {
-    writes: u64,
+pub struct Answered {
+    pub writes: u64,
     reads: u64,
 }
 
@@ -52,7 +52,9 @@ impl Sim {
         }
         (0..50).for_each(|_| self.step(false));
         // A restarted replica might have many entries to reapply.
-        self.step_until(SETTLED_STEPS, |sim| members.iter().all(|node| sim.nodes[node].applied() == sim.oracle.last()));
+        let is_current =
+            |sim: &Self, node: &Node| node.applied() == sim.oracle.last() && node.replica.stale_by().is_none();
+        self.step_until(SETTLED_STEPS, |sim| members.iter().all(|node| is_current(sim, &sim.nodes[node])));
         members.iter().for_each(|node| self.ask_read(0, *node));
         let expected = Answered { writes: before.writes + writes, reads: before.reads + members.len() as u64 };
         (0..100).for_each(|_| self.step(false));
@@ -69,7 +71,7 @@ impl Sim {
 
     /// Writes at the leader, and returns the leader after that. A write is repeated for only two reasons: the clients with
     /// sessions have filled the log, or an entry that crashes only some machines has made the leader hand over.
-    fn write_patiently(&mut self, mut leader: Incarnation) -> Incarnation {
+    pub(super) fn write_patiently(&mut self, mut leader: Incarnation) -> Incarnation {
         let overloads = |sim: &Self| sim.counts.get("write: overloaded").copied();
         let answered = self.answered().writes;
         for _ in 0..HEALED_STEPS {
@@ -104,7 +106,7 @@ impl Sim {
         }
     }
 
-    fn answered(&self) -> Answered {
+    pub(super) fn answered(&self) -> Answered {
         let count = |what| self.counts.get(what).copied().unwrap_or_default();
         let writes = ["write: answered", "write: refused", "write: skipped by a verdict", "write: denied"].map(count);
         Answered { writes: writes.iter().sum(), reads: count("read: answered") }

@@ -18,6 +18,7 @@
 //! | imports, IDs, timer changes and named migrations | The state equals a model after every entry. |
 //! | streams and pushes | Each page has exactly the events between its cursors, a cursor expires only for a reason, and a push leaves no gap. |
 //! | requests and webhooks | Only committed calls send, each request has one key, and each handler commits once. |
+//! | health | A leader whose disk is slow or hangs hands over, and its successor serves meanwhile. |
 //! | the archive | No replica discards an entry that the archive needs, followers release the others, and uploads match the history. |
 //!
 //! The simulation stands in for the node's archiver and its target, and its logs stay below the size at which a replica
@@ -31,6 +32,7 @@ mod backend;
 mod clients;
 mod divergence;
 mod faults;
+mod health;
 mod history;
 mod idle;
 mod liveness;
@@ -68,6 +70,7 @@ use crate::sample::{Seeds, number};
 use administration::Administrator;
 use archive::Archive;
 use clients::{ClientRequest, PendingRequest};
+use health::BadDisk;
 use history::{History, OperationId};
 use network::InFlight;
 use node::{File, Node, Plan};
@@ -110,6 +113,7 @@ struct Sim {
     nodes: BTreeMap<Incarnation, Node>,
     down: BTreeSet<Incarnation>,
     stalled_disks: BTreeMap<Incarnation, u64>,
+    bad_disks: BTreeMap<Incarnation, BadDisk>,
     slow_machines: BTreeMap<Incarnation, u64>,
     /// Whether an entry has changed so many keys that replicas might forget which keys earlier entries changed.
     has_mass_change: bool,
@@ -183,6 +187,7 @@ impl Sim {
             nodes: BTreeMap::new(),
             down: BTreeSet::new(),
             stalled_disks: BTreeMap::new(),
+            bad_disks: BTreeMap::new(),
             slow_machines: BTreeMap::new(),
             has_mass_change: false,
             full_disks: BTreeMap::new(),
@@ -348,6 +353,7 @@ fn run(seed: u64, steps: u64) -> Sim {
     }
     (0..steps).for_each(|_| sim.step(true));
     sim.check_liveness();
+    sim.check_majority_serves();
     sim.counts.extend(&sim.oracle.streams.counts);
     if let Some(seats) = &sim.oracle.seats {
         sim.counts.extend(&seats.counts);

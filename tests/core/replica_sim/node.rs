@@ -209,6 +209,10 @@ impl Node {
         // Only the first processes of a cluster have stored no vote.
         if disk.state().hard_state.term <= Term(1) {
             replica.wait_for_seed(SEED_WAIT_TICKS);
+        } else {
+            // The machine has yet to replay the log.
+            replica.machine_starts();
+            replica.machine_started();
         }
         Self {
             id,
