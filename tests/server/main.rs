@@ -53,6 +53,7 @@ mod object_store;
 #[cfg(target_os = "linux")]
 mod other_systems;
 mod outside;
+mod overload;
 mod poison;
 mod probes;
 mod quiescence;
@@ -65,6 +66,8 @@ mod service_data;
 mod service_state;
 mod services;
 mod settings;
+#[cfg(target_os = "linux")]
+mod slow_disks;
 mod sockets;
 mod stalled_stderr;
 mod status;

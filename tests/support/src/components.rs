@@ -18,6 +18,13 @@ pub fn bulky(megabytes: usize, chunk_bytes: u32) -> Vec<u8> {
     wat::parse_str(include_str!("../../components/bulky.wat").replace("CHUNKS)", &format!("{chunks})"))).unwrap()
 }
 
+/// Writes a backend whose calls take time into `dir`, and returns its path. A call is a `u32` of rounds, in little endian.
+pub fn write_spin(dir: &Path) -> String {
+    let path = dir.join("spin.wasm");
+    fs::write(&path, wat::parse_str(include_str!("../../components/spin.wat")).unwrap()).unwrap();
+    path.display().to_string()
+}
+
 /// What determines the compiled code of a component, relative to the repository.
 const COMPILER_SOURCES: [&str; 4] = ["Cargo.lock", "Cargo.toml", "src/wasm", "wit"];
 
