@@ -7,6 +7,7 @@
 //! cargo bench --bench nodes -- transfer 100  # of 100 MB
 //! cargo bench --bench nodes -- neighbours    # writes beside clusters with hostile components; three minutes
 //! cargo bench --bench nodes -- queries       # requests beside long queries of the same cluster; two minutes
+//! cargo bench --bench nodes -- overload      # writes at 2, 5 and 10 times the capacity; two minutes
 //! cargo bench --bench nodes -- hostile       # writes beside hostile clients; five minutes
 //! cargo bench --bench nodes -- hostile unread  # one kind: garbage, forged, reconnects, unfinished or unread
 //! cargo bench --bench nodes -- native        # writes with kv as a component and natively; two minutes
@@ -53,6 +54,7 @@ mod long_queries;
 mod native;
 mod neighbours;
 mod new_client;
+mod overload;
 mod rows;
 mod scrape;
 mod service_state;
@@ -77,7 +79,7 @@ use tempfile::TempDir;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-const USAGE: &str = "usage: cargo bench --bench nodes -- state [MB] | transfer [MB] | neighbours | queries | hostile [KIND] | failover [SECONDS] | new-client | native | idle | start [MB] | backup [MB] | full | scrape | streams [SCENARIO] | service [GB] | rows [COUNT] | described | archive | history";
+const USAGE: &str = "usage: cargo bench --bench nodes -- state [MB] | transfer [MB] | neighbours | queries | overload | hostile [KIND] | failover [SECONDS] | new-client | native | idle | start [MB] | backup [MB] | full | scrape | streams [SCENARIO] | service [GB] | rows [COUNT] | described | archive | history";
 
 fn main() -> ExitCode {
     // Cargo adds `--bench`.
@@ -90,6 +92,7 @@ fn main() -> ExitCode {
         ["transfer", megabytes] => transfer::measure(data_dir().path(), megabytes.parse().expect(USAGE)),
         ["neighbours"] => neighbours::measure(data_dir().path()),
         ["queries"] => long_queries::measure(data_dir().path()),
+        ["overload"] => overload::measure(data_dir().path()),
         ["hostile"] => hostile::measure(data_dir().path(), ""),
         ["hostile", kind] => hostile::measure(data_dir().path(), kind),
         ["idle"] => idle::measure(data_dir().path()),
