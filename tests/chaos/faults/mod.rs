@@ -5,6 +5,7 @@ mod damage;
 mod deadlines;
 mod disks;
 mod files;
+mod liveness;
 mod moves;
 mod network;
 mod outage;
@@ -97,5 +98,7 @@ pub async fn apply(world: &World, planned: &Planned) -> FaultResult {
         Kind::ReplaceDisks => context.replace_disks().await,
         Kind::Relay => context.relay().await,
         Kind::RivalNames => context.rival_names().await,
+        Kind::StuckDisk => context.stuck_disk().await,
+        Kind::Overload => context.overload().await,
     }
 }

@@ -96,6 +96,10 @@ pub enum Kind {
     Relay,
     /// One name is created on two sets of nodes at the same time, during partitions and kills.
     RivalNames,
+    /// The syncs of one node hang or take 300 ms, until it has handed over its clusters and all of them serve.
+    StuckDisk,
+    /// A client floods a cluster with writes that have short timeouts. Another client must still be served.
+    Overload,
 }
 
 /// The scope of a kind of fault. It determines which faults may overlap.
@@ -119,7 +123,7 @@ enum Class {
 
 impl Kind {
     /// All kinds.
-    pub const ALL: [Self; 37] = [
+    pub const ALL: [Self; 39] = [
         Self::Kill,
         Self::StopLeader,
         Self::PartitionHalves,
@@ -157,6 +161,8 @@ impl Kind {
         Self::ReplaceDisks,
         Self::Relay,
         Self::RivalNames,
+        Self::StuckDisk,
+        Self::Overload,
     ];
 
     /// Returns the name used on the command line and in reports.
@@ -199,6 +205,8 @@ impl Kind {
             Self::ReplaceDisks => "replace-disks",
             Self::Relay => "relay",
             Self::RivalNames => "rival-names",
+            Self::StuckDisk => "stuck-disk",
+            Self::Overload => "overload",
         }
     }
 
@@ -223,7 +231,7 @@ impl Kind {
         if are_both(Self::risks_data) || are_both(Self::changes_members) || are_both(Self::sets_clock) {
             return false;
         }
-        if is_either(Self::runs_old_copy) {
+        if is_either(Self::runs_old_copy) || is_either(Self::checks_liveness) {
             return is_either(Self::keeps_all_connected);
         }
         if is_either(|kind| kind == Self::Move) {
@@ -261,6 +269,11 @@ impl Kind {
         matches!(self, Self::OldCopy | Self::ClonedNode)
     }
 
+    /// Returns whether clusters must serve during this fault, which needs a healthy majority.
+    fn checks_liveness(self) -> bool {
+        matches!(self, Self::StuckDisk | Self::Overload)
+    }
+
     /// Returns whether all nodes stay up and connected, and all leaders stay in place.
     fn keeps_all_connected(self) -> bool {
         matches!(self, Self::Reorder | Self::Duplicate | Self::Upgrade)
@@ -282,6 +295,7 @@ impl Kind {
             | Self::StopLeader
             | Self::FullDisk
             | Self::SlowDisk
+            | Self::StuckDisk
             | Self::FsyncError
             | Self::ClockJump
             | Self::ThinDisk
@@ -295,6 +309,7 @@ impl Kind {
             | Self::Upgrade
             | Self::Snapshot
             | Self::MassExpiry
+            | Self::Overload
             | Self::FailingTimers => Class::Cluster,
             Self::RestartAll | Self::PowerCut | Self::Move | Self::ReplaceDisks | Self::Relay | Self::RivalNames => {
                 Class::All
