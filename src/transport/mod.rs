@@ -32,7 +32,7 @@ pub mod token {
 }
 
 #[cfg(all(test, feature = "server"))]
-mod tests;
+pub(crate) mod tests;
 
 pub use close_code::CloseCode;
 pub use error::{ConnectError, ConnectionLost, TransportError};

@@ -2,7 +2,6 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `network` | sockets in memory, and the link between the client and the nodes |
 //! | `cluster` | a model of a cluster: its log, sessions and members, without Raft |
 //! | `node` | a stand-in node, which serves that model in the real protocol |
 //! | `testbed` | five such nodes, two clusters and a client, and the faults of nodes |
@@ -18,9 +17,10 @@ mod cancellation;
 mod cluster;
 mod ended_runtime;
 mod failover;
-mod network;
 mod node;
 mod simulation;
 mod slow_links;
 mod testbed;
 mod workload;
+
+use crate::transport::tests::network;

@@ -3,6 +3,7 @@
 mod admission;
 mod departures;
 mod links;
+pub(crate) mod network;
 mod offers;
 mod runtimes;
 mod streams;

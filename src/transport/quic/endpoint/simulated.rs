@@ -1,4 +1,4 @@
-//! Endpoints on a network in memory, for the tests of the client.
+//! Endpoints on a network in memory, for tests.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! A network in memory. All datagrams cross one link, which lies between the client and the nodes.
+//! A network in memory. All datagrams cross one link, which lies between one endpoint, the client, and all
+//! others.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSliceMut};
@@ -21,24 +22,24 @@ const MAX_QUEUE_DELAY: Duration = Duration::from_millis(250);
 
 /// The properties of the link, in each direction.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Link {
-    pub(super) bits_per_second: u32,
-    pub(super) round_trip: Duration,
+pub(crate) struct Link {
+    pub(crate) bits_per_second: u32,
+    pub(crate) round_trip: Duration,
     /// One in this many datagrams is lost, on average. Losses are at least half as far apart, since a long run of them
     /// would be an outage.
-    pub(super) loss_interval: Option<u32>,
+    pub(crate) loss_interval: Option<u32>,
 }
 
 impl Link {
-    pub(super) const FAST: Self =
+    pub(crate) const FAST: Self =
         Self { bits_per_second: 100_000_000, round_trip: Duration::from_millis(10), loss_interval: None };
-    pub(super) const NARROW: Self =
+    pub(crate) const NARROW: Self =
         Self { bits_per_second: 2_000_000, round_trip: Duration::from_millis(30), loss_interval: None };
-    pub(super) const DISTANT: Self = Self { round_trip: Duration::from_millis(140), ..Self::FAST };
-    pub(super) const LOSSY: Self = Self { loss_interval: Some(100), ..Self::DISTANT };
+    pub(crate) const DISTANT: Self = Self { round_trip: Duration::from_millis(140), ..Self::FAST };
+    pub(crate) const LOSSY: Self = Self { loss_interval: Some(100), ..Self::DISTANT };
 }
 
-pub(super) struct Network {
+pub(crate) struct Network {
     client: SocketAddr,
     sockets: Mutex<BTreeMap<SocketAddr, Weak<Socket>>>,
     upstream: Mutex<Direction>,
@@ -64,7 +65,7 @@ struct Datagram {
     arrives_at: Instant,
 }
 
-pub(super) struct Socket {
+pub(crate) struct Socket {
     address: SocketAddr,
     network: Arc<Network>,
     is_connected: AtomicBool,
@@ -73,14 +74,14 @@ pub(super) struct Socket {
 }
 
 impl Network {
-    pub(super) fn new(client: SocketAddr, link: Link, seed: u64) -> Arc<Self> {
+    pub(crate) fn new(client: SocketAddr, link: Link, seed: u64) -> Arc<Self> {
         let upstream = Mutex::new(Direction::new(link, seed));
         let downstream = Mutex::new(Direction::new(link, !seed));
         Arc::new(Self { client, sockets: Mutex::default(), upstream, downstream })
     }
 
     /// Opens a socket, which replaces any earlier one at this address.
-    pub(super) fn bind(self: &Arc<Self>, address: SocketAddr) -> Arc<Socket> {
+    pub(crate) fn bind(self: &Arc<Self>, address: SocketAddr) -> Arc<Socket> {
         let (sender, received) = mpsc::unbounded_channel();
         let network = Arc::clone(self);
         let socket =
@@ -93,13 +94,13 @@ impl Network {
         self.sockets.lock().unwrap()[&address].clone()
     }
 
-    pub(super) fn set_link(&self, link: Link) {
+    pub(crate) fn set_link(&self, link: Link) {
         self.upstream.lock().unwrap().link = link;
         self.downstream.lock().unwrap().link = link;
     }
 
     /// The bytes that have crossed the link in both directions.
-    pub(super) fn carried_bytes(&self) -> usize {
+    pub(crate) fn carried_bytes(&self) -> usize {
         self.upstream.lock().unwrap().carried_bytes + self.downstream.lock().unwrap().carried_bytes
     }
 }
@@ -152,7 +153,7 @@ impl Socket {
     }
 
     /// A socket that is not connected loses all datagrams in both directions, including those in flight.
-    pub(super) fn set_connected(&self, is_connected: bool) {
+    pub(crate) fn set_connected(&self, is_connected: bool) {
         self.is_connected.store(is_connected, Ordering::Relaxed);
     }
 }
