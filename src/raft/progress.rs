@@ -60,7 +60,7 @@ pub(super) struct Progress {
     /// Whether entries were sent to the follower since the last
     /// [`Raft::send_deferred`](crate::raft::Raft::send_deferred).
     pub(super) was_sent_entries: bool,
-    /// Ticks since the leader last sent the follower an append or a heartbeat.
+    /// Ticks since the leader last sent the follower a heartbeat, or an append that stands in for one.
     pub(super) ticks_since_sent: u32,
     /// Whether the follower's last reply rejected entries that it had acknowledged. Either the reply is stale, or the
     /// follower has lost entries. It does not count toward quorums until it accepts an append again.
@@ -135,6 +135,12 @@ impl Progress {
     /// Records that an append with entries up to `last` was sent; without entries, `bytes` is 0.
     pub(super) fn sent(&mut self, last: Index, bytes: usize) {
         debug_assert!(!matches!(self.state, ProgressState::Snapshot(_)), "appends wait for the snapshot");
+        // Heartbeats overtake queued appends. An append behind unanswered ones can take seconds on a slow link, so it
+        // does not stand in for a heartbeat.
+        if self.inflights().is_some_and(|inflights| inflights.count() == 0) {
+            self.ticks_since_sent = 0;
+        }
+
         match &mut self.state {
             ProgressState::Probe { waiting } => *waiting = true,
             ProgressState::Replicate(inflights) if bytes > 0 => {

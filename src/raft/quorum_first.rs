@@ -11,7 +11,7 @@
 //! attempt. A follower that serves reads gets its entries immediately.
 //!
 //! - Updates of the commit index are deferred for all followers, as the next entries carry them.
-//! - Entries also show that the leader is alive, so followers that receive them regularly get no heartbeats.
+//! - Entries also show that the leader is alive, so followers that acknowledge them promptly get no heartbeats.
 //! - Heartbeat rounds for reads begin with the followers that have answered the latest round.
 
 use std::cmp::Reverse;

@@ -116,7 +116,6 @@ impl Raft {
         progress.sent_commit = commit;
         let last = entries.last().map_or(prev, |entry| entry.index);
         progress.sent(last, entries.iter().map(Entry::size_bytes).sum());
-        progress.ticks_since_sent = 0;
         progress.was_sent_entries |= self.config.is_quorum_first && !entries.is_empty();
 
         let prev = LogPosition::new(prev_term, prev);
