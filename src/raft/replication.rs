@@ -7,6 +7,10 @@ use crate::raft::validate::InvalidMessage;
 use crate::raft::{AppendReply, Entry, Envelope, LogRead, LogReadPurpose, Message, Raft};
 use crate::types::{Incarnation, LogPosition};
 
+/// Maximum size of the entries in a probe, in bytes. Each heartbeat reply repeats an unanswered probe, so copies of a
+/// large one would pile up faster than a slow link carries them.
+const MAX_PROBE_BYTES: usize = 1 << 10;
+
 impl Raft {
     pub(super) fn on_append_reply(&mut self, from: Incarnation, reply: AppendReply) {
         let last = self.log.last();
@@ -84,6 +88,9 @@ impl Raft {
 
         let probing = matches!(progress.state, ProgressState::Probe { .. });
         let entries = match self.log.cached(from, last, max_bytes) {
+            Some(entries) if probing && entries.iter().map(Entry::size_bytes).sum::<usize>() > MAX_PROBE_BYTES => {
+                Vec::new()
+            }
             Some(entries) => entries,
             // A probe will likely be rejected, which is not worth a disk read.
             None if from > last || probing => Vec::new(),
