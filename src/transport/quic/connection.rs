@@ -85,6 +85,10 @@ impl Connection {
         stats.udp_tx.bytes + stats.udp_rx.bytes
     }
 
+    pub(in crate::transport) fn quic(&self) -> &quinn::Connection {
+        &self.quic
+    }
+
     /// Sets how many bidirectional streams the other side may have open. The limit never drops below a node's initial
     /// allowance. Each allowed stream takes some memory, even while it is not open.
     pub fn allow_bi_streams(&self, count: u32) {

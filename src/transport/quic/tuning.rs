@@ -74,6 +74,9 @@ pub(super) const RELAY_WINDOW_BYTES: u32 = 1 << 30;
 /// Maximum number of unacknowledged bytes that a connection keeps for retransmission.
 const SEND_WINDOW_BYTES: u64 = 8 << 20;
 
+/// An upload keeps this many congestion windows of data in QUIC's buffer, which lasts while a loss is repaired.
+const UPLOAD_WINDOWS: u64 = 4;
+
 /// The time without packets after which a connection is lost. It is shorter for peer links, because heartbeats are lost
 /// meanwhile.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -136,7 +139,12 @@ pub(super) fn window(protocol: Protocol) -> u32 {
     }
 }
 
-/// The common settings. Congestion control is left at its default, since Cubic, NewReno and BBR perform alike.
+/// Maximum number of unacknowledged bytes of an upload whose congestion window has this size.
+pub(in crate::transport) fn upload_window(congestion_window_bytes: u64) -> u64 {
+    (UPLOAD_WINDOWS * congestion_window_bytes).min(STREAM_WINDOW_BYTES.into())
+}
+
+/// The common settings.
 fn common(remote: SocketAddr, idle: Duration) -> TransportConfig {
     let mut transport = TransportConfig::default();
     transport.max_concurrent_bidi_streams(FEW_BIDI_STREAMS.into());

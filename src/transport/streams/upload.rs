@@ -12,6 +12,7 @@ use super::bulk::{
 };
 use super::frame::{FrameError, FrameReader, FrameWriter};
 use crate::transport::quic::connection::Connection;
+use crate::transport::quic::tuning::upload_window;
 
 /// The kinds of frames that the receiver sends.
 const WANTED_FROM: u8 = 0;
@@ -22,6 +23,9 @@ const BATCH_BYTES: usize = 256 << 10;
 
 /// Maximum number of pieces read from the stream in one call. Each is at most a packet.
 const MAX_PIECES: usize = 256;
+
+/// QUIC frees the buffer of a write only when all of it is acknowledged, so the send window must hold several.
+const WRITES_PER_WINDOW: u64 = 8;
 
 /// The receiver's response to an offer.
 #[derive(Debug)]
@@ -45,7 +49,14 @@ pub async fn start_upload(connection: &Connection, header: &[u8]) -> Result<Uplo
     match frame.try_get_u8() {
         Ok(WANTED_FROM) => {
             let from = frame.try_get_u64_le().map_err(|_| violation("an answer to an offer is cut short"))?;
-            Ok(UploadResponse::Wanted(Upload { from, send: writer.into_inner(), answers }))
+            Ok(UploadResponse::Wanted(Upload {
+                from,
+                send: writer.into_inner(),
+                answers,
+                quic: connection.quic().clone(),
+                written_bytes: 0,
+                delivered_bytes: 0,
+            }))
         }
         Ok(REPLY) => Ok(UploadResponse::Replied(frame)),
         _ => Err(violation("an answer to an offer is of no known kind")),
@@ -58,6 +69,9 @@ pub struct Upload {
     from: u64,
     send: SendStream,
     answers: FrameReader,
+    quic: quinn::Connection,
+    written_bytes: u64,
+    delivered_bytes: u64,
 }
 
 impl Upload {
@@ -71,12 +85,28 @@ impl Upload {
     ///
     /// # Errors
     /// [`BulkError`].
-    pub async fn send(&mut self, chunk: Bytes) -> Result<bool, BulkError> {
-        match progress(CHUNK_TIMEOUT, self.send.write_chunk(chunk)).await?.map_err(FrameError::from) {
-            Ok(()) => Ok(true),
-            Err(FrameError::Stopped { .. }) => Ok(false),
-            Err(error) => Err(error.into()),
+    pub async fn send(&mut self, mut chunk: Bytes) -> Result<bool, BulkError> {
+        while !chunk.is_empty() {
+            // QUIC would buffer megabytes, and hide for minutes whether a slow link moves them. With a buffer of a few
+            // round trips, writes advance as the receiver acknowledges.
+            let window_bytes = upload_window(self.quic.stats().path.cwnd);
+            self.quic.set_send_window(window_bytes);
+            let piece_bytes = (window_bytes / WRITES_PER_WINDOW).min(chunk.len() as u64);
+            let piece = chunk.split_to(piece_bytes as usize);
+            match progress(CHUNK_TIMEOUT, self.send.write_chunk(piece)).await?.map_err(FrameError::from) {
+                Ok(()) => self.written_bytes += piece_bytes,
+                Err(FrameError::Stopped { .. }) => return Ok(false),
+                Err(error) => return Err(error.into()),
+            }
+            self.delivered_bytes = self.delivered_bytes.max(self.written_bytes.saturating_sub(window_bytes));
         }
+        Ok(true)
+    }
+
+    /// How many of the sent bytes have certainly arrived. Only the reply confirms the last ones.
+    #[cfg(feature = "server")]
+    pub(crate) fn delivered_bytes(&self) -> u64 {
+        self.delivered_bytes
     }
 
     /// Ends the transfer and returns the receiver's reply.

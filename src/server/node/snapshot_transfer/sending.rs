@@ -180,12 +180,12 @@ impl Transfer<'_> {
             while !chunk.is_empty() {
                 let max_bytes = if self.context.rate_limiter.is_limited() { RATE_LIMITED_BYTES } else { CHUNK_BYTES };
                 let piece = chunk.split_to(max_bytes.min(chunk.len()));
-                let piece_bytes = piece.len();
-                self.context.rate_limiter.take(piece_bytes).await;
+                self.context.rate_limiter.take(piece.len()).await;
+                let delivered_before = upload.delivered_bytes();
                 if !upload.send(piece).await? {
                     return Ok(false);
                 }
-                progress.add(piece_bytes as u64);
+                progress.add(upload.delivered_bytes() - delivered_before);
                 self.last_sent = Some(Instant::now());
             }
         }
