@@ -52,6 +52,8 @@ pub use quic::peer::{LinkState, LinkStatus, MAX_PEER_FRAME_BYTES, PeerLink, Peer
 pub use quic::process_watch::ProcessWatch;
 #[cfg(feature = "server")]
 pub(crate) use quic::runtimes::Runtimes;
+#[cfg(feature = "server")]
+pub(crate) use quic::saturation::SlowLink;
 pub use quic::tuning::bind;
 pub use streams::budget::{Charge, MemoryBudget};
 pub use streams::bulk::{BulkBody, BulkError, BulkReply, BulkRequest, MAX_BULK_HEADER_BYTES, accept_bulk, send_bulk};

@@ -7,7 +7,7 @@
 //! Messages from one round of the event loop share packets. Merging the heartbeats of many clusters into one message
 //! would therefore save little, and idle clusters send none anyway.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,7 +19,9 @@ use crate::protocol::PeerFailure;
 use crate::server::node::messages::event::Event;
 use crate::server::node::messages::wire::{BulkReply, BulkRequest, NodeFrame};
 use crate::store::StoreError;
-use crate::transport::{BulkError, CloseCode, ConnectError, Endpoint, LinkState, PeerLink, Protocol, send_bulk};
+use crate::transport::{
+    BulkError, CloseCode, ConnectError, Endpoint, LinkState, PeerLink, Protocol, SlowLink, send_bulk,
+};
 use crate::types::NodeAddr;
 
 /// How long a broken link keeps being redialed when its node shares no cluster with this one.
@@ -94,6 +96,21 @@ impl Network {
     pub(super) fn live_nodes(&self) -> impl Iterator<Item = &NodeAddr> {
         let is_broken = |link: &PeerLink| matches!(link.status().state, LinkState::Down { .. });
         self.links.iter().filter(move |(_, link)| !is_broken(link)).map(|(node, _)| node)
+    }
+
+    /// Returns one warning for each node whose link holds back entries or snapshots from this node, `from`.
+    pub(super) fn warnings(&self, from: &NodeAddr, of_snapshots: Vec<(NodeAddr, SlowLink)>) -> Vec<String> {
+        let of_entries = self.links.iter().filter_map(|(to, link)| Some((to.clone(), link.slow_link()?)));
+        let slow_links: BTreeMap<_, _> = of_entries.chain(of_snapshots).collect();
+        let warning = |(to, link): (NodeAddr, SlowLink)| {
+            format!(
+                "the link from {from} to {to} is slow, and the peers there wait for data: a connection gets {:.0} kB/s, \
+                 with {:.1}% loss; check the network between these nodes",
+                link.bytes_per_second / 1e3,
+                link.loss_percent
+            )
+        };
+        slow_links.into_iter().map(warning).collect()
     }
 
     /// Drops links that have been broken for a long time, unless their node is needed.

@@ -85,6 +85,18 @@ impl Connection {
         stats.udp_tx.bytes + stats.udp_rx.bytes
     }
 
+    /// What the link carried, if it has lately held back what this node sends to another.
+    #[cfg(feature = "server")]
+    pub(crate) fn slow_link(&self) -> Option<super::saturation::SlowLink> {
+        // On loopback, only a lack of CPU time delays or drops packets.
+        if self.remote().ip().is_loopback() {
+            return None;
+        }
+        let controller = self.quic.congestion_state().into_any();
+        let controller = controller.downcast_ref::<super::congestion::DelayAwareCubic>()?;
+        controller.meter.slow_link(tokio::time::Instant::now().into_std())
+    }
+
     pub(in crate::transport) fn quic(&self) -> &quinn::Connection {
         &self.quic
     }

@@ -1,5 +1,7 @@
 //! QUIC endpoints and connections: dialing, accepting, limits and tuning.
 
+#[cfg(feature = "server")]
+mod congestion;
 pub(super) mod connection;
 pub(super) mod dial;
 pub(super) mod endpoint;
@@ -11,4 +13,6 @@ pub(super) mod probe;
 pub(super) mod process_watch;
 pub(super) mod resolve;
 pub(super) mod runtimes;
+#[cfg(feature = "server")]
+pub(super) mod saturation;
 pub(super) mod tuning;

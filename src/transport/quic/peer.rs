@@ -103,6 +103,8 @@ struct PeerLinkShared {
     urgent: FrameQueue,
     ordered: FrameQueue,
     state: Mutex<LinkState>,
+    /// The connection, while the link is up.
+    connection: Mutex<Option<Connection>>,
     dropped: AtomicU64,
     /// Signals that the other node has dialed this one, so it is running.
     dialed_by_node: Notify,
@@ -130,6 +132,7 @@ impl PeerLink {
             urgent: FrameQueue::default(),
             ordered: FrameQueue::default(),
             state: Mutex::new(LinkState::Connecting),
+            connection: Mutex::default(),
             dropped: AtomicU64::new(0),
             dialed_by_node: Notify::new(),
         });
@@ -173,6 +176,12 @@ impl PeerLink {
         let state = self.shared.state.lock().unwrap_or_else(PoisonError::into_inner).clone();
         LinkStatus { state, dropped: self.shared.dropped.load(Ordering::Relaxed) }
     }
+
+    /// What the link carried, if it has lately held frames back.
+    #[cfg(feature = "server")]
+    pub(crate) fn slow_link(&self) -> Option<super::saturation::SlowLink> {
+        self.shared.connection.lock().unwrap_or_else(PoisonError::into_inner).as_ref()?.slow_link()
+    }
 }
 
 impl Drop for PeerLink {
@@ -182,7 +191,8 @@ impl Drop for PeerLink {
 }
 
 impl PeerLinkShared {
-    fn up(&self) {
+    fn up(&self, connection: Connection) {
+        *self.connection.lock().unwrap_or_else(PoisonError::into_inner) = Some(connection);
         // After a loss the queues are closed and empty, so no old frames are sent on a new connection.
         self.urgent.open();
         self.ordered.open();
@@ -192,6 +202,7 @@ impl PeerLinkShared {
 
     /// Records that the link is not connected. Returns whether the error differs from that of the last attempt.
     fn down(&self, error: &str) -> bool {
+        *self.connection.lock().unwrap_or_else(PoisonError::into_inner) = None;
         let dropped = self.urgent.close() + self.ordered.close();
         self.dropped.fetch_add(dropped, Ordering::Relaxed);
         let before = self.set(LinkState::Down { since: Instant::now(), error: error.to_owned() });
@@ -228,7 +239,7 @@ async fn run(
         let error = match outcome {
             Ok(streams) => {
                 wait = MIN_BACKOFF;
-                shared.up();
+                shared.up(streams.connection.clone());
                 let error = streams.send_until_lost(&shared, &on_process_end).await;
                 if matches!(error, FrameError::Lost(ConnectionLost::ClosedByPeer { code: CloseCode::OUTDATED, .. })) {
                     // The node will refuse this one for some time.

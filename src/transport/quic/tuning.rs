@@ -120,6 +120,11 @@ pub(in crate::transport) fn dialing(protocol: Protocol, remote: SocketAddr) -> T
         acknowledgements.ack_eliciting_threshold(ACK_ELICITING_THRESHOLD.into());
         transport.ack_frequency_config(Some(acknowledgements));
     }
+    // Between nodes, only the dialing side sends much. Everything else keeps quinn's Cubic.
+    #[cfg(feature = "server")]
+    if protocol != Protocol::Client {
+        transport.congestion_controller_factory(Arc::new(super::congestion::DelayAwareCubicFactory));
+    }
     transport
 }
 

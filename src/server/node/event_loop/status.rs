@@ -54,6 +54,7 @@ impl EventLoop {
             credentials.warnings(SystemTime::now()),
             self.certificate_warning.iter().cloned().collect(),
             self.parts.snapshot_transfers.warnings(),
+            self.parts.network.warnings(&self.parts.node, self.parts.snapshot_transfers.slow_links()),
             self.architectures.warnings(&sharing),
             silence_warnings(&contacts),
         ];

@@ -34,7 +34,7 @@ use crate::server::node::snapshot_transfer::exclusive::ReceiveLocks;
 use crate::server::node::snapshot_transfer::progress::{Direction, ProgressTable};
 use crate::server::telemetry::refusals::RefusalLog;
 use crate::store::Snapshots;
-use crate::transport::{Credentials, Endpoint, Incoming, Limits, Role, bind};
+use crate::transport::{Credentials, Endpoint, Incoming, Limits, Role, SlowLink, bind};
 use crate::types::{Incarnation, NodeAddr};
 use crate::util::rate_limit::RateLimiter;
 
@@ -157,6 +157,11 @@ impl SnapshotTransfers {
     /// The warnings for `zraft status`.
     pub(super) fn warnings(&self) -> Vec<String> {
         self.blocked_ports.warnings(Instant::now())
+    }
+
+    /// Returns the links that hold outgoing snapshots back.
+    pub(super) fn slow_links(&self) -> Vec<(NodeAddr, SlowLink)> {
+        self.progress.slow_links()
     }
 
     /// Returns the progress of the snapshots that a peer of this node sends, with their receivers.

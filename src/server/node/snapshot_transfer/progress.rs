@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::protocol::SnapshotProgress;
-use crate::types::Incarnation;
+use crate::transport::{Connection, SlowLink};
+use crate::types::{Incarnation, NodeAddr};
 
 /// Whether this node receives or sends a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -19,7 +20,13 @@ type Key = (Direction, Incarnation, Incarnation);
 /// The progress of all running transfers of a node. Cheap to clone.
 #[derive(Clone, Default)]
 pub(super) struct ProgressTable {
-    transfers: Arc<Mutex<BTreeMap<Key, SnapshotProgress>>>,
+    transfers: Arc<Mutex<BTreeMap<Key, Transfer>>>,
+}
+
+struct Transfer {
+    progress: SnapshotProgress,
+    /// The receiving node of an outgoing transfer, and the connection to it.
+    link: Option<(NodeAddr, Connection)>,
 }
 
 /// The entry of one transfer, which is removed when this is dropped.
@@ -38,25 +45,38 @@ impl ProgressTable {
         progress: SnapshotProgress,
     ) -> ProgressEntry {
         let key = (direction, peer, other);
-        self.lock().insert(key, progress);
+        self.lock().insert(key, Transfer { progress, link: None });
         ProgressEntry { table: self.clone(), key }
     }
 
     /// Returns the transfers of a peer on this node, with the other peer of each.
     pub(super) fn of(&self, direction: Direction, peer: Incarnation) -> Vec<(Incarnation, SnapshotProgress)> {
         let range = (direction, peer, Incarnation(0))..=(direction, peer, Incarnation(u64::MAX));
-        self.lock().range(range).map(|((_, _, other), progress)| (*other, *progress)).collect()
+        self.lock().range(range).map(|((_, _, other), transfer)| (*other, transfer.progress)).collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Key, SnapshotProgress>> {
+    /// Returns the links that hold outgoing transfers back.
+    pub(super) fn slow_links(&self) -> Vec<(NodeAddr, SlowLink)> {
+        let transfers = self.lock();
+        let links = transfers.values().filter_map(|transfer| transfer.link.as_ref());
+        links.filter_map(|(node, connection)| Some((node.clone(), connection.slow_link()?))).collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Key, Transfer>> {
         self.transfers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl ProgressEntry {
     pub(super) fn add(&self, bytes: u64) {
-        if let Some(progress) = self.table.lock().get_mut(&self.key) {
-            progress.done_bytes += bytes;
+        if let Some(transfer) = self.table.lock().get_mut(&self.key) {
+            transfer.progress.done_bytes += bytes;
+        }
+    }
+
+    pub(super) fn watch_link(&self, node: NodeAddr, connection: Connection) {
+        if let Some(transfer) = self.table.lock().get_mut(&self.key) {
+            transfer.link = Some((node, connection));
         }
     }
 }

@@ -21,7 +21,9 @@ use crate::server::node::snapshot_transfer::progress::{Direction, ProgressEntry}
 use crate::server::node::snapshot_transfer::receiving::has_room;
 use crate::store::SnapshotIdentity;
 use crate::sys::files::read_exact_at;
-use crate::transport::{BulkError, CloseCode, ConnectError, Protocol, Upload, UploadResponse, start_upload};
+use crate::transport::{
+    BulkError, CloseCode, ConnectError, Connection, Protocol, Upload, UploadResponse, start_upload,
+};
 use crate::types::NodeAddr;
 
 /// How long after its last sent byte an interrupted transfer may still resume. After that, the failure is reported to
@@ -125,7 +127,7 @@ impl Transfer<'_> {
         let offer = SnapshotOffer { frame: self.snapshot.frame.clone(), identity: self.identity };
         let reply = match start_upload(&connection, &codec::encode(&offer)).await? {
             UploadResponse::Replied(reply) => reply,
-            UploadResponse::Wanted(upload) => self.send(upload).await?,
+            UploadResponse::Wanted(upload) => self.send(&connection, upload).await?,
         };
         connection.close(CloseCode::DONE, "done");
         match codec::decode(&reply)? {
@@ -135,7 +137,7 @@ impl Transfer<'_> {
         }
     }
 
-    async fn send(&mut self, mut upload: Upload) -> Result<Bytes, NodeCallError> {
+    async fn send(&mut self, connection: &Connection, mut upload: Upload) -> Result<Bytes, NodeCallError> {
         let (from, size_bytes) = (upload.from(), self.identity.size_bytes);
         if from > size_bytes {
             return Err(NodeCallError::Refused("the receiver wants bytes beyond the end of the snapshot".to_owned()));
@@ -149,6 +151,7 @@ impl Transfer<'_> {
         let progress =
             SnapshotProgress { index: snapshot.index, began_at_bytes: from, done_bytes: from, total_bytes: size_bytes };
         let progress = self.context.progress.begin(Direction::Outgoing, envelope.from, envelope.to, progress);
+        progress.watch_link(node.clone(), connection.clone());
         let was_wanted = match self.send_from(from, &mut upload, &progress).await {
             Ok(was_wanted) => was_wanted,
             Err(error) => {
