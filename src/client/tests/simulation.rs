@@ -116,7 +116,7 @@ impl Plan {
             faults.push(if seed % 6 == 1 { Fault::Partition } else { *FAULTS.choose(rng).unwrap() });
         }
         Self {
-            link: Link { bits_per_second, round_trip, loss_interval: None },
+            link: Link { bits_per_second, round_trip, ..Link::FAST },
             faults,
             large_call: LargeCall::ALL[seed as usize % LargeCall::ALL.len()],
             large_bytes: narrow as usize / 8 * LARGE_TRANSFER_SECONDS,

@@ -1,4 +1,4 @@
-//! Tests with real QUIC on 127.0.0.1, on ports that the system chooses.
+//! Tests with real QUIC on 127.0.0.1, on ports that the system chooses, or on a network in memory.
 
 mod admission;
 mod departures;
@@ -6,6 +6,7 @@ mod links;
 pub(crate) mod network;
 mod offers;
 mod runtimes;
+mod slow_links;
 mod streams;
 mod trust;
 

@@ -17,9 +17,6 @@ use rand_chacha::ChaCha8Rng;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
-/// The router drops a datagram that would wait longer than this in its queue.
-const MAX_QUEUE_DELAY: Duration = Duration::from_millis(250);
-
 /// The properties of the link, in each direction.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Link {
@@ -28,13 +25,19 @@ pub(crate) struct Link {
     /// One in this many datagrams is lost, on average. Losses are at least half as far apart, since a long run of them
     /// would be an outage.
     pub(crate) loss_interval: Option<u32>,
+    /// The router drops a datagram that would wait longer than this in its queue.
+    pub(crate) max_queue_delay: Duration,
 }
 
 impl Link {
-    pub(crate) const FAST: Self =
-        Self { bits_per_second: 100_000_000, round_trip: Duration::from_millis(10), loss_interval: None };
+    pub(crate) const FAST: Self = Self {
+        bits_per_second: 100_000_000,
+        round_trip: Duration::from_millis(10),
+        loss_interval: None,
+        max_queue_delay: Duration::from_millis(250),
+    };
     pub(crate) const NARROW: Self =
-        Self { bits_per_second: 2_000_000, round_trip: Duration::from_millis(30), loss_interval: None };
+        Self { bits_per_second: 2_000_000, round_trip: Duration::from_millis(30), ..Self::FAST };
     pub(crate) const DISTANT: Self = Self { round_trip: Duration::from_millis(140), ..Self::FAST };
     pub(crate) const LOSSY: Self = Self { loss_interval: Some(100), ..Self::DISTANT };
 }
@@ -56,6 +59,7 @@ struct Direction {
     /// The number of datagrams up to the next loss.
     until_loss: Option<u32>,
     carried_bytes: usize,
+    overflowed_bytes: usize,
 }
 
 struct Datagram {
@@ -103,6 +107,11 @@ impl Network {
     pub(crate) fn carried_bytes(&self) -> usize {
         self.upstream.lock().unwrap().carried_bytes + self.downstream.lock().unwrap().carried_bytes
     }
+
+    /// The client's bytes that were dropped because the router's queue was full.
+    pub(crate) fn overflowed_bytes(&self) -> usize {
+        self.upstream.lock().unwrap().overflowed_bytes
+    }
 }
 
 impl Direction {
@@ -110,12 +119,16 @@ impl Direction {
         let (in_flight, datagrams) = mpsc::unbounded_channel();
         tokio::spawn(deliver(datagrams));
         let rng = ChaCha8Rng::seed_from_u64(seed);
-        Self { link, rng, in_flight, idle_at: Instant::now(), until_loss: None, carried_bytes: 0 }
+        Self { link, rng, in_flight, idle_at: Instant::now(), until_loss: None, carried_bytes: 0, overflowed_bytes: 0 }
     }
 
     fn send(&mut self, source: SocketAddr, destination: Weak<Socket>, payload: &[u8]) {
         let now = Instant::now();
-        if self.idle_at > now + MAX_QUEUE_DELAY || self.loses_next() {
+        if self.idle_at > now + self.link.max_queue_delay {
+            self.overflowed_bytes += payload.len();
+            return;
+        }
+        if self.loses_next() {
             return;
         }
 
