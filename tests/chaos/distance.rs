@@ -1,14 +1,15 @@
-//! Measures elections, requests and connection setup on a high-latency network, and fails if any of them does not work
-//! at all. The results are in docs/benchmarks.md.
+//! Measures elections, requests, connection setup and snapshots on a high-latency network, and fails if any of them
+//! does not work at all. The results for three regions are in docs/benchmarks.md.
 
 use std::time::{Duration, Instant};
 
+use rand::RngCore as _;
 use zraft::client::{Client, Kv, LightSession};
 use zraft::transport::Credentials;
 use zraft_test_support::chaos::rules::Effect;
 
 use crate::Options;
-use crate::admin::until_some;
+use crate::admin::{MAX_WAIT, until_some};
 use crate::run::Stage;
 
 const CLUSTER: &str = "kv";
@@ -18,6 +19,13 @@ const REQUESTS: usize = 9;
 const ELECTIONS: usize = 5;
 /// The minimum election timeout, in round trips, that docs/reference/settings.md recommends.
 const ROUND_TRIPS: u32 = 3;
+
+/// Each pair of regions, and its round-trip time in milliseconds. The first region has the leader and the client.
+const REGIONS: [(usize, usize, u64); 3] = [(0, 1, 70), (0, 2, 140), (1, 2, 200)];
+/// The number of values of 1 MB in the snapshot.
+const SNAPSHOT_MB: usize = 24;
+/// The number of small writes and reads between regions.
+const REGION_REQUESTS: usize = 51;
 
 /// Delays every packet by `one_way` and prints the measured times.
 pub async fn measure(options: &Options, one_way: Duration, seed: u64) -> Result<(), String> {
@@ -74,6 +82,104 @@ pub async fn measure(options: &Options, one_way: Duration, seed: u64) -> Result<
     Ok(())
 }
 
+/// Prints the times of requests and the rate of a snapshot between three regions, without and with packet loss.
+pub async fn measure_regions(options: &Options, seed: u64) -> Result<(), String> {
+    let stage = Stage::prepare(options, seed)?;
+    let Stage { nodes, network, admin, .. } = &stage;
+    nodes.set("election_timeout_ms = 600\n")?;
+    let mut paths = Vec::new();
+    for (one, other, round_trip_ms) in REGIONS {
+        let both_ways = vec![(one, other), (other, one)];
+        paths.extend_from_slice(&both_ways);
+        let delay = Effect::Delay { by: Duration::from_millis(round_trip_ms / 2), jitter: Duration::ZERO };
+        network.rules().begin(delay, both_ways);
+    }
+    for node in 0..3 {
+        nodes.start(node)?;
+        admin.until_answers(node).await?;
+    }
+
+    for percent in [0, 1] {
+        println!("{percent}% loss");
+        let loss = network.rules().begin(Effect::Lose { percent }, paths.clone());
+        measure_requests(&stage, &format!("requests-{percent}")).await?;
+        measure_snapshot(&stage, &format!("snapshot-{percent}")).await?;
+        network.rules().stop(&loss);
+    }
+    Ok(())
+}
+
+async fn measure_requests(stage: &Stage, cluster: &str) -> Result<(), String> {
+    let kv = create_in_first_region(stage, cluster, &[])?;
+    add_peers(stage, cluster, &[0, 1, 2]).await?;
+    let (_, first_term) = stage.admin.until_leader(cluster).await?;
+
+    let (mut writes, mut reads, mut large_writes) = (Vec::new(), Vec::new(), Vec::new());
+    for _ in 0..REGION_REQUESTS {
+        writes.push(timed(kv.put("key", "value")).await?);
+        reads.push(timed(kv.get("key")).await?);
+    }
+    for _ in 0..REQUESTS {
+        large_writes.push(timed(kv.put("key", random_megabyte())).await?);
+    }
+    for (what, took) in [("a write", writes), ("a read", reads), ("a write of 1 MB", large_writes)] {
+        println!("  {what}: {}", summary(took));
+    }
+
+    let (_, last_term) = stage.admin.until_leader(cluster).await?;
+    println!("  elections: {}", last_term - first_term);
+    delete(stage, cluster)
+}
+
+/// Adds a peer in the farthest region, and prints the rate that the sender of its snapshot has logged.
+async fn measure_snapshot(stage: &Stage, cluster: &str) -> Result<(), String> {
+    const LOG_COUNT: usize = 2 * SNAPSHOT_MB;
+    let flags = ["--max-log-count", &LOG_COUNT.to_string(), "--kept-log-count", "1"];
+    let kv = create_in_first_region(stage, cluster, &flags)?;
+    for number in 0..LOG_COUNT {
+        let value = if number < SNAPSHOT_MB { random_megabyte() } else { Vec::new() };
+        kv.put(number.to_string(), value).await.map_err(|error| error.to_string())?;
+    }
+    let compacted = async || stage.admin.peer(cluster, 0).await.filter(|peer| peer.first.0 > SNAPSHOT_MB as u64);
+    until_some("the log is compacted", compacted).await?;
+
+    let earlier_bytes = stage.nodes.log(0)?.len();
+    add_peers(stage, cluster, &[0, 2]).await?;
+    let logged = async || {
+        let log = stage.nodes.log(0).ok()?;
+        let (_, rest) = log[earlier_bytes..].split_once("a snapshot was sent")?;
+        rest.lines().next().map(str::to_owned)
+    };
+    println!("  a snapshot:{}", until_some("the transfer is logged", logged).await?);
+    delete(stage, cluster)
+}
+
+fn create_in_first_region(stage: &Stage, cluster: &str, flags: &[&str]) -> Result<Kv, String> {
+    let peer = stage.admin.peer_on(cluster, 0);
+    stage.nodes.zraft(&[&["create", "--backend", "kv", &peer.to_string()], flags].concat())?;
+    (1..3).for_each(|node| stage.nodes.provide_compiled(node));
+    Ok(Kv::new(LightSession::new(stage.admin.client().clone(), vec![peer])))
+}
+
+/// Grows a cluster from the first region to these.
+async fn add_peers(stage: &Stage, cluster: &str, regions: &[usize]) -> Result<(), String> {
+    let peers: Vec<_> = regions.iter().map(|node| stage.admin.peer_on(cluster, *node)).collect();
+    let changed = stage.admin.client().set_new_conf(&peers[0], &peers, &peers[..1], MAX_WAIT).await;
+    changed.map_err(|error| error.to_string())
+}
+
+/// With several clusters, the fleet would move leaders out of the first region.
+fn delete(stage: &Stage, cluster: &str) -> Result<(), String> {
+    stage.nodes.zraft(&["delete", &stage.admin.peer_on(cluster, 0).to_string(), "--yes"]).map(drop)
+}
+
+/// A value that cannot be compressed.
+fn random_megabyte() -> Vec<u8> {
+    let mut value = vec![0; 1_000_000];
+    rand::rng().fill_bytes(&mut value);
+    value
+}
+
 async fn timed<T, E: ToString>(call: impl Future<Output = Result<T, E>>) -> Result<Duration, String> {
     let start = Instant::now();
     call.await.map_err(|error| error.to_string())?;
@@ -82,5 +188,5 @@ async fn timed<T, E: ToString>(call: impl Future<Output = Result<T, E>>) -> Resu
 
 fn summary(mut took: Vec<Duration>) -> String {
     took.sort();
-    format!("{:.1} s, worst {:.1} s", took[took.len() / 2].as_secs_f32(), took[took.len() - 1].as_secs_f32())
+    format!("{} ms, worst {} ms", took[took.len() / 2].as_millis(), took[took.len() - 1].as_millis())
 }

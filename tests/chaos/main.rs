@@ -75,6 +75,9 @@ pub struct Options {
     /// connection setup.
     #[arg(long, value_name = "MS")]
     distance_ms: Option<u64>,
+    /// Injects no faults. Instead, places three nodes in distant regions and measures requests and snapshot transfers.
+    #[arg(long, conflicts_with = "distance_ms")]
+    regions: bool,
     /// Only checks the `history.jsonl` of an earlier run.
     #[arg(long, value_name = "FILE")]
     check: Option<PathBuf>,
@@ -103,6 +106,7 @@ fn main() -> ExitCode {
 async fn run(options: &Options, seed: u64) -> Result<bool, String> {
     match options.distance_ms {
         Some(distance_ms) => distance::measure(options, Duration::from_millis(distance_ms), seed).await.map(|()| true),
+        None if options.regions => distance::measure_regions(options, seed).await.map(|()| true),
         None => run::run(options, seed).await,
     }
 }
