@@ -55,6 +55,7 @@ impl ControllerFactory for DelayAwareCubicFactory {
             base_rtt: Duration::MAX,
             base_rtt_seen_at: now,
             draining_until: None,
+            growth_resumes_at: now,
             growth_credit: 0.0,
             is_loss_random: false,
             loss_allowance_bytes: TOLERATED_BURST_BYTES,
@@ -72,6 +73,8 @@ pub(super) struct DelayAwareCubic {
     base_rtt: Duration,
     base_rtt_seen_at: Instant,
     draining_until: Option<Instant>,
+    /// A drained queue is no sign of spare capacity, so the window does not grow until it has had time to refill.
+    growth_resumes_at: Instant,
     /// Each acknowledgement adds up to 1, and each that is passed to Cubic takes 1.
     growth_credit: f64,
     /// Whether the path is long and has no queue, so that a loss is probably not due to congestion.
@@ -87,6 +90,7 @@ impl DelayAwareCubic {
         self.draining_until = self.draining_until.filter(|until| now < *until);
         if now - self.base_rtt_seen_at >= BASE_RTT_LIFETIME {
             self.draining_until = Some(now + DRAIN_ROUND_TRIPS * round_trip);
+            self.growth_resumes_at = now + 2 * DRAIN_ROUND_TRIPS * round_trip;
             self.base_rtt = round_trip;
         }
 
@@ -99,8 +103,8 @@ impl DelayAwareCubic {
     }
 
     /// The share of acknowledgements that may grow the window.
-    fn growth_share(&self, queue_delay: Duration) -> f64 {
-        if self.draining_until.is_some() {
+    fn growth_share(&self, now: Instant, queue_delay: Duration) -> f64 {
+        if now < self.growth_resumes_at {
             return 0.0;
         }
         // Other traffic that keeps the queue full must not starve this connection.
@@ -121,7 +125,7 @@ impl Controller for DelayAwareCubic {
         self.loss_allowance_bytes = max_allowance_bytes.min(self.loss_allowance_bytes + tolerated_bytes(bytes));
 
         let queue_delay = self.measure_queue(now, now - sent);
-        self.growth_credit += self.growth_share(queue_delay);
+        self.growth_credit += self.growth_share(now, queue_delay);
         if self.growth_credit >= 1.0 {
             self.growth_credit -= 1.0;
             self.cubic.on_ack(now, sent, bytes, app_limited, rtt);
