@@ -126,7 +126,7 @@ pub(crate) enum MachineEvent {
     SnapshotTaken(SnapshotMeta, u64),
     /// A snapshot failed. The machine keeps running.
     SnapshotFailed(String),
-    /// A service's machine was not at the snapshot's entry, or the state was replaced while the snapshot was taken.
+    /// The machine was not at the snapshot's entry, or the state was replaced while the snapshot was taken.
     SnapshotDeclined,
     /// The machine cannot start without this component. Its jobs wait.
     MissingComponent(MissingComponent),

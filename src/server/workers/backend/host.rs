@@ -10,7 +10,7 @@ use crate::server::config::Isolation;
 use crate::server::workers::backend::build::{BuildTask, Rebuilt};
 use crate::server::workers::backend::capture::{CaptureBudget, Capturer};
 use crate::server::workers::backend::query_machines::QueryMachines;
-use crate::server::workers::backend::snapshot::{SnapshotFailure, SnapshotResult, StateSource, WriteTask};
+use crate::server::workers::backend::snapshot::{NotWritten, SnapshotFailure, SnapshotResult, StateSource, WriteTask};
 use crate::server::workers::common::{Common, Wait};
 use crate::server::workers::job::{MachineEvent, MachineJob};
 use crate::server::workers::rebuild::HostError;
@@ -20,8 +20,6 @@ use crate::types::Index;
 /// An instance with this much memory is large: restoring it takes a tenth of a second.
 const LARGE_STATE_BYTES: u64 = 64 << 20;
 
-const NOT_AT_ENTRY: &str = "the machine died before it reached the entry of the snapshot";
-
 /// The part of a host that runs a backend.
 pub(in crate::server::workers) struct BackendHost {
     /// `None` if the main machine answers queries.
@@ -29,12 +27,19 @@ pub(in crate::server::workers) struct BackendHost {
     pub(in crate::server::workers) capturer: Capturer,
     /// [`LARGE_STATE_BYTES`], except in tests.
     pub(in crate::server::workers) large_state_bytes: u64,
+    /// The entry of the last snapshot that was [overtaken](NotWritten::Overtaken).
+    overtaken_at: Option<Index>,
 }
 
 impl BackendHost {
     pub(in crate::server::workers) fn new(isolation: Isolation, capture_budget: CaptureBudget) -> Self {
         let query_machines = (isolation == Isolation::Separate).then(QueryMachines::new);
-        Self { query_machines, capturer: Capturer::new(capture_budget), large_state_bytes: LARGE_STATE_BYTES }
+        Self {
+            query_machines,
+            capturer: Capturer::new(capture_budget),
+            large_state_bytes: LARGE_STATE_BYTES,
+            overtaken_at: None,
+        }
     }
 
     /// Applies entries. If a large machine dies, the failure is reported before the machine is rebuilt.
@@ -104,7 +109,7 @@ impl BackendHost {
         }
         let Some(runner) = &mut common.runner else { return Ok(()) };
         let Some(machine) = machine_at(runner, &meta) else {
-            common.events.push(MachineEvent::SnapshotFailed(NOT_AT_ENTRY.to_owned()));
+            common.events.push(MachineEvent::SnapshotDeclined);
             return Ok(());
         };
         let state = match self.capturer.capture(machine, &meta) {
@@ -127,12 +132,13 @@ impl BackendHost {
         meta: SnapshotMeta,
     ) -> Result<(), HostError> {
         let Common { runner: Some(runner), source, .. } = common else { return Ok(()) };
-        let result = match machine_at(runner, &meta).map(|machine| source.write_snapshot(machine, &meta)) {
-            None => Err(NOT_AT_ENTRY.to_owned()),
-            Some(Ok(size_bytes)) => {
-                source.verify_snapshot(&meta).map(|()| size_bytes).map_err(|error| error.to_string())
-            }
-            Some(Err(failure)) => {
+        let Some(machine) = machine_at(runner, &meta) else {
+            common.events.push(MachineEvent::SnapshotDeclined);
+            return Ok(());
+        };
+        let result = match source.write_snapshot(machine, &meta) {
+            Ok(size_bytes) => source.verify_snapshot(&meta).map(|()| size_bytes).map_err(|error| error.to_string()),
+            Err(failure) => {
                 if let SnapshotFailure::Fault(_) = failure {
                     runner.rebuild(source)?;
                 }
@@ -150,7 +156,15 @@ impl BackendHost {
         let event = match result.written {
             // A snapshot from the leader has overtaken this one, which is not a failure.
             _ if result.restore_count != common.restore_count => MachineEvent::SnapshotDeclined,
-            Err(reason) => MachineEvent::SnapshotFailed(reason),
+            // The replica retries a declined snapshot at once, and must not do so forever because of a stray file.
+            Err(NotWritten::Overtaken) if self.overtaken_at == Some(result.meta.position.index) => {
+                MachineEvent::SnapshotFailed("there is another snapshot of this entry".to_owned())
+            }
+            Err(NotWritten::Overtaken) => {
+                self.overtaken_at = Some(result.meta.position.index);
+                MachineEvent::SnapshotDeclined
+            }
+            Err(NotWritten::Failed(reason)) => MachineEvent::SnapshotFailed(reason),
             Ok(written) => {
                 if let Some(read_time) = written.read_time {
                     self.capturer.allow(read_time);
@@ -188,6 +202,7 @@ impl BackendHost {
     }
 }
 
+/// `None` if the machine died before it reached the entry of the snapshot.
 fn machine_at<'a>(runner: &'a mut Runner, meta: &SnapshotMeta) -> Option<&'a mut Machine> {
     runner.machine_mut().filter(|machine| machine.applied() == meta.position)
 }

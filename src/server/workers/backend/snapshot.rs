@@ -38,7 +38,20 @@ pub(in crate::server::workers) enum StateSource {
 pub(crate) struct SnapshotResult {
     pub(super) meta: SnapshotMeta,
     pub(super) restore_count: u64,
-    pub(super) written: Result<WrittenSnapshot, String>,
+    pub(super) written: Result<WrittenSnapshot, NotWritten>,
+}
+
+/// Why a [`WriteTask`] has left no snapshot.
+pub(super) enum NotWritten {
+    /// A snapshot from another node covers the entry.
+    Overtaken,
+    Failed(String),
+}
+
+impl<E: std::error::Error> From<E> for NotWritten {
+    fn from(error: E) -> Self {
+        Self::Failed(error.to_string())
+    }
 }
 
 /// A snapshot that is durable and verified.
@@ -52,39 +65,43 @@ impl WriteTask {
     /// Takes up to as long as restoring the state twice and writing it once.
     pub(in crate::server::workers) fn run(mut self) -> SnapshotResult {
         let written = self.write().and_then(|written| {
-            self.source.verify_snapshot(&self.meta).map(|()| written).map_err(|error| error.to_string())
+            self.source.verify_snapshot(&self.meta)?;
+            Ok(written)
         });
         SnapshotResult { meta: self.meta, restore_count: self.restore_count, written }
     }
 
     pub(in crate::server::workers) fn failed(&self, reason: String) -> SnapshotResult {
-        SnapshotResult { meta: self.meta.clone(), restore_count: self.restore_count, written: Err(reason) }
+        SnapshotResult {
+            meta: self.meta.clone(),
+            restore_count: self.restore_count,
+            written: Err(NotWritten::Failed(reason)),
+        }
     }
 
     /// A fresh machine is dropped before the snapshot is verified, since two states might not fit into memory.
-    fn write(&mut self) -> Result<WrittenSnapshot, String> {
+    fn write(&mut self) -> Result<WrittenSnapshot, NotWritten> {
         let target = match &self.state {
             StateSource::Log(target) => target,
             StateSource::Captured(captured) => {
                 self.check_none_exists()?;
-                let size_bytes = self.source.write_captured(captured).map_err(|error| error.to_string())?;
+                let size_bytes = self.source.write_captured(captured)?;
                 return Ok(WrittenSnapshot { size_bytes, read_time: None });
             }
         };
-        let machine = target.replay(&mut self.source).map_err(|error| error.to_string())?;
-        let mut machine = machine.ok_or("another snapshot has replaced the log")?;
+        let mut machine = target.replay(&mut self.source)?.ok_or(NotWritten::Overtaken)?;
         self.check_none_exists()?;
         let start = thread_cpu_time();
-        let size_bytes = self.source.write_snapshot(&mut machine, &self.meta).map_err(|failure| failure.to_string())?;
+        let size_bytes = self.source.write_snapshot(&mut machine, &self.meta)?;
         let read_time = self.source.snapshot.is_some().then(|| thread_cpu_time().saturating_sub(start));
         Ok(WrittenSnapshot { size_bytes, read_time })
     }
 
     /// Fails if a snapshot of this entry exists. Another node must have sent it, and it must not be overwritten.
-    fn check_none_exists(&self) -> Result<(), String> {
+    fn check_none_exists(&self) -> Result<(), NotWritten> {
         match self.source.store.snapshots().open(self.source.incarnation, self.meta.position) {
             Err(StoreError::SnapshotMissing { .. }) => Ok(()),
-            _ => Err("there is another snapshot of this entry".to_owned()),
+            _ => Err(NotWritten::Overtaken),
         }
     }
 }

@@ -292,7 +292,7 @@ fn a_dead_machine_waits_for_the_snapshot_that_has_replaced_its_log() {
     assert_eq!(ask(&mut host, &["later still"]), [Err(RequestError::Overloaded)]);
     assert!(host.run(apply(vec![entry(4, "c")])).is_empty());
     let failed = take_snapshot_at(&mut host, 4);
-    assert!(matches!(failed[..], [MachineEvent::SnapshotFailed(_)]), "{failed:?}");
+    assert!(matches!(failed[..], [MachineEvent::SnapshotDeclined]), "{failed:?}");
 
     let restored = host.run(MachineJob::Replica(Job::Restore(meta(3))));
     assert!(
@@ -340,7 +340,7 @@ fn queries_and_snapshots_for_another_entry_are_declined() {
     };
     let events = host.run(MachineJob::Replica(Job::Query(Index(4), vec![query.clone()])));
     assert!(matches!(&events[..], [MachineEvent::Declined(declined)] if *declined == [query]), "{events:?}");
-    assert!(matches!(take_snapshot_at(&mut host, 4)[..], [MachineEvent::SnapshotFailed(_)]));
+    assert!(matches!(take_snapshot_at(&mut host, 4)[..], [MachineEvent::SnapshotDeclined]));
 }
 
 #[test]

@@ -51,7 +51,18 @@ fn a_received_snapshot_is_not_overwritten() {
     let mut host = peer.host(Isolation::Separate);
     let task = begin(&mut host, 3);
     assert!(matches!(take_snapshot_at(&mut peer.host(Isolation::Shared), 3)[..], [MachineEvent::SnapshotTaken(..)]));
-    assert!(failure(&host.run(task.run())).contains("another snapshot"));
+    assert!(matches!(host.run(task.run())[..], [MachineEvent::SnapshotDeclined]));
+    assert!(failure(&take_snapshot_at(&mut host, 3)).contains("another snapshot"), "retries must end");
+}
+
+#[test]
+fn a_snapshot_behind_a_command_that_has_crashed_is_declined() {
+    for isolation in [Isolation::Separate, Isolation::Shared] {
+        let peer = TestPeer::with_log(&["a", "b"]);
+        let mut host = peer.host(isolation);
+        host.run(apply(vec![entry(4, "panic")]));
+        assert!(matches!(take_snapshot_at(&mut host, 4)[..], [MachineEvent::SnapshotDeclined]));
+    }
 }
 
 #[test]
