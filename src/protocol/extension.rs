@@ -74,6 +74,9 @@ pub(crate) enum ExtensionRequest {
         /// The identity of the client for which a node or an administrator holds the session.
         on_behalf_of: Option<String>,
     },
+    /// Like [`Request::Write`], or [`Request::WriteOnce`] with an `id`, even if the leader's memory is full. Needs an
+    /// admin certificate.
+    ForcedWrite { peer: String, id: Option<String>, data: Bytes, timeout_ms: u64 },
 }
 
 /// Names a session that a stream serves, and proves that the sender owns it.

@@ -41,6 +41,9 @@ pub(in crate::cli) enum Kv {
         /// The key.
         #[arg(allow_hyphen_values = true)]
         key: OsString,
+        /// Remove it even if the leader's memory is full. Needs an admin certificate.
+        #[arg(long)]
+        force: bool,
     },
     /// List keys and values in key order, separated by a tab. Control characters are escaped; use `--json` for the
     /// exact bytes.
@@ -70,9 +73,10 @@ impl Kv {
                     let entry = kv(&cluster)?.get(key.clone()).await?.ok_or_else(|| absent(&key))?;
                     output.bytes(&entry.value, &entry_as_json(&entry))?;
                 }
-                Self::Del { cluster, key } => {
+                Self::Del { cluster, key, force } => {
                     let key = argument_bytes(key);
-                    if !kv(&cluster)?.delete(key.clone()).await? {
+                    let kv = client::Kv::new(cluster.session()?.with_forced_writes(force));
+                    if !kv.delete(key.clone()).await? {
                         return Err(absent(&key));
                     }
                     output.result("deleted", &json!({ "deleted": true }));

@@ -26,6 +26,9 @@ pub(in crate::cli) struct Write {
     /// remembers IDs for ten minutes.
     #[arg(long, value_name = "ID")]
     request_id: Option<String>,
+    /// Write even if the leader's memory is full, in order to delete data. Needs an admin certificate.
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     caller: ActingAs,
 }
@@ -34,7 +37,7 @@ impl Write {
     pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
         let data = bytes_of(self.data)?;
         block_on(async {
-            let session = self.cluster.session_as(&self.caller)?;
+            let session = self.cluster.session_as(&self.caller)?.with_forced_writes(self.force);
             let written = match &self.request_id {
                 Some(id) => session.write_once(id, data).await?,
                 None => session.write(data).await?,

@@ -7,6 +7,7 @@ mod attempts;
 pub(in crate::client) mod deadline;
 mod error;
 mod events;
+mod forced;
 pub(in crate::client) mod interface;
 mod options;
 
@@ -47,6 +48,7 @@ pub struct LightSession {
     has_one_peer: bool,
     /// Whether each write gets a request ID.
     adds_request_ids: bool,
+    forces_writes: bool,
 }
 
 /// An applied write.
@@ -86,7 +88,15 @@ impl LightSession {
     fn beginning_with(first: usize, client: Client, peers: Vec<PeerId>, options: SessionOptions) -> Self {
         let has_one_peer = peers.len() == 1;
         let peers = Mutex::new(PeerSelector::new(client.follow(peers, first), first, options));
-        Self { client, options, peers, begins_with_own: false, has_one_peer, adds_request_ids: false }
+        Self {
+            client,
+            options,
+            peers,
+            begins_with_own: false,
+            has_one_peer,
+            adds_request_ids: false,
+            forces_writes: false,
+        }
     }
 
     /// Like [`with_options`](Self::with_options), but starts at the first peer, which is the node's own.
@@ -106,6 +116,13 @@ impl LightSession {
         Self { adds_request_ids: true, ..self }
     }
 
+    /// Sets whether writes are accepted even if the leader's memory is full, so that they can delete data. That needs an
+    /// admin certificate. If forced writes add data, nodes can end up unloading the backend.
+    #[must_use]
+    pub fn with_forced_writes(self, forces_writes: bool) -> Self {
+        Self { forces_writes, ..self }
+    }
+
     /// Applies a command: at most once, or exactly once [with request IDs](Self::with_request_ids).
     ///
     /// # Errors
@@ -117,6 +134,9 @@ impl LightSession {
             return Box::pin(self.write_with_new_id(data)).await;
         }
         check_size(&data)?;
+        if self.forces_writes {
+            return written(Box::pin(self.force_write(None, &data)).await?);
+        }
         let request = |peer: &PeerId, timeout_ms| Request::Write {
             peer: self.client.name_of(peer),
             data: data.clone(),
@@ -135,6 +155,9 @@ impl LightSession {
     pub async fn write_once(&self, id: &str, data: impl Into<Bytes>) -> Result<Written, SessionError> {
         let data = data.into();
         check_size(&data)?;
+        if self.forces_writes {
+            return written(Box::pin(self.force_write(Some(id), &data)).await?);
+        }
         let request = |peer: &PeerId, timeout_ms| Request::WriteOnce {
             peer: self.client.name_of(peer),
             id: id.to_owned(),

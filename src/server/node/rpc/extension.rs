@@ -1,6 +1,7 @@
 //! Serves the requests of [`protocol::extension`](crate::protocol::extension).
 
 mod events;
+mod forced_write;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -144,6 +145,11 @@ impl Listener {
                 let _permit = quota.permit().ok_or(RequestError::Overloaded)?;
                 let upgrading = self.upgrade(peer, Some(from), upgrade, timeout_ms.min(MAX_REQUEST_TIMEOUT_MS), reader);
                 Box::pin(upgrading).await.unwrap_or(Err(RequestError::Unknown)).map(WireReply::Public)
+            }
+            ExtensionRequest::ForcedWrite { .. } if !identity.is_admin() => denied(),
+            ExtensionRequest::ForcedWrite { peer, id, data, timeout_ms } => {
+                let _permit = quota.permit().ok_or(RequestError::Overloaded)?;
+                self.force_write(identity, peer, id, data, timeout_ms).await.map(WireReply::Public)
             }
             ExtensionRequest::RotateSeed { .. } if identity.is_node() => denied(),
             ExtensionRequest::RotateSeed { peer, timeout_ms } => {

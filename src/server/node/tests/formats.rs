@@ -744,6 +744,13 @@ fn pings_out_of_band() {
 }
 
 #[test]
+fn forced_writes() {
+    let request =
+        ExtensionRequest::ForcedWrite { peer: name("kv"), id: Some(name("i")), data: "d".into(), timeout_ms: 4 };
+    assert_eq!(codec::encode(&request), b"\x0b\x02kv\x01\x01i\x01d\x04");
+}
+
+#[test]
 fn extensions_and_hints() {
     let location = |presence| testing::location(1, 'a', presence, "bc");
     let presences = [testing::CURRENT, testing::UNCONFIRMED, Presence::Missing, Presence::Left, Presence::Deleted];
