@@ -319,3 +319,24 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, cluster: prod, folder: log_dir, instance: a }
             exp_annotations: { summary: "The disk of log_dir on a is nearly full" }
+
+  - name: the memory is full
+    interval: 1m
+    input_series:
+      - { series: 'zraft_memory_limit_bytes{instance="a"}', values: '100x10' }
+      - { series: 'zraft_memory_demand_bytes{instance="a"}', values: '81x10' }
+      - { series: 'zraft_memory_full{instance="a"}', values: '1x10' }
+      - { series: 'zraft_memory_limit_bytes{instance="b"}', values: '100x10' }
+      - { series: 'zraft_memory_demand_bytes{instance="b"}', values: '69x10' }
+      - { series: 'zraft_memory_full{instance="b"}', values: '0x10' }
+    alert_rule_test:
+      - alertname: ZraftMemoryNearlyFull
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations: { summary: "The memory of a is nearly full" }
+      - alertname: ZraftMemoryFull
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: a }
+            exp_annotations: { summary: "Node a refuses writes to backends that grow: its memory is full" }

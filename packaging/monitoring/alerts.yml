@@ -139,6 +139,21 @@ groups:
         annotations:
           summary: "Node {{ $labels.instance }} refuses writes: its disk is full"
 
+      - alert: ZraftMemoryNearlyFull
+        expr: zraft_memory_demand_bytes / zraft_memory_limit_bytes >= 0.7
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The memory of {{ $labels.instance }} is nearly full"
+
+      - alert: ZraftMemoryFull
+        expr: zraft_memory_full == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: "Node {{ $labels.instance }} refuses writes to backends that grow: its memory is full"
+
       - alert: ZraftSlowDisk
         expr: histogram_quantile(0.99, sum by (cluster, instance, le) (rate(zraft_fsync_duration_seconds_bucket[5m]))) > 0.25
         for: 10m

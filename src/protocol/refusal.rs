@@ -199,6 +199,8 @@ pub(crate) enum NodeRefusal<'a> {
     Malformed { error: &'a str },
     /// Another peer on the node has or has reserved the name. `limitation` says why that peer does not serve.
     NameTaken { name: &'a str, limitation: Option<&'a str> },
+    /// The leader on this node refuses a write for lack of memory.
+    MemoryFull { node: &'a str },
 }
 
 #[cfg(feature = "client")]
@@ -206,12 +208,16 @@ impl<'a> NodeRefusal<'a> {
     const MALFORMED: &'static str = "malformed ";
     const BEFORE_NAME: &'static str = "a peer named '";
     const AFTER_NAME: &'static str = "' is already present on this node";
+    const BEFORE_FULL_NODE: &'static str = "the memory of ";
+    const AFTER_FULL_NODE: &'static str = " is full, and this cluster grows: the write was not applied; an \
+        administrator can make room, or force writes that delete data";
 
     /// Returns the string that is sent for this refusal.
     #[cfg(feature = "server")]
     pub(crate) fn encode(self) -> String {
         match self {
             Self::Malformed { error } => [Self::MALFORMED, error].concat(),
+            Self::MemoryFull { node } => [Self::BEFORE_FULL_NODE, node, Self::AFTER_FULL_NODE].concat(),
             Self::NameTaken { name, limitation: None } => [Self::BEFORE_NAME, name, Self::AFTER_NAME].concat(),
             Self::NameTaken { name, limitation: Some(limitation) } => {
                 [Self::BEFORE_NAME, name, Self::AFTER_NAME, ": ", limitation].concat()
@@ -223,6 +229,9 @@ impl<'a> NodeRefusal<'a> {
     pub(crate) fn decode(reason: &'a str) -> Option<Self> {
         if let Some(error) = reason.strip_prefix(Self::MALFORMED) {
             return Some(Self::Malformed { error });
+        }
+        if let Some(rest) = reason.strip_prefix(Self::BEFORE_FULL_NODE) {
+            return rest.strip_suffix(Self::AFTER_FULL_NODE).map(|node| Self::MemoryFull { node });
         }
         let (name, rest) = reason.strip_prefix(Self::BEFORE_NAME)?.split_once(Self::AFTER_NAME)?;
         Some(Self::NameTaken { name, limitation: rest.strip_prefix(": ") })
@@ -310,6 +319,11 @@ mod tests {
     fn the_encoding_of_the_refusals_of_nodes_never_changes() {
         let taken = |limitation| NodeRefusal::NameTaken { name: "kv", limitation };
         for (refusal, text) in [
+            (
+                NodeRefusal::MemoryFull { node: "h:1" },
+                "the memory of h:1 is full, and this cluster grows: the write was not applied; an administrator can \
+                 make room, or force writes that delete data",
+            ),
             (NodeRefusal::Malformed { error: "Request: why" }, "malformed Request: why"),
             (taken(None), "a peer named 'kv' is already present on this node"),
             (taken(Some("why")), "a peer named 'kv' is already present on this node: why"),

@@ -6,6 +6,7 @@ pub(crate) mod discovery;
 pub(crate) mod feed;
 pub(crate) mod fleet;
 pub(crate) mod http;
+pub(crate) mod memory;
 pub mod node;
 pub(crate) mod outbound;
 pub(crate) mod store_histories;

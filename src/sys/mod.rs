@@ -12,9 +12,13 @@ compile_error!(
 );
 
 #[cfg(all(unix, feature = "server"))]
+pub(crate) mod cgroup;
+#[cfg(all(unix, feature = "server"))]
 pub(crate) mod clock;
 #[cfg(all(unix, feature = "store"))]
 pub(crate) mod files;
+#[cfg(all(unix, feature = "server"))]
+pub(crate) mod heap;
 #[cfg(all(unix, feature = "server"))]
 pub(crate) mod limits;
 #[cfg(all(unix, feature = "server"))]

@@ -75,8 +75,18 @@ pub(crate) fn resident_bytes() -> Option<u64> {
     resident_bytes_in(&fs::read_to_string("/proc/self/status").ok()?)
 }
 
+/// Returns the part of the resident memory that no file backs, so that the kernel cannot drop it.
+pub(crate) fn unreclaimable_bytes() -> Option<u64> {
+    let status = fs::read_to_string("/proc/self/status").ok()?;
+    Some(bytes_in(&status, "RssAnon:")? + bytes_in(&status, "RssShmem:")?)
+}
+
 fn resident_bytes_in(status: &str) -> Option<u64> {
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+    bytes_in(status, "VmRSS:")
+}
+
+fn bytes_in(status: &str, label: &str) -> Option<u64> {
+    let line = status.lines().find_map(|line| line.strip_prefix(label))?;
     Some(line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()? << 10)
 }
 

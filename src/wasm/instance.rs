@@ -13,7 +13,7 @@ use super::contract::{Backend as Exports, BackendPre};
 use super::events::StreamsExport;
 use super::host_state::HostState;
 use super::limits::{InstanceLimits, MAX_HANDLES};
-use super::meter::{Meter, Usage};
+use super::meter::{Footprint, Meter, Usage};
 use super::timers::{TimerExports, Timers};
 use super::wasi::Forbidden;
 use super::watchdog::Watchdog;
@@ -121,7 +121,7 @@ impl WasmFactory {
 
     /// Creates an instance and runs only its start functions.
     pub(super) fn start(&self, at: Moment, budget: Budget) -> Result<Instance, Fault> {
-        let limits = InstanceLimits::new(memory_bytes(&self.budgets, budget));
+        let limits = InstanceLimits::new(memory_bytes(&self.budgets, budget)).of_backend();
         let mut store = Store::new(self.pre.engine(), HostState::new(self.cluster, limits, self.watchdog.watch()));
         store.limiter(|guest| &mut guest.limits);
         store.data_mut().meter.clone_from(&self.meter);
@@ -140,6 +140,7 @@ impl WasmFactory {
                     reads_caller: self.reads_caller,
                     fuel_given: self.budgets.chunk_fuel,
                     meter: self.meter.clone(),
+                    footprint: self.meter.clone().map(Footprint::new),
                     is_dead: false,
                     has_warned: AtomicBool::new(false),
                     timers,
@@ -224,6 +225,7 @@ pub(super) struct Instance {
     /// The fuel that the last call was given.
     fuel_given: u64,
     meter: Option<Arc<Meter>>,
+    footprint: Option<Footprint>,
     is_dead: bool,
     /// Whether it has warned of predictable random numbers.
     has_warned: AtomicBool,
@@ -286,6 +288,9 @@ impl Instance {
         let result = run(self.exports.zraft_backend_machine(), &mut self.store);
         if let Some(meter) = &self.meter {
             meter.record(Usage::of(name, self.last_fuel().0, self.memory_bytes()));
+        }
+        if let Some(footprint) = &mut self.footprint {
+            footprint.grow_to(self.store.data().limits.memory_bytes());
         }
         match result {
             Ok(value) => {

@@ -1,5 +1,7 @@
 //! Limits on the size of a component, and on the memory, tables and handles of an instance.
 
+use std::cell::RefCell;
+
 use wasmtime::ResourceLimiter;
 
 /// Maximum size of a component, in bytes. Python and JavaScript components include an interpreter of about 20 MB.
@@ -23,6 +25,31 @@ const MAX_CORE_INSTANCES: usize = 256;
 /// Maximum number of resource handles that an instance can hold.
 pub(super) const MAX_HANDLES: usize = 1000;
 
+/// Decides whether the node has room for an instance to grow from one size to another, in bytes.
+type GrowthCheck = Box<dyn Fn(u64, u64) -> bool>;
+
+thread_local! {
+    static GROWTH_CHECK: RefCell<Option<GrowthCheck>> = const { RefCell::new(None) };
+}
+
+/// Runs `work`, during which the backends on this thread grow only if `check` agrees. A denial is a fault of the host,
+/// so it never becomes the outcome of an entry.
+///
+/// The check belongs to the work and not to an instance, because a machine outlives the work that builds it.
+pub(crate) fn with_growth_check<T>(check: GrowthCheck, work: impl FnOnce() -> T) -> T {
+    /// Restores the previous check, also after a panic.
+    struct Previous(Option<GrowthCheck>);
+
+    impl Drop for Previous {
+        fn drop(&mut self) {
+            GROWTH_CHECK.set(self.0.take());
+        }
+    }
+
+    let _previous = Previous(GROWTH_CHECK.replace(Some(check)));
+    work()
+}
+
 /// Why a memory or a table could not grow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum GrowthDenied {
@@ -45,12 +72,25 @@ pub(super) struct InstanceLimits {
     table_elements: u64,
     /// Caps the declared maximum of each table.
     table_maximum: usize,
+    is_backend: bool,
     denial: Option<GrowthDenied>,
 }
 
 impl InstanceLimits {
     pub(super) fn new(memory_budget_bytes: u64) -> Self {
-        Self { memory_budget_bytes, memory_bytes: 0, table_elements: 0, table_maximum: usize::MAX, denial: None }
+        Self {
+            memory_budget_bytes,
+            memory_bytes: 0,
+            table_elements: 0,
+            table_maximum: usize::MAX,
+            is_backend: false,
+            denial: None,
+        }
+    }
+
+    /// Subjects the instance to [`with_growth_check`].
+    pub(super) fn of_backend(self) -> Self {
+        Self { is_backend: true, ..self }
     }
 
     /// Treats each table as if it were declared with at most this many elements.
@@ -91,6 +131,10 @@ impl ResourceLimiter for InstanceLimits {
         if total > budget {
             return self
                 .deny(GrowthDenied::Budget, format!("it asked for {total} bytes of memory and may have {budget}"));
+        }
+        let has_room = |check: &Option<GrowthCheck>| check.as_ref().is_none_or(|check| check(self.memory_bytes, total));
+        if self.is_backend && !GROWTH_CHECK.with_borrow(has_room) {
+            return self.deny(GrowthDenied::Host, format!("this node has no room for {total} bytes of memory"));
         }
         self.memory_bytes = total;
         Ok(true)

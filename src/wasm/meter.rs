@@ -1,6 +1,7 @@
 //! Records what a peer's calls use, so that authors can choose budgets and operators can find expensive clusters. Also
 //! keeps the statistics of a service's functions (`functions`), and what calls have logged (`log`).
 
+mod footprint;
 mod functions;
 mod log;
 
@@ -11,6 +12,7 @@ use std::time::Duration;
 
 use super::output::InstanceId;
 use crate::protocol::LogScope;
+pub(super) use footprint::Footprint;
 pub(super) use functions::Ending;
 pub(crate) use functions::FunctionMeter;
 use functions::FunctionMeters;
@@ -28,6 +30,7 @@ pub struct Meter {
     service_crashes: AtomicU64,
     fresh_calls: AtomicU64,
     rolled_back_calls: AtomicU64,
+    linear_memory_bytes: AtomicU64,
     functions: FunctionMeters,
     replicated_log: CallLog,
     local_log: CallLog,
@@ -87,6 +90,11 @@ impl Usage {
 }
 
 impl Meter {
+    /// The linear memory of all instances of a backend, in bytes.
+    pub(crate) fn linear_memory_bytes(&self) -> u64 {
+        self.linear_memory_bytes.load(Ordering::Relaxed)
+    }
+
     /// Returns the peak usage, and resets it.
     pub fn take(&self) -> Usage {
         let [apply_fuel, query_fuel, chunk_fuel, memory_bytes] =

@@ -60,6 +60,7 @@ pub use imports::{Import, ImportSupport};
 pub use inspection::{Compiled, FirstCalls, InitialResources, Inspection};
 pub use instance::{MAX_BATCH_BYTES, MAX_BATCH_COMMANDS, MAX_RETURN_BYTES, WasmFactory};
 pub use kind::Kind;
+pub(crate) use limits::with_growth_check;
 pub use limits::{CALL_MEMORY_BYTES, MAX_COMPONENT_BYTES, MAX_MEMORIES, MAX_TABLES};
 pub use meter::{CallUse, Meter, Usage};
 pub(crate) use module_world::{embed_world, ignored_exports};

@@ -29,7 +29,7 @@ const LAYERS: [&[&str]; 19] = [
     &["store", "wasm", "transport"],
     &["archive", "client"],
     // The server.
-    &["feed", "clocks", "token", "store_histories"],
+    &["feed", "clocks", "token", "store_histories", "memory"],
     &["outbound"],
     &["config", "telemetry", "discovery", "fleet"],
     &["workers", "http"],

@@ -128,7 +128,7 @@ impl Writes {
         self.window = (self.window / 2).max(1);
     }
 
-    /// Pauses sending, because one of the cluster's disks is full.
+    /// Pauses sending, because one of the cluster's disks is full, or the leader's memory.
     pub(super) fn back_off(&mut self, now_ms: u64) {
         self.backoff_until_ms = now_ms + Self::BACKOFF_MS;
     }

@@ -29,6 +29,7 @@ pub struct NodeOptions {
     pub(crate) io_threads: NonZeroUsize,
     pub(crate) instance_cache_bytes: usize,
     pub(crate) state_cache_bytes: usize,
+    pub(crate) memory_limit_bytes: Option<u64>,
 }
 
 impl Default for NodeOptions {
@@ -42,6 +43,7 @@ impl Default for NodeOptions {
             io_threads: default_io_threads(std::thread::available_parallelism().map_or(1, usize::from)),
             instance_cache_bytes: DEFAULT_INSTANCE_CACHE_BYTES,
             state_cache_bytes: DEFAULT_STATE_CACHE_BYTES,
+            memory_limit_bytes: None,
         }
     }
 }
@@ -101,6 +103,13 @@ impl NodeOptions {
     #[must_use]
     pub fn state_cache_bytes(self, state_cache_bytes: usize) -> Self {
         Self { state_cache_bytes, ..self }
+    }
+
+    /// Sets the memory that the whole process may use, in bytes, or 0 for no limit. Near it, the node refuses writes to
+    /// backends that grow. It has an effect only on Linux. Default: the limit of the process's cgroup.
+    #[must_use]
+    pub fn memory_limit_bytes(self, memory_limit_bytes: u64) -> Self {
+        Self { memory_limit_bytes: Some(memory_limit_bytes), ..self }
     }
 
     /// Describes the archive targets that should be directories, and are not. Blocks on the file system.

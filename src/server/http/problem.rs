@@ -4,7 +4,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde_json::{Map, Value, json};
 
-use crate::protocol::RequestError;
+use crate::protocol::{NodeRefusal, RequestError};
 use crate::server::http::problem_type::ProblemType;
 
 /// An error response.
@@ -43,6 +43,11 @@ impl Problem {
 impl From<RequestError> for Problem {
     fn from(error: RequestError) -> Self {
         let (status, kind) = match &error {
+            RequestError::Invalid { reason }
+                if matches!(NodeRefusal::decode(reason), Some(NodeRefusal::MemoryFull { .. })) =>
+            {
+                (StatusCode::SERVICE_UNAVAILABLE, ProblemType::MemoryFull)
+            }
             RequestError::Invalid { .. } => (StatusCode::BAD_REQUEST, ProblemType::InvalidRequest),
             RequestError::PermissionDenied { .. } => (StatusCode::FORBIDDEN, ProblemType::Forbidden),
             RequestError::AccessDenied(_) => (StatusCode::FORBIDDEN, ProblemType::AccessDenied),

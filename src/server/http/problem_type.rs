@@ -65,6 +65,7 @@ problem_types! {
     UnreadableResult = "unreadable-result",
     Unavailable = "unavailable",
     DiskFull = "disk-full",
+    MemoryFull = "memory-full",
     Timeout = "timeout",
     QuotaExceeded = "quota-exceeded",
 }

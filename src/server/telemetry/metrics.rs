@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use crate::protocol::{ProbeResult, ServiceUsage};
+use crate::server::memory::policy::MemoryState;
 use crate::server::outbound::SenderMetrics;
 use crate::types::PeerId;
 
@@ -16,6 +17,8 @@ pub(crate) struct NodeMetrics {
     pub(crate) serving: ProbeResult,
     pub(crate) is_stopping: bool,
     pub(crate) is_disk_full: bool,
+    /// `None` without a memory limit.
+    pub(crate) memory: Option<MemoryState>,
     /// Number of peers whose machine is still being built after startup.
     pub(crate) starting: u64,
     /// How long each thread has been busy, by its label.

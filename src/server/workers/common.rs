@@ -38,6 +38,8 @@ pub(super) enum Wait {
     Start(Option<SnapshotMeta>),
     /// Another thread rebuilds it. This was its last state.
     Rebuild((Index, HashChain)),
+    /// It does not fit into the node's memory. `runner` can rebuild it, unless it has not started yet.
+    Memory { needed_bytes: u64, runner: Option<Runner> },
 }
 
 impl Common {

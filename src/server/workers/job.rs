@@ -11,6 +11,7 @@ use crate::machine::{Applied, ApplyFailure, MachineView, SessionTerms};
 use crate::raft::SnapshotMeta;
 use crate::replica::{Job, Query, QueryAnswer};
 use crate::server::feed::Inspection;
+use crate::server::memory::Shortage;
 use crate::server::workers::backend::build::Built;
 use crate::server::workers::backend::query_batch::Returned;
 use crate::server::workers::backend::snapshot::SnapshotResult;
@@ -31,7 +32,7 @@ pub(crate) enum MachineJob {
     Replica(Job),
     /// Drops the machine until the next job that needs it.
     Unload,
-    /// Retries a start that failed because the component was missing or the disk was full.
+    /// Retries a start that failed because the component was missing, or the disk or the memory was full.
     RetryStart,
     /// Another thread has found damage in the service's state.
     CheckDamage,
@@ -112,7 +113,7 @@ pub(crate) enum MachineEvent {
         component: Digest,
         settings: Box<ClusterSettings>,
     },
-    /// The machine started without a snapshot, or was rebuilt after [`Self::Rebuilding`].
+    /// The machine started without a snapshot, or was rebuilt after [`Self::Rebuilding`] or [`Self::LacksMemory`].
     Started,
     /// The machine has died, and is being rebuilt in the background.
     Rebuilding,
@@ -132,6 +133,8 @@ pub(crate) enum MachineEvent {
     MissingComponent(MissingComponent),
     /// The machine cannot start because the disk is full, as the message explains. Its jobs wait.
     LacksSpace(String),
+    /// The machine does not fit into the node's memory. Its jobs wait.
+    LacksMemory(Shortage),
     /// The component's next deadline has changed. It is in milliseconds since the Unix epoch, or `None` if nothing is
     /// scheduled. This event precedes the other events of the job that changed it.
     Deadline(Option<u64>),

@@ -6,6 +6,7 @@ use crate::machine::{
     ComponentSource, Factory, Fault, Genesis, HostPart, Machine, Rebuild, RunError, SnapshotHead, StartError,
 };
 use crate::raft::{Entry, LogRead, LogReadPurpose, SnapshotMeta};
+use crate::server::memory::MemoryGauge;
 use crate::server::workers::components::{ComponentRegistry, MissingComponent, RegistryError};
 use crate::server::workers::service_state;
 use crate::settings::Budgets;
@@ -47,6 +48,7 @@ pub(super) struct RebuildSource {
     pub(super) store: Store,
     /// Records what all instances of the peer's component use.
     pub(super) meter: Arc<Meter>,
+    pub(super) memory: MemoryGauge,
     /// The latest durable snapshot.
     pub(super) snapshot: Option<SnapshotMeta>,
     /// For a service, the checkpoint of that snapshot, or of the initial state. `None` while the database is closed.
@@ -102,7 +104,17 @@ impl RebuildSource {
         store: Store,
     ) -> Self {
         let meter = Arc::default();
-        Self { incarnation, genesis, registry, store, meter, snapshot: None, checkpoint: None, is_background: false }
+        Self {
+            incarnation,
+            genesis,
+            registry,
+            store,
+            meter,
+            memory: MemoryGauge::default(),
+            snapshot: None,
+            checkpoint: None,
+            is_background: false,
+        }
     }
 
     /// Returns a copy for a low-priority thread.

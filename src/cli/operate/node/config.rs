@@ -52,6 +52,8 @@ impl ConfigCommand {
                 let target = |(name, location)| format!("archive_targets.{name} = \"{location}\"\n");
                 let targets: String = options.archive_targets.into_iter().map(target).collect();
                 let endpoints = options.endpoints.summary();
+                let limit = options.memory_limit_bytes.map(|bytes| format!("memory_limit_bytes = {bytes}\n"));
+                let limit = limit.unwrap_or_default();
                 let added = format!(
                     "seed_nodes = {}\nzone = {}\nready_grace_ms = {}\nio_threads = {}\ninstance_cache_bytes = {}\nstate_cache_bytes = {}\n",
                     json!(options.seed_nodes),
@@ -64,7 +66,7 @@ impl ConfigCommand {
                 let running = if is_running { "\nthe node runs now, so its log was not checked" } else { "" };
                 let http = http.map(|http| format!("{http}\n")).unwrap_or_default();
                 let text = format!(
-                    "{} is valid for node {node}{running}\nlog_dir = \"{}\"\nsnapshot_dir = \"{}\"\n{added}{targets}{endpoints}\n{http}{tuning}",
+                    "{} is valid for node {node}{running}\nlog_dir = \"{}\"\nsnapshot_dir = \"{}\"\n{added}{limit}{targets}{endpoints}\n{http}{tuning}",
                     path.display(),
                     log_dir.display(),
                     snapshot_dir.display(),

@@ -34,6 +34,8 @@ const INSTANCE_CACHE_MIB: RangeInclusive<usize> = 4..=4 << 10;
 
 const STATE_CACHE_MIB: RangeInclusive<usize> = 1..=1 << 20;
 
+const MEMORY_LIMIT_MIB: RangeInclusive<usize> = 16..=1 << 26;
+
 /// All settings of `zraft serve`.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct AllSettings {
@@ -80,6 +82,10 @@ struct AddedSettings {
     #[arg(long, env = "ZRAFT_STATE_CACHE_BYTES", value_name = "BYTES", value_parser = written::size::<usize>)]
     #[serde(deserialize_with = "in_file::size")]
     state_cache_bytes: Option<usize>,
+    /// The memory that the node may use; 0 for no limit [default: the limit of its cgroup].
+    #[arg(long, env = "ZRAFT_MEMORY_LIMIT_BYTES", value_name = "BYTES", value_parser = written::size::<usize>)]
+    #[serde(deserialize_with = "in_file::size")]
+    memory_limit_bytes: Option<usize>,
     #[arg(skip)]
     endpoints: BTreeMap<String, EndpointSettings>,
     #[arg(skip)]
@@ -112,6 +118,7 @@ impl AllSettings {
             io_threads: self.added.io_threads.or(fallback.added.io_threads),
             instance_cache_bytes: self.added.instance_cache_bytes.or(fallback.added.instance_cache_bytes),
             state_cache_bytes: self.added.state_cache_bytes.or(fallback.added.state_cache_bytes),
+            memory_limit_bytes: self.added.memory_limit_bytes.or(fallback.added.memory_limit_bytes),
             ..AddedSettings::default()
         };
         Self { base: self.base.or(fallback.base), added, endpoints: self.endpoints.or(fallback.endpoints) }
@@ -157,6 +164,12 @@ impl AllSettings {
         }
         if let Some(bytes) = self.added.state_cache_bytes {
             options = options.state_cache_bytes(check_size("state_cache_bytes", bytes, STATE_CACHE_MIB)?);
+        }
+        if let Some(bytes) = self.added.memory_limit_bytes {
+            if bytes > 0 {
+                check_size("memory_limit_bytes", bytes, MEMORY_LIMIT_MIB)?;
+            }
+            options = options.memory_limit_bytes(bytes as u64);
         }
         Ok(options)
     }
@@ -324,6 +337,7 @@ mod tests {
             ("io_threads = 0", "from 1 to 256"),
             ("io_threads = 257", "from 1 to 256"),
             ("instance_cache_bytes = '5GiB'", "from 4MiB to 4GiB"),
+            ("memory_limit_bytes = 512", "from 16MiB"),
             ("state_cache_bytes = 64", "from 1MiB"),
         ] {
             let error = load(text).unwrap_err().to_string();

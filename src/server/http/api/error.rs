@@ -255,6 +255,8 @@ mod tests {
         let skipped = RequestError::Skipped { index: Index(7), fault };
         let full = HostRefusal::StateFull { quota_bytes: 1, advice: "raise the limit" }.encode();
         let too_many = RequestError::Invalid { reason: HostRefusal::TooManyLiveQueries { advice: "end one" }.encode() };
+        let memory_full =
+            RequestError::Invalid { reason: crate::protocol::NodeRefusal::MemoryFull { node: "h:1" }.encode() };
         let disk_full = RequestError::DiskFull { nodes: Vec::new() };
         let by_rule = |refusal: HostRefusal<'_>| ApiError::from(ServiceError::Refused(refusal.encode()));
         let denied = |client: &str| AccessDenied { client: client.to_owned(), needed: crate::access::Access::Write };
@@ -283,6 +285,7 @@ mod tests {
             (SessionError::Failed(skipped).into(), 500, "function-failed", "no"),
             (SessionError::Failed(RequestError::Overloaded).into(), 429, "too-many-requests", "no"),
             (SessionError::Failed(disk_full).into(), 503, "disk-full", "no"),
+            (SessionError::Failed(memory_full).into(), 503, "memory-full", "no"),
             (SessionError::Failed(too_many).into(), 429, "too-many-streams", "no"),
             (SessionError::NoPeers.into(), 503, "unavailable", "no"),
         ] {

@@ -19,6 +19,7 @@ use crate::server::http::monitoring::functions::write_functions;
 use crate::server::http::monitoring::process::ProcessUsage;
 use crate::server::http::problem::Problem;
 use crate::server::http::state::HttpState;
+use crate::server::memory::policy::{MemoryState, Pressure};
 use crate::server::telemetry::latencies::LatencyCounts;
 use crate::server::telemetry::metrics::{ClusterMetrics, NodeMetrics};
 use crate::sys::files::DiskSize;
@@ -62,6 +63,10 @@ const DISK_SIZE: Family = gauge("zraft_disk_size_bytes", "Size of the disk, by `
 const DISK_FREE: Family = gauge("zraft_disk_free_bytes", "Free space on the disk, by `folder`.");
 const DISK_MIN: Family = gauge("zraft_disk_min_free_bytes", "Free space for the log below which writes are refused.");
 const DISK_FULL: Family = gauge("zraft_disk_full", "1 while the node refuses writes because its disk is full.");
+const MEMORY_LIMIT: Family = gauge("zraft_memory_limit_bytes", "The node's memory limit; absent without one.");
+const MEMORY_DEMAND: Family =
+    gauge("zraft_memory_demand_bytes", "Memory in use, plus room for a backend's copies; absent without a limit.");
+const MEMORY_FULL: Family = gauge("zraft_memory_full", "1 while the node refuses writes to backends that grow.");
 const MEMORY: Family = gauge("process_resident_memory_bytes", "Resident memory of the process.");
 const CPU: Family = counter("process_cpu_seconds_total", "CPU time of the process.");
 const THREADS: Family = counter(
@@ -223,6 +228,7 @@ fn render(scrape: &Scrape) -> String {
     let mut text = Exposition::with_capacity(NODE_BYTES + CLUSTER_BYTES * scrape.node.clusters.len());
     write_node(&mut text, scrape);
     write_disks(&mut text, scrape);
+    write_memory(&mut text, scrape.node.memory);
     write_process(&mut text, &scrape.process);
     write_latencies(&mut text, &scrape.latencies);
     for (family, value) in BY_CLUSTER {
@@ -284,6 +290,12 @@ fn write_disks(text: &mut Exposition, scrape: &Scrape) {
     }
     text.single(&DISK_MIN, scrape.min_free_bytes as f64);
     text.single(&DISK_FULL, flag(scrape.node.is_disk_full));
+}
+
+fn write_memory(text: &mut Exposition, memory: Option<MemoryState>) {
+    optional(text, &MEMORY_LIMIT, memory.map(|memory| memory.limit_bytes as f64));
+    optional(text, &MEMORY_DEMAND, memory.map(|memory| memory.demand_bytes as f64));
+    text.single(&MEMORY_FULL, flag(memory.is_some_and(|memory| memory.pressure == Pressure::Full)));
 }
 
 fn write_process(text: &mut Exposition, process: &ProcessUsage) {
@@ -380,7 +392,8 @@ pub(in crate::server::http) mod tests {
     fn scrape(clusters: Vec<ClusterMetrics>) -> Scrape {
         let disk = Some(DiskSize { size_bytes: 1 << 40, free_bytes: 1 << 39 });
         let busy_threads = vec![("event_loop", Duration::from_secs(1))];
-        let node = NodeMetrics { clusters, busy_threads, clock_ahead_ms: Some(-3), ..NodeMetrics::default() };
+        let memory = Some(MemoryState { pressure: Pressure::Low, demand_bytes: 7, limit_bytes: 10 });
+        let node = NodeMetrics { clusters, memory, busy_threads, clock_ahead_ms: Some(-3), ..NodeMetrics::default() };
         let disks = [("log_dir", disk), ("snapshot_dir", disk)];
         let function = FunctionUsage {
             function: "hold".to_owned(),

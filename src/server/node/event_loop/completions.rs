@@ -63,6 +63,7 @@ impl EventLoop {
             MachineEvent::Started => {
                 peer.missing_component = None;
                 peer.lacks_space = None;
+                peer.lacks_memory = None;
                 peer.replica.machine_started();
                 self.readiness.startup_ended(incarnation, Instant::now());
             }
@@ -92,6 +93,7 @@ impl EventLoop {
                 peer.missing_component = None;
                 peer.lost_state = None;
                 peer.lacks_space = None;
+                peer.lacks_memory = None;
                 peer.base_component = component;
                 // From now on the host requests query machines itself.
                 peer.first_query_machine = None;
@@ -129,6 +131,7 @@ impl EventLoop {
             }
             MachineEvent::StateLost(reason) => self.state_lost(incarnation, reason),
             MachineEvent::LacksSpace(reason) => self.machine_lacks_space(incarnation, reason),
+            MachineEvent::LacksMemory(shortage) => self.machine_lacks_memory(incarnation, shortage),
             MachineEvent::Stopped(reason) => self.stop_peer(incarnation, &reason),
         }
     }

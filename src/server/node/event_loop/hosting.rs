@@ -59,7 +59,8 @@ impl EventLoop {
         }
         let (registry, store) = (Arc::clone(&self.parts.registry), self.parts.store.clone());
         let (isolation, capture_budget) = (self.parts.isolation, self.parts.capture_budget.clone());
-        let host = MachineHost::new(incarnation, record.genesis.clone(), registry, store, isolation, capture_budget);
+        let host = MachineHost::new(incarnation, record.genesis.clone(), registry, store, isolation, capture_budget)
+            .with_memory(self.parts.memory.clone());
         let (memory_bytes, state_usage, usage) =
             (host.memory_bytes(), host.state_usage(), PeerUsage::new(host.meter()));
         usage.meter.set_restored_through(replica.raft().status().last.index.0);
@@ -84,6 +85,7 @@ impl EventLoop {
             missing_component: None,
             lost_state: None,
             lacks_space: None,
+            lacks_memory: None,
             snapshot_write: None,
             snapshot_failure: None,
             durable_write: WriteToken::default(),

@@ -26,6 +26,7 @@ impl EventLoop {
             clusters: peers.map(of_peer).collect(),
             is_stopping: self.shutdown.is_some(),
             is_disk_full: self.full_disks.contains(&self.parts.node),
+            memory: self.memory_policy.state(),
             starting: self.readiness.starting_count(),
             busy_threads: self.parts.threads.busy_times(),
             client_connections: self.parts.drain.client_count(),

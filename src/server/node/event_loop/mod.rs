@@ -18,7 +18,7 @@
 //! - clusters, for the coordinator: `membership`, `leader_transfer`, `deletion`, `upgrade`, `canary`, `components`,
 //!   `backup`, `archive`
 //! - the node: `failover`, `quiescence`, `clock`, `disk_space`, `disk_health`, `fleet`, `leader_balancer`,
-//!   `store_histories`, `shutdown`
+//!   `store_histories`, `memory`, `shutdown`
 //!
 //! `busy_poll`, `liveness` and `wakes` are self-contained data structures that the loop uses.
 
@@ -43,6 +43,7 @@ pub(super) mod live_queries;
 pub(super) mod liveness;
 mod locations;
 pub(super) mod membership;
+mod memory;
 pub(super) mod metrics;
 mod outside;
 pub(super) mod peer_messages;
@@ -204,6 +205,7 @@ impl EventLoop {
         }
         self.tick_live_queries();
         self.tick_quiescence();
+        self.tick_memory();
         self.exchange_time();
         self.tick_removal_checks();
         self.tick_readiness();

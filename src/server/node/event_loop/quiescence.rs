@@ -205,12 +205,13 @@ impl EventLoop {
 
     /// Unloads the machines of peers that have been quiescent for a long time.
     fn drop_idle_machines(&mut self) {
-        let Some(drop_after_ms) = self.quiescence.drop_after_ms else { return };
+        let Some(drop_after_ms) = self.unload_after_ms() else { return };
         let now_ms = self.now().monotonic_ms;
         let is_long = |since_ms: u64| now_ms.saturating_sub(since_ms) >= drop_after_ms;
         let idle = self.quiescence.quiescent.iter().filter(|(_, since_ms)| is_long(**since_ms)).map(|(peer, _)| *peer);
         let mut left = MAX_DROPPED_AT_ONCE;
-        for incarnation in idle {
+        // A cluster whose writes are refused only looks idle, and unloading it would admit more of them.
+        for incarnation in idle.filter(|peer| !self.memory_policy.refuses(*peer)) {
             let Some(peer) = self.peers.get_mut(&incarnation).filter(|peer| peer.has_machine) else { continue };
             if left == 0 {
                 return;

@@ -32,14 +32,14 @@ pub(super) struct ClientWrite {
 }
 
 impl EventLoop {
-    /// Passes a write to its replica, unless the client lacks access or the cluster's disks are full.
+    /// Passes a write to its replica, unless the client lacks access, or disks or memory are full.
     pub(super) fn write(&mut self, name: &str, write: ClientWrite, timeout_ms: u64, reply: ReplyTo) {
         let ClientWrite { kind, needed, needs_callers, command, trace } = write;
         let client = needed.as_ref().map(|(client, _)| client.as_str());
         let origin = kind.needs_admission().then(|| Origin::new(client, reply.connection()));
         let denied = needed.and_then(|(client, access)| self.access_error(name, &client, access));
         let disk_full = || self.nodes_blocking_writes(name).map(|nodes| RequestError::DiskFull { nodes });
-        if let Some(error) = denied.or_else(disk_full) {
+        if let Some(error) = denied.or_else(disk_full).or_else(|| self.memory_refusal(name, kind)) {
             refuse(&self.parts.latencies, kind, reply, error);
             return;
         }
@@ -160,7 +160,10 @@ impl EventLoop {
             return None;
         }
         let peer = self.peers.get_mut(&incarnation).expect("the peer is hosted");
-        if let Some(reason) = peer.stopped.clone() {
+        // A follower can redirect a write without its machine.
+        let needs_machine =
+            || peer.replica.raft().is_leader() || matches!(request, RequestKind::Query | RequestKind::Live);
+        if let Some(reason) = peer.stopped.clone().or_else(|| peer.lacks_memory.clone().filter(|_| needs_machine())) {
             refuse(&self.parts.latencies, request, reply, RequestError::PeerStopped { reason });
             return None;
         }

@@ -65,7 +65,9 @@ impl EventLoop {
         let (peer, now, now_us) = (*peer, self.now_of(*peer), self.round_us);
         let counted = match &request {
             SessionRequest::Write { seq, .. } => {
-                if let Some(nodes) = self.nodes_blocking_writes_of(peer) {
+                // Only this error makes released clients keep their session and retry its writes after a pause.
+                let memory_full = || self.lacks_memory_for_writes(peer).then(|| vec![self.parts.node.clone()]);
+                if let Some(nodes) = self.nodes_blocking_writes_of(peer).or_else(memory_full) {
                     return self.end_session_stream(stream, RequestError::DiskFull { nodes });
                 }
                 self.traces.add(peer, TraceKey::Session(stream, *seq), trace);

@@ -28,6 +28,8 @@ use crate::server::config::Isolation;
 use crate::server::discovery::Discovery;
 use crate::server::discovery::hints::Hints;
 use crate::server::http::admissions::Admissions;
+use crate::server::memory::MemoryGauge;
+use crate::server::memory::policy::MemoryPolicy;
 use crate::server::node::archiving::Archiving;
 use crate::server::node::coordinator::Coordinator;
 use crate::server::node::event_loop::liveness::Quiescence;
@@ -80,6 +82,7 @@ pub(in crate::server::node) struct Parts {
     pub(in crate::server::node) isolation: Isolation,
     /// The memory that the machines of all peers share for snapshots.
     pub(in crate::server::node) capture_budget: CaptureBudget,
+    pub(in crate::server::node) memory: MemoryGauge,
     pub(in crate::server::node) feature_level: FeatureLevel,
     pub(in crate::server::node) network: Network,
     pub(in crate::server::node) threads: Threads,
@@ -127,6 +130,7 @@ pub(in crate::server::node) struct EventLoop {
     pub(super) full_disks: FullDisks,
     /// The disks of this node that are slow or hang.
     pub(super) slow_disks: DiskTroubles,
+    pub(super) memory_policy: MemoryPolicy,
     pub(super) architectures: Architectures,
     /// Set while the certificates on disk cannot be used.
     pub(super) certificate_warning: Option<String>,
@@ -159,6 +163,10 @@ impl EventLoop {
             quiescence: Quiescence::new(parts.seed, parts.drop_machines_after_ms),
             readiness: Readiness::new(restored.iter().map(|peer| peer.stored.incarnation), Instant::now()),
             creations: Creations::new(parts.node.clone()),
+            memory_policy: MemoryPolicy::new(match parts.isolation {
+                Isolation::Separate => 3,
+                Isolation::Shared => 2,
+            }),
             parts,
             peers: BTreeMap::new(),
             by_name: BTreeMap::new(),

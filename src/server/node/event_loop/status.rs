@@ -47,6 +47,7 @@ impl EventLoop {
             self.parts.disk_watch.warnings(self.slow_disks),
             self.clocks.compared.warnings(),
             self.replacement_warnings(),
+            self.memory_warnings(),
             self.parts.discovery.warnings(&self.missing_locations()),
             self.peers.values().flat_map(|peer| peer.warnings(now_ms)).collect(),
             named().flat_map(|peer| peer.archive_warnings(peer.now(self.round_times))).collect(),

@@ -72,6 +72,8 @@ pub(in crate::server::node) struct HostedPeer {
     pub(in crate::server::node) lost_state: Option<String>,
     /// Set while the peer has no machine because the disk is full. It still stores entries and votes.
     pub(in crate::server::node) lacks_space: Option<String>,
+    /// Set while the peer has no machine because that does not fit into memory. It still stores entries and votes.
+    pub(in crate::server::node) lacks_memory: Option<String>,
     /// The log write that records a new snapshot. Older snapshots may be deleted once this write is durable and the
     /// machine has reached the snapshot.
     pub(in crate::server::node) snapshot_write: Option<(WriteToken, LogPosition)>,

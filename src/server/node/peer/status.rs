@@ -74,7 +74,7 @@ impl HostedPeer {
             triggers: self.replica.trigger_count() as u64,
             sessions: self.replica.session_count() as u64,
             is_asleep: self.replica.is_quiescent(),
-            has_machine: self.has_machine,
+            has_machine: self.has_machine && self.lacks_memory.is_none(),
             receiving: snapshot_transfers.received_by(incarnation),
             sending: self.with_receivers(snapshot_transfers.sent_by(incarnation)),
             refused: raft.refused + self.refused,
@@ -210,6 +210,7 @@ impl HostedPeer {
             .or_else(|| self.missing_component.as_ref().map(ToString::to_string))
             .or_else(|| self.describe_lost_state())
             .or_else(|| self.lacks_space.clone())
+            .or_else(|| self.lacks_memory.clone())
     }
 
     /// Describes a state that is missing or damaged on this node, what happens next, and what the operator should do.

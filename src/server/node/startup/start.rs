@@ -22,6 +22,7 @@ use crate::server::discovery::hints::Hints;
 use crate::server::fleet::{Fleet, FleetConfig};
 use crate::server::http;
 use crate::server::http::listener::server::HttpServer;
+use crate::server::memory::MemoryGauge;
 use crate::server::node::archiving::Archiving;
 use crate::server::node::coordinator::Coordinator;
 use crate::server::node::error::NodeError;
@@ -107,6 +108,7 @@ pub(in crate::server::node) async fn run(
     let (latencies, recent) = (parts.latencies.clone(), parts.recent.clone());
     let scrubbing = scrub::run(parts.store.snapshots(), parts.workers.clone());
     let probing_disks = parts.disk_watch.clone().start(events.clone())?;
+    let maintaining_memory = parts.memory.clone().maintain();
     let event_loop = EventLoop::new(parts, peers);
     if let Some(http) = &http {
         http.node_started(Arc::new(listener.clone()), &latencies);
@@ -118,6 +120,7 @@ pub(in crate::server::node) async fn run(
         tokio::spawn(watching_disk),
         tokio::spawn(probing_disks),
         tokio::spawn(scrubbing),
+        tokio::spawn(maintaining_memory),
         tokio::spawn(certificates::watch(endpoints, http_control, credentials, events)),
         tokio::spawn(recent.sample(latencies)),
     ];
@@ -207,6 +210,7 @@ fn start_parts(
         registry,
         isolation: tuning.isolation,
         capture_budget: CaptureBudget::new(),
+        memory: MemoryGauge::new(options.memory_limit_bytes),
         feature_level: tuning.feature_level,
         network: Network::new(
             endpoint.clone(),

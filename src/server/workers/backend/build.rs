@@ -64,11 +64,14 @@ impl BuildTask {
                 Built::Main(result.map(|suspects| Rebuilt { runner, suspects }))
             }
             Self::Query { number, machine, target, mut source } => {
-                let result = match machine {
+                let built = source.memory.clone().bounded(|| match machine {
                     Some(machine) => target.advance(*machine, &mut source),
                     None => target.replay(&mut source),
+                });
+                let result = match built {
+                    Ok(result) => result.map(|machine| machine.map(Box::new)).map_err(|error| error.to_string()),
+                    Err(shortage) => Err(shortage.to_string()),
                 };
-                let result = result.map(|machine| machine.map(Box::new)).map_err(|error| error.to_string());
                 Built::Query { number, result }
             }
         }

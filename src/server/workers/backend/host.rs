@@ -7,10 +7,14 @@ use crate::machine::{Attempt, Budget, Machine, Run, RunOutcome, Runner};
 use crate::raft::SnapshotMeta;
 use crate::replica::Job;
 use crate::server::config::Isolation;
+use crate::server::memory::Shortage;
+use crate::server::memory::policy::SMALL_BACKEND_BYTES;
 use crate::server::workers::backend::build::{BuildTask, Rebuilt};
 use crate::server::workers::backend::capture::{CaptureBudget, Capturer};
 use crate::server::workers::backend::query_machines::QueryMachines;
-use crate::server::workers::backend::snapshot::{NotWritten, SnapshotFailure, SnapshotResult, StateSource, WriteTask};
+use crate::server::workers::backend::snapshot::{
+    NotWritten, SnapshotFailure, SnapshotResult, StateSource, WriteTask, WrittenSnapshot,
+};
 use crate::server::workers::common::{Common, Wait};
 use crate::server::workers::job::{MachineEvent, MachineJob};
 use crate::server::workers::rebuild::HostError;
@@ -19,6 +23,9 @@ use crate::types::Index;
 
 /// An instance with this much memory is large: restoring it takes a tenth of a second.
 const LARGE_STATE_BYTES: u64 = 64 << 20;
+
+/// While memory is low, a backend is reloaded if that leaves it at most this much of its memory.
+const SHRUNK_PERCENT: u64 = 85;
 
 /// The part of a host that runs a backend.
 pub(in crate::server::workers) struct BackendHost {
@@ -29,6 +36,10 @@ pub(in crate::server::workers) struct BackendHost {
     pub(in crate::server::workers) large_state_bytes: u64,
     /// The entry of the last snapshot that was [overtaken](NotWritten::Overtaken).
     overtaken_at: Option<Index>,
+    /// The memory of the main machine when the latest snapshot began.
+    before_snapshot_bytes: u64,
+    /// Whether the last snapshot in the background ran out of memory.
+    has_copy_failed: bool,
 }
 
 impl BackendHost {
@@ -39,11 +50,27 @@ impl BackendHost {
             capturer: Capturer::new(capture_budget),
             large_state_bytes: LARGE_STATE_BYTES,
             overtaken_at: None,
+            before_snapshot_bytes: 0,
+            has_copy_failed: false,
         }
     }
 
-    /// Applies entries. If a large machine dies, the failure is reported before the machine is rebuilt.
+    /// Applies entries, and then gives the machines up if they have outgrown the node's memory.
     pub(in crate::server::workers) fn apply(&mut self, common: &mut Common, run: Run) -> Result<(), HostError> {
+        let before_bytes = common.memory_bytes();
+        self.apply_run(common, run)?;
+        let after_bytes = common.memory_bytes();
+        if after_bytes > before_bytes
+            && let Err(shortage) = common.source.memory.check_grown(after_bytes)
+        {
+            self.drop_query_machines(common);
+            common.wait_for_memory(shortage);
+        }
+        Ok(())
+    }
+
+    /// If a large machine dies, the failure is reported before the machine is rebuilt.
+    fn apply_run(&mut self, common: &mut Common, run: Run) -> Result<(), HostError> {
         let is_large = self.is_large(common);
         let Some(runner) = &mut common.runner else { return Ok(()) };
         if !is_large {
@@ -98,15 +125,16 @@ impl BackendHost {
         Ok(())
     }
 
-    /// Starts a snapshot in the background, unless the main machine is the only one.
+    /// Starts a snapshot in the background, unless the main machine is the only one, or no other fits.
     pub(in crate::server::workers) fn snapshot(
         &mut self,
         common: &mut Common,
         meta: SnapshotMeta,
     ) -> Result<(), HostError> {
-        if self.query_machines.is_none() {
+        if self.query_machines.is_none() || self.lacks_room_for_copy(common) {
             return self.snapshot_in_place(common, meta);
         }
+        self.before_snapshot_bytes = common.memory_bytes();
         let Some(runner) = &mut common.runner else { return Ok(()) };
         let Some(machine) = machine_at(runner, &meta) else {
             common.events.push(MachineEvent::SnapshotDeclined);
@@ -131,28 +159,38 @@ impl BackendHost {
         common: &mut Common,
         meta: SnapshotMeta,
     ) -> Result<(), HostError> {
+        self.before_snapshot_bytes = common.memory_bytes();
         let Common { runner: Some(runner), source, .. } = common else { return Ok(()) };
         let Some(machine) = machine_at(runner, &meta) else {
             common.events.push(MachineEvent::SnapshotDeclined);
             return Ok(());
         };
-        let result = match source.write_snapshot(machine, &meta) {
-            Ok(size_bytes) => source.verify_snapshot(&meta).map(|()| size_bytes).map_err(|error| error.to_string()),
-            Err(failure) => {
-                if let SnapshotFailure::Fault(_) = failure {
-                    runner.rebuild(source)?;
-                }
-                Err(failure.to_string())
-            }
-        };
-        match result {
-            Ok(size_bytes) => self.snapshot_taken(common, meta, size_bytes),
+        let memory = source.memory.clone();
+        let written = memory.bounded(|| source.write_snapshot(machine, &meta));
+
+        // Without room for both, the main machine makes way for the one that verifies the snapshot.
+        let has_died = matches!(written, Err(_) | Ok(Err(SnapshotFailure::Fault(_))));
+        if has_died || self.lacks_room_for_copy(common) {
+            self.unload(common);
+        }
+        self.has_copy_failed = false;
+
+        let verified = flatten(written).and_then(|size_bytes| {
+            let restored_bytes = flatten(memory.bounded(|| common.source.verify_snapshot(&meta)))?;
+            Ok(WrittenSnapshot { size_bytes, restored_bytes, read_time: None })
+        });
+        match verified {
+            Ok(written) => self.snapshot_taken(common, meta, &written),
             Err(reason) => common.events.push(MachineEvent::SnapshotFailed(reason)),
         }
-        Ok(())
+        common.reload()
     }
 
-    pub(in crate::server::workers) fn finish_snapshot(&mut self, common: &mut Common, result: SnapshotResult) {
+    pub(in crate::server::workers) fn finish_snapshot(
+        &mut self,
+        common: &mut Common,
+        result: SnapshotResult,
+    ) -> Result<(), HostError> {
         let event = match result.written {
             // A snapshot from the leader has overtaken this one, which is not a failure.
             _ if result.restore_count != common.restore_count => MachineEvent::SnapshotDeclined,
@@ -164,16 +202,23 @@ impl BackendHost {
                 self.overtaken_at = Some(result.meta.position.index);
                 MachineEvent::SnapshotDeclined
             }
+            Err(NotWritten::LacksMemory) => {
+                self.has_copy_failed = true;
+                MachineEvent::SnapshotDeclined
+            }
             Err(NotWritten::Failed(reason)) => MachineEvent::SnapshotFailed(reason),
             Ok(written) => {
                 if let Some(read_time) = written.read_time {
                     self.capturer.allow(read_time);
                 }
-                return self.snapshot_taken(common, result.meta, written.size_bytes);
+                let was_loaded = common.machine().is_some();
+                self.snapshot_taken(common, result.meta, &written);
+                return if was_loaded { common.reload() } else { Ok(()) };
             }
         };
         self.capturer.forbid();
         common.events.push(event);
+        Ok(())
     }
 
     pub(in crate::server::workers) fn state_replaced(&mut self, common: &mut Common) {
@@ -194,12 +239,32 @@ impl BackendHost {
         Ok(())
     }
 
-    fn snapshot_taken(&mut self, common: &mut Common, meta: SnapshotMeta, size_bytes: u64) {
+    /// Unloads a backend that has shrunk if the node needs the memory, since linear memory only grows.
+    fn snapshot_taken(&mut self, common: &mut Common, meta: SnapshotMeta, written: &WrittenSnapshot) {
         if let Some(machines) = &mut self.query_machines {
             machines.snapshot_taken(meta.position.index);
         }
-        common.snapshot_taken(meta, size_bytes);
+        common.snapshot_taken(meta, written.size_bytes);
+
+        let has_shrunk = written.restored_bytes * 100 <= self.before_snapshot_bytes * SHRUNK_PERCENT;
+        if has_shrunk && self.before_snapshot_bytes > SMALL_BACKEND_BYTES && common.source.memory.is_low() {
+            self.unload(common);
+        }
     }
+
+    fn lacks_room_for_copy(&self, common: &Common) -> bool {
+        self.has_copy_failed || common.check_room_for_copy().is_err()
+    }
+
+    fn unload(&mut self, common: &mut Common) {
+        self.drop_query_machines(common);
+        common.unload();
+    }
+}
+
+/// Turns either failure of work with bounded memory into its message.
+fn flatten<T>(result: Result<Result<T, impl ToString>, Shortage>) -> Result<T, String> {
+    result.map_err(|shortage| shortage.to_string())?.map_err(|error| error.to_string())
 }
 
 /// `None` if the machine died before it reached the entry of the snapshot.

@@ -61,9 +61,15 @@ impl BackendHost {
             (Some(Wait::Rebuild(at)), _) => *at,
             (None, Some(runner)) if runner.machine().is_some() => {
                 let at = runner.at();
-                machines.trim_spares(memory_bytes(common));
+                machines.trim_spares(spare_bytes(common));
                 if machines.needs_machine() && machines.has_waiting() {
-                    if !is_large {
+                    if !machines.is_building()
+                        && let Err(shortage) = common.check_room_for_copy()
+                    {
+                        // This error sends clients to another peer.
+                        let reason = format!("it answers no queries for now, for which {shortage}");
+                        common.fail_queries(machines.take_waiting(), &RequestError::PeerStopped { reason });
+                    } else if !is_large {
                         self.copy_main_machine(common)?;
                     } else if !machines.is_building() {
                         build(machines, common, None, MAX_BEHIND);
@@ -84,7 +90,7 @@ impl BackendHost {
     pub(in crate::server::workers) fn end_loan(&mut self, common: &mut Common, returned: Returned) {
         let Some(machines) = &mut self.query_machines else { return };
         if machines.end_loan(returned) && common.machine().is_some_and(|machine| machine.memory().is_some()) {
-            for _ in 0..machines.want_spares(memory_bytes(common)) {
+            for _ in 0..machines.want_spares(spare_bytes(common)) {
                 build(machines, common, None, MAX_BEHIND);
             }
         }
@@ -93,7 +99,8 @@ impl BackendHost {
     /// Starts to build the query machine of a large state before a query needs it, unless the last attempt failed.
     pub(super) fn prepare_query_machine(&mut self, common: &mut Common) {
         let Some(machines) = &mut self.query_machines else { return };
-        if machines.needs_machine() && !machines.is_building() && !machines.is_failing {
+        if machines.needs_machine() && !machines.is_building() && !machines.is_failing && !common.source.memory.is_low()
+        {
             build(machines, common, None, MAX_BEHIND);
         }
     }
@@ -191,8 +198,9 @@ fn cannot_build(machines: &mut QueryMachines, common: &mut Common, reason: &str)
     common.fail_queries(machines.take_waiting(), &cannot_be_built(reason));
 }
 
-fn memory_bytes(common: &Common) -> u64 {
-    common.machine().and_then(Machine::memory).map_or(0, |memory| memory.used_bytes)
+/// The size by which spares are limited. While memory is low, every state is too large for them.
+fn spare_bytes(common: &Common) -> u64 {
+    if common.source.memory.is_low() { u64::MAX } else { common.memory_bytes() }
 }
 
 /// Answers a query with the main machine. If the query kills it, the query fails and the machine is rebuilt.

@@ -45,6 +45,8 @@ pub(crate) struct SnapshotResult {
 pub(super) enum NotWritten {
     /// A snapshot from another node covers the entry.
     Overtaken,
+    /// A copy of the machine did not fit.
+    LacksMemory,
     Failed(String),
 }
 
@@ -57,6 +59,8 @@ impl<E: std::error::Error> From<E> for NotWritten {
 /// A snapshot that is durable and verified.
 pub(super) struct WrittenSnapshot {
     pub(super) size_bytes: u64,
+    /// The linear memory of the machine that was restored from it.
+    pub(super) restored_bytes: u64,
     /// The CPU time for reading the state, if the machine was built from an earlier snapshot and the log.
     pub(super) read_time: Option<Duration>,
 }
@@ -64,10 +68,7 @@ pub(super) struct WrittenSnapshot {
 impl WriteTask {
     /// Takes up to as long as restoring the state twice and writing it once.
     pub(in crate::server::workers) fn run(mut self) -> SnapshotResult {
-        let written = self.write().and_then(|written| {
-            self.source.verify_snapshot(&self.meta)?;
-            Ok(written)
-        });
+        let written = self.source.memory.clone().bounded(|| self.write()).unwrap_or(Err(NotWritten::LacksMemory));
         SnapshotResult { meta: self.meta, restore_count: self.restore_count, written }
     }
 
@@ -86,7 +87,8 @@ impl WriteTask {
             StateSource::Captured(captured) => {
                 self.check_none_exists()?;
                 let size_bytes = self.source.write_captured(captured)?;
-                return Ok(WrittenSnapshot { size_bytes, read_time: None });
+                let restored_bytes = self.source.verify_snapshot(&self.meta)?;
+                return Ok(WrittenSnapshot { size_bytes, restored_bytes, read_time: None });
             }
         };
         let mut machine = target.replay(&mut self.source)?.ok_or(NotWritten::Overtaken)?;
@@ -94,7 +96,9 @@ impl WriteTask {
         let start = thread_cpu_time();
         let size_bytes = self.source.write_snapshot(&mut machine, &self.meta)?;
         let read_time = self.source.snapshot.is_some().then(|| thread_cpu_time().saturating_sub(start));
-        Ok(WrittenSnapshot { size_bytes, read_time })
+        drop(machine);
+        let restored_bytes = self.source.verify_snapshot(&self.meta)?;
+        Ok(WrittenSnapshot { size_bytes, restored_bytes, read_time })
     }
 
     /// Fails if a snapshot of this entry exists. Another node must have sent it, and it must not be overwritten.
@@ -169,9 +173,9 @@ impl RebuildSource {
     }
 
     /// Restores a machine from a written snapshot, and removes the snapshot if that fails. The log before a snapshot is
-    /// deleted, so a snapshot that the backend cannot restore must never be accepted.
-    pub(in crate::server::workers) fn verify_snapshot(&self, meta: &SnapshotMeta) -> Result<(), RebuildError> {
-        let result = self.open_snapshot(meta).map(drop);
+    /// deleted, so a snapshot that the backend cannot restore must never be accepted. Returns the machine's memory.
+    pub(in crate::server::workers) fn verify_snapshot(&self, meta: &SnapshotMeta) -> Result<u64, RebuildError> {
+        let result = self.open_snapshot(meta).map(|machine| machine.memory().map_or(0, |memory| memory.used_bytes));
         if result.is_err() {
             self.store.snapshots().remove_one(self.incarnation, meta.position)?;
         }

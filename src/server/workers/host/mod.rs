@@ -7,11 +7,12 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::machine::{Genesis, Kind, Machine, Rebuild as _, Runner};
+use crate::machine::{Genesis, Kind, Machine, Runner};
 use crate::protocol::RequestError;
 use crate::raft::SnapshotMeta;
 use crate::replica::{Job, Query};
 use crate::server::config::Isolation;
+use crate::server::memory::MemoryGauge;
 use crate::server::workers::backend::build::{Built, FirstQueryMachine};
 use crate::server::workers::backend::capture::CaptureBudget;
 use crate::server::workers::backend::host::BackendHost;
@@ -71,6 +72,12 @@ impl MachineHost {
             memory_bytes: Arc::default(),
             state_usage: SharedUsage::default(),
         }
+    }
+
+    /// Keeps the machines within the node's memory limit.
+    pub(crate) fn with_memory(mut self, memory: MemoryGauge) -> Self {
+        self.common.source.memory = memory;
+        self
     }
 
     /// The memory of a backend's main machine, in bytes. Zero while it is unloaded.
@@ -153,9 +160,12 @@ impl MachineHost {
             (job, Runtime::Backend(backend), &Some(Wait::Rebuild((last, _)))) => {
                 backend.run_during_rebuild(common, last, job);
             }
-            (MachineJob::RetryStart, _, Some(Wait::Start(snapshot))) => {
-                let snapshot = snapshot.clone();
-                self.start(snapshot)?;
+            (MachineJob::RetryStart, _, Some(_)) => {
+                common.resume_if_room()?;
+                if let Some(Wait::Start(snapshot)) = &common.wait {
+                    let snapshot = snapshot.clone();
+                    self.start(snapshot)?;
+                }
             }
             (MachineJob::Replica(Job::Restore(meta)), _, Some(_)) => {
                 // The snapshot replaces the state to which the queued jobs would lead.
@@ -168,7 +178,9 @@ impl MachineHost {
             (MachineJob::FirstQueryMachineOrdered, Runtime::Backend(backend), _) => {
                 backend.expect_first_query_machine()
             }
-            (MachineJob::SnapshotDone(result), Runtime::Backend(backend), _) => backend.finish_snapshot(common, result),
+            (MachineJob::SnapshotDone(result), Runtime::Backend(backend), _) => {
+                backend.finish_snapshot(common, result)?
+            }
             (MachineJob::SnapshotDone(_), Runtime::Service(_), _) => common.events.push(MachineEvent::SnapshotDeclined),
             (MachineJob::Start(snapshot), ..) => self.start(snapshot)?,
             (
@@ -190,17 +202,22 @@ impl MachineHost {
 
     /// Runs a job that needs the main machine. All other jobs that arrive here are obsolete.
     fn run_on_machine(&mut self, job: MachineJob) -> Result<(), HostError> {
-        let Common { runner: Some(runner), source, events, .. } = &mut self.common else { return Ok(()) };
+        let Common { runner: Some(runner), events, .. } = &mut self.common else { return Ok(()) };
         if runner.is_unloaded() && matches!(job, MachineJob::Inspect(_)) {
             // The event loop gives all other jobs itself.
             events.push(MachineEvent::Reloaded);
         }
         if job.needs_state()
-            && let Err(error) = runner.reload(source)
+            && let Err(error) = self.common.reload()
         {
             self.decline(job);
             return Err(error);
         }
+        let Common { runner: Some(runner), source, .. } = &mut self.common else {
+            // The machine did not fit.
+            self.common.queue.push_front(job);
+            return Ok(());
+        };
         match job {
             MachineJob::Replica(job) => return self.run_replica_job(job),
             MachineJob::Canary(order) => {
@@ -277,7 +294,14 @@ impl MachineHost {
         common.wait = None;
         common.restore_count += 1;
         common.source.set_snapshot(snapshot.clone());
-        let event = match common.source.begin() {
+        let begun = match common.begin_if_room() {
+            Ok(begun) => begun,
+            Err(shortage) => {
+                common.wait_for_memory(shortage);
+                return Ok(());
+            }
+        };
+        let event = match begun {
             Ok(machine) => {
                 let event = match snapshot {
                     Some(meta) => restored(&machine, common.source.snapshot_size(&meta)?, meta),
@@ -364,8 +388,7 @@ impl MachineHost {
             service.report(common, first_event);
         }
         if !matches!(common.wait, Some(Wait::Rebuild(_))) {
-            let memory = common.machine().and_then(Machine::memory);
-            self.memory_bytes.store(memory.map_or(0, |memory| memory.used_bytes), Ordering::Relaxed);
+            self.memory_bytes.store(common.memory_bytes(), Ordering::Relaxed);
         }
         let Some(machine) = common.machine() else { return };
         self.state_usage.set(machine.service().map(Service::usage));

@@ -7,6 +7,8 @@ mod first_query_machine;
 mod large_state;
 mod lending;
 mod live_queries;
+#[cfg(target_os = "linux")]
+mod memory;
 mod missing_component;
 mod notes;
 mod prefetch;

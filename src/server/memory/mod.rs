@@ -1,0 +1,139 @@
+//! Keeps a node within its memory limit.
+//!
+//! Only backends grow without a bound that the node sets, so two mechanisms watch them:
+//!
+//! - The [`policy`] acts early, on the event loop. It keeps room for the copies that a backend needs, by refusing writes
+//!   before they enter the log.
+//! - The [`MemoryGauge`] acts last, on the workers, because a committed entry cannot be refused: a leader can have more
+//!   room than its followers, and a node can restart with a lower limit. A machine that does not fit is dropped, or is
+//!   not built (`workers::memory`).
+//!
+//! Neither changes the outcome of an entry. A dropped machine is rebuilt from its snapshot and its log.
+
+pub(crate) mod policy;
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use crate::server::memory::policy::{MemoryUsage, SMALL_BACKEND_BYTES};
+use crate::sys::cgroup::MemoryLimitFiles;
+use crate::sys::{heap, process};
+use crate::wasm::with_growth_check;
+
+/// How often free memory is returned, and the cgroup's limit is read.
+const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The percentage of the limit up to which the node uses memory for a purpose. The rest is for buffers, program code
+/// and the kernel.
+#[derive(Clone, Copy)]
+pub(crate) enum Ceiling {
+    /// Loading a machine that did not fit. It is the lowest, so that the machine is not dropped again at once.
+    Retry = 85,
+    /// Building a machine.
+    Build = 90,
+    /// Keeping a main machine that grows. It is the highest, so that copies yield first.
+    Keep = 93,
+}
+
+/// An instance of a backend does not fit into the node's memory.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error(
+    "the backend needs at least {} MiB, which do not fit into the node's memory limit of {} MiB",
+    needed_bytes >> 20,
+    limit_bytes >> 20
+)]
+pub(crate) struct Shortage {
+    pub(crate) needed_bytes: u64,
+    limit_bytes: u64,
+}
+
+/// Compares the memory of the process with its limit. The default has no limit. Cheap to clone.
+#[derive(Clone, Default)]
+pub(crate) struct MemoryGauge(Arc<Shared>);
+
+#[derive(Default)]
+struct Shared {
+    /// Zero for no limit.
+    limit_bytes: AtomicU64,
+    /// Set if the limit follows the cgroup's, which can change while the node runs.
+    cgroup: Option<MemoryLimitFiles>,
+    is_low: AtomicBool,
+}
+
+impl MemoryGauge {
+    /// Takes the configured limit, or else the cgroup's.
+    pub(crate) fn new(configured_bytes: Option<u64>) -> Self {
+        let cgroup = configured_bytes.is_none().then(MemoryLimitFiles::of_this_process);
+        let limit_bytes = configured_bytes.or_else(|| cgroup.as_ref()?.read()).unwrap_or(0);
+        Self(Arc::new(Shared { limit_bytes: limit_bytes.into(), cgroup, is_low: false.into() }))
+    }
+
+    /// Returns free memory to the kernel, and follows the cgroup's limit. Runs until it is aborted.
+    pub(crate) async fn maintain(self) {
+        loop {
+            tokio::time::sleep(MAINTENANCE_INTERVAL).await;
+            let gauge = self.clone();
+            // It only fails if the runtime is shutting down.
+            let _ = tokio::task::spawn_blocking(move || gauge.maintain_once()).await;
+        }
+    }
+
+    /// `None` if there is no limit, or the system does not report the memory in use.
+    pub(crate) fn measure(&self) -> Option<MemoryUsage> {
+        let limit_bytes = Some(self.0.limit_bytes.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)?;
+        Some(MemoryUsage { used_bytes: process::unreclaimable_bytes()?, limit_bytes })
+    }
+
+    /// Whether the node should give up what it can rebuild, as the policy has last decided.
+    pub(crate) fn is_low(&self) -> bool {
+        self.0.is_low.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_low(&self, is_low: bool) {
+        self.0.is_low.store(is_low, Ordering::Relaxed);
+    }
+
+    /// Checks that there is room for a new instance of this size.
+    pub(crate) fn check_new(&self, size_bytes: u64, ceiling: Ceiling) -> Result<(), Shortage> {
+        self.check(size_bytes, size_bytes, ceiling)
+    }
+
+    /// Checks that a main machine that has grown to this size can stay.
+    pub(crate) fn check_grown(&self, size_bytes: u64) -> Result<(), Shortage> {
+        self.check(size_bytes, 0, Ceiling::Keep)
+    }
+
+    /// Runs work that can be repeated later, and discards its result if a backend finds no room to grow. That instance
+    /// dies. Estimates cannot replace this: a snapshot does not tell how much memory its backend needs.
+    pub(crate) fn bounded<T>(&self, work: impl FnOnce() -> T) -> Result<T, Shortage> {
+        let shortage = Rc::new(Cell::new(None));
+        let (gauge, found) = (self.clone(), Rc::clone(&shortage));
+        let may_grow = move |from_bytes, to_bytes| {
+            let Err(shortage) = gauge.check(to_bytes, to_bytes - from_bytes, Ceiling::Build) else { return true };
+            found.set(Some(shortage));
+            false
+        };
+        let result = with_growth_check(Box::new(may_grow), work);
+        shortage.get().map_or(Ok(result), Err)
+    }
+
+    /// Checks for an instance of `needed_bytes`, of which `added_bytes` are not in use yet.
+    fn check(&self, needed_bytes: u64, added_bytes: u64, ceiling: Ceiling) -> Result<(), Shortage> {
+        let excess = || self.measure().filter(|usage| usage.percent_with(added_bytes) >= ceiling as u64);
+        if needed_bytes <= SMALL_BACKEND_BYTES || excess().is_none() {
+            return Ok(());
+        }
+        heap::release_now();
+        excess().map_or(Ok(()), |usage| Err(Shortage { needed_bytes, limit_bytes: usage.limit_bytes }))
+    }
+
+    fn maintain_once(&self) {
+        if let Some(cgroup) = &self.0.cgroup {
+            self.0.limit_bytes.store(cgroup.read().unwrap_or(0), Ordering::Relaxed);
+        }
+        if self.is_low() { heap::release_now() } else { heap::release_expired() }
+    }
+}

@@ -1,0 +1,304 @@
+//! Decides when a node is short of memory, and which clusters take no writes then.
+//!
+//! The policy judges the *demand*: the memory in use, plus room for one backend to get all its copies, for queries and
+//! for a snapshot. Building those copies therefore does not change the demand, and a full node can still answer
+//! queries, and take the snapshot that shows that a backend has shrunk.
+//!
+//! The host cannot know what a command will do. So a cluster counts as growing once its backend has grown by more than
+//! an allowance while the node is full. All its writes are then refused, until it has shrunk or the node has room.
+
+use std::collections::BTreeMap;
+
+use crate::types::Incarnation;
+
+/// A backend up to this size is never refused or unloaded: that would cost a cluster, and gain almost nothing.
+pub(crate) const SMALL_BACKEND_BYTES: u64 = 4 << 20;
+
+/// The demand at which each pressure begins, in percent of the limit.
+const LOW_PERCENT: u64 = 70;
+const FULL_PERCENT: u64 = 80;
+
+/// A pressure ends this far below its beginning, so that it does not flap.
+const HYSTERESIS_PERCENT: u64 = 5;
+
+/// The demand must also stay that low for this long. It dips while the kernel frees the pages of a dropped copy.
+const RELIEF_DELAY_MS: u64 = 3_000;
+
+/// On a full node, each backend may still grow by the limit divided by this.
+const ALLOWANCE_DIVISOR: u64 = 256;
+
+/// Many allowances add up, so they end once this much of the limit is in use.
+const NO_ALLOWANCE_PERCENT: u64 = 85;
+
+/// The time between two rounds of snapshots on a full node: a minimum, and more for large states, which take longer.
+const MIN_SNAPSHOT_PAUSE_MS: u64 = 5_000;
+const SNAPSHOT_PAUSE_MS_PER_MIB: u64 = 50;
+
+/// The memory of a node's process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct MemoryUsage {
+    pub(crate) used_bytes: u64,
+    /// Never zero.
+    pub(crate) limit_bytes: u64,
+}
+
+/// The linear memory of a peer's backend.
+#[derive(Clone, Copy)]
+pub(crate) struct BackendUsage {
+    pub(crate) peer: Incarnation,
+    /// That of the main machine, or zero while it is unloaded.
+    pub(crate) main_bytes: u64,
+    /// That of all instances together.
+    pub(crate) total_bytes: u64,
+}
+
+/// How short of memory a node is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Pressure {
+    #[default]
+    None,
+    /// The node warns, and gives up what it can rebuild.
+    Low,
+    /// Its leaders also refuse writes to the clusters that grow.
+    Full,
+}
+
+/// What the policy has concluded from its latest measurement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct MemoryState {
+    pub(crate) pressure: Pressure,
+    pub(crate) demand_bytes: u64,
+    pub(crate) limit_bytes: u64,
+}
+
+pub(crate) struct MemoryPolicy {
+    /// How many instances a backend needs at most, without spares.
+    copies: u64,
+    /// `None` without a limit.
+    state: Option<MemoryState>,
+    /// When a measurement last justified the pressure.
+    confirmed_ms: u64,
+    /// The backends that have been loaded.
+    backends: BTreeMap<Incarnation, Growth>,
+    allowance_bytes: u64,
+    next_snapshots_ms: u64,
+}
+
+#[derive(Clone, Copy)]
+struct Growth {
+    /// The size of the main machine. An idle one keeps its last size, since any request loads it again.
+    size_bytes: u64,
+    /// Its smallest size since the node became full.
+    base_bytes: u64,
+}
+
+impl MemoryPolicy {
+    pub(crate) fn new(copies: u64) -> Self {
+        Self {
+            copies,
+            state: None,
+            confirmed_ms: 0,
+            backends: BTreeMap::new(),
+            allowance_bytes: 0,
+            next_snapshots_ms: 0,
+        }
+    }
+
+    /// Takes a measurement, which is `None` without a limit. Backends that are not listed are forgotten.
+    pub(crate) fn update(
+        &mut self,
+        usage: Option<MemoryUsage>,
+        backends: impl Iterator<Item = BackendUsage>,
+        now_ms: u64,
+    ) {
+        let Some(usage) = usage else {
+            *self = Self::new(self.copies);
+            return;
+        };
+
+        let before = self.pressure();
+        let known = std::mem::take(&mut self.backends);
+        let mut reserve_bytes = 0;
+        for BackendUsage { peer, main_bytes, total_bytes } in backends {
+            let growth = match known.get(&peer) {
+                None if main_bytes == 0 => continue,
+                None => Growth { size_bytes: main_bytes, base_bytes: main_bytes },
+                Some(growth) => growth.next(main_bytes, before),
+            };
+            reserve_bytes = reserve_bytes.max((self.copies * growth.size_bytes).saturating_sub(total_bytes));
+            self.backends.insert(peer, growth);
+        }
+
+        let MemoryUsage { used_bytes, limit_bytes } = usage;
+        let mut pressure = before.next(usage.percent_with(reserve_bytes));
+        if pressure < before && now_ms < self.confirmed_ms + RELIEF_DELAY_MS {
+            pressure = before;
+        } else {
+            self.confirmed_ms = now_ms;
+        }
+        self.state = Some(MemoryState { pressure, demand_bytes: used_bytes + reserve_bytes, limit_bytes });
+        let has_allowance = usage.percent_with(0) < NO_ALLOWANCE_PERCENT;
+        self.allowance_bytes = if has_allowance { limit_bytes / ALLOWANCE_DIVISOR } else { 0 };
+    }
+
+    pub(crate) fn state(&self) -> Option<MemoryState> {
+        self.state
+    }
+
+    pub(crate) fn pressure(&self) -> Pressure {
+        self.state.map_or(Pressure::None, |state| state.pressure)
+    }
+
+    /// Whether this peer refuses writes while it leads.
+    pub(crate) fn refuses(&self, peer: Incarnation) -> bool {
+        let grows = |it: &Growth| it.size_bytes > SMALL_BACKEND_BYTES.max(it.base_bytes + self.allowance_bytes);
+        self.pressure() == Pressure::Full && self.backends.get(&peer).is_some_and(grows)
+    }
+
+    /// Returns the peers that should take a snapshot now. Only that shows whether a backend has shrunk.
+    pub(crate) fn take_due_snapshots(&mut self, now_ms: u64) -> Vec<Incarnation> {
+        if self.pressure() != Pressure::Full || now_ms < self.next_snapshots_ms {
+            return Vec::new();
+        }
+        let large = self.backends.iter().filter(|(_, growth)| growth.size_bytes > SMALL_BACKEND_BYTES);
+        let total_mib: u64 = large.clone().map(|(_, growth)| growth.size_bytes >> 20).sum();
+        self.next_snapshots_ms = now_ms + MIN_SNAPSHOT_PAUSE_MS.max(total_mib * SNAPSHOT_PAUSE_MS_PER_MIB);
+        large.map(|(peer, _)| *peer).collect()
+    }
+}
+
+impl MemoryUsage {
+    /// The percentage of the limit that would be in use with `added_bytes` more.
+    pub(super) fn percent_with(self, added_bytes: u64) -> u64 {
+        self.used_bytes.saturating_add(added_bytes).saturating_mul(100) / self.limit_bytes
+    }
+}
+
+impl Pressure {
+    fn next(self, demand_percent: u64) -> Self {
+        let margin = |pressure| if self >= pressure { HYSTERESIS_PERCENT } else { 0 };
+        if demand_percent >= FULL_PERCENT - margin(Self::Full) {
+            Self::Full
+        } else if demand_percent >= LOW_PERCENT - margin(Self::Low) {
+            Self::Low
+        } else {
+            Self::None
+        }
+    }
+}
+
+impl Growth {
+    /// `pressure` is that of the previous measurement, so the growth that fills the node already counts.
+    fn next(self, main_bytes: u64, pressure: Pressure) -> Self {
+        let size_bytes = if main_bytes == 0 { self.size_bytes } else { main_bytes };
+        let base_bytes = if pressure == Pressure::Full { self.base_bytes } else { self.size_bytes };
+        Self { size_bytes, base_bytes: base_bytes.min(size_bytes) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Measures a node with a limit of 1000 MiB, whose backends have these sizes in MiB, and `copies` instances each.
+    fn update(policy: &mut MemoryPolicy, other_mib: u64, sizes: &[u64], copies: u64) -> Pressure {
+        let used_bytes = (other_mib + copies * sizes.iter().sum::<u64>()) << 20;
+        let backends = (0..).zip(sizes).map(|(number, mib)| BackendUsage {
+            peer: Incarnation(number),
+            main_bytes: mib << 20,
+            total_bytes: copies * (mib << 20),
+        });
+        policy.update(
+            Some(MemoryUsage { used_bytes, limit_bytes: 1000 << 20 }),
+            backends,
+            policy.confirmed_ms + RELIEF_DELAY_MS,
+        );
+        policy.pressure()
+    }
+
+    fn refused(policy: &MemoryPolicy) -> Vec<u64> {
+        (0..3).filter(|number| policy.refuses(Incarnation(*number))).collect()
+    }
+
+    /// A full node, whose first backend has grown.
+    fn full() -> MemoryPolicy {
+        let mut policy = MemoryPolicy::new(3);
+        assert_eq!(update(&mut policy, 90, &[100, 200, 1], 1), Pressure::Low);
+        assert_eq!(update(&mut policy, 90, &[110, 200, 1], 1), Pressure::Full);
+        assert_eq!(refused(&policy), [0]);
+        policy
+    }
+
+    #[test]
+    fn a_pressure_ends_below_where_it_begins() {
+        use Pressure::{Full, Low, None};
+        let mut policy = MemoryPolicy::new(3);
+        let pressures = [699, 700, 799, 800, 750, 749, 650, 649].map(|used| update(&mut policy, used, &[], 1));
+        assert_eq!(pressures, [None, Low, Low, Full, Full, Low, Low, None]);
+    }
+
+    #[test]
+    fn a_brief_dip_does_not_end_a_pressure() {
+        let mut policy = MemoryPolicy::new(3);
+        let is_full = [(0, 80), (2_999, 10), (3_000, 80), (5_999, 10), (6_000, 10)].map(|(now_ms, used_bytes)| {
+            policy.update(Some(MemoryUsage { used_bytes, limit_bytes: 100 }), std::iter::empty(), now_ms);
+            policy.pressure() == Pressure::Full
+        });
+        assert_eq!(is_full, [true, true, true, true, false]);
+    }
+
+    #[test]
+    fn copying_or_unloading_a_backend_does_not_change_the_demand() {
+        let mut policy = MemoryPolicy::new(3);
+        for (size, copies) in [(200, 1), (200, 3), (0, 0)] {
+            update(&mut policy, 50, &[size], copies);
+            assert_eq!(policy.state().unwrap().demand_bytes, 650 << 20);
+        }
+        update(&mut policy, 50, &[], 0);
+        assert_eq!(policy.state().unwrap().demand_bytes, 50 << 20, "it was deleted");
+    }
+
+    #[test]
+    fn slow_growth_uses_up_the_allowance() {
+        let mut policy = full();
+        for size in 201..=203 {
+            update(&mut policy, 90, &[110, size, 1], 1);
+            assert_eq!(refused(&policy), [0]);
+        }
+        update(&mut policy, 90, &[110, 204, 1], 1);
+        assert_eq!(refused(&policy), [0, 1]);
+    }
+
+    #[test]
+    fn near_the_limit_only_small_backends_may_grow() {
+        let mut policy = full();
+        update(&mut policy, 600, &[110, 201, 4], 1);
+        assert_eq!(refused(&policy), [0, 1]);
+    }
+
+    #[test]
+    fn loading_is_no_growth_and_unloading_is_no_shrinking() {
+        let mut policy = MemoryPolicy::new(3);
+        for (size, is_refused) in [(0, false), (10, false), (20, true), (0, true), (20, true)] {
+            update(&mut policy, 800, &[size], 1);
+            assert_eq!(policy.refuses(Incarnation(0)), is_refused, "{size}");
+        }
+    }
+
+    #[test]
+    fn a_refusal_ends_when_the_backend_shrinks_or_the_node_has_room() {
+        let [mut shrunk, mut relieved, mut unlimited] = [full(), full(), full()];
+        assert_eq!(update(&mut shrunk, 90, &[80, 200, 1], 1), Pressure::Full);
+        update(&mut relieved, 90, &[120], 1);
+        unlimited.update(None, std::iter::empty(), 0);
+        assert!([shrunk, relieved, unlimited].iter().all(|policy| refused(policy).is_empty()));
+    }
+
+    #[test]
+    fn only_a_full_node_asks_for_snapshots_and_pauses_by_their_size() {
+        let mut policy = full();
+        assert_eq!([0, 15_499, 15_500].map(|now_ms| policy.take_due_snapshots(now_ms).len()), [2, 0, 2]);
+        assert_eq!(update(&mut policy, 90, &[200], 1), Pressure::Low);
+        assert!(policy.take_due_snapshots(100_000).is_empty());
+    }
+}

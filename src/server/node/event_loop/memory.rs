@@ -1,0 +1,129 @@
+//! Measures the node's memory for `server::memory::policy`, and carries out its decisions.
+
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+use crate::protocol::{NodeRefusal, RequestError};
+use crate::server::memory::Shortage;
+use crate::server::memory::policy::{BackendUsage, MemoryState, Pressure};
+use crate::server::node::event_loop::state::EventLoop;
+use crate::server::node::event_loop::state::waiting_clients::RequestKind;
+use crate::server::node::peer::HostedPeer;
+use crate::server::node::timing::ELECTION_TICKS;
+use crate::server::telemetry::recent::Severity;
+use crate::server::workers::job::MachineJob;
+use crate::types::Incarnation;
+
+/// How long a peer stays quiescent before its machine is unloaded, while memory is low.
+const UNLOAD_AFTER_MS: u64 = 10_000;
+
+/// Ticks between two checks whether a machine that did not fit has room now.
+const RETRY_TICKS: u32 = ELECTION_TICKS;
+
+impl EventLoop {
+    pub(super) fn tick_memory(&mut self) {
+        let is_retry_due = self.quiescence.ticks.is_multiple_of(RETRY_TICKS);
+        if is_retry_due {
+            let waiting = self.peers.iter().filter(|(_, peer)| peer.lacks_memory.is_some());
+            self.jobs.extend(waiting.map(|(incarnation, _)| (*incarnation, MachineJob::RetryStart)));
+        } else if self.quiescence.active.is_empty() {
+            // Nothing grows, so an idle node saves most measurements.
+            return;
+        }
+
+        let now_ms = self.now().monotonic_ms;
+        let before = self.memory_policy.pressure();
+        self.memory_policy.update(self.parts.memory.measure(), self.peers.values().filter_map(backend_usage), now_ms);
+        if self.memory_policy.pressure() != before {
+            self.pressure_changed();
+        }
+        for incarnation in self.memory_policy.take_due_snapshots(now_ms) {
+            // A snapshot would load an idle machine.
+            if let Some(peer) = self.running_peer(incarnation).filter(|peer| peer.has_machine) {
+                peer.replica.want_snapshot();
+            }
+        }
+    }
+
+    /// Whether this peer leads, and refuses the writes of clients for lack of memory.
+    pub(super) fn lacks_memory_for_writes(&self, incarnation: Incarnation) -> bool {
+        self.memory_policy.refuses(incarnation)
+            && self.peers.get(&incarnation).is_some_and(|peer| peer.replica.raft().is_leader())
+    }
+
+    /// Returns the error for a write without a session, if it must be refused. Administration is never refused.
+    pub(super) fn memory_refusal(&self, name: &str, kind: RequestKind) -> Option<RequestError> {
+        let is_refused = self.memory_policy.pressure() == Pressure::Full
+            && matches!(kind, RequestKind::Write | RequestKind::WriteOnce)
+            && self.lacks_memory_for_writes(self.incarnation_named(name)?);
+        let refusal = NodeRefusal::MemoryFull { node: self.parts.node.as_str() };
+        is_refused.then(|| RequestError::Invalid { reason: refusal.encode() })
+    }
+
+    /// How long a peer stays quiescent before its machine is unloaded, or `None` for never.
+    pub(super) fn unload_after_ms(&self) -> Option<u64> {
+        let configured_ms = self.quiescence.drop_after_ms?;
+        Some(if self.parts.memory.is_low() { configured_ms.min(UNLOAD_AFTER_MS) } else { configured_ms })
+    }
+
+    /// Handles a machine that does not fit. Its peer counts as starting, so it leads only if no other peer can.
+    pub(super) fn machine_lacks_memory(&mut self, incarnation: Incarnation, shortage: Shortage) {
+        let Some(peer) = self.peers.get_mut(&incarnation) else { return };
+        let text = format!(
+            "its machine is unloaded: {shortage}. The peer still stores entries and votes; give the node more memory, \
+             or move or delete clusters"
+        );
+        if peer.lacks_memory.is_none() {
+            tracing::error!(peer = %peer.record.peer, "{text}");
+            self.parts.recent.add(Severity::Error, Some(peer.record.peer.name()), text.clone());
+        }
+        peer.lacks_memory = Some(text);
+        peer.first_query_machine = None;
+        peer.replica.machine_starts();
+        self.readiness.startup_ended(incarnation, Instant::now());
+    }
+
+    pub(super) fn memory_warnings(&self) -> Vec<String> {
+        let refusing = self.peers.iter().filter(|(incarnation, _)| self.lacks_memory_for_writes(**incarnation));
+        let of_peers = refusing.map(|(_, peer)| {
+            format!("{} refuses writes, because it grows while the node's memory is full", peer.record.peer)
+        });
+        self.memory_policy.state().and_then(warning).into_iter().chain(of_peers).collect()
+    }
+
+    fn pressure_changed(&self) {
+        self.parts.memory.set_low(self.memory_policy.pressure() >= Pressure::Low);
+        if let Some(text) = self.memory_policy.state().and_then(warning) {
+            tracing::warn!("{text}");
+            self.parts.recent.add(Severity::Warning, None, text);
+        } else {
+            let text = "the node has enough memory again";
+            tracing::info!("{text}");
+            self.parts.recent.add(Severity::Info, None, text);
+        }
+    }
+}
+
+/// `None` for a service, and for a backend that cannot run: keeping room for that would only stop other clusters.
+fn backend_usage(peer: &HostedPeer) -> Option<BackendUsage> {
+    let counts = peer.stopped.is_none() && peer.lacks_memory.is_none() && peer.state_usage.get().is_none();
+    counts.then(|| BackendUsage {
+        peer: peer.replica.raft().id(),
+        main_bytes: peer.memory_bytes.load(Ordering::Relaxed),
+        total_bytes: peer.usage.meter.linear_memory_bytes(),
+    })
+}
+
+fn warning(MemoryState { pressure, demand_bytes, limit_bytes }: MemoryState) -> Option<String> {
+    let condition = match pressure {
+        Pressure::None => return None,
+        Pressure::Low => "nearly full",
+        Pressure::Full => "full, so backends that grow take no writes",
+    };
+    Some(format!(
+        "the node's memory is {condition}: it needs {} of {} MiB, including room for a backend's copies; give it more \
+         memory, or shrink, move or delete clusters",
+        demand_bytes >> 20,
+        limit_bytes >> 20
+    ))
+}

@@ -1,0 +1,123 @@
+//! Tests of a backend on a node that is short of memory. The limit is either none or one byte, so the memory of the test
+//! process does not matter.
+
+use super::*;
+use crate::client::kv_api::KvCommand;
+use crate::codec;
+
+const KV: &[u8] = include_bytes!("../../../../../guests/dist/kv.wasm");
+const KEYS: u8 = 12;
+
+/// A key-value backend, and the end of its log.
+struct Bench {
+    peer: TestPeer,
+    host: MachineHost,
+    last: u64,
+}
+
+impl Bench {
+    fn new() -> Self {
+        let mut peer = TestPeer::with_log(&["a", "b"]);
+        peer.genesis.component = Digest::of(KV);
+        peer.store.components().put(peer.genesis.component, KV).unwrap();
+        Self { host: peer.host(Isolation::Separate), peer, last: 3 }
+    }
+
+    fn filled() -> Self {
+        let mut bench = Self::new();
+        bench.fill();
+        bench
+    }
+
+    fn set_room(&mut self, has_room: bool) {
+        self.host.common.source.memory = MemoryGauge::new(Some(if has_room { 0 } else { 1 }));
+    }
+
+    fn fill(&mut self) -> Vec<MachineEvent> {
+        self.write_each_key(|key| KvCommand::Put { key, value: vec![7; 500_000] })
+    }
+
+    fn clear(&mut self) -> Vec<MachineEvent> {
+        self.write_each_key(|key| KvCommand::Delete { key })
+    }
+
+    fn write_each_key(&mut self, command: impl Fn(Vec<u8>) -> KvCommand) -> Vec<MachineEvent> {
+        let mut entries = Vec::new();
+        for key in 0..KEYS {
+            self.last += 1;
+            let data = codec::encode(&command(vec![key])).into();
+            entries.push(Entry { payload: Payload::Data(Command::Write { data }.encode()), ..entry(self.last, "") });
+        }
+        self.peer.append(entries.clone());
+        self.host.run(apply(entries))
+    }
+
+    fn take_snapshot(&mut self) {
+        let events = take_snapshot_at(&mut self.host, self.last);
+        assert!(matches!(events[..], [MachineEvent::SnapshotTaken(..)]), "{events:?}");
+    }
+
+    fn memory_bytes(&self) -> u64 {
+        self.host.meter().linear_memory_bytes()
+    }
+}
+
+#[test]
+fn a_machine_that_outgrows_the_node_waits_and_then_has_the_same_outcomes() {
+    let mut bench = Bench::new();
+    bench.set_room(false);
+    assert!(matches!(bench.fill()[..], [MachineEvent::Applied(_), MachineEvent::LacksMemory(_)]));
+    assert_eq!(bench.memory_bytes(), 0);
+    assert!(bench.clear().is_empty() && bench.host.run(MachineJob::RetryStart).is_empty());
+
+    bench.set_room(true);
+    assert!(matches!(bench.host.run(MachineJob::RetryStart)[..], [MachineEvent::Started, MachineEvent::Applied(_)]));
+    let mut unlimited = Bench::filled();
+    unlimited.clear();
+    assert_eq!(bench.host.at(), unlimited.host.at());
+}
+
+#[test]
+fn a_snapshot_is_restored_only_once_it_fits() {
+    let mut bench = Bench::filled();
+    bench.take_snapshot();
+    bench.set_room(false);
+    assert!(matches!(bench.host.run(MachineJob::Start(Some(meta(bench.last))))[..], [MachineEvent::LacksMemory(_)]));
+    assert_eq!(bench.memory_bytes(), 0);
+    bench.set_room(true);
+    assert!(matches!(bench.host.run(MachineJob::RetryStart)[..], [MachineEvent::Restored { .. }]));
+}
+
+#[test]
+fn a_job_waits_for_an_idle_machine_that_no_longer_fits() {
+    let mut bench = Bench::filled();
+    bench.host.run(MachineJob::Unload);
+    bench.set_room(false);
+    assert!(matches!(bench.clear()[..], [MachineEvent::LacksMemory(_)]));
+    bench.set_room(true);
+    assert!(matches!(bench.host.run(MachineJob::RetryStart)[..], [MachineEvent::Started, MachineEvent::Applied(_)]));
+}
+
+#[test]
+fn a_backend_that_has_shrunk_is_reloaded_if_memory_is_low() {
+    for is_low in [false, true] {
+        let mut bench = Bench::filled();
+        bench.host.common.source.memory.set_low(is_low);
+        bench.clear();
+        let (full_bytes, at) = (bench.memory_bytes(), bench.host.at());
+        bench.take_snapshot();
+        assert_eq!(bench.memory_bytes() < full_bytes / 2, is_low);
+        assert_eq!(bench.host.at(), at);
+    }
+}
+
+#[test]
+fn without_room_for_a_copy_queries_go_elsewhere_and_the_backend_can_still_shrink() {
+    let mut bench = Bench::filled();
+    bench.clear();
+    bench.set_room(false);
+    assert!(matches!(ask(&mut bench.host, &["a"])[..], [Err(RequestError::PeerStopped { .. })]));
+    bench.take_snapshot();
+    let encoded_get = "\0\x01a";
+    assert_eq!(ask(&mut bench.host, &[encoded_get]), [Ok(())]);
+}

@@ -1,0 +1,69 @@
+//! Leaves a peer without its main machine while that does not fit into the node's memory.
+//!
+//! A machine is only given up between jobs, or while it is built. Its jobs then wait, so each entry has the outcome that
+//! it would have had anyway.
+
+use crate::machine::{Machine, Rebuild as _, Runner};
+use crate::server::memory::{Ceiling, Shortage};
+use crate::server::workers::common::{Common, Wait};
+use crate::server::workers::job::MachineEvent;
+use crate::server::workers::rebuild::{HostError, RebuildError};
+
+impl Common {
+    /// The linear memory of a backend's main machine, or zero.
+    pub(super) fn memory_bytes(&self) -> u64 {
+        self.machine().and_then(Machine::memory).map_or(0, |memory| memory.used_bytes)
+    }
+
+    /// Checks that there is room for a copy of the main machine.
+    pub(super) fn check_room_for_copy(&self) -> Result<(), Shortage> {
+        self.source.memory.check_new(self.memory_bytes(), Ceiling::Build)
+    }
+
+    /// Restores a machine from the snapshot, or creates a new one, if it fits.
+    pub(super) fn begin_if_room(&mut self) -> Result<Result<Machine, RebuildError>, Shortage> {
+        self.source.memory.clone().bounded(|| self.source.begin())
+    }
+
+    /// Rebuilds the main machine if it is unloaded. If it does not fit, jobs [wait](Self::wait) from now on.
+    pub(super) fn reload(&mut self) -> Result<(), HostError> {
+        if self.runner.as_ref().is_some_and(Runner::is_unloaded) { self.rebuild_if_room() } else { Ok(()) }
+    }
+
+    /// Drops the main machine, if there is one, and makes jobs wait until there is room for it.
+    pub(super) fn wait_for_memory(&mut self, shortage: Shortage) {
+        self.end_canary("the node is short of memory");
+        self.unload();
+        self.wait = Some(Wait::Memory { needed_bytes: shortage.needed_bytes, runner: self.runner.take() });
+        self.events.push(MachineEvent::LacksMemory(shortage));
+    }
+
+    /// Ends the wait for memory if there is room now. A machine that has never started is left in [`Wait::Start`].
+    pub(super) fn resume_if_room(&mut self) -> Result<(), HostError> {
+        let Some(Wait::Memory { needed_bytes, runner }) = &mut self.wait else { return Ok(()) };
+        if self.source.memory.check_new(*needed_bytes, Ceiling::Retry).is_err() {
+            return Ok(());
+        }
+        let Some(runner) = runner.take() else {
+            self.wait = Some(Wait::Start(self.source.snapshot.clone()));
+            return Ok(());
+        };
+
+        self.wait = None;
+        self.runner = Some(runner);
+        self.rebuild_if_room()?;
+        if self.wait.is_none() {
+            self.events.push(MachineEvent::Started);
+        }
+        Ok(())
+    }
+
+    fn rebuild_if_room(&mut self) -> Result<(), HostError> {
+        let Self { runner: Some(runner), source, .. } = self else { return Ok(()) };
+        match source.memory.clone().bounded(|| runner.rebuild(source)) {
+            Ok(rebuilt) => rebuilt?,
+            Err(shortage) => self.wait_for_memory(shortage),
+        }
+        Ok(())
+    }
+}
