@@ -30,6 +30,8 @@ mod faults;
 mod fleet;
 mod former_members;
 mod full_disk;
+#[cfg(target_os = "linux")]
+mod full_memory;
 mod gaps;
 mod graceful_shutdown;
 mod hostile;
