@@ -179,7 +179,7 @@ impl EventLoop {
             worker_threads.stop();
         });
         if tokio::time::timeout(WORKERS_STOP_TIMEOUT, workers).await.is_err() {
-            tracing::warn!("a call into a component has not returned; stopping without it");
+            tracing::warn!("a call into a component, or a write of its state, has not returned; stopping without it");
         }
         if tokio::task::spawn_blocking(move || store.close()).await.is_err() {
             tracing::error!("closing the store panicked");
