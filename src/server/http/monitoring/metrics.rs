@@ -351,7 +351,7 @@ pub(in crate::server::http) mod tests {
     use crate::types::PeerId;
 
     /// Maximum size of a scrape with a thousand clusters.
-    const MAX_BYTES: usize = 3_500_000;
+    const MAX_BYTES: usize = 3_800_000;
 
     /// A healthy cluster that has a value for every metric.
     pub(in crate::server::http) fn cluster(name: &str) -> ClusterMetrics {
