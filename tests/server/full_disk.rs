@@ -1,13 +1,9 @@
 //! Tests full disks by configuring nodes to require more free space than any disk has. `tests/disk` fills a real disk.
 
-use zraft::types::PeerId;
-
 use crate::harness::{Nodes, until};
 
 /// A minimum of free space that no disk can meet.
 pub const FULL: &str = "min_free_bytes = 4_611_686_018_427_387_904";
-/// The peer that campaigns first should win one of this many elections.
-const MAX_ELECTIONS: usize = 20;
 
 fn restart(nodes: &mut Nodes, number: usize, settings: &str) {
     assert!(nodes.terminate(number));
@@ -51,27 +47,22 @@ fn writes_succeed_while_a_majority_has_space_and_a_leader_without_space_steps_do
     nodes.create("kv", "kv", &[]);
     let peers = nodes.peers("kv");
     let peers: Vec<_> = peers.iter().map(ToString::to_string).collect();
-    // When a leader's process exits, the replica with the smallest ID campaigns first.
-    let id =
-        |peer: &PeerId| u64::from_str_radix(nodes.status(peer).unwrap()["incarnation"].as_str().unwrap(), 16).unwrap();
-    let mut order: Vec<_> = nodes.peers("kv").iter().map(id).zip(0..).collect();
-    order.sort_unstable();
-    let [full, other, with_space] = [0, 1, 2].map(|at: usize| order[at].1);
+    let [full, other, with_space] = [0, 1, 2];
+    nodes.until_equal("kv");
     restart(&mut nodes, full, FULL);
     until("the node reports a full disk", || reports_full_disk(&nodes, full));
-    let leads = |nodes: &Nodes| nodes.log(full).matches("role=leader").count();
-    let before = leads(&nodes);
-    let mut elections = 0;
-    while leads(&nodes) == before {
-        elections += 1;
-        assert!(elections <= MAX_ELECTIONS, "the first to stand is never elected");
-        until("another leads", || nodes.leader("kv") != full);
-        let leader = nodes.leader("kv");
-        nodes.kill(leader);
-        until("there is another leader", || nodes.leader("kv") != leader);
-        nodes.start_node(leader);
-    }
-    until("the leader without space has stepped down", || nodes.leader("kv") != full);
+
+    // A peer without space campaigns last, so it is elected only if the other one lacks an entry.
+    nodes.kill(other);
+    until("two peers take a write", || nodes.zraft(&["kv", "put", &peers[with_space], "a", "0"]).status.success());
+    until("the peer with space leads", || nodes.leader("kv") == with_space);
+    let elections_won = |nodes: &Nodes| nodes.log(full).matches("role=leader").count();
+    let before = elections_won(&nodes);
+    nodes.kill(with_space);
+    nodes.start_node(other);
+    until("the peer without space is elected", || elections_won(&nodes) > before);
+    until("the leader without space has stepped down", || nodes.leader("kv") == other);
+    nodes.start_node(with_space);
     nodes.run_ok(&["kv", "put", &peers[other], "a", "1"]);
 
     restart(&mut nodes, other, FULL);
