@@ -7,7 +7,7 @@ use serde_json::json;
 use zraft::client::{LightSession, Service};
 use zraft_test_support::shell;
 
-use crate::harness::{MAX_WORK, Nodes, runtime, until};
+use crate::harness::{MAX_WORK, Nodes, runtime, until, until_some};
 use crate::http::{get, metric};
 
 const SLOW_MS: u64 = 300;
@@ -94,14 +94,18 @@ fn a_leader_whose_log_disk_is_slow_hands_over_and_is_not_made_leader_again() {
 fn a_live_query_leaves_a_follower_whose_disk_hangs() {
     let nodes = start();
     let runtime = runtime();
-    let mut live = runtime.block_on(async {
+    let open = async || {
         let at_follower = LightSession::new(nodes.client(), vec![nodes.peers("s").remove(1)]);
         let mut live = Service::new(at_follower).await.unwrap().live("free", &json!(["gig"])).await.unwrap();
         live.next().await.unwrap();
         live
-    });
+    };
     let follower = nodes.address(1).as_str();
-    until("the follower serves it", || metric(follower, "cluster_live_queries{cluster=\"s\"}") == Some(1.0));
+    // The client learns of the other peers, and is free to choose one of them.
+    let mut live = until_some("the follower serves it", || {
+        let live = runtime.block_on(open());
+        (metric(follower, "cluster_live_queries{cluster=\"s\"}") == Some(1.0)).then_some(live)
+    });
 
     delay(&nodes.data(1), HUNG_MS);
     set_capacity(&nodes, "7");
