@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use zraft::types::{Digest, PeerId};
 
 use crate::harness::{KV, Nodes, runtime, until};
+use crate::http::metric;
 use crate::load::put_surely;
 use crate::upgrade::{kv_with, until_on, until_runs, write_component};
 
@@ -106,7 +107,8 @@ fn a_component_that_no_node_has_is_named_and_used_as_soon_as_it_is_restored() {
     nodes.kill(0);
     let (file, aside) = (component_file(&nodes, 0, second), nodes.folder().join("aside.wasm"));
     fs::rename(&file, &aside).unwrap();
-    nodes.start_node(0);
+    let address = nodes.address(0).to_string();
+    nodes.start_node_with(0, &format!("http_addr = '{address}'"));
     let name = peer.to_string();
     until("the status names the missing component", || {
         let status = nodes.run_ok(&["status", &name]);
@@ -119,7 +121,8 @@ fn a_component_that_no_node_has_is_named_and_used_as_soon_as_it_is_restored() {
     let before = last(&nodes, &peer);
     std::thread::scope(|scope| {
         let put = scope.spawn(|| nodes.run_ok(&["kv", "put", &name, "meanwhile", "1"]));
-        until("the write is in the log", || last(&nodes, &peer) > before);
+        let awaits_admission = || metric(&address, "cluster_waiting_writes{cluster=\"kv\"}") == Some(1.0);
+        until("the write waits", || awaits_admission() || last(&nodes, &peer) > before);
         fs::rename(&aside, &file).unwrap();
         put.join().unwrap();
     });
