@@ -208,9 +208,11 @@ impl Store {
         self.shared.queue.push(Operation::Create { incarnation, record, bootstrap });
     }
 
-    /// Removes a peer: its log, record and snapshots. Never blocks; [`Completion::Removed`] reports when the removal is
-    /// durable and the files are gone. Later writes of the peer are dropped. Removing a peer that does not exist is not
-    /// an error.
+    /// Removes a peer's log and record. Never blocks; [`Completion::Removed`] reports when that is durable. Later writes
+    /// of the peer are dropped. Removing a peer that does not exist is not an error.
+    ///
+    /// The caller then [removes its snapshots](Snapshots::remove_or_warn). They can be on another disk, which must not
+    /// hold up the log.
     pub fn remove_peer(&self, incarnation: Incarnation) {
         self.shared.queue.push(Operation::Remove(incarnation));
     }

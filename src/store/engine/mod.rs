@@ -169,6 +169,11 @@ impl StorageEngine {
     pub fn commit(&mut self, operations: Vec<Operation>) -> Result<Vec<Completion>, StoreError> {
         let (completions, follow_up) = self.make_durable(operations)?;
         self.follow_up(follow_up)?;
+        for completion in &completions {
+            if let Completion::Removed(incarnation) = completion {
+                self.snapshots.remove_or_warn(*incarnation);
+            }
+        }
         Ok(completions)
     }
 
@@ -210,12 +215,11 @@ impl StorageEngine {
         let committed_to = self.write_batch(seq, bytes, purged_through, is_synced)?;
         self.sync_latencies.observe(began.elapsed());
 
-        // Readers see the batch, and files are removed, only now that it is durable.
+        // Readers see the batch only now that it is durable.
         let is_in_wal = matches!(committed_to, CommittedTo::Wal(_));
         self.space_usage.add_batch(size);
         self.view.advance(seq, committed_to, &changes, &mut self.space_usage);
         self.purged_bytes += self.space_usage.purge(purged_through);
-        self.remove_files(&changes);
 
         // A batch that went to the database has already advanced the mark and switched the half.
         let newest = HighWaterMark { batch: seq, last_flushed: self.last_flushed };
@@ -479,18 +483,6 @@ impl StorageEngine {
             let entries = entries.iter().map(moved).collect();
             batch.changes.push(Change::State { incarnation, size_bytes });
             batch.changes.push(Change::Moved { incarnation, entries });
-        }
-    }
-
-    /// Removes the snapshots of removed peers. If this fails, the next open cleans up: it removes the directories of
-    /// all peers that are not in the log.
-    fn remove_files(&self, changes: &[Change]) {
-        for change in changes {
-            if let Change::Removed { incarnation } = change
-                && let Err(error) = self.snapshots.remove(*incarnation)
-            {
-                tracing::warn!(%incarnation, %error, "cannot remove the snapshots of a removed peer");
-            }
         }
     }
 

@@ -266,6 +266,13 @@ impl Snapshots {
         remove_peer_dir(self.disk.as_ref(), &self.dir(incarnation))
     }
 
+    /// Removes the files of a peer that is no longer in the log. If that fails, the next open removes them.
+    pub fn remove_or_warn(&self, incarnation: Incarnation) {
+        if let Err(error) = self.remove(incarnation) {
+            tracing::warn!(%incarnation, %error, "cannot remove the snapshots of a removed peer");
+        }
+    }
+
     pub(super) fn dir(&self, incarnation: Incarnation) -> PathBuf {
         peer_dir::path_in(&self.root, incarnation)
     }

@@ -115,3 +115,19 @@ fn a_live_query_leaves_a_follower_whose_disk_hangs() {
     until_warning(&nodes, 1, "they wait for the disk of its log_dir");
     assert_eq!(["/readyz", "/servingz"].map(|probe| get(follower, probe).status), [503, 200]);
 }
+
+#[test]
+fn deleting_a_cluster_does_not_block_a_node_whose_state_disk_hangs() {
+    let nodes = start();
+    nodes.create_kv_on("alone", &[1], &[]);
+    let states = state_dir(&nodes, 1);
+    let has_state = || states.read_dir().unwrap().any(|dir| dir.unwrap().path().join("state.redb").exists());
+    assert!(has_state());
+
+    delay(&states, HUNG_MS);
+    nodes.run_ok(&["delete", &nodes.list("s", &[0]), "--yes"]);
+    nodes.run_ok(&["kv", "put", &nodes.list("alone", &[1]), "key", "value"]);
+
+    delay(&states, 0);
+    until("the files are gone", || !has_state());
+}

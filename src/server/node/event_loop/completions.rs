@@ -30,7 +30,7 @@ impl EventLoop {
                 self.delete_old_snapshots(incarnation);
             }
             Completion::Created(incarnation) => self.peer_created(incarnation),
-            Completion::Removed(incarnation) => self.creations.files_removed(incarnation),
+            Completion::Removed(incarnation) => self.remove_files(incarnation),
         }
     }
 

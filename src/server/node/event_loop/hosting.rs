@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::{oneshot, watch};
 
@@ -12,9 +13,10 @@ use crate::protocol::PeerFailure;
 use crate::protocol::fleet::NodeState;
 use crate::protocol::location::{Location, Presence};
 use crate::raft::{PersistentState, WriteToken};
-use crate::replica::Replica;
+use crate::replica::{DiskTrouble, Replica};
 use crate::server::node::event_loop::state::EventLoop;
 use crate::server::node::event_loop::state::creations::{CreatedPeer, NameUse, NewPeer, Restrictions, StartReply};
+use crate::server::node::messages::event::Event;
 use crate::server::node::messages::wire::{ClusterSpec, PeerRecord};
 use crate::server::node::peer::HostedPeer;
 use crate::server::node::peer::archive::PeerArchive;
@@ -34,6 +36,9 @@ use crate::wasm::generate_seed;
 
 /// How long the first writes of a cluster wait for its seed.
 const SEED_WAIT_TICKS: u32 = 5 * ELECTION_TICKS;
+
+/// How long a deletion waits for a peer's snapshots to be removed.
+const FILE_REMOVAL_WAIT: Duration = Duration::from_secs(2);
 
 impl EventLoop {
     /// Hosts a peer whose files exist. `base_component` is the component that wrote its snapshot, or that its cluster
@@ -228,8 +233,24 @@ impl EventLoop {
         self.fail_clients(incarnation, &error);
     }
 
+    /// Removes the snapshots of a peer whose log is gone.
+    pub(super) fn remove_files(&self, incarnation: Incarnation) {
+        let snapshots = self.parts.store.snapshots();
+        let removal = tokio::task::spawn_blocking(move || snapshots.remove_or_warn(incarnation));
+        let events = self.parts.events.clone();
+        tokio::spawn(async move {
+            // Without its log, no restart brings the peer back, so a disk that hangs need not hold up the reply.
+            let _ = tokio::time::timeout(FILE_REMOVAL_WAIT, removal).await;
+            let _ = events.send(Event::FilesRemoved(incarnation)).await;
+        });
+    }
+
     /// Runs synchronously, so that it cannot delete the component of a cluster that is prepared afterwards.
     pub(super) fn delete_unused_components(&self) {
+        if self.slow_disks.log == Some(DiskTrouble::Hung) {
+            // The next deletion or start catches up.
+            return;
+        }
         let hosted = self.peers.values().flat_map(HostedPeer::components);
         let in_use = hosted.chain(self.creations.components()).collect();
         if let Err(error) = self.parts.registry.keep_only(&in_use) {

@@ -337,6 +337,7 @@ impl EventLoop {
             Event::Durable(completions) => {
                 completions.into_iter().for_each(|completion| self.store_completed(completion));
             }
+            Event::FilesRemoved(incarnation) => self.creations.files_removed(incarnation),
             Event::StoreFailed(error) => return Some(Ended::StoreFailed(error)),
             Event::DiskFull(is_full) => self.disk_full_changed(is_full),
             Event::DiskLatency(troubles) => self.disk_latency_changed(troubles),

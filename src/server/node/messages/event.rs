@@ -225,6 +225,8 @@ pub(in crate::server::node) enum Event {
     // From this node's other threads.
     /// Writes are durable.
     Durable(Vec<Completion>),
+    /// The snapshots of a removed peer are gone, or will be once their disk answers.
+    FilesRemoved(Incarnation),
     /// The disk has failed.
     StoreFailed(StoreError),
     /// The disk has become full, or has free space again.

@@ -209,14 +209,16 @@ impl WorkerPool {
     }
 
     /// Removes a peer. If one of its jobs is running, the host is dropped when that job ends.
+    ///
+    /// Must be called within a Tokio runtime.
     pub(crate) fn remove(&self, incarnation: Incarnation) {
         let mut state = self.shared.lock();
         let slot = state.peers.remove(&incarnation);
         let builds = take_of(incarnation, &mut state.build_tasks);
         let snapshots = take_of(incarnation, &mut state.snapshot_tasks);
         drop(state);
-        // Dropping a machine with a large state is slow, so it happens outside the lock.
-        drop((slot, builds, snapshots));
+        // Freeing a large state is slow, and closing a service's database waits for its disk.
+        tokio::task::spawn_blocking(move || drop((slot, builds, snapshots)));
     }
 
     /// Builds a peer's first query machine on another thread while its main machine is being restored.
