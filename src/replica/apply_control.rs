@@ -88,7 +88,9 @@ impl Replica {
                 self.on_feature_level(from, report.level);
                 self.on_chains(from, &report);
                 self.raft.set_follower_health(from, report.health());
-                if let Some((on, has_passed)) = report.retry.filter(|_| self.raft.configuration().is_voter(from)) {
+                if let Some((on, has_passed)) = report.retry
+                    && self.raft.configuration().is_voter(from)
+                {
                     self.on_retry_result(from, on, has_passed);
                 }
             }

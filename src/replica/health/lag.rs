@@ -8,7 +8,7 @@ use crate::types::Index;
 const STALE_TIMEOUTS: u32 = 6;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum Freshness {
     Current,
     /// The machine is new, and has yet to show that it keeps up.
     Unproven,
@@ -16,7 +16,7 @@ pub(super) enum Standing {
 }
 
 pub(super) struct Lag {
-    standing: Standing,
+    freshness: Freshness,
     /// The entry that the machine is timed to reach.
     goal: Option<Index>,
     elapsed_ticks: u32,
@@ -26,16 +26,16 @@ pub(super) struct Lag {
 impl Lag {
     pub(super) fn new(election_ticks: u32) -> Self {
         let stale_ticks = election_ticks.saturating_mul(STALE_TIMEOUTS);
-        Self { standing: Standing::Current, goal: None, elapsed_ticks: 0, stale_ticks }
+        Self { freshness: Freshness::Current, goal: None, elapsed_ticks: 0, stale_ticks }
     }
 
-    pub(super) fn standing(&self) -> Standing {
-        self.standing
+    pub(super) fn freshness(&self) -> Freshness {
+        self.freshness
     }
 
     pub(super) fn restart(&mut self) {
-        if self.standing == Standing::Current {
-            self.standing = Standing::Unproven;
+        if self.freshness == Freshness::Current {
+            self.freshness = Freshness::Unproven;
             self.goal = None;
         }
     }
@@ -47,11 +47,11 @@ impl Lag {
         match self.goal.map(|goal| goal.min(latest)) {
             Some(goal) if applied < goal => {
                 if self.elapsed_ticks >= self.stale_ticks {
-                    self.standing = Standing::Stale;
+                    self.freshness = Freshness::Stale;
                 }
                 return;
             }
-            Some(_) if self.elapsed_ticks <= self.stale_ticks / 2 => self.standing = Standing::Current,
+            Some(_) if self.elapsed_ticks <= self.stale_ticks / 2 => self.freshness = Freshness::Current,
             Some(_) | None => {}
         }
         self.goal = Some(latest);
@@ -63,24 +63,24 @@ impl Lag {
 mod tests {
     use super::*;
 
-    /// The standings of a new machine that trails a busy leader by this many ticks, without repetitions.
-    fn standings(delay_at: impl Fn(u64) -> u64) -> Vec<Standing> {
+    /// The states of a new machine that lags behind a busy leader by this many ticks, without repetitions.
+    fn states(delay_at: impl Fn(u64) -> u64) -> Vec<Freshness> {
         let mut lag = Lag::new(10);
         lag.restart();
-        let mut standings = Vec::new();
+        let mut states = Vec::new();
         for tick in 100..1_000 {
             lag.tick(Index(tick - delay_at(tick)), Some(Index(tick)));
-            standings.push(lag.standing());
+            states.push(lag.freshness());
         }
-        standings.dedup();
-        standings
+        states.dedup();
+        states
     }
 
     #[test]
     fn a_machine_stays_stale_until_it_is_close_behind() {
-        use Standing::{Current, Stale, Unproven};
-        assert_eq!(standings(|_| 5), [Unproven, Current]);
-        assert_eq!(standings(|tick| if tick < 500 { 70 } else { 40 }), [Unproven, Stale]);
-        assert_eq!(standings(|tick| if tick < 500 { 70 } else { 20 }), [Unproven, Stale, Current]);
+        use Freshness::{Current, Stale, Unproven};
+        assert_eq!(states(|_| 5), [Unproven, Current]);
+        assert_eq!(states(|tick| if tick < 500 { 70 } else { 40 }), [Unproven, Stale]);
+        assert_eq!(states(|tick| if tick < 500 { 70 } else { 20 }), [Unproven, Stale, Current]);
     }
 }

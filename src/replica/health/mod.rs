@@ -14,7 +14,7 @@ pub use state::{DiskTrouble, DiskTroubles, Impairment};
 use crate::raft::Health;
 use crate::replica::Replica;
 use crate::types::{Incarnation, Index};
-use lag::Standing;
+use lag::Freshness;
 pub(super) use state::HealthState;
 
 impl Replica {
@@ -73,7 +73,7 @@ impl Replica {
     /// How many entries the machine lacks, if it has been behind another replica's for seconds. Its state is then stale.
     #[must_use]
     pub fn stale_by(&self) -> Option<u64> {
-        if self.health.lag.standing() != Standing::Stale {
+        if self.health.lag.freshness() != Freshness::Stale {
             return None;
         }
         self.missing_entries()
@@ -151,7 +151,7 @@ impl Replica {
     }
 
     fn is_behind(&self) -> bool {
-        self.health.lag.standing() != Standing::Current && self.missing_entries().is_some()
+        self.health.lag.freshness() != Freshness::Current && self.missing_entries().is_some()
     }
 
     fn missing_entries(&self) -> Option<u64> {

@@ -110,7 +110,8 @@ impl MemoryGauge {
     /// dies. Estimates cannot replace this: a snapshot does not tell how much memory its backend needs.
     pub(crate) fn bounded<T>(&self, work: impl FnOnce() -> T) -> Result<T, Shortage> {
         let shortage = Rc::new(Cell::new(None));
-        let (gauge, found) = (self.clone(), Rc::clone(&shortage));
+        let gauge = self.clone();
+        let found = Rc::clone(&shortage);
         let may_grow = move |from_bytes, to_bytes| {
             let Err(shortage) = gauge.check(to_bytes, to_bytes - from_bytes, Ceiling::Build) else { return true };
             found.set(Some(shortage));

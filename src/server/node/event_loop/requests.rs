@@ -162,8 +162,9 @@ impl EventLoop {
         let peer = self.peers.get_mut(&incarnation).expect("the peer is hosted");
         // A follower can redirect a write without its machine.
         let needs_machine =
-            || peer.replica.raft().is_leader() || matches!(request, RequestKind::Query | RequestKind::Live);
-        if let Some(reason) = peer.stopped.clone().or_else(|| peer.lacks_memory.clone().filter(|_| needs_machine())) {
+            peer.replica.raft().is_leader() || matches!(request, RequestKind::Query | RequestKind::Live);
+        let obstacle = if peer.stopped.is_none() && needs_machine { &peer.lacks_memory } else { &peer.stopped };
+        if let Some(reason) = obstacle.clone() {
             refuse(&self.parts.latencies, request, reply, RequestError::PeerStopped { reason });
             return None;
         }

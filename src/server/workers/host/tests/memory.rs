@@ -104,7 +104,8 @@ fn a_backend_that_has_shrunk_is_reloaded_if_memory_is_low() {
         let mut bench = Bench::filled();
         bench.host.common.source.memory.set_low(is_low);
         bench.clear();
-        let (full_bytes, at) = (bench.memory_bytes(), bench.host.at());
+        let full_bytes = bench.memory_bytes();
+        let at = bench.host.at();
         bench.take_snapshot();
         assert_eq!(bench.memory_bytes() < full_bytes / 2, is_low);
         assert_eq!(bench.host.at(), at);
