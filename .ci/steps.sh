@@ -331,7 +331,8 @@ step_openapi() {
 step_campaigns() {
     ZRAFT_FLIPS=1000 test_some --lib bit_flips
     ROLLBACK_CALLS=10000 ROLLBACK_MODULES=200 test_some --lib service::tests::rollback
-    ZRAFT_FLIPS=12 test_some --test server damage::
+    ZRAFT_FLIPS=12 test_some --test server repair_a_flipped_bit
+    ZRAFT_FLIPS=230 test_some --test server snapshots::damage
     needs_client_modules
     needs_python
     cargo test --locked --test contenders -- --seconds 30

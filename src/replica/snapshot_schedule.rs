@@ -15,6 +15,8 @@ pub(super) struct Snapshots {
     /// Set if a snapshot is due regardless of the log's size: either the machine is about to be unloaded and needs a
     /// recent snapshot to restore quickly, or many changes have accumulated.
     pub(super) is_wanted_soon: bool,
+    /// Set if the latest snapshot is useless, so that the running machine must write the next one.
+    pub(super) is_live_wanted: bool,
     /// Whether snapshots are incremental commits, as a service's are, rather than copies of the whole state.
     pub(super) is_incremental: bool,
     /// Whether the disk is full, in which case snapshots compact as much of the log as they can.
@@ -49,7 +51,7 @@ struct Marks(VecDeque<(Index, u64)>);
 pub(super) enum Due {
     /// The log has grown enough.
     Log,
-    /// A quarantined replica needs the snapshot to replace its state.
+    /// The state of the running machine is needed, which a replay might not reach.
     Wanted,
 }
 
@@ -99,6 +101,7 @@ impl Snapshots {
             latest_index: latest.map_or(Index::ZERO, |meta| meta.position.index),
             wanted_after: None,
             is_wanted_soon: false,
+            is_live_wanted: false,
             is_incremental: false,
             is_disk_full: false,
             disk_room_bytes: u64::MAX,
@@ -119,6 +122,7 @@ impl Snapshots {
     pub(super) fn install(&mut self, meta: &SnapshotMeta) {
         self.latest_index = meta.position.index;
         self.size_bytes = None;
+        self.is_live_wanted = false;
         self.failures = 0;
         self.log_bytes = 0;
         self.started_bytes = 0;
@@ -157,7 +161,8 @@ impl Snapshots {
         }
 
         let since_last = at.0 - self.latest_index.0;
-        if self.wanted_after.is_some_and(|after| at > after && since_last > 0) {
+        let is_wanted = self.is_live_wanted || self.wanted_after.is_some_and(|after| at > after);
+        if is_wanted && since_last > 0 {
             return Some(Due::Wanted);
         }
         if (self.is_wanted_soon || self.would_free_space(log_bytes)) && since_last > 0 {
@@ -257,6 +262,7 @@ impl Snapshots {
         // Another replica's snapshot might have arrived in the meantime.
         if self.latest_index == at && !is_stale {
             self.size_bytes = Some(size_bytes);
+            self.is_live_wanted = false;
             self.log_bytes = log_bytes;
             self.failures = 0;
             self.entry_bytes = self.marks.entry_bytes(at, log_bytes);
@@ -310,6 +316,7 @@ impl Snapshots {
     /// state would keep a CPU busy.
     pub(super) fn failed(&mut self) {
         self.writing = None;
+        self.is_live_wanted = false;
         self.failures = self.failures.saturating_add(1);
     }
 }

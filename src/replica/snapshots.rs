@@ -106,6 +106,15 @@ impl Replica {
         self.snapshots.want();
     }
 
+    /// Requests a snapshot of the running machine, because the latest one and the log do not rebuild it.
+    pub fn want_live_snapshot(&mut self) {
+        self.snapshots.is_live_wanted = true;
+        if !self.snapshots.is_writing() {
+            // An attempt at the same entry might have failed.
+            self.snapshots.latest_index = self.raft.snapshot_index();
+        }
+    }
+
     /// Returns the snapshot job, if any, that is due after the jobs scheduled so far.
     pub(super) fn snapshot_due(&mut self) -> Option<Job> {
         let (position, time_ms) = self.apply_queue.position();

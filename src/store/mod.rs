@@ -45,8 +45,8 @@
 //! ```
 //!
 //! Every read is verified against a checksum, including each database page. Damage, or a file that is missing beside
-//! the others, is an error that names the file; the store never silently starts afresh. Only a service's state is
-//! replaced automatically, and a [`Scrub`] searches it for damage. If a batch cannot be written, the writer stops and
+//! the others, is an error that names the file; the store never silently starts afresh. Only snapshots and states are
+//! replaced automatically, and a [`Scrub`] searches them for damage. If a batch cannot be written, the writer stops and
 //! acknowledges nothing more; only the next open reveals whether that batch is durable. A full disk is the exception:
 //! the writer waits for space.
 
@@ -106,13 +106,13 @@ pub use snapshot::format::{MAX_BLOCK_BYTES, SnapshotIdentity};
 pub use snapshot::receiver::SnapshotReceiver;
 pub use snapshot::writer::{SnapshotFile, SnapshotWriter};
 pub use snapshot_dir::reader::SnapshotReader;
+pub use snapshot_dir::scrub::Scrub;
 pub use snapshot_dir::snapshots::Snapshots;
 pub use snapshot_header::SnapshotHeader;
 pub use state::checkpoint::Checkpoint;
 #[cfg(feature = "server")]
 pub(crate) use state::database::DEFAULT_STATE_CACHE_BYTES;
 pub use state::open::StateLoader;
-pub use state::scrub::Scrub;
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `Preallocated`")]
@@ -153,8 +153,8 @@ struct Shared {
 impl Store {
     /// Opens a node's store, or creates one for a new node, and returns its peers ordered by ID.
     ///
-    /// Reads and verifies the whole log. For each peer's snapshot, it only checks that the file exists and has a valid
-    /// header. Removes unfinished files and snapshots that no peer refers to.
+    /// Reads and verifies the whole log. A peer's snapshot is verified when its machine is restored.
+    /// Removes unfinished files and snapshots that no peer refers to.
     ///
     /// # Errors
     /// A [`StoreError`] that says what the operator must do or what the disk has lost. The stored data is unchanged.

@@ -45,10 +45,15 @@ pub(super) fn open_database(
     StoreError::check_node(&options.log_dir, database::read_node(&database, path)?.to_string(), &options.node)?;
 
     check_owner(disk.as_ref(), &options.snapshot_dir, &options.node)?;
+    Ok(database)
+}
+
+/// Names the node as the owner of a snapshot directory that has none. It must have the snapshots that the log needs.
+pub(super) fn claim_snapshot_dir(disk: &Arc<dyn Disk>, options: &StoreOptions) -> Result<(), StoreError> {
     if read_owner(disk.as_ref(), &options.snapshot_dir)?.is_none() {
         write_owner(disk, &options.snapshot_dir, &options.node)?;
     }
-    Ok(database)
+    Ok(())
 }
 
 /// Refuses to start a node without a log on a directory that holds snapshots, because it would delete them.

@@ -70,6 +70,7 @@ mod services;
 mod settings;
 #[cfg(target_os = "linux")]
 mod slow_disks;
+mod snapshots;
 mod sockets;
 mod stalled_stderr;
 mod status;

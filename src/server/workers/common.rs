@@ -77,6 +77,17 @@ impl Common {
         self.runner = None;
     }
 
+    /// Makes jobs wait for a snapshot from the leader, because the state is missing or damaged on this node.
+    pub(super) fn lose_state(&mut self, loss: String) {
+        self.drop_machine();
+        // A snapshot in progress must not count.
+        self.restore_count += 1;
+        self.source.checkpoint = None;
+        self.state_mark.replace();
+        self.wait = Some(Wait::Start(self.source.snapshot.clone()));
+        self.events.push(MachineEvent::StateLost(loss));
+    }
+
     pub(super) fn end_canary(&mut self, reason: &str) {
         if let Some(canary) = self.canary.take() {
             canary.end(CanaryEnd::Interrupted(reason.to_owned()));

@@ -34,7 +34,7 @@ pub(crate) enum MachineJob {
     Unload,
     /// Retries a start that failed because the component was missing, or the disk or the memory was full.
     RetryStart,
-    /// Another thread has found damage in the service's state.
+    /// Another thread has found damage in a service's state, or suspects it in a backend's snapshot.
     CheckDamage,
     /// A snapshot task has finished. The replica learns of the snapshot only once the host can rebuild its machines
     /// from it, because the replica then compacts the log.
@@ -148,9 +148,11 @@ pub(crate) enum MachineEvent {
     RunsService,
     /// Enough changes have accumulated that a snapshot is due.
     SnapshotWanted,
+    /// The latest snapshot and the log do not rebuild the main machine, so that must write a snapshot.
+    LiveSnapshotWanted,
     /// Whether a service's uncommitted changes take so much memory that entries must wait for a commit.
     ChangesFull(bool),
-    /// The service's state is missing or damaged on this node, for this reason. Jobs wait for a snapshot.
+    /// The state is missing or damaged on this node, for this reason. Jobs wait for a snapshot.
     StateLost(String),
     /// The machine has failed permanently, and the peer must stop.
     Stopped(String),

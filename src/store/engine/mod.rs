@@ -137,6 +137,7 @@ impl StorageEngine {
         let referring: Vec<_> = stored.iter().map(|peer| (peer.incarnation, snapshot_of(peer))).collect();
         let snapshots =
             Snapshots::open_dir(Arc::clone(&disk), &options.snapshot_dir, &referring, options.snapshot_backup_count)?;
+        startup::claim_snapshot_dir(&disk, options)?;
         let components = Components::open(Arc::clone(&disk), &options.log_dir)?;
 
         let view = Arc::new(View::new(path, table, groups, found));

@@ -193,6 +193,9 @@ impl OfflineStore {
         for recovery @ PeerRecovery { former, new, cluster, peer, record } in recoveries {
             let stored = self.peers.iter().find(|stored| stored.incarnation == *former);
             let restored = &stored.ok_or(StoreError::UnknownPeer(*former))?.restored;
+            if let Some(meta) = &restored.snapshot {
+                snapshots.check_header(*former, meta.position)?;
+            }
 
             let mut kept = restored.clone();
             if let Some(meta) = rebuild(&self, &snapshots, recovery)? {

@@ -4,7 +4,9 @@
 //! snapshots. `snapshots` is the handle that offers both, `reader` reads either, and `services` converts between them.
 //! `owner` ties the directory to its node.
 
+mod damage;
 pub(super) mod owner;
 pub(super) mod reader;
+pub(super) mod scrub;
 pub(super) mod services;
 pub(super) mod snapshots;

@@ -51,12 +51,12 @@ impl Snapshots {
         Ok(checkpoint.filter(is_current).map(Arc::new))
     }
 
-    /// Explains why a service's state is unavailable even though the log continues from it at `position`. Returns
-    /// `None` if the state is available or the peer does not run a service.
+    /// Explains why a peer's state is unavailable even though the log continues from it at `position`. Returns
+    /// `None` if the state is available.
     #[must_use]
     pub fn lost_state(&self, incarnation: Incarnation, position: LogPosition) -> Option<String> {
         if !self.states.is_service(incarnation).unwrap_or_default() {
-            return None;
+            return self.file_damage(incarnation, position);
         }
         if let Some(damage) = self.damage(incarnation) {
             return Some(damage);
@@ -71,7 +71,7 @@ impl Snapshots {
         }
     }
 
-    /// Sets the callback for damage in a service's state. It is called once per file, on the thread that found the
+    /// Sets the callback for damage in a state or a snapshot. It is called on the thread that found the
     /// damage, and must not use the store. Only the first callback that is set takes effect.
     pub fn on_damage(&self, listener: impl Fn(Incarnation) + Send + Sync + 'static) {
         self.states.damage_listener.set(Box::new(listener));

@@ -1,12 +1,12 @@
 //! The handle to the snapshot directory: opening and cleaning it, and creating, sending and removing snapshots.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::owner::OWNER_FILE_NAME;
+use super::owner::{OWNER_FILE_NAME, read_owner};
 use super::reader::SnapshotReader;
 use crate::store::disk::file_system::{Disk, SystemDisk};
 use crate::store::disk::{chunked_delete, files};
@@ -24,7 +24,7 @@ use crate::types::{Incarnation, LogPosition};
 #[derive(Clone, Debug)]
 pub struct Snapshots {
     pub(super) disk: Arc<dyn Disk>,
-    root: Arc<Path>,
+    pub(super) root: Arc<Path>,
     archive: Archive,
     pub(in crate::store) states: Arc<OpenStates>,
     /// Held from the start of an export until the exported file is open.
@@ -32,9 +32,9 @@ pub struct Snapshots {
 }
 
 impl Snapshots {
-    /// Opens the directory. The snapshots that the logs refer to must exist, and are archived now if a crash prevented
-    /// that earlier. Partially received newer snapshots are kept, and all other files are removed. The archive keeps
-    /// `archive_count` snapshots per peer.
+    /// Opens the directory. The snapshots that the logs refer to are archived now if a crash prevented that earlier.
+    /// Partially received newer snapshots are kept, and all other files are removed. The archive keeps `archive_count`
+    /// snapshots per peer.
     pub(in crate::store) fn open_dir(
         disk: Arc<dyn Disk>,
         root: &Path,
@@ -46,12 +46,15 @@ impl Snapshots {
         let snapshots = Self { disk, root: root.into(), archive, states, exporting: Arc::default() };
         let disk = snapshots.disk.as_ref();
 
-        // Nothing is removed until every snapshot that a log needs has been found.
+        // A damaged snapshot affects only its peer, which keeps all its files. But a directory that lacks both a
+        // snapshot and an owner is the wrong one, or is not mounted.
+        let has_owner = read_owner(disk, root)?.is_some();
         let referenced = || peers.iter().filter_map(|(incarnation, position)| Some((*incarnation, (*position)?)));
+        let mut damaged = BTreeSet::new();
         for (incarnation, position) in referenced() {
-            // A service's state is checked when its peer starts, because damage affects only that peer.
-            if !snapshots.states.is_service(incarnation)? {
-                snapshots.open(incarnation, position)?;
+            match snapshots.check_header(incarnation, position) {
+                Err(_) if has_owner => drop(damaged.insert(incarnation)),
+                result => result?,
             }
         }
 
@@ -60,6 +63,7 @@ impl Snapshots {
         for peer in peer_dir::list(disk, root)? {
             let dir = peer_dir::path_in(root, peer);
             match kept.get(&peer) {
+                Some(_) if damaged.contains(&peer) => {}
                 Some(kept) => files::remove_files(disk, &dir, |name| is_ours(name) && !is_kept(name, *kept))?,
                 None => remove_peer_dir(disk, &dir)?,
             }

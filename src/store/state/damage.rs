@@ -27,6 +27,12 @@ impl DamageListener {
     pub(in crate::store) fn set(&self, listener: Box<dyn Fn(Incarnation) + Send + Sync>) {
         let _ = self.0.set(listener);
     }
+
+    pub(in crate::store) fn notify(&self, peer: Incarnation) {
+        if let Some(listener) = self.0.get() {
+            listener(peer);
+        }
+    }
 }
 
 impl fmt::Debug for DamageListener {
@@ -48,9 +54,8 @@ impl DamageMark {
     pub(in crate::store) fn set(&self, reason: String) {
         if self.reason.set(reason).is_ok()
             && let Some((listener, peer)) = &self.report_to
-            && let Some(listener) = listener.0.get()
         {
-            listener(*peer);
+            listener.notify(*peer);
         }
     }
 

@@ -19,9 +19,9 @@ use super::database::ENTRIES_NAME;
 use super::open::OpenStates;
 use super::request_ids::REQUEST_IDS_NAME;
 use super::sealed::unseal;
+use crate::store::StoreError;
 use crate::store::disk::direct_io::UncachedReader;
 use crate::store::disk::page_format::{self, HEADER_BYTES, Page, PageRef};
-use crate::store::{Snapshots, StoreError};
 use crate::types::Incarnation;
 
 /// A step ends with the first leaf after it has read this many bytes.
@@ -35,26 +35,20 @@ type Progress = (usize, Vec<u8>);
 
 /// One pass over the states of all services on a node. The states take turns, so a large one does not delay the others.
 #[derive(Debug)]
-pub struct Scrub {
+pub(in crate::store) struct StateScrub {
     states: Arc<OpenStates>,
     /// The remaining peers, each with its progress.
     pending: VecDeque<(Incarnation, Option<Progress>)>,
 }
 
-impl Scrub {
-    /// Begins a pass.
-    ///
-    /// # Errors
-    /// [`StoreError::Io`] if the peers cannot be listed.
-    pub fn begin(snapshots: Snapshots) -> Result<Self, StoreError> {
-        let states = snapshots.states;
+impl StateScrub {
+    pub(in crate::store) fn begin(states: &Arc<OpenStates>) -> Result<Self, StoreError> {
         let pending = states.peers()?.into_iter().map(|peer| (peer, None)).collect();
-        Ok(Self { states, pending })
+        Ok(Self { states: Arc::clone(states), pending })
     }
 
-    /// Checks the next part of a state. Returns the number of bytes read, or `None` at the end of the pass. Damage is
-    /// reported as described in [`Snapshots::on_damage`].
-    pub fn step(&mut self) -> Option<u64> {
+    /// Checks the next part of a state. Returns the number of bytes read, or `None` at the end of the pass.
+    pub(in crate::store) fn step(&mut self) -> Option<u64> {
         let (peer, checked) = self.pending.pop_front()?;
         let path = self.states.path(peer);
         // Take the mark before opening the file, so that damage is never attributed to a replacement file.

@@ -295,7 +295,7 @@ fn opening_removes_only_files_that_no_peer_refers_to() {
 }
 
 #[test]
-fn a_referenced_snapshot_that_is_missing_or_damaged_is_an_error() {
+fn a_store_opens_without_a_snapshot_but_not_without_its_directory() {
     let bench = Bench::new();
     bench.create(PEER.0);
     let file = make_snapshot(&bench.store.snapshots(), PEER, snapshot_meta(1, 1), 5);
@@ -303,8 +303,13 @@ fn a_referenced_snapshot_that_is_missing_or_damaged_is_an_error() {
     bench.write(PEER, Write { snapshot: Some(snapshot_meta(1, 1).into()), ..append(2, 2, 1) });
     let (dir, _) = bench.closed();
     fs::write(&file.path, b"something else altogether").unwrap();
-    assert!(matches!(try_open(options(&dir)), Err(StoreError::Corrupt { path, .. }) if path == file.path));
+    assert!(try_open(options(&dir)).is_ok());
     fs::remove_file(&file.path).unwrap();
-    assert!(matches!(try_open(options(&dir)), Err(StoreError::SnapshotMissing { path }) if path == file.path));
-    assert!(other.path.exists(), "nothing is removed by an open that fails");
+    assert!(try_open(options(&dir)).is_ok());
+    assert!(other.path.exists(), "it might be the last copy of the state");
+
+    fs::remove_dir_all(options(&dir).snapshot_dir).unwrap();
+    for _ in 0..2 {
+        assert!(matches!(try_open(options(&dir)), Err(StoreError::SnapshotMissing { path }) if path == file.path));
+    }
 }

@@ -1,4 +1,5 @@
-//! Data faults: a node loses all its data, or one bit on its disk is flipped. New peers then replace the node's peers.
+//! Data faults: a node loses all its data, or one bit on its disk is flipped. A damaged snapshot must heal.
+//! Otherwise, new peers replace the node's peers.
 
 use std::fs;
 use std::os::unix::fs::FileExt as _;
@@ -50,6 +51,15 @@ impl FaultContext<'_> {
             ended = world.nodes.wait_for_end(node, NOTICE) => ended?,
             () = answers => None,
         };
+        if flipped.contains(".snap ") {
+            if let Some(status) = ended {
+                return Err(format!("node {node} ended with {status} after {flipped}"));
+            }
+            world.nodes.must_stay(node);
+            let acknowledged = self.last_entries(node).await?;
+            self.until_applied(node, &acknowledged).await?;
+            return AppliedFault::on(node, format!("{flipped}: the node started, and all its peers caught up"));
+        }
         if let Some(status) = ended {
             let log = world.nodes.log(node)?;
             let last = log.lines().last().unwrap_or_default().to_owned();

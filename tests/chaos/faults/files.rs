@@ -90,14 +90,14 @@ impl FaultContext<'_> {
         Ok(copy)
     }
 
-    async fn last_entries(&self, node: usize) -> Result<LastEntries, String> {
+    pub(super) async fn last_entries(&self, node: usize) -> Result<LastEntries, String> {
         let what = format!("node {node} answers");
         let status = until_some(&what, async || self.world.admin.status(node).await).await?;
         Ok(status.peers.iter().map(|peer| (peer.peer.name().to_owned(), peer.last.0)).collect())
     }
 
     /// Waits until the node's peers have applied `entries`. Peers that have left their clusters are exempt.
-    async fn until_applied(&self, node: usize, entries: &LastEntries) -> Result<(), String> {
+    pub(super) async fn until_applied(&self, node: usize, entries: &LastEntries) -> Result<(), String> {
         for (cluster, last) in entries {
             let has_applied =
                 |peer: &PeerStatus| peer.applied.0 >= *last && peer.quarantine.is_none() && peer.stopped.is_none();

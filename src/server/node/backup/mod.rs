@@ -49,7 +49,11 @@ impl PeerBackup {
 
     /// Writes the backup to `sink`. Blocks on the disk.
     pub(super) fn write(self, sink: &mut dyn FnMut(Bytes) -> Result<(), String>) -> Result<(), BackupWriteError> {
-        let Self { header, incarnation, snapshot, log, .. } = self;
-        BackupSource { header, incarnation, snapshot, log: &*log }.write(sink)
+        let Self { header, incarnation, snapshot, log, store } = self;
+        let written = BackupSource { header, incarnation, snapshot, log: &*log }.write(sink);
+        if matches!(written, Err(BackupWriteError::Store(_))) {
+            store.snapshots().suspect(incarnation);
+        }
+        written
     }
 }

@@ -125,6 +125,7 @@ impl EventLoop {
             MachineEvent::Reloaded => peer.has_machine = true,
             MachineEvent::RunsService => peer.replica.runs_service(),
             MachineEvent::SnapshotWanted => peer.replica.want_snapshot(),
+            MachineEvent::LiveSnapshotWanted => peer.replica.want_live_snapshot(),
             MachineEvent::Deadline(next_ms) => {
                 peer.replica.deadline_changed(next_ms);
                 self.schedule_wake(incarnation);
@@ -136,7 +137,7 @@ impl EventLoop {
         }
     }
 
-    /// Handles a service state that is missing or damaged on this node. The leader will send it again.
+    /// Handles a state that is missing or damaged on this node. The leader will send it again.
     fn state_lost(&mut self, incarnation: Incarnation, reason: String) {
         let Some(peer) = self.peers.get_mut(&incarnation) else { return };
         peer.replica.state_lost();

@@ -67,7 +67,7 @@ pub(in crate::server::node) struct HostedPeer {
     pub(in crate::server::node) stopped: Option<String>,
     /// Set while the peer has no machine because a component is missing. It still stores entries and votes.
     pub(in crate::server::node) missing_component: Option<MissingComponent>,
-    /// Describes the problem while the state of the peer's service is missing or damaged on this node. The peer still
+    /// Describes the problem while the peer's state is missing or damaged on this node. The peer still
     /// stores entries and votes while it waits for the leader to send the state.
     pub(in crate::server::node) lost_state: Option<String>,
     /// Set while the peer has no machine because the disk is full. It still stores entries and votes.

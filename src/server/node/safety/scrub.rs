@@ -1,5 +1,5 @@
-//! Scrubs the states of services for damage, slowly and in the background. Any damage found on this node is reported to
-//! the peer's machine (`workers::service::lost_state`).
+//! Scrubs states and snapshots for damage, slowly and in the background. Any damage found on this node is reported to
+//! the peer's machine (`workers::service::lost_state`, `workers::backend::damage`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,7 +35,7 @@ pub(in crate::server::node) async fn run(snapshots: Snapshots, workers: WorkerPo
     loop {
         let began = Instant::now();
         if let Err(error) = pass(snapshots.clone()).await {
-            tracing::warn!(%error, "the states of services could not be checked for damage");
+            tracing::warn!(%error, "the states and snapshots could not be checked for damage");
         }
         sleep((began.elapsed() * PAUSE_FACTOR).clamp(MIN_PAUSE, MAX_PAUSE)).await;
     }

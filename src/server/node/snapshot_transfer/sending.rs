@@ -72,7 +72,7 @@ async fn transfer(context: &Context, snapshot: &OutgoingSnapshot) -> Result<(), 
         Ok(snapshots.open_raw(peer, position)?)
     });
     let opened = opened.await.map_err(|_| NodeCallError::Refused("the node is stopping".to_owned()))?;
-    let (file, identity) = opened?;
+    let (file, identity) = opened.inspect_err(|_| context.snapshots.suspect(peer))?;
     let mut transfer = Transfer { context, snapshot, file: Arc::new(file), identity, last_sent: None };
     loop {
         let error = match transfer.attempt().await {
@@ -82,12 +82,21 @@ async fn transfer(context: &Context, snapshot: &OutgoingSnapshot) -> Result<(), 
         let is_interrupted =
             matches!(error, NodeCallError::Connect(_) | NodeCallError::Bulk(_) | NodeCallError::BlockedPort(_));
         let may_resume = transfer.last_sent.is_some_and(|last_sent| last_sent.elapsed() < RESUME_TIMEOUT);
+        if transfer.last_sent.is_some() && is_about_content(&error) {
+            context.snapshots.suspect(peer);
+            return Err(error);
+        }
         if !is_interrupted || !may_resume {
             return Err(error);
         }
         tracing::info!(node = %snapshot.to, %error, "a snapshot transfer was interrupted; trying to resume it");
         sleep(RETRY_INTERVAL).await;
     }
+}
+
+/// Whether the file might be the cause: it could not be read, or the receiver, which verifies it, has refused it.
+fn is_about_content(error: &NodeCallError) -> bool {
+    matches!(error, NodeCallError::Refused(_) | NodeCallError::Bulk(BulkError::Source(_)))
 }
 
 /// Deletes the file if it was exported for this transfer. Any other transfer that uses it already has it open.

@@ -327,7 +327,7 @@ fn open_store(
         let record = PeerRecord::read(&stored).map_err(unreadable)?;
         // An upgrade might have replaced the component that the cluster was created with.
         let base_component = match &stored.restored.snapshot {
-            // A snapshot that cannot be opened stops its peer later, when its machine is restored.
+            // A snapshot that cannot be opened is reported later, when its machine is restored.
             Some(meta) => {
                 let opened = store.snapshots().open(stored.incarnation, meta.position);
                 opened.ok().map(|reader| reader.header().backend)

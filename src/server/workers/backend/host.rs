@@ -144,7 +144,9 @@ impl BackendHost {
             Ok(Some(captured)) => StateSource::Captured(Box::new(captured)),
             Ok(None) => StateSource::Log(runner.target().clone()),
             Err(_) => {
-                runner.rebuild(&mut common.source)?;
+                runner
+                    .rebuild(&mut common.source)
+                    .inspect_err(|_| common.events.push(MachineEvent::SnapshotDeclined))?;
                 StateSource::Log(runner.target().clone())
             }
         };
@@ -206,6 +208,7 @@ impl BackendHost {
                 self.has_copy_failed = true;
                 MachineEvent::SnapshotDeclined
             }
+            Err(NotWritten::Failed(_)) if self.check_damage(common).is_some() => MachineEvent::SnapshotDeclined,
             Err(NotWritten::Failed(reason)) => MachineEvent::SnapshotFailed(reason),
             Ok(written) => {
                 if let Some(read_time) = written.read_time {

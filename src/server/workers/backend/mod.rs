@@ -12,6 +12,7 @@
 
 pub(crate) mod build;
 pub(crate) mod capture;
+mod damage;
 pub(super) mod host;
 mod queries;
 pub(super) mod query_batch;

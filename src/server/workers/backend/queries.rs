@@ -135,7 +135,7 @@ impl BackendHost {
             }
             Ok(Some(machine)) => runner.target().advance(*machine, &mut common.source).ok().flatten(),
             Ok(None) => None,
-            Err(reason) if machines.needs_machine() => return cannot_build(machines, common, &reason),
+            Err(reason) if machines.needs_machine() => return self.cannot_build(common, &reason),
             Err(reason) => return tracing::debug!(reason, "cannot build a spare query machine"),
         };
         match caught_up {
@@ -177,9 +177,24 @@ impl BackendHost {
             Ok(copy) if copy.machine().is_some() => machines.take_over(copy),
             // A snapshot has replaced the log, and will be restored soon.
             Ok(_) => common.fail_queries(machines.take_waiting(), &RequestError::Overloaded),
-            Err(reason) => cannot_build(machines, common, &reason),
+            Err(reason) => self.cannot_build(common, &reason),
         }
         Ok(())
+    }
+
+    /// Fails the waiting queries.
+    fn cannot_build(&mut self, common: &mut Common, reason: &str) {
+        let damage = self.check_damage(common);
+        let Some(machines) = &mut self.query_machines else { return };
+        if damage.is_some() {
+            // Clients try again, and another snapshot is on its way.
+            return common.fail_queries(machines.take_waiting(), &RequestError::Overloaded);
+        }
+
+        if !std::mem::replace(&mut machines.is_failing, true) {
+            tracing::error!(peer = %common.source.incarnation, reason, "cannot build the query machine, so queries fail");
+        }
+        common.fail_queries(machines.take_waiting(), &cannot_be_built(reason));
     }
 }
 
@@ -189,13 +204,6 @@ fn build(machines: &mut QueryMachines, common: &mut Common, machine: Option<Box<
     let (number, target) = (machines.next_number(), runner.target().clone());
     machines.builds.insert(number, max_behind);
     common.tasks.builds.push(BuildTask::Query { number, machine, target, source: common.source.clone() });
-}
-
-fn cannot_build(machines: &mut QueryMachines, common: &mut Common, reason: &str) {
-    if !std::mem::replace(&mut machines.is_failing, true) {
-        tracing::error!(peer = %common.source.incarnation, reason, "cannot build the query machine, so queries fail");
-    }
-    common.fail_queries(machines.take_waiting(), &cannot_be_built(reason));
 }
 
 /// The size by which spares are limited. While memory is low, every state is too large for them.

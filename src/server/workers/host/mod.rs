@@ -145,6 +145,7 @@ impl MachineHost {
             // The kind is not known yet. Dropping the query sends its client to another peer.
             (MachineJob::Live(_), ..) => {}
             (MachineJob::CheckDamage, Runtime::Service(service), _) => service.check_damage(common),
+            (MachineJob::CheckDamage, Runtime::Backend(backend), _) => drop(backend.check_damage(common)),
             (MachineJob::Committed(result), runtime, _) => {
                 if let Runtime::Service(service) = runtime {
                     service.checkpoints.commit_ended();
@@ -363,9 +364,9 @@ impl MachineHost {
         let Some(loss) = self.common.source.lost_state() else {
             return self.common.events.push(MachineEvent::Stopped(reason));
         };
-        self.set_kind(Kind::Service);
-        if let Runtime::Service(service) = &mut self.runtime {
-            service.lose_state(&mut self.common, loss);
+        match &mut self.runtime {
+            Runtime::Backend(backend) => backend.lose_state(&mut self.common, loss),
+            Runtime::Service(service) => service.lose_state(&mut self.common, loss),
         }
     }
 

@@ -4,8 +4,7 @@
 //! sent a snapshot. A restore or a command can find the damage. If another thread finds it, the host gets
 //! [`MachineJob::CheckDamage`](crate::server::workers::job::MachineJob::CheckDamage).
 
-use crate::server::workers::common::{Common, Wait};
-use crate::server::workers::job::MachineEvent;
+use crate::server::workers::common::Common;
 use crate::server::workers::service::host::ServiceHost;
 
 impl ServiceHost {
@@ -34,13 +33,7 @@ impl ServiceHost {
     }
 
     pub(in crate::server::workers) fn lose_state(&mut self, common: &mut Common, loss: String) {
-        common.drop_machine();
-        // A commit in progress must not become the snapshot.
-        common.restore_count += 1;
-        common.source.checkpoint = None;
-        common.state_mark.replace();
         self.live_queries.state_replaced();
-        common.wait = Some(Wait::Start(common.source.snapshot.clone()));
-        common.events.push(MachineEvent::StateLost(loss));
+        common.lose_state(loss);
     }
 }

@@ -49,7 +49,7 @@ impl RebuildSource {
         Ok(Some(checkpoint))
     }
 
-    /// Returns the reason if the service's state, on which the log builds, is missing or damaged.
+    /// Returns the reason if the state, on which the log builds, is missing or damaged.
     pub(in crate::server::workers) fn lost_state(&self) -> Option<String> {
         let snapshots = self.store.snapshots();
         match &self.checkpoint {

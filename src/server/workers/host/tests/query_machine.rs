@@ -40,19 +40,15 @@ fn the_main_machine_survives_every_query() {
 }
 
 #[test]
-fn only_queries_fail_if_the_query_machine_cannot_be_made() {
+fn a_query_that_finds_the_snapshot_missing_has_it_written_again() {
     let peer = TestPeer::with_log(&["a", "b"]);
     let mut host = peer.host(Isolation::Separate);
     assert!(matches!(take_snapshot_at(&mut host, 3)[..], [MachineEvent::SnapshotTaken(..)]));
-    // Otherwise it would be copied from the main machine.
+    // Otherwise the query machine would be copied from the main machine.
     host.backend().capturer.forbid();
-    let [snapshots, moved] = ["snapshots", "moved"].map(|name| peer.dir.path().join(name));
-    std::fs::rename(&snapshots, &moved).unwrap();
-    let answers = ask(&mut host, &["x", "y"]);
-    assert!(answers.iter().all(|answer| matches!(answer, Err(RequestError::BackendFault { .. }))), "{answers:?}");
-    assert!(matches!(host.run(apply(vec![entry(4, "c")]))[..], [MachineEvent::Applied(_)]), "the peer goes on");
-    std::fs::rename(&moved, &snapshots).unwrap();
-    peer.append(vec![entry(4, "c")]);
+    peer.store.snapshots().remove(PEER).unwrap();
+
+    assert_eq!(ask(&mut host, &["x"]), [Err(RequestError::Overloaded)]);
     assert_eq!(ask(&mut host, &["x"]), [Ok(())]);
 }
 

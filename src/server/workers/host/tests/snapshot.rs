@@ -82,3 +82,24 @@ fn a_snapshot_with_another_hash_chain_is_not_taken() {
     let restored = peer.new_host(Isolation::Separate).run(MachineJob::Start(Some(meta(5))));
     assert!(matches!(&restored[..], [MachineEvent::Restored { chain, .. }] if *chain == host.at().1), "{restored:?}");
 }
+
+#[test]
+fn a_missing_snapshot_is_replaced_by_the_running_machine_or_else_by_the_leader() {
+    use MachineEvent::{LiveSnapshotWanted, SnapshotDeclined, SnapshotTaken, StateLost};
+
+    let peer = TestPeer::with_log(&["a", "b", "c"]);
+    let mut host = peer.host(Isolation::Separate);
+    take_snapshot_at(&mut host, 3);
+    host.run(apply(vec![entry(4, "c")]));
+    assert!(host.run(MachineJob::CheckDamage).is_empty());
+
+    peer.store.snapshots().remove(PEER).unwrap();
+    assert!(matches!(take_snapshot_at(&mut host, 4)[..], [LiveSnapshotWanted, SnapshotDeclined]));
+    assert!(matches!(host.run(MachineJob::Replica(Job::SnapshotAsIs(meta(4))))[..], [SnapshotTaken(..)]));
+
+    host.run(MachineJob::Unload);
+    peer.store.snapshots().remove(PEER).unwrap();
+    assert!(
+        matches!(&host.run(MachineJob::CheckDamage)[..], [StateLost(loss)] if loss.ends_with("4-1.snap is missing"))
+    );
+}

@@ -1,0 +1,42 @@
+//! Replaces a backend's snapshot that is damaged or missing on this node.
+//!
+//! A running machine still has the state, and writes another snapshot. Without one, the state is lost, and the leader
+//! sends it again, as for a service.
+
+use crate::server::workers::backend::host::BackendHost;
+use crate::server::workers::backend::snapshot::SnapshotFailure;
+use crate::server::workers::common::Common;
+use crate::server::workers::job::MachineEvent;
+
+impl BackendHost {
+    /// Verifies the snapshot from which machines are built, and has it replaced if it is damaged. Returns the damage.
+    pub(in crate::server::workers) fn check_damage(&mut self, common: &mut Common) -> Option<String> {
+        // A machine that is being built reads the file anyway.
+        let runner = common.runner.as_mut()?;
+        let meta = common.source.snapshot.as_ref()?;
+        let damage = common.source.store.snapshots().file_damage(common.source.incarnation, meta.position)?;
+
+        let Some(machine) = runner.machine_mut() else {
+            self.lose_state(common, damage.clone());
+            return Some(damage);
+        };
+        tracing::warn!(peer = %common.source.incarnation, "{damage}; the running backend writes another snapshot");
+        if machine.applied() != meta.position {
+            common.events.push(MachineEvent::LiveSnapshotWanted);
+            return Some(damage);
+        }
+
+        // A replica takes no second snapshot of an entry, and an idle cluster might never get another entry.
+        match common.source.write_snapshot(machine, meta) {
+            Ok(_) => {}
+            Err(SnapshotFailure::Fault(_)) => self.lose_state(common, damage.clone()),
+            Err(error) => tracing::error!(peer = %common.source.incarnation, %error, "cannot replace the snapshot"),
+        }
+        Some(damage)
+    }
+
+    pub(in crate::server::workers) fn lose_state(&mut self, common: &mut Common, loss: String) {
+        self.state_replaced(common);
+        common.lose_state(loss);
+    }
+}

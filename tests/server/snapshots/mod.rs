@@ -1,0 +1,3 @@
+//! Tests backends whose snapshots do not bring their state back.
+
+mod damage;
