@@ -8,7 +8,7 @@
 //! time from the start, and [`Runner::try_apply`] lets the caller choose when to rebuild the machine.
 
 use crate::machine::{
-    Applied, BackendAnswer, Budget, ComponentSource, Fault, Kind, Machine, MemoryUse, Ruling, Rulings,
+    Applied, BackendAnswer, Budget, ComponentSource, Fault, GuestFault, Kind, Machine, MemoryUse, Ruling, Rulings,
 };
 use crate::protocol::BackendFault;
 use crate::raft::{Entry, Payload};
@@ -115,6 +115,14 @@ pub enum RunError<E> {
     Rebuild(#[from] E),
 }
 
+impl<E> RunError<E> {
+    /// Whether entries had other outcomes in a replay than at first.
+    #[must_use]
+    pub fn is_wrong_replay(&self) -> bool {
+        matches!(self, Self::Diverged(_) | Self::DiedAgain { fault: BackendFault { kind: GuestFault::Trap, .. }, .. })
+    }
+}
+
 /// The state that a rebuilt machine must reach.
 #[derive(Clone, Debug)]
 pub struct ReplayTarget {
@@ -135,6 +143,12 @@ impl ReplayTarget {
     #[must_use]
     pub fn index(&self) -> Index {
         self.at.0
+    }
+
+    /// The hash chain at that entry.
+    #[must_use]
+    pub fn chain(&self) -> HashChain {
+        self.at.1
     }
 
     /// The rulings on entries since the latest snapshot.

@@ -432,4 +432,12 @@ impl Replica {
     pub fn machine(&self) -> (Index, HashChain) {
         (self.applied, self.chain)
     }
+
+    /// The last entry that the machine has applied, and its hash chain there, unless its state is in doubt.
+    #[must_use]
+    pub fn trusted_chain(&self) -> Option<(LogPosition, HashChain)> {
+        let position = self.apply_queue.reported();
+        let is_trusted = self.quarantine().is_none() && !self.divergence.is_replacing();
+        (is_trusted && position.index == self.applied).then_some((position, self.chain))
+    }
 }

@@ -17,6 +17,8 @@ pub(super) struct Snapshots {
     pub(super) is_wanted_soon: bool,
     /// Set if the latest snapshot is useless, so that the running machine must write the next one.
     pub(super) is_live_wanted: bool,
+    /// Set if snapshots lose state, so that none is taken while there is room for the log.
+    pub(super) keeps_log: bool,
     /// Whether snapshots are incremental commits, as a service's are, rather than copies of the whole state.
     pub(super) is_incremental: bool,
     /// Whether the disk is full, in which case snapshots compact as much of the log as they can.
@@ -102,6 +104,7 @@ impl Snapshots {
             wanted_after: None,
             is_wanted_soon: false,
             is_live_wanted: false,
+            keeps_log: false,
             is_incremental: false,
             is_disk_full: false,
             disk_room_bytes: u64::MAX,
@@ -164,6 +167,11 @@ impl Snapshots {
         let is_wanted = self.is_live_wanted || self.wanted_after.is_some_and(|after| at > after);
         if is_wanted && since_last > 0 {
             return Some(Due::Wanted);
+        }
+        if self.keeps_log {
+            let is_too_long = log_bytes.saturating_sub(self.log_bytes)
+                >= Self::MAX_LOG_BYTES << self.failures.min(Self::MAX_DOUBLINGS);
+            return (since_last > 0 && (is_too_long || self.would_free_space(log_bytes))).then_some(Due::Wanted);
         }
         if (self.is_wanted_soon || self.would_free_space(log_bytes)) && since_last > 0 {
             return Some(Due::Log);

@@ -115,6 +115,12 @@ impl Replica {
         }
     }
 
+    /// Reports whether the backend's snapshots lose state that the log still has. If so, only a full disk, the limit of
+    /// the log, or a request for the running machine's state causes a snapshot.
+    pub fn keep_log(&mut self, keeps_log: bool) {
+        self.snapshots.keeps_log = keeps_log;
+    }
+
     /// Returns the snapshot job, if any, that is due after the jobs scheduled so far.
     pub(super) fn snapshot_due(&mut self) -> Option<Job> {
         let (position, time_ms) = self.apply_queue.position();

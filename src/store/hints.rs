@@ -1,4 +1,5 @@
-//! The files with what a node remembers about other nodes and their clusters. No promise of Raft depends on them.
+//! The files with what a node remembers about other nodes, their clusters and its own backends.
+//! No promise of Raft depends on them.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -26,6 +27,11 @@ impl HintFile {
     /// The file about the fleet, in the same directory.
     pub(crate) fn of_fleet(&self) -> Self {
         Self { name: "fleet", ..self.clone() }
+    }
+
+    /// The file with recent hash chains of the node's backends, in the same directory.
+    pub(crate) fn of_chains(&self) -> Self {
+        Self { name: "chains", ..self.clone() }
     }
 
     /// Reads the file, if there is one, and removes what an interrupted write has left.

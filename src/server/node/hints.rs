@@ -1,15 +1,20 @@
-//! Reads and saves the two files of hints: what `discovery` knows about former peers, and the table of the `fleet`.
+//! Reads and saves the files of hints: what `discovery` knows about former peers, the table of the `fleet`, and recent
+//! hash chains of the backends.
 //!
-//! No promise depends on a hint. So a damaged file is replaced, and a failed write is retried in the background.
+//! No promise of Raft depends on a hint. So a damaged file is replaced, and a failed write is retried in the background.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::Serialize;
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
 
 use crate::server::discovery::hints::Hints;
 use crate::server::fleet::{Fleet, Saved};
+use crate::server::workers::backend::reproducibility::defect::{ChainRecord, Defect};
 use crate::store::HintFile;
+use crate::types::Incarnation;
 
 /// The fleet's table changes with every name on every node, so it is written at most this often.
 const FLEET_INTERVAL: Duration = Duration::from_secs(2);
@@ -58,6 +63,46 @@ pub(super) fn read_fleet(file: &HintFile) -> Saved {
     })
 }
 
+pub(super) type ChainRecords = BTreeMap<Incarnation, ChainRecord>;
+
+/// The file with a record for each backend.
+pub(super) struct ChainFile {
+    /// Each new value is saved.
+    pub(super) records: watch::Sender<ChainRecords>,
+    saving: JoinHandle<()>,
+}
+
+impl ChainFile {
+    /// How long a stopping node waits for the last write.
+    const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+    pub(super) fn open(file: HintFile) -> Self {
+        let mut records: ChainRecords = file.recover().map(Option::unwrap_or_default).unwrap_or_else(|_| {
+            tracing::warn!(
+                "the file `chains` cannot be read, and is replaced: the replays of backends are not checked"
+            );
+            ChainRecords::new()
+        });
+        for record in records.values_mut() {
+            record.defect = record.defect.map(Defect::after_restart);
+        }
+
+        let (records, changes) = watch::channel(records);
+        Self { records, saving: tokio::spawn(save(file, changes)) }
+    }
+
+    pub(super) fn record_of(&self, peer: Incarnation) -> ChainRecord {
+        self.records.borrow().get(&peer).copied().unwrap_or_default()
+    }
+
+    pub(super) async fn close(mut self) {
+        drop(self.records);
+        if tokio::time::timeout(Self::CLOSE_TIMEOUT, &mut self.saving).await.is_err() {
+            self.saving.abort();
+        }
+    }
+}
+
 /// Writes the file whenever its content has changed.
 pub(super) async fn save<S: HintSource>(file: HintFile, mut source: S) {
     let mut is_failing = false;
@@ -85,6 +130,20 @@ impl HintSource for watch::Receiver<Hints> {
     }
 
     fn latest(&mut self) -> Hints {
+        self.borrow_and_update().clone()
+    }
+}
+
+impl HintSource for watch::Receiver<ChainRecords> {
+    type Content = ChainRecords;
+    const SUBJECT: &'static str = "the hash chains of backends";
+    const RETRY_PAUSE: Duration = Duration::from_secs(5);
+
+    async fn changed(&mut self) -> bool {
+        watch::Receiver::changed(self).await.is_ok()
+    }
+
+    fn latest(&mut self) -> ChainRecords {
         self.borrow_and_update().clone()
     }
 }

@@ -14,14 +14,15 @@ use crate::server::feed::Inspection;
 use crate::server::memory::Shortage;
 use crate::server::workers::backend::build::Built;
 use crate::server::workers::backend::query_batch::Returned;
+use crate::server::workers::backend::reproducibility::audit::AuditResult;
+use crate::server::workers::backend::reproducibility::defect::Defect;
 use crate::server::workers::backend::snapshot::SnapshotResult;
-use crate::server::workers::backup::BackupState;
+use crate::server::workers::backup::BackupReply;
 use crate::server::workers::canary::CanaryOrder;
 use crate::server::workers::components::MissingComponent;
 use crate::server::workers::service::commit::CommitResult;
 use crate::server::workers::service::live_queries::LiveJob;
 use crate::settings::ClusterSettings;
-use crate::store::StoreError;
 use crate::types::{Digest, HashChain, Index, SessionId};
 
 /// A job for a [`MachineHost`](crate::server::workers::host::MachineHost).
@@ -41,6 +42,8 @@ pub(crate) enum MachineJob {
     SnapshotDone(SnapshotResult),
     /// A service's commit has finished. It passes through the host for the same reason as [`Self::SnapshotDone`].
     Committed(CommitResult),
+    /// An audit of a backend's snapshots has finished.
+    Audited(AuditResult),
     /// The event loop has started to build the [first query machine](super::backend::build::FirstQueryMachine).
     FirstQueryMachineOrdered,
     /// Another thread has built a machine.
@@ -48,7 +51,7 @@ pub(crate) enum MachineJob {
     /// Runs another component alongside the machine, replacing any running canary.
     Canary(CanaryOrder),
     /// Returns the current state, for a backup. Drops the sender if there is no machine.
-    Backup(oneshot::Sender<Result<BackupState, StoreError>>),
+    Backup(BackupReply),
     /// Returns a view of a service, or `None` for a backend. Drops the sender if there is no machine.
     View(oneshot::Sender<Option<MachineView>>),
     /// Looks at the machine. It is dropped if there is none.
@@ -150,6 +153,8 @@ pub(crate) enum MachineEvent {
     SnapshotWanted,
     /// The latest snapshot and the log do not rebuild the main machine, so that must write a snapshot.
     LiveSnapshotWanted,
+    /// The backend's snapshots do not reproduce it, or that is over.
+    Defect(Option<Defect>),
     /// Whether a service's uncommitted changes take so much memory that entries must wait for a commit.
     ChangesFull(bool),
     /// The state is missing or damaged on this node, for this reason. Jobs wait for a snapshot.

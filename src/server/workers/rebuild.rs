@@ -127,6 +127,11 @@ impl RebuildSource {
         self.checkpoint = None;
     }
 
+    /// The last entry of the snapshot, or zero.
+    pub(super) fn snapshot_index(&self) -> Index {
+        self.snapshot.as_ref().map_or(Index::ZERO, |meta| meta.position.index)
+    }
+
     /// Checks that a snapshot belongs to this cluster, and loads its component.
     pub(super) fn head(&self, header: SnapshotHeader) -> Result<(SnapshotHead, Factory), RebuildError> {
         let SnapshotHeader { cluster, meta, backend, chain, host } = header;

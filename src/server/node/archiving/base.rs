@@ -17,7 +17,7 @@ pub(super) async fn upload(context: Context, timeline: u64) -> Result<SealedBase
     let mut plan = plan.map_err(|error| format!("no base can be taken: {error}"))?;
     let state =
         (&mut plan.state).await.map_err(|_| "no base can be taken while the machine is being restored".to_owned())?;
-    let state = state.map_err(|error| format!("no base can be taken, since the snapshot cannot be read: {error}"))?;
+    let state = state.map_err(|error| format!("no base can be taken: {error}"))?;
     let (place, time_ms) = (Place { timeline, index: state.position.index }, state.time_ms);
     let backup = PeerBackup::new(plan, state);
     let name = BaseName { place, time_ms, made_ms: backup.header.made_ms };

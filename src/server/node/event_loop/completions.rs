@@ -126,6 +126,10 @@ impl EventLoop {
             MachineEvent::RunsService => peer.replica.runs_service(),
             MachineEvent::SnapshotWanted => peer.replica.want_snapshot(),
             MachineEvent::LiveSnapshotWanted => peer.replica.want_live_snapshot(),
+            MachineEvent::Defect(defect) => {
+                self.defect_changed(incarnation, defect);
+                self.record_chains();
+            }
             MachineEvent::Deadline(next_ms) => {
                 peer.replica.deadline_changed(next_ms);
                 self.schedule_wake(incarnation);

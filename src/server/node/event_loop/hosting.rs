@@ -64,8 +64,10 @@ impl EventLoop {
         }
         let (registry, store) = (Arc::clone(&self.parts.registry), self.parts.store.clone());
         let (isolation, capture_budget) = (self.parts.isolation, self.parts.capture_budget.clone());
+        let chain_record = self.parts.chains.record_of(incarnation);
         let host = MachineHost::new(incarnation, record.genesis.clone(), registry, store, isolation, capture_budget)
-            .with_memory(self.parts.memory.clone());
+            .with_memory(self.parts.memory.clone())
+            .with_record(chain_record);
         let (memory_bytes, state_usage, usage) =
             (host.memory_bytes(), host.state_usage(), PeerUsage::new(host.meter()));
         usage.meter.set_restored_through(replica.raft().status().last.index.0);
@@ -93,6 +95,7 @@ impl EventLoop {
             lacks_memory: None,
             snapshot_write: None,
             snapshot_failure: None,
+            defect: None,
             durable_write: WriteToken::default(),
             directory,
             has_caught_up: false,
@@ -122,6 +125,7 @@ impl EventLoop {
             self.parts.network.greet(node);
         }
         self.peers.insert(incarnation, peer);
+        self.defect_changed(incarnation, chain_record.defect);
         self.readiness.peer_hosted(incarnation);
         self.publish_admission(incarnation);
         self.quiescence.add(incarnation);

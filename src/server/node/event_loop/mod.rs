@@ -18,7 +18,7 @@
 //! - clusters, for the coordinator: `membership`, `leader_transfer`, `deletion`, `upgrade`, `canary`, `components`,
 //!   `backup`, `archive`
 //! - the node: `failover`, `quiescence`, `clock`, `disk_space`, `disk_health`, `fleet`, `leader_balancer`,
-//!   `store_histories`, `memory`, `shutdown`
+//!   `store_histories`, `chains`, `memory`, `shutdown`
 //!
 //! `busy_poll`, `liveness` and `wakes` are self-contained data structures that the loop uses.
 
@@ -27,6 +27,7 @@ mod archive;
 mod backup;
 pub(super) mod busy_poll;
 pub(super) mod canary;
+mod chains;
 pub(super) mod clock;
 pub(super) mod completions;
 pub(super) mod components;
@@ -166,13 +167,15 @@ impl EventLoop {
 
     /// Fails the requests that are still open, and closes the node's other parts.
     async fn close(self) {
+        self.record_chains();
         self.waiting_clients.fail_all(&RequestError::Stopping);
         for (_, stream) in self.session_streams {
             stream.sender.end(RequestError::Stopping);
         }
-        let Parts { worker_threads, store, network, registry, .. } = self.parts;
+        let Parts { worker_threads, store, network, registry, chains, .. } = self.parts;
         registry.stop();
         network.close().await;
+        chains.close().await;
         let snapshots = store.snapshots();
         let workers = tokio::task::spawn_blocking(move || {
             snapshots.cancel_waiting_commits();
@@ -206,6 +209,7 @@ impl EventLoop {
         self.tick_live_queries();
         self.tick_quiescence();
         self.tick_memory();
+        self.tick_chains();
         self.exchange_time();
         self.tick_removal_checks();
         self.tick_readiness();

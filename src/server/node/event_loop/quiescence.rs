@@ -213,6 +213,10 @@ impl EventLoop {
         // A cluster whose writes are refused only looks idle, and unloading it would admit more of them.
         for incarnation in idle.filter(|peer| !self.memory_policy.refuses(*peer)) {
             let Some(peer) = self.peers.get_mut(&incarnation).filter(|peer| peer.has_machine) else { continue };
+            if peer.defect.is_some() {
+                // No snapshot would bring its state back.
+                continue;
+            }
             if left == 0 {
                 return;
             }

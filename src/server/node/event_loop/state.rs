@@ -38,6 +38,7 @@ use crate::server::node::event_loop::state::leader_balancer::LeaderBalancer;
 use crate::server::node::event_loop::state::readiness::Readiness;
 use crate::server::node::event_loop::state::shutdown::Shutdown;
 use crate::server::node::event_loop::state::waiting_clients::WaitingClients;
+use crate::server::node::hints::ChainFile;
 use crate::server::node::messages::drain::ConnectionDrain;
 use crate::server::node::messages::event::Event;
 use crate::server::node::messages::out_of_band::OutOfBandPings;
@@ -89,6 +90,7 @@ pub(in crate::server::node) struct Parts {
     pub(in crate::server::node) discovery: Discovery,
     /// Each new value is saved.
     pub(in crate::server::node) hints: watch::Sender<Hints>,
+    pub(in crate::server::node) chains: ChainFile,
     pub(in crate::server::node) store_histories: StoreHistories,
     pub(in crate::server::node) snapshot_transfers: SnapshotTransfers,
     pub(in crate::server::node) coordinator: Coordinator,

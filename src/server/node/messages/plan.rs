@@ -14,8 +14,8 @@ use crate::machine::Genesis;
 use crate::protocol::PeerFailure;
 use crate::raft::{Configuration, Upgrade};
 use crate::replica::SettledLog;
-use crate::server::workers::backup::BackupState;
-use crate::store::{Store, StoreError};
+use crate::server::workers::backup::{BackupRefusal, BackupState};
+use crate::store::Store;
 use crate::types::{Digest, Incarnation, Index, PeerId, Term};
 
 /// An approved membership change.
@@ -89,7 +89,7 @@ pub(in crate::server::node) struct BackupPlan {
     pub(in crate::server::node) genesis: Genesis,
     pub(in crate::server::node) store: Store,
     /// Receives the state of the peer's machine. Closes without a value if there is no machine.
-    pub(in crate::server::node) state: oneshot::Receiver<Result<BackupState, StoreError>>,
+    pub(in crate::server::node) state: oneshot::Receiver<Result<BackupState, BackupRefusal>>,
     /// While this exists, the peer retains the log entries after its snapshot.
     pub(in crate::server::node) log_hold: Arc<()>,
 }

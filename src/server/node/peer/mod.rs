@@ -50,6 +50,7 @@ use crate::server::node::peer::membership_change::MembershipChangeState;
 use crate::server::node::peer::outside::PeerOutside;
 use crate::server::node::peer::usage::PeerUsage;
 use crate::server::workers::backend::build::FirstQueryMachine;
+use crate::server::workers::backend::reproducibility::defect::Defect;
 use crate::server::workers::components::MissingComponent;
 use crate::server::workers::service::usage::SharedUsage;
 use crate::store::StoredPeer;
@@ -79,6 +80,8 @@ pub(in crate::server::node) struct HostedPeer {
     pub(in crate::server::node) snapshot_write: Option<(WriteToken, LogPosition)>,
     /// Why the latest snapshot failed, if it did.
     pub(in crate::server::node) snapshot_failure: Option<String>,
+    /// Set if the snapshots of the peer's backend do not reproduce it.
+    pub(in crate::server::node) defect: Option<Defect>,
     /// The last write that is durable.
     pub(in crate::server::node) durable_write: WriteToken,
     /// What the peer knows about the cluster's other peers in addition to its log.

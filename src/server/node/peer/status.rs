@@ -114,7 +114,8 @@ impl HostedPeer {
             let hours = now_ms.saturating_sub(began_ms) / 3_600_000;
             format!(
                 "{peer} was in quarantine {hours} hours ago: its state differed from the majority's at entry {at}, or \
-                 it could not apply that entry, and was replaced; if that happens again, test the memory of its machine"
+                 it could not apply that entry, and was replaced; if that happens again, try its component with \
+                 `zraft component check`, and test the memory of its machine"
             )
         });
         let of_service = self.service_usage().into_iter().flat_map(|usage| usage.warnings(peer));
@@ -133,7 +134,8 @@ impl HostedPeer {
                 self.replica.raft().last_index().0.saturating_sub(self.replica.machine().0.0)
             )
         });
-        let of_peer = [snapshot, stalled, overload, self.lag_warning(), quarantine, level, timers, deletion];
+        let defect = self.defect.map(|defect| defect.warning(peer));
+        let of_peer = [defect, snapshot, stalled, overload, self.lag_warning(), quarantine, level, timers, deletion];
         let of_sender = self.outside.sender.iter().flat_map(|sender| sender.1.handle.metrics().warnings(peer));
         of_peer.into_iter().flatten().chain(of_service).chain(of_sender).collect()
     }

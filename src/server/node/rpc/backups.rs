@@ -105,7 +105,7 @@ impl Listener {
         let mut plan = self.ask(|reply| Event::Backup(BackupEvent::Begin { peer, reply })).await??;
         // The machine has stopped since, or was replaced.
         let state = (&mut plan.state).await.map_err(|_| RequestError::Overloaded)?;
-        let state = state.map_err(|error| invalid(format!("the peer's snapshot cannot be read: {error}")))?;
+        let state = state.map_err(|error| invalid(error.to_string()))?;
         Ok((slot, plan, state))
     }
 

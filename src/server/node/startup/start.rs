@@ -152,6 +152,7 @@ fn start_parts(
     let rollback_detector = RollbackDetector::open(&config.log_dir, !peers.is_empty(), seeds()?)?;
     let store_histories = StoreHistories::new(config.node.clone(), rollback_detector);
     let fleet_file = HintFile::in_dir(&config.log_dir).of_fleet();
+    let chains = hints::ChainFile::open(HintFile::in_dir(&config.log_dir).of_chains());
     let disk_watch = DiskWatch::new(config.log_dir.clone(), config.snapshot_dir.clone());
     let Config { node, listen, snapshot_listener, snapshot_advertised_addr, credentials, tuning, native, .. } = config;
     let native = native.into_iter().map(|(digest, factory)| (digest, Factory::Backend(factory))).collect();
@@ -221,6 +222,7 @@ fn start_parts(
         threads,
         discovery,
         hints,
+        chains,
         store_histories,
         snapshot_transfers,
         coordinator,

@@ -2,6 +2,8 @@
 
 use crate::machine::{HostPart, Kind, Machine, ReplayTarget, Run, RunOutcome, Runner};
 use crate::raft::SnapshotMeta;
+use crate::server::workers::backend::reproducibility::audit::Finding;
+use crate::server::workers::backup::BackupCheck;
 use crate::server::workers::rebuild::{HostError, RebuildSource};
 
 /// A machine to build.
@@ -11,6 +13,8 @@ pub(in crate::server::workers) enum BuildTask {
     /// A query machine with the state at `target`. `machine` is the result of an earlier task, and only has to catch
     /// up.
     Query { number: u64, machine: Option<Box<Machine>>, target: ReplayTarget, source: RebuildSource },
+    /// A temporary machine that shows whether a backup can be restored.
+    Backup { check: Box<BackupCheck>, restore_count: u64 },
 }
 
 /// The result of a [`BuildTask`].
@@ -19,8 +23,29 @@ pub(crate) enum Built {
     /// `None` if a snapshot has replaced the log.
     Query {
         number: u64,
-        result: Result<Option<Box<Machine>>, String>,
+        result: Result<Option<Box<Machine>>, BuildFailure>,
     },
+    Backup {
+        finding: Option<Finding>,
+        restore_count: u64,
+    },
+}
+
+/// Why there is no query machine.
+#[derive(Debug)]
+pub(crate) enum BuildFailure {
+    Found(Finding),
+    Other(String),
+}
+
+impl BuildFailure {
+    pub(super) fn of(error: &HostError, source: &RebuildSource) -> Self {
+        if error.is_wrong_replay() {
+            Self::Found(Finding::WrongReplay(source.snapshot_index()))
+        } else {
+            Self::Other(error.to_string())
+        }
+    }
 }
 
 /// The main machine, and the outcome of the suspected entries.
@@ -69,11 +94,13 @@ impl BuildTask {
                     None => target.replay(&mut source),
                 });
                 let result = match built {
-                    Ok(result) => result.map(|machine| machine.map(Box::new)).map_err(|error| error.to_string()),
-                    Err(shortage) => Err(shortage.to_string()),
+                    Ok(Ok(machine)) => Ok(machine.map(Box::new)),
+                    Ok(Err(error)) => Err(BuildFailure::of(&error, &source)),
+                    Err(shortage) => Err(BuildFailure::Other(shortage.to_string())),
                 };
                 Built::Query { number, result }
             }
+            Self::Backup { check, restore_count } => Built::Backup { finding: check.run(), restore_count },
         }
     }
 }

@@ -12,9 +12,12 @@ use crate::server::memory::policy::SMALL_BACKEND_BYTES;
 use crate::server::workers::backend::build::{BuildTask, Rebuilt};
 use crate::server::workers::backend::capture::{CaptureBudget, Capturer};
 use crate::server::workers::backend::query_machines::QueryMachines;
+use crate::server::workers::backend::reproducibility::Reproducibility;
+use crate::server::workers::backend::reproducibility::audit::Audit;
 use crate::server::workers::backend::snapshot::{
     NotWritten, SnapshotFailure, SnapshotResult, StateSource, WriteTask, WrittenSnapshot,
 };
+use crate::server::workers::backup::{BackupCheck, BackupRefusal, BackupReply, BackupState};
 use crate::server::workers::common::{Common, Wait};
 use crate::server::workers::job::{MachineEvent, MachineJob};
 use crate::server::workers::rebuild::HostError;
@@ -32,6 +35,7 @@ pub(in crate::server::workers) struct BackendHost {
     /// `None` if the main machine answers queries.
     pub(in crate::server::workers) query_machines: Option<QueryMachines>,
     pub(in crate::server::workers) capturer: Capturer,
+    pub(in crate::server::workers) reproducibility: Reproducibility,
     /// [`LARGE_STATE_BYTES`], except in tests.
     pub(in crate::server::workers) large_state_bytes: u64,
     /// The entry of the last snapshot that was [overtaken](NotWritten::Overtaken).
@@ -48,6 +52,7 @@ impl BackendHost {
         Self {
             query_machines,
             capturer: Capturer::new(capture_budget),
+            reproducibility: Reproducibility::default(),
             large_state_bytes: LARGE_STATE_BYTES,
             overtaken_at: None,
             before_snapshot_bytes: 0,
@@ -83,7 +88,8 @@ impl BackendHost {
         };
         self.applied(common, &run, outcome)?;
         // Only a leader applies entries within this budget.
-        if !rebuild_if_dead(common) && run.rulings.budget == Budget::Configured {
+        if !rebuild_if_dead(common) && run.rulings.budget == Budget::Configured && !self.reproducibility.is_live_only()
+        {
             self.prepare_query_machine(common);
         }
         Ok(())
@@ -125,30 +131,42 @@ impl BackendHost {
         Ok(())
     }
 
-    /// Starts a snapshot in the background, unless the main machine is the only one, or no other fits.
+    /// Starts a snapshot in the background, unless the main machine is the only one, the only right one, or no other fits.
     pub(in crate::server::workers) fn snapshot(
         &mut self,
         common: &mut Common,
         meta: SnapshotMeta,
     ) -> Result<(), HostError> {
+        if self.reproducibility.is_live_only() {
+            return self.snapshot_in_place(common, meta);
+        }
+        if self.reproducibility.has_defect() {
+            // The replica did not know yet that it must keep its log.
+            common.events.push(MachineEvent::SnapshotDeclined);
+            return Ok(());
+        }
         if self.query_machines.is_none() || self.lacks_room_for_copy(common) {
             return self.snapshot_in_place(common, meta);
         }
+
+        let copies_at = if self.may_audit(common) {
+            self.reproducibility.copies_before_snapshot(common.source.snapshot_index(), meta.position.index)
+        } else {
+            Vec::new()
+        };
         self.before_snapshot_bytes = common.memory_bytes();
         let Some(runner) = &mut common.runner else { return Ok(()) };
         let Some(machine) = machine_at(runner, &meta) else {
             common.events.push(MachineEvent::SnapshotDeclined);
             return Ok(());
         };
-        let state = match self.capturer.capture(machine, &meta) {
+        let captured = self.capturer.capture(machine, &meta);
+        if captured.is_err() {
+            runner.rebuild(&mut common.source).inspect_err(|_| common.events.push(MachineEvent::SnapshotDeclined))?;
+        }
+        let state = match captured {
             Ok(Some(captured)) => StateSource::Captured(Box::new(captured)),
-            Ok(None) => StateSource::Log(runner.target().clone()),
-            Err(_) => {
-                runner
-                    .rebuild(&mut common.source)
-                    .inspect_err(|_| common.events.push(MachineEvent::SnapshotDeclined))?;
-                StateSource::Log(runner.target().clone())
-            }
+            Ok(None) | Err(_) => StateSource::Log(Audit { target: runner.target().clone(), copies_at }),
         };
         let (source, restore_count) = (common.source.in_background(), common.restore_count);
         common.tasks.snapshot = Some(SnapshotTask::Write(Box::new(WriteTask { meta, state, source, restore_count })));
@@ -210,6 +228,12 @@ impl BackendHost {
             }
             Err(NotWritten::Failed(_)) if self.check_damage(common).is_some() => MachineEvent::SnapshotDeclined,
             Err(NotWritten::Failed(reason)) => MachineEvent::SnapshotFailed(reason),
+            Err(NotWritten::Found(finding)) => {
+                self.reproducibility.found(common, finding);
+                MachineEvent::SnapshotDeclined
+            }
+            // An audit has failed meanwhile.
+            Ok(_) if self.reproducibility.has_defect() => MachineEvent::SnapshotDeclined,
             Ok(written) => {
                 if let Some(read_time) = written.read_time {
                     self.capturer.allow(read_time);
@@ -224,6 +248,37 @@ impl BackendHost {
         Ok(())
     }
 
+    /// Stops relying on copies that a defect can spoil, or starts an audit if one is due. Runs after every job.
+    pub(in crate::server::workers) fn watch_reproducibility(&mut self, common: &mut Common) {
+        if self.query_machines.as_mut().is_some_and(|machines| std::mem::take(&mut machines.has_differed)) {
+            self.reproducibility.suspect();
+        }
+        if self.reproducibility.has_defect() {
+            self.capturer.forbid();
+        } else if self.may_audit(common) {
+            self.reproducibility.start_audit_if_due(common);
+        }
+        if self.reproducibility.is_live_only() && common.wait.is_none() {
+            self.drop_query_machines(common);
+        }
+    }
+
+    /// Lets a backup begin, unless its restore would fail because its snapshot does not reproduce the backend.
+    pub(in crate::server::workers) fn check_backup(&self, common: &mut Common, state: BackupState, reply: BackupReply) {
+        let Some(runner) = &common.runner else { return };
+        let replays_on_snapshot = state.snapshot.is_some() && runner.applied() > common.source.snapshot_index();
+        let needs_proof = replays_on_snapshot && self.reproducibility.has_defect();
+
+        if replays_on_snapshot && self.may_audit(common) {
+            let audit = Audit { target: runner.target().clone(), copies_at: Vec::new() };
+            let check = Box::new(BackupCheck { state, reply, audit, source: common.source.clone(), needs_proof });
+            common.tasks.builds.push(BuildTask::Backup { check, restore_count: common.restore_count });
+        } else {
+            // The client may have disconnected.
+            let _ = reply.send(if needs_proof { Err(BackupRefusal::NotRestorable) } else { Ok(state) });
+        }
+    }
+
     pub(in crate::server::workers) fn state_replaced(&mut self, common: &mut Common) {
         self.capturer.forbid();
         self.drop_query_machines(common);
@@ -234,7 +289,13 @@ impl BackendHost {
         common.machine().and_then(Machine::memory).is_some_and(|memory| memory.used_bytes >= self.large_state_bytes)
     }
 
+    /// An audit takes two more copies of the state, for which operators do not plan.
+    fn may_audit(&self, common: &Common) -> bool {
+        common.machine().is_some() && !self.is_large(common) && !common.source.memory.is_low()
+    }
+
     fn applied(&mut self, common: &mut Common, run: &Run, outcome: RunOutcome) -> Result<(), HostError> {
+        self.reproducibility.applied(common, &outcome.applied);
         if let (Some(machines), Some(runner)) = (&mut self.query_machines, &common.runner) {
             machines.applied(run, outcome.applied.len(), runner.at(), self.capturer.is_fast(), &mut common.source)?;
         }
@@ -244,10 +305,15 @@ impl BackendHost {
 
     /// Unloads a backend that has shrunk if the node needs the memory, since linear memory only grows.
     fn snapshot_taken(&mut self, common: &mut Common, meta: SnapshotMeta, written: &WrittenSnapshot) {
+        let at = meta.position.index;
         if let Some(machines) = &mut self.query_machines {
-            machines.snapshot_taken(meta.position.index);
+            machines.snapshot_taken(at);
         }
         common.snapshot_taken(meta, written.size_bytes);
+        self.reproducibility.snapshot_taken(common, at);
+        if self.reproducibility.has_defect() {
+            return;
+        }
 
         let has_shrunk = written.restored_bytes * 100 <= self.before_snapshot_bytes * SHRUNK_PERCENT;
         if has_shrunk && self.before_snapshot_bytes > SMALL_BACKEND_BYTES && common.source.memory.is_low() {

@@ -9,7 +9,7 @@ use crate::machine::{Machine, RunError, Runner};
 use crate::protocol::RequestError;
 use crate::raft::SnapshotMeta;
 use crate::replica::{Query, QueryAnswer};
-use crate::server::workers::backend::build::{BuildTask, FirstQueryMachine};
+use crate::server::workers::backend::build::{BuildFailure, BuildTask, FirstQueryMachine};
 use crate::server::workers::backend::host::BackendHost;
 use crate::server::workers::backend::query_batch::{BatchTask, Returned};
 use crate::server::workers::backend::query_machine::{as_query_failure, cannot_be_built};
@@ -36,8 +36,7 @@ impl BackendHost {
         let Common { runner: Some(runner), source, .. } = common else { return Ok(()) };
         let mut answers = Vec::new();
         match &mut self.query_machines {
-            None => answers = queries.iter().map(|query| answer(runner, query, source)).collect::<Result<_, _>>()?,
-            Some(machines) => {
+            Some(machines) if !self.reproducibility.is_live_only() => {
                 // A query that does not reach the backend is no reason to create a machine.
                 if let Some(machine) = runner.machine().filter(|_| machines.needs_machine()) {
                     queries.retain(|query| {
@@ -48,6 +47,14 @@ impl BackendHost {
                 }
                 machines.enqueue(queries);
             }
+            _ => match queries.iter().map(|query| answer(runner, query, source)).collect() {
+                Ok(all) => answers = all,
+                Err(error) => {
+                    // With any other error, the client would take the fatal query to the next peer.
+                    common.fail_queries(queries, &RequestError::BackendFault { message: error.to_string() });
+                    return Err(error);
+                }
+            },
         }
         common.answered(answers);
         Ok(())
@@ -125,7 +132,7 @@ impl BackendHost {
         &mut self,
         common: &mut Common,
         number: u64,
-        result: Result<Option<Box<Machine>>, String>,
+        result: Result<Option<Box<Machine>>, BuildFailure>,
     ) {
         let (Some(machines), Some(runner)) = (&mut self.query_machines, &common.runner) else { return };
         let Some(max_behind) = machines.builds.remove(&number) else { return };
@@ -135,8 +142,8 @@ impl BackendHost {
             }
             Ok(Some(machine)) => runner.target().advance(*machine, &mut common.source).ok().flatten(),
             Ok(None) => None,
-            Err(reason) if machines.needs_machine() => return self.cannot_build(common, &reason),
-            Err(reason) => return tracing::debug!(reason, "cannot build a spare query machine"),
+            Err(failure) if machines.needs_machine() => return self.cannot_build(common, failure),
+            Err(failure) => return tracing::debug!(?failure, "cannot build a spare query machine"),
         };
         match caught_up {
             Some(machine) => machines.take_over(runner.with_copy(machine)),
@@ -177,13 +184,21 @@ impl BackendHost {
             Ok(copy) if copy.machine().is_some() => machines.take_over(copy),
             // A snapshot has replaced the log, and will be restored soon.
             Ok(_) => common.fail_queries(machines.take_waiting(), &RequestError::Overloaded),
-            Err(reason) => self.cannot_build(common, &reason),
+            Err(error) => self.cannot_build(common, BuildFailure::of(&error, &common.source)),
         }
         Ok(())
     }
 
-    /// Fails the waiting queries.
-    fn cannot_build(&mut self, common: &mut Common, reason: &str) {
+    /// Fails the waiting queries, unless the main machine answers them from now on.
+    fn cannot_build(&mut self, common: &mut Common, failure: BuildFailure) {
+        let reason = match failure {
+            BuildFailure::Found(finding) => {
+                self.reproducibility.found(common, finding);
+                return self.drop_query_machines(common);
+            }
+            BuildFailure::Other(reason) => reason,
+        };
+
         let damage = self.check_damage(common);
         let Some(machines) = &mut self.query_machines else { return };
         if damage.is_some() {
@@ -194,7 +209,7 @@ impl BackendHost {
         if !std::mem::replace(&mut machines.is_failing, true) {
             tracing::error!(peer = %common.source.incarnation, reason, "cannot build the query machine, so queries fail");
         }
-        common.fail_queries(machines.take_waiting(), &cannot_be_built(reason));
+        common.fail_queries(machines.take_waiting(), &cannot_be_built(&reason));
     }
 }
 

@@ -30,6 +30,8 @@ pub(in crate::server::workers) struct QueryMachine {
     idle_entries: usize,
     /// Whether another thread has the machine. If so, the pending entries follow those that it took along.
     is_lent: bool,
+    /// Whether it was dropped because an entry had another outcome than on the main machine.
+    pub(super) has_differed: bool,
 }
 
 impl QueryMachine {
@@ -91,7 +93,9 @@ impl QueryMachine {
 
     /// Takes the machine back from the other thread, where it might have died.
     pub(in crate::server::workers) fn take_back(&mut self, lent: Self) {
-        (self.runner, self.is_lent) = (lent.runner, false);
+        self.runner = lent.runner;
+        self.has_differed = lent.has_differed;
+        self.is_lent = false;
     }
 
     /// Discards everything after entry `to`, to which the main machine is rewound.
@@ -164,7 +168,8 @@ impl QueryMachine {
         let has_died = !matches!(outcome, Ok(RunOutcome { died: None, .. }));
         if has_died || runner.at() != at {
             tracing::error!(entry = %at.0, has_died,
-                "a query changed the state of the query machine, so the query machine is rebuilt");
+                "the query machine is rebuilt: a query changed the state, or a snapshot did not reproduce it");
+            self.has_differed = true;
             self.runner = None;
         }
         Ok(())
@@ -187,10 +192,9 @@ pub(in crate::server::workers) fn cannot_be_built(reason: &str) -> RequestError 
 /// remains an error of the host.
 pub(in crate::server::workers) fn as_query_failure<T>(
     result: Result<T, HostError>,
-) -> Result<Result<T, String>, HostError> {
+) -> Result<Result<T, HostError>, HostError> {
     match result {
-        Ok(value) => Ok(Ok(value)),
         Err(error @ RunError::Rebuild(RebuildError::MissingComponent(_))) => Err(error),
-        Err(error) => Ok(Err(error.to_string())),
+        result => Ok(result),
     }
 }

@@ -46,6 +46,8 @@ pub(in crate::server::workers) struct QueryMachines {
     last_long: Option<Instant>,
     /// Whether the last attempt to create a machine failed.
     pub(super) is_failing: bool,
+    /// Whether a machine has differed from the main machine since the host last looked.
+    pub(super) has_differed: bool,
     /// [`LONG_QUERY`], except in tests.
     pub(in crate::server::workers) long_query: Duration,
     /// [`SPARES_KEPT`], except in tests.
@@ -71,6 +73,7 @@ impl QueryMachines {
             batch_limit: Replica::MAX_QUERIES_PER_JOB,
             last_long: None,
             is_failing: false,
+            has_differed: false,
             long_query: LONG_QUERY,
             spares_kept: SPARES_KEPT,
         }
@@ -238,6 +241,7 @@ impl QueryMachines {
     }
 
     fn drop_dead(&mut self) {
+        self.has_differed |= self.machines.values().any(|machine| machine.has_differed);
         self.machines.retain(|_, machine| machine.exists());
     }
 

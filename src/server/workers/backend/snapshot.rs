@@ -10,9 +10,10 @@
 
 use std::time::Duration;
 
-use crate::machine::{Fault, Machine, ReplayTarget, SnapshotError, StartError};
+use crate::machine::{Fault, Machine, SnapshotError, StartError};
 use crate::raft::SnapshotMeta;
 use crate::server::workers::backend::capture::CapturedState;
+use crate::server::workers::backend::reproducibility::audit::{Audit, AuditFailure, Finding};
 use crate::server::workers::rebuild::{RebuildError, RebuildSource, snapshot_header};
 use crate::store::{SnapshotWriter, StoreError};
 use crate::sys::clock::thread_cpu_time;
@@ -30,8 +31,8 @@ pub(in crate::server::workers) struct WriteTask {
 pub(in crate::server::workers) enum StateSource {
     /// It was read from the main machine.
     Captured(Box<CapturedState>),
-    /// A fresh machine replays the log up to here.
-    Log(ReplayTarget),
+    /// A fresh machine replays the log.
+    Log(Audit),
 }
 
 /// The result of a [`WriteTask`].
@@ -47,6 +48,8 @@ pub(super) enum NotWritten {
     Overtaken,
     /// A copy of the machine did not fit.
     LacksMemory,
+    /// The snapshot would not reproduce the backend.
+    Found(Finding),
     Failed(String),
 }
 
@@ -82,8 +85,8 @@ impl WriteTask {
 
     /// A fresh machine is dropped before the snapshot is verified, since two states might not fit into memory.
     fn write(&mut self) -> Result<WrittenSnapshot, NotWritten> {
-        let target = match &self.state {
-            StateSource::Log(target) => target,
+        let audit = match &self.state {
+            StateSource::Log(audit) => audit,
             StateSource::Captured(captured) => {
                 self.check_none_exists()?;
                 let size_bytes = self.source.write_captured(captured)?;
@@ -91,7 +94,7 @@ impl WriteTask {
                 return Ok(WrittenSnapshot { size_bytes, restored_bytes, read_time: None });
             }
         };
-        let mut machine = target.replay(&mut self.source)?.ok_or(NotWritten::Overtaken)?;
+        let mut machine = replay(audit, &mut self.source)?;
         self.check_none_exists()?;
         let start = thread_cpu_time();
         let size_bytes = self.source.write_snapshot(&mut machine, &self.meta)?;
@@ -107,6 +110,22 @@ impl WriteTask {
             Err(StoreError::SnapshotMissing { .. }) => Ok(()),
             _ => Err(NotWritten::Overtaken),
         }
+    }
+}
+
+/// Builds the machine that writes a snapshot.
+fn replay(audit: &Audit, source: &mut RebuildSource) -> Result<Machine, NotWritten> {
+    if !audit.copies_at.is_empty() {
+        match audit.run(source, &|| false) {
+            Ok(machine) => return Ok(machine),
+            Err(AuditFailure::Found(finding)) => return Err(NotWritten::Found(finding)),
+            // The plain replay succeeds, or reports the cause.
+            Err(AuditFailure::Inconclusive) => {}
+        }
+    }
+    match audit.target.replay(source) {
+        Err(error) if error.is_wrong_replay() => Err(NotWritten::Found(Finding::WrongReplay(source.snapshot_index()))),
+        replayed => replayed?.ok_or(NotWritten::Overtaken),
     }
 }
 

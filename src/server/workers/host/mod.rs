@@ -16,6 +16,9 @@ use crate::server::memory::MemoryGauge;
 use crate::server::workers::backend::build::{Built, FirstQueryMachine};
 use crate::server::workers::backend::capture::CaptureBudget;
 use crate::server::workers::backend::host::BackendHost;
+use crate::server::workers::backend::reproducibility::Reproducibility;
+use crate::server::workers::backend::reproducibility::audit::Finding;
+use crate::server::workers::backend::reproducibility::defect::ChainRecord;
 use crate::server::workers::backup::BackupState;
 use crate::server::workers::canary::CanaryFeed;
 use crate::server::workers::common::{Common, Wait};
@@ -80,6 +83,14 @@ impl MachineHost {
         self
     }
 
+    /// Has a backend's replay compared with what the node recorded before its restart.
+    pub(crate) fn with_record(mut self, record: ChainRecord) -> Self {
+        if let Runtime::Backend(backend) = &mut self.runtime {
+            backend.reproducibility = Reproducibility::new(record);
+        }
+        self
+    }
+
     /// The memory of a backend's main machine, in bytes. Zero while it is unloaded.
     pub(crate) fn memory_bytes(&self) -> Arc<AtomicU64> {
         Arc::clone(&self.memory_bytes)
@@ -129,7 +140,10 @@ impl MachineHost {
         if let Runtime::Service(service) = &mut self.runtime {
             service.notice_damage(&mut self.common);
         }
-        if let Err(error) = self.dispatch(job).and_then(|()| self.start_queries()) {
+        if let Err(error) = self.dispatch(job).and_then(|()| self.start_tasks()) {
+            if error.is_wrong_replay() {
+                self.found(Finding::WrongReplay(self.common.source.snapshot_index()));
+            }
             self.fail(error.to_string());
         }
         self.report(first_event);
@@ -154,6 +168,14 @@ impl MachineHost {
                     self.fail(reason);
                 }
             }
+            (MachineJob::Audited(result), Runtime::Backend(backend), _) => {
+                backend.reproducibility.audited(common, &result)
+            }
+            (MachineJob::Built(Built::Backup { finding: Some(finding), restore_count }), ..)
+                if restore_count == common.restore_count =>
+            {
+                self.found(finding)
+            }
             (MachineJob::Returned(returned), Runtime::Backend(backend), _) => backend.end_loan(common, *returned),
             (MachineJob::Built(Built::Main(result)), Runtime::Backend(backend), _) => {
                 backend.rebuilt(common, result)?
@@ -171,7 +193,7 @@ impl MachineHost {
             (MachineJob::Replica(Job::Restore(meta)), _, Some(_)) => {
                 // The snapshot replaces the state to which the queued jobs would lead.
                 std::mem::take(&mut common.queue).into_iter().for_each(|job| self.decline(job));
-                self.start(Some(meta))?;
+                self.restore(meta)?;
             }
             (MachineJob::Built(Built::Query { number, result }), Runtime::Backend(backend), _) => {
                 backend.query_machine_built(common, number, result);
@@ -227,12 +249,16 @@ impl MachineHost {
                 // If it cannot start, dropping the order notifies the client.
                 self.common.canary = CanaryFeed::begin(target, &self.common.source, order);
             }
-            MachineJob::Backup(reply) => {
-                if let Some(state) = BackupState::of(runner, source) {
-                    // The client may have disconnected.
-                    let _ = reply.send(state);
+            // The client may have disconnected.
+            MachineJob::Backup(reply) => match (BackupState::of(runner, source), &self.runtime) {
+                (Some(Ok(state)), Runtime::Backend(backend)) => backend.check_backup(&mut self.common, state, reply),
+                (Some(Ok(state)), Runtime::Service(_)) => drop(reply.send(Ok(state))),
+                (Some(Err(error)), _) => {
+                    source.store.snapshots().suspect(source.incarnation);
+                    let _ = reply.send(Err(error.into()));
                 }
-            }
+                (None, _) => {}
+            },
             MachineJob::View(reply) => {
                 if let Some(machine) = runner.machine() {
                     // The client may have disconnected.
@@ -269,7 +295,7 @@ impl MachineHost {
             (Job::Snapshot(meta) | Job::SnapshotAsIs(meta), Runtime::Service(service)) => {
                 service.checkpoints.begin_commit(common, meta);
             }
-            (Job::Restore(meta), _) => self.start(Some(meta))?,
+            (Job::Restore(meta), _) => self.restore(meta)?,
             (Job::Rewind(to, chain), runtime) => {
                 common.end_canary(STATE_REPLACED);
                 common.state_mark.replace();
@@ -283,6 +309,20 @@ impl MachineHost {
             }
         }
         Ok(())
+    }
+
+    fn found(&mut self, finding: Finding) {
+        if let Runtime::Backend(backend) = &mut self.runtime {
+            backend.reproducibility.found(&mut self.common, finding);
+        }
+    }
+
+    /// Continues from the leader's snapshot.
+    fn restore(&mut self, meta: SnapshotMeta) -> Result<(), HostError> {
+        if let Runtime::Backend(backend) = &mut self.runtime {
+            backend.reproducibility.forget(&mut self.common);
+        }
+        self.start(Some(meta))
     }
 
     /// Replaces all machines by one with the state of a snapshot, or with the initial state.
@@ -308,6 +348,9 @@ impl MachineHost {
                     Some(meta) => restored(&machine, common.source.snapshot_size(&meta)?, meta),
                     None => MachineEvent::Started,
                 };
+                if let Runtime::Backend(backend) = &mut self.runtime {
+                    backend.reproducibility.started(common, machine.component());
+                }
                 common.runner = Some(Runner::new(machine));
                 common.events.push(event);
                 return Ok(());
@@ -335,8 +378,11 @@ impl MachineHost {
     /// Chooses the runtime. The kind stays the same for the life of a cluster, unless an upgrade moves a service to a
     /// backend that accepts its state.
     fn set_kind(&mut self, kind: Kind) {
-        let runtime = match (kind, &self.runtime) {
-            (Kind::Service, Runtime::Backend(_)) => Runtime::Service(ServiceHost::default()),
+        let runtime = match (kind, &mut self.runtime) {
+            (Kind::Service, Runtime::Backend(backend)) => {
+                backend.reproducibility.forget(&mut self.common);
+                Runtime::Service(ServiceHost::default())
+            }
             (Kind::Backend, Runtime::Service(_)) => {
                 self.common.events.extend([MachineEvent::LiveDeadline(None), MachineEvent::ChangesFull(false)]);
                 Runtime::Backend(BackendHost::new(self.isolation, self.capture_budget.clone()))
@@ -347,13 +393,16 @@ impl MachineHost {
         self.runtime = runtime;
     }
 
-    /// Hands the queries that can run now to other threads.
-    fn start_queries(&mut self) -> Result<(), HostError> {
+    /// Hands the queries and audits that can run now to other threads.
+    fn start_tasks(&mut self) -> Result<(), HostError> {
         if let Some(kind) = self.common.machine().map(Machine::kind) {
             self.set_kind(kind);
         }
         match &mut self.runtime {
-            Runtime::Backend(backend) => backend.start_queries(&mut self.common),
+            Runtime::Backend(backend) => {
+                backend.watch_reproducibility(&mut self.common);
+                backend.start_queries(&mut self.common)
+            }
             Runtime::Service(service) => service.start_live_queries(&mut self.common),
         }
     }

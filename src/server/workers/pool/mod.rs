@@ -77,7 +77,7 @@ struct PoolState {
     peers: BTreeMap<Incarnation, PeerSlot>,
     /// Machines to build, at most a few per peer.
     build_tasks: VecDeque<(Incarnation, BuildTask)>,
-    /// Pending snapshots and commits, at most one per peer.
+    /// Pending snapshots, commits and audits, at most one of each per peer.
     snapshot_tasks: VecDeque<(Incarnation, SnapshotTask)>,
     is_stopping: bool,
 }
@@ -371,7 +371,7 @@ impl PoolShared {
             Err(_) => return self.panicked(incarnation),
         }
         // The events are queued by now, so they precede the answers to these queries.
-        let Tasks { reads, builds, snapshot } = host.take_tasks();
+        let Tasks { reads, builds, snapshot, audit } = host.take_tasks();
         self.put_back(incarnation, host);
         if !reads.is_empty() {
             self.add_read_tasks(incarnation, reads);
@@ -381,7 +381,7 @@ impl PoolShared {
             state.build_tasks.extend(builds.into_iter().map(|task| (incarnation, task)));
             self.wake_one(state);
         }
-        if let Some(task) = snapshot {
+        for task in audit.map(SnapshotTask::Audit).into_iter().chain(snapshot) {
             let wakeup = self.snapshot_wakeup(task.is_commit());
             self.lock().snapshot_tasks.push_back((incarnation, task));
             wakeup.notify_one();

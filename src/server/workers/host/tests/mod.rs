@@ -354,7 +354,7 @@ fn a_machine_is_rewound_to_an_earlier_entry() {
     assert!(host.run(MachineJob::Replica(Job::Rewind(index, chain))).is_empty());
     assert_eq!(host.at(), (index, chain));
     let stopped = host.run(MachineJob::Replica(Job::Rewind(index, HashChain(0))));
-    assert!(matches!(&stopped[..], [MachineEvent::Stopped(reason)] if reason.contains("differs")), "{stopped:?}");
+    assert!(matches!(&stopped[..], [.., MachineEvent::Stopped(reason)] if reason.contains("differs")), "{stopped:?}");
     assert!(host.run(apply(vec![entry(4, "c")])).is_empty());
     assert!(host.run(MachineJob::Replica(Job::Restore(meta(3)))).is_empty());
 }

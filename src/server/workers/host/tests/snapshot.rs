@@ -72,11 +72,17 @@ fn a_snapshot_with_another_hash_chain_is_not_taken() {
     // The entry in the log differs from the one that the machine applied.
     host.run(apply(vec![entry(4, "c")]));
     peer.append(vec![entry(4, "another")]);
-    assert!(failure(&take_snapshot_at(&mut host, 4)).contains("differs"));
+    let events = take_snapshot_at(&mut host, 4);
+    let [MachineEvent::LiveSnapshotWanted, MachineEvent::Defect(Some(defect)), MachineEvent::SnapshotDeclined] =
+        events[..]
+    else {
+        panic!("{events:?}")
+    };
+    assert!(defect.is_live_only);
     let found = peer.store.snapshots().open(PEER, meta(4).position);
     assert!(matches!(found, Err(StoreError::SnapshotMissing { .. })), "{found:?}");
     assert!(matches!(host.run(apply(vec![entry(5, "d")]))[..], [MachineEvent::Applied(_)]), "the machine goes on");
-    // A snapshot for a replica in quarantine has the state of the main machine, whatever the log says.
+    // That snapshot has the state of the main machine, whatever the log says.
     let events = host.run(MachineJob::Replica(Job::SnapshotAsIs(meta(5))));
     assert!(matches!(events[..], [MachineEvent::SnapshotTaken(..)]), "{events:?}");
     let restored = peer.new_host(Isolation::Separate).run(MachineJob::Start(Some(meta(5))));

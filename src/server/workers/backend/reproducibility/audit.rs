@@ -1,0 +1,183 @@
+//! Tries whether a backend's snapshots reproduce it, without touching its main machine.
+//!
+//! A fresh machine replays the log. On the way it writes throw-away snapshots, and a copy that is restored from each
+//! applies the following entries too. All must reach the same hash chains.
+
+use std::time::Duration;
+
+use crate::machine::{Budget, Fault, GuestFault, Machine, Rebuild as _, ReplayTarget, Rulings};
+use crate::raft::{Configuration, SnapshotMeta};
+use crate::server::workers::rebuild::{RebuildSource, snapshot_header};
+use crate::sys::clock::thread_cpu_time;
+use crate::types::Index;
+
+/// Maximum size of a throw-away snapshot, which is kept in memory.
+const MAX_SNAPSHOT_BYTES: usize = 64 << 20;
+
+/// An audit can give up after each run of this many entries.
+const STEP_ENTRIES: usize = 64;
+
+/// What is wrong with the snapshot at an entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Finding {
+    /// A throw-away snapshot led to other outcomes. The peer's files still lead to the right ones.
+    LossySnapshot(Index),
+    /// The peer's own snapshot and its log lead to other outcomes.
+    WrongReplay(Index),
+}
+
+/// Why an audit has not passed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::server::workers) enum AuditFailure {
+    Found(Finding),
+    /// Time or memory ran out, a file was unreadable, or a snapshot failed. Real snapshots report such errors.
+    Inconclusive,
+}
+
+/// A replay up to `target`, with throw-away snapshots after the entries `copies_at`, which are in ascending order.
+pub(in crate::server::workers) struct Audit {
+    pub(in crate::server::workers) target: ReplayTarget,
+    pub(in crate::server::workers) copies_at: Vec<Index>,
+}
+
+/// An audit for the thread that writes snapshots.
+pub(in crate::server::workers) struct AuditTask {
+    pub(super) audit: Audit,
+    pub(super) source: RebuildSource,
+    pub(super) max_cpu_time: Duration,
+    /// The host's count when the task began.
+    pub(super) restore_count: u64,
+}
+
+/// The result of an [`AuditTask`].
+pub(crate) struct AuditResult {
+    pub(super) finding: Option<Finding>,
+    pub(super) cpu_time: Duration,
+    pub(super) restore_count: u64,
+}
+
+impl AuditTask {
+    pub(in crate::server::workers) fn run(mut self) -> AuditResult {
+        let start = thread_cpu_time();
+        let cpu_time = || thread_cpu_time().saturating_sub(start);
+        let finding = match self.audit.check(&mut self.source, &|| cpu_time() > self.max_cpu_time) {
+            Err(AuditFailure::Found(finding)) => Some(finding),
+            Ok(()) | Err(AuditFailure::Inconclusive) => None,
+        };
+        AuditResult { finding, cpu_time: cpu_time(), restore_count: self.restore_count }
+    }
+
+    /// A result that ends the audits of this build.
+    pub(in crate::server::workers) fn abandoned(&self) -> AuditResult {
+        AuditResult { finding: None, cpu_time: self.max_cpu_time, restore_count: self.restore_count }
+    }
+}
+
+impl Audit {
+    /// Runs the audit within the node's memory limit.
+    pub(in crate::server::workers) fn check(
+        &self,
+        source: &mut RebuildSource,
+        is_late: &dyn Fn() -> bool,
+    ) -> Result<(), AuditFailure> {
+        let memory = source.memory.clone();
+        memory.bounded(|| self.run(source, is_late).map(drop)).unwrap_or(Err(AuditFailure::Inconclusive))
+    }
+
+    /// Returns the machine that has replayed the log, which owes nothing to the throw-away snapshots.
+    pub(in crate::server::workers) fn run(
+        &self,
+        source: &mut RebuildSource,
+        is_late: &dyn Fn() -> bool,
+    ) -> Result<Machine, AuditFailure> {
+        match (self.replay(&self.copies_at, source, is_late), self.copies_at.first()) {
+            // Even writing a snapshot can disturb a faulty backend, so only a plain replay can blame the peer's files.
+            (Err(AuditFailure::Found(Finding::WrongReplay(_))), Some(first)) => {
+                self.replay(&[], source, is_late)?;
+                Err(AuditFailure::Found(Finding::LossySnapshot(*first)))
+            }
+            (result, _) => result,
+        }
+    }
+
+    fn replay(
+        &self,
+        copies_at: &[Index],
+        source: &mut RebuildSource,
+        is_late: &dyn Fn() -> bool,
+    ) -> Result<Machine, AuditFailure> {
+        let mut machine = source.begin().map_err(inconclusive)?;
+        let wrong_replay = AuditFailure::Found(Finding::WrongReplay(machine.applied().index));
+        let last = self.target.index();
+
+        let mut finding = None;
+        for &end in copies_at.iter().chain([&last]) {
+            let at = machine.applied().index;
+            let takes_copy = finding.is_none() && copies_at.contains(&at);
+            let copy = takes_copy.then(|| copy_of(&mut machine, source)).transpose()?;
+
+            if !self.advance(&mut machine, end, source, is_late)? {
+                return Err(wrong_replay);
+            }
+            if let Some(mut copy) = copy {
+                let has_survived = self.advance(&mut copy, end, source, is_late)?;
+                finding = (!has_survived || copy.chain() != machine.chain()).then_some(Finding::LossySnapshot(at));
+            }
+        }
+
+        if machine.chain() != self.target.chain() {
+            return Err(wrong_replay);
+        }
+        finding.map_or(Ok(machine), |finding| Err(AuditFailure::Found(finding)))
+    }
+
+    /// Applies the log up to `end`. Returns false if the backend traps, which the main machine has not done.
+    fn advance(
+        &self,
+        machine: &mut Machine,
+        end: Index,
+        source: &mut RebuildSource,
+        is_late: &dyn Fn() -> bool,
+    ) -> Result<bool, AuditFailure> {
+        // Fuel stays limited, since a wrong state can lead into an endless loop.
+        let rulings = Rulings { budget: Budget::Relaxed, rulings: self.target.rulings().to_vec() };
+        while machine.applied().index < end {
+            let entries = source.entries(machine.applied().index.next(), end).map_err(inconclusive)?;
+            for entries in entries.ok_or(AuditFailure::Inconclusive)?.chunks(STEP_ENTRIES) {
+                match machine.apply(entries, &rulings, source) {
+                    Err(Fault::Guest { kind: GuestFault::Trap, .. }) => return Ok(false),
+                    Ok(_) if !is_late() => {}
+                    Ok(_) | Err(_) => return Err(AuditFailure::Inconclusive),
+                }
+            }
+        }
+        Ok(true)
+    }
+}
+
+/// Restores a machine from a throw-away snapshot of another. After an error, that one might be dead.
+fn copy_of(machine: &mut Machine, source: &RebuildSource) -> Result<Machine, AuditFailure> {
+    let meta = SnapshotMeta {
+        position: machine.applied(),
+        time_ms: machine.time_ms(),
+        configuration: Configuration::default(),
+    };
+    let header = snapshot_header(machine, &meta);
+
+    let mut chunks = Vec::new();
+    let mut size_bytes = 0;
+    let written = machine.write_snapshot(&mut |chunk| {
+        size_bytes += chunk.len();
+        chunks.push(chunk);
+        if size_bytes > MAX_SNAPSHOT_BYTES { Err("the state is too large".to_owned()) } else { Ok(()) }
+    });
+    written.map_err(inconclusive)?;
+
+    let mut chunks = chunks.into_iter();
+    source.restore(header, &mut || Ok(chunks.next())).map_err(inconclusive)
+}
+
+fn inconclusive(error: impl std::error::Error) -> AuditFailure {
+    tracing::debug!(%error, "cannot try whether a backend's snapshots reproduce it");
+    AuditFailure::Inconclusive
+}

@@ -1,0 +1,122 @@
+//! Tests backends that their snapshots do not reproduce.
+
+use zraft::client::{Session, SessionOptions};
+
+use crate::harness::{MAX_WAIT, Nodes, runtime, until, until_some};
+
+const FORGETFUL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/components/forgetful.wasm");
+const CORRECTED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/components/forgetful-2.wasm");
+
+const WARNING: &str = "do not reproduce its backend";
+
+/// Sends a command `count` times, and returns the replies.
+fn write(nodes: &Nodes, name: &str, command: &'static str, count: usize) -> Vec<u64> {
+    runtime().block_on(async {
+        let options = SessionOptions { request_timeout: MAX_WAIT, ..SessionOptions::default() };
+        let (session, _notices) =
+            Session::connect_with(nodes.client(), nodes.peers(name), MAX_WAIT, options).await.unwrap();
+        let mut replies = Vec::new();
+        for _ in 0..count {
+            let reply = session.write(command).await.unwrap().reply;
+            replies.push(str::from_utf8(&reply).unwrap().parse().unwrap());
+        }
+        replies
+    })
+}
+
+fn status(nodes: &Nodes, number: usize) -> String {
+    nodes.run_ok(&["status", "--json", nodes.address(number).as_str()])
+}
+
+fn snapshot_index(nodes: &Nodes, name: &str) -> u64 {
+    nodes.status(&nodes.peers(name)[0]).unwrap()["snapshot"].as_u64().unwrap()
+}
+
+fn kill_and_restart_all(nodes: &mut Nodes) {
+    (0..3).for_each(|number| nodes.kill(number));
+    (0..3).for_each(|number| nodes.start_node(number));
+}
+
+#[test]
+fn each_mistake_gets_a_warning_and_costs_no_result() {
+    const MISTAKES: [&str; 3] = ["take", "skipped", "global"];
+    let mut nodes = Nodes::start(3);
+    let backup = nodes.folder().join("backup").display().to_string();
+    let mut replies = MISTAKES.map(|name| {
+        // The first has early snapshots to refuse, and the others are found long before any.
+        nodes.create(name, FORGETFUL, if name == "take" { &["--max-log-count", "20"] } else { &[] });
+        let replies = write(&nodes, name, name, 40);
+        for (number, peer) in nodes.peers(name).iter().enumerate() {
+            until("the peer warns", || status(&nodes, number).contains(&format!("{peer} {WARNING}")));
+        }
+        nodes.run_ok(&["backup", &nodes.list(name, &[0]), &backup]);
+        nodes.run_ok(&["create", &nodes.list(&format!("{name}-copy"), &[0]), "--from", &backup]);
+        replies
+    });
+
+    kill_and_restart_all(&mut nodes);
+    for (name, replies) in MISTAKES.into_iter().zip(&mut replies) {
+        assert!(!nodes.zraft(&["write", &nodes.list(name, &[0, 1, 2]), "panic"]).status.success());
+        replies.extend(write(&nodes, name, name, 10));
+    }
+    let [mut jobs, skipped, global] = replies;
+    assert_eq!(skipped, Vec::from_iter(1..=50));
+    assert_eq!(global, skipped);
+    assert_eq!(snapshot_index(&nodes, "take"), 0);
+
+    nodes.run_ok(&["upgrade", &nodes.list("take", &[0, 1, 2]), "--backend", CORRECTED]);
+    for (number, peer) in nodes.peers("take").iter().enumerate() {
+        until("the warning ends", || !status(&nodes, number).contains(&format!("{peer} {WARNING}")));
+    }
+    assert!(snapshot_index(&nodes, "take") > 50);
+    kill_and_restart_all(&mut nodes);
+    jobs.extend(write(&nodes, "take", "take", 50));
+    jobs.sort_unstable();
+    assert_eq!(jobs, Vec::from_iter(1..=100));
+    assert!(!status(&nodes, 0).contains("acknowledged results"));
+}
+
+/// Starts a node whose snapshot has lost a field, which shows only in the last entry.
+fn start_with_late_mistake() -> Nodes {
+    let nodes = Nodes::start(1);
+    nodes.create("late", FORGETFUL, &["--max-log-count", "40"]);
+    assert_eq!(write(&nodes, "late", "skipped", 1), [1]);
+    write(&nodes, "late", "idle", 38);
+    until("it has a snapshot", || snapshot_index(&nodes, "late") > 0);
+    assert_eq!(write(&nodes, "late", "skipped", 1), [2]);
+    nodes
+}
+
+fn restart_until_doubt(nodes: &mut Nodes) {
+    assert!(nodes.terminate(0));
+    nodes.start_node(0);
+    until("the peer warns", || status(nodes, 0).contains("may lack acknowledged results"));
+}
+
+#[test]
+fn a_replay_that_contradicts_acknowledged_results_gets_a_lasting_warning() {
+    let mut nodes = start_with_late_mistake();
+    restart_until_doubt(&mut nodes);
+    restart_until_doubt(&mut nodes);
+}
+
+#[test]
+fn a_query_is_answered_by_the_only_instance_that_has_the_state() {
+    let mut nodes = start_with_late_mistake();
+    assert_eq!(nodes.run_ok(&["query", &nodes.list("late", &[0]), "skipped"]).trim(), "2");
+    assert!(status(&nodes, 0).contains("only the running instance has the whole state"));
+    restart_until_doubt(&mut nodes);
+}
+
+#[test]
+fn a_backup_that_could_not_be_restored_fails() {
+    let nodes = start_with_late_mistake();
+    let backup = nodes.folder().join("backup").display().to_string();
+    // An audit might find the mistake first. The snapshot that follows leaves nothing to replay.
+    let refusal = until_some("a backup fails", || {
+        write(&nodes, "late", "skipped", 1);
+        let output = nodes.zraft(&["backup", &nodes.list("late", &[0]), &backup]);
+        (!output.status.success()).then(|| String::from_utf8(output.stderr).unwrap())
+    });
+    assert!(refusal.contains("could not be restored"), "{refusal}");
+}
