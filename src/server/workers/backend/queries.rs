@@ -137,6 +137,8 @@ impl BackendHost {
         let (Some(machines), Some(runner)) = (&mut self.query_machines, &common.runner) else { return };
         let Some(max_behind) = machines.builds.remove(&number) else { return };
         let caught_up = match result {
+            // The rulings on the entries that it lacks went with that snapshot.
+            Ok(Some(machine)) if machine.applied().index < common.source.snapshot_index() => None,
             Ok(Some(machine)) if runner.applied().0.saturating_sub(machine.applied().index.0) > max_behind => {
                 return build(machines, common, Some(machine), max_behind * MAX_BEHIND_GROWTH);
             }
