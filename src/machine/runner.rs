@@ -212,6 +212,7 @@ pub struct Runner {
     is_unloaded: bool,
     /// The machine's last state.
     target: ReplayTarget,
+    rebuild_count: u64,
 }
 
 impl Runner {
@@ -219,7 +220,12 @@ impl Runner {
     #[must_use]
     pub fn new(machine: Machine) -> Self {
         let at = (machine.applied().index, machine.chain());
-        Self { machine: Some(Box::new(machine)), is_unloaded: false, target: ReplayTarget { at, rulings: Vec::new() } }
+        Self {
+            machine: Some(Box::new(machine)),
+            is_unloaded: false,
+            target: ReplayTarget { at, rulings: Vec::new() },
+            rebuild_count: 0,
+        }
     }
 
     /// The machine, or `None` if it is unloaded, or if it died and its log was replaced by a snapshot that has not been
@@ -246,6 +252,12 @@ impl Runner {
         self.target.at
     }
 
+    /// How often the machine was rebuilt from the snapshot and the log.
+    #[must_use]
+    pub fn rebuild_count(&self) -> u64 {
+        self.rebuild_count
+    }
+
     /// The state that a copy of this machine must reach.
     #[must_use]
     pub fn target(&self) -> &ReplayTarget {
@@ -257,13 +269,13 @@ impl Runner {
     /// # Errors
     /// [`RunError`] if the machine cannot be rebuilt.
     pub fn replayed<P: Rebuild>(target: ReplayTarget, source: &mut P) -> Result<Self, RunError<P::Error>> {
-        Ok(Self { machine: target.replay(source)?.map(Box::new), is_unloaded: false, target })
+        Ok(Self { machine: target.replay(source)?.map(Box::new), is_unloaded: false, target, rebuild_count: 0 })
     }
 
     /// Takes over a copy of this machine. If it dies, it is rebuilt from the same snapshot and log.
     #[must_use]
     pub fn with_copy(&self, copy: Machine) -> Self {
-        Self { machine: Some(Box::new(copy)), is_unloaded: false, target: self.target.clone() }
+        Self { machine: Some(Box::new(copy)), is_unloaded: false, target: self.target.clone(), rebuild_count: 0 }
     }
 
     /// Forgets the rulings on entries up to `at`, since a snapshot covers them.
@@ -423,6 +435,7 @@ impl Runner {
         self.machine = None;
         self.is_unloaded = false;
         self.target.at = (to, chain);
+        self.rebuild_count += 1;
         self.machine = self.target.replay(source)?.map(Box::new);
         Ok(())
     }

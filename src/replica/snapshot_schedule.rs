@@ -164,7 +164,8 @@ impl Snapshots {
         }
 
         let since_last = at.0 - self.latest_index.0;
-        let is_wanted = self.is_live_wanted || self.wanted_after.is_some_and(|after| at > after);
+        let has_backed_off = self.failures == 0 || at >= self.next_at(settings);
+        let is_wanted = (self.is_live_wanted && has_backed_off) || self.wanted_after.is_some_and(|after| at > after);
         if is_wanted && since_last > 0 {
             return Some(Due::Wanted);
         }
@@ -324,7 +325,6 @@ impl Snapshots {
     /// state would keep a CPU busy.
     pub(super) fn failed(&mut self) {
         self.writing = None;
-        self.is_live_wanted = false;
         self.failures = self.failures.saturating_add(1);
     }
 }

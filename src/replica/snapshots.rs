@@ -109,6 +109,7 @@ impl Replica {
     /// Requests a snapshot of the running machine, because the latest one and the log do not rebuild it.
     pub fn want_live_snapshot(&mut self) {
         self.snapshots.is_live_wanted = true;
+        self.snapshots.failures = 0;
         if !self.snapshots.is_writing() {
             // An attempt at the same entry might have failed.
             self.snapshots.latest_index = self.raft.snapshot_index();

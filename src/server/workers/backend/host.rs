@@ -3,7 +3,7 @@
 //! If a machine with a large state dies, another thread rebuilds it while the peer's jobs wait. Queries do not wait:
 //! the query machine answers them from the last state of the main machine, which is the newest that any client knows.
 
-use crate::machine::{Attempt, Budget, Machine, Run, RunOutcome, Runner};
+use crate::machine::{Attempt, Budget, Machine, Outcome, Run, RunOutcome, Runner};
 use crate::raft::SnapshotMeta;
 use crate::replica::Job;
 use crate::server::config::Isolation;
@@ -190,7 +190,7 @@ impl BackendHost {
 
         // Without room for both, the main machine makes way for the one that verifies the snapshot.
         let has_died = matches!(written, Err(_) | Ok(Err(SnapshotFailure::Fault(_))));
-        if has_died || self.lacks_room_for_copy(common) {
+        if has_died || self.lacks_room_for_copy(common) && !self.reproducibility.has_defect() {
             self.unload(common);
         }
         self.has_copy_failed = false;
@@ -251,8 +251,10 @@ impl BackendHost {
     /// Stops relying on copies that a defect can spoil, or starts an audit if one is due. Runs after every job.
     pub(in crate::server::workers) fn watch_reproducibility(&mut self, common: &mut Common) {
         if self.query_machines.as_mut().is_some_and(|machines| std::mem::take(&mut machines.has_differed)) {
-            self.reproducibility.suspect();
+            // The next one is built from the log, which shows whether a snapshot is the cause.
+            self.capturer.forbid();
         }
+        self.reproducibility.note_rebuilds(common);
         if self.reproducibility.has_defect() {
             self.capturer.forbid();
         } else if self.may_audit(common) {
@@ -267,7 +269,7 @@ impl BackendHost {
     pub(in crate::server::workers) fn check_backup(&self, common: &mut Common, state: BackupState, reply: BackupReply) {
         let Some(runner) = &common.runner else { return };
         let replays_on_snapshot = state.snapshot.is_some() && runner.applied() > common.source.snapshot_index();
-        let needs_proof = replays_on_snapshot && self.reproducibility.has_defect();
+        let needs_proof = replays_on_snapshot && self.reproducibility.is_live_only();
 
         if replays_on_snapshot && self.may_audit(common) {
             let audit = Audit { target: runner.target().clone(), copies_at: Vec::new() };
@@ -296,6 +298,10 @@ impl BackendHost {
 
     fn applied(&mut self, common: &mut Common, run: &Run, outcome: RunOutcome) -> Result<(), HostError> {
         self.reproducibility.applied(common, &outcome.applied);
+        if outcome.applied.iter().any(|applied| matches!(applied.outcome, Outcome::Upgraded { .. })) {
+            // Nothing is known yet about the snapshots of the new build.
+            self.capturer.forbid();
+        }
         if let (Some(machines), Some(runner)) = (&mut self.query_machines, &common.runner) {
             machines.applied(run, outcome.applied.len(), runner.at(), self.capturer.is_fast(), &mut common.source)?;
         }

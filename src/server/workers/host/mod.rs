@@ -320,7 +320,7 @@ impl MachineHost {
     /// Continues from the leader's snapshot.
     fn restore(&mut self, meta: SnapshotMeta) -> Result<(), HostError> {
         if let Runtime::Backend(backend) = &mut self.runtime {
-            backend.reproducibility.forget(&mut self.common);
+            backend.reproducibility.snapshot_received();
         }
         self.start(Some(meta))
     }
@@ -348,10 +348,10 @@ impl MachineHost {
                     Some(meta) => restored(&machine, common.source.snapshot_size(&meta)?, meta),
                     None => MachineEvent::Started,
                 };
-                if let Runtime::Backend(backend) = &mut self.runtime {
-                    backend.reproducibility.started(common, machine.component());
-                }
                 common.runner = Some(Runner::new(machine));
+                if let Runtime::Backend(backend) = &mut self.runtime {
+                    backend.reproducibility.started(common);
+                }
                 common.events.push(event);
                 return Ok(());
             }
@@ -380,12 +380,14 @@ impl MachineHost {
     fn set_kind(&mut self, kind: Kind) {
         let runtime = match (kind, &mut self.runtime) {
             (Kind::Service, Runtime::Backend(backend)) => {
-                backend.reproducibility.forget(&mut self.common);
+                backend.reproducibility.set_defect(&mut self.common, None);
                 Runtime::Service(ServiceHost::default())
             }
             (Kind::Backend, Runtime::Service(_)) => {
                 self.common.events.extend([MachineEvent::LiveDeadline(None), MachineEvent::ChangesFull(false)]);
-                Runtime::Backend(BackendHost::new(self.isolation, self.capture_budget.clone()))
+                let mut backend = BackendHost::new(self.isolation, self.capture_budget.clone());
+                backend.reproducibility.started(&mut self.common);
+                Runtime::Backend(backend)
             }
             _ => return,
         };

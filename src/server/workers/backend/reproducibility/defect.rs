@@ -12,7 +12,7 @@ pub(crate) struct Defect {
     pub(crate) snapshot_at: Index,
     /// Whether only the running instance has the whole state. Otherwise the log still leads there.
     pub(crate) is_live_only: bool,
-    /// Whether a restart might have changed results that clients have seen.
+    /// Whether a restore might have changed results that clients have seen.
     pub(crate) may_have_lost_results: bool,
 }
 
@@ -37,7 +37,7 @@ impl Defect {
 
     pub(crate) fn warning(self, peer: &PeerId) -> String {
         let consequence = if self.may_have_lost_results {
-            "since a restart, its state may lack acknowledged results, so check its data"
+            "its instance was restored from one, so its state may lack acknowledged results"
         } else if self.is_live_only {
             "only the running instance has the whole state, so a restart or a crash can lose acknowledged results"
         } else {

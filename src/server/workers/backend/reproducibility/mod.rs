@@ -26,6 +26,8 @@ pub(in crate::server::workers) struct Reproducibility {
     defect: Option<Defect>,
     /// The hash chain from before the restart, until the replay has reached it.
     recorded_chain: Option<(LogPosition, HashChain)>,
+    has_received_snapshot: bool,
+    rebuild_count: u64,
     component: Digest,
     upgraded_at: Index,
     schedule: Schedule,
@@ -44,21 +46,33 @@ impl Reproducibility {
         self.defect.is_some()
     }
 
-    /// The main machine was started or restored.
-    pub(in crate::server::workers) fn started(&mut self, common: &mut Common, component: Digest) {
-        let at = common.source.snapshot_index();
-        self.component = component;
+    /// The next machine starts from the leader's snapshot.
+    pub(in crate::server::workers) fn snapshot_received(&mut self) {
+        self.recorded_chain = None;
+        self.has_received_snapshot = true;
+    }
+
+    /// The main machine was started or restored, or has just become a backend.
+    pub(in crate::server::workers) fn started(&mut self, common: &mut Common) {
+        let Some(machine) = common.machine() else { return };
+        let at = machine.applied().index;
+        self.component = machine.component();
         self.schedule.instance_began(at);
-        // The node might have died before it recorded the cure.
-        if self.defect.is_some_and(|defect| defect.snapshot_at < at && defect.component != component) {
+
+        let Some(defect) = self.defect else { return };
+        if defect.snapshot_at < at && defect.component != self.component {
             self.set_defect(common, None);
+        } else if self.has_received_snapshot {
+            self.set_defect(common, Some(Defect { is_live_only: false, may_have_lost_results: true, ..defect }));
         }
     }
 
-    /// Another state replaces this one, whose defect might have come from bad memory.
-    pub(in crate::server::workers) fn forget(&mut self, common: &mut Common) {
-        self.recorded_chain = None;
-        self.set_defect(common, None);
+    /// Notices that the main machine was rebuilt from the files, as after a crash.
+    pub(super) fn note_rebuilds(&mut self, common: &mut Common) {
+        let Some(runner) = &common.runner else { return };
+        if std::mem::replace(&mut self.rebuild_count, runner.rebuild_count()) < self.rebuild_count {
+            self.set_defect(common, self.defect.map(Defect::after_restart));
+        }
     }
 
     pub(super) fn applied(&mut self, common: &mut Common, applied: &[Applied]) {
@@ -102,11 +116,6 @@ impl Reproducibility {
         self.want_snapshot_after_upgrade(common);
     }
 
-    /// A query machine has differed from the main machine. An audit tells whether a snapshot is the cause.
-    pub(super) fn suspect(&mut self) {
-        self.schedule.request();
-    }
-
     pub(super) fn start_audit_if_due(&mut self, common: &mut Common) {
         let Some(runner) = &common.runner else { return };
         let Some(max_cpu_time) = self.schedule.begin(runner.applied()) else { return };
@@ -148,7 +157,7 @@ impl Reproducibility {
         }
     }
 
-    fn set_defect(&mut self, common: &mut Common, defect: Option<Defect>) {
+    pub(in crate::server::workers) fn set_defect(&mut self, common: &mut Common, defect: Option<Defect>) {
         if std::mem::replace(&mut self.defect, defect) != defect {
             common.events.push(MachineEvent::Defect(defect));
         }

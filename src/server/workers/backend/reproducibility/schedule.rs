@@ -31,11 +31,6 @@ impl Schedule {
         self.cpu_time_left = MAX_CPU_TIME;
     }
 
-    /// Makes an audit due now.
-    pub(super) fn request(&mut self) {
-        self.next_at = Some(Index::ZERO);
-    }
-
     /// Begins an audit if one is due, and returns its CPU time.
     pub(super) fn begin(&mut self, applied: Index) -> Option<Duration> {
         if applied < self.next_at? || self.is_running || self.cpu_time_left.is_zero() {
