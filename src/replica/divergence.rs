@@ -23,6 +23,8 @@ pub(super) struct Divergence {
     pub(super) missing_component: Option<Digest>,
     /// Whether the machine's reports are untrustworthy until a snapshot replaces its state.
     pub(super) is_suspect: bool,
+    /// Whether the backend is known to change when it is restored from a snapshot.
+    pub(super) are_snapshots_lossy: bool,
     /// The entry on which this replica's component crashed although other replicas could apply it.
     pub(super) unable_at: Option<Index>,
     /// The snapshots that this leader is sending to replace the states of other replicas.
@@ -42,6 +44,8 @@ pub(super) struct MachineProgress {
     pub(super) last_difference: Index,
     /// Set while the replica is in quarantine: it needs a snapshot that is later than this entry.
     pub(super) needs_after: Option<Index>,
+    /// Whether it has asked this leader to replace its state.
+    pub(super) has_yielded: bool,
     /// The last snapshot that the replica received, and the time by which it should have installed it, in milliseconds.
     pub(super) received: Option<(Index, u64)>,
     pub(super) health: Health,

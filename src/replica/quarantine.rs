@@ -10,6 +10,9 @@
 //! - While it is unknown which side has the majority, the leader applies only entries that a potentially agreeing
 //!   replica has already applied, so that the two can be compared.
 //!
+//! Lossy snapshots can leave each replica with another state, and all would go into quarantine in turn. So for such a
+//! backend, a replica that has asked for the leader's state counts as agreeing with it.
+//!
 //! A replica whose state is missing or damaged on its node goes into quarantine as well.
 //!
 //! Quarantine is not stored. After a restart, the next comparison finds the difference again; until then, a replica
@@ -36,6 +39,11 @@ impl Replica {
         self.divergence.quarantine
     }
 
+    /// Reports whether the backend is known to change when it is restored from a snapshot.
+    pub fn set_snapshots_lossy(&mut self, are_lossy: bool) {
+        self.divergence.are_snapshots_lossy = are_lossy;
+    }
+
     /// Handles another replica's report of its hash chains, and of whether it needs a newer snapshot.
     pub(super) fn on_chains(&mut self, from: Incarnation, report: &Report) {
         debug_assert!(self.raft.is_leader(), "only a leader compares the chains of others");
@@ -58,6 +66,7 @@ impl Replica {
 
         let progress = self.divergence.machines.entry(from).or_default();
         progress.needs_after = report.needs_after;
+        progress.has_yielded |= report.needs_after.is_some();
         progress.health = report.health();
     }
 
@@ -117,8 +126,11 @@ impl Replica {
         let Some(at) = machines.values().filter_map(|progress| progress.differs).max() else { return Majority::Agrees };
 
         let me = self.raft.id();
-        let differs = |voter| self.differs(voter);
-        let agrees = |voter| machines.get(&voter).is_some_and(|progress| progress.agrees >= at);
+        let has_yielded = |voter| {
+            self.divergence.are_snapshots_lossy && machines.get(&voter).is_some_and(|progress| progress.has_yielded)
+        };
+        let differs = |voter| !has_yielded(voter) && self.differs(voter);
+        let agrees = |voter| has_yielded(voter) || machines.get(&voter).is_some_and(|progress| progress.agrees >= at);
         let configuration = self.raft.configuration();
         if configuration.has_quorum(|voter| voter == me || (agrees(voter) && !differs(voter))) {
             Majority::Agrees

@@ -76,13 +76,13 @@ fn each_mistake_gets_a_warning_and_costs_no_result() {
     assert!(!status(&nodes, 0).contains("acknowledged results"));
 }
 
-/// Starts a node whose snapshot has lost a field, which shows only in the last entry.
-fn start_with_late_mistake() -> Nodes {
-    let nodes = Nodes::start(1);
+/// Starts nodes whose snapshots have lost a field, which shows only in the last entry.
+fn start_with_late_mistake(count: usize) -> Nodes {
+    let nodes = Nodes::start(count);
     nodes.create("late", FORGETFUL, &["--max-log-count", "40"]);
     assert_eq!(write(&nodes, "late", "skipped", 1), [1]);
     write(&nodes, "late", "idle", 38);
-    until("it has a snapshot", || snapshot_index(&nodes, "late") > 0);
+    until("all have a snapshot", || nodes.until_equal("late").iter().all(|peer| peer["snapshot"] != 0));
     assert_eq!(write(&nodes, "late", "skipped", 1), [2]);
     nodes
 }
@@ -95,14 +95,14 @@ fn restart_until_doubt(nodes: &mut Nodes) {
 
 #[test]
 fn a_replay_that_contradicts_acknowledged_results_gets_a_lasting_warning() {
-    let mut nodes = start_with_late_mistake();
+    let mut nodes = start_with_late_mistake(1);
     restart_until_doubt(&mut nodes);
     restart_until_doubt(&mut nodes);
 }
 
 #[test]
 fn a_query_is_answered_by_the_only_instance_that_has_the_state() {
-    let mut nodes = start_with_late_mistake();
+    let mut nodes = start_with_late_mistake(1);
     assert_eq!(nodes.run_ok(&["query", &nodes.list("late", &[0]), "skipped"]).trim(), "2");
     assert!(status(&nodes, 0).contains("only the running instance has the whole state"));
     restart_until_doubt(&mut nodes);
@@ -110,7 +110,7 @@ fn a_query_is_answered_by_the_only_instance_that_has_the_state() {
 
 #[test]
 fn a_backup_that_could_not_be_restored_fails() {
-    let nodes = start_with_late_mistake();
+    let nodes = start_with_late_mistake(1);
     let backup = nodes.folder().join("backup").display().to_string();
     // An audit might find the mistake first. The snapshot that follows leaves nothing to replay.
     let refusal = until_some("a backup fails", || {
@@ -119,4 +119,22 @@ fn a_backup_that_could_not_be_restored_fails() {
         (!output.status.success()).then(|| String::from_utf8(output.stderr).unwrap())
     });
     assert!(refusal.contains("could not be restored"), "{refusal}");
+}
+
+#[test]
+fn peers_that_all_differ_after_a_restart_settle_on_one_state_and_say_so() {
+    let mut nodes = start_with_late_mistake(3);
+    let backup = nodes.folder().join("backup").display().to_string();
+    // Each peer finds the mistake at another entry, and takes a snapshot there.
+    for number in 0..3 {
+        nodes.zraft(&["backup", &nodes.list("late", &[number]), &backup]);
+        until("the peer warns", || status(&nodes, number).contains(WARNING));
+        write(&nodes, "late", "skipped", 1);
+    }
+
+    (0..3).for_each(|number| assert!(nodes.terminate(number)));
+    (0..3).for_each(|number| nodes.start_node(number));
+    until("a write succeeds", || nodes.zraft(&["write", &nodes.list("late", &[0, 1, 2]), "idle"]).status.success());
+    nodes.until_equal("late");
+    (0..3).for_each(|number| assert!(status(&nodes, number).contains("may lack acknowledged results")));
 }

@@ -30,6 +30,7 @@ impl EventLoop {
     pub(super) fn defect_changed(&mut self, incarnation: Incarnation, defect: Option<Defect>) {
         let Some(peer) = self.peers.get_mut(&incarnation) else { return };
         peer.defect = defect;
+        peer.replica.set_snapshots_lossy(defect.is_some());
         peer.replica.keep_log(defect.is_some_and(Defect::keeps_log));
         if let Some(defect) = defect {
             let text = defect.warning(&peer.record.peer);
