@@ -112,9 +112,16 @@ impl MemoryGauge {
         let shortage = Rc::new(Cell::new(None));
         let gauge = self.clone();
         let found = Rc::clone(&shortage);
-        let may_grow = move |from_bytes, to_bytes| {
+        let total_bytes = Cell::new(0);
+        let largest_bytes = Cell::new(0);
+        let may_grow = move |from_bytes: u64, to_bytes: u64| {
+            total_bytes.set(total_bytes.get() + (to_bytes - from_bytes));
+            largest_bytes.set(to_bytes.max(largest_bytes.get()));
             let Err(shortage) = gauge.check(to_bytes, to_bytes - from_bytes, Ceiling::Build) else { return true };
-            found.set(Some(shortage));
+
+            // The replay of an upgrade has two instances, and a retry needs room for both.
+            let needed_bytes = total_bytes.get().clamp(to_bytes, 2 * largest_bytes.get());
+            found.set(Some(Shortage { needed_bytes, ..shortage }));
             false
         };
         let result = with_growth_check(Box::new(may_grow), work);

@@ -117,8 +117,11 @@ impl CanaryFeed {
 
 impl Canary {
     fn run(mut self) {
-        let Err(end) = self.compare_all();
-        self.report.end = end;
+        let memory = self.source.memory.clone();
+        self.report.end = match memory.bounded(|| self.compare_all()) {
+            Ok(Err(end)) => end,
+            Err(shortage) => CanaryEnd::Interrupted(shortage.to_string()),
+        };
         let CanaryReport { commands, differing, end, .. } = &self.report;
         tracing::info!(peer = %self.source.incarnation, component = %self.order.component, commands, differing, ?end,
             "a canary has ended");

@@ -41,7 +41,9 @@ impl Common {
     /// Ends the wait for memory if there is room now. A machine that has never started is left in [`Wait::Start`].
     pub(super) fn resume_if_room(&mut self) -> Result<(), HostError> {
         let Some(Wait::Memory { needed_bytes, runner }) = &mut self.wait else { return Ok(()) };
-        if self.source.memory.check_new(*needed_bytes, Ceiling::Retry).is_err() {
+        if let Err(shortage) = self.source.memory.check_new(*needed_bytes, Ceiling::Retry) {
+            // The limit might have been raised, but not enough.
+            self.events.push(MachineEvent::LacksMemory(shortage));
             return Ok(());
         }
         let Some(runner) = runner.take() else {

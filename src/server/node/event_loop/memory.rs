@@ -73,11 +73,12 @@ impl EventLoop {
             "its machine is unloaded: {shortage}. The peer still stores entries and votes; give the node more memory, \
              or move or delete clusters"
         );
-        if peer.lacks_memory.is_none() {
-            tracing::error!(peer = %peer.record.peer, "{text}");
-            self.parts.recent.add(Severity::Error, Some(peer.record.peer.name()), text.clone());
+        if peer.lacks_memory.replace(text.clone()).is_some() {
+            return;
         }
-        peer.lacks_memory = Some(text);
+
+        tracing::error!(peer = %peer.record.peer, "{text}");
+        self.parts.recent.add(Severity::Error, Some(peer.record.peer.name()), text);
         peer.first_query_machine = None;
         peer.replica.machine_starts();
         self.readiness.startup_ended(incarnation, Instant::now());

@@ -4,7 +4,7 @@
 //! the query machine answers them from the last state of the main machine, which is the newest that any client knows.
 
 use crate::machine::{Attempt, Budget, Machine, Outcome, Run, RunOutcome, Runner};
-use crate::raft::SnapshotMeta;
+use crate::raft::{Payload, SnapshotMeta};
 use crate::replica::Job;
 use crate::server::config::Isolation;
 use crate::server::memory::Shortage;
@@ -62,16 +62,37 @@ impl BackendHost {
 
     /// Applies entries, and then gives the machines up if they have outgrown the node's memory.
     pub(in crate::server::workers) fn apply(&mut self, common: &mut Common, run: Run) -> Result<(), HostError> {
+        // An upgrade runs two instances at once, and cannot be interrupted.
+        if run.entries.iter().any(|entry| matches!(entry.payload, Payload::Upgrade(_)))
+            && let Err(mut shortage) = self.make_room(common, Common::check_room_for_copy)
+        {
+            shortage.needed_bytes *= 2;
+            common.queue.push_front(MachineJob::Replica(Job::Apply(run)));
+            common.wait_for_memory(shortage);
+            return Ok(());
+        }
+
         let before_bytes = common.memory_bytes();
         self.apply_run(common, run)?;
         let after_bytes = common.memory_bytes();
         if after_bytes > before_bytes
-            && let Err(shortage) = common.source.memory.check_grown(after_bytes)
+            && let Err(shortage) = self.make_room(common, |common| common.source.memory.check_grown(after_bytes))
         {
-            self.drop_query_machines(common);
             common.wait_for_memory(shortage);
         }
         Ok(())
+    }
+
+    /// Gives up the query machines if a check for room fails, and then repeats it.
+    fn make_room(
+        &mut self,
+        common: &mut Common,
+        check: impl Fn(&Common) -> Result<(), Shortage>,
+    ) -> Result<(), Shortage> {
+        check(common).or_else(|_| {
+            self.drop_query_machines(common);
+            check(common)
+        })
     }
 
     /// If a large machine dies, the failure is reported before the machine is rebuilt.

@@ -4,6 +4,7 @@
 use super::*;
 use crate::client::kv_api::KvCommand;
 use crate::codec;
+use crate::raft::Upgrade;
 
 const KV: &[u8] = include_bytes!("../../../../../guests/dist/kv.wasm");
 const KEYS: u8 = 12;
@@ -68,7 +69,8 @@ fn a_machine_that_outgrows_the_node_waits_and_then_has_the_same_outcomes() {
     bench.set_room(false);
     assert!(matches!(bench.fill()[..], [MachineEvent::Applied(_), MachineEvent::LacksMemory(_)]));
     assert_eq!(bench.memory_bytes(), 0);
-    assert!(bench.clear().is_empty() && bench.host.run(MachineJob::RetryStart).is_empty());
+    assert!(bench.clear().is_empty());
+    assert!(matches!(bench.host.run(MachineJob::RetryStart)[..], [MachineEvent::LacksMemory(_)]));
 
     bench.set_room(true);
     assert!(matches!(bench.host.run(MachineJob::RetryStart)[..], [MachineEvent::Started, MachineEvent::Applied(_)]));
@@ -121,4 +123,15 @@ fn without_room_for_a_copy_queries_go_elsewhere_and_the_backend_can_still_shrink
     bench.take_snapshot();
     let encoded_get = "\0\x01a";
     assert_eq!(ask(&mut bench.host, &[encoded_get]), [Ok(())]);
+}
+
+#[test]
+fn an_upgrade_waits_until_both_instances_fit() {
+    let mut bench = Bench::filled();
+    let upgrade = Upgrade { from: Digest::of(KV), to: Digest::of(KV), migration: None };
+    let entries = vec![Entry { payload: Payload::Upgrade(upgrade.into()), ..entry(bench.last + 1, "") }];
+    bench.set_room(false);
+    assert!(matches!(bench.host.run(apply(entries))[..], [MachineEvent::LacksMemory(_)]));
+    bench.set_room(true);
+    assert!(matches!(bench.host.run(MachineJob::RetryStart)[..], [MachineEvent::Started, MachineEvent::Applied(_)]));
 }
