@@ -106,6 +106,11 @@ impl Replica {
         self.snapshots.want();
     }
 
+    /// Requests a snapshot even if the last one has failed. The caller must pause between two requests.
+    pub fn insist_on_snapshot(&mut self) {
+        self.snapshots.is_wanted_soon = true;
+    }
+
     /// Requests a snapshot of the running machine, because the latest one and the log do not rebuild it.
     pub fn want_live_snapshot(&mut self) {
         self.snapshots.is_live_wanted = true;

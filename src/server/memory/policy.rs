@@ -30,6 +30,9 @@ const ALLOWANCE_DIVISOR: u64 = 256;
 /// Many allowances add up, so they end once this much of the limit is in use.
 const NO_ALLOWANCE_PERCENT: u64 = 85;
 
+/// From this much of the limit, a backend that makes way for the check of its snapshot might not be loaded again.
+const NO_RELOAD_PERCENT: u64 = 89;
+
 /// The time between two rounds of snapshots on a full node: a minimum, and more for large states, which take longer.
 const MIN_SNAPSHOT_PAUSE_MS: u64 = 5_000;
 const SNAPSHOT_PAUSE_MS_PER_MIB: u64 = 50;
@@ -81,6 +84,7 @@ pub(crate) struct MemoryPolicy {
     /// The backends that have been loaded.
     backends: BTreeMap<Incarnation, Growth>,
     allowance_bytes: u64,
+    used_percent: u64,
     next_snapshots_ms: u64,
 }
 
@@ -88,7 +92,7 @@ pub(crate) struct MemoryPolicy {
 struct Growth {
     /// The size of the main machine. An idle one keeps its last size, since any request loads it again.
     size_bytes: u64,
-    /// Its smallest size since the node became full.
+    /// Its size when the node became full. A reload does not lower it, since the working memory comes back.
     base_bytes: u64,
 }
 
@@ -100,6 +104,7 @@ impl MemoryPolicy {
             confirmed_ms: 0,
             backends: BTreeMap::new(),
             allowance_bytes: 0,
+            used_percent: 0,
             next_snapshots_ms: 0,
         }
     }
@@ -137,7 +142,8 @@ impl MemoryPolicy {
             self.confirmed_ms = now_ms;
         }
         self.state = Some(MemoryState { pressure, demand_bytes: used_bytes + reserve_bytes, limit_bytes });
-        let has_allowance = usage.percent_with(0) < NO_ALLOWANCE_PERCENT;
+        self.used_percent = usage.percent_with(0);
+        let has_allowance = self.used_percent < NO_ALLOWANCE_PERCENT;
         self.allowance_bytes = if has_allowance { limit_bytes / ALLOWANCE_DIVISOR } else { 0 };
     }
 
@@ -163,7 +169,8 @@ impl MemoryPolicy {
         let large = self.backends.iter().filter(|(_, growth)| growth.size_bytes > SMALL_BACKEND_BYTES);
         let total_mib: u64 = large.clone().map(|(_, growth)| growth.size_bytes >> 20).sum();
         self.next_snapshots_ms = now_ms + MIN_SNAPSHOT_PAUSE_MS.max(total_mib * SNAPSHOT_PAUSE_MS_PER_MIB);
-        large.map(|(peer, _)| *peer).collect()
+        let can_reload = self.used_percent < NO_RELOAD_PERCENT;
+        large.map(|(peer, _)| *peer).filter(|peer| can_reload || self.refuses(*peer)).collect()
     }
 }
 
@@ -192,7 +199,7 @@ impl Growth {
     fn next(self, main_bytes: u64, pressure: Pressure) -> Self {
         let size_bytes = if main_bytes == 0 { self.size_bytes } else { main_bytes };
         let base_bytes = if pressure == Pressure::Full { self.base_bytes } else { self.size_bytes };
-        Self { size_bytes, base_bytes: base_bytes.min(size_bytes) }
+        Self { size_bytes, base_bytes }
     }
 }
 
@@ -292,6 +299,15 @@ mod tests {
         update(&mut relieved, 90, &[120], 1);
         unlimited.update(None, std::iter::empty(), 0);
         assert!([shrunk, relieved, unlimited].iter().all(|policy| refused(policy).is_empty()));
+    }
+
+    #[test]
+    fn a_steady_backend_is_neither_refused_after_a_reload_nor_reloaded_near_the_limit() {
+        let mut policy = full();
+        update(&mut policy, 600, &[110, 150], 1);
+        update(&mut policy, 600, &[110, 200], 1);
+        assert_eq!(refused(&policy), [0]);
+        assert_eq!(policy.take_due_snapshots(0), [Incarnation(0)]);
     }
 
     #[test]

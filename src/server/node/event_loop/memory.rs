@@ -40,7 +40,7 @@ impl EventLoop {
         for incarnation in self.memory_policy.take_due_snapshots(now_ms) {
             // A snapshot would load an idle machine.
             if let Some(peer) = self.running_peer(incarnation).filter(|peer| peer.has_machine) {
-                peer.replica.want_snapshot();
+                peer.replica.insist_on_snapshot();
             }
         }
     }
