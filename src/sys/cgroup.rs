@@ -1,6 +1,7 @@
 //! The memory limit of this process's control group, in cgroup v1 or v2. Only Linux has one.
 
 use std::fs;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 /// For "no limit", cgroup v1 shows a number just below 2^63.
@@ -16,9 +17,16 @@ impl MemoryLimitFiles {
     }
 
     /// Returns the lowest limit, in bytes.
-    pub(crate) fn read(&self) -> Option<u64> {
-        let limits = self.0.iter().filter_map(|file| fs::read_to_string(file).ok()?.trim().parse().ok());
-        limits.filter(|bytes| *bytes < UNLIMITED_FROM_BYTES).min()
+    pub(crate) fn read(&self) -> io::Result<Option<u64>> {
+        let mut limits = Vec::new();
+        for file in &self.0 {
+            match fs::read_to_string(file) {
+                Ok(text) => limits.extend(text.trim().parse::<u64>().ok()),
+                Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::PermissionDenied) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(limits.into_iter().filter(|bytes| *bytes < UNLIMITED_FROM_BYTES).min())
     }
 
     fn find(cgroups: &str, mounts: &str) -> Self {
@@ -57,7 +65,7 @@ mod tests {
             fs::write(dir.path().join(name), format!("{content}\n")).unwrap();
         }
         let mount = format!("40 36 0:36 {root} {} rw shared:9 - {file_system}", dir.path().display());
-        MemoryLimitFiles::find(cgroups, &mount).read()
+        MemoryLimitFiles::find(cgroups, &mount).read().unwrap()
     }
 
     #[test]

@@ -67,7 +67,7 @@ impl MemoryGauge {
     /// Takes the configured limit, or else the cgroup's.
     pub(crate) fn new(configured_bytes: Option<u64>) -> Self {
         let cgroup = configured_bytes.is_none().then(MemoryLimitFiles::of_this_process);
-        let limit_bytes = configured_bytes.or_else(|| cgroup.as_ref()?.read()).unwrap_or(0);
+        let limit_bytes = configured_bytes.or_else(|| cgroup.as_ref()?.read().ok()?).unwrap_or(0);
         Self(Arc::new(Shared { limit_bytes: limit_bytes.into(), cgroup, is_low: false.into() }))
     }
 
@@ -139,8 +139,10 @@ impl MemoryGauge {
     }
 
     fn maintain_once(&self) {
-        if let Some(cgroup) = &self.0.cgroup {
-            self.0.limit_bytes.store(cgroup.read().unwrap_or(0), Ordering::Relaxed);
+        if let Some(cgroup) = &self.0.cgroup
+            && let Ok(limit_bytes) = cgroup.read()
+        {
+            self.0.limit_bytes.store(limit_bytes.unwrap_or(0), Ordering::Relaxed);
         }
         if self.is_low() { heap::release_now() } else { heap::release_expired() }
     }
