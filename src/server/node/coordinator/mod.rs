@@ -28,6 +28,7 @@ use crate::feature_level::FeatureLevel;
 use crate::machine::Genesis;
 use crate::protocol::{PeerFailure, RequestError};
 use crate::server::fleet::Fleet;
+use crate::server::memory::MemoryGauge;
 use crate::server::node::messages::event::Event;
 use crate::server::node::messages::wire::{BulkRequest, ClusterSpec, shorten_reason};
 use crate::server::node::network::{NodeCallError, call};
@@ -70,6 +71,7 @@ pub(in crate::server::node) struct Coordinator {
     restore_slots: Arc<Semaphore>,
     pub(in crate::server::node) replacement_slots: Arc<Semaphore>,
     snapshots: Snapshots,
+    memory: MemoryGauge,
     /// Disk space that restored snapshots and backups must leave free, in bytes.
     pub(in crate::server::node) min_free_bytes: u64,
     /// The highest level that this node's peers support.
@@ -105,9 +107,15 @@ impl Coordinator {
             snapshots,
             min_free_bytes,
             feature_level,
+            memory: MemoryGauge::default(),
             fleet: None,
             skips_silent: false,
         }
+    }
+
+    /// Keeps restores within the node's memory limit.
+    pub(in crate::server::node) fn with_memory(self, memory: MemoryGauge) -> Self {
+        Self { memory, ..self }
     }
 
     pub(in crate::server::node) fn in_fleet(self, fleet: Option<Fleet>) -> Self {

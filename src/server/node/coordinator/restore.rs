@@ -123,12 +123,16 @@ impl Coordinator {
             budget: Budget::Unlimited,
         };
         let (done, result) = oneshot::channel();
-        let restore = move || drop(done.send(restoration.run(|| upload.blocking_recv())));
+        let memory = self.memory.clone();
+        let restore = move || {
+            let restored = memory.bounded(|| restoration.run(|| upload.blocking_recv()));
+            let _ = done.send(restored);
+        };
         let thread = std::thread::Builder::new().name("zraft-restore".to_owned());
         let spawned = thread.stack_size(wasm::GUEST_THREAD_STACK_BYTES).spawn(restore);
         spawned.map_err(|error| format!("this node cannot start a thread to restore the state: {error}"))?;
         let restored = result.await.map_err(|_| "restoring the state panicked: this is a bug in zraft".to_owned())?;
-        restored.map_err(|error| error.to_string())
+        restored.map_err(|shortage| shortage.to_string())?.map_err(|error| error.to_string())
     }
 
     /// Removes the snapshot of a first peer that was never started.

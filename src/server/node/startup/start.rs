@@ -185,6 +185,7 @@ fn start_parts(
     };
     let join = || Fleet::new(fleet_config, endpoint.clone(), hints::read_fleet(&fleet_file));
     let fleet = (!options.seed_nodes.is_empty()).then(join).transpose()?;
+    let memory = MemoryGauge::new(options.memory_limit_bytes);
     let coordinator = Coordinator::new(
         node.clone(),
         endpoint.clone(),
@@ -194,6 +195,7 @@ fn start_parts(
         tuning.min_free_bytes,
         tuning.feature_level,
     )
+    .with_memory(memory.clone())
     .in_fleet(fleet);
     let parts = Parts {
         node,
@@ -211,7 +213,7 @@ fn start_parts(
         registry,
         isolation: tuning.isolation,
         capture_budget: CaptureBudget::new(),
-        memory: MemoryGauge::new(options.memory_limit_bytes),
+        memory,
         feature_level: tuning.feature_level,
         network: Network::new(
             endpoint.clone(),
