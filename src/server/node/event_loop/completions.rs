@@ -71,21 +71,7 @@ impl EventLoop {
             MachineEvent::MissingComponent(missing) => self.machine_lacks_component(incarnation, missing),
             MachineEvent::Answered(answers) => peer.replica.answered(answers),
             MachineEvent::Declined(queries) => peer.replica.declined(queries),
-            MachineEvent::Applied(applied) => {
-                applied.iter().for_each(|applied| record_outcome(peer, applied, &self.parts.recent));
-                let changes_admission =
-                    applied.iter().any(|it| matches!(it.outcome, Outcome::AccessSet(_) | Outcome::Upgraded { .. }));
-                peer.replica.applied(applied, peer.usage.take_apply_time());
-                peer.live_clients.make_visible(peer.replica.machine().0);
-                peer.outside.make_visible(peer.replica.machine().0);
-                match peer.replica.only_answers() {
-                    Some(answers) => answers.into_iter().for_each(|answer| self.answer_client(answer)),
-                    None => drop(self.touched.insert(incarnation)),
-                }
-                if changes_admission {
-                    self.publish_admission(incarnation);
-                }
-            }
+            MachineEvent::Applied(applied) => self.entries_applied(incarnation, applied),
             MachineEvent::Outdated(query) => peer.replica.outdated(query),
             MachineEvent::ApplyPaused(next) => peer.replica.apply_paused(next),
             MachineEvent::ApplyFailure(failure) => peer.replica.apply_failed(failure),
@@ -109,15 +95,7 @@ impl EventLoop {
                 peer.replica.hold_log_after(peer.log_holds.earliest());
                 peer.replica.snapshot_taken(meta, size_bytes);
             }
-            MachineEvent::SnapshotFailed(reason) => {
-                if peer.snapshot_failure.as_ref() != Some(&reason) {
-                    tracing::error!(peer = %peer.record.peer, reason, "no snapshot could be taken; the log is kept");
-                    let text = format!("no snapshot could be taken, and the log is kept: {reason}");
-                    self.parts.recent.add(Severity::Error, Some(peer.record.peer.name()), text);
-                }
-                peer.replica.snapshot_failed();
-                peer.snapshot_failure = Some(reason);
-            }
+            MachineEvent::SnapshotFailed(reason) => self.snapshot_failed(incarnation, reason),
             MachineEvent::SnapshotDeclined => peer.replica.snapshot_declined(),
             MachineEvent::ChangesFull(is_full) => peer.replica.changes_full(is_full),
             MachineEvent::LiveDeadline(at_ms) => peer.replica.live_queries_need_time(at_ms),
@@ -139,6 +117,36 @@ impl EventLoop {
             MachineEvent::LacksMemory(shortage) => self.machine_lacks_memory(incarnation, shortage),
             MachineEvent::Stopped(reason) => self.stop_peer(incarnation, &reason),
         }
+    }
+
+    fn entries_applied(&mut self, incarnation: Incarnation, applied: Vec<Applied>) {
+        let Some(peer) = self.peers.get_mut(&incarnation) else { return };
+        applied.iter().for_each(|applied| record_outcome(peer, applied, &self.parts.recent));
+        let changes_admission =
+            applied.iter().any(|it| matches!(it.outcome, Outcome::AccessSet(_) | Outcome::Upgraded { .. }));
+
+        peer.replica.applied(applied, peer.usage.take_apply_time());
+        peer.live_clients.make_visible(peer.replica.machine().0);
+        peer.outside.make_visible(peer.replica.machine().0);
+
+        match peer.replica.only_answers() {
+            Some(answers) => answers.into_iter().for_each(|answer| self.answer_client(answer)),
+            None => drop(self.touched.insert(incarnation)),
+        }
+        if changes_admission {
+            self.publish_admission(incarnation);
+        }
+    }
+
+    fn snapshot_failed(&mut self, incarnation: Incarnation, reason: String) {
+        let Some(peer) = self.peers.get_mut(&incarnation) else { return };
+        if peer.snapshot_failure.as_ref() != Some(&reason) {
+            tracing::error!(peer = %peer.record.peer, reason, "no snapshot could be taken; the log is kept");
+            let text = format!("no snapshot could be taken, and the log is kept: {reason}");
+            self.parts.recent.add(Severity::Error, Some(peer.record.peer.name()), text);
+        }
+        peer.replica.snapshot_failed();
+        peer.snapshot_failure = Some(reason);
     }
 
     /// Handles a state that is missing or damaged on this node. The leader will send it again.
