@@ -1,8 +1,10 @@
 """The order of an upgrade's steps, and what it refuses."""
 
+from collections.abc import Callable
+
 import pytest
 
-from zraft_service import DeclarationError, Error, Index, Service, Table
+from zraft_service import DeclarationError, Error, Index, OldRow, Service, Table
 from zraft_service.testing import Cluster, UpgradeRefused
 
 FIRST = Service()
@@ -71,3 +73,31 @@ def test_a_migration_that_has_run_keeps_its_place() -> None:
 def test_each_of_several_migrations_needs_a_name_of_its_own(names: tuple[str | None, ...]) -> None:
     with pytest.raises(DeclarationError, match="name"):
         build(*names)
+
+
+def converted(convert: Callable[[OldRow], int | None]) -> list[int | None]:
+    """Returns what the prices 0 and 3 become in a table of optional rows."""
+    cluster, second = Cluster(FIRST), Service()
+    prices = Table[int, int | None](second, "prices", version=2, convert=convert)
+    with cluster.transaction():
+        EUROS.put(0, 0)
+        EUROS.put(1, 3)
+    cluster.upgrade(second)
+    with cluster.transaction():
+        return list(prices.values())
+
+
+def test_a_converter_without_a_return_cancels_the_upgrade() -> None:
+    def forgetful(old: OldRow) -> None:
+        price = old.read(int)
+        if price:
+            price *= 100
+
+    with pytest.raises(UpgradeRefused, match="never returns a row"):
+        converted(forgetful)
+
+
+def test_a_converter_can_clear_rows() -> None:
+    assert converted(lambda old: old.read(int) or None) == [None, 3]
+    assert converted(lambda old: 1 if old.read(int) else None) == [None, 1]
+    assert converted(lambda _: None) == [None, None]

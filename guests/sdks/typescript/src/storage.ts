@@ -10,6 +10,7 @@ import type { Codec, Key, Lifetime, RowAccess } from "./engine.js";
 import { journal } from "./journal.js";
 import { MAX_KEY_BYTES, MAX_VALUE_BYTES } from "./limits.js";
 import { KeySpace } from "./ranges.js";
+import { checkReturned } from "./row-checks.js";
 import type { Shape } from "./shape.js";
 
 /** An index that the host keeps. */
@@ -109,7 +110,11 @@ export class TableStorage {
   decodeRow(bytes: Uint8Array): unknown {
     const version = bytes[0] ?? 0;
     if (version === this.version) return engine.decodeRow(this.rowCodec, bytes, 1);
-    if (this.#convert && version > 0 && version < this.version) return this.#convert(version, bytes);
+    if (this.#convert && version > 0 && version < this.version) {
+      const row = this.#convert(version, bytes);
+      checkReturned(this, row, "convert");
+      return row;
+    }
     throw new TypeError(`a row of the table "${this.name}" has version ${version}, which this service cannot read`);
   }
 

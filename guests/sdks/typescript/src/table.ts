@@ -7,6 +7,7 @@ import { keyOf, rangeOf } from "./keys.js";
 import { MAX_KEY_BYTES, MAX_WRITTEN_BYTES, WRITE_COST } from "./limits.js";
 import { checkPlainName } from "./names.js";
 import { type Bounds, KeySpace, type Prefix } from "./ranges.js";
+import { checkGiven, checkReplaced, checkReturned, isLenient } from "./row-checks.js";
 import { Rows, type Source } from "./rows.js";
 import type { Shape } from "./shape.js";
 import { checkLifetime, type FieldIndex, keyInIndex, putExactly, TableStorage } from "./storage.js";
@@ -107,6 +108,8 @@ export class Table<K, V> {
   readonly #storage: TableStorage;
   readonly #access: RowAccess;
   readonly #keys: KeySpace;
+  /** Other tables save the fuel of the checks, since their types refuse these mistakes. */
+  readonly #isLenient: boolean;
   readonly #source: Source<Entry<K, V>>;
   readonly #uniqueIndexes: { declared: FieldIndex; index: Index<unknown, K, V> }[] = [];
 
@@ -115,6 +118,7 @@ export class Table<K, V> {
     this.#storage = storage;
     this.#access = storage.access;
     this.#keys = storage.keys;
+    this.#isLenient = isLenient(storage.rowShape);
     this.#source = sourceOf(storage) as Source<Entry<K, V>>;
   }
 
@@ -138,6 +142,7 @@ export class Table<K, V> {
     if (access.get(key) !== undefined) {
       throw new Error(`the table "${name}" already has a row with this key: use a new key, or \`put\` to replace it`);
     }
+    if (this.#isLenient) checkGiven(this.#storage, key, row);
     access.put(key, row);
   }
 
@@ -146,6 +151,7 @@ export class Table<K, V> {
    * and a row of a session stays with it. In a migration, the row keeps its lifetime.
    */
   put(key: Readonly<K>, row: V): void {
+    if (this.#isLenient) checkGiven(this.#storage, key, row);
     this.#access.put(key, row);
   }
 
@@ -167,16 +173,25 @@ export class Table<K, V> {
   /** Writes a row that expires. Returns false, and writes nothing, if that time has passed or that session has ended. */
   putFor(key: Readonly<K>, row: V, lifetime: Lifetime): boolean {
     checkLifetime(lifetime);
+    if (this.#isLenient) checkGiven(this.#storage, key, row);
     return this.#storage.write(this.#keys.encode(key), row, (at, bytes) => engine.putFor(at, bytes, lifetime));
   }
 
-  /** Replaces a row with what `change` returns, and keeps its lifetime. Returns the new row, if there was one. */
+  /**
+   * Replaces a row with what `change` returns, and keeps its lifetime. Returns the new row, if there was one. It throws if
+   * `change` returns nothing.
+   */
   update(key: Readonly<K>, change: (row: V) => V): V | undefined {
     const encoded = this.#keys.encode(key);
     const bytes = this.#storage.read(encoded);
     if (bytes === undefined) return undefined;
     const lifetime = engine.lifetimeOf(encoded);
-    const row = change(this.#storage.decodeRow(bytes) as V);
+    const old = this.#storage.decodeRow(bytes) as V;
+    const row = change(old);
+    if (this.#isLenient || row === undefined) {
+      checkReturned(this.#storage, row, "update");
+      checkReplaced(this.#storage, bytes, old, row);
+    }
     this.#storage.write(encoded, row, (at, changed) => putExactly(at, changed, lifetime));
     return row;
   }

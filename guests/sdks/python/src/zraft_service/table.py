@@ -9,14 +9,16 @@ from typing import TYPE_CHECKING, Any, AnyStr, Generic, TypeVar, overload
 
 from . import _host, _iteration
 from ._codecs import KeyCodec, ValueCodec
+from ._converter import discards_its_row
 from ._limits import MAX_KEY_BYTES, MAX_VALUE_BYTES, MAX_WRITTEN_BYTES, WRITE_COST_BYTES
 from ._schema import TableSchema, check_version, key_too_long
 from ._source import Source, prefix_end, prefix_of
 from ._types.generic import Reified
+from ._types.model import Option
 from ._types.names import check_name
 from ._types.resolve import declaring, resolve
 from .callers import Callers
-from .errors import DeclarationError, KeyExists
+from .errors import DeclarationError, InvalidValue, KeyExists
 from .lifetime import Lifetime
 from .rows import Rows, Scan
 from .service import Service
@@ -86,7 +88,7 @@ class Table(Reified, Generic[K, V]):
                 raise DeclarationError("a former table has no stream: remove `changes`")
             keys = KeyCodec(resolve(key), f"a key of the table '{name}'", prefix_of(name))
             rows = ValueCodec(resolve(row), f"a row of the table '{name}'", bytes([version]))
-            read_old = None if convert is None else lambda value: convert(OldRow(name, value))
+            read_old = None if convert is None else _old_reader(name, rows, convert)
             self._schema = TableSchema(name, keys, rows, version, read_old, changes)
             if not former:
                 service._schema.add_table(self._schema)
@@ -310,6 +312,19 @@ class OldRow:
     def read(self, annotation: object) -> Any:
         """Decodes the row as the type that it had then."""
         return _old_codec(self._table, self.version, annotation).decode(self._value)
+
+
+def _old_reader(table: str, rows: ValueCodec, convert: Callable[[OldRow], object]) -> Callable[[bytes], object]:
+    lacks_return = isinstance(rows.type, Option) and discards_its_row(convert)
+
+    def read_old(value: bytes) -> object:
+        row = convert(OldRow(table, value))
+        if row is None and lacks_return:
+            advice = "return the new row, or pass `lambda _: None` to clear all rows"
+            raise InvalidValue(f"the function `convert` of the table '{table}' never returns a row: {advice}")
+        return row
+
+    return read_old
 
 
 @cache

@@ -1,6 +1,6 @@
 /** Checks of scans, missing keys and duplicates, as a service. A node has faster paths for rows than a test has. */
 
-import { allowRawKeys, command, type Rows, store, t, table, timer } from "zraft-service";
+import { allowRawKeys, command, fail, type Rows, store, t, table, timer } from "zraft-service";
 
 allowRawKeys();
 
@@ -21,6 +21,10 @@ const byInvite = users.index("users.invite", ["invite"], { unique: true });
 const byDesk = users.index("users.desk", ["org", "desk"], { unique: true });
 const settings = table("settings", { key: t.option(t.string), row: t.u8 });
 const pairs = table("pairs", { key: t.tuple(t.option(t.u8), t.u8), row: t.u8 });
+const docs = table("docs", { key: t.u8, row: t.json() });
+const drafts = table("drafts", { key: t.u8, row: t.option(t.record({ views: t.u8 })) });
+const profiles = table("profiles", { key: t.u8, row: t.record({ views: t.option(t.u8) }) });
+const members = table("members", { key: t.u8, row: t.unit });
 const alarm = timer("alarm", t.unit, () => {});
 
 function same(actual: unknown, expected: unknown): void {
@@ -167,6 +171,25 @@ export const checks: Record<string, () => void> = {
     refuses(() => store.deleteRange(0 as never));
     refuses(() => store.putFor(Uint8Array.of(1), new Uint8Array(), { session: missing }));
     same([settings.get(null), pairs.get([null, 1])], [1, 1]);
+  },
+
+  "a missing result, a promise or a failure replaces no row": () => {
+    for (const rows of [docs, drafts, profiles]) {
+      rows.put(1, { views: 1 });
+      for (const change of [() => {}, async (row: unknown) => row, () => fail("no")]) {
+        refuses(() => rows.update(1, change as never));
+      }
+      refuses(() => rows.put(1, Promise.resolve({ views: 2 }) as never));
+      same(rows.get(1), { views: 1 });
+    }
+  },
+
+  "an update can store null": () => {
+    docs.put(1, { views: 1 });
+    docs.update(1, () => null);
+    members.put(1, null);
+    members.update(1, (() => {}) as never);
+    same([docs.get(1) === null, members.has(1)], [true, true]);
   },
 
   "tryPut names the other row, and writes nothing": () => {
