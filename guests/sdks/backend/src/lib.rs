@@ -139,6 +139,8 @@ mod snapshot;
 mod streams;
 pub mod testing;
 mod timers;
+#[doc(hidden)]
+pub mod unexported;
 
 pub use backend::Backend;
 pub use caller::Caller;
@@ -171,10 +173,32 @@ macro_rules! log {
 /// `timers` if the backend implements [`Timers`], and then `streams` if it has [`STREAMS`](Backend::STREAMS):
 /// `zraft_backend::export!(MyType, timers, streams);`.
 ///
-/// The build fails if the backend has streams that are invalid or not exported. On targets other than wasm32, the macro
-/// does nothing else.
+/// The build fails if the backend has streams that are invalid or not exported, and warns if it has timers that are not
+/// exported. On targets other than wasm32, the macro only makes these checks.
 #[macro_export]
 macro_rules! export {
+    ($backend:ty) => {
+        $crate::__export_backend!($backend);
+        $crate::__without_timers!($backend);
+    };
+    ($backend:ty, timers) => {
+        $crate::__export_backend!($backend);
+        $crate::__export!($backend, export_timers in timers);
+    };
+    ($backend:ty, streams) => {
+        $crate::__export_backend!($backend, streams);
+        $crate::__without_timers!($backend);
+    };
+    ($backend:ty, timers, streams) => {
+        $crate::__export_backend!($backend, streams);
+        $crate::__export!($backend, export_timers in timers);
+    };
+}
+
+/// Exports everything but the timers.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __export_backend {
     ($backend:ty) => {
         const _: () = ::std::assert!(
             <$backend as $crate::Backend>::STREAMS.is_empty(),
@@ -182,18 +206,10 @@ macro_rules! export {
         );
         $crate::__export!($backend, export_backend);
     };
-    ($backend:ty, timers) => {
-        $crate::export!($backend);
-        $crate::__export!($backend, export_timers in timers);
-    };
     ($backend:ty, streams) => {
         const _: () = $crate::check_streams(<$backend as $crate::Backend>::STREAMS);
         $crate::__export!($backend, export_backend);
         $crate::__export!($backend, export_streams in streams);
-    };
-    ($backend:ty, timers, streams) => {
-        $crate::export!($backend, streams);
-        $crate::__export!($backend, export_timers in timers);
     };
 }
 
