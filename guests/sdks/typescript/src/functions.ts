@@ -1,12 +1,13 @@
 import { type Callers, checkCallers } from "./callers.js";
 import type { Failure } from "./failure.js";
+import { runNested } from "./nested.js";
 import type { Shape } from "./shape.js";
 import { record } from "./t.js";
 import { type Fields, type ObjectOf, shapeOf, type Type } from "./type.js";
 
 /**
  * A function that clients can call once the service's main module exports it. The service's own code can call it too,
- * as a part of its own call, and no rule is checked then.
+ * as a part of its own call, and no rule is checked then. Its failure then rolls back nothing, unless that call fails too.
  */
 export type ServiceFunction<Args, Result, E> = (args: Args) => Result | ([E] extends [never] ? never : Failure<E>);
 
@@ -38,6 +39,8 @@ export interface FunctionDeclaration {
   returns: Shape | undefined;
   errors: Shape | undefined;
   handler: (args: unknown) => unknown;
+  /** Its name in the main module, once that is known. */
+  exported?: string;
 }
 
 /** @internal */
@@ -73,9 +76,7 @@ function declareFunction<Args extends Fields, Result, E>(
   checkCallers(callers, `a ${kind} must say who may call it: callers`);
   if (typeof typedHandler !== "function") throw new TypeError(`a ${kind} needs a function as its second argument`);
   const handler = typedHandler as (args: unknown) => unknown;
-  // A function of its own, since several declarations can share a handler.
-  const callable = (given: unknown) => handler(given);
-  functionDeclarations.set(callable, {
+  const declaration: FunctionDeclaration = {
     kind,
     callers,
     isEphemeral: ephemeral,
@@ -83,6 +84,9 @@ function declareFunction<Args extends Fields, Result, E>(
     returns: returns && shapeOf(returns, "returns"),
     errors: errors && shapeOf(errors, "errors"),
     handler,
-  });
+  };
+  // A function of its own, since several declarations can share a handler. Calls of clients bypass it.
+  const callable = (given: unknown) => (kind === "command" ? runNested(declaration, given) : handler(given));
+  functionDeclarations.set(callable, declaration);
   return callable as ServiceFunction<ObjectOf<Args>, Result, E>;
 }

@@ -3,6 +3,7 @@ import { declare } from "./declarations.js";
 import type { HeaderList } from "./engine.js";
 import { type Content, encodeContent, HEADER_LIST, headersOf, type ReceivedBody, receivedBody } from "./http.js";
 import { checkPlainName } from "./names.js";
+import { writes } from "./nested.js";
 import type { Shape } from "./shape.js";
 import { shapeOf, type Type } from "./type.js";
 
@@ -114,7 +115,9 @@ export function request<State>(
       checkTimeout(ownTimeoutMs, label);
 
       const raw = { method, path, ...encodeContent(given), timeoutMs: ownTimeoutMs };
-      return engine.send(name, raw, engine.encodeRow(stateCodec, value, undefined));
+      const id = engine.send(name, raw, engine.encodeRow(stateCodec, value, undefined));
+      writes.count++;
+      return id;
     },
   };
 }

@@ -9,6 +9,7 @@ import { Failure } from "./failure.js";
 import { type FunctionDeclaration, functionDeclarations } from "./functions.js";
 import { MAX_STREAMS } from "./limits.js";
 import { checkDistinct, kebabCase } from "./names.js";
+import { warnOfNestedFailure } from "./nested.js";
 import type { Shape } from "./shape.js";
 
 export interface ExportedFunction extends FunctionDeclaration {
@@ -24,7 +25,9 @@ export type Outcome = { tag: "ok" | "err"; value: unknown };
 export function functionsOf(module: object): ExportedFunction[] {
   const functions = Object.entries(module).flatMap(([exported, value]) => {
     const declaration = functionDeclarations.get(value);
-    return declaration ? [{ ...declaration, exported, name: kebabCase(exported) }] : [];
+    if (declaration === undefined) return [];
+    declaration.exported = exported;
+    return [{ ...declaration, exported, name: kebabCase(exported) }];
   });
   if (functions.length === 0) {
     throw new TypeError("the service exports no function: add one, as in `export const add = command(…)`");
@@ -93,9 +96,12 @@ export function runMigration(
   }
 }
 
-/** Throws if a handler has left its work unfinished, or has returned a failure that nobody would see. */
+/** Ends a call. Throws if its handler has left its work unfinished, or has returned a failure that nobody would see. */
 function finished(result: unknown, handler: string): unknown {
   if (result instanceof Failure) throw result;
-  if (!(result instanceof Promise)) return result;
-  throw new TypeError(`${handler} has returned a promise, but calls are synchronous: remove \`async\` and \`await\``);
+  if (result instanceof Promise) {
+    throw new TypeError(`${handler} has returned a promise, but calls are synchronous: remove \`async\` and \`await\``);
+  }
+  warnOfNestedFailure(handler);
+  return result;
 }

@@ -3,6 +3,7 @@ import { type Callers, checkCallers } from "./callers.js";
 import { declare } from "./declarations.js";
 import type { Codec } from "./engine.js";
 import { checkPlainName } from "./names.js";
+import { writes } from "./nested.js";
 import type { Shape } from "./shape.js";
 import { shapeOf, type Type } from "./type.js";
 
@@ -35,5 +36,11 @@ export function stream<T>(name: string, { data, readers }: StreamOptions<T>): St
   const shape = shapeOf(data, `the data of ${label}`);
   const codec = engine.codec(shape, `an event of ${label}`);
   declare(label).streams.push({ name, shape, codec, readers });
-  return { name, emit: (event) => engine.emit(name, engine.encodeRow(codec, event, undefined)) };
+  return {
+    name,
+    emit(event) {
+      engine.emit(name, engine.encodeRow(codec, event, undefined));
+      writes.count++;
+    },
+  };
 }

@@ -6,6 +6,7 @@ import { columnOf, type FieldPath, Index, type KeyOfFields } from "./indexes.js"
 import { keyOf, rangeOf } from "./keys.js";
 import { MAX_KEY_BYTES, MAX_WRITTEN_BYTES, WRITE_COST } from "./limits.js";
 import { checkPlainName } from "./names.js";
+import { writes } from "./nested.js";
 import { type Bounds, KeySpace, type Prefix } from "./ranges.js";
 import { checkGiven, checkReplaced, checkReturned, isLenient } from "./row-checks.js";
 import { Rows, type Source } from "./rows.js";
@@ -144,6 +145,7 @@ export class Table<K, V> {
     }
     if (this.#isLenient) checkGiven(this.#storage, key, row);
     access.put(key, row);
+    writes.count++;
   }
 
   /**
@@ -153,6 +155,7 @@ export class Table<K, V> {
   put(key: Readonly<K>, row: V): void {
     if (this.#isLenient) checkGiven(this.#storage, key, row);
     this.#access.put(key, row);
+    writes.count++;
   }
 
   /** Like `put`, but if another row has the same key in a unique index, it writes nothing and names that row. */
@@ -174,7 +177,11 @@ export class Table<K, V> {
   putFor(key: Readonly<K>, row: V, lifetime: Lifetime): boolean {
     checkLifetime(lifetime);
     if (this.#isLenient) checkGiven(this.#storage, key, row);
-    return this.#storage.write(this.#keys.encode(key), row, (at, bytes) => engine.putFor(at, bytes, lifetime));
+    const isWritten = this.#storage.write(this.#keys.encode(key), row, (at, bytes) =>
+      engine.putFor(at, bytes, lifetime),
+    );
+    if (isWritten) writes.count++;
+    return isWritten;
   }
 
   /**
@@ -193,11 +200,13 @@ export class Table<K, V> {
       checkReplaced(this.#storage, bytes, old, row);
     }
     this.#storage.write(encoded, row, (at, changed) => putExactly(at, changed, lifetime));
+    writes.count++;
     return row;
   }
 
   delete(key: Readonly<K>): void {
     this.#storage.delete(this.#keys.encode(key));
+    writes.count++;
   }
 
   /** Deletes a row and returns it. */
@@ -230,6 +239,7 @@ export class Table<K, V> {
   clear(): void {
     for (const { keys } of [...this.#storage.computedIndexes, this.#storage])
       engine.deleteRange(...rangeOf(keys.prefix));
+    writes.count++;
   }
 
   /** Deletes up to `limit` rows, or fewer if they are large. Returns true if rows remain for a later call. */
@@ -243,6 +253,7 @@ export class Table<K, V> {
       bytes += deleted.reduce((sum, it) => sum + WRITE_COST + it.length, row.length / READ_BYTES_PER_BYTE);
       if (rows > 0 && (rows >= limit || bytes > maxBytes)) return true;
       for (const it of deleted) engine.delete(it);
+      writes.count++;
       rows++;
     }
     return false;

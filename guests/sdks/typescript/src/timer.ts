@@ -1,6 +1,7 @@
 import { engine } from "#engine";
 import { declare } from "./declarations.js";
 import type { Codec } from "./engine.js";
+import { writes } from "./nested.js";
 import type { Shape } from "./shape.js";
 import { shapeOf, type Type } from "./type.js";
 
@@ -55,7 +56,11 @@ export function timer<T>(name: string, data: Type<T>, handler: (data: T, id: str
       }
       const dueMs = atMs > 0 ? Math.ceil(atMs) : 0;
       engine.setTimer(`${name}/${id ?? noId()}`, dueMs, engine.encodeRow(codec, value, undefined));
+      writes.count++;
     },
-    cancel: (id) => engine.cancelTimer(`${name}/${id ?? noId()}`),
+    cancel(id) {
+      engine.cancelTimer(`${name}/${id ?? noId()}`);
+      writes.count++;
+    },
   };
 }

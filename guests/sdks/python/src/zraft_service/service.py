@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterable
 from typing import Any, TypeVar, overload
 
 from ._codecs import ValueCodec
+from ._nested import watched
 from ._schema import FunctionSchema, Schema, TimerSchema
 from ._signature import check_handler, parameter_names, parameter_type, signature_of
 from ._types.names import check_distinct, check_name, check_plain_name, wit_name
@@ -171,7 +172,7 @@ class Service:
             with declaring(f"the function '{function.__name__}'"):
                 signature = signature_of(function, raises)
             functions.append(FunctionSchema(function, signature, callers, is_query, is_ephemeral))
-            return function
+            return function if is_query else watched(function)
 
         return declare
 

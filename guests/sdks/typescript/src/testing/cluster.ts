@@ -4,6 +4,7 @@ import { describe } from "../description.js";
 import type { CallerKind } from "../engine.js";
 import { Failure } from "../failure.js";
 import { interfaceOf } from "../interface.js";
+import { forgetNestedFailure, warnOfNestedFailure } from "../nested.js";
 import type { RequestKind } from "../request.js";
 import {
   type ExportedFunction,
@@ -177,7 +178,9 @@ export class Cluster implements Client {
    */
   run<T>(code: () => T): T {
     this.#index++;
-    return this.#state.transaction(() => this.#enter({ kind: "fixture", caller: "administrator" }, code));
+    const result = this.#state.transaction(() => this.#enter({ kind: "fixture", caller: "administrator" }, code));
+    warnOfNestedFailure("cluster.run");
+    return result;
   }
 
   /** Advances the clock. Timers run, rows expire and requests reach their deadlines, each at its own time. */
@@ -266,6 +269,7 @@ export class Cluster implements Client {
     const config = this.#options.config ?? new Uint8Array();
     const call = new Call(this.#state, { ...context, index: this.#index, nowMs: this.#nowMs, config });
     declarations.isClosed = true;
+    forgetNestedFailure();
     try {
       const isFixture = context.kind === "fixture";
       const run = isFixture ? code : () => synchronously(code);

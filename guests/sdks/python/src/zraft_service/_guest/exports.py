@@ -8,7 +8,7 @@ from importlib import import_module
 from types import SimpleNamespace
 from typing import Any, NoReturn
 
-from .. import _description
+from .. import _description, _nested, context
 from .._codecs.check import Mismatch
 from .._project import explain
 from .._schema import FunctionSchema, Migrate, Schema, place_of
@@ -118,6 +118,8 @@ class Exports:
                 else:
                     if output.unfinished:
                         output.flush()
+                    if _nested.failed:
+                        context.log("warn", _nested.warning())
                     return result
             except Mismatch as mismatch:
                 self._abort(mismatch.of(f"the result of the function '{name}'"), place)

@@ -1,11 +1,12 @@
 """The single replica of a test's cluster, which runs each call as a transaction."""
 
+import warnings
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
-from .. import _host, _iteration
+from .. import _host, _iteration, _nested
 from ._ambient import ambient
 from ._call import Call, Caller, Kind, Trap
 from ._state import State
@@ -31,6 +32,7 @@ class Replica:
         self.index += kind in ("command", "ephemeral")
         # A traceback or a test may still hold an iterator of an earlier call.
         _iteration.unfinished = []
+        _nested.failed = None
         call = Call(self.state, kind, caller, self.index, self.now_ms, self.config)
         with self.state.transaction(), _host.using(call):
             try:
@@ -42,6 +44,9 @@ class Replica:
             if call.abortion:
                 raise call.abortion
         call.publish()
+        if _nested.failed:
+            # pytest hides the output of a test that passes, but lists its warnings.
+            warnings.warn(_nested.warning(), RuntimeWarning, stacklevel=1)
 
     @contextmanager
     def call(self, kind: Kind, caller: Caller, *raises: type[Exception]) -> Iterator[None]:

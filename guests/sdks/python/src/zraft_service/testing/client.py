@@ -6,6 +6,7 @@ from dataclasses import replace
 from typing import ParamSpec, TypeVar, cast
 
 from .._codecs import ValueCodec
+from .._nested import unwatched
 from .._schema import FunctionSchema
 from .._types.model import Scalar, Type
 from ..callers import Callers
@@ -87,7 +88,7 @@ class Client:
 
     def _declaration(self, function: Callable[..., object]) -> FunctionSchema:
         for declared in self._replica.state.schema.functions:
-            if declared.run is function:
+            if unwatched(declared.run) is unwatched(function):
                 return declared
         raise ValueError(f"{function!r} is no command or query of the cluster's service")
 
