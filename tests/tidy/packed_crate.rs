@@ -60,6 +60,9 @@ fn the_whole_sdks_are_bundled() {
         let entries = root().join(folder).read_dir().unwrap();
         entries.map(|entry| entry.unwrap().file_name().into_string().unwrap().replace("manifest", "Cargo")).collect()
     };
-    assert_eq!(names("bundled/sdk"), names("guests/sdks/backend"));
+    // Projects do not need the SDK's integration tests.
+    let mut backend = names("guests/sdks/backend");
+    backend.remove("tests");
+    assert_eq!(names("bundled/sdk"), backend);
     assert_eq!(names("bundled/service"), names("guests/sdks/rust"));
 }

@@ -1,5 +1,7 @@
 //! Writes the state to snapshots, and restores it from them.
 
+mod contents;
+
 use bincode::enc::write::Writer;
 use bincode::error::EncodeError;
 use serde::Serialize;
@@ -40,6 +42,12 @@ pub trait Snapshot: Sized + 'static {
     /// # Errors
     /// Returns an error if the snapshot is invalid.
     fn finish(writer: Self::Writer) -> Result<Self, String>;
+
+    /// For the test cluster: whether two states differ only in the order of their hash tables. Not part of the API.
+    #[doc(hidden)]
+    fn __has_contents_of(&self, _other: &Self) -> bool {
+        false
+    }
 }
 
 /// The progress of writing a snapshot of a serde type.
@@ -84,6 +92,11 @@ impl<T: Serialize + DeserializeOwned + 'static> Snapshot for T {
             0 => Ok(state),
             left => Err(format!("{left} bytes follow the state")),
         }
+    }
+
+    fn __has_contents_of(&self, other: &Self) -> bool {
+        let own = contents::of(self);
+        own.is_ok() && own == contents::of(other)
     }
 }
 

@@ -52,6 +52,18 @@ use timers::TimerFunctions;
 /// The chunk sizes with which snapshots are tested, in bytes.
 const CHUNK_BYTES: [usize; 3] = [7, 1000, 256 << 10];
 
+/// How often a check replays without restores. Two small hash tables can have the same order by chance.
+const PLAIN_REPLAYS: usize = 16;
+
+/// Ends each message about a run that differs from the original.
+const CAUSES: &str = "
+Replicas of this backend would diverge, or change at a restart. The usual causes are:
+- the order of a `HashMap` or `HashSet`: use a `BTreeMap` or `BTreeSet`
+- a field that snapshots lack, as with `#[serde(skip)]`: store it, or rebuild it in a restore
+- a global variable, such as a `static` counter: move it into the state
+- a query that changes the state: do that in a command
+The system's clock and random numbers also cause this, but only in tests.";
+
 /// The default memory budget.
 const MEMORY_BUDGET_BYTES: u64 = 1 << 30;
 
@@ -110,7 +122,7 @@ struct Record {
 #[derive(Clone, Debug)]
 enum Action {
     Apply { caller: Caller, session: Option<u64>, data: Vec<u8>, outcome: (calls::Reply, Effects) },
-    Query { request: Vec<u8> },
+    Query { caller: Caller, request: Vec<u8>, reply: calls::Reply },
     ActAs(Caller),
     End { session: u64, effects: Effects },
     Due { due_ms: u64, effects: Effects },
@@ -208,7 +220,7 @@ where
     pub fn watch(&mut self, query: &B::Query) -> (Result<B::Reply, String>, Trigger) {
         let (request, at) = (encode::<B, _>(query), Query::default().with_caller(self.caller.clone()));
         let (reply, watched) = calls::query(&self.backend, request.clone(), at);
-        self.record(Action::Query { request });
+        self.record(Action::Query { caller: self.caller.clone(), request, reply: reply.clone() });
         self.triggers.push(watched.into_iter().collect());
         (reply.map(decode::<B>), Trigger(self.triggers.len() - 1))
     }
@@ -271,29 +283,36 @@ where
     /// Takes a snapshot and restores the state from it, as a replica does after a long outage.
     ///
     /// # Panics
-    /// Panics if the backend refuses its own snapshot, or if the restored state produces a different snapshot.
+    /// Panics if the backend refuses its own snapshot, or if the restored state differs.
     pub fn restart(&mut self) {
         self.backend = restored(&self.backend, &self.config);
     }
 
-    /// Checks determinism by replaying all calls so far as other replicas might run them: once without the queries, and
-    /// once with a restore before each entry.
+    /// Checks determinism by replaying all entries so far as other replicas might run them: without the queries, and
+    /// with a restore before each entry.
     ///
     /// # Panics
-    /// Panics if any result, any event or the final state differs from the original run.
+    /// Panics if any result, any event or the final state differs from the original run. In a state of serde types, the
+    /// order of maps and hash sets is no difference.
     pub fn check(&self) {
         let last = written(&self.backend);
-        let init = || B::init(&self.config).expect("a config that was accepted is accepted again");
-        for restarts in [false, true] {
+        for restarts in replays() {
             let how = if restarts { "restored before each entry" } else { "without the queries" };
-            let mut backend = init();
-            for record in &self.history {
-                if restarts {
-                    backend = restored(&backend, &self.config);
-                }
-                record.replay(&mut backend, self.timers.as_ref(), how);
-            }
-            assert!(written(&backend) == last, "{how}, the final snapshot differs");
+            let backend = self.replay(restarts, how, |_, _| {});
+            let is_same = written(&backend) == last || backend.__has_contents_of(&self.backend);
+            assert!(is_same, "{how}, the final snapshot differs{CAUSES}");
+        }
+    }
+
+    /// Checks that other replicas give the same answers to all queries so far, also after a restore. This is no part of
+    /// [`check`](Self::check), because a query may use the clock or random numbers.
+    ///
+    /// # Panics
+    /// Panics if any answer or result differs from the original run.
+    pub fn check_queries(&self) {
+        for restarts in replays() {
+            let how = if restarts { "restored before each call" } else { "on another replica" };
+            self.replay(restarts, how, |backend, record| record.repeat_query(backend, how));
         }
     }
 
@@ -308,7 +327,7 @@ where
                 Action::Apply { session: Some(session), data, .. } => {
                     writeln!(lines, "ephemeral s{session} {}", as_data(data))
                 }
-                Action::Query { request } => writeln!(lines, "query {}", as_data(request)),
+                Action::Query { request, .. } => writeln!(lines, "query {}", as_data(request)),
                 Action::ActAs(Caller::User(name)) => writeln!(lines, "user {name}"),
                 Action::ActAs(Caller::Anonymous) => writeln!(lines, "anonymous"),
                 Action::ActAs(_) => writeln!(lines, "admin"),
@@ -320,6 +339,19 @@ where
             };
         }
         lines
+    }
+
+    /// Replays the entries on a new instance, and calls `after` behind each record.
+    fn replay(&self, restarts: bool, how: &str, after: impl Fn(&B, &Record)) -> B {
+        let mut backend = B::init(&self.config).expect("a config that was accepted is accepted again");
+        for record in &self.history {
+            if restarts {
+                backend = restored(&backend, &self.config);
+            }
+            record.replay(&mut backend, self.timers.as_ref(), how);
+            after(&backend, record);
+        }
+        backend
     }
 
     fn apply(&mut self, session: Option<u64>, data: Vec<u8>) -> Result<B::Reply, String> {
@@ -360,20 +392,46 @@ impl Record {
         let Self { index, time_ms, memory_budget_bytes, action } = self;
         let at = Apply::at(*index, *time_ms).with_memory_budget(*memory_budget_bytes);
         match action {
-            Action::Apply { caller, session, data, outcome } => {
-                let again = apply(backend, data.clone(), at.ephemeral(*session).with_caller(caller.clone()));
-                assert!(again == *outcome, "{how}, the command at {index} returned {again:?} instead of {outcome:?}");
+            Action::Apply { caller, session, data, outcome: (reply, effects) } => {
+                let (replied, again) = apply(backend, data.clone(), at.ephemeral(*session).with_caller(caller.clone()));
+                assert!(replied == *reply, "{how}, the command at {index} {}{CAUSES}", difference(&replied, reply));
+                assert!(
+                    again == *effects,
+                    "{how}, the command at {index} had {again:?} instead of {effects:?}{CAUSES}"
+                );
             }
             Action::Query { .. } | Action::ActAs(_) | Action::Open | Action::Wait { .. } => {}
             Action::End { session, effects } => {
                 let again = end(backend, *session, at);
-                assert!(again == *effects, "{how}, the end of session {session} had {again:?} instead of {effects:?}");
+                assert!(
+                    again == *effects,
+                    "{how}, the end of session {session} had {again:?} instead of {effects:?}{CAUSES}"
+                );
             }
             Action::Due { due_ms, effects } => {
                 timers.into_iter().for_each(|timers| timers.replay(backend, at.clone(), (*due_ms, effects), how));
             }
         }
     }
+
+    fn repeat_query<B: Backend>(&self, backend: &B, how: &str) {
+        let Self { index, action: Action::Query { caller, request, reply }, .. } = self else { return };
+        let (again, _) = calls::query(backend, request.clone(), Query::default().with_caller(caller.clone()));
+        assert!(again == *reply, "{how}, the query after {index} {}{CAUSES}", difference(&again, reply));
+    }
+}
+
+/// Yields whether each replay of a check has restores.
+fn replays() -> impl Iterator<Item = bool> {
+    std::iter::repeat_n(false, PLAIN_REPLAYS).chain([true])
+}
+
+fn difference(again: &calls::Reply, original: &calls::Reply) -> String {
+    let show = |reply: &calls::Reply| match reply {
+        Ok(bytes) => as_data(bytes),
+        Err(refusal) => format!("the refusal {refusal:?}"),
+    };
+    format!("returned {} instead of {}", show(again), show(original))
 }
 
 fn apply<B: Backend>(backend: &mut B, command: Vec<u8>, mut at: Apply) -> (calls::Reply, Effects) {
@@ -424,6 +482,9 @@ fn written<B: Backend>(backend: &B) -> Vec<u8> {
 /// Restores the backend's snapshot, and checks that the result is the same state.
 fn restored<B: Backend>(backend: &B, config: &[u8]) -> B {
     let bytes = written(backend);
+    // A node restores into a fresh instance. This resets at least the global variables that `init` sets.
+    drop(B::init(config));
+
     let origin = Origin { version: B::VERSION.to_owned(), config: config.to_vec(), migration: None };
     let restore = |chunk_bytes| {
         B::accept(&origin)?;
@@ -434,7 +495,8 @@ fn restored<B: Backend>(backend: &B, config: &[u8]) -> B {
     let [first, ..] = CHUNK_BYTES.map(|chunk_bytes| {
         let restored: Result<B, String> = restore(chunk_bytes);
         let restored = restored.unwrap_or_else(|error| panic!("the backend refused its own snapshot: {error}"));
-        assert!(written(&restored) == bytes, "the restored state produces a different snapshot");
+        let is_same = written(&restored) == bytes || restored.__has_contents_of(backend);
+        assert!(is_same, "the restored state produces a different snapshot{CAUSES}");
         restored
     });
     first

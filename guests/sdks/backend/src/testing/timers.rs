@@ -1,7 +1,7 @@
 //! Timers in the test cluster.
 
 use super::events::Effects;
-use super::{Action, Cluster};
+use super::{Action, CAUSES, Cluster};
 use crate::{Apply, Backend, Caller, Decode, Encode, Timers, unexported};
 
 /// Maximum number of `due` calls without the clock advancing. A backend that needs more is assumed to loop forever.
@@ -59,9 +59,9 @@ impl<B: Backend> TimerFunctions<B> {
     /// call.
     pub(super) fn replay(&self, backend: &mut B, at: Apply, (due_ms, effects): (u64, &Effects), how: &str) {
         let next = (self.next_due_ms)(backend);
-        assert!(next == Some(due_ms), "{how}, {next:?} is due next and not {due_ms} ms");
+        assert!(next == Some(due_ms), "{how}, {next:?} is due next and not {due_ms} ms{CAUSES}");
         let again = self.call(backend, at);
-        assert!(again == *effects, "{how}, the timer at {due_ms} ms had {again:?} instead of {effects:?}");
+        assert!(again == *effects, "{how}, the timer at {due_ms} ms had {again:?} instead of {effects:?}{CAUSES}");
     }
 }
 

@@ -42,14 +42,29 @@ zraft_backend::export!(Counter);
 
 #[cfg(test)]
 mod tests {
+    use zraft_backend::testing::Cluster;
+
     use super::*;
 
     #[test]
     fn it_counts_until_it_is_full() {
-        let mut counter = Counter::init(b"").unwrap();
-        let mut at = Apply::at(1, 0);
-        assert_eq!(counter.apply(i64::MAX, &mut at), Ok(i64::MAX));
-        assert!(counter.apply(1, &mut at).is_err());
-        assert_eq!(counter.query((), &mut Query::default()), Ok(i64::MAX), "a refused command changes nothing");
+        let mut cluster = Cluster::<Counter>::start(b"").unwrap();
+        assert_eq!(cluster.write(&i64::MAX), Ok(i64::MAX));
+        assert!(cluster.write(&1).is_err());
+        assert_eq!(cluster.query(&()), Ok(i64::MAX), "a refused command changes nothing");
+        cluster.check();
+    }
+
+    /// Fails if a result depends on the order of a `HashMap`, on a field that snapshots lack, or on a global variable.
+    /// As the backend grows, send each of its commands and queries here.
+    #[test]
+    fn replicas_agree_also_after_a_restart() {
+        let mut cluster = Cluster::<Counter>::start(b"").unwrap();
+        for by in 1..=20 {
+            cluster.write(&by).unwrap();
+            cluster.query(&()).unwrap();
+        }
+        cluster.check();
+        cluster.check_queries();
     }
 }
