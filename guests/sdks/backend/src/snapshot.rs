@@ -1,7 +1,5 @@
 //! Writes the state to snapshots, and restores it from them.
 
-mod contents;
-
 use bincode::enc::write::Writer;
 use bincode::error::EncodeError;
 use serde::Serialize;
@@ -42,12 +40,6 @@ pub trait Snapshot: Sized + 'static {
     /// # Errors
     /// Returns an error if the snapshot is invalid.
     fn finish(writer: Self::Writer) -> Result<Self, String>;
-
-    /// For the test cluster: whether two states differ only in the order of their hash tables. Not part of the API.
-    #[doc(hidden)]
-    fn __has_contents_of(&self, _other: &Self) -> bool {
-        false
-    }
 }
 
 /// The progress of writing a snapshot of a serde type.
@@ -92,11 +84,6 @@ impl<T: Serialize + DeserializeOwned + 'static> Snapshot for T {
             0 => Ok(state),
             left => Err(format!("{left} bytes follow the state")),
         }
-    }
-
-    fn __has_contents_of(&self, other: &Self) -> bool {
-        let own = contents::of(self);
-        own.is_ok() && own == contents::of(other)
     }
 }
 

@@ -292,15 +292,13 @@ where
     /// with a restore before each entry.
     ///
     /// # Panics
-    /// Panics if any result, any event or the final state differs from the original run. In a state of serde types, the
-    /// order of maps and hash sets is no difference.
+    /// Panics if any result, any event or the final state differs from the original run.
     pub fn check(&self) {
         let last = written(&self.backend);
         for restarts in replays() {
             let how = if restarts { "restored before each entry" } else { "without the queries" };
             let backend = self.replay(restarts, how, |_, _| {});
-            let is_same = written(&backend) == last || backend.__has_contents_of(&self.backend);
-            assert!(is_same, "{how}, the final snapshot differs{CAUSES}");
+            assert!(written(&backend) == last, "{how}, the final snapshot differs{CAUSES}");
         }
     }
 
@@ -495,8 +493,7 @@ fn restored<B: Backend>(backend: &B, config: &[u8]) -> B {
     let [first, ..] = CHUNK_BYTES.map(|chunk_bytes| {
         let restored: Result<B, String> = restore(chunk_bytes);
         let restored = restored.unwrap_or_else(|error| panic!("the backend refused its own snapshot: {error}"));
-        let is_same = written(&restored) == bytes || restored.__has_contents_of(backend);
-        assert!(is_same, "the restored state produces a different snapshot{CAUSES}");
+        assert!(written(&restored) == bytes, "the restored state produces a different snapshot{CAUSES}");
         restored
     });
     first

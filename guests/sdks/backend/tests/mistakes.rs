@@ -1,9 +1,9 @@
 //! The test cluster finds the usual reasons why a snapshot does not reproduce its backend.
 
 use std::cell::Cell;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashSet};
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use zraft_backend::testing::Cluster;
 use zraft_backend::{Apply, Backend, Bincode, Query};
 
@@ -16,14 +16,13 @@ thread_local! {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 enum Source {
     Count,
-    MapOrder,
     SetOrder,
     Skipped,
     Global,
     SinceInit,
 }
 
-const MISTAKES: [Source; 5] = [Source::MapOrder, Source::SetOrder, Source::Skipped, Source::Global, Source::SinceInit];
+const MISTAKES: [Source; 4] = [Source::SetOrder, Source::Skipped, Source::Global, Source::SinceInit];
 
 #[derive(Serialize, Deserialize)]
 enum Command {
@@ -35,18 +34,21 @@ enum Command {
 
 #[derive(Default, Serialize, Deserialize)]
 struct Jobs {
-    map: HashMap<u32, Option<HashSet<u32>>>,
+    #[serde(serialize_with = "sorted")]
     set: HashSet<u32>,
     list: Vec<u32>,
     #[serde(skip)]
     skipped: u32,
 }
 
+fn sorted<S: Serializer>(set: &HashSet<u32>, serializer: S) -> Result<S::Ok, S::Error> {
+    BTreeSet::from_iter(set).serialize(serializer)
+}
+
 impl Jobs {
     fn number(&self, source: Source) -> u32 {
         match source {
-            Source::Count => self.map.len() as u32,
-            Source::MapOrder => *self.map.keys().next().unwrap(),
+            Source::Count => self.set.len() as u32,
             Source::SetOrder => *self.set.iter().next().unwrap(),
             Source::Skipped => self.skipped,
             Source::Global => GLOBAL.get(),
@@ -69,7 +71,6 @@ impl Backend for Jobs {
 
     fn apply(&mut self, command: Command, at: &mut Apply) -> Result<u32, String> {
         self.set.insert(at.index() as u32);
-        self.map.insert(at.index() as u32, Some(self.set.clone()));
         self.skipped += 1;
         GLOBAL.set(GLOBAL.get() + 1);
         SINCE_INIT.set(SINCE_INIT.get() + 1);
