@@ -1,8 +1,7 @@
-//! `export!` points out timers that it does not export.
+//! `export!` points out timers that it does not export. The compiler checks the expected warnings.
 #![deny(deprecated, unfulfilled_lint_expectations)]
 #![forbid(unsafe_code)]
 
-use zraft_backend::testing::Cluster;
 use zraft_backend::{Apply, Backend, Bincode, Query, Timers, export};
 
 /// Each number is a backend of its own.
@@ -49,15 +48,3 @@ const _: () = {
 const _: () = {
     export!(Alarm<3>, streams);
 };
-
-#[test]
-fn exported_timers_can_be_tested() {
-    Cluster::<Alarm<0>>::start(b"").unwrap().with_timers().check();
-    Cluster::<Alarm<1>>::start(b"").unwrap().with_timers().check();
-}
-
-#[test]
-#[should_panic(expected = "add `timers` to `export!`")]
-fn timers_that_are_not_exported_fail_their_test() {
-    Cluster::<Alarm<3>>::start(b"").unwrap().with_timers().check();
-}

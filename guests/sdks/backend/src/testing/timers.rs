@@ -2,7 +2,7 @@
 
 use super::events::Effects;
 use super::{Action, CAUSES, Cluster};
-use crate::{Apply, Backend, Caller, Decode, Encode, Timers, unexported};
+use crate::{Apply, Backend, Caller, Decode, Encode, Timers};
 
 /// Maximum number of `due` calls without the clock advancing. A backend that needs more is assumed to loop forever.
 const MAX_CALLS_AT_A_TIME: usize = 1000;
@@ -15,12 +15,8 @@ pub(super) struct TimerFunctions<B> {
 
 impl<B: Timers> Cluster<B> {
     /// Enables timers: [`wait_ms`](Self::wait_ms) then calls [`Timers::due`] at each deadline that it passes.
-    ///
-    /// # Panics
-    /// Panics if the backend's [`export!`](crate::export!) lacks `timers`, since a node would not run them.
     #[must_use]
     pub fn with_timers(self) -> Self {
-        assert!(!unexported::lacks_timers::<B>(), "nodes will never run these timers: add `timers` to `export!`");
         Self { timers: Some(TimerFunctions { next_due_ms: B::next_due_ms, due: B::due }), ..self }
     }
 }
