@@ -1,9 +1,22 @@
-//! Bounds the size of strings.
+//! Bounds the size of strings, and finds the characters that disguise them.
 
 /// Returns the longest prefix of at most `max_bytes` that ends at a character boundary. Replicated outcomes contain
 /// such prefixes, so the result must not change.
 pub(crate) fn shorten(text: &str, max_bytes: usize) -> &str {
     &text[..text.floor_char_boundary(max_bytes)]
+}
+
+/// Whether a character is one of Unicode's bidirectional controls or line separators, which can make a line read as
+/// another. [`char::is_control`] does not cover them.
+#[cfg(feature = "client")]
+pub(crate) fn is_layout_control(c: char) -> bool {
+    matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// Whether a character of untrusted text must not reach a log or a terminal.
+#[cfg(feature = "client")]
+pub(crate) fn is_any_control(c: char) -> bool {
+    c.is_control() || is_layout_control(c)
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 use tracing_subscriber::fmt::{FormatFields, MakeWriter};
 
-use crate::cli::common::printable::for_terminal;
+use crate::cli::common::printable::{for_terminal, without_layout_controls};
 use crate::server::node::LogFormat;
 use queue::{Priority, Queue};
 
@@ -114,7 +114,8 @@ impl MakeWriter<'_> for LogWriter {
 
 impl Write for LogWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        write(line, self.0);
+        // The JSON format leaves the controls of layout in its strings.
+        write(without_layout_controls(&String::from_utf8_lossy(line)).as_bytes(), self.0);
         Ok(line.len())
     }
 

@@ -8,6 +8,7 @@ use tracing::Level;
 
 use crate::protocol::{LogLevel, LogRecord};
 use crate::types::ClusterId;
+use crate::util::text::is_any_control;
 
 /// Maximum number of lines that a cluster logs in a second, for each [`Origin`]. Any client can make a service panic,
 /// and must not be able to fill the disk or slow down other clusters that way.
@@ -65,7 +66,8 @@ fn is_within_rate(cluster: ClusterId, origin: Origin, line: &str) -> bool {
 
 /// How many lines a line counts as.
 fn weight(line: &str) -> u32 {
-    let bytes: usize = line.chars().map(|char| if char.is_control() { ESCAPED_BYTES } else { char.len_utf8() }).sum();
+    let bytes: usize =
+        line.chars().map(|char| if is_any_control(char) { ESCAPED_BYTES } else { char.len_utf8() }).sum();
     u32::try_from(1 + bytes / COUNTED_LINE_BYTES).unwrap_or(u32::MAX)
 }
 
