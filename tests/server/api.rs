@@ -20,8 +20,9 @@ impl Api {
     pub fn start(count: usize, settings: &str) -> Self {
         let mut nodes = Nodes::prepare(count);
         nodes.run_ok(&["cert", "token-key"]);
+        let settings = format!("ready_grace_ms = 0\n{settings}");
         for number in 0..count {
-            nodes.start_node_with(number, &Self::settings(&nodes, number, settings));
+            nodes.start_node_with(number, &Self::settings(&nodes, number, &settings));
         }
         Self { nodes, asked: 0 }
     }

@@ -81,6 +81,10 @@ fn without_seed_nodes_an_empty_node_waits_for_leaders() {
     let mut nodes = Nodes::prepare(1);
     nodes.start_node_with(0, &format!("http_addr = '{}'\nready_grace_ms = '60min'", nodes.address(0)));
     fails_with(&nodes, 0, READY, "ready_grace_ms");
+    let status = || get(nodes.address(0).as_str(), "/v1/lost/openapi.json").status;
+    assert_eq!(status(), 503, "a final answer is a guess");
+    nodes.create_kv_on("t", &[0], &[]);
+    assert_eq!(status(), 401);
 }
 
 #[test]

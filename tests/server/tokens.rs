@@ -119,7 +119,7 @@ fn a_node_starts_with_a_bad_key_file_and_a_silent_provider() {
     let silent_issuer = format!("http_issuers.silent = {{ issuer = \"http://{provider}\" }}");
     nodes.start_node_with(
         0,
-        &format!("http_addr = \"{address}\"\nhttp_token_keys = \"keys\"\n{LOGIN}\n{silent_issuer}"),
+        &format!("http_addr = \"{address}\"\nready_grace_ms = 0\nhttp_token_keys = \"keys\"\n{LOGIN}\n{silent_issuer}"),
     );
     let token = nodes.run_ok(&["token", "alice"]);
     let refused = probe(&nodes, &token);
@@ -152,7 +152,8 @@ fn a_node_discovers_the_keys_of_an_issuer_and_requires_its_claims() {
         }
     });
     let settings = format!(
-        "http_addr = \"{}\"\n[http_issuers.pool]\nissuer = \"{issuer}\"\nrequired_claims = {{ client_id = \"app\", level = 2 }}",
+        "http_addr = \"{}\"\nready_grace_ms = 0\n\
+         [http_issuers.pool]\nissuer = \"{issuer}\"\nrequired_claims = {{ client_id = \"app\", level = 2 }}",
         nodes.address(0)
     );
     nodes.start_node_with(0, &settings);

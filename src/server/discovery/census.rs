@@ -39,6 +39,10 @@ impl Census {
         &self.seeds
     }
 
+    pub(crate) fn has_grace(&self) -> bool {
+        !self.grace.is_zero()
+    }
+
     pub(crate) fn set_seeds(&mut self, seeds: BTreeSet<NodeAddr>) {
         self.seeds = seeds;
     }

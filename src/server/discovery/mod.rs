@@ -245,6 +245,11 @@ impl Discovery {
         self.census.as_ref().is_some_and(|census| !census.seeds().is_empty()) || self.missing.unnamed().next().is_some()
     }
 
+    /// Whether the node has started empty, and still gives leaders time to reach it.
+    pub(crate) fn awaits_leaders(&self) -> bool {
+        self.census.as_ref().is_some_and(Census::has_grace)
+    }
+
     /// Why the node cannot name all the peers that it should have, if it cannot.
     pub(crate) fn uncertainty(&self) -> Option<String> {
         self.census.as_ref().map(Census::reason).or_else(|| {

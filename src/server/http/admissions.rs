@@ -23,6 +23,8 @@ pub(crate) struct Admissions {
     elsewhere: Arc<RwLock<BTreeSet<String>>>,
     /// Set while the node might have lost peers whose names it does not know yet.
     may_lack_names: Arc<AtomicBool>,
+    /// Set while a node that has started empty gives leaders time to reach it.
+    awaits_leaders: Arc<AtomicBool>,
 }
 
 /// How a cluster admits callers, as of the last entry that this node's peer has applied. While it replays its log after
@@ -69,9 +71,16 @@ impl Admissions {
         self.may_lack_names.store(may_lack_names, Ordering::Release);
     }
 
+    pub(crate) fn set_awaits_leaders(&self, awaits_leaders: bool) {
+        self.awaits_leaders.store(awaits_leaders, Ordering::Release);
+    }
+
     /// Check this before [`is_elsewhere`](Self::is_elsewhere), since names arrive before it is cleared.
     pub(crate) fn may_lack_names(&self) -> bool {
-        self.may_lack_names.load(Ordering::Acquire)
+        // Without seed nodes, a wiped node looks like a new one. The wait ends with its first peer, so that a new
+        // installation gives final answers as soon as it serves.
+        let is_empty = || self.by_peer.read().unwrap_or_else(PoisonError::into_inner).is_empty();
+        self.awaits_leaders.load(Ordering::Acquire) && is_empty() || self.may_lack_names.load(Ordering::Acquire)
     }
 
     pub(crate) fn add_elsewhere(&self, name: &str) {

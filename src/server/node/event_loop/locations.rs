@@ -90,5 +90,6 @@ impl EventLoop {
         let discovery = &self.parts.discovery;
         self.parts.hints.send_if_modified(|saved| discovery.update_hints(saved));
         self.admissions.set_elsewhere(discovery.names_elsewhere(), discovery.may_lack_names());
+        self.admissions.set_awaits_leaders(discovery.awaits_leaders());
     }
 }

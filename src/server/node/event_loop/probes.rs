@@ -26,6 +26,8 @@ impl EventLoop {
                     self.query(&name, None, RequestKind::Access, Wanted::Access, MAX_REQUEST_TIMEOUT_MS, reply.into());
                 }
                 ReadinessAction::CaughtUp(peer) => {
+                    // Its admission is complete from now on.
+                    self.touched.insert(peer);
                     let peer = self.peers.get_mut(&peer).expect("the peer was just found");
                     assert!(!peer.has_caught_up, "a peer catches up once");
                     peer.has_caught_up = true;
