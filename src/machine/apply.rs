@@ -259,6 +259,7 @@ impl Machine {
         match self.request_ids.look_up(&identity, &id, &data, at.time_ms, retention) {
             Lookup::Ran(index, reply) => return Step::RanBefore { index, reply },
             Lookup::Refused(reason) => return Step::RefuseId(reason),
+            Lookup::NewAfterEviction => self.eviction_warning.log(self.genesis.cluster, &identity, at.time_ms),
             Lookup::New => {}
         }
         if let Err(denied) = self.access.list.check_identity(&identity, Access::Write) {

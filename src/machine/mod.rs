@@ -101,7 +101,7 @@ use crate::types::{ClusterId, Digest, HashChain, Index, LogPosition, SessionId};
 use crate::util::fault_injection::{self, Bug};
 use deadline::Postponed;
 use outside_state::Outside;
-use request_ids::RequestIds;
+use request_ids::{EvictionWarning, RequestIds};
 use session::Sessions;
 use signatures::FormerSignatures;
 use snapshot::{HostPartRef, OptionalParts, split};
@@ -133,6 +133,7 @@ pub struct Machine {
     backend_version: String,
     instance: Instance,
     postponed: Postponed,
+    eviction_warning: EvictionWarning,
 }
 
 impl Machine {
@@ -162,6 +163,7 @@ impl Machine {
             backend_version,
             instance,
             postponed: Postponed::default(),
+            eviction_warning: EvictionWarning::default(),
         })
     }
 
@@ -256,6 +258,7 @@ impl Machine {
             backend_version,
             instance,
             postponed: Postponed::default(),
+            eviction_warning: EvictionWarning::default(),
         })
     }
 

@@ -18,7 +18,7 @@ pub use rows::RequestIdChanges;
 
 use crate::machine::session::KeptReply;
 use crate::protocol::{CommandError, CommandReply, HostRefusal, REQUEST_ID_MIN_KEPT_MS};
-use crate::types::{Digest, Index};
+use crate::types::{ClusterId, Digest, Index};
 
 /// Maximum total size of the remembered writes in bytes, for all clients and for a single one. The last reply can
 /// exceed it.
@@ -97,6 +97,8 @@ impl RememberedWrite {
 pub(super) enum Lookup {
     /// The write has not run.
     New,
+    /// The write has not run, and others were forgotten before their time to make room for it.
+    NewAfterEviction,
     /// The write ran at this entry, with this reply.
     Ran(Index, CommandReply),
     /// The write must not run.
@@ -111,6 +113,31 @@ pub(super) struct Retention {
     /// Whether a client at its own limit loses only its own writes. Below feature level 6 it evicts the oldest of all
     /// clients.
     pub(super) evicts_own: bool,
+}
+
+/// Warns that request IDs are forgotten early. It is not part of the replicated state.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct EvictionWarning {
+    next_ms: u64,
+}
+
+impl EvictionWarning {
+    /// The least log time between two warnings.
+    const INTERVAL_MS: u64 = 60_000;
+
+    /// Reports that a write of `client` has evicted others.
+    pub(super) fn log(&mut self, cluster: ClusterId, client: &str, now_ms: u64) {
+        if now_ms < self.next_ms {
+            return;
+        }
+        self.next_ms = now_ms.saturating_add(Self::INTERVAL_MS);
+        tracing::warn!(
+            %cluster,
+            client,
+            "request IDs are forgotten before request_id_ttl_ms for lack of room, so a late retry runs again: use \
+             sessions or shorter replies, or lower the setting and stop retrying sooner"
+        );
+    }
 }
 
 impl RequestIds {
@@ -135,12 +162,14 @@ impl RequestIds {
             return if is_same { ran() } else { Lookup::Refused(HostRefusal::RequestIdReused) };
         }
         let evicted_client = (retention.evicts_own && self.is_at_limit(identity)).then_some(identity);
+        let mut lookup = Lookup::New;
         while self.is_at_limit(identity) || self.bytes >= MAX_BYTES {
             if !self.forget_oldest(evicted_client, REQUEST_ID_MIN_KEPT_MS, now_ms) {
                 return Lookup::Refused(HostRefusal::RequestIdsFull);
             }
+            lookup = Lookup::NewAfterEviction;
         }
-        Lookup::New
+        lookup
     }
 
     /// Remembers a write that was new.
@@ -278,7 +307,7 @@ mod tests {
     fn write(ids: &mut RequestIds, identity: &str, index: u64, now_ms: u64, reply: &CommandReply) -> Lookup {
         let id = index.to_string();
         let lookup = ids.look_up(identity, &id, b"", now_ms, DEFAULT);
-        if lookup == Lookup::New {
+        if matches!(lookup, Lookup::New | Lookup::NewAfterEviction) {
             ids.remember((identity, &id), (Index(index), now_ms), b"", reply);
         }
         lookup
@@ -326,12 +355,12 @@ mod tests {
         assert!((14..=17).all(|index| add("bob", index, 1) == Lookup::New));
         assert_eq!(add("cid", 18, REQUEST_ID_MIN_KEPT_MS - 1), full, "all room is taken");
         assert!(matches!(add("ann", 1, REQUEST_ID_MIN_KEPT_MS), Lookup::Ran(Index(1), _)), "a known one needs no room");
-        assert_eq!(add("cid", 18, REQUEST_ID_MIN_KEPT_MS), Lookup::New);
+        assert_eq!(add("cid", 18, REQUEST_ID_MIN_KEPT_MS), Lookup::NewAfterEviction);
         assert!(
             matches!(add("ann", 2, REQUEST_ID_MIN_KEPT_MS), Lookup::Ran(Index(2), _)),
             "no more than needed are gone"
         );
-        assert_eq!(ids.look_up("ann", "1", b"", REQUEST_ID_MIN_KEPT_MS, DEFAULT), Lookup::New);
+        assert_eq!(ids.look_up("ann", "1", b"", REQUEST_ID_MIN_KEPT_MS, DEFAULT), Lookup::NewAfterEviction);
     }
 
     #[test]
@@ -349,11 +378,11 @@ mod tests {
             remembered(DEFAULT, REQUEST_ID_MIN_KEPT_MS),
             (Lookup::Refused(HostRefusal::RequestIdsFull), vec![1, 2])
         );
-        assert_eq!(remembered(DEFAULT, REQUEST_ID_MIN_KEPT_MS + 1), (Lookup::New, vec![1, 3]));
+        assert_eq!(remembered(DEFAULT, REQUEST_ID_MIN_KEPT_MS + 1), (Lookup::NewAfterEviction, vec![1, 3]));
         let earlier_levels = Retention { evicts_own: false, ..DEFAULT };
-        assert_eq!(remembered(earlier_levels, REQUEST_ID_MIN_KEPT_MS + 1), (Lookup::New, vec![3, 4]));
+        assert_eq!(remembered(earlier_levels, REQUEST_ID_MIN_KEPT_MS + 1), (Lookup::NewAfterEviction, vec![3, 4]));
 
-        assert_eq!(write(&mut ids, "ann", 14, REQUEST_ID_MIN_KEPT_MS + 1, &large), Lookup::New);
+        assert_eq!(write(&mut ids, "ann", 14, REQUEST_ID_MIN_KEPT_MS + 1, &large), Lookup::NewAfterEviction);
         assert!(codec::decode::<RequestIds>(&codec::encode(&ids)).unwrap() == ids, "also with a gap");
     }
 
@@ -364,7 +393,8 @@ mod tests {
         let reply = Ok("a short reply".into());
         for index in 1..=CALLS_PER_SECOND * 150 {
             let now_ms = index * 1_000 / CALLS_PER_SECOND;
-            assert_eq!(write(&mut ids, "zraft://client/web", index, now_ms, &reply), Lookup::New, "after {now_ms} ms");
+            let lookup = write(&mut ids, "zraft://client/web", index, now_ms, &reply);
+            assert!(matches!(lookup, Lookup::New | Lookup::NewAfterEviction), "after {now_ms} ms");
         }
         assert!(ids.bytes <= MAX_BYTES_OF_ONE + WRITE_BYTES);
     }
