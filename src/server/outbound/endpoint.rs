@@ -150,7 +150,8 @@ impl Endpoint {
 }
 
 impl Slot<'_> {
-    /// Sends a request with this idempotency key, and returns any response that arrives in time.
+    /// Sends a request with this idempotency key, and returns any response that arrives in time. Pass its headers to
+    /// [`limit_headers`] before they are stored.
     pub(super) async fn send(self, request: &HttpRequest, key: &str) -> Result<HttpResponse, Failed> {
         let endpoint = self.endpoint;
         let (request, redactor) = endpoint.prepare(request, key).await?;
@@ -188,21 +189,31 @@ async fn read_response(response: Response<Incoming>, redactor: &Redactor) -> Res
     Ok(HttpResponse { status: head.status.as_u16(), headers, body: body.into(), is_truncated })
 }
 
-/// The headers that fit into the limit. Cookies are left out, because they can stand for the secret that earned them.
+/// The headers without secrets. Cookies are left out, because they can stand for the secret that earned them.
 fn kept_headers(headers: &HeaderMap, redactor: &Redactor) -> Headers {
     let redacted = |bytes: &[u8]| {
         let mut bytes = bytes.to_vec();
         redactor.redact(&mut bytes);
         String::from_utf8_lossy(&bytes).into_owned()
     };
-    let mut left_bytes = MAX_HTTP_HEADER_BYTES;
     let headers = headers.iter().filter(|(name, _)| *name != header::SET_COOKIE);
-    headers
-        .map(|(name, value)| (redacted(name.as_ref()), redacted(value.as_bytes())))
-        .filter(|(name, value)| {
-            left_bytes.checked_sub(name.len() + value.len()).inspect(|left| left_bytes = *left).is_some()
-        })
-        .collect()
+    headers.map(|(name, value)| (redacted(name.as_ref()), redacted(value.as_bytes()))).collect()
+}
+
+/// Removes the headers that do not fit into the limit, and returns their names.
+pub(super) fn limit_headers(headers: &mut Headers) -> Vec<String> {
+    let mut left_bytes = MAX_HTTP_HEADER_BYTES;
+    let mut omitted = Vec::new();
+    for (name, value) in std::mem::take(headers) {
+        match left_bytes.checked_sub(name.len() + value.len()) {
+            Some(left) => {
+                left_bytes = left;
+                headers.push((name, value));
+            }
+            None => omitted.push(name),
+        }
+    }
+    omitted
 }
 
 /// Joins an error with its causes, since hyper's own says only where it has happened.

@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::backoff::{Failed, Now, is_temporary, random};
-use super::endpoint::failure_of;
+use super::endpoint::{failure_of, limit_headers};
 use super::leader::Leader;
 use super::request_queue::{Action, DISKS_FULL, NewRequest, Outcome, RequestQueue};
 use crate::machine::{Machine, OutboundView, OutsideCommand};
@@ -123,8 +123,15 @@ impl Requests {
             return Err(DISKS_FULL.to_owned().into());
         }
 
-        let response = slot?.send(&request.request, &request.key).await?;
-        if is_temporary(response.status) { Err(failure_of(&response)) } else { Ok(Outcome::Answered { id, response }) }
+        let mut response = slot?.send(&request.request, &request.key).await?;
+        if is_temporary(response.status) {
+            return Err(failure_of(&response));
+        }
+        let omitted = limit_headers(&mut response.headers);
+        if !omitted.is_empty() {
+            self.leader.warn_of_omitted_headers(endpoint, id, &omitted);
+        }
+        Ok(Outcome::Answered { id, response })
     }
 
     fn queue(&self) -> MutexGuard<'_, RequestQueue> {

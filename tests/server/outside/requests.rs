@@ -259,3 +259,14 @@ fn failure(cluster: &Cluster, attempts: u32) -> SendFailure {
     let failure = || cluster.outbound().requests.remove(0).failure;
     until_some("the request has failed", || failure().filter(|failure| failure.attempts >= attempts))
 }
+
+#[test]
+fn a_node_names_the_headers_that_a_handler_does_not_get() {
+    let (mut site, post) = (Site::prepare(1), Endpoint::start());
+    site.start(&post.settings("post", ""));
+    let shop = site.create("shop", COURIER, &[]);
+    shop.send("mail", 1);
+    post.next().answer_with(200, &format!("link: {}\r\netag: 1\r\n", "x".repeat(9_000)), "ok");
+    assert_eq!(shop.outcome(1), once(Some(200), "ok"));
+    site.nodes.until_logged(0, r#"omitted="link""#);
+}
