@@ -99,7 +99,12 @@ impl Service {
             let freed_bytes = before_bytes.saturating_sub(self.state.size_bytes() + layout::SESSION_BYTES);
             let end = Invocation::SessionEnded { session, deleted: &deleted };
             if let (_, Some(reason)) = self.notify(at, end, freed_bytes, &mut changed)? {
-                tracing::warn!(index = at.index, session, reason, "the service has failed at the end of a session");
+                tracing::warn!(
+                    index = at.index,
+                    session,
+                    reason,
+                    "the service has failed at the end of a session, and is not called for it again"
+                );
             }
         }
         Ok(changed.into_keys())

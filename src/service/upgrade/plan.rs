@@ -322,8 +322,10 @@ impl<'a> Plan<'a> {
             None => self.changes.push(format!("the table {name} changes, and has no rows")),
             Some(_) if problems.is_empty() => {
                 if rows == Rows::Kept && new.row.has_any() {
-                    changes
-                        .push(format!("the description omits types in the table {name}, so only a sample is checked"));
+                    changes.push(format!(
+                        "the description omits types in the table {name}, so only a sample is checked: if they have \
+                         changed, raise the table's version, which reads every row"
+                    ));
                 }
                 self.changes.append(&mut changes);
                 return rows;
