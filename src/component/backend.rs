@@ -50,6 +50,11 @@ pub trait Backend: Send {
         None
     }
 
+    /// Whether it can have deadlines at all.
+    fn has_timers(&self) -> bool {
+        false
+    }
+
     /// The time, in milliseconds since the Unix epoch, at which [`advance_time`](Self::advance_time) is due. It changes
     /// only with an entry. `None` if nothing depends on time.
     fn next_deadline_ms(&self) -> Option<u64> {

@@ -16,6 +16,7 @@ use super::events::StreamsExport;
 use super::host_state::HostState;
 use super::imports::{self, Import};
 use super::instance::WasmFactory;
+use super::module_world::ignored_export_warning;
 use super::timers::TimerExports;
 use super::watchdog::Watchdog;
 use super::world::{MACHINE, World, is_machine};
@@ -50,6 +51,8 @@ pub struct WasmBackend {
     reads_caller: bool,
     timers: Option<TimerExports>,
     streams: Option<StreamsExport>,
+    /// The optional interfaces of a core module that its conversion has lost.
+    ignored_exports: Vec<&'static str>,
 }
 
 impl WasmBackend {
@@ -73,7 +76,20 @@ impl WasmBackend {
         let pre = BackendPre::new(pre).map_err(wrong_type)?;
         let imports_emit = imports.iter().any(|import| emit::is_provided(&import.name));
         let (timers, streams) = (TimerExports::of(&component)?, StreamsExport::of(&component, imports_emit)?);
-        Ok(Self { digest, pre, watchdog, one_by_one, reads_caller, timers, streams })
+        Ok(Self { digest, pre, watchdog, one_by_one, reads_caller, timers, streams, ignored_exports: Vec::new() })
+    }
+
+    pub(super) fn with_ignored_exports(self, ignored_exports: Vec<&'static str>) -> Self {
+        Self { ignored_exports, ..self }
+    }
+
+    /// A warning for each export that has no effect. `name` is how they call the backend.
+    pub(crate) fn warnings(&self, name: impl fmt::Display) -> Vec<String> {
+        self.ignored_exports.iter().map(|interface| ignored_export_warning(interface, &name)).collect()
+    }
+
+    pub(crate) fn has_timers(&self) -> bool {
+        self.timers.is_some()
     }
 
     /// The digest of the component's bytes, which identifies the backend.

@@ -20,6 +20,7 @@ use super::component::WasmComponent;
 use super::config::new_engine;
 use super::error::{ComponentError, WasmError};
 use super::kind::Kind;
+use super::module_world::ignored_exports;
 use super::preflight;
 use super::service::pool::Pool;
 use super::service::rollback::{DEFAULT_INSTANCE_CACHE_BYTES, INSTRUMENTATION_VERSION, Rollback, max_idle_instances};
@@ -180,7 +181,8 @@ impl Wasm {
         }
         match World::of(&self.engine, &component) {
             World::Backend => {
-                WasmBackend::new(&self.engine, component, digest, self.watchdog.clone()).map(WasmComponent::Backend)
+                let backend = WasmBackend::new(&self.engine, component, digest, self.watchdog.clone())?;
+                Ok(WasmComponent::Backend(backend.with_ignored_exports(ignored_exports(bytes))))
             }
             World::Service => {
                 let (engine, component, instances) = match script {

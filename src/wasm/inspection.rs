@@ -52,6 +52,8 @@ pub struct Inspection {
     pub description: Option<Arc<Description>>,
     /// Whether it is a service that exports a migration.
     pub has_migration: bool,
+    /// Whether it is a backend that exports timers.
+    pub has_timers: bool,
     /// Why each call of a service gets a fresh instance, which is slower than a rollback.
     pub rollback_obstacle: Option<String>,
     /// The first calls of an instance; `None` if a node would reject the file.
@@ -117,11 +119,13 @@ impl Inspection {
             interface: None,
             description: None,
             has_migration: false,
+            has_timers: false,
             rollback_obstacle: None,
             first_calls: None,
         };
         match inspection.compile(&engine, bytes) {
             Ok(WasmComponent::Backend(backend)) => {
+                inspection.has_timers = backend.has_timers();
                 let factory = backend.factory(ClusterId(0), budgets);
                 inspection.first_calls = Some(FirstCalls::of(|first_calls| first_calls.run(&factory, config))?);
             }

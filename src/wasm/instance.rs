@@ -460,6 +460,10 @@ impl Backend for Instance {
         })
     }
 
+    fn has_timers(&self) -> bool {
+        self.timers.is_some()
+    }
+
     fn next_deadline_ms(&self) -> Option<u64> {
         self.deadline_ms
     }

@@ -63,7 +63,7 @@ pub use kind::Kind;
 pub(crate) use limits::with_growth_check;
 pub use limits::{CALL_MEMORY_BYTES, MAX_COMPONENT_BYTES, MAX_MEMORIES, MAX_TABLES};
 pub use meter::{CallUse, Meter, Usage};
-pub(crate) use module_world::{embed_world, ignored_exports};
+pub(crate) use module_world::{embed_world, ignored_export_warning, ignored_exports};
 pub(crate) use output::{InstanceId, OutputLine, observe_output};
 pub(crate) use random::generate_seed;
 pub(crate) use service::FUNCTION_FAILED;

@@ -3,6 +3,7 @@
 //! Nodes give a module without a description the contract's own world, which has no optional interface. That must stay so,
 //! because running clusters have such modules.
 
+use std::fmt::Display;
 use std::path::Path;
 
 use wasmparser::{Parser, Payload};
@@ -65,6 +66,14 @@ pub(crate) fn ignored_exports(bytes: &[u8]) -> Vec<&'static str> {
         }
     }
     used(&OPTIONAL_EXPORTS, &names)
+}
+
+/// The warning about one of the [`ignored_exports`] of a module.
+pub(crate) fn ignored_export_warning(interface: &str, module: impl Display) -> String {
+    format!(
+        "nodes ignore the export `{interface}` of {module}, because the module does not describe its world; build it \
+         with `zraft component build`, or add the world with `wasm-tools component embed`"
+    )
 }
 
 fn optional_imports(module: &[u8]) -> Vec<&'static str> {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::cli::common::output::{Failure, complain};
 use crate::cli::common::progress;
 use crate::client::Client;
-use crate::wasm::ignored_exports;
+use crate::wasm::{ignored_export_warning, ignored_exports};
 
 /// The bundled key-value backend: `--backend kv`.
 pub(in crate::cli) const BUNDLED_KV: &[u8] = include_bytes!("../../../bundled/components/kv.wasm");
@@ -52,10 +52,7 @@ pub(in crate::cli) fn read_component(path: &Path) -> Result<Bytes, Failure> {
     let bytes =
         std::fs::read(path).map_err(|error| Failure::usage(format!("cannot read the component {file}: {error}")))?;
     for interface in ignored_exports(&bytes) {
-        complain(format_args!(
-            "warning: nodes ignore the export `{interface}` of {file}, because the module does not describe its world; \
-             build it with `zraft component build`, or add the world with `wasm-tools component embed`"
-        ));
+        complain(format_args!("warning: {}", ignored_export_warning(interface, &file)));
     }
     Ok(bytes.into())
 }

@@ -12,7 +12,7 @@ use crate::machine::{Factory, Genesis, Machine, StartError};
 use crate::settings::SettingsError;
 use crate::store::{Components, StoreError};
 use crate::types::Digest;
-use crate::wasm::{ComponentError, Meter, Wasm, WasmComponent};
+use crate::wasm::{ComponentError, Meter, Wasm, WasmBackend, WasmComponent};
 
 /// Why a component cannot run on this node.
 #[derive(Debug, thiserror::Error)]
@@ -77,8 +77,11 @@ impl ComponentRegistry {
     /// component, so the calling thread needs a stack that is large enough for guests.
     pub(crate) fn prepare(&self, genesis: &Genesis, bytes: &Bytes) -> Result<Factory, RegistryError> {
         let compiled = self.compile(bytes)?;
-        if let WasmComponent::Backend(_) = compiled {
+        if let WasmComponent::Backend(backend) = &compiled {
             genesis.settings.budgets.check_linear_memory().map_err(RegistryError::Memory)?;
+            for warning in backend.warnings(genesis.component) {
+                tracing::warn!(cluster = %genesis.cluster, "{warning}");
+            }
         }
         let factory = compiled.factory(genesis.cluster, genesis.settings.budgets, Arc::default());
         Machine::start(genesis.clone(), &factory)?;
@@ -112,6 +115,11 @@ impl ComponentRegistry {
             WasmComponent::Backend(_) => Ok(None),
             WasmComponent::Service(service) => Ok(Some(Arc::clone(service.interface()))),
         }
+    }
+
+    /// Returns a backend if it is loaded. Never compiles.
+    pub(crate) fn loaded_backend(&self, component: Digest) -> Option<WasmBackend> {
+        self.compiled(component)?.into_backend().ok()
     }
 
     /// Whether a component can run without reading its file.

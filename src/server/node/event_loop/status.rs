@@ -51,6 +51,7 @@ impl EventLoop {
             self.parts.discovery.warnings(&self.missing_locations()),
             self.peers.values().flat_map(|peer| peer.warnings(now_ms)).collect(),
             named().flat_map(|peer| peer.archive_warnings(peer.now(self.round_times))).collect(),
+            named().flat_map(|peer| self.backend_warnings(peer)).collect(),
             named().filter_map(failure_warning).collect(),
             credentials.warnings(SystemTime::now()),
             self.certificate_warning.iter().cloned().collect(),
@@ -83,6 +84,11 @@ impl EventLoop {
             archive_targets: self.parts.archiving.locations(),
             archives: named().filter_map(archive).collect(),
         }
+    }
+
+    fn backend_warnings(&self, peer: &HostedPeer) -> Vec<String> {
+        let Some(backend) = self.parts.registry.loaded_backend(peer.component()) else { return Vec::new() };
+        backend.warnings(format_args!("the backend of {}", peer.record.peer))
     }
 
     /// Reports when this peer last heard from each other member. Empty unless it is the leader.
