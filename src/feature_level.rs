@@ -77,8 +77,11 @@ impl FeatureLevel {
     pub const NAMED_ROWS: Self = Self(7);
     /// Components can have streams, and services can send requests and take webhooks.
     pub const EVENTS: Self = Self(7);
+    /// An upgrade needs consent to delete events that a push has yet to deliver, and a table's stream keeps its earlier
+    /// events when it begins anew.
+    pub const KEPT_EVENTS: Self = Self(8);
     /// The newest level that this version supports.
-    pub const NEWEST: Self = Self(7);
+    pub const NEWEST: Self = Self(8);
 
     /// Whether this version supports the level.
     #[must_use]

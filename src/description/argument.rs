@@ -1,4 +1,4 @@
-//! The argument of an upgrade between services. It travels where the log's entry has the argument of the migration,
+//! The argument of an upgrade. It travels where the log's entry has the argument of the migration,
 //! whose format is fixed.
 
 use bytes::Bytes;
@@ -8,12 +8,13 @@ use crate::codec;
 /// Begins an argument that has more than the migration's. No command line can contain it.
 const MARK: &[u8] = b"\0zraft:drop\0";
 
-/// What an operator passes to the upgrade of a service.
+/// What an operator passes to an upgrade.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UpgradeArgument {
-    /// The tables, kinds of timer and fields (`table.field`) whose data the upgrade may delete.
+    /// The tables, kinds of timer and fields (`table.field`) whose data the upgrade may delete, and the streams whose
+    /// undelivered events it may. For a backend, it must be empty below feature level 8.
     pub drop: Vec<String>,
-    /// The argument of the service's migration.
+    /// The argument of the component's migration.
     pub migration: Option<Bytes>,
 }
 

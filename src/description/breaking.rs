@@ -15,18 +15,23 @@ pub(crate) fn changes(old: &Description, new: &Description) -> Vec<String> {
         if !includes(new_readers, readers) {
             all.push(format!("{name}: the stream was for {readers}, and is now for {new_readers}"));
         }
-        match event_type(old, name).zip(event_type(new, name)) {
-            Some((old, new)) if !can_read(old, new) => {
-                all.push(format!("{name}: new events do not fit the stream's former type"));
-            }
-            None if old.format_of(name) != new.format_of(name) => all.push(format!("{name}: the stream begins anew")),
-            _ => {}
-        }
+        all.extend(change_of_events(old, new, name).map(|change| format!("{name}: {change}")));
     }
 
     let removed = webhooks(old).filter(|name| webhooks(new).all(|kept| kept != *name));
     all.extend(removed.map(|name| format!("{name}: the webhook is removed")));
     all
+}
+
+/// How the events of a stream that both descriptions have break its consumers, if they do.
+fn change_of_events(old: &Description, new: &Description, name: &str) -> Option<&'static str> {
+    let fits = match (event_type(old, name).zip(event_type(new, name)), old.table(name).zip(new.table(name))) {
+        (Some((old, new)), _) => can_read(old, new),
+        (_, Some((old, new))) if old.exports_like(new) => can_read(&old.key, &new.key) && can_read(&old.row, &new.row),
+        (_, Some(_)) => return Some("the stream begins anew if its table has rows"),
+        (None, None) => return Some("the stream begins anew"),
+    };
+    (!fits).then_some("new events do not fit the stream's former type")
 }
 
 /// Returns `None` for the stream of a table.

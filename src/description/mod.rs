@@ -20,6 +20,7 @@ mod argument;
 pub(crate) mod breaking;
 pub(crate) mod compare;
 mod conform;
+mod copies;
 mod datum;
 mod declarations;
 mod encoder;

@@ -43,6 +43,12 @@ impl Machine {
         Some(deadline_ms.max(self.postponed.until_ms))
     }
 
+    /// Whether the machine runs a backend that has timers. Those of a service are in its state, and outlast upgrades.
+    #[must_use]
+    pub fn has_backend_timers(&self) -> bool {
+        matches!(&self.instance, Instance::Backend(backend) if backend.has_timers())
+    }
+
     /// Runs the component's due work, and returns the changed keys.
     pub(super) fn advance_time(&mut self, at: Moment) -> Result<Vec<Key>, Fault> {
         if !self.extended.timers {

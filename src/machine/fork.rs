@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::feature_level::FeatureLevel;
 use crate::machine::deadline::Postponed;
 use crate::machine::instance::Instance;
-use crate::machine::upgrade::refusal_as_value;
+use crate::machine::upgrade::{argument_for, refusal_as_value};
 use crate::machine::{Budget, ComponentSource, Factory, Fault, Genesis, Machine, Stream};
 use crate::service::Service;
 use crate::types::{Digest, Index};
@@ -31,7 +31,7 @@ impl Machine {
             (Instance::Service(previous), Factory::Service(factory)) => {
                 refusal_as_value(factory.fork(at, previous, &migration).map(Instance::from))
             }
-            _ => self.hand_over(at, &factory, Some(migration), Budget::Unlimited),
+            _ => self.hand_over(at, &factory, Some(argument_for(&factory, migration)), Budget::Unlimited),
         };
         let mut instance = match forked? {
             Ok(instance) => instance,
@@ -41,7 +41,7 @@ impl Machine {
         let backend_version = instance.version()?;
         instance.set_level(self.level);
         let mut outside = self.outside.clone();
-        outside.upgrade(at, &self.instance, &instance);
+        outside.upgrade(at, &self.instance, &instance, self.level)?;
         Ok(Ok(Self {
             outside,
             genesis: Genesis { component, ..self.genesis.clone() },

@@ -186,6 +186,10 @@ impl Instance {
         either!(self, it => it.streams())
     }
 
+    pub(super) fn stream(&self, name: &str) -> Option<&Stream> {
+        self.streams().iter().find(|stream| &*stream.name == name)
+    }
+
     /// Whether the component needs [`FeatureLevel::EVENTS`].
     pub(super) fn has_events_or_calls(&self) -> bool {
         match self {

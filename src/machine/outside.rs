@@ -102,8 +102,11 @@ impl Machine {
         }
 
         let at = Moment { index: entry.index.0, time_ms: entry.time_ms };
-        let mut retention =
-            Retention { age_ms: self.extended.event_retention_ms, bytes: self.extended.event_retention_bytes };
+        let mut retention = Retention {
+            age_ms: self.extended.event_retention_ms,
+            bytes: self.extended.event_retention_bytes,
+            keeps_before_gaps: self.level >= FeatureLevel::KEPT_EVENTS,
+        };
         match &mut self.instance {
             Instance::Backend(backend) => {
                 retention.bytes = retention.bytes.min(ExtendedSettings::MAX_BACKEND_EVENT_BYTES);
@@ -180,12 +183,12 @@ impl Machine {
 
     /// The cursor at which a push of this stream begins.
     fn position(&self, stream: &str, start: Start) -> Result<Cursor, String> {
-        if !self.instance.streams().iter().any(|it| &*it.name == stream) {
+        if self.instance.stream(stream).is_none() {
             return Err("the component has no stream of that name; `zraft events` lists those that it has".to_owned());
         }
         let (now, (floor, cause)) = (self.cursor(), self.outside.events.floor(stream));
         match start {
-            Start::Oldest => Ok(now.at(floor)),
+            Start::Oldest => Ok(now.at(self.outside.events.start(stream))),
             Start::Now => Ok(now),
             Start::After(it) if it.timeline != now.timeline || it.index > now.index => {
                 Err(Expiry::Timeline.to_string())

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::component::Moment;
-use crate::machine::events::EventLog;
+use crate::component::{Fault, Moment, Stream};
+use crate::feature_level::FeatureLevel;
+use crate::machine::events::{EventLog, Transition};
 use crate::machine::instance::Instance;
 use crate::protocol::Cursor;
 use crate::types::Index;
@@ -43,13 +44,47 @@ impl Outside {
         self.timeline == 0 && !self.is_paused && self.pushes.is_empty() && self.events.is_empty()
     }
 
-    /// Adjusts the streams when one component replaces another.
-    pub(super) fn upgrade(&mut self, at: Moment, old: &Instance, new: &Instance) {
-        let mut streams = old.streams();
-        if new.kind() != old.kind() {
+    /// Adjusts the streams when one component replaces another. A fault changes nothing.
+    pub(super) fn upgrade(
+        &mut self,
+        at: Moment,
+        old: &Instance,
+        new: &Instance,
+        level: FeatureLevel,
+    ) -> Result<(), Fault> {
+        let index = Index(at.index);
+        let transitions = new.streams().iter().map(|stream| transition(stream, old, new, level));
+        let transitions = transitions.collect::<Result<Vec<_>, _>>()?;
+
+        if new.kind() == old.kind() {
+            for removed in old.streams().iter().filter(|stream| new.stream(&stream.name).is_none()) {
+                self.events.remove(index, &removed.name);
+            }
+        } else {
             // The two kinds keep their segments in different places.
-            (self.events, streams) = (EventLog::default(), &[]);
+            self.events = EventLog::default();
         }
-        self.events.upgrade(Index(at.index), streams, new.streams());
+        for (stream, transition) in new.streams().iter().zip(transitions) {
+            self.events.upgrade(index, &stream.name, transition);
+        }
+        Ok(())
     }
+}
+
+/// Decides what an upgrade does to a stream of the `new` component.
+fn transition(stream: &Stream, old: &Instance, new: &Instance, level: FeatureLevel) -> Result<Transition, Fault> {
+    let Some(former) = old.stream(&stream.name).filter(|_| new.kind() == old.kind()) else {
+        return Ok(Transition::Restart);
+    };
+    // Old events keep their own format, but a copy of a table would be left with rows of the former types.
+    if !former.is_table && !stream.is_table || former.format == stream.format {
+        return Ok(Transition::Continue);
+    }
+    Ok(match (old, new) {
+        _ if level < FeatureLevel::KEPT_EVENTS => Transition::Restart,
+        (Instance::Service(old), Instance::Service(new)) if new.keeps_copies(old, &stream.name)? => {
+            Transition::Continue
+        }
+        _ => Transition::Gap,
+    })
 }

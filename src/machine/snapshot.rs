@@ -96,7 +96,7 @@ pub struct HostPart {
     /// Encoded after the signatures, if there is one. Zeros stand for none if more follows.
     #[serde(skip)]
     pub(super) seed: Option<Seed>,
-    /// Encoded last, with whether there is a seed, and omitted if unused.
+    /// Encoded last, with whether there is a seed, and omitted if unused. The gaps of its streams follow, if any.
     #[serde(skip)]
     pub(super) outside: Outside,
 }
@@ -176,7 +176,12 @@ impl HostPart {
             codec::decode_prefix(rest).map(|(seed, used)| (Some(seed), used))?
         };
         let rest = &rest[used..];
-        let (has_seed, outside) = if rest.is_empty() { (true, Outside::default()) } else { codec::decode(rest)? };
+        let ((has_seed, mut outside), used) =
+            if rest.is_empty() { ((true, Outside::default()), 0) } else { codec::decode_prefix(rest)? };
+        let rest = &rest[used..];
+        if !rest.is_empty() {
+            outside.events.restore_gaps(codec::decode(rest)?);
+        }
 
         let mut settings = ClusterSettings::default();
         changes.into_iter().for_each(|setting| settings.set(setting));
@@ -236,6 +241,10 @@ impl OptionalParts<'_> {
         }
         if !outside.is_unused() {
             codec::encode_into(&(seed.is_some(), outside), &mut part);
+        }
+        let gaps = outside.events.gaps();
+        if !gaps.is_empty() {
+            codec::encode_into(&gaps, &mut part);
         }
         part.into()
     }

@@ -19,13 +19,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::description::UpgradeArgument;
 use crate::feature_level::FeatureLevel;
 use crate::machine::deadline::Postponed;
 use crate::machine::{
     Budget, ComponentSource, Factory, Fault, Instance, Instantiate as _, Key, Machine, Moment, Origin, Outcome,
     StartError,
 };
-use crate::protocol::UpgradeRefusal;
+use crate::protocol::{UpgradePlan, UpgradeRefusal};
 use crate::raft::Upgrade;
 use crate::util::text::shorten;
 
@@ -58,8 +59,12 @@ impl Machine {
     ) -> Result<(Outcome, Vec<Key>), Fault> {
         let factory = components.factory(upgrade.to, self.genesis.settings.budgets)?;
         // Always set, so that a backend can distinguish an upgrade from the restore of a snapshot.
-        let migration = Some(upgrade.migration.clone().unwrap_or_default());
-        let mut instance = match self.hand_over(at, &factory, migration, budget)? {
+        let mut migration = upgrade.migration.clone().unwrap_or_default();
+        let consent = UpgradeArgument::decode(&migration).drop;
+        if self.level >= FeatureLevel::KEPT_EVENTS {
+            migration = argument_for(&factory, migration);
+        }
+        let mut instance = match self.hand_over(at, &factory, Some(migration), budget)? {
             Ok(instance) => instance,
             Err(reason) => return Ok((Outcome::NotUpgraded(UpgradeRefusal::Refused(reason)), Vec::new())),
         };
@@ -68,6 +73,10 @@ impl Machine {
             let reason = "streams, requests and webhooks need feature level 7: upgrade zraft on all nodes of the \
                           cluster, and remove the setting feature_level";
             return Ok((Outcome::NotUpgraded(UpgradeRefusal::Refused(reason.to_owned())), Vec::new()));
+        }
+
+        if let Some(reason) = self.check_backlogs(&instance, &consent)? {
+            return Ok((Outcome::NotUpgraded(UpgradeRefusal::Refused(reason)), Vec::new()));
         }
 
         let version = instance.version()?;
@@ -83,12 +92,13 @@ impl Machine {
             changed.append(&mut instance.expire_session(at, session.0)?);
         }
 
-        // Nothing fails from here on, so a fault has left a service as it was.
-        self.sessions.forget_orphans();
         if self.level >= FeatureLevel::EVENTS || !self.outside.is_unused() {
             // Otherwise, nodes of earlier versions must be able to read the next snapshot.
-            self.outside.upgrade(at, &self.instance, &instance);
+            self.outside.upgrade(at, &self.instance, &instance, self.level)?;
         }
+
+        // Nothing fails from here on, so a fault has left a service as it was.
+        self.sessions.forget_orphans();
         if let Instance::Service(old) = std::mem::replace(&mut self.instance, instance)
             && self.level >= FeatureLevel::FORMER_SIGNATURES
         {
@@ -99,6 +109,20 @@ impl Machine {
         self.genesis.component = upgrade.to;
         self.postponed = Postponed::default();
         Ok((Outcome::Upgraded { component: upgrade.to, version }, changed))
+    }
+
+    /// Returns the refusal if an upgrade to `new` would delete undelivered events, and `consent` lacks their stream.
+    fn check_backlogs(&self, new: &Instance, consent: &[String]) -> Result<Option<String>, Fault> {
+        if self.level < FeatureLevel::KEPT_EVENTS {
+            return Ok(None);
+        }
+
+        let is_deleted = |stream: &str| new.kind() != self.kind() || new.stream(stream).is_none();
+        let mut plan = UpgradePlan::default();
+        for backlog in self.backlogs(is_deleted).count()? {
+            plan.lose_backlog(&backlog, consent);
+        }
+        Ok((!plan.refusals.is_empty()).then(|| shorten(&plan.refusals.join("; "), MAX_REASON_BYTES).to_owned()))
     }
 
     /// Creates an instance from the factory with the state of the current one. A serialized state is streamed chunk by
@@ -132,6 +156,14 @@ impl Machine {
         }
         reader.close()?;
         refusal_as_value(restored)
+    }
+}
+
+/// The part of an upgrade's argument that the new component gets. Only a service understands the operator's consent.
+pub(super) fn argument_for(factory: &Factory, argument: Bytes) -> Bytes {
+    match factory {
+        Factory::Backend(_) => UpgradeArgument::decode(&argument).migration.unwrap_or_default(),
+        Factory::Service(_) => argument,
     }
 }
 

@@ -27,7 +27,7 @@ pub struct Cursor {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Start {
-    /// With the oldest event that is kept.
+    /// With the oldest event that is kept, and that is not from before the stream has last begun anew.
     Oldest,
     /// After all writes that were acknowledged before.
     Now,
@@ -51,7 +51,7 @@ pub struct StreamInfo {
     pub readers: String,
     /// Whether it has the changes of the table of that name.
     pub is_table: bool,
-    /// The oldest cursor at which it can continue.
+    /// The oldest cursor from which it continues without a gap.
     pub oldest: Cursor,
     /// The size of the events that are kept, in bytes.
     pub size_bytes: u64,

@@ -103,6 +103,8 @@ pub(crate) enum EventsRequest {
     Change(OutboundChange),
     /// The leader answers an administrator with whether anything was waiting.
     Retry(Retry),
+    /// The leader answers an administrator with the [`PendingWork`](super::pending_work::PendingWork).
+    PendingWork,
 }
 
 /// What has become of a webhook.

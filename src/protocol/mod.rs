@@ -28,6 +28,7 @@ mod membership;
 mod multiplexed;
 pub(crate) mod outbound;
 mod peer_failure;
+pub(crate) mod pending_work;
 mod probe;
 mod refusal;
 mod session;

@@ -132,15 +132,18 @@ impl Replica {
         self.levels.enter(self.raft.term());
         let current = self.levels.proposed.unwrap_or(self.levels.cluster);
         if let Some(level) = self.common_level().filter(|level| *level > current) {
-            // No entry may pass the level of the seed without carrying one. A later entry raises the level further.
-            let (level, command) = if current < FeatureLevel::SECRET_SEED && level >= FeatureLevel::SECRET_SEED {
-                (FeatureLevel::SECRET_SEED, Command::SetSeed { by: None, seed: self.levels.seed })
-            } else {
-                (level, Command::RaiseLevel { level })
-            };
+            // No entry may pass the level of the seed without carrying one. A second entry raises the level further, in
+            // the same proposal, so that the first writes of a new cluster follow both.
+            let mut commands = Vec::new();
+            if current < FeatureLevel::SECRET_SEED && level >= FeatureLevel::SECRET_SEED {
+                commands.push(Command::SetSeed { by: None, seed: self.levels.seed }.encode());
+            }
+            if level != FeatureLevel::SECRET_SEED {
+                commands.push(Command::RaiseLevel { level }.encode());
+            }
 
-            // If the log has no room for the entry, the next tick tries again.
-            if self.raft.propose(vec![command.encode()], now.wall_ms).is_ok() {
+            // If the log has no room for them, the next tick tries again.
+            if self.raft.propose(commands, now.wall_ms).is_ok() {
                 self.levels.proposed = Some(level);
             }
         }

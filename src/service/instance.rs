@@ -18,6 +18,7 @@ use crate::service::call::overlay::{Overlay, Writes};
 use crate::service::data::catalog::Catalog;
 use crate::service::outside::emitted::Emitted;
 use crate::service::state::snapshot::Reader;
+use crate::service::upgrade::has_rows;
 use crate::service::{State, StoreError, Trace, View, ViewAnswer};
 use crate::settings::Budgets;
 
@@ -103,6 +104,14 @@ impl Service {
     /// Its description, if it has one.
     pub(crate) fn description(&self) -> Option<&Description> {
         self.component.description.as_deref()
+    }
+
+    /// Whether the copies of a table stay right, now that this service has taken over from `previous`.
+    pub(crate) fn keeps_copies(&self, previous: &Self, table: &str) -> Result<bool, Fault> {
+        let [Some(old), Some(new)] = [previous, self].map(|service| service.description()?.table(table)) else {
+            return Ok(false);
+        };
+        Ok(old.exports_like(new) || !has_rows(&previous.state, table)? && !has_rows(&self.state, table)?)
     }
 
     /// The work of all entries so far, as the number of bytes that would take as long to write.

@@ -1,5 +1,6 @@
 //! `zraft upgrade`: upgrades a cluster to another component, or tests the upgrade with a canary.
 
+mod backend;
 pub(in crate::cli) mod plan;
 mod waves;
 
@@ -14,15 +15,17 @@ use serde_json::json;
 use crate::cli::common::component_file::{COMPILING, component_progress, read_component};
 use crate::cli::common::connect::{Identity, Peers};
 use crate::cli::common::input::bytes_of;
-use crate::cli::common::output::{Failure, Output};
+use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::common::progress;
 use crate::cli::common::runtime::block_on;
 use crate::cli::common::selection::{Selected, Selection};
 use crate::cli::common::units::exact_time;
 use crate::cli::operate::outbound::pause::warn_if_paused;
+use crate::cli::operate::upgrade::backend::NewBackend;
 use crate::cli::operate::upgrade::waves::Waves;
 use crate::client::{Client, ClusterAdmin, MembershipError, SessionError};
 use crate::description::{self, Description, UpgradeArgument};
+use crate::feature_level::FeatureLevel;
 use crate::interface::{Interface, breaking};
 use crate::protocol::{
     CanaryEnd, CanaryReport, MAX_CANARY_MS, MAX_MIGRATION_BYTES, RequestError, UpgradePlan, UpgradeRefusal,
@@ -50,12 +53,13 @@ pub(in crate::cli) struct Upgrade {
     /// Argument for the new component's migration; `-` reads standard input.
     #[arg(long, value_name = "DATA", allow_hyphen_values = true)]
     migrate: Option<OsString>,
-    /// Allow the loss of this data: a table, a kind of timer, or a field as `table.field`. `description` allows a
-    /// service without one, and `migration/NAME` one that lacks a migration which has run. Can be repeated.
+    /// Allow the loss of this data: a table, a kind of timer, a field as `table.field`, or a stream with events that a
+    /// push has yet to deliver. `description` allows a service without one, and `migration/NAME` one that lacks a
+    /// migration which has run. Can be repeated.
     #[arg(long, value_name = "NAME")]
     drop: Vec<String>,
-    /// Only print what the upgrade of a service would change. Exits 1 if it would be refused. With --match and a
-    /// backend, list the clusters that would be upgraded.
+    /// Only print what the upgrade would change. Exits 1 if it would be refused. For a backend, that covers its events
+    /// and timers, but not its state.
     #[arg(long, conflicts_with = "canary")]
     dry_run: bool,
     /// Refuse the upgrade of a service, and exit 1, if it would break clients of the current one.
@@ -89,13 +93,23 @@ fn parse_canary_time(text: &str) -> Result<u64, String> {
 /// How long a cluster may take to answer before the first wave. One that does not stops them all.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// How long the upgrade of a backend waits for a plan that nobody has asked for.
+const OPTIONAL_PLAN_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// The component that clusters are upgraded to.
 struct New {
     component: Bytes,
     digest: Digest,
     migration: Option<Bytes>,
-    /// `None` if no plan is needed.
-    described: Option<(UpgradeTarget, Interface)>,
+    kind: NewKind,
+}
+
+/// How the upgrade to a component is planned.
+enum NewKind {
+    Backend(Box<NewBackend>),
+    Service(UpgradeTarget, Interface),
+    /// Without a new description there is nothing to prepare, and the upgrade itself refuses what it must.
+    UnplannedService,
 }
 
 /// What an upgrade is expected to change. It is empty if no plan was needed.
@@ -106,6 +120,8 @@ struct Preview {
     plan: UpgradePlan,
     /// The changes that break deployed clients.
     breaking: Vec<String>,
+    /// Set if the cluster needs no consent, and would pass it on to its backend as the argument of the migration.
+    omits_consent: bool,
 }
 
 impl Upgrade {
@@ -117,19 +133,33 @@ impl Upgrade {
             return show(&report, &peer, output);
         }
 
-        // Without a new description there is nothing to prepare, and the upgrade itself refuses what it must.
-        let only_lists = self.peers.is_none() && !is_service(&component);
-        let has_plan =
-            self.dry_run && !only_lists || self.deny_breaking || !self.drop.is_empty() || is_described(&component);
-        let described = has_plan.then(|| plan::target(&component, self.drop.clone())).transpose()?;
-        let new = New { digest: Digest::of(&component), component, migration, described };
         block_on(async {
+            let new =
+                New { digest: Digest::of(&component), kind: self.kind_of(&component).await?, component, migration };
             let client = self.identity.client()?;
             match &self.peers {
                 Some(peers) => self.upgrade_one(&client, peers, &new, output).await,
                 None => self.upgrade_all(&client, &new, output).await,
             }
         })
+    }
+
+    async fn kind_of(&self, component: &Bytes) -> Result<NewKind, Failure> {
+        if !is_service(component) && !self.deny_breaking {
+            let backend = NewBackend::new(component.clone());
+            if !self.needs_plan() || !backend.is_service().await? {
+                return Ok(NewKind::Backend(Box::new(backend)));
+            }
+        }
+        if !self.needs_plan() && !is_described(component) {
+            return Ok(NewKind::UnplannedService);
+        }
+        let (target, interface) = plan::target(component, self.drop.clone())?;
+        Ok(NewKind::Service(target, interface))
+    }
+
+    fn needs_plan(&self) -> bool {
+        self.dry_run || self.deny_breaking || !self.drop.is_empty()
     }
 
     async fn upgrade_all(&self, client: &Client, new: &New, output: Output) -> Result<(), Failure> {
@@ -143,13 +173,15 @@ impl Upgrade {
             if self.dry_run && is_new_service {
                 return upgrade(cluster).await;
             }
+            let preview = self.preview(&admin, new).await?;
             if let Some(current) = cluster.component.filter(|_| self.dry_run) {
-                let json = json!({ "from": current.to_string(), "backend": new.digest.to_string() });
+                let json = json!({
+                    "from": current.to_string(), "backend": new.digest.to_string(), "changes": preview.plan.changes,
+                });
                 cluster.output.result(format_args!("dry run: it runs the backend {current}"), &json);
             }
-            let preview = self.preview(&admin, new).await?;
             // The output for JSON prints no plan. Each upgrade prints its own.
-            self.show(&preview, Output::new(true))
+            self.show(&preview, if self.dry_run { cluster.output } else { Output::new(true) })
         };
         waves.run(check, &upgrade, output).await
     }
@@ -173,19 +205,28 @@ impl Upgrade {
 
     async fn upgrade_one(&self, client: &Client, peers: &Peers, new: &New, output: Output) -> Result<(), Failure> {
         let admin = peers.admin(client);
+        if self.dry_run && matches!(new.kind, NewKind::Backend(_)) {
+            self.check_kind(&admin, false).await?;
+        }
         let preview = self.preview(&admin, new).await?;
         self.show(&preview, output)?;
         if self.dry_run {
-            report_dry_run(new.digest, &preview, output);
+            report_dry_run(new, &preview, output);
             return Ok(());
         }
 
-        if let Some((target, _)) = new.described.as_ref().filter(|_| preview.plan.needs_preparation) {
+        if let NewKind::Service(target, _) = &new.kind
+            && preview.plan.needs_preparation
+        {
             plan::prepare(&admin, target.clone(), self.timeout()).await?;
         }
-        let index = self.upgrade(client, &admin, &preview, new.component.clone(), new.migration.clone()).await?;
+        let migration = match &new.migration {
+            Some(argument) if preview.omits_consent => UpgradeArgument::decode(argument).migration,
+            argument => argument.clone(),
+        };
+        let index = self.upgrade(client, &admin, &preview, new.component.clone(), migration).await?;
         report(peers, new.digest, index, &preview, output);
-        if new.described.is_some() {
+        if let NewKind::Service(..) = new.kind {
             warn_if_paused(client, peers).await;
         }
         Ok(())
@@ -225,7 +266,34 @@ impl Upgrade {
     }
 
     async fn preview(&self, admin: &ClusterAdmin, new: &New) -> Result<Preview, Failure> {
-        let Some((target, interface)) = &new.described else { return Ok(Preview::default()) };
+        match &new.kind {
+            NewKind::Backend(backend) => self.preview_backend(admin, backend).await,
+            NewKind::Service(target, interface) => self.preview_service(admin, target, interface).await,
+            NewKind::UnplannedService => Ok(Preview::default()),
+        }
+    }
+
+    async fn preview_backend(&self, admin: &ClusterAdmin, backend: &NewBackend) -> Result<Preview, Failure> {
+        let timeout = if self.needs_plan() { self.timeout() } else { self.timeout().min(OPTIONAL_PLAN_TIMEOUT) };
+        let pending = match admin.pending_work(timeout).await {
+            Ok(pending) => pending,
+            Err(error) if self.needs_plan() => return Err(error.into()),
+            // The upgrade might be the fix for a machine that does not answer. It still refuses to lose events.
+            Err(error) => {
+                complain(format_args!("warning: cannot check whether the upgrade loses timers: {error}"));
+                return Ok(Preview::default());
+            }
+        };
+        let plan = backend.plan(&pending, &self.drop).await?;
+        Ok(Preview { plan, omits_consent: pending.level < FeatureLevel::KEPT_EVENTS, ..Preview::default() })
+    }
+
+    async fn preview_service(
+        &self,
+        admin: &ClusterAdmin,
+        target: &UpgradeTarget,
+        interface: &Interface,
+    ) -> Result<Preview, Failure> {
         // This comes first, so that any upgrade that outdates the plan also changes it.
         let (from, current) = admin.current_service(self.timeout()).await?;
         let (plan, described) = admin.plan_with_description(target.clone(), self.timeout()).await?;
@@ -234,7 +302,7 @@ impl Upgrade {
         let next = next.map_err(|error| Failure::failed(error.to_string()))?;
         let mut breaking = breaking::changes(&current, interface);
         breaking.extend(description::breaking::changes(&described.unwrap_or_default(), &next.unwrap_or_default()));
-        Ok(Preview { from: Some(from), plan, breaking })
+        Ok(Preview { from: Some(from), plan, breaking, omits_consent: false })
     }
 
     /// Returns the entry from which the cluster runs the component, or `None` if it did so already.
@@ -279,8 +347,10 @@ fn report(peers: &Peers, digest: Digest, index: Option<Index>, preview: &Preview
     );
 }
 
-fn report_dry_run(digest: Digest, Preview { plan, breaking, .. }: &Preview, output: Output) {
-    let text = if plan.needs_preparation {
+fn report_dry_run(New { digest, kind, .. }: &New, Preview { plan, breaking, .. }: &Preview, output: Output) {
+    let text = if let NewKind::Backend(_) = kind {
+        "dry run: nothing was changed; --canary tests whether the new backend accepts the state"
+    } else if plan.needs_preparation {
         "dry run: the descriptions allow this upgrade, which will also check the rows"
     } else {
         "dry run: the descriptions allow this upgrade"

@@ -130,7 +130,39 @@ impl ClusterAdmin {
         let mut download = DataDownload::new(begun)?;
         let DataPart::Plan(mut plan) = download.part().await? else { return Err(download.mismatched()) };
         plan.refusals.extend(refusals);
+        if let Some(current) = &download.description {
+            self.plan_backlogs(current, &target, &mut plan, timeout).await?;
+        }
         Ok((plan, download.description))
+    }
+
+    /// Adds the undelivered events of the streams that an upgrade removes to its plan.
+    async fn plan_backlogs(
+        &self,
+        current: &Description,
+        target: &UpgradeTarget,
+        plan: &mut UpgradePlan,
+        timeout: Duration,
+    ) -> Result<(), SessionError> {
+        // A newer node can have read a description that this version cannot. The upgrade itself still checks.
+        let Ok(next) = target.description.as_deref().map(Description::parse).transpose() else { return Ok(()) };
+        let next = next.unwrap_or_default();
+        let is_removed = |stream: &str| next.readers().all(|(kept, _)| kept != stream);
+        if !current.readers().any(|(stream, _)| is_removed(stream)) {
+            return Ok(());
+        }
+
+        let pending = self.pending_work(timeout).await.map_err(|error| match error {
+            MembershipError::Call(error) | MembershipError::Unknown(error) => SessionError::Call(error),
+            MembershipError::Failed(error) => SessionError::Failed(error),
+            MembershipError::Timeout { .. } | MembershipError::NotChanged(_) => {
+                SessionError::Failed(RequestError::NoLeader)
+            }
+        })?;
+        for backlog in pending.backlogs.iter().filter(|backlog| is_removed(&backlog.stream)) {
+            plan.lose_backlog(backlog, &target.drop);
+        }
+        Ok(())
     }
 
     /// Returns the highest ID that the service has imported or can have issued, or zero. Ask for it once a

@@ -137,6 +137,9 @@ impl ClusterAdmin {
     /// receives the old state and `migration`. Commands before that entry run on the old backend, later ones on the new
     /// backend. Returns that entry, or `None` if the cluster already runs this component. Needs an admin certificate.
     ///
+    /// The cluster refuses to remove a stream whose events a push has yet to deliver. To allow that, name the stream in
+    /// an [`UpgradeArgument`](crate::description::UpgradeArgument), and pass its encoding as `migration`.
+    ///
     /// # Errors
     /// [`MembershipError`]. After [`RequestError::NotUpgraded`] all replicas continue with the old backend. After
     /// [`MembershipError::Unknown`] and [`RequestError::Unknown`] the cluster may have been upgraded, or may still be:

@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 
+use crate::client::connection::calls::is_unknown_request;
 use crate::client::{CallError, ClusterAdmin, MembershipError};
 use crate::codec;
 use crate::protocol::extension::{EventsRequest, ExtensionRequest};
+use crate::protocol::pending_work::PendingWork;
 use crate::protocol::{OutboundChange, OutboundStatus, Reply, Retry};
 use crate::types::PeerId;
 
@@ -43,7 +45,23 @@ impl ClusterAdmin {
         self.ask_about_outbound(EventsRequest::Retry(retry), timeout).await
     }
 
+    /// Returns what an upgrade could lose. A leader of version 0.3.0 or older reports nothing.
+    pub(crate) async fn pending_work(&self, timeout: Duration) -> Result<PendingWork, MembershipError> {
+        match self.ask_about_events(EventsRequest::PendingWork, timeout).await {
+            Err(MembershipError::Failed(error)) if is_unknown_request(&error) => Ok(PendingWork::default()),
+            answer => answer,
+        }
+    }
+
     async fn ask_about_outbound<T: DeserializeOwned>(
+        &self,
+        request: EventsRequest,
+        timeout: Duration,
+    ) -> Result<T, MembershipError> {
+        self.ask_about_events(request, timeout).await.map_err(|error| error.explained(NO_EVENTS))
+    }
+
+    async fn ask_about_events<T: DeserializeOwned>(
         &self,
         request: EventsRequest,
         timeout: Duration,
@@ -55,7 +73,7 @@ impl ClusterAdmin {
             request: request.clone(),
             timeout_ms,
         };
-        match self.ask_leader(request, timeout, is_change).await.map_err(|error| error.explained(NO_EVENTS))? {
+        match self.ask_leader(request, timeout, is_change).await? {
             (_, Reply::Answered { reply: Ok(reply) }) if let Ok(answer) = codec::decode(&reply) => Ok(answer),
             (leader, _) => Err(MembershipError::Unknown(CallError::Mismatched { node: leader.node().clone() })),
         }

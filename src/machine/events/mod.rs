@@ -4,11 +4,13 @@
 //! open segment, which is in the host's part of the machine, so an event costs little more than a copy. A full segment is
 //! sealed: a service moves it into its state, and a backend keeps it in memory. Retention deletes whole segments.
 //!
-//! A stream has all events after its *floor*, and refuses older cursors. Raising the floor is also how it tells its readers
-//! to start again. The machine knows nothing of them, so none can hold it up.
+//! A stream refuses the cursors before its *floor*. A *gap* is an entry that no cursor can pass, because copies of a table
+//! must be loaded again there. The machine knows nothing of its readers, so none can hold it up.
 //!
 //! - `stream` has the segments of one stream, and `view` reads them on another thread.
+//! - `backlog` counts the events that pushes have yet to deliver.
 
+mod backlog;
 mod stream;
 #[cfg(test)]
 mod tests;
@@ -26,7 +28,7 @@ use crate::protocol::Expiry;
 use crate::protocol::Record;
 use crate::service::Service;
 use crate::types::Index;
-use stream::StoredStream;
+use stream::{Gap, StoredStream};
 
 /// An entry deletes no further segment once it has deleted this much more than it has added. The next entry continues.
 const MAX_TRIMMED_BYTES: u64 = 1 << 20;
@@ -36,7 +38,23 @@ const MAX_TRIMMED_BYTES: u64 = 1 << 20;
 pub(super) struct Retention {
     pub(super) age_ms: u64,
     pub(super) bytes: u64,
+    /// Whether the events before a gap stay, as they do from feature level 8 on.
+    pub(super) keeps_before_gaps: bool,
 }
+
+/// What an upgrade does to a stream of the new component.
+#[derive(Clone, Copy)]
+pub(super) enum Transition {
+    /// Its cursors stay valid.
+    Continue,
+    /// Its cursors get the earlier events, and then expire.
+    Gap,
+    /// It begins without events.
+    Restart,
+}
+
+/// The gaps of the streams that have any.
+pub(super) type Gaps = BTreeMap<String, Vec<Gap>>;
 
 /// The events of all streams.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,35 +89,53 @@ impl EventLog {
                 Some(stored) => stored,
                 None => self.stream_mut(&stream.name),
             };
-            if size_bytes > Event::MAX_ENTRY_BYTES {
-                stored.restart(Index(at.index), Expiry::TooLarge);
-            } else {
+            if size_bytes <= Event::MAX_ENTRY_BYTES {
                 stored.append(stream, at, own.map(|event| &event.data), retention.age_ms, service.as_deref_mut())?;
                 added_bytes += size_bytes as u64;
+            } else if retention.keeps_before_gaps {
+                stored.add_gap(Index(at.index), Expiry::TooLarge);
+            } else {
+                stored.restart(Index(at.index), Expiry::TooLarge);
             }
         }
         self.trim(at, retention, MAX_TRIMMED_BYTES + 2 * added_bytes, service)
     }
 
-    /// Follows an upgrade from a component with the streams `old` to one with `new`.
-    pub(super) fn upgrade(&mut self, index: Index, old: &[Stream], new: &[Stream]) {
-        for dropped in old.iter().filter(|old| !new.iter().any(|new| new.name == old.name)) {
-            let stored = self.stream_mut(&dropped.name);
-            stored.restart(index, Expiry::Upgrade);
-            stored.is_declared = false;
-        }
+    /// Ends a stream that an upgrade has removed.
+    pub(super) fn remove(&mut self, index: Index, stream: &str) {
+        let stored = self.stream_mut(stream);
+        stored.restart(index, Expiry::Upgrade);
+        stored.is_declared = false;
+    }
 
-        for stream in new {
-            // Old events keep their own format, but a copy of a table would be left with rows of the former types.
-            let former = old.iter().find(|old| old.name == stream.name);
-            let continues =
-                former.is_some_and(|former| !former.is_table && !stream.is_table || former.format == stream.format);
-            if !continues {
-                let stored = self.stream_mut(&stream.name);
+    /// Follows an upgrade to a component that declares this stream.
+    pub(super) fn upgrade(&mut self, index: Index, stream: &str, transition: Transition) {
+        match transition {
+            Transition::Continue => {}
+            Transition::Gap => self.stream_mut(stream).add_gap(index, Expiry::Upgrade),
+            Transition::Restart => {
+                let stored = self.stream_mut(stream);
                 stored.restart(index, Expiry::Upgrade);
                 stored.is_declared = true;
             }
         }
+    }
+
+    pub(super) fn gaps(&self) -> Gaps {
+        let with_gaps = self.streams.iter().filter(|(_, stream)| !stream.gaps.is_empty());
+        with_gaps.map(|(name, stream)| (name.clone(), stream.gaps.clone())).collect()
+    }
+
+    /// Completes a log that was decoded from a snapshot.
+    pub(super) fn restore_gaps(&mut self, mut gaps: Gaps) {
+        for (name, stream) in &mut self.streams {
+            stream.gaps = gaps.remove(name).unwrap_or_default();
+        }
+    }
+
+    /// Where a reader without a cursor begins: after the last gap, which it could not pass.
+    pub(super) fn start(&self, stream: &str) -> Index {
+        self.streams.get(stream).map_or(Index::ZERO, StoredStream::start)
     }
 
     /// The oldest position at which a stream can continue.

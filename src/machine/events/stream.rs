@@ -16,6 +16,16 @@ const SEGMENT_BYTES: usize = 30 << 10;
 /// A segment spans at most this share of the retention, so that few events stay much longer than that.
 const SEGMENTS_PER_RETENTION: u64 = 8;
 
+/// Maximum number of gaps in a stream. Beyond that, the events before the first one are no longer kept.
+pub(super) const MAX_GAPS: usize = 1_024;
+
+/// An entry at which a stream has begun anew. Older cursors get the events before it, and then expire.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::machine) struct Gap {
+    pub(super) index: Index,
+    pub(super) cause: Expiry,
+}
+
 /// The records of some entries, with the format of their events. A sealed one is stored as the time of its last entry in 8
 /// bytes, the size of the format in 4, the format and the records.
 pub(super) struct Segment {
@@ -39,7 +49,8 @@ struct OpenSegment {
 /// What is kept of a stream.
 ///
 /// # Invariants
-/// - The segments are in the order of their entries, and have all events after `floor`.
+/// - The segments are in the order of their entries, and have all events after `floor`, except those of `gaps`.
+/// - The gaps are in order, and after `floor`.
 /// - `oldest_sealed` describes the first sealed segment, and `sealed_bytes` all of them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StoredStream {
@@ -53,6 +64,9 @@ pub(super) struct StoredStream {
     /// The sealed segments of a backend, by their last entry.
     in_memory: VecDeque<(Index, Bytes)>,
     open: Option<OpenSegment>,
+    /// Snapshots have them in a part of their own, since older versions know none.
+    #[serde(skip)]
+    pub(super) gaps: Vec<Gap>,
 }
 
 impl StoredStream {
@@ -65,6 +79,7 @@ impl StoredStream {
             sealed_bytes: 0,
             in_memory: VecDeque::new(),
             open: None,
+            gaps: Vec::new(),
         }
     }
 
@@ -85,7 +100,33 @@ impl StoredStream {
 
     /// Ends all cursors before this entry. Later entries delete the sealed segments.
     pub(super) fn restart(&mut self, index: Index, cause: Expiry) {
-        (self.floor, self.floor_cause, self.open) = (index, cause, None);
+        self.raise_floor(index, cause);
+        self.open = None;
+    }
+
+    /// Begins anew after this entry, but keeps the earlier events for the cursors that lack them.
+    pub(super) fn add_gap(&mut self, index: Index, cause: Expiry) {
+        if index <= self.start() {
+            return;
+        }
+        if self.oldest().is_none() {
+            return self.restart(index, cause);
+        }
+
+        self.gaps.push(Gap { index, cause });
+        if self.gaps.len() > MAX_GAPS {
+            self.raise_floor(self.gaps[0].index, Expiry::Retention);
+        }
+    }
+
+    /// The oldest position from which a reader reaches the end of the stream.
+    pub(super) fn start(&self) -> Index {
+        self.gaps.last().map_or(self.floor, |gap| gap.index)
+    }
+
+    fn raise_floor(&mut self, index: Index, cause: Expiry) {
+        (self.floor, self.floor_cause) = (index, cause);
+        self.gaps.retain(|gap| gap.index > index);
     }
 
     /// Adds the events of an entry.
@@ -98,7 +139,7 @@ impl StoredStream {
         mut service: Option<&mut Service>,
     ) -> Result<(), Fault> {
         let index = Index(at.index);
-        if index <= self.floor {
+        if index <= self.start() {
             return Ok(());
         }
 
@@ -128,7 +169,7 @@ impl StoredStream {
         let before_bytes = self.size_bytes();
         let (last, _) = self.oldest().expect("there is a segment to delete");
         if last > self.floor {
-            (self.floor, self.floor_cause) = (last, Expiry::Retention);
+            self.raise_floor(last, Expiry::Retention);
         }
 
         match self.oldest_sealed {

@@ -6,16 +6,18 @@ use bytes::Bytes;
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
+use super::Transition;
+use super::stream::MAX_GAPS;
 use crate::access::Callers;
-use crate::description::Description;
+use crate::description::{Description, UpgradeArgument};
 use crate::feature_level::FeatureLevel;
 use crate::interface::{Call, Function, Interface, Type, Value, encode_arguments};
 use crate::machine::{
     Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, Budget, Chunks, Command, ComponentSource,
-    Event, Factory, Fault, Genesis, HostPart, Instantiate as _, Key, Kind, Machine, Moment, Origin, Rulings, Seed,
-    StartError, StateReader, Stream,
+    Event, Factory, Fault, Genesis, HostPart, Instantiate as _, Key, Kind, Machine, Moment, Origin, Outcome,
+    OutsideCommand, Rulings, Seed, StartError, StateReader, Stream,
 };
-use crate::protocol::{Expiry, Record, Start};
+use crate::protocol::{Expiry, OutboundChange, Record, Start};
 use crate::raft::{Configuration, Entry, Payload, SnapshotMeta, Upgrade};
 use crate::service::{Completed, Functions, Invocation, Returned, ServiceFactory, Transaction};
 use crate::settings::{Budgets, Setting, Settings};
@@ -97,7 +99,10 @@ impl BackendFactory for EchoFactory {
         Ok(Box::new(Echo { streams: self.0.chars().map(stream).collect(), emitted: Vec::new() }))
     }
 
-    fn restore(&self, at: Moment, _origin: &Origin, _chunks: Chunks<'_>) -> Result<Box<dyn Backend>, StartError> {
+    fn restore(&self, at: Moment, origin: &Origin, _chunks: Chunks<'_>) -> Result<Box<dyn Backend>, StartError> {
+        if origin.migration.as_ref().is_some_and(|argument| !argument.is_empty()) {
+            return Err(StartError::Refused("it takes no argument".to_owned()));
+        }
         self.init(at, &[])
     }
 }
@@ -199,6 +204,40 @@ impl Cluster {
     fn upgrade(&mut self, to: &str) {
         let upgrade = Upgrade { from: self.machine.component(), to: Digest::of(to.as_bytes()), migration: None };
         self.apply([Payload::Upgrade(upgrade.into())]);
+    }
+
+    /// Returns the reason if the upgrade is refused.
+    fn try_upgrade(&mut self, to: &str, drop: &[&str]) -> Option<String> {
+        let argument = UpgradeArgument { drop: drop.iter().map(|name| (*name).to_owned()).collect(), migration: None };
+        let upgrade =
+            Upgrade { from: self.machine.component(), to: Digest::of(to.as_bytes()), migration: argument.encode() };
+        match self.machine.try_upgrade(&upgrade, &mut self.components).unwrap() {
+            Outcome::NotUpgraded(refusal) => Some(refusal.to_string()),
+            _ => None,
+        }
+    }
+
+    fn outside(&mut self, command: OutsideCommand) {
+        self.apply([Payload::Data(Command::Outside { by: None, command: Box::new(command) }.encode())]);
+    }
+
+    /// A cluster in which entry 2 has added a push of the stream b, and entries 3 to 7 have emitted into that.
+    fn with_backlog(kind: Kind, level: FeatureLevel) -> Self {
+        let mut cluster = Self::start(kind, "ab", level);
+        let [name, stream, endpoint, path] = ["partner", "b", "post", ""].map(str::to_owned);
+        cluster.outside(OutsideCommand::Change(OutboundChange::AddPush {
+            name,
+            stream,
+            endpoint,
+            path,
+            start: Start::Now,
+        }));
+        cluster.emit(&vec!["b".repeat(20_000); 5]);
+        cluster
+    }
+
+    fn pushed(&mut self, through: u64) {
+        self.outside(OutsideCommand::Pushed { name: "partner".to_owned(), set_at: Index(2), through: Index(through) });
     }
 
     /// Replaces the machine by one from its snapshot.
@@ -370,4 +409,61 @@ fn an_upgrade_adds_no_stream_while_older_nodes_might_be_members() {
         cluster.machine.begin_timeline(1, 1, Seed::FIXED).unwrap();
         assert!(cluster.machine.stream("a").is_none() && cluster.machine.outside.is_unused());
     }
+}
+
+#[test]
+fn an_upgrade_deletes_undelivered_events_only_with_consent() {
+    for kind in [Kind::Backend, Kind::Service] {
+        let mut cluster = Cluster::with_backlog(kind, FeatureLevel::KEPT_EVENTS);
+        cluster.pushed(3);
+        let reason = cluster.try_upgrade("a", &["a"]).unwrap();
+        assert!(reason.contains("deletes 4 events that the push partner") && reason.ends_with("--drop b"), "{reason}");
+        assert_eq!(cluster.read("b", Start::Oldest).unwrap().len(), 5);
+
+        assert_eq!(cluster.try_upgrade("ab", &[]), None, "the stream stays");
+        assert_eq!(cluster.try_upgrade("a", &["b"]), None);
+        assert_eq!(cluster.try_upgrade("", &[]), None, "its push has nothing more to lose");
+
+        let mut caught_up = Cluster::with_backlog(kind, FeatureLevel::KEPT_EVENTS);
+        caught_up.pushed(7);
+        caught_up.emit(&["a".to_owned()]);
+        assert_eq!(caught_up.try_upgrade("", &[]), None);
+    }
+}
+
+#[test]
+fn upgrades_of_level_7_replay_as_they_ran() {
+    let cluster = |kind| Cluster::with_backlog(kind, FeatureLevel::EVENTS);
+    assert_eq!([Kind::Backend, Kind::Service].map(|kind| cluster(kind).try_upgrade("a", &[])), [None, None]);
+    assert!(cluster(Kind::Backend).try_upgrade("a", &["b"]).unwrap().contains("it takes no argument"));
+}
+
+#[test]
+fn a_large_backlog_is_counted_in_part() {
+    let mut cluster = Cluster::with_backlog(Kind::Service, FeatureLevel::KEPT_EVENTS);
+    cluster.set(Setting::EventRetentionBytes(1 << 30));
+    cluster.emit(&vec!["b".repeat(1_000_000); 20]);
+    assert!(cluster.try_upgrade("a", &[]).unwrap().contains("more than 22 events"));
+}
+
+#[test]
+fn gaps_survive_snapshots_and_are_bounded() {
+    let mut cluster = Cluster::with_backlog(Kind::Service, FeatureLevel::KEPT_EVENTS);
+    let add_gap = |cluster: &mut Cluster| {
+        cluster.apply([Payload::Noop]);
+        cluster.machine.outside.events.upgrade(cluster.machine.applied().index, "b", Transition::Gap);
+    };
+    let through = |cluster: &Cluster, after, visible| {
+        let page = cluster.machine.stream("b").unwrap().read(cluster.after(Index(after)), Index(visible));
+        page.unwrap().map(|page| page.through.0)
+    };
+    add_gap(&mut cluster);
+    cluster.emit(&["b".to_owned()]);
+    cluster.restart();
+    assert_eq!([2, 7, 8].map(|after| through(&cluster, after, 9)), [Ok(7), Err(Expiry::Upgrade), Ok(9)]);
+    assert_eq!(through(&cluster, 7, 7), Ok(7), "the entry of the gap is not final");
+
+    (0..MAX_GAPS).for_each(|_| add_gap(&mut cluster));
+    assert_eq!([2, 8].map(|after| through(&cluster, after, u64::MAX)), [Err(Expiry::Retention), Ok(9)]);
+    assert_eq!(cluster.machine.outside.events.gaps()["b"].len(), MAX_GAPS);
 }

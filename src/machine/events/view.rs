@@ -69,13 +69,22 @@ impl StreamView {
     pub fn read(&self, start: Start, visible: Index) -> Result<Result<Page, Expiry>, Fault> {
         let visible = visible.min(self.now.index);
         let after = match start {
-            Start::Oldest => self.now.at(self.stored.floor),
-            Start::Now => self.now.at(visible.max(self.stored.floor)),
+            Start::Oldest => self.now.at(self.stored.start()),
+            Start::Now => self.now.at(visible.max(self.stored.start())),
             Start::After(cursor) if cursor.timeline != self.now.timeline => return Ok(Err(Expiry::Timeline)),
             Start::After(cursor) if cursor.index < self.stored.floor => return Ok(Err(self.stored.floor_cause)),
             Start::After(cursor) => cursor,
         };
 
+        let Some(gap) = self.stored.gaps.iter().find(|gap| after.index < gap.index && gap.index <= visible) else {
+            return self.page(after, visible).map(Ok);
+        };
+        let page = self.page(after, Index(gap.index.0 - 1))?;
+        Ok(if page.records.is_empty() { Err(gap.cause) } else { Ok(page) })
+    }
+
+    /// The first page after a cursor, up to the entry `visible`.
+    fn page(&self, after: Cursor, visible: Index) -> Result<Page, Fault> {
         let (mut through, mut format, mut records) = (after.index, Bytes::new(), Vec::new());
         while through < visible && records.len() < Page::FULL_BYTES {
             let Some(segment) = self.stored.segment_after(&self.name, through, self.state.as_ref())? else {
@@ -103,7 +112,7 @@ impl StreamView {
         // A slice would keep its whole segment in memory.
         let format = if records.is_empty() { Bytes::new() } else { Bytes::copy_from_slice(&format) };
         let format_id = if format.is_empty() { 0 } else { XxHash3_64::oneshot(&format) };
-        Ok(Ok(Page { after, through, format_id, format, records: records.into() }))
+        Ok(Page { after, through, format_id, format, records: records.into() })
     }
 }
 
@@ -111,7 +120,7 @@ impl Machine {
     /// A view of a stream. `None` if the component declares none of that name.
     #[must_use]
     pub fn stream(&self, name: &str) -> Option<StreamView> {
-        let stream = self.instance.streams().iter().find(|stream| &*stream.name == name)?;
+        let stream = self.instance.stream(name)?;
         Some(StreamView {
             name: Arc::clone(&stream.name),
             access: StreamAccess { list: Arc::clone(&self.access), readers: stream.readers.clone() },
@@ -136,7 +145,7 @@ impl Machine {
             name: stream.name.to_string(),
             readers: stream.readers.to_string(),
             is_table: stream.is_table,
-            oldest: now.at(log.floor(&stream.name).0),
+            oldest: now.at(log.start(&stream.name)),
             size_bytes: log.size_bytes(&stream.name),
         });
         Streams { now, streams: streams.collect() }

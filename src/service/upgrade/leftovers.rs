@@ -83,3 +83,7 @@ pub(super) fn group(state: &State, kind: u8, name: &str) -> Result<Option<Group>
     let first = state.entries(&layout::inside(kind, &range), Order::Ascending).expecting(1).next().transpose()?;
     Ok(first.map(|(_, value)| Group { name: name.to_owned(), range, has_empty_values: value.is_empty() }))
 }
+
+pub(in crate::service) fn has_rows(state: &State, table: &str) -> Result<bool, StoreError> {
+    Ok(group(state, DATA, table)?.is_some())
+}

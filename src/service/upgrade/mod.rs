@@ -19,6 +19,6 @@ mod rows;
 mod switch;
 mod workspace;
 
-pub(super) use leftovers::groups;
+pub(super) use leftovers::{groups, has_rows};
 pub(super) use plan::{Plan, Target};
 pub(super) use switch::{FailingTimers, switch};

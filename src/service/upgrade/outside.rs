@@ -3,7 +3,7 @@
 
 use super::leftovers;
 use super::plan::Plan;
-use crate::description::{Description, TimerKind};
+use crate::description::{Description, Table, TimerKind};
 use crate::feature_level::FeatureLevel;
 use crate::service::state::layout::TIMER;
 use crate::service::{State, StoreError};
@@ -20,7 +20,7 @@ impl Plan<'_> {
             ));
         }
 
-        self.report_streams(old, new);
+        self.report_streams(state, old, new, level)?;
         self.changes.extend(new.timers.iter().filter_map(|kind| new_route(kind_of(old, &kind.name), kind)));
         for kind in old.timers.iter().filter(|kind| kind.is_set_by_host()) {
             self.report_former_kind(state, kind, kind_of(new, &kind.name))?;
@@ -28,27 +28,60 @@ impl Plan<'_> {
         Ok(())
     }
 
-    fn report_streams(&mut self, old: &Description, new: &Description) {
+    fn report_streams(
+        &mut self,
+        state: &State,
+        old: &Description,
+        new: &Description,
+        level: FeatureLevel,
+    ) -> Result<(), StoreError> {
         for (name, readers) in new.readers() {
             let Some((_, former_readers)) = old.readers().find(|(former, _)| *former == name) else {
                 self.changes.push(format!("the stream {name} is new, and is read by {readers}"));
                 continue;
             };
             if former_readers != readers {
-                self.changes.push(format!("the stream {name} was read by {former_readers}, and will be by {readers}"));
+                self.changes.push(format!(
+"the stream {name} was read by {former_readers}, and will be by {readers}, with the events that it keeps"
+));
             }
             if old.format_of(name) != new.format_of(name) {
-                self.changes.push(if old.table(name).or(new.table(name)).is_some() {
-                    format!("the stream {name} begins anew: its consumers must start again, and its pushes stop")
-                } else {
-                    format!("new events of the stream {name} have another type, and earlier ones keep theirs")
-                });
+                self.changes.push(self.new_format(state, name, [old.table(name), new.table(name)], level)?);
             }
         }
 
         let gone = old.readers().filter(|(name, _)| new.readers().all(|(kept, _)| kept != *name));
         let removal = |(name, _)| format!("the stream {name} is removed: its events are deleted, and its pushes stop");
         self.changes.extend(gone.map(removal));
+        Ok(())
+    }
+
+    /// Says what happens to a stream whose format changes. `tables` has its old and its new table, if any.
+    fn new_format(
+        &self,
+        state: &State,
+        name: &str,
+        tables: [Option<&Table>; 2],
+        level: FeatureLevel,
+    ) -> Result<String, StoreError> {
+        let continues = format!("new events of the stream {name} have another type, and earlier ones keep theirs");
+        let anew = format!("the stream {name} begins anew");
+        let gap = "its consumers and pushes get the earlier events, and must then start again";
+        Ok(match tables {
+            [None, None] => continues,
+            _ if level < FeatureLevel::KEPT_EVENTS => {
+                format!("{anew}: its events are deleted, its consumers must start again, and its pushes stop")
+            }
+            [Some(old), Some(new)] if old.exports_like(new) => continues,
+            [Some(_), Some(_)] if !leftovers::has_rows(state, name)? => {
+                if self.migrates() {
+                    format!("{anew} if a migration fills its table: {gap}")
+                } else {
+                    continues
+                }
+            }
+            _ => format!("{anew}: {gap}"),
+        })
     }
 
     /// Says what happens to a kind of request or webhook, and to those that wait for their handler.

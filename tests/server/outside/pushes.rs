@@ -2,12 +2,12 @@
 
 use serde_json::json;
 use zraft::client::Start;
-use zraft::protocol::{OutboundChange, PushInfo, Retry};
+use zraft::protocol::{OutboundChange, PushInfo, Retry, UpgradeTarget};
 use zraft::settings::{ExtendedSettings, Setting};
 
 use super::endpoint::{Attempt, Endpoint};
 use super::{COURIER, Cluster, Site, TICKER};
-use crate::harness::{until, until_some};
+use crate::harness::{MAX_WAIT, MAX_WORK, until, until_some};
 
 const SIGNED: &str = "signing_secret_file = 'signing'";
 
@@ -112,6 +112,54 @@ fn a_pause_keeps_the_progress_of_a_push() {
     shop.change(OutboundChange::Pause).unwrap();
     site.until_metric("shop", "sending_paused", 1);
     until("the progress is in the log", || info(&shop).cursor.index() == indexes[1]);
+}
+
+#[test]
+fn an_upgrade_keeps_what_a_push_has_yet_to_deliver() {
+    let (mut site, post) = (Site::prepare(1), Endpoint::start());
+    site.start(&post.settings("post", SIGNED));
+    let shop = site.create("shop", COURIER, &[]);
+    shop.change(OutboundChange::Pause).unwrap();
+    shop.push("items", "post", Start::Now).unwrap();
+    shop.call("put", json!(["a", 1]));
+    shop.call("put", json!(["b", 2]));
+
+    let without_streams =
+        UpgradeTarget { description: None, has_migration: false, drop: vec!["description".to_owned()] };
+    let plan = shop.wait(shop.admin().plan_upgrade(without_streams, MAX_WAIT)).unwrap();
+    assert!(plan.refusals[0].contains("deletes 2 events that the push items"), "{plan:?}");
+
+    // This converts the values to strings.
+    let second = std::fs::read("tests/components/courier-2.wasm").unwrap();
+    site.nodes.provide_compiled(&second);
+    shop.wait(shop.admin().upgrade(second.into(), None, MAX_WORK)).unwrap();
+    shop.call("put", json!(["c", 3]));
+    shop.change(OutboundChange::Resume).unwrap();
+    for value in [1, 2] {
+        let attempt = post.next();
+        assert_eq!(attempt.json()["data"]["row"]["value"], value);
+        attempt.answer(204, "");
+    }
+    assert!(until_some("the push has stopped", || info(&shop).stopped).contains("an upgrade"));
+
+    a_backend_loses_undelivered_events_only_with_consent(&site);
+}
+
+fn a_backend_loses_undelivered_events_only_with_consent(site: &Site) {
+    let ticker = site.create("shop-ticker", TICKER, &[]);
+    ticker.change(OutboundChange::Pause).unwrap();
+    ticker.push("ticks", "post", Start::Now).unwrap();
+    ticker.tick("one");
+
+    let file = site.path("minimal.wasm");
+    let minimal = wat::parse_str(include_str!("../../components/minimal.wat")).unwrap();
+    std::fs::write(&file, &minimal).unwrap();
+    let upgrade = |flag| ["upgrade", &ticker.list, "--backend", &file, flag];
+    let by_machine = ticker.wait(ticker.admin().upgrade(minimal.into(), None, MAX_WORK)).unwrap_err().to_string();
+    let by_plan = site.nodes.run_err(1, &upgrade("--dry-run"));
+    for said in [by_machine, by_plan, site.nodes.run_ok(&upgrade("--drop=ticks"))] {
+        assert!(said.contains("deletes 1 event that the push ticks"), "{said}");
+    }
 }
 
 #[track_caller]

@@ -121,7 +121,8 @@ pub(super) async fn create_or_upgrade(
     let peers = local.peers_named(name);
     if exists {
         let upgraded = upgrade_once_complete(client, peers, component).await;
-        upgraded.map_err(|error| Failure::from(error).with_advice("`zraft upgrade` has more options"))?;
+        upgraded
+            .map_err(|error| Failure::from(error).with_advice("`zraft upgrade` has more options, such as --drop"))?;
     } else {
         client.create(NewCluster::new(peers, component)).await?;
     }

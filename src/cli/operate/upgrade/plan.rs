@@ -30,7 +30,7 @@ fn describe(component: &[u8]) -> Result<Described, Failure> {
     match inspection.map_err(|error| Failure::failed(error.to_string()))? {
         Inspection { refusal: Some(reason), .. } => Err(Failure::failed(format!("nodes would refuse it: {reason}"))),
         Inspection { interface: None, .. } => {
-            Err(Failure::usage("only the upgrade of a service has a plan; --canary tests that of a backend"))
+            Err(Failure::usage("--deny-breaking is only for services; --canary tests the upgrade of a backend"))
         }
         Inspection { description, has_migration, interface: Some(interface), .. } => {
             let description = description.map(|it| it.to_json());

@@ -6,8 +6,10 @@ use bytes::Bytes;
 
 use super::formats::Golden;
 use crate::access::Claims;
+use crate::feature_level::FeatureLevel;
 use crate::machine::{Command, OutsideCommand};
 use crate::protocol::extension::{EventsRequest, ExtensionRequest, WebhookOutcome};
+use crate::protocol::pending_work::{Backlog, PendingWork};
 use crate::protocol::{
     Cursor, Delivery, Expiry, HttpRequest, HttpResponse, OutboundChange, Page, ReadEvents, Record, Retry, Start,
     StreamRefusal,
@@ -71,6 +73,7 @@ fn the_formats_of_events_are_stable() {
         EventsRequest::Status { after: 3 },
         EventsRequest::Change(OutboundChange::Pause),
         EventsRequest::Retry(Retry::Push(name("p"))),
+        EventsRequest::PendingWork,
     ] {
         let principal = Some((name("c"), Claims::default()));
         golden.add("request", &ExtensionRequest::Events { peer: name("kv"), principal, request, timeout_ms: 8 });
@@ -81,5 +84,7 @@ fn the_formats_of_events_are_stable() {
         &([StreamRefusal::NoSuchStream, StreamRefusal::Unauthenticated, StreamRefusal::Forbidden(name("r"))], expired),
     );
     golden.add("outcomes", &[WebhookOutcome::Accepted, WebhookOutcome::Unverified, WebhookOutcome::Refused(name("r"))]);
+    let backlogs = vec![Backlog { push: name("p"), stream: name("s"), events: 3, has_more: false }];
+    golden.add("pending", &PendingWork { level: FeatureLevel(8), has_timers: true, backlogs });
     golden.check(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/server/node/tests/events.golden"));
 }

@@ -36,7 +36,7 @@ fn the_plan_names_each_change_that_others_will_notice() {
         ("/streams/0/name", json!("z"), &["the stream z is new", "the stream s is removed: its events"][..]),
         ("/streams/0/data", json!("u16"), &["new events of the stream s have another type"]),
         ("/streams/0/readers", json!("anybody"), &["the stream s was read by users, and will be by anybody"]),
-        ("/tables/0/row", json!("u16"), &["the table t changes", "the stream t begins anew"]),
+        ("/tables/0/row", json!("u16"), &["the table t changes", "new events of the stream t have another type"]),
         ("/tables/0/changes", Json::Null, &["the stream t is removed"]),
         ("/timers/0/endpoint", json!("f"), &["need [endpoints.f]", "kind r still go to the endpoint e"]),
         ("/timers/1/name", json!("v"), &["kind v need [webhooks.key]", "no longer has webhooks of the kind w"]),

@@ -1,6 +1,7 @@
 //! The events that calls and timers emit, and the changes of tables.
 
 use super::*;
+use crate::feature_level::FeatureLevel;
 
 #[test]
 fn a_call_emits_the_final_state_of_each_row_that_it_changes_in_the_order_of_the_keys() {
@@ -88,7 +89,7 @@ fn imports_and_migrations_are_changes_like_any_other() {
 }
 
 #[test]
-fn a_table_begins_its_stream_anew_only_if_its_types_or_its_version_change() {
+fn at_level_7_a_table_begins_its_stream_anew_only_if_its_types_or_its_version_change() {
     let index = json!([{ "name": "by-key", "key": "u8", "fields": ["$key"] }]);
     let edits = [
         ("indexes", index, true),
@@ -107,6 +108,57 @@ fn a_table_begins_its_stream_anew_only_if_its_types_or_its_version_change() {
         assert_eq!(cluster.events("notes"), [written(2, "b")], "{name}");
         assert_eq!(cluster.events("news"), ["a"], "other streams continue");
     }
+}
+
+/// A cluster at the newest level, whose consumer has yet to read that the note 1 was written.
+fn with_unread_note() -> Cluster {
+    let mut cluster = Cluster::with_quota(1 << 30);
+    cluster.apply(&Command::RaiseLevel { level: FeatureLevel::NEWEST });
+    cluster.call(|store| store.put(key("notes", 1), row("a"))).unwrap();
+    cluster
+}
+
+/// Asserts that the consumer gets that note and nothing else, before its cursor expires.
+#[track_caller]
+fn assert_note_precedes(cluster: &mut Cluster, cause: Expiry) {
+    let now = cluster.machine.cursor();
+    let view = cluster.machine.stream("notes").unwrap();
+    let mut page = view.read(Start::After(now.at(Index::ZERO)), now.index()).unwrap().unwrap();
+    let format = EventFormat::parse(&page.format).unwrap().unwrap();
+    assert_eq!(format.to_json(&Record::take(&mut page.records).unwrap().events[0]), Ok(written(1, "a")));
+    assert!(page.records.is_empty());
+    assert_eq!(cluster.entries("notes"), Err(cause));
+}
+
+#[test]
+fn the_earlier_events_of_a_changed_table_are_read_before_its_cursors_expire() {
+    let mut cluster = with_unread_note();
+    for version in [2, 3] {
+        cluster.upgrade(|description| description["tables"][0]["version"] = json!(version), &[]).unwrap();
+        cluster.import(&[written(version, "b")]);
+    }
+    assert_note_precedes(&mut cluster, Expiry::Upgrade);
+    assert_eq!(cluster.events("notes"), [written(3, "b")], "a consumer that starts again does not expire again");
+}
+
+#[test]
+fn a_large_migration_deletes_no_earlier_event() {
+    let mut cluster = with_unread_note();
+    cluster.script(|store| (0..9).try_for_each(|number| store.put(key("notes", number), row(&"x".repeat(1_000_000)))));
+    cluster.upgrade(|_| {}, &[]).unwrap();
+    assert_note_precedes(&mut cluster, Expiry::TooLarge);
+}
+
+#[test]
+fn cursors_outlast_a_change_of_a_table_if_all_its_rows_export_unchanged() {
+    let mut cluster = with_unread_note();
+    cluster.upgrade(|description| description["tables"][0]["row"] = json!({ "option": "string" }), &[]).unwrap();
+    assert_eq!([cluster.events("notes"), cluster.export()], [[written(1, "a")], [written(1, "a")]]);
+
+    cluster.call(|store| store.delete(&key("notes", 1))).unwrap();
+    cluster.upgrade(|description| description["tables"][0]["version"] = json!(2), &[]).unwrap();
+    cluster.import(&[written(2, "b")]);
+    assert_eq!(cluster.events("notes"), [deleted(1), written(2, "b")], "the table was empty");
 }
 
 #[test]

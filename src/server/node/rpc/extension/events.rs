@@ -8,11 +8,12 @@ use crate::access::Claims;
 use crate::codec;
 use crate::machine::{Caller, Command, Machine, OutsideCommand};
 use crate::protocol::extension::{EventsRequest, WebhookOutcome};
+use crate::protocol::pending_work::PendingWork;
 use crate::protocol::{
     Expiry, MAX_PLAIN_NAME_BYTES, MAX_REQUEST_TIMEOUT_MS, OutboundChange, ReadEvents, Reply, RequestError, Start,
     StreamRefusal,
 };
-use crate::server::feed::PageResult;
+use crate::server::feed::{Feed, PageResult};
 use crate::server::node::messages::event::{AdminChange, Event, FeedUse, PeerFeed};
 use crate::server::node::rpc::Listener;
 use crate::server::node::rpc::administration::AdminWrite;
@@ -62,6 +63,10 @@ impl Listener {
             EventsRequest::Retry(retry) => {
                 let PeerFeed { sender, .. } = self.feed_for_admin(caller.client, peer, timeout_ms).await?;
                 Ok(answer(sender.is_some_and(|sender| sender.retry(&retry))))
+            }
+            EventsRequest::PendingWork => {
+                let PeerFeed { feed, .. } = self.feed_for_admin(caller.client, peer, timeout_ms).await?;
+                Box::pin(pending_work(&feed)).await.map(answer)
             }
             EventsRequest::Change(change) => {
                 Box::pin(self.change_outbound(caller.client, peer, change, timeout_ms)).await.map(answer)
@@ -174,6 +179,14 @@ impl Listener {
     async fn feed(&self, peer: String, reader: Option<String>, usage: FeedUse) -> Result<PeerFeed, RequestError> {
         self.ask(|reply| Event::Feed { peer, reader, usage, reply }).await?
     }
+}
+
+async fn pending_work(feed: &Feed) -> Result<PendingWork, RequestError> {
+    let take = |machine: &Machine| (machine.level(), machine.has_backend_timers(), machine.backlogs(|_| true));
+    feed.read_view(take, |(level, has_timers, view)| {
+        view.count().map(|backlogs| PendingWork { level, has_timers, backlogs })
+    })
+    .await
 }
 
 fn answer(value: impl Serialize) -> Reply {
