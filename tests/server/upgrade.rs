@@ -272,6 +272,37 @@ fn a_stream_that_begins_anew_breaks_clients() {
     assert!(refusal.contains("items: the stream begins anew") && !refusal.contains("notes"), "{refusal}");
 }
 
+#[test]
+fn an_upgrade_that_loses_timers_says_so() {
+    let nodes = Nodes::start(1);
+    let timers = r#"(func (export "zraft:backend/timers@0.1.0#next") (result i32) (i32.const 60000))
+        (func (export "zraft:backend/timers@0.1.0#due") (param i64 i64) (result i32) unreachable))"#;
+    let core = include_str!("../components/core.wat").trim_end().strip_suffix(')').unwrap();
+    let mut module = wat::parse_str(core.to_owned() + timers).unwrap();
+    let without = write_component(&nodes, "without.wasm", &module);
+
+    // The same module has timers once it describes its world.
+    let contract = include_str!("../../wit/zraft.wit").replace("export machine;", "export machine; export timers;");
+    let mut resolve = wit_parser::Resolve::new();
+    let package = resolve.push_source("zraft.wit", &contract).unwrap();
+    let world = resolve.select_world(&[package], None).unwrap();
+    wit_component::embed_component_metadata(&mut module, &resolve, world, wit_component::StringEncoding::UTF8).unwrap();
+    let with = write_component(&nodes, "with.wasm", &module);
+
+    let lost = "the old backend has timers and the new one has none";
+    let check = nodes.zraft(&["component", "check", &without, "--from", &with, "--steps", "1"]);
+    assert!(String::from_utf8_lossy(&check.stdout).contains(lost), "{check:?}");
+
+    nodes.create("jobs", &with, &[]);
+    let peer = nodes.peers("jobs")[0].to_string();
+    let ignored = "nodes ignore the export `timers`";
+    assert!(!nodes.run_ok(&["status", &peer]).contains(ignored));
+    assert!(nodes.run_ok(&["upgrade", &peer, "--backend", &without]).contains(lost));
+    assert!(nodes.run_ok(&["status", &peer]).contains(ignored));
+    nodes.until_logged(0, lost);
+    nodes.until_logged(0, ignored);
+}
+
 /// Simulates a rolling upgrade of zraft itself, in which one node is temporarily downgraded again.
 #[test]
 fn a_feature_of_a_newer_zraft_waits_until_the_last_node_runs_it() {

@@ -105,6 +105,11 @@ impl Report {
         self.upgrades.as_ref().map_or(0, |upgrades| upgrades.other_answers.len() + upgrades.other_writes.len())
     }
 
+    /// Whether the earlier backend has timers, and this one has none.
+    pub(crate) fn loses_timers(&self) -> bool {
+        self.upgrades.as_ref().is_some_and(|upgrades| upgrades.loses_timers)
+    }
+
     /// The memory of a service's call has a fixed limit.
     pub(crate) fn effective_budgets(&self) -> Budgets {
         if self.is_service { Budgets { memory_bytes: CALL_MEMORY_BYTES, ..self.budgets } } else { self.budgets }

@@ -36,6 +36,8 @@ pub(crate) struct UpgradeSummary {
     pub(crate) other_answers: Vec<String>,
     /// Likewise, the commands that have the same answer, but write, emit or send something else.
     pub(crate) other_writes: Vec<String>,
+    /// Whether only the earlier backend has timers. No call shows that, since a check compares no due work.
+    pub(crate) loses_timers: bool,
 }
 
 /// The component to which the earlier one is upgraded.
@@ -84,7 +86,10 @@ impl Successor<'_> {
     ) -> Result<(), CheckAbort> {
         let at = earlier.history.after(position);
         let machine = || earlier.machine_after(first, position).map_err(of_earlier);
-        let mut new = self.upgrade(earlier, machine()?, &at, rng)?;
+        let old = machine()?;
+        let had_timers = old.has_backend_timers();
+        let mut new = self.upgrade(earlier, old, &at, rng)?;
+        summary.loses_timers = had_timers && !new.has_backend_timers();
 
         let mut handover = Handover { earlier, first, position, when: format!("after an upgrade {at}"), summary };
         let old = handover.compare_queries(&machine, &mut new)?;

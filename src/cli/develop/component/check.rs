@@ -10,7 +10,7 @@ use clap::Args;
 
 use crate::cli::common::component_file::read_component;
 use crate::cli::common::input::bytes_of;
-use crate::cli::common::output::{Failure, Output};
+use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::compile;
 use crate::description::UpgradeArgument;
 use crate::server::node::parse_size;
@@ -51,7 +51,8 @@ pub(in crate::cli) struct Check {
     /// or writes differ.
     #[arg(long, value_name = "FILE")]
     from: Option<PathBuf>,
-    /// Exit 6 if any call differs from the earlier component's, as `zraft replay --with` does.
+    /// Exit 6 if any call differs from the earlier component's, as `zraft replay --with` does, or if a backend loses its
+    /// timers.
     #[arg(long, requires = "from")]
     deny_differences: bool,
     /// The argument for the migration, as with `zraft upgrade`.
@@ -89,14 +90,21 @@ impl Check {
         let report = check::run(&component, &plan, compile::compiler()?)?;
         output.result(report::as_text(&report, &self.file), &report::as_json(&report, &self.file));
 
-        let differing = report.differing_calls();
-        match report.broken() {
-            0 if self.deny_differences && differing > 0 => {
-                Err(Failure::different(format!("the builds differ in {differing} of the calls")).shown())
-            }
-            0 => Ok(()),
-            broken => Err(Failure::failed(format!("{broken} of {} rules are broken", report.rules().count()))),
+        let broken = report.broken();
+        if broken > 0 {
+            return Err(Failure::failed(format!("{broken} of {} rules are broken", report.rules().count())));
         }
+
+        let difference = match report.differing_calls() {
+            0 if report.loses_timers() => "the builds differ in their timers".to_owned(),
+            0 => return Ok(()),
+            differing => format!("the builds differ in {differing} of the calls"),
+        };
+        if self.deny_differences {
+            return Err(Failure::different(difference).shown());
+        }
+        complain(format_args!("warning: {difference}; with --deny-differences, that fails the check"));
+        Ok(())
     }
 
     fn plan(&self) -> Result<Plan, Failure> {

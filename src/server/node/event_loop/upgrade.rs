@@ -1,7 +1,9 @@
 //! Upgrades on the leader's node: the plan and the log entry. `coordinator::upgrade` drives an upgrade.
 
 use crate::feature_level::FeatureLevel;
+use crate::protocol::pending_work::TIMERS_LOST;
 use crate::protocol::{RequestError, UpgradeRefusal};
+use crate::raft::Upgrade;
 use crate::replica::Answer;
 use crate::server::node::event_loop::state::EventLoop;
 use crate::server::node::event_loop::state::waiting_clients::RequestKind;
@@ -52,6 +54,7 @@ impl EventLoop {
     fn begin_upgrade(&mut self, begin: BeginUpgrade, reply: ReplyTo) {
         let BeginUpgrade { peer, upgrade, ready, failures, timeout_ms } = begin;
         let times = self.round_times;
+        let loses_timers = self.loses_timers(&upgrade);
         let Some((ticket, peer)) = self.register_client(&peer, RequestKind::Upgrade, reply) else { return };
         let configuration = peer.replica.raft().configuration();
         if configuration.has_quorum(|voter| ready.contains(&voter)) {
@@ -60,10 +63,18 @@ impl EventLoop {
             if let Some(entry) = peer.replica.position_of_write(ticket) {
                 tracing::info!(peer = %peer.record.peer, %entry, %component, "proposed an upgrade of the component");
             }
+            if loses_timers {
+                tracing::warn!(peer = %peer.record.peer, %component, "in this upgrade, {TIMERS_LOST}");
+            }
             return;
         }
         let error = RequestError::NotUpgraded(UpgradeRefusal::NotDistributed(failures));
         self.answer_client(Answer { ticket, result: Err(error) });
+    }
+
+    fn loses_timers(&self, upgrade: &Upgrade) -> bool {
+        let has_timers = |component| self.parts.registry.loaded_backend(component).map(|backend| backend.has_timers());
+        has_timers(upgrade.from) == Some(true) && has_timers(upgrade.to) == Some(false)
     }
 
     /// Resumes the peers that were waiting for a component that is now available.

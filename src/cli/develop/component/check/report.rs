@@ -5,6 +5,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use crate::cli::common::units::size;
+use crate::protocol::pending_work::TIMERS_LOST;
 use crate::settings::Budgets;
 use crate::tools::check::{InstanceUse, Promise, RandomMessages, Report, RunSummary, UpgradeSummary};
 use crate::wasm::Usage;
@@ -38,13 +39,16 @@ pub(super) fn as_text(report: &Report, file: &Path) -> String {
         ));
     }
 
-    if let Some(UpgradeSummary { calls, other_answers, other_writes }) = &report.upgrades {
+    if let Some(UpgradeSummary { calls, other_answers, other_writes, .. }) = &report.upgrades {
         let kinds = [("have another answer", other_answers), ("write something else", other_writes)];
         for (what, differences) in kinds.into_iter().filter(|(_, differences)| !differences.is_empty()) {
             let count = differences.len();
             lines.push(format!("note: {count} of {calls} calls {what} after an upgrade. Is that meant?"));
             lines.extend(differences.iter().take(MAX_FINDINGS).map(|difference| format!("  - {difference}")));
         }
+    }
+    if report.loses_timers() {
+        lines.push(format!("warning: {TIMERS_LOST}"));
     }
 
     if let Some(run) = &report.run {
@@ -67,6 +71,7 @@ pub(super) fn as_json(report: &Report, file: &Path) -> Value {
         "promises": report.rules().map(promise).collect::<Vec<_>>(),
         "other_answers_after_upgrade": report.upgrades.as_ref().map(|upgrades| &upgrades.other_answers),
         "other_writes_after_upgrade": report.upgrades.as_ref().map(|upgrades| &upgrades.other_writes),
+        "loses_timers": report.upgrades.as_ref().map(|upgrades| upgrades.loses_timers),
         "rolled_back_calls": report.instances.map(|instances| instances.rolled_back),
         "fresh_calls": report.instances.map(|instances| instances.fresh),
         "run": report.run.as_ref().map(|run| run_as_json(run, &report.effective_budgets())),
