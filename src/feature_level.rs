@@ -80,6 +80,8 @@ impl FeatureLevel {
     /// An upgrade needs consent to delete events that a push has yet to deliver, and a table's stream keeps its earlier
     /// events when it begins anew.
     pub const KEPT_EVENTS: Self = Self(8);
+    /// Every entry forgets the replies of expired request IDs, and not only a write with an ID.
+    pub const EXPIRING_REPLIES: Self = Self(8);
     /// The newest level that this version supports.
     pub const NEWEST: Self = Self(8);
 

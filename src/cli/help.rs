@@ -48,6 +48,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 7] = [
             "access",
             "settings",
             "rotate-seed",
+            "erase",
             "backup",
         ],
     ),

@@ -88,6 +88,8 @@ enum Command {
     Settings(operate::settings::SettingsCommand),
     /// Replace the secret seed of a cluster's random numbers.
     RotateSeed(operate::rotate_seed::RotateSeed),
+    /// Remove deleted data from a cluster's logs and snapshots, and list where it remains.
+    Erase(operate::erase::Erase),
     /// Show, export or import the rows and timers of a service.
     #[command(subcommand)]
     Data(using::data::Data),
@@ -180,6 +182,7 @@ pub fn run(arguments: Arguments) -> ExitCode {
         Command::Access(access) => access.run(output),
         Command::Settings(settings) => settings.run(output),
         Command::RotateSeed(rotate) => rotate.run(output),
+        Command::Erase(erase) => erase.run(output),
         Command::Data(data) => data.run(output),
         Command::Events(events) => events.run(output),
         Command::Requests(requests) => requests.run(output),

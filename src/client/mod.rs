@@ -123,6 +123,7 @@ pub use admin::backup::{BackupDownload, BackupUpload};
 pub use admin::cluster_admin::{ClusterAdmin, MembershipError};
 pub use admin::creation::{CreateError, Created, NewCluster};
 pub use admin::data::{DataDownload, DataWriter, Tables};
+pub use admin::erasure::{Erasure, PeerErasure, RetainedArchive};
 pub use admin::logs::{LogEvent, Logs};
 pub use connection::Client;
 pub use connection::error::CallError;

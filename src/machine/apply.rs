@@ -480,6 +480,7 @@ impl Machine {
     ) -> Result<(), Fault> {
         assert_eq!(entry.index, self.applied.index.next(), "entries are applied in order and without gaps");
         let events = self.keep_events(entry)?;
+        self.forget_expired_replies(entry.time_ms);
         self.chain.extend(entry, &outcome, &changed, cursor);
         self.chain.add_events(&events);
         self.applied = entry.position();

@@ -37,6 +37,7 @@ mod outside_state;
 #[cfg(feature = "server")]
 mod prefetch;
 mod request_ids;
+mod retained;
 mod ruling;
 mod runner;
 mod session;

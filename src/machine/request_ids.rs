@@ -145,6 +145,19 @@ impl RequestIds {
         self.writes.is_empty()
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.writes.len()
+    }
+
+    /// The time of the latest write.
+    pub(super) fn newest_ms(&self) -> Option<u64> {
+        self.writes.last_key_value().map(|(_, write)| write.time_ms)
+    }
+
+    pub(super) fn forget_expired(&mut self, ttl_ms: u64, now_ms: u64) {
+        while self.forget_oldest(None, ttl_ms, now_ms) {}
+    }
+
     /// Looks for an earlier write. If there is none, makes room for this one.
     pub(super) fn look_up(
         &mut self,
@@ -154,7 +167,7 @@ impl RequestIds {
         now_ms: u64,
         retention: Retention,
     ) -> Lookup {
-        while self.forget_oldest(None, retention.ttl_ms, now_ms) {}
+        self.forget_expired(retention.ttl_ms, now_ms);
         if let Some(index) = self.by_key.get(&key(identity, id)) {
             let write = &self.writes[index];
             let is_same = write.data == XxHash3_64::oneshot(data);

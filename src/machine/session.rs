@@ -245,6 +245,11 @@ impl Sessions {
         self.open.len()
     }
 
+    /// The number of sessions that remember a reply.
+    pub(super) fn count_with_replies(&self) -> usize {
+        self.open.iter().filter(|(_, session)| session.replies.iter().next().is_some()).count()
+    }
+
     /// The number of open sessions of an identity.
     pub(super) fn count_of(&self, identity: &str) -> u64 {
         self.count_by_identity.get(identity).copied().unwrap_or(0)

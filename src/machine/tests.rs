@@ -127,6 +127,24 @@ fn each_entry_gets_its_own_outcome() {
 }
 
 #[test]
+fn any_entry_forgets_expired_replies_from_its_level_on() {
+    for (level, left) in [(FeatureLevel::EVENTS, 1), (FeatureLevel::EXPIRING_REPLIES, 0)] {
+        let mut machine = machine();
+        machine.level = level;
+        let mut apply = |index, time_ms, command: Command| {
+            let entry = Entry { time_ms, payload: Payload::Data(command.encode()), ..write(index, "") };
+            machine.apply(&[entry], &Rulings::default(), &mut NoOtherBackends).unwrap();
+            machine.retained(time_ms)
+        };
+
+        let once = Command::WriteOnce { identity: "admin".to_owned(), id: "a".to_owned(), data: "1".into() };
+        let expire_ms = apply(1, 1_000, once).replies_expire_ms.unwrap();
+        assert_eq!(apply(2, expire_ms - 1, Command::AdvanceTime).replies, 1);
+        assert_eq!(apply(3, expire_ms, Command::AdvanceTime).replies, left);
+    }
+}
+
+#[test]
 fn how_entries_are_split_into_batches_does_not_matter() {
     let mut whole = machine();
     whole.apply(&log(), &Rulings::default(), &mut NoOtherBackends).unwrap();

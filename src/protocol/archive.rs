@@ -20,6 +20,8 @@ pub(crate) enum ArchiveRequest {
     Probe { base: Index },
     /// Asks which moments in a target lie outside a retention. The archive can be off.
     Expiring { target: TargetName, retention_ms: u64 },
+    /// Asks whether a target has an archive of the cluster, even one that is off. If not, the answer is `Off`.
+    Find { target: TargetName },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,4 +33,9 @@ pub(crate) enum ArchiveAnswer {
     Failed(String),
     /// In milliseconds since the Unix epoch.
     Expiring(Option<Range<u64>>),
+    /// With the time of the oldest base, if there is one.
+    Found {
+        location: String,
+        oldest_ms: Option<u64>,
+    },
 }

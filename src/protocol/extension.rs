@@ -11,13 +11,14 @@ use serde::{Deserialize, Serialize};
 use crate::access::Claims;
 use crate::codec::{self, DecodeError};
 use crate::protocol::archive::{ArchiveAnswer, ArchiveRequest};
+use crate::protocol::erasure::TrimProgress;
 use crate::protocol::fleet::{FleetReply, FleetRequest};
 use crate::protocol::location::{Location, Survey, SurveyAnswer};
 use crate::protocol::{
     Headers, ImportBatch, OutboundChange, ReadEvents, Reply, Request, Retry, SessionSecret, UpgradeCluster,
 };
 use crate::settings::Setting;
-use crate::types::{Digest, PeerId, SessionId};
+use crate::types::{ClusterId, Digest, Index, PeerId, SessionId};
 
 /// Above all tags of the public enums, and small enough to be encoded as one byte.
 const TAG: u8 = 128;
@@ -77,6 +78,12 @@ pub(crate) enum ExtensionRequest {
     /// Like [`Request::Write`], or [`Request::WriteOnce`] with an `id`, even if the leader's memory is full. Needs an
     /// admin certificate.
     ForcedWrite { peer: String, id: Option<String>, data: Bytes, timeout_ms: u64 },
+    /// Has the leader delete what has expired. Needs admin access. The answer is [`Reply::Answered`], with an
+    /// [`ErasurePoint`](super::erasure::ErasurePoint) in JSON.
+    BeginErasure { peer: String, timeout_ms: u64 },
+    /// Has a peer discard its entries and snapshots before `index`. Needs admin access. The peer answers at once, and the
+    /// client asks again until it is done.
+    TrimLog { peer: String, cluster: ClusterId, index: Index },
 }
 
 /// Names a session that a stream serves, and proves that the sender owns it.
@@ -126,6 +133,7 @@ pub(crate) enum ExtensionReply {
     Survey(SurveyAnswer),
     Archive(ArchiveAnswer),
     Fleet(FleetReply),
+    Trim(TrimProgress),
 }
 
 impl From<Request> for WireRequest {

@@ -12,6 +12,7 @@
 pub(crate) mod archive;
 mod canary;
 mod data;
+pub(crate) mod erasure;
 mod error;
 pub(crate) mod events;
 #[cfg(feature = "client")]
@@ -43,6 +44,7 @@ use serde::{Deserialize, Serialize};
 
 pub use canary::{CanaryDifference, CanaryEnd, CanaryReport, MAX_CANARY_DIFFERENCES, MAX_CANARY_MS, RunCanary};
 pub use data::{DataItem, DataPart, DataRead, DataWrite, DataWritten, Lifetime, TableSize, UpgradePlan, UpgradeTarget};
+pub use erasure::{Retained, RetainedStream};
 pub use error::RequestError;
 pub use events::{
     Cursor, Expiry, MAX_PLAIN_NAME_BYTES, MAX_STREAMS, ParseCursorError, Start, StreamInfo, StreamRefusal, Streams,

@@ -19,6 +19,8 @@ pub(super) struct Snapshots {
     pub(super) is_live_wanted: bool,
     /// Set if snapshots lose state, so that none is taken while there is room for the log.
     pub(super) keeps_log: bool,
+    /// The entry of the latest erasure. The log up to it is kept only while something needs it.
+    pub(super) erased_through: Index,
     /// Whether snapshots are incremental commits, as a service's are, rather than copies of the whole state.
     pub(super) is_incremental: bool,
     /// Whether the disk is full, in which case snapshots compact as much of the log as they can.
@@ -105,6 +107,7 @@ impl Snapshots {
             is_wanted_soon: false,
             is_live_wanted: false,
             keeps_log: false,
+            erased_through: Index::ZERO,
             is_incremental: false,
             is_disk_full: false,
             disk_room_bytes: u64::MAX,

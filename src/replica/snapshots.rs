@@ -36,7 +36,8 @@ impl Replica {
         let held_after = self.held_after.filter(|held_after| *held_after >= floor);
         let needed_behind = self.raft.log_needed_after(floor).into_iter().chain(held_after).min().unwrap_or(at);
         let needed = at.0.saturating_sub(needed_behind.0);
-        self.snapshots.kept_count(&self.settings.base).max(needed).max(self.kept_for_archive(at))
+        let since_erasure = at.0.saturating_sub(self.snapshots.erased_through.0);
+        self.snapshots.kept_count(&self.settings.base).min(since_erasure).max(needed).max(self.kept_for_archive(at))
     }
 
     /// Reports whether the disk is full. If it is, snapshots replace as much of the log as they can.

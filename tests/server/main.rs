@@ -24,6 +24,7 @@ mod creation;
 mod damage;
 mod dev_output;
 mod disaster;
+mod erasure;
 mod event_streams;
 mod events_cli;
 mod faults;

@@ -3,6 +3,7 @@
 pub(super) mod access;
 pub(super) mod backup;
 pub(super) mod create;
+pub(super) mod erase;
 pub(super) mod fleet;
 pub(super) mod health;
 pub(super) mod lifecycle;

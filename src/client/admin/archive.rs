@@ -113,7 +113,7 @@ impl ClusterAdmin {
     }
 
     /// Sends a request to the leader, and again to its successor if it is replaced meanwhile.
-    async fn ask_archiver(
+    pub(super) async fn ask_archiver(
         &self,
         request: ArchiveRequest,
         deadline: Instant,
@@ -132,7 +132,7 @@ impl ClusterAdmin {
         }
     }
 
-    async fn ask_about_archive(
+    pub(super) async fn ask_about_archive(
         &self,
         peer: &PeerId,
         request: ArchiveRequest,

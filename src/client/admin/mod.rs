@@ -5,6 +5,7 @@ pub(super) mod backup;
 pub(super) mod cluster_admin;
 pub(super) mod creation;
 pub(super) mod data;
+pub(super) mod erasure;
 pub mod fleet;
 pub(super) mod logs;
 mod may_stop;

@@ -23,9 +23,9 @@ use serde::{Deserialize, Serialize};
 pub use view::{StreamAccess, StreamView};
 
 use crate::component::{Event, Fault, Moment, Stream};
-use crate::protocol::Expiry;
 #[cfg(doc)]
 use crate::protocol::Record;
+use crate::protocol::{Expiry, RetainedStream};
 use crate::service::Service;
 use crate::types::Index;
 use stream::{Gap, StoredStream};
@@ -145,6 +145,23 @@ impl EventLog {
 
     pub(super) fn size_bytes(&self, stream: &str) -> u64 {
         self.streams.get(stream).map_or(0, StoredStream::size_bytes)
+    }
+
+    /// The streams that have events, including events that can no longer be read.
+    pub(super) fn retained(&self) -> Vec<RetainedStream> {
+        let retained = |(name, stream): (&String, &StoredStream)| {
+            let (last, _) = stream.oldest()?;
+            let after = if last > stream.floor { stream.floor } else { Index::ZERO };
+            Some(RetainedStream { name: name.clone(), after, size_bytes: stream.size_bytes() })
+        };
+        self.streams.iter().filter_map(retained).collect()
+    }
+
+    /// Whether a segment waits for its deletion, because it can no longer be read or has ended before `oldest_ms`.
+    pub(super) fn has_outdated(&self, oldest_ms: u64) -> bool {
+        self.streams
+            .values()
+            .any(|it| it.oldest().is_some_and(|(last, last_ms)| last <= it.floor || last_ms < oldest_ms))
     }
 
     fn total_bytes(&self) -> u64 {

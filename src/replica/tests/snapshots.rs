@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::feature_level::FeatureLevel;
+use crate::replica::TrimObstacle;
 use crate::settings::Setting;
 
 const EVERY: u64 = 5;
@@ -44,6 +45,29 @@ fn a_snapshot_is_due_after_max_log_count_entries_and_not_while_one_is_in_progres
     harness.settle();
     let [_, second] = &snapshots(&harness)[..] else { panic!("{:?}", harness.jobs) };
     assert_eq!(second.position.index, Index(3 * EVERY), "the current state");
+}
+
+#[test]
+fn an_erasure_takes_a_snapshot_and_trims_the_log_that_nothing_needs() {
+    let mut harness = Harness::alone(Settings::default());
+    write_up_to(&mut harness, 5);
+    assert_eq!(harness.replica.trim_log_before(Index(6)), Err(TrimObstacle::Behind(Index(5))));
+    assert_eq!(harness.replica.trim_log_before(Index(5)), Err(TrimObstacle::Snapshot));
+    harness.settle();
+    harness.replica.snapshot_failed();
+    assert_eq!(harness.replica.trim_log_before(Index(5)), Err(TrimObstacle::SnapshotFailed));
+
+    write_up_to(&mut harness, 8);
+    assert_eq!(harness.replica.trim_log_before(Index(6)), Err(TrimObstacle::Snapshot), "another erasure tries again");
+    harness.settle();
+    let [_, second] = &snapshots(&harness)[..] else { panic!("{:?}", harness.jobs) };
+    harness.replica.hold_log_after(Some(Index(2)));
+    harness.replica.snapshot_taken(second.clone(), 0);
+    assert_eq!(harness.replica.trim_log_before(Index(6)), Err(TrimObstacle::Needed(Index(3))));
+
+    harness.replica.hold_log_after(None);
+    assert_eq!(harness.replica.trim_log_before(Index(6)), Ok(()));
+    assert_eq!(harness.replica.raft().status().first, Index(7), "later entries stay for followers");
 }
 
 #[test]

@@ -5,6 +5,8 @@
 //! `owner` ties the directory to its node.
 
 mod damage;
+#[cfg(feature = "server")]
+mod older;
 pub(super) mod owner;
 pub(super) mod reader;
 pub(super) mod scrub;

@@ -79,6 +79,20 @@ impl CallLog {
         self.appended.notify_waiters();
     }
 
+    /// Drops the records from before an entry.
+    pub(crate) fn drop_before(&self, index: Index) {
+        let mut guard = self.lock();
+        let Records { lines, failures, dropped_through, .. } = &mut *guard;
+        for ring in [lines, failures] {
+            // Queries run in parallel, so their records are not in the order of the log.
+            for (_, record) in ring.records.iter().filter(|(_, record)| record.index < index) {
+                ring.bytes -= size_bytes(record);
+                *dropped_through = record.last_index.max(*dropped_through);
+            }
+            ring.records.retain(|(_, record)| record.index >= index);
+        }
+    }
+
     /// Returns the records after a cursor, or all of them if the cursor is not of this log.
     pub(crate) fn read(&self, after: Option<LogCursor>) -> LogExcerpt {
         let kept = self.lock();
@@ -173,6 +187,15 @@ mod tests {
         assert_eq!(log.read(Some(earlier.read(None).cursor)).records.len(), 1);
         let beyond = log.read(Some(LogCursor { log: log.id, records: u64::MAX }));
         assert_eq!((beyond.records.len(), beyond.dropped), (0, 0));
+    }
+
+    #[test]
+    fn an_erasure_drops_earlier_lines_and_failures() {
+        let log = CallLog::default();
+        log.append(vec![record(1, Some(GuestFault::Trap)), record(3, None), record(2, None)]);
+        log.drop_before(Index(3));
+        let left = log.read(None);
+        assert_eq!((left.records, left.dropped), (vec![record(3, None)], 2));
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use tokio::sync::mpsc;
 
-use crate::archive::{Archive, ArchiveError, SegmentHeader};
+use crate::archive::{Archive, ArchiveError, Catalog, SegmentHeader};
 use crate::protocol::RequestError;
 use crate::protocol::archive::{ArchiveAnswer, ArchiveRequest};
 use crate::server::node::archiving::context::{Context, blocking};
@@ -48,6 +48,7 @@ impl Request {
                 let nonce = format!("{}-{}", self.context.incarnation, self.wall_ms);
                 self.with_archive(move |archive| archive.probe(base, &nonce)).await?;
             }
+            ArchiveRequest::Find { .. } => return self.with_archive(find).await,
             ArchiveRequest::Expiring { retention_ms, .. } => {
                 let bases = self.with_archive(Archive::bases).await?;
                 return Ok(ArchiveAnswer::Expiring(moments_outside(&bases, self.wall_ms, retention_ms)));
@@ -84,4 +85,12 @@ impl Request {
         let work = move || work(&context.retrying_archive()?).map_err(|error| error.to_string());
         blocking(slots, work).await.map_err(Failure::Target)
     }
+}
+
+fn find(archive: &Archive) -> Result<ArchiveAnswer, ArchiveError> {
+    let oldest_ms = archive.bases()?.first().map(|base| base.time_ms);
+    if oldest_ms.is_none() && Catalog::read(archive)?.segments.is_empty() {
+        return Ok(ArchiveAnswer::Off);
+    }
+    Ok(ArchiveAnswer::Found { location: archive.location().to_string(), oldest_ms })
 }

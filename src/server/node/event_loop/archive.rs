@@ -66,7 +66,9 @@ impl EventLoop {
             Err(error) => return drop(reply.send(Err(error))),
         };
         let target = match (request, peer.replica.settings().extended.archive_target) {
-            (ArchiveRequest::Expiring { target, .. }, _) | (_, Some(target)) => target,
+            (ArchiveRequest::Expiring { target, .. } | ArchiveRequest::Find { target }, _) | (_, Some(target)) => {
+                target
+            }
             (_, None) => return drop(reply.send(Ok(ArchiveAnswer::Off))),
         };
 

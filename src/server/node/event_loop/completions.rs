@@ -228,7 +228,7 @@ fn record_outcome(peer: &mut HostedPeer, Applied { position, outcome, .. }: &App
             recent.add(Severity::Info, Some(name), text);
             return;
         }
-        Outcome::SettingsChanged(changes) => {
+        Outcome::SettingsChanged(changes) if !changes.is_empty() => {
             let changes = changes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
             recent.add(Severity::Info, Some(name), format!("entry {index} has changed settings: {changes}"));
             return;

@@ -16,7 +16,7 @@
 //!   messages
 //! - peers on this node: `hosting`, `removal_check`, `replacement`, `recovery`, `surveys`
 //! - clusters, for the coordinator: `membership`, `leader_transfer`, `deletion`, `upgrade`, `canary`, `components`,
-//!   `backup`, `archive`
+//!   `backup`, `archive`, `erasure`
 //! - the node: `failover`, `quiescence`, `clock`, `disk_space`, `disk_health`, `fleet`, `leader_balancer`,
 //!   `store_histories`, `chains`, `memory`, `shutdown`
 //!
@@ -35,6 +35,7 @@ pub(super) mod deletion;
 mod disk_health;
 pub(super) mod disk_space;
 pub(super) mod effects;
+mod erasure;
 pub(super) mod failover;
 mod fleet;
 pub(super) mod hosting;
@@ -336,6 +337,7 @@ impl EventLoop {
             Event::Canary(event) => self.handle_canary_event(event),
             Event::Backup(event) => self.handle_backup_event(event),
             Event::Archive(event) => self.handle_archive_event(*event),
+            Event::Erasure(event) => self.handle_erasure_event(*event),
 
             // From this node's other threads.
             Event::Durable(completions) => {

@@ -21,10 +21,11 @@ use crate::protocol::{
 };
 use crate::raft::{Entry, Envelope, LogRead};
 use crate::replica::{DiskTroubles, SessionStreamId};
-use crate::server::feed::Feed;
+use crate::server::feed::{Feed, Inspection};
 use crate::server::http::admissions::Admissions;
 use crate::server::node::messages::plan::{
-    ArchivePlan, ArchiveProgress, BackupPlan, BeginUpgrade, CanaryPlan, MembershipChange, MembershipPlan, UpgradePlan,
+    ArchivePlan, ArchiveProgress, BackupPlan, BeginUpgrade, CanaryPlan, MembershipChange, MembershipPlan, TrimPlan,
+    UpgradePlan,
 };
 use crate::server::node::messages::replies::ReplyTo;
 use crate::server::node::messages::session_events::SessionSender;
@@ -221,6 +222,8 @@ pub(in crate::server::node) enum Event {
     Backup(BackupEvent),
     /// An event about an archive.
     Archive(Box<ArchiveEvent>),
+    /// A step of an erasure.
+    Erasure(Box<ErasureEvent>),
 
     // From this node's other threads.
     /// Writes are durable.
@@ -379,6 +382,14 @@ pub(in crate::server::node) enum ArchiveEvent {
     Archived { from: NodeAddr, to: Incarnation, index: Index },
     /// An authorized request. The work for it ends when the receiver of the reply is dropped.
     Request { peer: String, request: ArchiveRequest, reply: oneshot::Sender<Result<ArchiveAnswer, RequestError>> },
+}
+
+/// A step of an erasure.
+pub(in crate::server::node) enum ErasureEvent {
+    /// Looks at a peer's machine. The inspection is dropped if there is none.
+    Inspect { peer: String, inspection: Inspection },
+    /// Has a peer discard what precedes `index`. If `client` is set, it must be an admin of the cluster.
+    Trim { peer: String, client: Option<String>, index: Index, reply: oneshot::Sender<Result<TrimPlan, RequestError>> },
 }
 
 /// An event about a backup.

@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 use crate::archive::SegmentName;
 use crate::machine::Genesis;
 use crate::protocol::PeerFailure;
+use crate::protocol::erasure::TrimProgress;
 use crate::raft::{Configuration, Upgrade};
 use crate::replica::SettledLog;
 use crate::server::workers::backup::{BackupRefusal, BackupState};
@@ -92,6 +93,14 @@ pub(in crate::server::node) struct BackupPlan {
     pub(in crate::server::node) state: oneshot::Receiver<Result<BackupState, BackupRefusal>>,
     /// While this exists, the peer retains the log entries after its snapshot.
     pub(in crate::server::node) log_hold: Arc<()>,
+}
+
+/// What an erasure needs to check the files of a peer.
+pub(in crate::server::node) struct TrimPlan {
+    pub(in crate::server::node) incarnation: Incarnation,
+    pub(in crate::server::node) store: Store,
+    /// Set while the replica itself has earlier entries.
+    pub(in crate::server::node) unfinished: Option<TrimProgress>,
 }
 
 /// What a leader's archiver can upload.

@@ -54,6 +54,8 @@ impl Listener {
                 | ExtensionRequest::Survey(_)
                 | ExtensionRequest::Ping { .. }
                 | ExtensionRequest::Archive { .. }
+                | ExtensionRequest::BeginErasure { .. }
+                | ExtensionRequest::TrimLog { .. }
                 | ExtensionRequest::Events { request: EventsRequest::Read(_) | EventsRequest::Streams, .. }
                 | ExtensionRequest::Fleet(
                     FleetRequest::Poll(_)
@@ -155,6 +157,16 @@ impl Listener {
             ExtensionRequest::RotateSeed { peer, timeout_ms } => {
                 let _permit = quota.permit().ok_or(RequestError::Overloaded)?;
                 self.rotate_seed(peer, identity.client(), timeout_ms).await.map(WireReply::Public)
+            }
+            ExtensionRequest::BeginErasure { .. } | ExtensionRequest::TrimLog { .. } if identity.is_node() => denied(),
+            ExtensionRequest::BeginErasure { peer, timeout_ms } => {
+                let _permit = quota.permit().ok_or(RequestError::Overloaded)?;
+                self.begin_erasure(peer, identity.client(), timeout_ms).await.map(WireReply::Public)
+            }
+            ExtensionRequest::TrimLog { peer, cluster, index } => {
+                let _permit = quota.permit().ok_or(RequestError::Overloaded)?;
+                let progress = self.trim_log(&peer, cluster, identity.client(), index).await?;
+                Ok(WireReply::Extension(ExtensionReply::Trim(progress)))
             }
             ExtensionRequest::Archive { peer, request } => {
                 let _permit = quota.permit().ok_or(RequestError::Overloaded)?;

@@ -26,6 +26,7 @@ use crate::machine::{
     Machine, Moment, NoOtherBackends, Origin, Ruling, Rulings, SessionTerms, StartError, StateReader,
 };
 use crate::protocol::archive::{ArchiveAnswer, ArchiveRequest};
+use crate::protocol::erasure::TrimProgress;
 use crate::protocol::extension::{ExtensionReply, ExtensionRequest, SessionPing, WireReply, WireRequest};
 use crate::protocol::location::{Presence, Survey, testing};
 use crate::protocol::{
@@ -293,6 +294,22 @@ fn the_formats_of_seeds_and_restores_are_stable() {
     golden.add("RotateSeed", &ExtensionRequest::RotateSeed { peer: name("kv"), timeout_ms: 300 });
     golden.add("Restore", &ExtensionRequest::Restore { peers: vec![peer()], changes: vec![Setting::Timers(false)] });
     golden.check(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/server/node/tests/seeds.golden"));
+}
+
+#[test]
+fn the_formats_of_erasures_are_stable() {
+    let mut golden = Golden::default();
+    golden.add("BeginErasure", &ExtensionRequest::BeginErasure { peer: name("kv"), timeout_ms: 300 });
+    golden.add("TrimLog", &ExtensionRequest::TrimLog { peer: name("kv"), cluster: ClusterId(1), index: Index(2) });
+    let progress = [
+        TrimProgress::Done { snapshot_copies: vec![name("a")] },
+        TrimProgress::Pending(name("a")),
+        TrimProgress::Failed(name("a")),
+    ];
+    golden.add_each("Trim", progress.map(ExtensionReply::Trim));
+    golden.add("Find", &ArchiveRequest::Find { target: "a".parse().unwrap() });
+    golden.add("Found", &ArchiveAnswer::Found { location: name("a"), oldest_ms: Some(3) });
+    golden.check(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/server/node/tests/erasures.golden"));
 }
 
 /// The host part of a snapshot with settings that only a change can give, and the hash chain after that change.

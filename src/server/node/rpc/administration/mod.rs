@@ -2,6 +2,7 @@
 //! ([`service_data`]), and for what a component has logged ([`logs`]).
 
 mod archive;
+mod erasure;
 mod logs;
 mod service_data;
 

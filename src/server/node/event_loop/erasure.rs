@@ -1,0 +1,51 @@
+//! A peer's part in an erasure.
+
+use crate::protocol::erasure::TrimProgress;
+use crate::protocol::{LogScope, RequestError};
+use crate::replica::TrimObstacle;
+use crate::server::node::event_loop::state::EventLoop;
+use crate::server::node::messages::event::ErasureEvent;
+use crate::server::node::messages::plan::TrimPlan;
+use crate::server::node::peer::HostedPeer;
+use crate::server::workers::job::MachineJob;
+use crate::types::Index;
+
+impl EventLoop {
+    pub(super) fn handle_erasure_event(&mut self, event: ErasureEvent) {
+        match event {
+            ErasureEvent::Inspect { peer, inspection } => {
+                if let Some(incarnation) = self.incarnation_named(&peer) {
+                    self.parts.workers.give(incarnation, MachineJob::Inspect(inspection));
+                }
+            }
+            ErasureEvent::Trim { peer, client, index, reply } => {
+                let _ = reply.send(self.trim_log(&peer, client.as_deref(), index));
+            }
+        }
+    }
+
+    fn trim_log(&mut self, name: &str, client: Option<&str>, index: Index) -> Result<TrimPlan, RequestError> {
+        // The peer's own access list decides, so that a peer that is joining or lagging can answer too.
+        let meter = self.meter_of(name, client)?.meter;
+        for scope in [LogScope::Replicated, LogScope::Local] {
+            meter.log(scope).drop_before(index);
+        }
+
+        let (incarnation, peer) = self.peer_named(name)?;
+        let unfinished = trim(peer, index).err();
+        self.touched.insert(incarnation);
+        Ok(TrimPlan { incarnation, store: self.parts.store.clone(), unfinished })
+    }
+}
+
+fn trim(peer: &mut HostedPeer, index: Index) -> Result<(), TrimProgress> {
+    if let Some(reason) = peer.stopped.as_ref().or(peer.lacks_memory.as_ref()).or(peer.lacks_space.as_ref()) {
+        return Err(TrimProgress::Failed(format!("it does not run: {reason}")));
+    }
+
+    peer.replica.hold_log_after(peer.log_holds.earliest());
+    peer.replica.trim_log_before(index).map_err(|obstacle| match (obstacle, &peer.snapshot_failure) {
+        (TrimObstacle::SnapshotFailed, Some(reason)) => TrimProgress::Failed(format!("{obstacle}: {reason}")),
+        _ => TrimProgress::Pending(obstacle.to_string()),
+    })
+}
