@@ -25,7 +25,7 @@ const BATCH_TIME: Duration = Duration::from_secs(1);
 const MAX_BATCH_BYTES: usize = 256 << 10;
 
 /// How many keys of a file are remembered with their lines.
-const MAX_REMEMBERED_KEYS: usize = 100_000;
+pub(super) const MAX_REMEMBERED_KEYS: usize = 100_000;
 
 /// How many skipped items are named.
 const MAX_NAMED_SKIPS: usize = 100;
@@ -77,7 +77,7 @@ impl KeyLines {
         if self.is_full() && !self.0.contains_key(&hash) { None } else { self.0.insert(hash, line) }
     }
 
-    fn is_full(&self) -> bool {
+    pub(super) fn is_full(&self) -> bool {
         self.0.len() >= MAX_REMEMBERED_KEYS
     }
 }
@@ -250,7 +250,7 @@ impl<'a, W: AsyncFnMut(&[ImportItem]) -> Result<Imported, MembershipError>> Batc
     }
 }
 
-fn hash_of(item: &DataItem) -> u128 {
+pub(super) fn hash_of(item: &DataItem) -> u128 {
     match item {
         DataItem::Key { key, .. } => XxHash3_128::oneshot(key),
         // It differs from that of a key with the same bytes.

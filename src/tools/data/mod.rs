@@ -16,6 +16,7 @@ mod input;
 mod items;
 mod lines;
 mod metadata;
+mod repeats;
 mod tables;
 #[cfg(test)]
 mod tests;

@@ -6,6 +6,7 @@ use futures_util::FutureExt as _;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
+use super::batches::MAX_REMEMBERED_KEYS;
 use super::cells::Columns;
 use super::csv;
 use super::export::{Destination, Exporter};
@@ -122,6 +123,19 @@ fn a_file_that_cannot_be_read_right_is_refused_with_its_line_and_cause() {
         let mistake = read(&file, Format::Csv).unwrap_err();
         assert!(mistake.line == line && mistake.reason.contains(cause), "{cause}: {mistake:?}");
     }
+}
+
+#[tokio::test]
+async fn a_repeated_key_is_found_beyond_those_that_are_remembered() {
+    let description = Description::parse(r#"{"tables": [{"name": "t", "key": "string", "row": "u8"}]}"#).unwrap();
+    let keys = (0..MAX_REMEMBERED_KEYS + 500).chain([MAX_REMEMBERED_KEYS + 7]);
+    let file = keys.fold("$key,$row\n".to_owned(), |file, key| file + &format!("k{key},1\n"));
+    let layout = Layout::Csv(&description.tables[0], Marks::default());
+    let options = Options::default();
+
+    let items = Items::new(file.as_bytes(), layout, &description, &options).unwrap();
+    let warnings = check(items, 0, |_| {}).await.unwrap().warnings;
+    assert!(warnings[0].starts_with("line 100502: it has the same key as line 100009"), "{warnings:?}");
 }
 
 #[test]

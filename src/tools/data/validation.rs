@@ -2,8 +2,9 @@
 
 use std::io::Read;
 
-use super::batches::KeyLines;
+use super::batches::{KeyLines, hash_of};
 use super::items::{Items, Mistake};
+use super::repeats::{Repeat, SpilledKeys};
 use crate::machine::issued_at_most;
 use crate::protocol::{Condition, ImportItem};
 use crate::sys::clock::wall_clock_ms;
@@ -26,16 +27,17 @@ pub(crate) async fn check(
     mut progress: impl FnMut(u64),
 ) -> Result<Checked, Mistake> {
     let mut checked = Checked::default();
-    let mut duplicate = None;
+    let mut repeat = None;
+    let mut spilled = SpilledKeys::default();
     while let Some((line, ImportItem { item, condition })) = items.next()? {
         if let Some(earlier) = checked.keys.add(line, &item) {
-            let reason = format!("it has the same key as line {earlier}");
             // A row was copied in a spreadsheet, and has kept its key.
             if items.is_csv() {
-                return Err(Mistake { line, reason });
+                return Err(Mistake { line, reason: format!("it has the same key as line {earlier}") });
             }
-            duplicate
-                .get_or_insert_with(|| format!("line {line}: {reason}, and only the last line of a key is stored"));
+            repeat.get_or_insert(Repeat { line, earlier });
+        } else if checked.keys.is_full() && repeat.is_none() {
+            spilled.add(hash_of(&item), line);
         }
         checked.count += 1;
         checked.has_conditions |= condition != Condition::Always;
@@ -46,6 +48,7 @@ pub(crate) async fn check(
         tokio::task::coop::consume_budget().await;
     }
 
+    let duplicate = repeat_warning(repeat, spilled).await;
     let last_id = items.last_id();
     let now_ms = wall_clock_ms();
     let far_ahead = (last_id > issued_at_most(0, now_ms, now_ms)).then(|| {
@@ -62,4 +65,14 @@ pub(crate) async fn check(
     });
     let warnings = duplicate.into_iter().chain(items.warnings(index)).chain(far_ahead).chain(redeleted).collect();
     Ok(Checked { last_id, warnings, ..checked })
+}
+
+async fn repeat_warning(found: Option<Repeat>, spilled: SpilledKeys) -> Option<String> {
+    let first = if found.is_some() { Ok(found) } else { spilled.first_repeat().await };
+    Some(match first.transpose()? {
+        Ok(Repeat { line, earlier }) => {
+            format!("line {line}: it has the same key as line {earlier}, and only the last line of a key is stored")
+        }
+        Err(error) => format!("cannot look for repeated keys in the whole file ({error}): make room in $TMPDIR"),
+    })
 }
