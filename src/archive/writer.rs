@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::error::unless_lost;
 use super::head::Head;
-use super::names::{BaseName, ComponentName, Name as _, SegmentName};
+use super::names::{BaseName, ComponentName, Name as _, Place, SegmentName};
 use super::objects::EVERYWHERE;
 use super::retention::oldest_retained_ms;
 use super::segment::{SealedBase, Segment, SegmentHeader};
@@ -212,13 +212,31 @@ impl Writer {
     /// # Errors
     /// [`ArchiveError`] if the target cannot be listed.
     pub fn expire(&mut self, bases: &[BaseName], now_ms: u64, retention_ms: u64) -> Result<(), ArchiveError> {
-        let Some(header) = &mut self.header else { return Ok(()) };
-        let Some(sealed) = header.base else { return Ok(()) };
+        if let Some(boundary) = self.boundary(bases, now_ms, retention_ms)?
+            && let Some(header) = &mut self.header
+        {
+            self.has_news |= std::mem::replace(&mut header.expired_before, boundary) != boundary;
+        }
+        Ok(())
+    }
+
+    /// Whether [`expire`](Self::expire) would give up a base that has not expired yet.
+    ///
+    /// # Errors
+    /// [`ArchiveError`] if the target cannot be listed.
+    pub fn would_expire(&self, bases: &[BaseName], now_ms: u64, retention_ms: u64) -> Result<bool, ArchiveError> {
+        let (Some(header), Some(boundary)) = (&self.header, self.boundary(bases, now_ms, retention_ms)?) else {
+            return Ok(false);
+        };
+        Ok(bases.iter().any(|base| (header.expired_before..boundary).contains(&base.place)))
+    }
+
+    /// The place before which no object is needed. `None` without a sealed base.
+    fn boundary(&self, bases: &[BaseName], now_ms: u64, retention_ms: u64) -> Result<Option<Place>, ArchiveError> {
+        let Some(header @ SegmentHeader { base: Some(sealed), .. }) = &self.header else { return Ok(None) };
         let bases = &bases[..bases.partition_point(|base| *base <= sealed.name)];
         let archived_ms = bases.iter().map(|base| base.time_ms).chain([header.time_ms]);
         let oldest_ms = oldest_retained_ms(archived_ms, now_ms, retention_ms);
-        let boundary = self.archive.expiry(bases, oldest_ms, header.expired_before)?;
-        self.has_news |= std::mem::replace(&mut header.expired_before, boundary) != boundary;
-        Ok(())
+        self.archive.expiry(bases, oldest_ms, header.expired_before).map(Some)
     }
 }

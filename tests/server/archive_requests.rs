@@ -62,7 +62,27 @@ fn a_command_that_vouches_for_an_archive_replaces_what_is_lost() {
 }
 
 #[test]
-fn the_target_is_tried_from_every_peer() {
+fn a_new_leader_notices_a_lost_segment_and_announces_what_would_expire_at_once() {
+    let (mut nodes, target) = start_with_target(1);
+    let (peer, status) = archived_counter(&nodes);
+    let archive = status["location"].as_str().unwrap();
+    archive_a_write(&nodes, &peer);
+    let segment = objects(archive).pop().unwrap();
+    let count = archive_a_write(&nodes, &peer);
+
+    nodes.kill(0);
+    fs::remove_file(segment).unwrap();
+    let old_bases = [(0, 30), (1, 20), (2, 10)].map(|(index, days)| add_old_base(archive, index, days));
+    nodes.start_node_with(0, &target_setting(&target));
+    nodes.until_logged(0, "will delete the moments");
+    nodes.until_logged(0, "has lost objects");
+    nodes.run_ok(&["archive", "status", "--wait", &peer]);
+    assert_eq!(replayed_count(&nodes, &target), count);
+    assert!(old_bases.iter().all(|base| fs::exists(base).unwrap()));
+}
+
+#[test]
+fn the_target_is_tried_from_every_peer_and_a_forced_deletion_warns() {
     let mut nodes = Nodes::prepare(2);
     for number in 0..2 {
         let own = nodes.folder().join(format!("vault{number}"));
@@ -72,6 +92,10 @@ fn the_target_is_tried_from_every_peer() {
     nodes.create("count", "counter", &[]);
     let error = nodes.run_err(3, &["archive", "on", &nodes.peers("count")[0].to_string()]);
     assert!(error.contains("will fail when") && error.contains("not the same storage"), "{error}");
+
+    nodes.kill(1);
+    let forced = nodes.run_err(3, &["delete", "--force", "--yes", &nodes.peers("count")[0].to_string()]);
+    assert!(forced.contains("might lack the last writes"), "{forced}");
 }
 
 #[test]
@@ -118,11 +142,16 @@ fn an_archive_continues_across_feature_level_7() {
 fn with_a_day_of_history() -> (Nodes, String) {
     let (nodes, _) = start_with_target(1);
     let (peer, status) = archived_counter(&nodes);
-    // Moments are known by the names of their bases.
-    let old_ms = (SystemTime::UNIX_EPOCH.elapsed().unwrap() - Duration::from_secs(86_400)).as_millis();
-    let old_base = format!("{}/bases/0001-{:019}-{old_ms}-0.backup", status["location"].as_str().unwrap(), 1);
-    fs::write(old_base, "").unwrap();
+    add_old_base(status["location"].as_str().unwrap(), 1, 1);
     (nodes, peer)
+}
+
+/// Moments are known by the names of their bases, so an empty file will do. Returns its path.
+fn add_old_base(archive: &str, index: u64, days: u64) -> String {
+    let old_ms = (SystemTime::UNIX_EPOCH.elapsed().unwrap() - Duration::from_secs(days * 86_400)).as_millis();
+    let path = format!("{archive}/bases/0001-{index:019}-{old_ms}-0.backup");
+    fs::write(&path, "").unwrap();
+    path
 }
 
 #[test]

@@ -73,8 +73,8 @@ impl Delete {
             let client = self.identity.client()?;
             let peers = &self.peers.find(&client).await?;
             let admin = peers.admin(&client);
-            let cluster = admin.locate().await.ok().map(|(_, location)| location.cluster);
-            flush_before_deletion(&admin, timeout).await;
+            let (running, cluster) = admin.locate().await.ok().map(|(peer, location)| (peer, location.cluster)).unzip();
+            flush_before_deletion(&client, &admin, running.as_ref(), timeout).await;
             let deleted = if self.force { admin.delete_by_force(timeout).await } else { admin.delete(timeout).await };
 
             let remaining = match cluster.filter(|_| self.force || deleted.is_err()) {

@@ -190,13 +190,31 @@ impl Base {
     }
 }
 
-/// Warns if the archive of a cluster that is about to be deleted does not get its last writes.
-pub(in crate::cli) async fn flush_before_deletion(admin: &ClusterAdmin, timeout: Duration) {
-    let settings = admin.settings(timeout.min(LOOKUP_TIMEOUT)).await;
-    if settings.is_ok_and(|settings| settings.extended.archive_target.is_some())
-        && let Err(error) = admin.flush_archive(timeout).await
-    {
-        complain(format_args!("warning: the archive might lack the last writes: {error}"));
+/// Warns if the archive of a cluster that is about to be deleted does not get its last writes. `running` is one of its
+/// peers that answers.
+pub(in crate::cli) async fn flush_before_deletion(
+    client: &Client,
+    admin: &ClusterAdmin,
+    running: Option<&PeerId>,
+    timeout: Duration,
+) {
+    match admin.settings(timeout.min(LOOKUP_TIMEOUT)).await {
+        Ok(settings) if settings.extended.archive_target.is_none() => {}
+        Ok(_) => {
+            if let Err(error) = admin.flush_archive(timeout).await {
+                complain(format_args!("warning: the archive might lack the last writes: {error}"));
+            }
+        }
+        // Only a leader says whether the archive is on, and only a leader uploads.
+        Err(error) => {
+            if let Some(peer) = running
+                && client.report(peer.node()).await.is_ok_and(|report| !report.archive_targets.is_empty())
+            {
+                complain(format_args!(
+                    "warning: if the cluster has an archive, it might lack the last writes: {error}"
+                ));
+            }
+        }
     }
 }
 

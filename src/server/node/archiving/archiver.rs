@@ -293,10 +293,18 @@ impl<'a> Archiver<'a> {
     async fn inspect(&mut self, plan: &ArchivePlan) -> Result<(), String> {
         self.next_inspection = Instant::now() + INSPECTION_INTERVAL;
         let bases = self.bases().await?;
-        self.retention_warning = self.state.retention.warning(&bases, plan.wall_ms);
-
         // Either can be far ahead: a wrong clock, or the log after the clock was corrected.
         let now_ms = plan.log.time_ms.min(plan.wall_ms);
+        if !self.state.retention.has_begun {
+            let (bases, retention_ms) = (bases.clone(), plan.retention_ms);
+            let would_expire = move |_: &Context, writer: &mut Writer| {
+                writer.would_expire(&bases, now_ms, retention_ms).map_err(|error| error.to_string())
+            };
+            let has_backlog = self.with_writer(would_expire).await?;
+            self.state.retention.begin(has_backlog, Instant::now());
+        }
+        self.retention_warning = self.state.retention.warning(&bases, plan.wall_ms);
+
         let retention_ms = self.state.retention.effective_ms;
         let inspect = move |context: &Context, writer: &mut Writer| {
             if let Some(base) = writer.header().and_then(|it| it.base).filter(|base| !bases.contains(&base.name)) {

@@ -16,11 +16,12 @@ use crate::settings::TargetName;
 use crate::store::Store;
 use crate::types::{ClusterId, Incarnation, PeerId, Term};
 
-/// How many threads work with one target at a time, for segments, for jobs and for requests. Each can hold segments or
+/// How many threads work with one target at a time, for segments, jobs, requests and audits. Each can hold segments or
 /// a part of a base in memory. A target that hangs blocks no more than these, and delays no other target.
 const MAX_SEGMENT_THREADS: usize = 16;
 const MAX_BACKGROUND_THREADS: usize = 2;
 const MAX_REQUEST_THREADS: usize = 2;
+const MAX_AUDIT_THREADS: usize = 1;
 
 /// An archiver that starts, or starts over after a failure, reads the credentials again if they are older than this.
 const REOPEN_AFTER: Duration = Duration::from_secs(10);
@@ -45,6 +46,7 @@ pub(super) struct SharedTarget {
     pub(super) segment_slots: Arc<Semaphore>,
     pub(super) background_slots: Arc<Semaphore>,
     pub(super) request_slots: Arc<Semaphore>,
+    pub(super) audit_slots: Arc<Semaphore>,
 }
 
 /// What one archiver or request works for.
@@ -71,6 +73,7 @@ impl Archiving {
             segment_slots: Arc::new(Semaphore::new(MAX_SEGMENT_THREADS)),
             background_slots: Arc::new(Semaphore::new(MAX_BACKGROUND_THREADS)),
             request_slots: Arc::new(Semaphore::new(MAX_REQUEST_THREADS)),
+            audit_slots: Arc::new(Semaphore::new(MAX_AUDIT_THREADS)),
         };
         let targets = targets.into_iter().map(|(name, location)| (name, shared(location))).collect();
         Arc::new(Self { targets, store, min_free_bytes, disk_room_bytes: u64::MAX.into(), events })

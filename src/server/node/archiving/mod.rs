@@ -9,9 +9,11 @@
 //! - `jobs`: what runs beside the segments, which is a deletion or the upload of a `base`.
 //! - `segments`: reads the log for a segment.
 //! - `retention`: delays a shorter retention.
+//! - `audit`: looks for lost objects.
 //! - `requests`: what administrators ask for. Those requests that need an upload become `waiters` of the archiver.
 
 mod archiver;
+mod audit;
 mod base;
 mod context;
 mod jobs;
@@ -67,7 +69,9 @@ impl Context {
         let duty = (self.target, self.term);
         let wakeup = Arc::new(Notify::new());
         let (waiters, arriving) = mpsc::channel(MAX_WAITERS);
-        let task = tokio::spawn(archiver::run(self, Arc::clone(&wakeup), Waiters::new(arriving))).abort_handle();
+        let auditing = audit::run(self.clone(), waiters.clone());
+        let archiving = archiver::run(self, Arc::clone(&wakeup), Waiters::new(arriving));
+        let task = tokio::spawn(async { tokio::join!(archiving, auditing) }).abort_handle();
         ArchiverHandle { duty, wakeup, waiters, flush: None, task }
     }
 

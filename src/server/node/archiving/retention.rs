@@ -19,6 +19,8 @@ pub(super) struct Retention {
     setting_ms: u64,
     /// When the setting takes effect, if it is shorter.
     pub(super) shortens_at: Option<Instant>,
+    /// Whether [`begin`](Self::begin) was called.
+    pub(super) has_begun: bool,
 }
 
 impl Retention {
@@ -26,14 +28,27 @@ impl Retention {
     pub(super) fn update(&mut self, setting_ms: u64, now: Instant) -> bool {
         let is_new = std::mem::replace(&mut self.setting_ms, setting_ms) != setting_ms;
         if is_new {
-            let delay = Duration::from_millis(setting_ms.min(MAX_RETENTION_DELAY_MS));
-            self.shortens_at = (setting_ms < self.effective_ms).then(|| now + delay);
+            self.shortens_at = (setting_ms < self.effective_ms).then(|| now + self.delay());
         }
         let has_ended = self.shortens_at.take_if(|at| *at <= now).is_some();
         if self.shortens_at.is_none() {
             self.effective_ms = setting_ms;
         }
         is_new || has_ended
+    }
+
+    /// Reports whether the inherited archive has moments that would expire at once. The previous archiver has kept them,
+    /// so the retention was probably shortened just before it stopped, or while the archive was off.
+    pub(super) fn begin(&mut self, has_backlog: bool, now: Instant) {
+        self.has_begun = true;
+        if has_backlog {
+            self.effective_ms = u64::MAX;
+            self.shortens_at = Some(now + self.delay());
+        }
+    }
+
+    fn delay(&self) -> Duration {
+        Duration::from_millis(self.setting_ms.min(MAX_RETENTION_DELAY_MS))
     }
 
     /// Says which moments are about to be deleted, if any.
@@ -45,8 +60,7 @@ impl Retention {
             time.to_rfc3339_opts(SecondsFormat::Secs, true)
         });
         Some(format!(
-            "its shorter retention will delete the moments from {from} to {to}, starting at {deadline}, or as soon as \
-             the leader changes or the archive is turned off and on; raise it now to keep them"
+            "its retention will delete the moments from {from} to {to}, starting at {deadline}; raise it now to keep them"
         ))
     }
 }
