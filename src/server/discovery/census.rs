@@ -49,7 +49,15 @@ impl Census {
 
     /// Returns whether a survey of all nodes completes the census. It began when the node had been running for `uptime`.
     pub(crate) fn is_completed_by(&mut self, findings: &Findings, uptime: Duration) -> bool {
-        let Some(obstacle) = self.obstacle_in(findings, uptime) else { return true };
+        let Some(obstacle) = self.obstacle_in(findings, uptime) else {
+            if self.is_unconfirmed(findings) {
+                tracing::warn!(
+                    "the node has no peers and has heard from no other node, so it takes itself for new and reports ready; \
+                     if it has lost its disk, stop no other node, and set seed_nodes so that it can tell"
+                );
+            }
+            return true;
+        };
         self.obstacle = obstacle;
         false
     }
@@ -62,6 +70,12 @@ impl Census {
     /// The same, if an operator might have to act.
     pub(crate) fn warning(&self) -> Option<String> {
         (!matches!(self.obstacle, Obstacle::Asking | Obstacle::Grace(_))).then(|| self.reason())
+    }
+
+    /// Whether only silence says that no cluster counts on the node. Whoever sets no grace period knows that it is new.
+    fn is_unconfirmed(&self, findings: &Findings) -> bool {
+        let is_alone = findings.answered.len() <= 1 && findings.member_nodes.is_empty();
+        is_alone && self.seeds.is_empty() && !self.grace.is_zero()
     }
 
     fn obstacle_in(&self, findings: &Findings, uptime: Duration) -> Option<Obstacle> {
@@ -106,6 +120,16 @@ mod tests {
 
         let known_to_a_seed = Findings { known_nodes: nodes("d"), ..findings([], "d") };
         assert!(!Census::new(nodes("b"), GRACE).is_completed_by(&known_to_a_seed, Duration::MAX));
+    }
+
+    #[test]
+    fn a_node_warns_if_only_silence_makes_it_ready() {
+        let warns = |seeds, answered, members| {
+            let findings = Findings { answered: nodes(answered), member_nodes: nodes(members), ..findings([], "") };
+            Census::new(nodes(seeds), GRACE).is_unconfirmed(&findings)
+        };
+        assert!(warns("", "a", ""));
+        assert!(!warns("", "ab", "") && !warns("", "a", "a") && !warns("b", "b", ""));
     }
 
     #[test]
