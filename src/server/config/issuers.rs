@@ -220,6 +220,17 @@ mod tests {
     }
 
     #[test]
+    fn open_and_multiple_issuers_cause_warnings() {
+        let warnings =
+            |text: &str| text.parse::<Issuers>().unwrap().into_keys(None).unwrap().unwrap().warnings().concat();
+        assert!(warnings(r#"{ a = { issuer = "https://a.example" } }"#).contains("sign up at the issuer 'a'"));
+        assert_eq!(warnings(r#"{ a = { issuer = "https://a.example", required_claims = { staff = true } } }"#), "");
+        assert!(
+            warnings(r#"{ a = { issuer = "a", keys = "k" }, b = { issuer = "b", keys = "l" } }"#).contains("any role")
+        );
+    }
+
+    #[test]
     fn the_documented_issuers_are_valid() {
         let blocks = include_str!("../../../docs/operating/tokens.md").split("```toml\n").skip(1);
         let blocks = blocks.filter_map(|block| block.split("```").next());

@@ -197,6 +197,27 @@ impl TokenKeys {
         &self.rules
     }
 
+    /// Says where these issuers admit more than an operator might expect.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        // Keys in a file are usually the operator's own.
+        for issuer in self.issuers().filter(|it| it.key_file().is_none() && it.required_claims.is_empty()) {
+            warnings.push(format!(
+                "everyone who can sign up at the issuer '{}' may write to clusters with the default access list: set its \
+                 `required_claims`, or run `zraft access PEER --default none`",
+                issuer.name
+            ));
+        }
+        if self.issuers().count() > 1 {
+            warnings.push(
+                "each issuer of tokens can grant any role, since rules do not ask who made a claim: keep the users of a \
+                 less trusted issuer off the access lists"
+                    .to_owned(),
+            );
+        }
+        warnings
+    }
+
     pub(crate) fn issuers(&self) -> impl Iterator<Item = &Arc<Issuer>> {
         self.issuers.iter().map(|(issuer, _)| issuer)
     }

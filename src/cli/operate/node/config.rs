@@ -34,6 +34,7 @@ impl ConfigCommand {
             Self::Check { config: path, settings } => {
                 let settings = settings.or(AllSettings::load(&path)?);
                 let options = settings.options()?;
+                let mut warnings = settings.warnings.clone();
                 let config = settings.into_config(compile::compiler()?).map_err(ConfigError::from)?;
                 if let Some(objection) = config.credentials.objection(SystemTime::now()) {
                     return Err(Failure::usage(format!("others would refuse connections with this node: {objection}")));
@@ -41,9 +42,10 @@ impl ConfigCommand {
                 // A node starts without these files, but refuses the tokens that need them.
                 if let Some(tokens) = config.http.as_ref().and_then(|http| http.tokens.as_ref()) {
                     tokens.check_files().map_err(Failure::usage)?;
+                    warnings.extend(tokens.warnings());
                 }
                 let is_running = Node::check(&config).map_err(|error| Failure::usage(error.to_string()))?;
-                let mut warnings = config.credentials.warnings(SystemTime::now());
+                warnings.extend(config.credentials.warnings(SystemTime::now()));
                 warnings.extend(options.warning(&config.node).map(str::to_owned));
                 warnings.extend(options.target_warnings());
                 warnings.extend(options.endpoints.warnings());

@@ -35,6 +35,7 @@ impl Serve {
         let file = self.config.as_deref().map(AllSettings::load).transpose()?.unwrap_or_default();
         let (settings, compiler) = (self.settings.or(file), compile::compiler()?);
         log("info", settings.base.log_format.unwrap_or_default());
+        settings.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         #[cfg(feature = "planted")]
         inject()?;
         let options = settings.options()?;

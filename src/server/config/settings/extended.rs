@@ -46,6 +46,9 @@ pub(crate) struct AllSettings {
     /// Only a file has them.
     #[arg(skip)]
     endpoints: Option<Endpoints>,
+    /// What is probably a mistake in the file.
+    #[arg(skip)]
+    pub(crate) warnings: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, clap::Args)]
@@ -96,7 +99,7 @@ impl AllSettings {
     /// Like [`Settings::load`].
     pub(crate) fn load(path: &Path) -> Result<Self, ConfigError> {
         let keys = [keys_of::<AddedSettings>(), TABLES.map(str::to_owned).to_vec()].concat();
-        let (base, mut added): (_, AddedSettings) = Settings::load_beside(path, &keys)?;
+        let (base, mut added, warnings): (_, AddedSettings, _) = Settings::load_beside(path, &keys)?;
         if let Some(issuer) = &mut added.issuer {
             let invalid = |reason| ConfigError::Parse { path: path.to_owned(), reason: format!("issuer: {reason}") };
             *issuer = written::path_in(path.parent().unwrap_or(Path::new("")), issuer).map_err(invalid)?;
@@ -104,7 +107,7 @@ impl AllSettings {
         let dir = std::path::absolute(path).ok().and_then(|path| Some(path.parent()?.to_owned())).unwrap_or_default();
         let endpoints = Endpoints::new(take(&mut added.endpoints), take(&mut added.webhooks), &dir, None);
         let endpoints = endpoints.map_err(|reason| ConfigError::Parse { path: path.to_owned(), reason })?;
-        Ok(Self { base, added, endpoints: Some(endpoints) })
+        Ok(Self { base, added, endpoints: Some(endpoints), warnings })
     }
 
     /// Fills in the settings that are not set from `fallback`.
@@ -121,7 +124,8 @@ impl AllSettings {
             memory_limit_bytes: self.added.memory_limit_bytes.or(fallback.added.memory_limit_bytes),
             ..AddedSettings::default()
         };
-        Self { base: self.base.or(fallback.base), added, endpoints: self.endpoints.or(fallback.endpoints) }
+        let warnings = [self.warnings, fallback.warnings].concat();
+        Self { base: self.base.or(fallback.base), added, endpoints: self.endpoints.or(fallback.endpoints), warnings }
     }
 
     /// Like [`Settings::into_config`].

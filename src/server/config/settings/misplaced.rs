@@ -64,6 +64,33 @@ pub(super) fn find(file: &Table, settings: &[String]) -> Option<String> {
     None
 }
 
+/// Describes each `zone` and `issuer` that is valid in its table, but was perhaps meant for the top level, which lacks it.
+pub(super) fn warnings(file: &Table) -> Vec<String> {
+    let mut tables = vec![("archive_targets".to_owned(), file.get("archive_targets"))];
+    for (kind, inner) in [("http_issuers", "required_claims"), ("endpoints", "header_files")] {
+        for (name, table) in entries(file.get(kind)) {
+            tables.push((format!("{kind}.{}.{inner}", name.escape_debug()), table.get(inner)));
+        }
+    }
+    for (name, table) in entries(file.get("http_issuers")) {
+        // The `issuer` of tokens is no file.
+        if table.get("issuer").and_then(Value::as_str).is_some_and(|issuer| issuer.ends_with(".pem")) {
+            tables.push((format!("http_issuers.{}", name.escape_debug()), Some(table)));
+        }
+    }
+
+    let is_doubtful = |key: &str| matches!(key, "zone" | "issuer") && !file.contains_key(key);
+    let mut warnings = Vec::new();
+    for (name, table) in tables {
+        for (key, _) in entries(table).filter(|(key, _)| is_doubtful(key)) {
+            warnings.push(format!(
+                "`{key}` is read as a key of the table [{name}]: if you mean the node's setting, move it above all tables"
+            ));
+        }
+    }
+    warnings
+}
+
 fn entries(table: Option<&Value>) -> impl Iterator<Item = (&String, &Value)> {
     table.and_then(Value::as_table).into_iter().flatten()
 }

@@ -215,11 +215,14 @@ impl Settings {
     /// # Errors
     /// [`ConfigError`] if the file cannot be read, is not valid TOML, or has a key that is not a field of this type.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
-        Self::load_beside(path, &[]).map(|(settings, IgnoredAny)| settings)
+        Self::load_beside(path, &[]).map(|(settings, IgnoredAny, _)| settings)
     }
 
-    /// Reads a file that can also have the keys of another type.
-    fn load_beside<T: DeserializeOwned>(path: &Path, other_keys: &[String]) -> Result<(Self, T), ConfigError> {
+    /// Reads a file that can also have the keys of another type. Also returns warnings about it.
+    fn load_beside<T: DeserializeOwned>(
+        path: &Path,
+        other_keys: &[String],
+    ) -> Result<(Self, T, Vec<String>), ConfigError> {
         let unreadable =
             |source| ConfigError::Read { path: path.to_owned(), source: permission::explain(path, source) };
         let bytes = std::fs::read(path).map_err(unreadable)?;
@@ -275,7 +278,7 @@ impl Settings {
         if let Some(targets) = &mut settings.archive_targets {
             targets.resolve_paths(dir).map_err(|reason| invalid(format!("archive_targets: {reason}")))?;
         }
-        Ok((settings, others))
+        Ok((settings, others, misplaced::warnings(&table)))
     }
 
     /// The keys of all settings, in the order of the fields.

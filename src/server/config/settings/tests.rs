@@ -163,7 +163,12 @@ fn targets_and_claims_can_have_the_names_of_a_fleets_settings() {
         required_claims = { zone = "eu" }
     "#;
     std::fs::write(&file, text).unwrap();
-    extended::AllSettings::load(file.path()).unwrap();
+    let warnings = extended::AllSettings::load(file.path()).unwrap().warnings;
+    assert!(warnings[0].contains("[archive_targets]") && warnings[1].contains("staff.required_claims]"));
+    assert_eq!(warnings.len(), 2);
+
+    std::fs::write(&file, format!("zone = 'a'\n{text}")).unwrap();
+    assert!(extended::AllSettings::load(file.path()).unwrap().warnings.is_empty());
 }
 
 #[test]

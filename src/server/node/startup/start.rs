@@ -80,6 +80,9 @@ pub(in crate::server::node) async fn run(
     warn_of_targets(options.clone());
     options.warning(&node).inspect(|warning| tracing::warn!("{warning}"));
     options.endpoints.warnings().for_each(|warning| tracing::warn!("{warning}"));
+    if let Some(tokens) = config.http.as_ref().and_then(|http| http.tokens.as_ref()) {
+        tokens.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
+    }
     let hint_file = HintFile::in_dir(&config.log_dir);
     let hints = hints::open_discovery(hint_file.clone(), !peers.is_empty());
     let archiving = Archiving::new(options.archive_targets.clone(), store.clone(), min_free_bytes, events.clone());
