@@ -22,6 +22,9 @@ pub enum TrimObstacle {
     /// Its snapshot has failed.
     #[error("its snapshot has failed")]
     SnapshotFailed,
+    /// Only the log leads to its state.
+    #[error("it keeps its log, because snapshots do not reproduce its backend: see `zraft status`")]
+    LossySnapshots,
     /// The archive lacks entries. The log begins with this one.
     #[error("it keeps its log from entry {0} until the archive has it")]
     Archive(Index),
@@ -47,6 +50,9 @@ impl Replica {
         let is_new = index > snapshots.erased_through;
         snapshots.erased_through = snapshots.erased_through.max(index);
         if self.raft.snapshot_index() < index {
+            if snapshots.keeps_log {
+                return Err(TrimObstacle::LossySnapshots);
+            }
             // Each erasure gets one attempt, even while snapshots fail.
             snapshots.is_wanted_soon |= snapshots.latest_index < index && (is_new || snapshots.failures == 0);
             let is_pending = snapshots.is_wanted_soon || snapshots.is_writing() || snapshots.failures == 0;

@@ -42,8 +42,9 @@ impl Plan<'_> {
             };
             if former_readers != readers {
                 self.changes.push(format!(
-"the stream {name} was read by {former_readers}, and will be by {readers}, with the events that it keeps"
-));
+                    "the stream {name} was read by {former_readers}, and will be by {readers}, with the events that \
+                     it keeps"
+                ));
             }
             if old.format_of(name) != new.format_of(name) {
                 self.changes.push(self.new_format(state, name, [old.table(name), new.table(name)], level)?);

@@ -62,6 +62,8 @@ fn each_mistake_gets_a_warning_and_costs_no_result() {
     let [mut jobs, skipped, global] = replies;
     assert_eq!(skipped, Vec::from_iter(1..=50));
     assert_eq!(global, skipped);
+    let erasure = nodes.zraft(&["erase", &nodes.list("take", &[0]), "--yes"]);
+    assert!(!erasure.status.success() && String::from_utf8_lossy(&erasure.stdout).contains("it keeps its log"));
     assert_eq!(snapshot_index(&nodes, "take"), 0);
 
     nodes.run_ok(&["upgrade", &nodes.list("take", &[0, 1, 2]), "--backend", CORRECTED]);

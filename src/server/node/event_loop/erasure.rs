@@ -46,6 +46,7 @@ fn trim(peer: &mut HostedPeer, index: Index) -> Result<(), TrimProgress> {
     peer.replica.hold_log_after(peer.log_holds.earliest());
     peer.replica.trim_log_before(index).map_err(|obstacle| match (obstacle, &peer.snapshot_failure) {
         (TrimObstacle::SnapshotFailed, Some(reason)) => TrimProgress::Failed(format!("{obstacle}: {reason}")),
+        (TrimObstacle::LossySnapshots, _) => TrimProgress::Failed(obstacle.to_string()),
         _ => TrimProgress::Pending(obstacle.to_string()),
     })
 }
