@@ -202,6 +202,8 @@ impl Node {
             oldest
         } else if seed.is_multiple_of(13) {
             FeatureLevel::DESCRIPTIONS
+        } else if seed.is_multiple_of(17) {
+            FeatureLevel::EVENTS
         } else {
             FeatureLevel::NEWEST
         };

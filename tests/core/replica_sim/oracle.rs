@@ -220,6 +220,9 @@ impl Oracle {
         assert_eq!(self.machine.settings(), settings, "the settings at {}", entry.index);
         self.archiving_since = settings.extended.archive_target.map(|_| self.archiving_since.unwrap_or(entry.index));
         let outside = Summary::of(&self.machine);
+        let has_rows =
+            self.seats.as_ref().is_some_and(|seats| !seats.guests.rows_of(seats::outside::FOLLOWED_TABLE).is_empty());
+        self.streams.follow_upgrade(entry, &applied.outcome, &self.machine, has_rows);
         self.streams.follow(entry, &applied, &self.machine, &outside);
         self.records.push(Record {
             entry: entry.clone(),

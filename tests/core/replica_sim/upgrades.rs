@@ -10,9 +10,9 @@ use zraft::raft::{Entry, Payload, Upgrade};
 use zraft::types::{Digest, Incarnation};
 
 use super::Sim;
-use super::backend::{HandOver, command, component, hand_over, version_of};
+use super::backend::{HandOver, component, hand_over, version_of};
 use super::clients::ClientRequest;
-use super::outside::{FIRST_EMITTING, streams_of};
+use super::outside::{FIRST_EMITTING, UNDELIVERED, argument, streams_of};
 
 impl Sim {
     /// Asks a leader to upgrade to a new version that a majority of the nodes already has.
@@ -23,6 +23,12 @@ impl Sim {
         // The administrator decides when a service gets streams. A backend is sometimes too early for them.
         if !self.plan.runs_service && (self.oracle.level() >= FeatureLevel::EVENTS || self.rng.random_bool(0.02)) {
             self.version = self.version.max(FIRST_EMITTING);
+        }
+        // Chance alone would rarely remove a stream while a push lags.
+        if !self.plan.runs_service && !self.oracle.streams.are_pushes_complete() {
+            while !streams_of(false, self.version).is_empty() {
+                self.version += 1;
+            }
         }
         self.upgrade_to(leader, self.version);
     }
@@ -38,8 +44,9 @@ impl Sim {
         let known = self.oracle.component();
         let from = if self.rng.random_bool(0.1) { component(self.version + 1) } else { known };
         self.count("ask: upgrade");
+        let consents = self.oracle.level() >= FeatureLevel::KEPT_EVENTS && self.now.is_multiple_of(2);
         let (ticket, deadline_ms) = self.ask(0, leader, ClientRequest::Upgrade { from, to });
-        let upgrade = Upgrade { from, to, migration: Some(command(version)) };
+        let upgrade = Upgrade { from, to, migration: argument(self.plan.runs_service, version, consents) };
         let clocks = self.clocks(leader);
         self.replica(leader).upgrade(ticket, upgrade, deadline_ms, clocks);
     }
@@ -50,6 +57,8 @@ impl Sim {
                 assert_ne!(*now, from);
                 self.count("upgrade: changed meanwhile");
             }
+            // The model of the streams checks these.
+            UpgradeRefusal::Refused(reason) if reason.contains(UNDELIVERED) => {}
             // The model of a service checks the refusals that depend on its rows.
             UpgradeRefusal::Refused(_) if self.plan.runs_service => {}
             UpgradeRefusal::Refused(reason) if reason.contains("feature level") => {

@@ -8,12 +8,15 @@ mod consumers;
 mod model;
 mod sender;
 
+use bytes::Bytes;
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
+use zraft::description::UpgradeArgument;
 use zraft::machine::Machine;
 use zraft::types::{Incarnation, Index};
 
 use super::Sim;
+use super::backend::command;
 use super::seats::guests::TABLES;
 use super::seats::outside::{FOLLOWED_TABLE, NOTICES};
 use consumers::Consumer;
@@ -24,6 +27,8 @@ use sender::Sender;
 pub const FIRST_EMITTING: u64 = 1_500;
 /// The stream of the backend.
 const NUMBERS: &str = "numbers";
+/// Part of the refusal of an upgrade that would delete the backlog of a push.
+pub const UNDELIVERED: &str = "has yet to deliver";
 const CONSUMERS: usize = 3;
 
 pub struct Outside {
@@ -47,6 +52,13 @@ pub fn streams_of(runs_service: bool, version: u64) -> &'static [&'static str] {
         0 | FIRST_EMITTING.. if !runs_service && version % 8 != 7 => &[NUMBERS],
         _ => &[],
     }
+}
+
+/// Returns the argument of the upgrade to a version, with or without the consent to lose undelivered events.
+pub fn argument(runs_service: bool, version: u64, consents: bool) -> Option<Bytes> {
+    // The name of a table would also allow the loss of its rows.
+    let drop = if consents && !runs_service { vec![NUMBERS.to_owned()] } else { Vec::new() };
+    UpgradeArgument { drop, migration: Some(command(version)) }.encode()
 }
 
 impl Sim {

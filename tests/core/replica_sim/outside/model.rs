@@ -2,20 +2,27 @@
 
 use std::collections::BTreeMap;
 
+use zraft::feature_level::FeatureLevel;
 use zraft::machine::{Applied, Caller, Command, Machine, Outcome, OutsideCommand, Push};
-use zraft::protocol::{Expiry, OutboundChange, Page, Record, Start, Streams};
+use zraft::protocol::{Expiry, OutboundChange, Page, Record, Start, Streams, UpgradeRefusal};
 use zraft::raft::{Entry, Payload};
 use zraft::types::Index;
 
-use super::super::backend::version_of;
-use super::streams_of;
+use super::super::backend::{command, version_of};
+use super::super::seats::guests::{TABLES, added_fields, reverses_fields};
+use super::super::seats::outside::FOLLOWED_TABLE;
+use super::{UNDELIVERED, streams_of};
 
 #[derive(Default)]
 pub struct StreamModel {
     declared: &'static [&'static str],
     records: BTreeMap<&'static str, Vec<Record>>,
-    /// The upgrades that have added or dropped a stream.
+    /// The upgrades that have added or dropped a stream, or changed its table. No cursor passes them.
     restarts: Vec<(&'static str, Index)>,
+    /// Those of them that have kept the earlier events.
+    gaps: Vec<(&'static str, Index)>,
+    /// The version of the component.
+    version: u64,
     /// For each entry, the time before which it or an earlier one could delete events.
     horizons_ms: Vec<u64>,
     is_paused: bool,
@@ -33,6 +40,8 @@ struct ModelPush {
     through: Index,
     /// Whether the reference machine can continue at its cursor.
     is_alive: bool,
+    /// The number of events after both its cursor and the start of its stream.
+    backlog: usize,
 }
 
 /// What a snapshot must preserve of the streams and the pushes.
@@ -53,6 +62,54 @@ impl Summary {
 impl StreamModel {
     pub fn new(machine: &Machine) -> Self {
         Self { declared: declared_by(machine), ..Self::default() }
+    }
+
+    /// Checks an upgrade, before [`follow`](Self::follow) takes its entry. `has_rows` is about the followed table.
+    pub fn follow_upgrade(&mut self, entry: &Entry, outcome: &Outcome, machine: &Machine, has_rows: bool) {
+        let Payload::Upgrade(upgrade) = &entry.payload else { return };
+        let version = version_of(upgrade.to);
+        let kept = streams_of(machine.service().is_some(), version);
+        let keeps_events = machine.level() >= FeatureLevel::KEPT_EVENTS;
+        let needs_consent = keeps_events && upgrade.migration == Some(command(version));
+        let lost = self.pushes.iter().filter(|(_, push)| push.backlog > 0 && !kept.contains(&&*push.stream));
+        let lost: Vec<_> = lost.map(|(_, push)| format!("{} deletes {} event", push.stream, push.backlog)).collect();
+
+        match outcome {
+            Outcome::NotUpgraded(UpgradeRefusal::Refused(reason)) if reason.contains(UNDELIVERED) => {
+                assert!(needs_consent, "at {}: {reason}", entry.index);
+                // The backlogs of a table can include events before a gap, which the model does not count.
+                let is_counted = !lost.is_empty() && lost.iter().all(|part| reason.contains(part));
+                assert!(is_counted || !self.gaps.is_empty(), "at {}: {reason}, and not {lost:?}", entry.index);
+                self.count("upgrade: refused for undelivered events");
+            }
+            Outcome::Upgraded { .. } => {
+                if !lost.is_empty() {
+                    assert!(!needs_consent, "entry {} has no consent: {lost:?}", entry.index);
+                    self.count("upgrade: undelivered events dropped");
+                }
+                let before = std::mem::replace(&mut self.version, version);
+                let table = TABLES[FOLLOWED_TABLE];
+                let adds_fields = added_fields(before) != added_fields(version);
+                let changes_table = adds_fields || reverses_fields(before) != reverses_fields(version);
+                if self.has(table) && kept.contains(&table) && changes_table {
+                    self.change_table(entry.index, keeps_events, has_rows && adds_fields);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn change_table(&mut self, index: Index, keeps_events: bool, outdates_copies: bool) {
+        let restart = (TABLES[FOLLOWED_TABLE], index);
+        if !keeps_events {
+            self.restarts.push(restart);
+        } else if outdates_copies {
+            self.restarts.push(restart);
+            self.gaps.push(restart);
+            self.count("events: kept before a change of their table");
+        } else {
+            self.count("events: cursors outlast a change of their table");
+        }
     }
 
     /// Takes the events of an entry, which the caller has checked, and compares the pushes with the reference machine.
@@ -143,7 +200,7 @@ impl StreamModel {
             }
         };
         self.received.insert(set_at, through);
-        self.pushes.insert(name, ModelPush { stream, set_at, through, is_alive: true });
+        self.pushes.insert(name, ModelPush { stream, set_at, through, is_alive: true, backlog: 0 });
         true
     }
 
@@ -156,7 +213,12 @@ impl StreamModel {
         for (push, own) in pushes.values().zip(self.pushes.values_mut()) {
             assert_eq!((&push.stream, push.set_at, push.cursor.index()), (&own.stream, own.set_at, own.through));
             assert!(own.through <= self.received[&own.set_at], "{own:?} has passed events that it has not delivered");
-            own.is_alive = streams.streams.iter().any(|it| it.name == own.stream && it.oldest.index() <= own.through);
+            let oldest = streams.streams.iter().find(|it| it.name == own.stream).map(|it| it.oldest.index());
+            own.is_alive = oldest.is_some_and(|oldest| oldest <= own.through);
+
+            let is_due = |record: &&Record| oldest.is_some_and(|oldest| record.index > oldest.max(own.through));
+            let records = self.records.get(&*own.stream).into_iter().flatten().rev();
+            own.backlog = records.take_while(is_due).map(|record| record.events.len()).sum();
         }
     }
 
@@ -187,6 +249,17 @@ impl StreamModel {
         self.restarts.iter().any(|(name, index)| *name == stream && after < *index && *index <= through)
     }
 
+    /// Returns whether an upgrade up to `through` leaves a cursor nothing more to read.
+    fn ends_at_upgrade(&self, stream: &str, after: Index, through: Index) -> bool {
+        let next = self.records_after(stream, after).first();
+        let mut later =
+            self.restarts.iter().filter(|(name, index)| *name == stream && after < *index && *index <= through);
+        later.any(|restart @ (_, index)| {
+            let has_read_all = next.is_none_or(|record| record.index >= *index);
+            !self.gaps.contains(restart) || has_read_all || self.has_outdated(stream, after, *index)
+        })
+    }
+
     /// Returns whether the entries up to `through` could delete an event that follows `after`.
     fn has_outdated(&self, stream: &str, after: Index, through: Index) -> bool {
         let horizon_ms = self.horizons_ms[usize::try_from(through.0 - 1).expect("an index is small here")];
@@ -208,7 +281,7 @@ impl StreamModel {
     pub fn check_expiry(&self, stream: &str, cursor: Index, applied: Index, cause: Expiry) {
         let is_right = match cause {
             Expiry::Retention => self.has_outdated(stream, cursor, applied),
-            Expiry::Upgrade => self.has_restarted(stream, cursor, applied),
+            Expiry::Upgrade => self.ends_at_upgrade(stream, cursor, applied),
             _ => false,
         };
         assert!(is_right, "a machine at {applied} refuses the cursor {cursor} of {stream}: {cause}");

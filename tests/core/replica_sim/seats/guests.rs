@@ -118,6 +118,26 @@ pub fn any_items(table: usize, rng: &mut impl Rng) -> Vec<DataItem> {
     (first..KEYS).take(3).map(item).collect()
 }
 
+/// Returns the number of optional fields that a version has added to the followed table. Each changes its export. No
+/// upgrade removes one, since it would also lack a migration.
+pub fn added_fields(version: u64) -> u64 {
+    version.saturating_sub(FIRST_NAMED).div_ceil(4)
+}
+
+/// Returns whether a version has the fields of the followed table in reverse order, which changes no export.
+pub fn reverses_fields(version: u64) -> bool {
+    version % 2 == 1
+}
+
+fn change_followed_table(description: &mut serde_json::Value, version: u64) {
+    let fields = description["tables"][outside::FOLLOWED_TABLE]["row"]["record"].as_array_mut().expect("a record");
+    let field = |number| json!({ "name": format!("note{number}"), "type": { "option": "u8" } });
+    fields.extend((0..added_fields(version)).map(field));
+    if reverses_fields(version) {
+        fields.reverse();
+    }
+}
+
 pub fn description(version: u64) -> Option<Description> {
     target(version).description.map(|json| Description::parse(&json).expect("a valid description"))
 }
@@ -156,6 +176,7 @@ pub fn target(version: u64) -> UpgradeTarget {
         });
         if version >= FIRST_EMITTING {
             outside::declare(&mut description);
+            change_followed_table(&mut description, version);
         }
         description
     };

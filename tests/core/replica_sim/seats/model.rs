@@ -17,7 +17,7 @@ use zraft::service::limits::{
 use zraft::types::SessionId;
 
 use super::super::backend::{ALL_KEYS, HandOver, QUERY_HEAD_BYTES, hand_over, number, version_of};
-use super::super::outside::FIRST_EMITTING;
+use super::super::outside::{FIRST_EMITTING, UNDELIVERED};
 use super::guest_model::GuestModel;
 use super::guests::{FIRST_DESCRIBED, FIRST_NAMED, receipt};
 use super::outside::{Notice, SECRET, Subject, timeout_ms};
@@ -332,7 +332,7 @@ impl Model {
     fn not_upgraded(&mut self, entry: &Entry, reason: &str) {
         let Payload::Upgrade(upgrade) = &entry.payload else { panic!("{entry:?}") };
         let version = version_of(upgrade.to);
-        if hand_over(version) != HandOver::Refused {
+        if hand_over(version) != HandOver::Refused && !reason.contains(UNDELIVERED) {
             assert!(!self.guests.allows(version), "entry {} is refused: {reason}", entry.index);
             if version > self.version {
                 self.count("index: an upgrade is refused for a duplicate");
