@@ -203,12 +203,13 @@ impl BackendHost {
 
         let damage = self.check_damage(common);
         let Some(machines) = &mut self.query_machines else { return };
+        let was_failing = std::mem::replace(&mut machines.is_failing, true);
         if damage.is_some() {
             // Clients try again, and another snapshot is on its way.
             return common.fail_queries(machines.take_waiting(), &RequestError::Overloaded);
         }
 
-        if !std::mem::replace(&mut machines.is_failing, true) {
+        if !was_failing {
             tracing::error!(peer = %common.source.incarnation, reason, "cannot build the query machine, so queries fail");
         }
         common.fail_queries(machines.take_waiting(), &cannot_be_built(&reason));

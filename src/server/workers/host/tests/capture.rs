@@ -85,7 +85,7 @@ fn a_captured_state_is_that_of_its_entry() {
     // A snapshot built from that one and the log reaches a different hash chain. After that, nothing is captured.
     host.backend().capturer.allow(Duration::MAX);
     let events = take_snapshot_at(&mut host, 4);
-    assert!(matches!(&events[..], [MachineEvent::SnapshotFailed(reason)] if reason.contains("differs")), "{events:?}");
+    assert!(matches!(&events[..], [.., MachineEvent::Defect(Some(_)), MachineEvent::SnapshotDeclined]), "{events:?}");
     assert_eq!(host.backend().capturer.read_time(), None);
 }
 

@@ -161,11 +161,11 @@ fn a_leader_makes_the_query_machine_before_the_first_query_unless_that_fails() {
     host.run(apply(vec![entry(5, "c")]));
 
     peer.store.snapshots().remove_one(PEER, meta(3).position).unwrap();
-    assert!(build(&mut host).is_empty());
+    assert!(matches!(build(&mut host)[..], [MachineEvent::LiveSnapshotWanted]));
     host.run(apply(vec![entry(6, "c")]));
     assert!(host.take_build_tasks().is_empty(), "it would fail again at every entry");
     assert!(host.run_with_queries(query_at(6)).is_empty());
     let events = build(&mut host);
-    let [MachineEvent::Answered(answers)] = &events[..] else { panic!("{events:?}") };
-    assert!(matches!(answers[0].result, Err(RequestError::BackendFault { .. })), "{answers:?}");
+    let [.., MachineEvent::Answered(answers)] = &events[..] else { panic!("{events:?}") };
+    assert_eq!(answers[0].result, Err(RequestError::Overloaded));
 }
