@@ -63,7 +63,7 @@ plan() {
     all languages "backends in Rust, Python, JavaScript and Go, and services in Python"
     all python-parity "the test cluster of the Python SDK, against a node"
     all openapi "the HTTP API against its OpenAPI document, and generated clients"
-    all campaigns "many flipped bits, rolled back calls and rounds for a lock"
+    all campaigns "many flipped bits, rolled back calls, placed clusters and rounds for a lock"
     all new-seeds "long simulations on new seeds"
     all client-seeds "the client's simulation on 2,000 new seeds"
     all components "every component is rebuilt and tested"
@@ -329,6 +329,8 @@ step_openapi() {
 }
 
 step_campaigns() {
+    test_some --lib plans_for_100_nodes -- --ignored
+    test_some --lib thousands_of_calls -- --ignored
     ZRAFT_FLIPS=1000 test_some --lib bit_flips
     ROLLBACK_CALLS=10000 ROLLBACK_MODULES=200 test_some --lib service::tests::rollback
     ZRAFT_FLIPS=12 test_some --test server repair_a_flipped_bit

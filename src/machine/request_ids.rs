@@ -400,6 +400,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "long: run by .ci/run campaigns"]
     fn a_client_makes_thousands_of_calls_a_second_without_a_refusal() {
         const CALLS_PER_SECOND: u64 = 5_000;
         let mut ids = RequestIds::default();

@@ -133,6 +133,7 @@ impl Simulation {
 }
 
 #[test]
+#[ignore = "long: run by .ci/run campaigns"]
 fn plans_for_100_nodes_and_10_000_clusters_converge_with_few_moves() {
     for (seed, zones) in [(1, 3), (2, 5)] {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
