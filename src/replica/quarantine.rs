@@ -11,7 +11,7 @@
 //!   replica has already applied, so that the two can be compared.
 //!
 //! Lossy snapshots can leave each replica with another state, and all would go into quarantine in turn. So for such a
-//! backend, a replica that has asked for the leader's state counts as agreeing with it.
+//! backend, a leader keeps its state once all other voters have asked for it.
 //!
 //! A replica whose state is missing or damaged on its node goes into quarantine as well.
 //!
@@ -126,13 +126,13 @@ impl Replica {
         let Some(at) = machines.values().filter_map(|progress| progress.differs).max() else { return Majority::Agrees };
 
         let me = self.raft.id();
-        let has_yielded = |voter| {
-            self.divergence.are_snapshots_lossy && machines.get(&voter).is_some_and(|progress| progress.has_yielded)
-        };
-        let differs = |voter| !has_yielded(voter) && self.differs(voter);
-        let agrees = |voter| has_yielded(voter) || machines.get(&voter).is_some_and(|progress| progress.agrees >= at);
+        let differs = |voter| self.differs(voter);
+        let agrees = |voter| machines.get(&voter).is_some_and(|progress| progress.agrees >= at);
+        let has_yielded = |voter| machines.get(voter).is_some_and(|progress| progress.has_yielded);
         let configuration = self.raft.configuration();
-        if configuration.has_quorum(|voter| voter == me || (agrees(voter) && !differs(voter))) {
+        let is_last_state = self.divergence.are_snapshots_lossy
+            && configuration.voters.keys().filter(|voter| **voter != me).all(has_yielded);
+        if is_last_state || configuration.has_quorum(|voter| voter == me || (agrees(voter) && !differs(voter))) {
             Majority::Agrees
         } else if configuration.has_quorum(|voter| !differs(voter)) {
             let others = machines.values().filter(|progress| progress.differs.is_none());
