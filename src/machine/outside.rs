@@ -173,7 +173,14 @@ impl Machine {
             }
             OutboundChange::MovePush { name, start } => {
                 let push = self.outside.pushes.get(&name).ok_or_else(no_such_push)?;
-                let moved = Push { cursor: self.position(&push.stream, start)?, set_at, ..push.clone() };
+                let mut cursor = self.position(&push.stream, start)?;
+                if start == Start::Oldest
+                    && let Some(gap) = self.outside.events.gap_after(&push.stream, push.cursor.index)
+                {
+                    // The push has yet to deliver the events between that gap and the later ones.
+                    cursor.index = gap;
+                }
+                let moved = Push { cursor, set_at, ..push.clone() };
                 self.outside.pushes.insert(name, moved);
             }
             OutboundChange::RemovePush { name } => drop(self.outside.pushes.remove(&name).ok_or_else(no_such_push)?),

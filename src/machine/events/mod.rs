@@ -138,6 +138,10 @@ impl EventLog {
         self.streams.get(stream).map_or(Index::ZERO, StoredStream::start)
     }
 
+    pub(super) fn gap_after(&self, stream: &str, after: Index) -> Option<Index> {
+        self.streams.get(stream)?.gaps.iter().map(|gap| gap.index).find(|gap| *gap > after)
+    }
+
     /// The oldest position at which a stream can continue.
     pub(super) fn floor(&self, stream: &str) -> (Index, Expiry) {
         self.streams.get(stream).map_or_else(Default::default, |stream| (stream.floor, stream.floor_cause))
