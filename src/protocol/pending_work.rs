@@ -11,6 +11,11 @@ use crate::protocol::UpgradePlan;
 pub(crate) const TIMERS_LOST: &str = "the old backend has timers and the new one has none, so scheduled work no longer \
      runs: if that is a mistake, export the interface `timers`, in Rust with `export!(Name, timers)`";
 
+/// Stands in a plan instead of what a leader could not report.
+#[cfg(feature = "client")]
+pub(crate) const LEADER_TOO_OLD: &str =
+    "warning: the leader's node is too old to tell whether this loses undelivered events or timers";
+
 /// What a leader reports before an upgrade.
 #[cfg(feature = "client")]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -27,6 +27,7 @@ use crate::client::{Client, ClusterAdmin, MembershipError, SessionError};
 use crate::description::{self, Description, UpgradeArgument};
 use crate::feature_level::FeatureLevel;
 use crate::interface::{Interface, breaking};
+use crate::protocol::pending_work::LEADER_TOO_OLD;
 use crate::protocol::{
     CanaryEnd, CanaryReport, MAX_CANARY_MS, MAX_MIGRATION_BYTES, RequestError, UpgradePlan, UpgradeRefusal,
     UpgradeTarget,
@@ -276,11 +277,15 @@ impl Upgrade {
     async fn preview_backend(&self, admin: &ClusterAdmin, backend: &NewBackend) -> Result<Preview, Failure> {
         let timeout = if self.needs_plan() { self.timeout() } else { self.timeout().min(OPTIONAL_PLAN_TIMEOUT) };
         let pending = match admin.pending_work(timeout).await {
-            Ok(pending) => pending,
+            Ok(Some(pending)) => pending,
+            Ok(None) => {
+                complain(format_args!("{LEADER_TOO_OLD}"));
+                return Ok(Preview { omits_consent: true, ..Preview::default() });
+            }
             Err(error) if self.needs_plan() => return Err(error.into()),
-            // The upgrade might be the fix for a machine that does not answer. It still refuses to lose events.
+            // The upgrade might be the fix for a machine that does not answer.
             Err(error) => {
-                complain(format_args!("warning: cannot check whether the upgrade loses timers: {error}"));
+                complain(format_args!("warning: cannot check whether the upgrade loses events or timers: {error}"));
                 return Ok(Preview::default());
             }
         };

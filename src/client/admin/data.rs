@@ -14,7 +14,9 @@ use crate::client::routing::retry::CallKind;
 use crate::client::{CallError, ClusterAdmin, LightSession, MembershipError, SessionError, SessionOptions};
 use crate::codec;
 use crate::description::{Description, guess_json};
+use crate::feature_level::FeatureLevel;
 use crate::protocol::extension::{ExtensionRequest, WireRequest};
+use crate::protocol::pending_work::LEADER_TOO_OLD;
 use crate::protocol::{
     Cursor, DataItem, DataPart, DataRead, DataWrite, DataWritten, ImportBatch, ImportItem, ImportPart, Imported,
     MAX_DATA_BYTES, Reply, Request, RequestError, Skipped, TableSize, UpgradePlan, UpgradeTarget,
@@ -136,7 +138,7 @@ impl ClusterAdmin {
         Ok((plan, download.description))
     }
 
-    /// Adds the undelivered events of the streams that an upgrade removes to its plan.
+    /// Adds the undelivered events that an upgrade deletes to its plan.
     async fn plan_backlogs(
         &self,
         current: &Description,
@@ -148,7 +150,11 @@ impl ClusterAdmin {
         let Ok(next) = target.description.as_deref().map(Description::parse).transpose() else { return Ok(()) };
         let next = next.unwrap_or_default();
         let is_removed = |stream: &str| next.readers().all(|(kept, _)| kept != stream);
-        if !current.readers().any(|(stream, _)| is_removed(stream)) {
+        let has_other_table = |stream: &str| {
+            current.table(stream).or(next.table(stream)).is_some()
+                && current.format_of(stream) != next.format_of(stream)
+        };
+        if !current.readers().any(|(stream, _)| is_removed(stream) || has_other_table(stream)) {
             return Ok(());
         }
 
@@ -159,7 +165,14 @@ impl ClusterAdmin {
                 SessionError::Failed(RequestError::NoLeader)
             }
         })?;
-        for backlog in pending.backlogs.iter().filter(|backlog| is_removed(&backlog.stream)) {
+        let Some(pending) = pending else {
+            plan.changes.push(LEADER_TOO_OLD.to_owned());
+            return Ok(());
+        };
+
+        let is_deleted =
+            |stream: &str| is_removed(stream) || pending.level < FeatureLevel::KEPT_EVENTS && has_other_table(stream);
+        for backlog in pending.backlogs.iter().filter(|backlog| is_deleted(&backlog.stream)) {
             plan.lose_backlog(backlog, &target.drop);
         }
         Ok(())

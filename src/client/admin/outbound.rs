@@ -45,11 +45,11 @@ impl ClusterAdmin {
         self.ask_about_outbound(EventsRequest::Retry(retry), timeout).await
     }
 
-    /// Returns what an upgrade could lose. A leader of version 0.3.0 or older reports nothing.
-    pub(crate) async fn pending_work(&self, timeout: Duration) -> Result<PendingWork, MembershipError> {
+    /// Returns what an upgrade could lose. `None` if the leader has version 0.3.0 or older.
+    pub(crate) async fn pending_work(&self, timeout: Duration) -> Result<Option<PendingWork>, MembershipError> {
         match self.ask_about_events(EventsRequest::PendingWork, timeout).await {
-            Err(MembershipError::Failed(error)) if is_unknown_request(&error) => Ok(PendingWork::default()),
-            answer => answer,
+            Err(MembershipError::Failed(error)) if is_unknown_request(&error) => Ok(None),
+            answer => answer.map(Some),
         }
     }
 

@@ -35,8 +35,9 @@ impl NewBackend {
         if pending.has_timers && !inspection.has_timers {
             plan.changes.push(format!("warning: {TIMERS_LOST}"));
         }
-        // A backend that needs larger budgets to start has not declared its streams. The upgrade itself still checks.
         let Some(started) = inspection.first_calls.as_ref().filter(|first| !first.calls.is_empty()) else {
+            plan.changes
+                .push("warning: cannot list its streams, since it does not start with the default budgets".to_owned());
             return Ok(plan);
         };
         for backlog in &pending.backlogs {
