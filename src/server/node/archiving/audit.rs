@@ -23,26 +23,31 @@ enum Loss {
 pub(super) async fn run(context: Context, archiver: mpsc::Sender<Waiter>) {
     let mut is_first = true;
     loop {
-        let goal = match check(&context).await {
-            Ok(Some(Loss::After(base))) => Some(Goal::Base { broken: Some(base) }),
+        match check(&context).await {
+            Ok(Some(Loss::After(base))) => drop(wait_for_base(&archiver, Some(base)).await),
             // An archiver that starts reads the end by itself.
-            Ok(Some(Loss::End)) if !is_first => Some(Goal::Base { broken: None }),
-            Ok(_) => None,
-            Err(error) => {
-                tracing::warn!(peer = %context.peer, error, "cannot check the archive for lost objects");
-                None
+            Ok(Some(Loss::End)) if !is_first => {
+                // It replaces a missing segment, but a damaged one takes a new base.
+                if let Some(header) = wait_for_base(&archiver, None).await
+                    && let Ok(Some(_)) = check(&context).await
+                {
+                    wait_for_base(&archiver, header.base).await;
+                }
             }
-        };
-        if let Some(goal) = goal {
-            // The archiver reports the loss and its own failures, and keeps retrying.
-            let (waiter, completion) = Waiter::new(goal);
-            let _ = archiver.send(waiter).await;
-            let _ = completion.await;
+            Ok(_) => {}
+            Err(error) => tracing::warn!(peer = %context.peer, error, "cannot check the archive for lost objects"),
         }
 
         is_first = false;
         sleep(AUDIT_INTERVAL).await;
     }
+}
+
+/// Returns the latest header. The archiver reports the loss and its own failures, and keeps retrying.
+async fn wait_for_base(archiver: &mpsc::Sender<Waiter>, broken: Option<SealedBase>) -> Option<SegmentHeader> {
+    let (waiter, completion) = Waiter::new(Goal::Base { broken });
+    archiver.send(waiter).await.ok()?;
+    completion.await.ok()?.ok()
 }
 
 async fn check(context: &Context) -> Result<Option<Loss>, String> {
