@@ -47,8 +47,7 @@ impl Erase {
             output.result(describe(&erasure), &json);
             if !erasure.is_complete() {
                 return Err(Failure::unfinished(
-                    "the erasure is incomplete, so new backups can still have deleted data: fix what has failed, and \
-                     run the command again",
+                    "the erasure is incomplete: fix what has failed, and run the command again",
                 ));
             }
             Ok(())
