@@ -135,6 +135,9 @@ pub struct NodeReport {
     pub omitted_functions: u64,
     /// The functions that have crashed in the last few minutes, by the peer's name.
     pub failing: BTreeMap<String, BTreeSet<String>>,
+    /// The names of the peers whose snapshots do not reproduce their backends.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub lossy_backends: BTreeSet<String>,
     /// The locations of the node's archive targets, by name.
     pub archive_targets: BTreeMap<String, String>,
     /// The archives of the clusters that the node leads, by the peer's name.

@@ -19,14 +19,15 @@ use futures_util::FutureExt as _;
 use tokio::sync::mpsc;
 
 use crate::cli::common::connect::{Identity, Peers};
-use crate::cli::common::output::{Failure, Output};
+use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::common::runtime::block_on;
 use crate::cli::common::selection::{Selection, Tally};
 use crate::cli::common::signals::Signals;
 use crate::cli::operate::backup::contents::Contents;
 use crate::cli::operate::backup::files::{CHUNKS_AHEAD, Target};
-use crate::client::{BackupDownload, ClusterAdmin};
+use crate::client::{BackupDownload, Client};
 use crate::server::node::{parse_millis, parse_size};
+use crate::types::PeerId;
 use crate::util::rate_limit::RateLimiter;
 
 /// The lowest rate limit, in bytes per second. The peer keeps its snapshot until the backup has ended.
@@ -74,7 +75,7 @@ impl Backup {
                 let target = Target::open(file)?;
                 block_on(async {
                     let client = self.identity.client()?;
-                    self.save(&peers.admin(&client), (target, file), &RateLimiter::new(self.max_rate), output).await
+                    self.save(&client, peers, (target, file), &RateLimiter::new(self.max_rate), output).await
                 })
             }
             (None, None, None, Some(dir)) => block_on(self.save_all(dir, output)),
@@ -93,8 +94,9 @@ impl Backup {
         let mut tally = Tally::default();
         for cluster in &clusters {
             let file = dir.join(format!("{}.backup", cluster.name));
-            let admin = cluster.peers.admin(&client);
-            let saving = async { self.save(&admin, (Target::open(&file)?, &file), &rate, cluster.output).await };
+            let saving = async {
+                self.save(&client, &cluster.peers, (Target::open(&file)?, &file), &rate, cluster.output).await
+            };
             tally.add(cluster, saving.await);
             if signals.received().now_or_never().is_some() {
                 return Err(Failure::unfinished(format!(
@@ -109,13 +111,14 @@ impl Backup {
 
     async fn save(
         &self,
-        admin: &ClusterAdmin,
+        client: &Client,
+        peers: &Peers,
         (target, file): (Target, &Path),
         rate: &RateLimiter,
         output: Output,
     ) -> Result<(), Failure> {
         let mut signals = Signals::listen_with_hangup()?;
-        let download = admin.backup(Duration::from_millis(self.timeout_ms)).await?;
+        let download = peers.admin(client).backup(Duration::from_millis(self.timeout_ms)).await?;
 
         let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
         let writing = tokio::task::spawn_blocking(move || target.receive(chunks));
@@ -125,8 +128,23 @@ impl Backup {
         };
         // The channel is closed now, so the writer ends and removes an unfinished file.
         let written = writing.await.unwrap_or_else(|_| Err(Failure::failed("writing the backup panicked")));
-        report(&received.and(written)?, file, output);
+        let contents = received.and(written)?;
+
+        report(&contents, file, output);
+        if let Some(peer) = &contents.header.peer {
+            warn_if_lossy(client, peer).await;
+        }
         Ok(())
+    }
+}
+
+/// A restored cluster begins with a snapshot, even if the backup has the whole log.
+async fn warn_if_lossy(client: &Client, peer: &PeerId) {
+    if client.report(peer.node()).await.is_ok_and(|report| report.lossy_backends.contains(peer.name())) {
+        complain(format_args!(
+            "warning: the snapshots of {peer} do not reproduce its backend, so a cluster from this backup lacks what \
+             they leave out: see `zraft status`"
+        ));
     }
 }
 

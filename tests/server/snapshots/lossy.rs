@@ -49,7 +49,8 @@ fn each_mistake_gets_a_warning_and_costs_no_result() {
         for (number, peer) in nodes.peers(name).iter().enumerate() {
             until("the peer warns", || status(&nodes, number).contains(&format!("{peer} {WARNING}")));
         }
-        nodes.run_ok(&["backup", &nodes.list(name, &[0]), &backup]);
+        let saved = nodes.zraft(&["backup", &nodes.list(name, &[0]), &backup]);
+        assert!(saved.status.success() && String::from_utf8_lossy(&saved.stderr).contains(WARNING));
         nodes.run_ok(&["create", &nodes.list(&format!("{name}-copy"), &[0]), "--from", &backup]);
         replies
     });

@@ -17,7 +17,7 @@ use crate::types::{Digest, Index};
 
 /// The summary of a backup that was read in full and found intact.
 pub(in crate::cli) struct Contents {
-    header: BackupHeader,
+    pub(super) header: BackupHeader,
     components: Vec<(Digest, u64)>,
     /// The last entry that the state covers.
     snapshot: Option<Index>,

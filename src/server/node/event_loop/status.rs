@@ -64,6 +64,7 @@ impl EventLoop {
         let service =
             |(name, peer): (&String, &Incarnation)| Some((name.clone(), self.peers.get(peer)?.service_usage()?));
         let archive = |peer: &HostedPeer| Some((peer.record.peer.name().to_owned(), peer.archive_status(now_ms)?));
+        let lossy = named().filter(|peer| peer.defect.is_some());
         let no_rollback_reason = self.parts.registry.check_rollback().err();
         let Probes { ready, serving } = self.probes();
         NodeReport {
@@ -81,6 +82,7 @@ impl EventLoop {
             functions,
             omitted_functions,
             failing,
+            lossy_backends: lossy.map(|peer| peer.record.peer.name().to_owned()).collect(),
             archive_targets: self.parts.archiving.locations(),
             archives: named().filter_map(archive).collect(),
         }

@@ -47,7 +47,8 @@ impl Defect {
         format!(
             "the snapshots of {peer} do not reproduce its backend (digest {digest:.12}): {consequence}. Look for the \
              order of a HashMap or HashSet, a field that is not saved, or a global variable; `zraft component check \
-             --samples` helps. Then `zraft upgrade` to a corrected build, which takes over the running state"
+             --samples` helps. Then `zraft upgrade` to a corrected build. It gets only what this one saves: see \
+             docs/guides/lossy-snapshots.md"
         )
     }
 }
