@@ -11,7 +11,7 @@ use crate::cli::common::runtime::block_on;
 use crate::cli::common::selection::Selection;
 use crate::cli::common::units;
 use crate::cli::history::parse_duration;
-use crate::client::{Client, SessionError};
+use crate::client::{Client, ClusterAdmin, SessionError};
 use crate::protocol::RequestError;
 use crate::server::node::{parse_millis, parse_size, parse_switch};
 use crate::settings::{ClusterSettings, ExtendedSettings, Setting};
@@ -133,6 +133,7 @@ impl SettingsCommand {
         block_on(async {
             let client = self.identity.client()?;
             let change = async |peers: &Peers, output: Output| {
+                warn_of_backlogs(&peers.admin(&client), &changes, timeout).await;
                 let settings = peers.admin(&client).change_settings(&changes, timeout).await?.list();
                 let json: Value =
                     settings.iter().map(|setting| (setting.name(), setting.value().parse::<Value>().ok())).collect();
@@ -160,6 +161,25 @@ pub(in crate::cli) async fn change_after_creation(
             "the cluster was created, but {error}; check and change its settings with `zraft settings {peer}`"
         ))
     })
+}
+
+/// Warns if a shorter retention can overtake a push. If the cluster does not answer, the change itself reports that.
+async fn warn_of_backlogs(admin: &ClusterAdmin, changes: &[Setting], timeout: Duration) {
+    if !changes.iter().any(|change| matches!(change, Setting::EventRetentionMs(_) | Setting::EventRetentionBytes(_))) {
+        return;
+    }
+    let Ok(ClusterSettings { extended, .. }) = admin.settings(timeout).await else { return };
+    let is_shorter = changes.iter().any(|change| match *change {
+        Setting::EventRetentionMs(ms) => ms < extended.event_retention_ms,
+        Setting::EventRetentionBytes(bytes) => bytes < extended.event_retention_bytes,
+        _ => false,
+    });
+
+    if is_shorter && let Ok(Some(pending)) = admin.pending_work(timeout).await {
+        for backlog in pending.backlogs {
+            complain(format_args!("warning: the shorter retention can delete {backlog}"));
+        }
+    }
 }
 
 /// Warns if a backend was told to keep more events than it can.

@@ -150,6 +150,8 @@ fn a_backend_loses_undelivered_events_only_with_consent(site: &Site) {
     ticker.change(OutboundChange::Pause).unwrap();
     ticker.push("ticks", "post", Start::Now).unwrap();
     ticker.tick("one");
+    let shortened = site.nodes.zraft(&["settings", &ticker.list, "--event-retention", "1d"]);
+    assert!(String::from_utf8_lossy(&shortened.stderr).contains("can delete 1 event"), "{shortened:?}");
 
     let file = site.path("minimal.wasm");
     let minimal = wat::parse_str(include_str!("../../components/minimal.wat")).unwrap();
