@@ -210,3 +210,22 @@ fn no_node_exceeds_its_limit_while_a_backend_grows_restarts_and_shrinks() {
         until("the memory is returned", || Process(nodes.process_id(number)).memory() < LIMIT_BYTES as u64 / 3);
     }
 }
+
+#[test]
+#[ignore = "long: it writes 110 MiB"]
+fn an_upgrade_that_does_not_fit_is_refused() {
+    let mut nodes = Nodes::prepare(1);
+    nodes.start_node_with(0, "memory_limit_bytes = '256MiB'");
+    nodes.create("big", "kv", &[]);
+    runtime().block_on(async {
+        let kv = Kv::new(session(&nodes, "big").with_forced_writes(true));
+        for key in 0..(110 << 20) / VALUE_BYTES {
+            kv.put(key.to_string(), vec![7; VALUE_BYTES]).await.unwrap();
+        }
+    });
+
+    let peer = nodes.list("big", &[0]);
+    let refusal = nodes.run_err(1, &["upgrade", &peer, "--backend", "counter"]);
+    assert!(refusal.contains("an upgrade runs two instances"), "{refusal}");
+    nodes.run_ok(&["kv", "del", "--force", &peer, "1"]);
+}

@@ -155,6 +155,11 @@ impl MemoryPolicy {
         self.state.map_or(Pressure::None, |state| state.pressure)
     }
 
+    /// The size of a backend's main machine, also while that is idle and unloaded.
+    pub(crate) fn size_bytes(&self, peer: Incarnation) -> Option<u64> {
+        self.backends.get(&peer).map(|growth| growth.size_bytes)
+    }
+
     /// Whether this peer refuses writes while it leads.
     pub(crate) fn refuses(&self, peer: Incarnation) -> bool {
         let grows = |it: &Growth| it.size_bytes > SMALL_BACKEND_BYTES.max(it.base_bytes + self.allowance_bytes);

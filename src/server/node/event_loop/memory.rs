@@ -4,8 +4,8 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use crate::protocol::{NodeRefusal, RequestError};
-use crate::server::memory::Shortage;
 use crate::server::memory::policy::{BackendUsage, MemoryState, Pressure};
+use crate::server::memory::{Ceiling, Shortage};
 use crate::server::node::event_loop::state::EventLoop;
 use crate::server::node::event_loop::state::waiting_clients::RequestKind;
 use crate::server::node::peer::HostedPeer;
@@ -58,6 +58,22 @@ impl EventLoop {
             && self.lacks_memory_for_writes(self.incarnation_named(name)?);
         let refusal = NodeRefusal::MemoryFull { node: self.parts.node.as_str() };
         is_refused.then(|| RequestError::Invalid { reason: refusal.encode() })
+    }
+
+    /// Returns the error for an upgrade whose two instances do not fit. Once it is in the log, every peer with as little
+    /// room would wait at it.
+    pub(super) fn upgrade_memory_refusal(&self, name: &str) -> Option<RequestError> {
+        let usage = backend_usage(self.peers.get(&self.incarnation_named(name)?)?)?;
+        let missing_bytes = (2 * self.memory_policy.size_bytes(usage.peer)?).saturating_sub(usage.total_bytes);
+        self.parts.memory.check_new(missing_bytes, Ceiling::Retry).err()?;
+
+        let reason = format!(
+            "an upgrade runs two instances of the backend, and {} has no room for {} MiB more: give the nodes more \
+             memory, or shrink the cluster first",
+            self.parts.node,
+            missing_bytes >> 20
+        );
+        Some(RequestError::Invalid { reason })
     }
 
     /// How long a peer stays quiescent before its machine is unloaded, or `None` for never.

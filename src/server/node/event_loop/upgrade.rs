@@ -55,7 +55,12 @@ impl EventLoop {
         let BeginUpgrade { peer, upgrade, ready, failures, timeout_ms } = begin;
         let times = self.round_times;
         let loses_timers = self.loses_timers(&upgrade);
+        let refusal = self.upgrade_memory_refusal(&peer);
         let Some((ticket, peer)) = self.register_client(&peer, RequestKind::Upgrade, reply) else { return };
+        if let Some(error) = refusal {
+            return self.answer_client(Answer { ticket, result: Err(error) });
+        }
+
         let configuration = peer.replica.raft().configuration();
         if configuration.has_quorum(|voter| ready.contains(&voter)) {
             let (component, now) = (upgrade.to, peer.now(times));
