@@ -138,7 +138,7 @@ impl Reproducibility {
 
     /// The entries for throw-away snapshots on the way to a real one. Only an instance's first snapshot has any.
     pub(super) fn copies_before_snapshot(&self, latest: Index, next: Index) -> Vec<Index> {
-        if self.schedule.awaits_first_snapshot(latest) { self.schedule.copies_at(latest, next) } else { Vec::new() }
+        self.schedule.copies_before_snapshot(latest, next)
     }
 
     /// The known defect, or else a new one.

@@ -12,6 +12,9 @@ const MAX_INTERVAL: u64 = 768;
 /// The audits end once an instance has applied this many entries.
 const YOUNG_ENTRIES: u64 = 4096;
 
+/// How many entries before an instance's first real snapshot the throw-away ones are taken.
+const LAST_DISTANCES: [u64; 5] = [512, 128, 32, 8, 2];
+
 /// The CPU time for all audits of an instance.
 const MAX_CPU_TIME: Duration = Duration::from_secs(3);
 
@@ -47,18 +50,29 @@ impl Schedule {
         self.cpu_time_left = self.cpu_time_left.saturating_sub(cpu_time);
     }
 
-    /// Whether the latest snapshot is no younger than the instance.
-    pub(super) fn awaits_first_snapshot(&self, snapshot: Index) -> bool {
-        snapshot <= self.began_at
-    }
-
     /// Chooses the entries for throw-away snapshots. The first covers the entries since the last audit. The second finds
     /// state that only those have created.
     pub(super) fn copies_at(&self, snapshot: Index, applied: Index) -> Vec<Index> {
-        let span = applied.0.saturating_sub(snapshot.max(self.began_at).0).min(2 * MAX_INTERVAL);
+        let span = self.span(snapshot, applied);
         let mut copies_at = [2, 8].map(|share| Index(applied.0 - span.div_ceil(share))).to_vec();
         copies_at.dedup();
         copies_at
+    }
+
+    /// Chooses them on the way to a real snapshot, if that is the instance's first. No later audit can save the log, so
+    /// they get denser towards the end.
+    pub(super) fn copies_before_snapshot(&self, latest: Index, next: Index) -> Vec<Index> {
+        if latest > self.began_at {
+            return Vec::new();
+        }
+        let span = self.span(latest, next);
+        let distances = LAST_DISTANCES.into_iter().filter(|distance| *distance <= span);
+        distances.map(|distance| Index(next.0 - distance)).collect()
+    }
+
+    /// The number of recent entries that this instance has applied, and that the log still has.
+    fn span(&self, snapshot: Index, applied: Index) -> u64 {
+        applied.0.saturating_sub(snapshot.max(self.began_at).0).min(2 * MAX_INTERVAL)
     }
 }
 
@@ -91,5 +105,7 @@ mod tests {
         schedule.instance_began(Index(100));
         assert_eq!(schedule.copies_at(Index(50), Index(116)), [Index(108), Index(114)]);
         assert_eq!(schedule.copies_at(Index(115), Index(116)), [Index(115)]);
+        assert_eq!(schedule.copies_before_snapshot(Index(50), Index(140)), [108, 132, 138].map(Index));
+        assert_eq!(schedule.copies_before_snapshot(Index(115), Index(140)), []);
     }
 }
