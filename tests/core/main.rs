@@ -26,3 +26,8 @@ mod states;
 mod storage;
 mod timeouts;
 mod words;
+
+/// With the system's allocator, the simulations spend a tenth of their time there.
+#[cfg(feature = "server")]
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
