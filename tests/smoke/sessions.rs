@@ -126,7 +126,8 @@ fn ephemeral_data_outlives_a_connection_and_is_removed_with_its_session() {
         nodes.start_node(leader);
         assert_eq!(nodes.run_ok(&["kv", "get", &reader, "lock"]), "mine");
         owner.session().close().await.unwrap();
-        assert_eq!(next(&mut notices).await, Notice::Ended(Ending::Closed));
+        // If the answer is lost, the client only learns that its session is gone.
+        assert!(matches!(next(&mut notices).await, Notice::Ended(Ending::Closed | Ending::Expired)));
         nodes.run_err(5, &["kv", "get", &reader, "lock"]);
 
         // A silent client loses its data at the timeout, and not before.
