@@ -73,9 +73,11 @@ impl Outside {
 
 /// Decides what an upgrade does to a stream of the `new` component.
 fn transition(stream: &Stream, old: &Instance, new: &Instance, level: FeatureLevel) -> Result<Transition, Fault> {
-    let Some(former) = old.stream(&stream.name).filter(|_| new.kind() == old.kind()) else {
+    if new.kind() != old.kind() {
         return Ok(Transition::Restart);
-    };
+    }
+    let Some(former) = old.stream(&stream.name) else { return Ok(Transition::Restart) };
+
     // Old events keep their own format, but a copy of a table would be left with rows of the former types.
     if !former.is_table && !stream.is_table || former.format == stream.format {
         return Ok(Transition::Continue);

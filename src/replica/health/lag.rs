@@ -63,7 +63,7 @@ impl Lag {
 mod tests {
     use super::*;
 
-    /// The states of a new machine that lags behind a busy leader by this many ticks, without repetitions.
+    /// The states of a new machine that applies entries this many ticks after a busy leader, without repetitions.
     fn states(delay_at: impl Fn(u64) -> u64) -> Vec<Freshness> {
         let mut lag = Lag::new(10);
         lag.restart();

@@ -72,7 +72,7 @@ impl Census {
         (!matches!(self.obstacle, Obstacle::Asking | Obstacle::Grace(_))).then(|| self.reason())
     }
 
-    /// Whether only silence says that no cluster counts on the node. Whoever sets no grace period knows that it is new.
+    /// Whether no other node has confirmed that this one is new. A grace period of zero declares it new.
     fn is_unconfirmed(&self, findings: &Findings) -> bool {
         let is_alone = findings.answered.len() <= 1 && findings.member_nodes.is_empty();
         is_alone && self.seeds.is_empty() && !self.grace.is_zero()

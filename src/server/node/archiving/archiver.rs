@@ -296,7 +296,8 @@ impl<'a> Archiver<'a> {
         // Either can be far ahead: a wrong clock, or the log after the clock was corrected.
         let now_ms = plan.log.time_ms.min(plan.wall_ms);
         if !self.state.retention.has_begun {
-            let (bases, retention_ms) = (bases.clone(), plan.retention_ms);
+            let bases = bases.clone();
+            let retention_ms = plan.retention_ms;
             let would_expire = move |_: &Context, writer: &mut Writer| {
                 writer.would_expire(&bases, now_ms, retention_ms).map_err(|error| error.to_string())
             };
