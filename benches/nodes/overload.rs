@@ -57,10 +57,14 @@ async fn measure_cost(nodes: &Nodes, cost_ms: f64, rounds: f64) -> bool {
     let heavy = Writer::new(nodes, rounds, hasty).await;
     let light = Writer::new(nodes, rounds, hasty).await;
     let unhurried = Writer::new(nodes, rounds, patient()).await;
+    let burst_count = (BURST_MS / cost_ms) as u32;
+    // Nodes audit a backend after a new command, which would lower the capacity.
+    unhurried.send(burst_count, Duration::ZERO).await;
+    sleep(RECOVERY_TIME).await;
     let normal_ms = unhurried.latency_ms().await;
 
     let began = Instant::now();
-    let burst = unhurried.send((BURST_MS / cost_ms) as u32, Duration::ZERO).await;
+    let burst = unhurried.send(burst_count, Duration::ZERO).await;
     let capacity = burst.answered / began.elapsed().as_secs_f64();
     println!("commands of {cost_ms} ms: {normal_ms:.1} ms alone, and a capacity of {capacity:.1} a second");
     let mut holds = judge("answers to a burst with long timeouts: all", burst.percent(), "%", burst.percent() == 100.0);

@@ -25,6 +25,10 @@ pub(super) const FULL_WEIGHT_NS: u64 = 50_000_000;
 /// One cheap batch must not let a flood of expensive writes in, so it lowers an estimate to no less than this share.
 const MIN_FACTOR: f64 = 0.25;
 
+/// A smaller drop has only this much weight. On a busy machine equal writes differ that much, and an estimate that
+/// followed the quick ones would admit writes that end too late.
+const SMALL_DROP_WEIGHT: f64 = 0.25;
+
 /// The estimates of one leader, in nanoseconds.
 pub(super) struct Costs {
     expensive: BTreeMap<Origin, u64>,
@@ -60,9 +64,12 @@ impl Costs {
     pub(super) fn learn(&mut self, origins: impl Iterator<Item = Origin> + Clone, exempt: u64, took_ns: u64) {
         let expected_ns = origins.clone().map(|origin| self.of(origin)).sum::<u64>() + exempt * self.exempt_ns;
         assert!(expected_ns > 0, "a batch has an entry");
-        let weight = (took_ns.max(expected_ns) as f64 / FULL_WEIGHT_NS as f64).min(1.0);
-        let error = took_ns as f64 / expected_ns as f64 - 1.0;
-        let factor = (1.0 + weight * error).max(MIN_FACTOR);
+        let mut weight = (took_ns.max(expected_ns) as f64 / FULL_WEIGHT_NS as f64).min(1.0);
+        let ratio = took_ns as f64 / expected_ns as f64;
+        if (MIN_FACTOR..1.0).contains(&ratio) {
+            weight *= SMALL_DROP_WEIGHT;
+        }
+        let factor = (1.0 + weight * (ratio - 1.0)).max(MIN_FACTOR);
         let corrected = |cost_ns: u64| ((cost_ns as f64 * factor) as u64).clamp(MIN_COST_NS, MAX_COST_NS);
 
         if exempt > 0 {
@@ -102,6 +109,16 @@ mod tests {
         costs.learn(empty(), 1, 60 * MAX_COST_NS);
         costs.learn(once(Origin::default()), 0, 5 * EXPENSIVE_NS);
         assert!(costs.of(Origin::default()) < EXPENSIVE_NS);
+    }
+
+    #[test]
+    fn an_estimate_stays_near_the_slow_writes_while_their_times_vary() {
+        let mut costs = Costs::default();
+        let estimates_ms = [200, 100, 200, 1].map(|took_ms| {
+            costs.learn(once(Origin::default()), 0, took_ms * 1_000_000);
+            costs.of(Origin::default()).div_ceil(1_000_000)
+        });
+        assert_eq!(estimates_ms, [200, 175, 200, 50]);
     }
 
     #[test]

@@ -126,6 +126,8 @@ struct Turns<M> {
     kept: BTreeMap<u64, u64>,
     /// The virtual time: the latest finish of a served turn.
     now: u64,
+    /// The member that was served last, and the cost of its item.
+    last_served: Option<(u64, u64)>,
     last_number: u64,
 }
 
@@ -140,17 +142,33 @@ struct Turn {
 
 impl<M> Default for Turns<M> {
     fn default() -> Self {
-        Self { members: BTreeMap::new(), order: BinaryHeap::new(), kept: BTreeMap::new(), now: 0, last_number: 0 }
+        Self {
+            members: BTreeMap::new(),
+            order: BinaryHeap::new(),
+            kept: BTreeMap::new(),
+            now: 0,
+            last_served: None,
+            last_number: 0,
+        }
     }
 }
 
 impl<M: Default> Turns<M> {
     fn join(&mut self, member: u64, cost: u64) -> &mut M {
         if !self.members.contains_key(&member) {
-            let finish = self.kept.remove(&member).unwrap_or(self.now + cost);
+            let finish = self.kept.remove(&member).unwrap_or(self.start_of(member) + cost);
             self.schedule(member, finish);
         }
         self.members.entry(member).or_default()
+    }
+
+    /// The virtual time at which a member joins: halfway through another's item. From its end, a member with a light load
+    /// would wait for the next item of that backlog too.
+    fn start_of(&self, member: u64) -> u64 {
+        match self.last_served {
+            Some((other, cost)) if other != member => self.now.saturating_sub(cost / 2),
+            _ => self.now,
+        }
     }
 
     fn schedule(&mut self, member: u64, finish: u64) {
@@ -178,6 +196,7 @@ impl<M: Default> Turns<M> {
         let Some(cost) = cost else { return self.keep(&turn) };
 
         self.now = self.now.max(turn.finish);
+        self.last_served = Some((turn.member, cost));
         if has_more {
             self.schedule(turn.member, self.now + cost);
         }
@@ -234,6 +253,20 @@ mod tests {
     #[test]
     fn turns_go_by_cost() {
         assert_eq!(served(queue(&[("one", "ABC"), ("other", "uvwxyz")])), "uvAwxyBzC");
+    }
+
+    #[test]
+    fn a_new_origin_passes_a_backlog_but_cannot_starve_it() {
+        let mut queue = queue(&[("one", "ABCD")]);
+        let light = Origin::new(Some("other"), 0);
+        let mut served = String::new();
+        for _ in 0..7 {
+            served.extend(queue.pop(3));
+            if !queue.contains(light) {
+                queue.push(light, 3, 'X');
+            }
+        }
+        assert_eq!(served, "AXBXCXD");
     }
 
     #[test]

@@ -103,7 +103,8 @@ fn cost_us(entry: &Entry) -> u64 {
 
 #[test]
 fn an_overloaded_leader_keeps_answering_in_time_and_recovers_at_once() {
-    for (cost_ms, times, duration_ms) in [(1, 2, 2_000), (1, 10, 2_000), (100, 2, 10_000), (100, 10, 10_000)] {
+    let cases = [(1, 2, 2_000), (1, 10, 2_000), (100, 2, 10_000), (100, 10, 10_000), (190, 5, 10_000)];
+    for (cost_ms, times, duration_ms) in cases {
         let mut leader = Loaded::new(2);
         let first = leader.harness.last();
         leader.run(duration_ms, |leader, ms| {
