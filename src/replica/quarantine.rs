@@ -11,7 +11,7 @@
 //!   replica has already applied, so that the two can be compared.
 //!
 //! Lossy snapshots can leave each replica with another state, and all would go into quarantine in turn. So for such a
-//! backend, a leader keeps its state once all other voters have asked for it.
+//! backend, a leader keeps its state once so many have asked for it that the rest could elect no other leader.
 //!
 //! A replica whose state is missing or damaged on its node goes into quarantine as well.
 //!
@@ -128,10 +128,10 @@ impl Replica {
         let me = self.raft.id();
         let differs = |voter| self.differs(voter);
         let agrees = |voter| machines.get(&voter).is_some_and(|progress| progress.agrees >= at);
-        let has_yielded = |voter| machines.get(voter).is_some_and(|progress| progress.has_yielded);
+        let has_yielded = |voter| machines.get(&voter).is_some_and(|progress| progress.has_yielded);
         let configuration = self.raft.configuration();
         let is_last_state = self.divergence.are_snapshots_lossy
-            && configuration.voters.keys().filter(|voter| **voter != me).all(has_yielded);
+            && !configuration.has_quorum(|voter| voter != me && !has_yielded(voter));
         if is_last_state || configuration.has_quorum(|voter| voter == me || (agrees(voter) && !differs(voter))) {
             Majority::Agrees
         } else if configuration.has_quorum(|voter| !differs(voter)) {

@@ -363,3 +363,16 @@ fn a_leader_without_writes_adds_an_entry_for_a_snapshot_that_must_be_later_than_
     harness.replicate();
     assert!(harness.jobs.iter().any(|job| matches!(job, Job::SnapshotAsIs(_))), "{:?}", harness.jobs);
 }
+
+/// The third peer might have the shortest log, so that nobody could lead if this one gave up too.
+#[test]
+fn a_leader_with_lossy_snapshots_keeps_its_state_if_too_few_others_are_left_for_an_election() {
+    for has_yielded in [false, true] {
+        let mut harness = Harness::settled_leader();
+        harness.replica.set_snapshots_lossy(true);
+        let applied = harness.replica.machine().0.0;
+        harness.receive_report(TWO, report(applied, wrong(), has_yielded.then_some(0)));
+        harness.receive_report(THREE, report(applied, wrong(), None));
+        assert_eq!(harness.replica.raft().is_leader(), has_yielded);
+    }
+}
