@@ -22,12 +22,17 @@ impl Replica {
     pub fn machine_starts(&mut self) {
         self.health.is_starting = true;
         self.health.lag.restart();
+        // The machine of a quiescent leader might not fit when it is loaded again, and only a tick hands over.
+        self.wake();
         self.update_health();
     }
 
     /// Reports that the machine has started.
     pub fn machine_started(&mut self) {
-        self.health.is_starting = false;
+        if std::mem::take(&mut self.health.is_starting) {
+            // The leader must learn of it.
+            self.wake();
+        }
         self.update_health();
     }
 

@@ -50,6 +50,7 @@ impl Sim {
         self.paused.clear();
         self.stalled_disks.clear();
         self.slow_machines.clear();
+        self.full_memories.clear();
         self.full_disks.clear();
         self.diverged = Some((id, std::mem::replace(&mut self.loss, 0.0)));
     }

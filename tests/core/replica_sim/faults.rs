@@ -156,6 +156,7 @@ impl Sim {
         self.bad_disks.clear();
         self.set_entry_cost(Duration::ZERO);
         self.slow_machines.clear();
+        self.full_memories.clear();
         self.full_disks.clear();
         self.paused.clear();
         self.archive.outage_until = 0;

@@ -1,4 +1,5 @@
-//! Disks that are slow or hang, and entries that are expensive. While a healthy majority can serve, it must.
+//! Disks that are slow or hang, machines that do not fit into memory, and entries that are expensive. While a healthy
+//! majority can serve, it must.
 
 use std::time::Duration;
 
@@ -14,9 +15,10 @@ const SLOW_STEPS: u64 = 4;
 /// How long a node takes to notice a bad disk.
 const NOTICE_STEPS: u64 = 20;
 
-const TROUBLES: [DiskTroubles; 3] = [
+const TROUBLES: [DiskTroubles; 4] = [
     DiskTroubles { log: Some(DiskTrouble::Slow), state: None },
     DiskTroubles { log: Some(DiskTrouble::Hung), state: None },
+    DiskTroubles { log: None, state: Some(DiskTrouble::Slow) },
     DiskTroubles { log: None, state: Some(DiskTrouble::Hung) },
 ];
 
@@ -34,6 +36,11 @@ impl Sim {
             let steps = self.rng.random_range(0..200);
             self.spoil_disk(id, steps);
         }
+        if !self.plan.runs_service && self.strikes(0.002) {
+            let id = self.any_node();
+            let steps = self.rng.random_range(0..200);
+            self.exhaust_memory(id, steps);
+        }
         if self.rng.random_bool(0.003) {
             let cost_ms = *[0, 0, 10, 200].choose(&mut self.rng).expect("a cost");
             self.set_entry_cost(Duration::from_millis(cost_ms));
@@ -47,6 +54,23 @@ impl Sim {
     fn spoil_disk(&mut self, id: Incarnation, steps: u64) {
         let troubles = *TROUBLES.choose(&mut self.rng).expect("a trouble");
         self.bad_disks.insert(id, BadDisk { troubles, since: self.now, until: self.now.saturating_add(steps) });
+    }
+
+    fn exhaust_memory(&mut self, id: Incarnation, steps: u64) {
+        self.count("health: no memory");
+        self.full_memories.insert(id, self.now.saturating_add(steps));
+    }
+
+    /// Returns whether a node's machine fits. While it does not, its jobs wait, and its replica counts as starting.
+    pub(super) fn watch_memory(&mut self, id: Incarnation) -> bool {
+        let fits = self.full_memories.get(&id).is_none_or(|until| *until <= self.now);
+        let node = self.nodes.get_mut(&id).expect("a node");
+        match (std::mem::replace(&mut node.fits_into_memory, fits), fits) {
+            (true, false) => node.replica.machine_starts(),
+            (false, true) => node.replica.machine_started(),
+            _ => {}
+        }
+        fits
     }
 
     /// Tells a replica what its node has noticed. Returns whether its log and its machine work in this step.
@@ -64,10 +88,10 @@ impl Sim {
         }
 
         let log_works = log.is_none() || log == Some(DiskTrouble::Slow) && self.now.is_multiple_of(SLOW_STEPS);
-        [log_works, state.is_none()]
+        [log_works, state != Some(DiskTrouble::Hung)]
     }
 
-    /// Spoils a disk of a healed cluster's leader. Another peer must take over and serve while that lasts.
+    /// Takes a disk or the memory from a healed cluster's leader. Another peer must take over and serve while that lasts.
     pub(super) fn check_majority_serves(&mut self) {
         let sick = self.settled_leader();
         let voters: Vec<_> = self.nodes[&sick].replica.raft().configuration().voters.keys().copied().collect();
@@ -79,15 +103,21 @@ impl Sim {
             return;
         }
 
-        self.spoil_disk(sick, u64::MAX);
+        let event = if !self.plan.runs_service && self.rng.random_bool(0.3) {
+            self.exhaust_memory(sick, u64::MAX);
+            "health: served beside a node without memory"
+        } else {
+            self.spoil_disk(sick, u64::MAX);
+            "health: served beside a bad disk"
+        };
         let has_successor = |sim: &Self| matches!(sim.leaders()[..], [leader] if leader != sick);
         self.step_until(HEALED_STEPS, has_successor);
-        assert!(has_successor(self), "{sick} keeps leading with a bad disk; {}", self.describe_nodes());
+        assert!(has_successor(self), "{sick} keeps leading ({event}); {}", self.describe_nodes());
 
         let writes = self.answered().writes;
         let leader = self.settled_leader();
         self.write_patiently(leader);
         assert!(self.answered().writes > writes, "a healthy majority takes no write; {}", self.describe_nodes());
-        self.count("health: served beside a bad disk");
+        self.count(event);
     }
 }

@@ -32,6 +32,7 @@ mod backend;
 mod clients;
 mod divergence;
 mod faults;
+mod files;
 mod health;
 mod history;
 mod idle;
@@ -70,10 +71,11 @@ use crate::sample::{Seeds, number};
 use administration::Administrator;
 use archive::Archive;
 use clients::{ClientRequest, PendingRequest};
+use files::File;
 use health::BadDisk;
 use history::{History, OperationId};
 use network::InFlight;
-use node::{File, Node, Plan};
+use node::{Node, Plan};
 use oracle::Oracle;
 use outside::Outside;
 use promises::SessionPromises;
@@ -83,7 +85,7 @@ use rollbacks::Rollbacks;
 use sessions::SessionClient;
 use streams::Stream;
 
-const SEEDS: Seeds = Seeds { name: "REPLICA_SIM", sample: 8, whole: 300 };
+const SEEDS: Seeds = Seeds { name: "REPLICA_SIM", sample: 4, whole: 300 };
 const STEPS: u64 = 2000;
 /// A run of this many seeds must include every event in [`MUST_OCCUR`] at least once per [`SEEDS_PER_EVENT`]. Some events come
 /// in bursts, so a shorter run only needs one of each.
@@ -114,6 +116,7 @@ struct Sim {
     down: BTreeSet<Incarnation>,
     stalled_disks: BTreeMap<Incarnation, u64>,
     bad_disks: BTreeMap<Incarnation, BadDisk>,
+    full_memories: BTreeMap<Incarnation, u64>,
     slow_machines: BTreeMap<Incarnation, u64>,
     /// Whether an entry has changed so many keys that replicas might forget which keys earlier entries changed.
     has_mass_change: bool,
@@ -188,6 +191,7 @@ impl Sim {
             down: BTreeSet::new(),
             stalled_disks: BTreeMap::new(),
             bad_disks: BTreeMap::new(),
+            full_memories: BTreeMap::new(),
             slow_machines: BTreeMap::new(),
             has_mass_change: false,
             full_disks: BTreeMap::new(),

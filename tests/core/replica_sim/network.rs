@@ -5,7 +5,7 @@ use zraft::raft::Message;
 use zraft::replica::PeerMessage;
 
 use super::Sim;
-use super::node::File;
+use super::files::File;
 
 /// A message in flight, with the file of the snapshot that it announces.
 pub(super) struct InFlight {

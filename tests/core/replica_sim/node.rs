@@ -10,16 +10,17 @@ use bytes::Bytes;
 use zraft::access::AccessControl;
 use zraft::feature_level::FeatureLevel;
 use zraft::machine::{
-    Applied, ApplyFailure, BackendAnswer, ComponentSource, Factory, Fault, Genesis, HostPart, Machine, MachineView,
-    Rebuild, Ruling, Run, RunError, RunOutcome, Runner, Seed, SessionTerms, SnapshotHead, ViewAnswer,
+    Applied, ApplyFailure, BackendAnswer, Genesis, Machine, MachineView, Ruling, Run, RunError, RunOutcome, Runner,
+    Seed, SessionTerms, ViewAnswer,
 };
-use zraft::raft::{Config, Entry, LogRead, LogReadPurpose, MemStorage, Payload, SnapshotMeta, Write, WriteToken};
+use zraft::raft::{Config, Entry, LogRead, MemStorage, Payload, SnapshotMeta, Write, WriteToken};
 use zraft::replica::{Effects, Job, Now, Query, QueryAnswer, Replica, Requester, Ticket};
-use zraft::settings::{Budgets, ClusterSettings};
+use zraft::settings::ClusterSettings;
 use zraft::types::{Digest, HashChain, Incarnation, Index, LogPosition, SessionId, Term};
 
 use super::STEP_MS;
 use super::backend::{self, Factories};
+use super::files::{File, NodeFiles};
 use super::seats;
 
 /// Maximum number of times that the snapshot interval doubles while snapshots keep failing.
@@ -51,15 +52,6 @@ impl Plan {
     pub fn answer(&self, reply: Bytes) -> Bytes {
         if self.runs_service { seats::answer(&reply) } else { reply }
     }
-}
-
-/// A snapshot file.
-#[derive(Clone)]
-pub struct File {
-    /// Whether a diverged machine wrote it.
-    pub is_diverged: bool,
-    head: SnapshotHead,
-    chunks: Vec<Bytes>,
 }
 
 /// Completed work that has not yet been reported to the replica. Reports are delivered in order.
@@ -168,6 +160,7 @@ pub struct Node {
     are_changes_full: bool,
     /// The time that the machine reports for each entry.
     pub entry_cost: Duration,
+    pub fits_into_memory: bool,
     /// Events for the simulation to count.
     pub events: Vec<&'static str>,
 }
@@ -248,6 +241,7 @@ impl Node {
             is_state_lost: false,
             are_changes_full: false,
             entry_cost: Duration::ZERO,
+            fits_into_memory: true,
             events: Vec::new(),
         }
     }
@@ -261,7 +255,7 @@ impl Node {
     /// Returns the components that the node still needs: those of its snapshots and those that its log upgrades to.
     /// This includes upgrades in the machine's pending jobs, since a snapshot might have replaced that part of the log.
     pub fn components_in_use(&self) -> BTreeSet<Digest> {
-        let written_by = self.files.values().map(|file| file.head.backend);
+        let written_by = self.files.values().map(File::component);
         let moved_to = self.replica.raft().upgrades().iter().map(|(_, component)| *component);
         let runs = self.jobs.iter().filter_map(|job| if let Job::Apply(run) = job { Some(run) } else { None });
         let given = runs.flat_map(|run| &run.entries).filter_map(|entry| match &entry.payload {
@@ -274,7 +268,7 @@ impl Node {
     /// Returns whether the log has an upgrade after the snapshot.
     pub fn is_snapshot_of_another_backend(&self) -> bool {
         let status = self.replica.raft().status();
-        let base = self.files.get(&status.snapshot).map(|file| file.head.backend);
+        let base = self.files.get(&status.snapshot).map(File::component);
         let later = self.replica.raft().upgrades().iter().filter(|(index, _)| *index > status.snapshot.index);
         base.is_some() && later.count() > 0
     }
@@ -601,79 +595,4 @@ fn answer_from(view: &MachineView, query: &Query) -> Option<QueryAnswer> {
         result => result.map(answer),
     };
     Some(QueryAnswer { requester: query.requester, index: view.applied().index, result })
-}
-
-/// The node's files, from which its machine is rebuilt.
-struct NodeFiles<'a> {
-    plan: &'a Plan,
-    factory: &'a Factories,
-    disk: &'a MemStorage,
-    files: &'a BTreeMap<LogPosition, File>,
-    components: &'a BTreeSet<Digest>,
-    from: &'a Option<SnapshotMeta>,
-}
-
-impl ComponentSource for NodeFiles<'_> {
-    fn factory(&mut self, component: Digest, _budgets: Budgets) -> Result<Factory, Fault> {
-        assert!(self.components.contains(&component), "the machine is given an entry whose backend is missing");
-        Ok(self.factory.of(component))
-    }
-}
-
-impl Rebuild for NodeFiles<'_> {
-    type Error = Infallible;
-
-    fn begin(&mut self) -> Result<Machine, Infallible> {
-        Ok(match self.from {
-            Some(meta) => self.files[&meta.position].open(self.factory, self.components),
-            None => Machine::start(self.plan.genesis.clone(), &self.first()).expect("numbers start"),
-        })
-    }
-
-    fn entries(&mut self, from: Index, to: Index) -> Result<Option<Vec<Entry>>, Infallible> {
-        let read = LogRead { purpose: LogReadPurpose::Apply, from, to, max_bytes: 200 };
-        Ok(Some(self.disk.read(&read)).filter(|entries| !entries.is_empty()))
-    }
-}
-
-impl NodeFiles<'_> {
-    fn first(&self) -> Factory {
-        self.factory.of(self.plan.genesis.component)
-    }
-}
-
-impl File {
-    /// Returns the component that wrote the snapshot.
-    pub fn component(&self) -> Digest {
-        self.head.backend
-    }
-
-    /// Writes a snapshot of the machine, with the position and configuration in `meta`.
-    fn write(meta: &SnapshotMeta, machine: &mut Machine, is_diverged: bool) -> Self {
-        let mut chunks = Vec::new();
-        let mut sink = |chunk| {
-            chunks.push(chunk);
-            Ok(())
-        };
-        machine.write_snapshot(&mut sink).expect("numbers can be written");
-        let mut head = machine.snapshot_head(meta.clone());
-        head.host = HostPart::decode(&head.host.encode()).expect("a host part as it was written");
-        Self { is_diverged, head, chunks }
-    }
-
-    /// Returns the snapshot's index and the hash chain at that index.
-    pub fn at(&self) -> (Index, HashChain) {
-        (self.head.meta.position.index, self.head.chain)
-    }
-
-    fn size_bytes(&self) -> u64 {
-        let chunks = self.chunks.iter().map(Bytes::len).sum::<usize>();
-        (self.head.host.encode().len() + chunks) as u64
-    }
-
-    fn open(&self, factory: &Factories, components: &BTreeSet<Digest>) -> Machine {
-        assert!(components.contains(&self.head.backend), "a snapshot is kept and its backend is not");
-        let (factory, mut chunks) = (factory.of(self.head.backend), self.chunks.iter().cloned());
-        Machine::restore(self.head.clone(), &factory, &mut || Ok(chunks.next())).expect("numbers can be restored")
-    }
 }

@@ -18,7 +18,8 @@ use zraft::raft::{Configuration, MemStorage};
 use zraft::types::{Digest, Incarnation, Index, LogPosition, Term};
 
 use super::Sim;
-use super::node::{File, Node};
+use super::files::File;
+use super::node::Node;
 use crate::peer::peers;
 
 /// One in this many seeds includes rollbacks.

@@ -14,9 +14,10 @@ impl Sim {
     pub(super) fn run_node(&mut self, id: Incarnation) {
         let clocks = self.clocks(id);
         let [log_works, state_works] = self.watch_disks(id);
+        let has_memory = self.watch_memory(id);
         let is_over = |until: Option<&u64>| until.is_none_or(|until| *until <= self.now);
         let disk_works = log_works && is_over(self.stalled_disks.get(&id));
-        let machine_works = state_works && is_over(self.slow_machines.get(&id));
+        let machine_works = state_works && has_memory && is_over(self.slow_machines.get(&id));
         self.watch_nodes(id);
         self.wake_for_deadline(id, clocks);
         if self.rng.random_bool(0.9) && !self.nodes[&id].replica.is_quiescent() {
