@@ -200,9 +200,20 @@ impl Nodes {
 
     /// Starts a node.
     pub fn start(&self, number: usize) -> Result<(), String> {
+        self.start_from(number, &self.config(number))
+    }
+
+    /// Starts a node with one more setting, which its next start no longer has.
+    pub fn start_with(&self, number: usize, setting: &str) -> Result<(), String> {
+        let config = self.config(number).with_extension("once.toml");
+        let usual = fs::read_to_string(self.config(number)).map_err(|error| error.to_string())?;
+        fs::write(&config, format!("{setting}\n{usual}")).map_err(|error| error.to_string())?;
+        self.start_from(number, &config)
+    }
+
+    fn start_from(&self, number: usize, config: &Path) -> Result<(), String> {
         let node = &self.nodes[number];
-        let (config, log) = (self.config(number), self.log_file(number));
-        let process = self.program.serve(&node.namespace, &node.clock, &config, &log)?;
+        let process = self.program.serve(&node.namespace, &node.clock, config, &self.log_file(number))?;
         let mut state = self.state(number);
         state.process = Some(process);
         state.may_end = false;

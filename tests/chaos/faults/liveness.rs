@@ -84,11 +84,11 @@ impl FaultContext<'_> {
     }
 }
 
-async fn within_limit(what: &str, work: impl Future<Output = Result<(), String>>) -> Result<(), String> {
+pub(super) async fn within_limit(what: &str, work: impl Future<Output = Result<(), String>>) -> Result<(), String> {
     tokio::time::timeout(LIMIT, work).await.map_err(|_| format!("this did not hold within {LIMIT:?}: {what}"))?
 }
 
-async fn until_served(world: &World, cluster: &str) -> Result<(), String> {
+pub(super) async fn until_served(world: &World, cluster: &str) -> Result<(), String> {
     let session = world.admin.session(cluster);
     until_some("a write is answered", async || is_served(&session).await.then_some(())).await
 }

@@ -6,6 +6,7 @@ mod deadlines;
 mod disks;
 mod files;
 mod liveness;
+mod memory;
 mod moves;
 mod network;
 mod outage;
@@ -100,5 +101,6 @@ pub async fn apply(world: &World, planned: &Planned) -> FaultResult {
         Kind::RivalNames => context.rival_names().await,
         Kind::StuckDisk => context.stuck_disk().await,
         Kind::Overload => context.overload().await,
+        Kind::NoMemory => context.no_memory().await,
     }
 }

@@ -52,7 +52,7 @@ impl FaultContext<'_> {
 
         let is_over = Cell::new(false);
         let racing = async {
-            let creations = sides.iter().zip(delays).map(|(side, delay)| self.create_rival(name, side, delay));
+            let creations = sides.iter().zip(delays).map(|(side, delay)| self.create_kv(name, side, delay));
             let outcomes = tokio::join!(join_all(creations), self.fail_after(delays[2], failure, &sides));
             // The writers get some turns with the winner.
             sleep(10 * PACE).await;
@@ -65,11 +65,11 @@ impl FaultContext<'_> {
 
         let written: Vec<_> = written.into_iter().collect::<Result<_, _>>()?;
         let is_taken = self.check_rivals(name, &sides, &results, &written.concat()).await?;
-        self.delete_rivals(name).await?;
+        self.delete_named(name).await?;
         Ok(is_taken)
     }
 
-    async fn create_rival(&self, name: &str, nodes: &[usize], delay: Duration) -> Result<Created, CreateError> {
+    pub(super) async fn create_kv(&self, name: &str, nodes: &[usize], delay: Duration) -> Result<Created, CreateError> {
         let World { admin, clusters, .. } = self.world;
         let kv = clusters.iter().find(|cluster| cluster.name == "kv").expect("a workload uses it");
         let peers = nodes.iter().map(|node| admin.peer_on(name, *node)).collect();
@@ -136,7 +136,7 @@ impl FaultContext<'_> {
         Ok(!peers.is_empty())
     }
 
-    async fn delete_rivals(&self, name: &str) -> Result<(), String> {
+    pub(super) async fn delete_named(&self, name: &str) -> Result<(), String> {
         let admin = &self.world.admin;
         until_some(&format!("{name} is deleted"), async || {
             let peers = self.peers_named(name).await.ok()?;

@@ -100,6 +100,8 @@ pub enum Kind {
     StuckDisk,
     /// A client floods a cluster with writes that have short timeouts. Another client must still be served.
     Overload,
+    /// A node runs with too little memory for a backend, whose cluster must serve without it.
+    NoMemory,
 }
 
 /// The scope of a kind of fault. It determines which faults may overlap.
@@ -123,7 +125,7 @@ enum Class {
 
 impl Kind {
     /// All kinds.
-    pub const ALL: [Self; 39] = [
+    pub const ALL: [Self; 40] = [
         Self::Kill,
         Self::StopLeader,
         Self::PartitionHalves,
@@ -163,6 +165,7 @@ impl Kind {
         Self::RivalNames,
         Self::StuckDisk,
         Self::Overload,
+        Self::NoMemory,
     ];
 
     /// Returns the name used on the command line and in reports.
@@ -207,6 +210,7 @@ impl Kind {
             Self::RivalNames => "rival-names",
             Self::StuckDisk => "stuck-disk",
             Self::Overload => "overload",
+            Self::NoMemory => "no-memory",
         }
     }
 
@@ -271,7 +275,7 @@ impl Kind {
 
     /// Returns whether clusters must serve during this fault, which needs a healthy majority.
     fn checks_liveness(self) -> bool {
-        matches!(self, Self::StuckDisk | Self::Overload)
+        matches!(self, Self::StuckDisk | Self::Overload | Self::NoMemory)
     }
 
     /// Returns whether all nodes stay up and connected, and all leaders stay in place.
@@ -302,6 +306,7 @@ impl Kind {
             | Self::FullAtStart
             | Self::FarClock
             | Self::NoCache
+            | Self::NoMemory
             | Self::FullStateDisk => Class::Node,
             Self::Wipe | Self::BitFlip | Self::OldCopy | Self::ClonedNode | Self::StateFlip => Class::Data,
             Self::Members
