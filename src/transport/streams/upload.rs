@@ -93,7 +93,7 @@ impl Upload {
             self.quic.set_send_window(window_bytes);
             let piece_bytes = (window_bytes / WRITES_PER_WINDOW).min(chunk.len() as u64);
             let piece = chunk.split_to(piece_bytes as usize);
-            match progress(CHUNK_TIMEOUT, self.send.write_chunk(piece)).await?.map_err(FrameError::from) {
+            match while_sending(&self.quic, self.send.write_chunk(piece)).await?.map_err(FrameError::from) {
                 Ok(()) => self.written_bytes += piece_bytes,
                 Err(FrameError::Stopped { .. }) => return Ok(false),
                 Err(error) => return Err(error.into()),
@@ -249,6 +249,18 @@ impl UploadReply {
         progress(CHUNK_TIMEOUT, self.writer.write(&frame)).await??;
         self.writer.finish();
         Ok(())
+    }
+}
+
+/// Waits for a write as long as the connection sends data. After the window has shrunk, its excess must drain first.
+async fn while_sending<T>(quic: &quinn::Connection, write: impl Future<Output = T>) -> Result<T, BulkError> {
+    let mut write = std::pin::pin!(write);
+    loop {
+        let sent_frames = quic.stats().frame_tx.stream;
+        let result = progress(CHUNK_TIMEOUT, write.as_mut()).await;
+        if result.is_ok() || quic.stats().frame_tx.stream == sent_frames {
+            return result;
+        }
     }
 }
 

@@ -276,3 +276,15 @@ impl<'a> Cluster<'a> {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_transfer_survives_a_link_that_narrows() {
+    let nodes = Nodes::new(Link::DISTANT, 1);
+    let narrow = async {
+        while nodes.network.carried_bytes() < 3 * MEGABYTE {
+            sleep(TICK).await;
+        }
+        nodes.network.set_link(Link { bits_per_second: 200_000, ..Link::DISTANT });
+    };
+    tokio::join!(nodes.transfer(8 * MEGABYTE), narrow);
+}
