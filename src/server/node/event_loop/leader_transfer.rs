@@ -50,11 +50,13 @@ impl EventLoop {
         timeout_ms: u64,
         reply: oneshot::Sender<Result<PeerId, RequestError>>,
     ) {
+        let is_named = to.is_some();
         match self.begin_leader_transfer(name, to) {
             Ok(Begun { leader, to, postponed }) => {
                 let deadline_ms = self.now().monotonic_ms.saturating_add(timeout_ms);
                 let peer = self.peers.get_mut(&leader).expect("its transfer has just begun");
-                let replaced = peer.leader_transfer.replace(WaitingTransfer { to, postponed, deadline_ms, reply });
+                let replaced =
+                    peer.leader_transfer.replace(WaitingTransfer { to, is_named, postponed, deadline_ms, reply });
                 if let Some(WaitingTransfer { to, reply, .. }) = replaced {
                     let reason = "another client has asked for a transfer since".to_owned();
                     let _ = reply.send(Err(RequestError::NotTransferred { to, reason }));
@@ -102,11 +104,21 @@ impl EventLoop {
     pub(super) fn finish_leader_transfer(&mut self, incarnation: Incarnation) {
         let now_ms = self.now().monotonic_ms;
         let Some(peer) = self.peers.get_mut(&incarnation) else { return };
-        let Some(WaitingTransfer { to, mut postponed, deadline_ms, reply }) = peer.leader_transfer.take() else {
+        let Some(WaitingTransfer { mut to, is_named, mut postponed, deadline_ms, reply }) = peer.leader_transfer.take()
+        else {
             return;
         };
         if reply.is_closed() {
             return;
+        }
+
+        // Another voter might recover first.
+        if postponed.is_some()
+            && !is_named
+            && let Some(&best) = transfer_candidates(&peer.replica, &self.parts.node, &self.parts.network).first()
+        {
+            to = peer.replica.raft().configuration().voters[&best].clone();
+            postponed = Some(best);
         }
         if let Some(successor) = postponed {
             // Only an active follower reports its health.
@@ -130,7 +142,7 @@ impl EventLoop {
             ),
             _ if now_ms >= deadline_ms => not_transferred("the new leader is not known yet"),
             _ => {
-                peer.leader_transfer = Some(WaitingTransfer { to, postponed, deadline_ms, reply });
+                peer.leader_transfer = Some(WaitingTransfer { to, is_named, postponed, deadline_ms, reply });
                 return;
             }
         };

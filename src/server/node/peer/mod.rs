@@ -147,6 +147,8 @@ pub(in crate::server::node) struct AdmissionVersion {
 /// A client that is waiting for a leadership transfer.
 pub(in crate::server::node) struct WaitingTransfer {
     pub(in crate::server::node) to: PeerId,
+    /// Whether the client has chosen that peer.
+    pub(in crate::server::node) is_named: bool,
     /// That peer, while the transfer waits for it to become as healthy as the leader.
     pub(in crate::server::node) postponed: Option<Incarnation>,
     pub(in crate::server::node) deadline_ms: u64,
