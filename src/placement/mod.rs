@@ -60,8 +60,8 @@ pub enum Zones {
 pub enum PlacementError {
     /// Too few nodes can take a peer.
     #[error(
-        "{needed} nodes are needed that are up, are not drained, and have disk space and the right architecture and \
-         feature level, and there are {usable}"
+        "{needed} nodes are needed that are up, are not drained, and have a disk that answers and has space, and the \
+         right architecture and feature level, and there are {usable}"
     )]
     TooFewNodes {
         /// The number of peers.
@@ -70,7 +70,10 @@ pub enum PlacementError {
         usable: usize,
     },
     /// One zone would get the majority.
-    #[error("one zone would get the majority of the peers: too few zones have a node that is up and has disk space")]
+    #[error(
+        "one zone would get the majority of the peers: too few zones have a node that is up, with a disk that \
+         answers and has space"
+    )]
     TooFewZones,
     /// The cluster cannot change its members.
     #[error("the cluster has no leader")]

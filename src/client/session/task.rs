@@ -168,7 +168,12 @@ impl Task {
             self.failed.retain(|(failed, _)| *failed != peer);
             return self.dial_in(None, Duration::ZERO);
         }
-        self.retry(&Attempt::at(peer), Cause::Refused(error), reason_of(error));
+        let reason = match error {
+            // Sessions get this error for full memory too.
+            RequestError::DiskFull { .. } => format!("{error} (or its memory is full: `zraft status` says which)"),
+            _ => reason_of(error),
+        };
+        self.retry(&Attempt::at(peer), Cause::Refused(error), reason);
     }
 
     /// Dials the next peer after a failure, unless every peer would fail too.

@@ -58,7 +58,7 @@ impl EventLoop {
             Some(reason) => PeerCondition::Unavailable(reason),
             None => {
                 // A stale peer sends its readers to the leader, so its node still serves.
-                let lag = || Some(format!("its peer here has fallen {} entries behind", peer.replica.stale_by()?));
+                let lag = || peer.replica.stale_by().is_some().then(|| "its peer here has fallen behind".to_owned());
                 let blockage = peer.write_blockage(&self.full_disks).or_else(|| self.hung_disk()).or_else(lag);
                 blockage.map_or(PeerCondition::Ready, PeerCondition::ReadOnly)
             }

@@ -154,10 +154,8 @@ impl HostedPeer {
             _ if unapplied < entries / 2 => "most have not arrived, so check the link from its leader",
             _ => "its component is still applying them",
         };
-        Some(format!(
-            "{} is {entries} entries behind, and leaves its readers to other peers: {cause}",
-            self.record.peer
-        ))
+        let unit = if entries == 1 { "entry" } else { "entries" };
+        Some(format!("{} is {entries} {unit} behind, and leaves its readers to other peers: {cause}", self.record.peer))
     }
 
     /// What to do about a member that a forced deletion did not reach. It might hold the last copy of the data, so only
