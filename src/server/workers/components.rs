@@ -218,6 +218,10 @@ mod tests {
     }
 
     fn registry(dir: &std::path::Path) -> ComponentRegistry {
+        registry_with_cache(dir, &dir.join("compiled"))
+    }
+
+    fn registry_with_cache(dir: &std::path::Path, cache: &std::path::Path) -> ComponentRegistry {
         let options = StoreOptions {
             log_dir: dir.join("log"),
             snapshot_dir: dir.join("snapshots"),
@@ -227,7 +231,7 @@ mod tests {
             snapshot_backup_count: 0,
         };
         let (store, _) = Store::open(options, Box::new(Ignore)).unwrap();
-        ComponentRegistry::new(Wasm::in_process(&dir.join("compiled")).unwrap(), store.components())
+        ComponentRegistry::new(Wasm::in_process(cache).unwrap(), store.components())
     }
 
     #[test]
@@ -270,7 +274,7 @@ mod tests {
     #[test]
     fn services_that_no_machine_runs_are_unloaded() {
         let dir = tempfile::tempdir().unwrap();
-        let registry = registry(dir.path());
+        let registry = registry_with_cache(dir.path(), zraft_test_support::components::cache_dir());
         let prepare = |number: usize| {
             let service = crate::wasm::with_script(QUICKJS, &format!("{LEDGER}// {number}"));
             let genesis = genesis(Digest::of(&service));

@@ -171,7 +171,10 @@ mod tests {
 
     fn step() -> impl Strategy<Value = Step> {
         let offset = 0..5 * BLOCK_BYTES;
-        let data = prop::collection::vec(1..=255_u8, 1..3 * BLOCK_BYTES as usize);
+        // A strategy for each byte would take most of the test's time. The period is no divisor of a block.
+        let pattern = prop::collection::vec(1..=255_u8, 13);
+        let data = (pattern, 1..3 * BLOCK_BYTES as usize)
+            .prop_map(|(pattern, length)| pattern.repeat(length.div_ceil(pattern.len()))[..length].to_vec());
         prop_oneof![
             (offset.clone(), data).prop_map(|(offset, data)| Step::Write(offset, data)),
             offset.clone().prop_map(Step::SetLen),
@@ -182,7 +185,8 @@ mod tests {
     proptest! {
         #[test]
         fn it_reads_like_a_file_that_was_written_and_leaves_the_file(steps in prop::collection::vec(step(), 1..30)) {
-            let original: Vec<u8> = (0..FILE_BYTES).map(|at| (at % 251) as u8).collect();
+            let mut original = Vec::from_iter(0..251_u8).repeat(FILE_BYTES.div_ceil(251));
+            original.truncate(FILE_BYTES);
             let file = InMemoryBackend::new();
             file.set_len(FILE_BYTES as u64).unwrap();
             StorageBackend::write(&file, 0, &original).unwrap();

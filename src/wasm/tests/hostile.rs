@@ -83,11 +83,15 @@ fn nondeterministic_features_are_refused() {
 }
 
 #[test]
-fn many_functions_are_accepted_and_deep_types_are_refused() {
+#[ignore = "long: run by .ci/run campaigns"]
+fn a_hundred_thousand_functions_are_accepted() {
     let functions = "(func)".repeat(100_000);
     let backend = minimal("(;functions;)", &functions).unwrap();
     assert_eq!(start(&backend, "").unwrap().version().unwrap(), "minimal 1");
+}
 
+#[test]
+fn deep_types_are_refused() {
     let depth = 100_000;
     let types: String = (1..depth).map(|number| format!("(type $t{number} (list $t{}))", number - 1)).collect();
     let nested =

@@ -84,7 +84,8 @@ fn batching_does_not_change_outcomes() {
 fn a_batch_larger_than_the_guests_memory_is_split() {
     let mut kv = kv();
     let value = "v".repeat(64 << 10);
-    let commands: Vec<BackendCommand> = (1..=1000).map(|index| put(index, "same", &value)).collect();
+    let first = put(1, "same", &value);
+    let commands: Vec<_> = (1..=1000).map(|index| BackendCommand { at: at(index), ..first.clone() }).collect();
     assert!(commands.iter().map(|command| command.data.len() as u64).sum::<u64>() > SMALL.memory_bytes);
     assert_eq!(kv.apply(&commands).unwrap().len(), commands.len());
 }

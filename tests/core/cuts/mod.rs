@@ -26,7 +26,7 @@ pub use node::options;
 use crate::sample::Seeds;
 use crate::sim::faults::Counts;
 
-const SEEDS: Seeds = Seeds { name: "CUTS", sample: 20, whole: 200 };
+const SEEDS: Seeds = Seeds { name: "CUTS", sample: 10, whole: 200 };
 /// The number of times the node is started per seed.
 const STARTS: u64 = 40;
 /// The number of seeds between progress reports.

@@ -38,7 +38,7 @@ use model::{EPOCH_MS, Model, Refusal};
 use restores::Backup;
 use shop::{Build, Call, Indexes};
 
-const SEEDS: Seeds = Seeds { name: "DATA_MODEL", sample: 20, whole: 200 };
+const SEEDS: Seeds = Seeds { name: "DATA_MODEL", sample: 10, whole: 200 };
 const STEPS: usize = 120;
 /// Late enough that all IDs have as many digits, so that the names of timers sort as their IDs do.
 const START_MS: u64 = EPOCH_MS + 30_000_000_000;

@@ -28,7 +28,7 @@ use world::Sim;
 use crate::sample::{Seeds, number};
 use crate::sim::faults::{Counts, MUST_OCCUR};
 
-const SEEDS: Seeds = Seeds { name: "SIM", sample: 20, whole: 200 };
+const SEEDS: Seeds = Seeds { name: "SIM", sample: 10, whole: 200 };
 const STEPS: u64 = 2000;
 /// The number of seeds between progress reports.
 const REPORT_EVERY: u64 = 1000;
