@@ -7,15 +7,17 @@ export CARGO_TERM_COLOR=never
 export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false CARGO_PROFILE_DEV_CODEGEN_UNITS=4
 export RUSTC_WORKSPACE_WRAPPER=$PWD/.ci/rustc
 target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
+# Lints share almost nothing with builds, and would wait for their lock.
+export lint_target=$target/lints
 
 # For builds that have their own profile, or that run too briefly to be worth optimizing.
 without_wrapper() {
     RUSTC_WORKSPACE_WRAPPER='' "$@"
 }
 
-# lower_priority [NICENESS]: for CPU-bound steps, so that tests beside them do not time out.
+# For CPU-bound steps, so that tests beside them do not time out.
 lower_priority() {
-    renice --priority "${1:-10}" --pid $$ >/dev/null || true
+    renice --priority 19 --pid $$ >/dev/null || true
 }
 
 # Builds the binary once in a run. Steps get a copy, because other builds lock the target directory, and replace the file.

@@ -16,19 +16,23 @@ plan() {
     gate test "its second: unit tests, golden scripts, a few seeds, tidy, smoke tests"
     gate nodes "the other tests of real nodes"
     gate sdks "the SDKs of all languages give the same answers and bytes on the real host"
-    # Much of zraft's build runs on one CPU. These need neither its binary nor its target directory.
+    # Much of zraft's build runs on one CPU, and tests of nodes often wait. These use the idle time.
     beside
     gate guests "the tests and lints of the Rust SDKs and components"
     gate python-sdk "the SDK for Python"
     gate packed-sdks "the committed packages of SDKs and clients are those of their sources"
     gate chart "the Helm chart renders, and refuses bad values"
     gate book "the manual builds"
+    gate lints "clippy, in the container's context"
+    gate client-alone "the client builds without the engine and the database"
+    gate api "the public APIs, against the last release; rustdoc has no warning"
 
     # Six nodes miss their deadlines beside anything but work of low priority.
     stage
     gate chaos "two minutes of random faults"
     beside
     gate engine "the lints of the JavaScript engine"
+    gate simulations "optimized simulations on fixed seeds, with their checks of coverage"
 
     stage
     gate systems "tests that need IPv6, huge pages, namespaces, a wrong clock or a terminal"
@@ -47,12 +51,6 @@ plan() {
     beside
     gate typescript-sdk "the SDK for TypeScript, and its test cluster against a node"
     gate c-backend "a backend in C is built and run"
-    # These lock the target directory for minutes, so they come after the steps that need it.
-    gate lints "clippy, in the container's context"
-    gate client-alone "the client builds without the engine and the database"
-    gate api "the public APIs, against the last release; rustdoc has no warning"
-    beside
-    gate simulations "optimized simulations on fixed seeds, with their checks of coverage"
 
     stage
     all long-nodes "the long tests of real nodes"
@@ -222,7 +220,7 @@ step_providers() {
 # .ci/rustc has optimized this program, so it needs no build of its own. It can use all CPUs, so it gets the time that
 # the steps beside it leave idle.
 step_simulations() {
-    lower_priority 19
+    lower_priority
     CORE_WHOLE=1 cargo test --locked --test core
 }
 
@@ -254,12 +252,13 @@ step_lints() {
     lower_priority
     needs_component clippy
     needs_python
-    export CARGO_TARGET_DIR=$target
+    export CARGO_TARGET_DIR=$lint_target
     packaging/context "$CI_SCRATCH/context"
     (
         cd "$CI_SCRATCH/context"
-        # `--all-targets` omits the tests that only run by name.
-        cargo clippy --locked --lib --bins --test '*' --bench '*' --tests --features planted -- -D warnings
+        cargo clippy --locked --all-targets --features planted -- -D warnings
+        # That has omitted the tests that only run by name, and would override this pattern.
+        cargo clippy --locked --test '*' --features planted -- -D warnings
     )
 
     needs_protoc
@@ -280,7 +279,7 @@ step_api() {
     lower_priority
     needs node:nodejs npm
     needs_python
-    tests/api/check
+    CARGO_TARGET_DIR=$lint_target tests/api/check
 }
 
 # All ignored tests that no other step runs, so that none is forgotten.
@@ -331,6 +330,7 @@ step_openapi() {
 step_campaigns() {
     test_some --lib plans_for_100_nodes -- --ignored
     test_some --lib thousands_of_calls -- --ignored
+    test_some --lib a_hundred_thousand_functions -- --ignored
     ZRAFT_FLIPS=1000 test_some --lib bit_flips
     ROLLBACK_CALLS=10000 ROLLBACK_MODULES=200 test_some --lib service::tests::rollback
     ZRAFT_FLIPS=12 test_some --test server repair_a_flipped_bit
@@ -399,7 +399,7 @@ step_planted() {
 # lint_features FEATURES: a smaller set of features only leaves code out, so the library is enough.
 lint_features() {
     needs_component clippy
-    cargo clippy --locked --lib --no-default-features --features "$1" -- -D warnings
+    CARGO_TARGET_DIR=$lint_target cargo clippy --locked --lib --no-default-features --features "$1" -- -D warnings
 }
 
 # test_pages PARTS_OF_PATHS

@@ -61,15 +61,19 @@ def main() -> None:
 
 def list_crate(directory: Path, crate: str, released: set[Fact], *flags: str) -> set[Fact]:
     """Lists the library of a Cargo package."""
+    env = dict(os.environ)
+    if directory != ROOT:
+        # The target directory of the guests has their dependencies.
+        env.pop("CARGO_TARGET_DIR", None)
     metadata = json.loads(
-        subprocess.check_output(["cargo", "metadata", "--no-deps", "--format-version=1"], cwd=directory)
+        subprocess.check_output(["cargo", "metadata", "--no-deps", "--format-version=1"], cwd=directory, env=env)
     )
     file = Path(metadata["target_directory"]) / "doc" / f"{crate}.json"
     file.unlink(missing_ok=True)
 
     # The flags for rustdoc also keep cargo from taking the HTML of an earlier `cargo doc` for the result.
     command = ["cargo", "rustdoc", "--quiet", "--locked", "--lib", *flags]
-    subprocess.check_call(command, cwd=directory, env={**os.environ, "RUSTDOC": str(HERE / "rustdoc-json")})
+    subprocess.check_call(command, cwd=directory, env={**env, "RUSTDOC": str(HERE / "rustdoc-json")})
     facts = rust_api.list_api(file, released)
 
     (package,) = (each for each in metadata["packages"] if Path(each["manifest_path"]).parent == directory)
