@@ -50,6 +50,9 @@ pub trait Backend: Send {
         None
     }
 
+    /// Keeps later calls out of logs and statistics, because no client has made them.
+    fn mute(&mut self) {}
+
     /// Whether it can have deadlines at all.
     fn has_timers(&self) -> bool {
         false

@@ -36,6 +36,8 @@ mod outside;
 mod outside_state;
 #[cfg(feature = "server")]
 mod prefetch;
+#[cfg(feature = "server")]
+mod probe;
 mod request_ids;
 mod retained;
 mod ruling;
@@ -68,10 +70,14 @@ pub use outside::OutboundView;
 pub use outside_state::Push;
 #[cfg(feature = "server")]
 pub(crate) use prefetch::TrialCalls;
+#[cfg(feature = "server")]
+pub(crate) use probe::{Sample, SampleKind};
 pub use request_ids::RequestIdChanges;
 pub use ruling::{Ruling, Rulings};
 pub use runner::{ApplyFailure, Attempt, Rebuild, ReplayTarget, Run, RunError, RunOutcome, Runner};
 pub use session::SessionTerms;
+#[cfg(feature = "server")]
+pub(crate) use settings::only_raises_fuel;
 pub use snapshot::{HostPart, SnapshotHead};
 pub use timeline::issued_at_most;
 pub use view::MachineView;

@@ -103,8 +103,8 @@ impl Machine {
     }
 }
 
-/// Whether the memory stays the same, and no fuel is lowered.
-fn only_raises_fuel(before: &Budgets, after: &Budgets) -> bool {
+/// Whether the memory stays the same, and no fuel is lowered. Any other change moves a backend to a new instance.
+pub(crate) fn only_raises_fuel(before: &Budgets, after: &Budgets) -> bool {
     after.memory_bytes == before.memory_bytes
         && after.apply_fuel >= before.apply_fuel
         && after.query_fuel >= before.query_fuel

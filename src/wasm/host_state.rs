@@ -59,6 +59,8 @@ pub(super) struct HostState {
     pub(super) emitter: Emitter,
     /// The meter of a backend's peer, which keeps its output.
     pub(super) meter: Option<Arc<Meter>>,
+    /// Whether that output is dropped instead.
+    pub(super) is_muted: bool,
     /// Whether WASI calls cost fuel. They do in services, and in backends from [`FeatureLevel::WASI_FUEL`] on. A
     /// backend learns the level only after it has started or been restored, so until then they are free.
     pub(super) charges_for_wasi: bool,
@@ -169,6 +171,7 @@ impl HostState {
             caller: Caller::host(),
             emitter: Emitter::default(),
             meter: None,
+            is_muted: false,
             charges_for_wasi: false,
             has_called_host: false,
             has_handles: false,
@@ -239,6 +242,7 @@ impl HostState {
         self.watched.end();
         if self.transaction.is_none()
             && let Some(output) = self.take_output()
+            && !self.is_muted
         {
             self.publish(output);
         }

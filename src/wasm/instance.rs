@@ -394,6 +394,11 @@ impl Backend for Instance {
         Some(MemoryUse { used_bytes: self.memory_bytes(), budget_bytes: self.budgets.memory_bytes })
     }
 
+    fn mute(&mut self) {
+        self.meter = None;
+        self.store.data_mut().is_muted = true;
+    }
+
     fn set_level(&mut self, level: FeatureLevel) {
         let memory_budget_bytes = self.budgets.memory_bytes;
         self.store.data_mut().set_level(level, memory_budget_bytes);

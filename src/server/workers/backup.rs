@@ -42,7 +42,7 @@ impl BackupCheck {
         let start = Instant::now();
         let (is_accepted, finding) = match self.audit.check(&mut self.source, &|| start.elapsed() > MAX_CHECK_TIME) {
             Ok(()) => (true, None),
-            Err(AuditFailure::Inconclusive) => (!self.needs_proof, None),
+            Err(AuditFailure::Inconclusive | AuditFailure::FatalSample(_)) => (!self.needs_proof, None),
             Err(AuditFailure::Found(finding)) => (false, Some(finding)),
         };
         // The client may have disconnected.

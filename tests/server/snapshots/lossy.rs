@@ -79,15 +79,57 @@ fn each_mistake_gets_a_warning_and_costs_no_result() {
     assert!(!status(&nodes, 0).contains("acknowledged results"));
 }
 
+#[test]
+fn state_that_no_later_command_uses_is_not_lost() {
+    let mut nodes = Nodes::start(1);
+    nodes.create("rare", FORGETFUL, &["--max-log-count", "20"]);
+    assert_eq!(write(&nodes, "rare", "skipped", 1), [1]);
+    write(&nodes, "rare", "idle", 30);
+    until("the peer warns", || status(&nodes, 0).contains("keeps its log"));
+
+    nodes.kill(0);
+    nodes.start_node(0);
+    assert_eq!(write(&nodes, "rare", "skipped", 1), [2]);
+
+    // Another budget of memory needs a new instance.
+    nodes.run_ok(&["settings", &nodes.list("rare", &[0]), "--memory-bytes", "100MiB"]);
+    until("the peer warns", || status(&nodes, 0).contains("may lack acknowledged results"));
+}
+
 /// Starts nodes whose snapshots have lost a field, which shows only in the last entry.
 fn start_with_late_mistake(count: usize) -> Nodes {
     let nodes = Nodes::start(count);
     nodes.create("late", FORGETFUL, &["--max-log-count", "40"]);
-    assert_eq!(write(&nodes, "late", "skipped", 1), [1]);
+    write(&nodes, "late", "silent", 1);
     write(&nodes, "late", "idle", 38);
     until("all have a snapshot", || nodes.until_equal("late").iter().all(|peer| peer["snapshot"] != 0));
     assert_eq!(write(&nodes, "late", "skipped", 1), [2]);
     nodes
+}
+
+#[test]
+fn state_that_only_a_query_reads_gets_a_warning_at_any_age() {
+    let nodes = Nodes::start(1);
+    nodes.create("read", FORGETFUL, &["--max-log-count", "20"]);
+    write(&nodes, "read", "silent", 1);
+    until("snapshots are routine", || {
+        write(&nodes, "read", "idle", 20);
+        snapshot_index(&nodes, "read") > 60
+    });
+
+    nodes.run_ok(&["query", &nodes.list("read", &[0]), "skipped"]);
+    until("the peer warns", || status(&nodes, 0).contains(WARNING));
+}
+
+#[test]
+fn a_node_that_has_recorded_nothing_warns_at_the_first_result_that_depends_on_the_mistake() {
+    let mut nodes = start_with_late_mistake(1);
+    assert!(nodes.terminate(0));
+    // As after a power cut, or an upgrade from a version without that file.
+    std::fs::remove_file(nodes.data(0).join("chains")).unwrap();
+    nodes.start_node(0);
+    write(&nodes, "late", "skipped", 1);
+    until("the peer warns", || status(&nodes, 0).contains("may lack acknowledged results"));
 }
 
 fn restart_until_doubt(nodes: &mut Nodes) {

@@ -3,8 +3,8 @@
 //! Building a snapshot from the log reads and applies every entry a second time, which costs a sixth of a busy node's
 //! CPU time. Reading a small state delays commands less than they usually wait anyway, so most snapshots of small
 //! states are captured, then written and verified in the background. One in 64, the first one or two after startup or
-//! an upgrade, and those after any failure are still built from the previous snapshot and the log. Such a snapshot
-//! starts from a captured one and must reach the same hash chain, which proves that captures are complete.
+//! an upgrade, and those after a failure or a new kind of call are built from the previous snapshot and the log. Such a
+//! snapshot starts from a captured one and must reach the same hash chain, which proves that captures are complete.
 
 use std::sync::Arc;
 use std::time::Duration;

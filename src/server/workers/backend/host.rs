@@ -35,7 +35,7 @@ pub(in crate::server::workers) struct BackendHost {
     /// `None` if the main machine answers queries.
     pub(in crate::server::workers) query_machines: Option<QueryMachines>,
     pub(in crate::server::workers) capturer: Capturer,
-    pub(in crate::server::workers) reproducibility: Reproducibility,
+    pub(in crate::server::workers) reproducibility: Box<Reproducibility>,
     /// [`LARGE_STATE_BYTES`], except in tests.
     pub(in crate::server::workers) large_state_bytes: u64,
     /// The entry of the last snapshot that was [overtaken](NotWritten::Overtaken).
@@ -52,7 +52,7 @@ impl BackendHost {
         Self {
             query_machines,
             capturer: Capturer::new(capture_budget),
-            reproducibility: Reproducibility::default(),
+            reproducibility: Box::default(),
             large_state_bytes: LARGE_STATE_BYTES,
             overtaken_at: None,
             before_snapshot_bytes: 0,
@@ -181,13 +181,14 @@ impl BackendHost {
             common.events.push(MachineEvent::SnapshotDeclined);
             return Ok(());
         };
-        let captured = self.capturer.capture(machine, &meta);
+        let needs_audit = self.reproducibility.has_news_since(common.source.snapshot_index());
+        let captured = if needs_audit { Ok(None) } else { self.capturer.capture(machine, &meta) };
         if captured.is_err() {
             runner.rebuild(&mut common.source).inspect_err(|_| common.events.push(MachineEvent::SnapshotDeclined))?;
         }
         let state = match captured {
             Ok(Some(captured)) => StateSource::Captured(Box::new(captured)),
-            Ok(None) | Err(_) => StateSource::Log(Audit { target: runner.target().clone(), copies_at }),
+            Ok(None) | Err(_) => StateSource::Log(self.reproducibility.audit(runner.target(), copies_at)),
         };
         let (source, restore_count) = (common.source.in_background(), common.restore_count);
         common.tasks.snapshot = Some(SnapshotTask::Write(Box::new(WriteTask { meta, state, source, restore_count })));
@@ -201,6 +202,7 @@ impl BackendHost {
         meta: SnapshotMeta,
     ) -> Result<(), HostError> {
         self.before_snapshot_bytes = common.memory_bytes();
+        self.reproducibility.audit_after_snapshot(common.source.snapshot_index());
         let Common { runner: Some(runner), source, .. } = common else { return Ok(()) };
         let Some(machine) = machine_at(runner, &meta) else {
             common.events.push(MachineEvent::SnapshotDeclined);
@@ -217,8 +219,8 @@ impl BackendHost {
         self.has_copy_failed = false;
 
         let verified = flatten(written).and_then(|size_bytes| {
-            let restored_bytes = flatten(memory.bounded(|| common.source.verify_snapshot(&meta)))?;
-            Ok(WrittenSnapshot { size_bytes, restored_bytes, read_time: None })
+            let restored = flatten(memory.bounded(|| common.source.verify_snapshot(&meta)))?;
+            Ok(WrittenSnapshot::new(size_bytes, &restored))
         });
         match verified {
             Ok(written) => self.snapshot_taken(common, meta, &written),
@@ -293,7 +295,7 @@ impl BackendHost {
         let needs_proof = replays_on_snapshot && self.reproducibility.is_live_only();
 
         if replays_on_snapshot && self.may_audit(common) {
-            let audit = Audit { target: runner.target().clone(), copies_at: Vec::new() };
+            let audit = Audit { target: runner.target().clone(), copies_at: Vec::new(), samples: Vec::new() };
             let check = Box::new(BackupCheck { state, reply, audit, source: common.source.clone(), needs_proof });
             common.tasks.builds.push(BuildTask::Backup { check, restore_count: common.restore_count });
         } else {
@@ -318,7 +320,7 @@ impl BackendHost {
     }
 
     fn applied(&mut self, common: &mut Common, run: &Run, outcome: RunOutcome) -> Result<(), HostError> {
-        self.reproducibility.applied(common, &outcome.applied);
+        self.reproducibility.applied(common, &run.entries, &outcome.applied);
         if outcome.applied.iter().any(|applied| matches!(applied.outcome, Outcome::Upgraded { .. })) {
             // Nothing is known yet about the snapshots of the new build.
             self.capturer.forbid();

@@ -6,7 +6,7 @@
 //!   ([`query_machines`]).
 //! - One temporary machine writes a [`snapshot`], and another verifies it. Most snapshots of small states come from the
 //!   main machine instead ([`capture`]).
-//! - Early on, temporary machines try whether snapshots reproduce the backend ([`reproducibility`]).
+//! - Further temporary machines try whether snapshots reproduce the backend ([`reproducibility`]).
 //!
 //! Restoring a large state takes seconds, so such machines are built on other threads ([`build`]). With
 //! `isolation = "shared"`, the main machine does everything.
@@ -23,3 +23,4 @@ mod read_ahead;
 pub(crate) mod reproducibility;
 mod restore;
 pub(crate) mod snapshot;
+mod waiting_queries;

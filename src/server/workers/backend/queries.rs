@@ -14,6 +14,7 @@ use crate::server::workers::backend::host::BackendHost;
 use crate::server::workers::backend::query_batch::{BatchTask, Returned};
 use crate::server::workers::backend::query_machine::{as_query_failure, cannot_be_built};
 use crate::server::workers::backend::query_machines::{Loan, QueryMachines};
+use crate::server::workers::backend::reproducibility::samples::sample_of;
 use crate::server::workers::common::{Common, Wait};
 use crate::server::workers::rebuild::{HostError, RebuildSource};
 use crate::server::workers::task::ReadTask;
@@ -48,7 +49,12 @@ impl BackendHost {
                 machines.enqueue(queries);
             }
             _ => match queries.iter().map(|query| answer(runner, query, source)).collect() {
-                Ok(all) => answers = all,
+                Ok(all) => {
+                    answers = all;
+                    if let Some(call) = sample_of(&queries, &answers) {
+                        self.reproducibility.served(&call, runner.applied(), source);
+                    }
+                }
                 Err(error) => {
                     // With any other error, the client would take the fatal query to the next peer.
                     common.fail_queries(queries, &RequestError::BackendFault { message: error.to_string() });
@@ -95,6 +101,10 @@ impl BackendHost {
 
     /// Takes a query machine back, or notes its death. Builds spares if one of its queries was slow.
     pub(in crate::server::workers) fn end_loan(&mut self, common: &mut Common, returned: Returned) {
+        if let (Some(call), Some(runner)) = (&returned.sample, &common.runner) {
+            self.reproducibility.served(call, runner.applied(), &common.source);
+        }
+
         let Some(machines) = &mut self.query_machines else { return };
         if machines.end_loan(returned) && common.machine().is_some_and(|machine| machine.memory().is_some()) {
             for _ in 0..machines.want_spares(spare_bytes(common)) {

@@ -7,8 +7,10 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use crate::machine::Sample;
 use crate::replica::{Query, QueryAnswer, SessionStreamId};
 use crate::server::workers::backend::query_machine::QueryMachine;
+use crate::server::workers::backend::reproducibility::samples::sample_of;
 use crate::server::workers::job::{MachineEvent, MachineJob, ReadResult, StateMark};
 use crate::server::workers::rebuild::RebuildSource;
 use crate::sys::clock::thread_cpu_time;
@@ -25,8 +27,9 @@ pub(in crate::server::workers) struct QueryBatch(Arc<Mutex<Progress>>);
 #[derive(Default)]
 struct Progress {
     left: VecDeque<Query>,
-    /// Answers that have not been reported yet.
-    answered: Vec<(Query, QueryAnswer)>,
+    /// The queries whose answers have not been reported yet, and those answers.
+    answered: Vec<Query>,
+    answers: Vec<QueryAnswer>,
 }
 
 /// A machine with the batch that it works on.
@@ -51,12 +54,16 @@ pub(crate) struct Returned {
     pub(in crate::server::workers) streams: Vec<SessionStreamId>,
     /// A lower bound on the CPU time of the slowest query.
     pub(in crate::server::workers) longest: Duration,
+    /// The mean wall time of the answered queries, if there are any.
+    pub(in crate::server::workers) mean: Option<Duration>,
+    pub(in crate::server::workers) sample: Option<Sample>,
 }
 
 impl QueryBatch {
     pub(in crate::server::workers) fn new(queries: VecDeque<Query>) -> Self {
         let answered = Vec::with_capacity(queries.len());
-        Self(Arc::new(Mutex::new(Progress { left: queries, answered })))
+        let answers = Vec::with_capacity(queries.len());
+        Self(Arc::new(Mutex::new(Progress { left: queries, answered, answers })))
     }
 
     pub(in crate::server::workers) fn is_empty(&self) -> bool {
@@ -74,7 +81,8 @@ impl QueryBatch {
             let now = Instant::now();
             longest = longest.max(now - std::mem::replace(&mut last, now));
             let mut progress = self.lock();
-            progress.answered.push((query, answer));
+            progress.answered.push(query);
+            progress.answers.push(answer);
             next = progress.left.pop_front_if(|_| machine.exists() && now - begun < TIME_SLICE);
         }
         // Wall time includes preemption, and reading the CPU time for each query would cost a system call.
@@ -82,7 +90,7 @@ impl QueryBatch {
     }
 
     fn lock(&self) -> MutexGuard<'_, Progress> {
-        // Each change is a single step, so a panic leaves the state intact.
+        // No change can panic halfway.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -91,15 +99,17 @@ impl BatchTask {
     pub(in crate::server::workers) fn run(self) -> ReadResult {
         let Self { number, mut machine, batch, at, mut source, state } = self;
         machine.reach(at, &mut source);
+        let begun = Instant::now();
         let longest = batch.answer_with(&mut machine);
-        let Progress { left: unanswered, answered } = std::mem::take(&mut *batch.lock());
-        let (queries, answers): (Vec<_>, Vec<_>) = answered.into_iter().unzip();
+        let Progress { left: unanswered, answered: queries, answers } = std::mem::take(&mut *batch.lock());
+        let mean = begun.elapsed().checked_div(answers.len() as u32);
+        let sample = sample_of(&queries, &answers);
         let streams = queries.iter().chain(&unanswered).filter_map(Query::stream).collect();
         // Answers from a replaced state might be wrong, so the replica issues those queries again.
         let event = (!answers.is_empty()).then(|| {
             if state.is_replaced() { MachineEvent::Declined(queries) } else { MachineEvent::Answered(answers) }
         });
-        let returned = Returned { number, machine, unanswered, streams, longest };
+        let returned = Returned { number, machine, unanswered, streams, longest, mean, sample };
         ReadResult { event, job: Some(MachineJob::Returned(Box::new(returned))) }
     }
 }

@@ -10,9 +10,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use crate::machine::{Run, Runner};
-use crate::replica::{FairQueue, Query, Replica, SessionStreamId};
+use crate::replica::{Query, Replica, SessionStreamId};
 use crate::server::workers::backend::query_batch::{QueryBatch, Returned, TIME_SLICE};
 use crate::server::workers::backend::query_machine::QueryMachine;
+use crate::server::workers::backend::waiting_queries::WaitingQueries;
 use crate::server::workers::rebuild::{HostError, RebuildSource};
 use crate::types::{HashChain, Index};
 
@@ -24,6 +25,9 @@ const MAX_SPARES: u64 = 2;
 
 /// Maximum memory of a peer's spares, in bytes. A larger state gets none, since operators do not plan for more copies.
 pub(in crate::server::workers) const MAX_SPARE_BYTES: u64 = 256 << 20;
+
+/// However cheap the last queries were, more than this many take turns.
+const MAX_WITHOUT_TURNS: usize = 1_024;
 
 /// How long spares are kept after a long query.
 const SPARES_KEPT: Duration = Duration::from_secs(60);
@@ -39,9 +43,11 @@ pub(in crate::server::workers) struct QueryMachines {
     /// The number of queries of each stream that lent machines hold.
     streams: BTreeMap<SessionStreamId, usize>,
     /// The replica limits its outstanding queries, which bounds the length.
-    waiting: FairQueue<Query>,
+    waiting: WaitingQueries,
     /// How many queries fit into a time slice, judging by the last batch.
     batch_limit: usize,
+    /// Up to this many waiting queries are answered so soon that their clients need not take turns.
+    max_without_turns: usize,
     /// When the last long query ended, while spares are kept for it.
     last_long: Option<Instant>,
     /// Whether the last attempt to create a machine failed.
@@ -69,8 +75,9 @@ impl QueryMachines {
             last_number: 0,
             loans: BTreeMap::new(),
             streams: BTreeMap::new(),
-            waiting: FairQueue::default(),
+            waiting: WaitingQueries::default(),
             batch_limit: Replica::MAX_QUERIES_PER_JOB,
+            max_without_turns: 0,
             last_long: None,
             is_failing: false,
             has_differed: false,
@@ -141,11 +148,11 @@ impl QueryMachines {
 
     /// Adds queries for the current state of the main machine, or a later one.
     pub(super) fn enqueue(&mut self, queries: Vec<Query>) {
-        queries.into_iter().for_each(|query| self.waiting.push(query.origin, 1, query));
+        self.waiting.add(queries);
     }
 
     pub(super) fn take_waiting(&mut self) -> Vec<Query> {
-        self.waiting.extract(|_| true)
+        self.waiting.extract(&|_| true)
     }
 
     /// Removes and returns the waiting queries that match.
@@ -155,6 +162,7 @@ impl QueryMachines {
 
     /// Lends machines for the waiting queries.
     pub(super) fn lend(&mut self) -> Vec<Loan> {
+        self.waiting.take_turns_beyond(self.max_without_turns);
         let mut loans = Vec::new();
         while !self.waiting.is_empty() {
             let mut here = self.machines.iter().filter(|(_, machine)| machine.is_here()).map(|(number, _)| *number);
@@ -176,14 +184,18 @@ impl QueryMachines {
 
     /// Takes back a machine, which might have died. Returns whether one of its queries was slow.
     pub(super) fn end_loan(&mut self, returned: Returned) -> bool {
-        let Returned { number, machine, unanswered, streams, longest } = returned;
+        let Returned { number, machine, unanswered, streams, longest, mean, sample: _ } = returned;
         self.loans.remove(&number);
         // The machine might have been dropped meanwhile.
         self.machines.entry(number).and_modify(|own| own.take_back(machine));
         self.drop_dead();
-        unanswered.into_iter().rev().for_each(|query| self.waiting.put_back(query.origin, query));
-        let fitting = TIME_SLICE.as_micros() / longest.as_micros().max(1);
-        self.batch_limit = fitting.clamp(1, Replica::MAX_QUERIES_PER_JOB as u128) as usize;
+        self.waiting.put_back(unanswered.into());
+
+        self.batch_limit = per_time_slice(longest, Replica::MAX_QUERIES_PER_JOB);
+        if let Some(mean) = mean {
+            self.max_without_turns = per_time_slice(mean, MAX_WITHOUT_TURNS);
+        }
+
         for stream in streams {
             match self.streams.get_mut(&stream) {
                 Some(count) if *count > 1 => *count -= 1,
@@ -219,17 +231,8 @@ impl QueryMachines {
 
     /// Removes up to `limit` waiting queries, skipping streams that have queries in another batch.
     fn next_batch(&mut self, limit: usize) -> VecDeque<Query> {
-        let (mut batch, mut skipped) = (VecDeque::with_capacity(limit.min(self.waiting.len())), Vec::new());
-        while batch.len() < limit
-            && let Some(query) = self.waiting.pop(1)
-        {
-            if query.stream().is_some_and(|stream| self.streams.contains_key(&stream)) {
-                skipped.push(query);
-            } else {
-                batch.push_back(query);
-            }
-        }
-        skipped.into_iter().rev().for_each(|query| self.waiting.put_back(query.origin, query));
+        let is_blocked = |query: &Query| query.stream().is_some_and(|stream| self.streams.contains_key(&stream));
+        let batch = self.waiting.take(limit, is_blocked);
         batch.iter().filter_map(Query::stream).for_each(|stream| *self.streams.entry(stream).or_default() += 1);
         batch
     }
@@ -250,6 +253,11 @@ impl QueryMachines {
     pub(in crate::server::workers) fn states(&self) -> Vec<(Index, HashChain)> {
         self.machines.values().filter_map(QueryMachine::at).collect()
     }
+}
+
+/// How many queries of this duration fit into a time slice, from one to `max`.
+fn per_time_slice(duration: Duration, max: usize) -> usize {
+    (TIME_SLICE.as_micros() / duration.as_micros().max(1)).clamp(1, max as u128) as usize
 }
 
 /// The number of spares allowed for a state of this size.

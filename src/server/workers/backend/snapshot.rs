@@ -14,6 +14,7 @@ use crate::machine::{Fault, Machine, SnapshotError, StartError};
 use crate::raft::SnapshotMeta;
 use crate::server::workers::backend::capture::CapturedState;
 use crate::server::workers::backend::reproducibility::audit::{Audit, AuditFailure, Finding};
+use crate::server::workers::backend::reproducibility::samples::Behavior;
 use crate::server::workers::rebuild::{RebuildError, RebuildSource, snapshot_header};
 use crate::store::{SnapshotWriter, StoreError};
 use crate::sys::clock::thread_cpu_time;
@@ -68,6 +69,13 @@ pub(super) struct WrittenSnapshot {
     pub(super) read_time: Option<Duration>,
 }
 
+impl WrittenSnapshot {
+    pub(super) fn new(size_bytes: u64, restored: &Machine) -> Self {
+        let restored_bytes = restored.memory().map_or(0, |memory| memory.used_bytes);
+        Self { size_bytes, restored_bytes, read_time: None }
+    }
+}
+
 impl WriteTask {
     /// Takes up to as long as restoring the state twice and writing it once.
     pub(in crate::server::workers) fn run(mut self) -> SnapshotResult {
@@ -90,8 +98,7 @@ impl WriteTask {
             StateSource::Captured(captured) => {
                 self.check_none_exists()?;
                 let size_bytes = self.source.write_captured(captured)?;
-                let restored_bytes = self.source.verify_snapshot(&self.meta)?;
-                return Ok(WrittenSnapshot { size_bytes, restored_bytes, read_time: None });
+                return Ok(WrittenSnapshot::new(size_bytes, &self.source.verify_snapshot(&self.meta)?));
             }
         };
         let mut machine = replay(audit, &mut self.source)?;
@@ -99,9 +106,16 @@ impl WriteTask {
         let start = thread_cpu_time();
         let size_bytes = self.source.write_snapshot(&mut machine, &self.meta)?;
         let read_time = self.source.snapshot.is_some().then(|| thread_cpu_time().saturating_sub(start));
+        let behavior = Behavior::of(&mut machine, &audit.samples);
         drop(machine);
-        let restored_bytes = self.source.verify_snapshot(&self.meta)?;
-        Ok(WrittenSnapshot { size_bytes, restored_bytes, read_time })
+
+        let restored = self.source.verify_snapshot(&self.meta)?;
+        let written = WrittenSnapshot { read_time, ..WrittenSnapshot::new(size_bytes, &restored) };
+        if behavior.differs_from(restored) {
+            self.source.store.snapshots().remove_one(self.source.incarnation, self.meta.position)?;
+            return Err(NotWritten::Found(Finding::LossySnapshot(self.meta.position.index)));
+        }
+        Ok(written)
     }
 
     /// Fails if a snapshot of this entry exists. Another node must have sent it, and it must not be overwritten.
@@ -120,7 +134,7 @@ fn replay(audit: &Audit, source: &mut RebuildSource) -> Result<Machine, NotWritt
             Ok(machine) => return Ok(machine),
             Err(AuditFailure::Found(finding)) => return Err(NotWritten::Found(finding)),
             // The plain replay succeeds, or reports the cause.
-            Err(AuditFailure::Inconclusive) => {}
+            Err(AuditFailure::Inconclusive | AuditFailure::FatalSample(_)) => {}
         }
     }
     match audit.target.replay(source) {
@@ -192,9 +206,9 @@ impl RebuildSource {
     }
 
     /// Restores a machine from a written snapshot, and removes the snapshot if that fails. The log before a snapshot is
-    /// deleted, so a snapshot that the backend cannot restore must never be accepted. Returns the machine's memory.
-    pub(in crate::server::workers) fn verify_snapshot(&self, meta: &SnapshotMeta) -> Result<u64, RebuildError> {
-        let result = self.open_snapshot(meta).map(|machine| machine.memory().map_or(0, |memory| memory.used_bytes));
+    /// deleted, so a snapshot that the backend cannot restore must never be accepted.
+    pub(in crate::server::workers) fn verify_snapshot(&self, meta: &SnapshotMeta) -> Result<Machine, RebuildError> {
+        let result = self.open_snapshot(meta);
         if result.is_err() {
             self.store.snapshots().remove_one(self.incarnation, meta.position)?;
         }

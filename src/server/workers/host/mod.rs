@@ -86,7 +86,7 @@ impl MachineHost {
     /// Has a backend's replay compared with what the node recorded before its restart.
     pub(crate) fn with_record(mut self, record: ChainRecord) -> Self {
         if let Runtime::Backend(backend) = &mut self.runtime {
-            backend.reproducibility = Reproducibility::new(record);
+            *backend.reproducibility = Reproducibility::new(record);
         }
         self
     }

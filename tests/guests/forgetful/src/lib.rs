@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | `take` | a job that was not taken before | the order of a hash set, unless it is built with `second` |
 //! | `skipped` | how often this command has run | a field that is not saved |
+//! | `silent` | 0 | it counts like `skipped` |
 //! | `global` | how often this command has run | a global variable |
 //! | `idle` | 0 | none |
 //!
@@ -48,6 +49,10 @@ impl Backend for Forgetful {
             b"skipped" => {
                 self.skipped += 1;
                 self.skipped
+            }
+            b"silent" => {
+                self.skipped += 1;
+                0
             }
             b"global" => GLOBAL.fetch_add(1, Ordering::Relaxed),
             b"idle" => 0,

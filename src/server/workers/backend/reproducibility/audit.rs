@@ -1,12 +1,14 @@
 //! Tries whether a backend's snapshots reproduce it, without touching its main machine.
 //!
 //! A fresh machine replays the log. On the way it writes throw-away snapshots, and a copy that is restored from each
-//! applies the following entries too. All must reach the same hash chains.
+//! applies the following entries too. All must reach the same hash chains. At the end, the machine and a last copy repeat
+//! [samples](super::samples) of earlier calls, which shows lost state that no later entry has used.
 
 use std::time::Duration;
 
-use crate::machine::{Budget, Fault, GuestFault, Machine, Rebuild as _, ReplayTarget, Rulings};
+use crate::machine::{Budget, Fault, GuestFault, Machine, Rebuild as _, ReplayTarget, Rulings, Sample, SampleKind};
 use crate::raft::{Configuration, SnapshotMeta};
+use crate::server::workers::backend::reproducibility::samples::Behavior;
 use crate::server::workers::rebuild::{RebuildSource, snapshot_header};
 use crate::sys::clock::thread_cpu_time;
 use crate::types::Index;
@@ -27,9 +29,11 @@ pub(crate) enum Finding {
 }
 
 /// Why an audit has not passed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(in crate::server::workers) enum AuditFailure {
     Found(Finding),
+    /// The backend dies if this call is repeated, which is no defect.
+    FatalSample(Box<Sample>),
     /// Time or memory ran out, a file was unreadable, or a snapshot failed. Real snapshots report such errors.
     Inconclusive,
 }
@@ -38,6 +42,7 @@ pub(in crate::server::workers) enum AuditFailure {
 pub(in crate::server::workers) struct Audit {
     pub(in crate::server::workers) target: ReplayTarget,
     pub(in crate::server::workers) copies_at: Vec<Index>,
+    pub(in crate::server::workers) samples: Vec<Sample>,
 }
 
 /// An audit for the thread that writes snapshots.
@@ -51,7 +56,7 @@ pub(in crate::server::workers) struct AuditTask {
 
 /// The result of an [`AuditTask`].
 pub(crate) struct AuditResult {
-    pub(super) finding: Option<Finding>,
+    pub(super) failure: Option<AuditFailure>,
     pub(super) cpu_time: Duration,
     pub(super) restore_count: u64,
 }
@@ -60,16 +65,13 @@ impl AuditTask {
     pub(in crate::server::workers) fn run(mut self) -> AuditResult {
         let start = thread_cpu_time();
         let cpu_time = || thread_cpu_time().saturating_sub(start);
-        let finding = match self.audit.check(&mut self.source, &|| cpu_time() > self.max_cpu_time) {
-            Err(AuditFailure::Found(finding)) => Some(finding),
-            Ok(()) | Err(AuditFailure::Inconclusive) => None,
-        };
-        AuditResult { finding, cpu_time: cpu_time(), restore_count: self.restore_count }
+        let failure = self.audit.check(&mut self.source, &|| cpu_time() > self.max_cpu_time).err();
+        AuditResult { failure, cpu_time: cpu_time(), restore_count: self.restore_count }
     }
 
-    /// A result that ends the audits of this build.
+    /// A result that uses up the CPU time, so that no other audit follows soon.
     pub(in crate::server::workers) fn abandoned(&self) -> AuditResult {
-        AuditResult { finding: None, cpu_time: self.max_cpu_time, restore_count: self.restore_count }
+        AuditResult { failure: None, cpu_time: self.max_cpu_time, restore_count: self.restore_count }
     }
 }
 
@@ -81,7 +83,25 @@ impl Audit {
         is_late: &dyn Fn() -> bool,
     ) -> Result<(), AuditFailure> {
         let memory = source.memory.clone();
-        memory.bounded(|| self.run(source, is_late).map(drop)).unwrap_or(Err(AuditFailure::Inconclusive))
+        let result = memory.bounded(|| self.repeat_samples(self.run(source, is_late)?, source));
+        result.unwrap_or(Err(AuditFailure::Inconclusive))
+    }
+
+    fn repeat_samples(&self, mut machine: Machine, source: &RebuildSource) -> Result<(), AuditFailure> {
+        if self.samples.is_empty() {
+            return Ok(());
+        }
+
+        // This creates again what the peer's own snapshot might have lost.
+        let commands = self.samples.iter().filter(|sample| sample.kind != SampleKind::Query);
+        check_survived(&Behavior::of(&mut machine, commands))?;
+
+        let copy = copy_of(&mut machine, source)?;
+        let behavior = Behavior::of(&mut machine, &self.samples);
+        if behavior.differs_from(copy) {
+            return Err(AuditFailure::Found(Finding::LossySnapshot(self.target.index())));
+        }
+        check_survived(&behavior)
     }
 
     /// Returns the machine that has replayed the log, which owes nothing to the throw-away snapshots.
@@ -153,6 +173,10 @@ impl Audit {
         }
         Ok(true)
     }
+}
+
+fn check_survived(behavior: &Behavior<'_>) -> Result<(), AuditFailure> {
+    behavior.fatal.map_or(Ok(()), |sample| Err(AuditFailure::FatalSample(Box::new(sample.clone()))))
 }
 
 /// Restores a machine from a throw-away snapshot of another. After an error, that one might be dead.

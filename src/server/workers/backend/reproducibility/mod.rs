@@ -1,7 +1,7 @@
 //! Finds and contains backends that their snapshots do not reproduce, for example because of a `HashMap`.
 //!
-//! [Audits](audit) try throw-away snapshots [early](schedule), and before the first real one replaces the log. A backend
-//! that fails has a [`Defect`], and its peer keeps the log, which still leads to the right state.
+//! [Audits](audit) try throw-away snapshots [soon](schedule) after each new kind of call, and before a real one replaces
+//! the log. A backend that fails has a [`Defect`], and its peer keeps the log, which still leads to the right state.
 //!
 //! If the log is already gone, only the main machine is right. It then answers the queries and writes the snapshots
 //! itself. After a restart, the replay is compared with a hash chain that the node has recorded.
@@ -10,14 +10,19 @@
 
 pub(in crate::server::workers) mod audit;
 pub(crate) mod defect;
+pub(super) mod samples;
 mod schedule;
 
-use crate::machine::{Applied, Outcome};
-use crate::server::workers::backend::reproducibility::audit::{Audit, AuditResult, AuditTask, Finding};
+use crate::machine::{Applied, Outcome, ReplayTarget, Sample, only_raises_fuel};
+use crate::raft::Entry;
+use crate::server::workers::backend::reproducibility::audit::{Audit, AuditFailure, AuditResult, AuditTask, Finding};
 use crate::server::workers::backend::reproducibility::defect::{ChainRecord, Defect};
+use crate::server::workers::backend::reproducibility::samples::Samples;
 use crate::server::workers::backend::reproducibility::schedule::Schedule;
 use crate::server::workers::common::Common;
 use crate::server::workers::job::MachineEvent;
+use crate::server::workers::rebuild::RebuildSource;
+use crate::settings::Budgets;
 use crate::types::{Digest, HashChain, Index, LogPosition};
 
 /// Watches one peer's backend.
@@ -26,10 +31,13 @@ pub(in crate::server::workers) struct Reproducibility {
     defect: Option<Defect>,
     /// The hash chain from before the restart, until the replay has reached it.
     recorded_chain: Option<(LogPosition, HashChain)>,
-    has_received_snapshot: bool,
+    /// Whether the main machine comes from a snapshot that its own build has written.
+    is_restored: bool,
     rebuild_count: u64,
     component: Digest,
+    budgets: Budgets,
     upgraded_at: Index,
+    samples: Samples,
     schedule: Schedule,
 }
 
@@ -49,20 +57,20 @@ impl Reproducibility {
     /// The next machine starts from the leader's snapshot.
     pub(in crate::server::workers) fn snapshot_received(&mut self) {
         self.recorded_chain = None;
-        self.has_received_snapshot = true;
     }
 
     /// The main machine was started or restored, or has just become a backend.
     pub(in crate::server::workers) fn started(&mut self, common: &mut Common) {
         let Some(machine) = common.machine() else { return };
         let at = machine.applied().index;
-        self.component = machine.component();
-        self.schedule.instance_began(at);
+        self.instance_began(machine.component(), at);
+        self.budgets = machine.settings().base.budgets;
+        self.is_restored = at > Index::ZERO && at == common.source.snapshot_index();
 
         let Some(defect) = self.defect else { return };
         if defect.snapshot_at < at && defect.component != self.component {
             self.set_defect(common, None);
-        } else if self.has_received_snapshot {
+        } else if self.is_restored && defect.component == self.component {
             self.set_defect(common, Some(Defect { is_live_only: false, may_have_lost_results: true, ..defect }));
         }
     }
@@ -72,16 +80,32 @@ impl Reproducibility {
         let Some(runner) = &common.runner else { return };
         if std::mem::replace(&mut self.rebuild_count, runner.rebuild_count()) < self.rebuild_count {
             self.set_defect(common, self.defect.map(Defect::after_restart));
+            if common.source.snapshot.is_some() && self.upgraded_at <= common.source.snapshot_index() {
+                self.note_restore(common);
+            }
         }
     }
 
-    pub(super) fn applied(&mut self, common: &mut Common, applied: &[Applied]) {
-        for Applied { position, outcome, chain, .. } in applied {
+    pub(super) fn applied(&mut self, common: &mut Common, entries: &[Entry], applied: &[Applied]) {
+        for (entry, Applied { position, outcome, chain, .. }) in entries.iter().zip(applied) {
+            if let Outcome::Written(Ok(_)) | Outcome::Answered { reply: Ok(_), .. } = outcome
+                && let Some(call) = Sample::of_entry(entry)
+            {
+                self.served(&call, position.index, &common.source);
+            }
+
             if let Outcome::Upgraded { component, .. } = outcome {
-                self.component = *component;
+                self.instance_began(*component, position.index);
                 self.upgraded_at = position.index;
-                self.schedule.instance_began(position.index);
+                self.is_restored = false;
                 self.want_snapshot_after_upgrade(common);
+            }
+
+            if let (Outcome::SettingsChanged(_), Some(machine)) = (outcome, common.machine()) {
+                let before = std::mem::replace(&mut self.budgets, machine.settings().base.budgets);
+                if !only_raises_fuel(&before, &self.budgets) {
+                    self.note_restore(common);
+                }
             }
 
             if let Some((_, recorded)) = self.recorded_chain.take_if(|(at, _)| at == position)
@@ -90,6 +114,18 @@ impl Reproducibility {
                 let defect = self.defect_at(common.source.snapshot_index().max(self.upgraded_at));
                 self.set_defect(common, Some(Defect { may_have_lost_results: true, ..defect }));
             }
+        }
+    }
+
+    /// The backend has served a call without an error.
+    pub(super) fn served(&mut self, call: &Sample, at: Index, source: &RebuildSource) {
+        if !self.samples.add(call) {
+            return;
+        }
+        self.schedule.new_shape(at);
+        // A snapshot might have lost already what this call reads.
+        if source.snapshot.is_some() || self.is_restored {
+            self.schedule.hurry();
         }
     }
 
@@ -107,6 +143,7 @@ impl Reproducibility {
         }
 
         let mut defect = self.defect_at(at);
+        defect.is_live_only |= at < common.source.snapshot_index();
         if let Finding::WrongReplay(_) = finding {
             defect.is_live_only = true;
             // Even a lossy snapshot of the right state is better than a replay to a wrong one.
@@ -118,10 +155,11 @@ impl Reproducibility {
 
     pub(super) fn start_audit_if_due(&mut self, common: &mut Common) {
         let Some(runner) = &common.runner else { return };
-        let Some(max_cpu_time) = self.schedule.begin(runner.applied()) else { return };
+        let Some(machine) = runner.machine() else { return };
+        let Some(max_cpu_time) = self.schedule.begin(runner.applied(), machine.time_ms()) else { return };
 
-        let copies_at = self.schedule.copies_at(common.source.snapshot_index(), runner.applied());
-        let audit = Audit { target: runner.target().clone(), copies_at };
+        let copy_at = self.schedule.copy_at(common.source.snapshot_index(), runner.applied());
+        let audit = self.audit(runner.target(), vec![copy_at]);
         let source = common.source.in_background();
         common.tasks.audit =
             Some(Box::new(AuditTask { audit, source, max_cpu_time, restore_count: common.restore_count }));
@@ -129,22 +167,55 @@ impl Reproducibility {
 
     pub(in crate::server::workers) fn audited(&mut self, common: &mut Common, result: &AuditResult) {
         self.schedule.end(result.cpu_time);
-        if let Some(finding) = result.finding
-            && result.restore_count == common.restore_count
-        {
-            self.found(common, finding);
+        match &result.failure {
+            _ if result.restore_count != common.restore_count => {}
+            Some(AuditFailure::Found(finding)) => self.found(common, *finding),
+            Some(AuditFailure::FatalSample(sample)) => {
+                self.samples.discard(sample);
+                self.schedule.hurry();
+            }
+            Some(AuditFailure::Inconclusive) | None => {}
         }
     }
 
-    /// The entries for throw-away snapshots on the way to a real one. Only an instance's first snapshot has any.
+    /// The entries for throw-away snapshots on the way to a real one.
     pub(super) fn copies_before_snapshot(&self, latest: Index, next: Index) -> Vec<Index> {
         self.schedule.copies_before_snapshot(latest, next)
+    }
+
+    /// The main machine is about to write a snapshot, on which no sample can be tried.
+    pub(super) fn audit_after_snapshot(&mut self, latest: Index) {
+        if self.has_news_since(latest) {
+            self.schedule.hurry();
+        }
+    }
+
+    /// Whether the snapshot after the one at this entry must be audited.
+    pub(super) fn has_news_since(&self, snapshot: Index) -> bool {
+        self.schedule.has_news_since(snapshot)
+    }
+
+    pub(super) fn audit(&self, target: &ReplayTarget, copies_at: Vec<Index>) -> Audit {
+        Audit { target: target.clone(), copies_at, samples: self.samples.to_vec() }
+    }
+
+    fn note_restore(&mut self, common: &mut Common) {
+        self.is_restored = true;
+        self.set_defect(common, self.defect.map(|defect| Defect { may_have_lost_results: true, ..defect }));
+    }
+
+    fn instance_began(&mut self, component: Digest, at: Index) {
+        self.component = component;
+        self.samples = Samples::default();
+        self.schedule.instance_began(at);
     }
 
     /// The known defect, or else a new one.
     fn defect_at(&self, snapshot_at: Index) -> Defect {
         let new = Defect { component: self.component, snapshot_at, is_live_only: false, may_have_lost_results: false };
-        self.defect.unwrap_or(new)
+        let mut defect = self.defect.unwrap_or(new);
+        defect.may_have_lost_results |= self.is_restored;
+        defect
     }
 
     fn is_upgraded_between(&self, earlier: Index, later: Index) -> bool {

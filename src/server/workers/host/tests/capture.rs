@@ -12,6 +12,7 @@ use crate::machine::{
 use crate::server::workers::backend::capture::{
     Capturer, MAX_CAPTURED, MAX_CAPTURED_BYTES, MAX_IN_A_ROW, MAX_READ_TIME,
 };
+use crate::server::workers::backend::reproducibility::Reproducibility;
 use crate::server::workers::backend::snapshot::StateSource;
 
 impl SnapshotTask {
@@ -23,6 +24,8 @@ impl SnapshotTask {
 /// Returns a host that may capture its state, and has applied three entries.
 fn capturing_host(peer: &TestPeer) -> MachineHost {
     let mut host = peer.host(Isolation::Separate);
+    // Otherwise its first snapshot would be audited.
+    *host.backend().reproducibility = Reproducibility::default();
     host.backend().capturer.allow(Duration::ZERO);
     host
 }
@@ -66,6 +69,12 @@ fn most_snapshots_of_a_small_state_are_captured() {
 }
 
 #[test]
+fn the_snapshot_after_a_new_kind_of_command_is_made_from_the_log() {
+    let peer = TestPeer::with_log(&["a", "b"]);
+    assert_eq!(snapshots(&peer, &mut capturing_host(&peer), 4..=4), [false]);
+}
+
+#[test]
 fn a_captured_state_is_that_of_its_entry() {
     let peer = TestPeer::with_log(&["a", "b"]);
     let mut host = capturing_host(&peer);
@@ -92,7 +101,7 @@ fn a_captured_state_is_that_of_its_entry() {
 #[test]
 fn a_state_that_is_slow_to_read_is_not_captured_again() {
     let peer = TestPeer::with_log(&["a", "b"]);
-    let mut host = peer.host(Isolation::Separate);
+    let mut host = capturing_host(&peer);
     for (read_time, is_captured) in [(MAX_READ_TIME, true), (MAX_READ_TIME + Duration::from_nanos(1), false)] {
         host.backend().capturer.allow(read_time);
         assert_eq!(begin(&mut host, 3).is_captured(), is_captured, "{read_time:?}");
@@ -129,7 +138,7 @@ fn captured_states_are_limited() {
     let peer = TestPeer::with_log(&["a", "b"]);
     let budget = CaptureBudget::new();
     let new_host = |_| {
-        let mut host = peer.host(Isolation::Separate);
+        let mut host = capturing_host(&peer);
         host.backend().capturer = Capturer::new(budget.clone());
         host.backend().capturer.allow(Duration::ZERO);
         host
