@@ -20,7 +20,7 @@ use crate::server::workers::backend::snapshot::{
 use crate::server::workers::backup::{BackupCheck, BackupRefusal, BackupReply, BackupState};
 use crate::server::workers::common::{Common, Wait};
 use crate::server::workers::job::{MachineEvent, MachineJob};
-use crate::server::workers::rebuild::HostError;
+use crate::server::workers::rebuild::{HostError, RebuildError};
 use crate::server::workers::task::SnapshotTask;
 use crate::types::Index;
 
@@ -202,7 +202,6 @@ impl BackendHost {
         meta: SnapshotMeta,
     ) -> Result<(), HostError> {
         self.before_snapshot_bytes = common.memory_bytes();
-        self.reproducibility.audit_after_snapshot(common.source.snapshot_index());
         let Common { runner: Some(runner), source, .. } = common else { return Ok(()) };
         let Some(machine) = machine_at(runner, &meta) else {
             common.events.push(MachineEvent::SnapshotDeclined);
@@ -220,13 +219,32 @@ impl BackendHost {
 
         let verified = flatten(written).and_then(|size_bytes| {
             let restored = flatten(memory.bounded(|| common.source.verify_snapshot(&meta)))?;
-            Ok(WrittenSnapshot::new(size_bytes, &restored))
+            Ok((WrittenSnapshot::new(size_bytes, &restored), restored))
         });
         match verified {
-            Ok(written) => self.snapshot_taken(common, meta, &written),
+            Ok((written, restored)) => self.accept_unless_lossy(common, meta, &written, restored)?,
             Err(reason) => common.events.push(MachineEvent::SnapshotFailed(reason)),
         }
         common.reload()
+    }
+
+    fn accept_unless_lossy(
+        &mut self,
+        common: &mut Common,
+        meta: SnapshotMeta,
+        written: &WrittenSnapshot,
+        restored: Machine,
+    ) -> Result<(), RebuildError> {
+        if self.may_audit(common)
+            && let Some(finding) = self.reproducibility.try_samples(restored, &common.source)
+        {
+            self.reproducibility.found(common, finding);
+            common.events.push(MachineEvent::SnapshotDeclined);
+            common.source.store.snapshots().remove_one(common.source.incarnation, meta.position)?;
+        } else {
+            self.snapshot_taken(common, meta, written);
+        }
+        Ok(())
     }
 
     pub(in crate::server::workers) fn finish_snapshot(

@@ -52,7 +52,7 @@ impl BackendHost {
                 Ok(all) => {
                     answers = all;
                     if let Some(call) = sample_of(&queries, &answers) {
-                        self.reproducibility.served(&call, runner.applied(), source);
+                        self.reproducibility.served(&call, runner.applied());
                     }
                 }
                 Err(error) => {
@@ -102,7 +102,7 @@ impl BackendHost {
     /// Takes a query machine back, or notes its death. Builds spares if one of its queries was slow.
     pub(in crate::server::workers) fn end_loan(&mut self, common: &mut Common, returned: Returned) {
         if let (Some(call), Some(runner)) = (&returned.sample, &common.runner) {
-            self.reproducibility.served(call, runner.applied(), &common.source);
+            self.reproducibility.served(call, runner.applied());
         }
 
         let Some(machines) = &mut self.query_machines else { return };

@@ -83,25 +83,8 @@ impl Audit {
         is_late: &dyn Fn() -> bool,
     ) -> Result<(), AuditFailure> {
         let memory = source.memory.clone();
-        let result = memory.bounded(|| self.repeat_samples(self.run(source, is_late)?, source));
+        let result = memory.bounded(|| repeat_samples(self.run(source, is_late)?, &self.samples, source));
         result.unwrap_or(Err(AuditFailure::Inconclusive))
-    }
-
-    fn repeat_samples(&self, mut machine: Machine, source: &RebuildSource) -> Result<(), AuditFailure> {
-        if self.samples.is_empty() {
-            return Ok(());
-        }
-
-        // This creates again what the peer's own snapshot might have lost.
-        let commands = self.samples.iter().filter(|sample| sample.kind != SampleKind::Query);
-        check_survived(&Behavior::of(&mut machine, commands))?;
-
-        let copy = copy_of(&mut machine, source)?;
-        let behavior = Behavior::of(&mut machine, &self.samples);
-        if behavior.differs_from(copy) {
-            return Err(AuditFailure::Found(Finding::LossySnapshot(self.target.index())));
-        }
-        check_survived(&behavior)
     }
 
     /// Returns the machine that has replayed the log, which owes nothing to the throw-away snapshots.
@@ -173,6 +156,29 @@ impl Audit {
         }
         Ok(true)
     }
+}
+
+/// Compares a throw-away machine with its copy.
+pub(super) fn repeat_samples(
+    mut machine: Machine,
+    samples: &[Sample],
+    source: &RebuildSource,
+) -> Result<(), AuditFailure> {
+    if samples.is_empty() {
+        return Ok(());
+    }
+    let at = machine.applied().index;
+
+    // This creates again what the peer's own snapshot might have lost.
+    let commands = samples.iter().filter(|sample| sample.kind != SampleKind::Query);
+    check_survived(&Behavior::of(&mut machine, commands))?;
+
+    let copy = copy_of(&mut machine, source)?;
+    let behavior = Behavior::of(&mut machine, samples);
+    if behavior.differs_from(copy) {
+        return Err(AuditFailure::Found(Finding::LossySnapshot(at)));
+    }
+    check_survived(&behavior)
 }
 
 fn check_survived(behavior: &Behavior<'_>) -> Result<(), AuditFailure> {

@@ -39,7 +39,8 @@ impl Defect {
         let consequence = if self.may_have_lost_results {
             "its instance was restored from one, so its state may lack acknowledged results"
         } else if self.is_live_only {
-            "only the running instance has the whole state, so a restart or a crash can lose acknowledged results"
+            "only the running instance has the whole state, so a restart, a crash or a new peer can lose \
+             acknowledged results"
         } else {
             "the peer keeps its log instead, up to 1 GiB"
         };

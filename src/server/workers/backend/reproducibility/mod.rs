@@ -13,9 +13,11 @@ pub(crate) mod defect;
 pub(super) mod samples;
 mod schedule;
 
-use crate::machine::{Applied, Outcome, ReplayTarget, Sample, only_raises_fuel};
+use crate::machine::{Applied, Machine, Outcome, ReplayTarget, Sample, only_raises_fuel};
 use crate::raft::Entry;
-use crate::server::workers::backend::reproducibility::audit::{Audit, AuditFailure, AuditResult, AuditTask, Finding};
+use crate::server::workers::backend::reproducibility::audit::{
+    Audit, AuditFailure, AuditResult, AuditTask, Finding, repeat_samples,
+};
 use crate::server::workers::backend::reproducibility::defect::{ChainRecord, Defect};
 use crate::server::workers::backend::reproducibility::samples::Samples;
 use crate::server::workers::backend::reproducibility::schedule::Schedule;
@@ -91,7 +93,7 @@ impl Reproducibility {
             if let Outcome::Written(Ok(_)) | Outcome::Answered { reply: Ok(_), .. } = outcome
                 && let Some(call) = Sample::of_entry(entry)
             {
-                self.served(&call, position.index, &common.source);
+                self.served(&call, position.index);
             }
 
             if let Outcome::Upgraded { component, .. } = outcome {
@@ -118,14 +120,9 @@ impl Reproducibility {
     }
 
     /// The backend has served a call without an error.
-    pub(super) fn served(&mut self, call: &Sample, at: Index, source: &RebuildSource) {
-        if !self.samples.add(call) {
-            return;
-        }
-        self.schedule.new_shape(at);
-        // A snapshot might have lost already what this call reads.
-        if source.snapshot.is_some() || self.is_restored {
-            self.schedule.hurry();
+    pub(super) fn served(&mut self, call: &Sample, at: Index) {
+        if self.samples.add(call) {
+            self.schedule.new_shape(at);
         }
     }
 
@@ -183,10 +180,14 @@ impl Reproducibility {
         self.schedule.copies_before_snapshot(latest, next)
     }
 
-    /// The main machine is about to write a snapshot, on which no sample can be tried.
-    pub(super) fn audit_after_snapshot(&mut self, latest: Index) {
-        if self.has_news_since(latest) {
-            self.schedule.hurry();
+    /// Tries the samples on a machine from a new snapshot, if they include new ones. An audit would come too late for the log.
+    pub(super) fn try_samples(&self, restored: Machine, source: &RebuildSource) -> Option<Finding> {
+        if self.has_defect() || !self.has_news_since(source.snapshot_index()) {
+            return None;
+        }
+        match source.memory.bounded(|| repeat_samples(restored, &self.samples.to_vec(), source)) {
+            Ok(Err(AuditFailure::Found(finding))) => Some(finding),
+            _ => None,
         }
     }
 
@@ -205,9 +206,13 @@ impl Reproducibility {
     }
 
     fn instance_began(&mut self, component: Digest, at: Index) {
-        self.component = component;
-        self.samples = Samples::default();
         self.schedule.instance_began(at);
+        if std::mem::replace(&mut self.component, component) == component {
+            // A lossy snapshot might be why the leader has replaced the state.
+            self.schedule.hurry();
+        } else {
+            self.samples = Samples::default();
+        }
     }
 
     /// The known defect, or else a new one.

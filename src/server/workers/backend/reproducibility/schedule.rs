@@ -36,15 +36,14 @@ pub(super) struct Schedule {
 impl Schedule {
     pub(super) fn instance_began(&mut self, at: Index) {
         self.began_at = at;
-        self.next_at = None;
+        self.new_shape_at = Some(at);
+        self.next_at = Some(Index(at.0 + MIN_INTERVAL));
         self.cpu_time_left = MAX_CPU_TIME;
-        self.new_shape(at);
     }
 
     pub(super) fn new_shape(&mut self, at: Index) {
         self.new_shape_at = Some(at);
-        let due_at = Index(at.0 + MIN_INTERVAL);
-        self.next_at = Some(self.next_at.map_or(due_at, |next_at| next_at.min(due_at)));
+        self.hurry();
     }
 
     /// The next audit waits for no further entries.
@@ -129,14 +128,14 @@ mod tests {
         for at in [0, 50_000] {
             assert_eq!(
                 audited_entries(at, Duration::ZERO),
-                [8, 16, 32, 64, 128, 256, 512, 1024, 1792, 2560, 3328, 4096]
+                [0, 8, 16, 32, 64, 128, 256, 512, 1024, 1792, 2560, 3328, 4096]
             );
         }
     }
 
     #[test]
     fn an_audit_waits_for_its_cpu_time() {
-        assert_eq!(audited_entries(0, MAX_CPU_TIME / 2), [8, 16, 50_008]);
+        assert_eq!(audited_entries(0, MAX_CPU_TIME / 2), [0, 8, 50_000]);
     }
 
     #[test]
