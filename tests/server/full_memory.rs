@@ -229,3 +229,25 @@ fn an_upgrade_that_does_not_fit_is_refused() {
     assert!(refusal.contains("an upgrade runs two instances"), "{refusal}");
     nodes.run_ok(&["kv", "del", "--force", &peer, "1"]);
 }
+
+#[test]
+#[ignore = "long: it writes 55 MiB"]
+fn a_restore_without_room_for_queries_is_refused() {
+    let mut nodes = Nodes::start(1);
+    nodes.create("big", "kv", &[]);
+    runtime().block_on(async {
+        let kv = Kv::new(session(&nodes, "big"));
+        for key in 0..(55 << 20) / VALUE_BYTES {
+            kv.put(key.to_string(), vec![7; VALUE_BYTES]).await.unwrap();
+        }
+    });
+    let peer = nodes.list("big", &[0]);
+    let backup = nodes.folder().join("backup").display().to_string();
+    nodes.run_ok(&["backup", &peer, &backup]);
+    delete_cluster(&nodes);
+
+    nodes.kill(0);
+    nodes.start_node_with(0, "memory_limit_bytes = '128MiB'");
+    let refusal = nodes.run_err(1, &["create", &peer, "--from", &backup]);
+    assert!(refusal.contains("memory limit"), "{refusal}");
+}

@@ -14,6 +14,8 @@ use crate::feature_level::FeatureLevel;
 use crate::machine::Budget;
 use crate::protocol::{PeerFailure, RequestError};
 use crate::raft::Configuration;
+use crate::server::memory::Ceiling;
+use crate::server::memory::policy::SMALL_BACKEND_BYTES;
 use crate::server::node::coordinator::{Coordinator, assign_incarnations, random_cluster};
 use crate::server::node::messages::event::Event;
 use crate::server::node::messages::wire::{BulkRequest, ClusterSpec, Introduction};
@@ -76,7 +78,7 @@ impl Coordinator {
                 return Err(RequestError::Invalid { reason });
             }
         };
-        let RestoredCluster { meta, genesis, component } = restored;
+        let RestoredCluster { meta, genesis, component, memory_bytes: _ } = restored;
         let position = meta.position;
         let spec = ClusterSpec {
             component: genesis.component,
@@ -132,7 +134,15 @@ impl Coordinator {
         let spawned = thread.stack_size(wasm::GUEST_THREAD_STACK_BYTES).spawn(restore);
         spawned.map_err(|error| format!("this node cannot start a thread to restore the state: {error}"))?;
         let restored = result.await.map_err(|_| "restoring the state panicked: this is a bug in zraft".to_owned())?;
-        restored.map_err(|shortage| shortage.to_string())?.map_err(|error| error.to_string())
+        let restored = restored.map_err(|shortage| shortage.to_string())?.map_err(|error| error.to_string())?;
+
+        // Without room for a second instance, the new cluster would answer no queries.
+        if restored.memory_bytes > SMALL_BACKEND_BYTES {
+            self.memory
+                .check_new(2 * restored.memory_bytes, Ceiling::Retry)
+                .map_err(|shortage| shortage.to_string())?;
+        }
+        Ok(restored)
     }
 
     /// Removes the snapshot of a first peer that was never started.

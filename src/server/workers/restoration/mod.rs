@@ -52,6 +52,8 @@ pub(crate) struct RestoredCluster {
     pub(crate) meta: SnapshotMeta,
     pub(crate) genesis: Genesis,
     pub(crate) component: Bytes,
+    /// The linear memory of a backend with that state. Zero for a service.
+    pub(crate) memory_bytes: u64,
 }
 
 /// Why a backup was not restored.
@@ -123,7 +125,8 @@ impl Restoration {
         let (component, settings) = (machine.component(), machine.settings().base);
         let genesis = Genesis { cluster: self.cluster, component, settings, config: header.genesis.config.clone() };
         let component = components.bytes(genesis.component)?;
-        Ok(RestoredCluster { meta: self.write(restored)?, genesis, component })
+        let memory_bytes = machine.memory().map_or(0, |memory| memory.used_bytes);
+        Ok(RestoredCluster { meta: self.write(restored)?, genesis, component, memory_bytes })
     }
 
     fn check(&self, header: &BackupHeader) -> Result<(), RestorationError> {
