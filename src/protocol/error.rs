@@ -23,7 +23,7 @@ pub enum RequestError {
     #[error("the cluster has no leader that this peer can reach; are most of its peers running?")]
     NoLeader,
     /// The peer has too many requests waiting, or is still starting its backend. Nothing was changed.
-    #[error("the peer is starting its backend, or has too many requests waiting; try again in a moment")]
+    #[error("the peer is starting its backend, or has too many requests waiting (overloaded); try again in a moment")]
     Overloaded,
     /// The leader changed, and another entry took the write's place in the log. The write was not applied and never
     /// will be.

@@ -41,13 +41,14 @@ pub(crate) enum Ceiling {
 /// An instance of a backend does not fit into the node's memory.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error(
-    "the backend needs at least {} MiB, which do not fit into the node's memory limit of {} MiB",
+    "the backend needs at least {} MiB, which do not fit into the node's memory limit of {} MiB with {} MiB in use",
     needed_bytes >> 20,
-    limit_bytes >> 20
+    usage.limit_bytes >> 20,
+    usage.used_bytes >> 20
 )]
 pub(crate) struct Shortage {
     pub(crate) needed_bytes: u64,
-    limit_bytes: u64,
+    usage: MemoryUsage,
 }
 
 /// Compares the memory of the process with its limit. The default has no limit. Cheap to clone.
@@ -135,7 +136,7 @@ impl MemoryGauge {
             return Ok(());
         }
         heap::release_now();
-        excess().map_or(Ok(()), |usage| Err(Shortage { needed_bytes, limit_bytes: usage.limit_bytes }))
+        excess().map_or(Ok(()), |usage| Err(Shortage { needed_bytes, usage }))
     }
 
     fn maintain_once(&self) {
