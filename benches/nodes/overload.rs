@@ -39,7 +39,9 @@ pub fn measure(dir: &Path) -> bool {
     let holds = runtime().block_on(async {
         let (session, _notices) = Session::connect(nodes.client(), nodes.peers("spin"), SESSION_TIMEOUT).await.unwrap();
         let rounds = 50e6;
-        let rounds_per_ms = rounds / Writer::new(&nodes, rounds, patient()).await.latency_ms().await;
+        let writer = Writer::new(&nodes, rounds, patient()).await;
+        writer.warm_up(1).await;
+        let rounds_per_ms = rounds / writer.latency_ms().await;
 
         let mut holds = true;
         for cost_ms in COSTS_MS {
@@ -58,9 +60,7 @@ async fn measure_cost(nodes: &Nodes, cost_ms: f64, rounds: f64) -> bool {
     let light = Writer::new(nodes, rounds, hasty).await;
     let unhurried = Writer::new(nodes, rounds, patient()).await;
     let burst_count = (BURST_MS / cost_ms) as u32;
-    // Nodes audit a backend after a new command, which would lower the capacity.
-    unhurried.send(burst_count, Duration::ZERO).await;
-    sleep(RECOVERY_TIME).await;
+    unhurried.warm_up(burst_count).await;
     let normal_ms = unhurried.latency_ms().await;
 
     let began = Instant::now();
@@ -114,6 +114,12 @@ impl Writer {
 
     async fn write(self) -> Result<(), SessionError> {
         self.session.write(self.command).await.map(drop)
+    }
+
+    /// Nodes audit a backend after a new kind of command, which would make the first ones look slower.
+    async fn warm_up(&self, count: u32) {
+        self.send(count, Duration::ZERO).await;
+        sleep(RECOVERY_TIME).await;
     }
 
     /// The median of a few writes at a fixed pace, so that a backlog would delay all of them.
