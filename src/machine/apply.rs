@@ -346,7 +346,12 @@ impl Machine {
     /// Calls the backend for a batch, and records the outcome of each entry.
     fn run(&mut self, batch: Batch<'_>, applied: &mut Vec<Applied>) -> Result<(), Fault> {
         debug_assert!(batch.is_well_formed(self.kind()), "no step of a batch depends on another");
-        let mut outcomes = self.backend_outcomes(&batch.commands)?.into_iter();
+        let outcomes = self.backend_outcomes(&batch.commands)?;
+        if self.kind() == Kind::Backend {
+            self.shapes.add_commands(&batch.commands, &outcomes);
+        }
+
+        let mut outcomes = outcomes.into_iter();
         self.sessions.prefetch(batch.steps.iter().filter_map(|(_, _, cursor)| Some((*cursor)?.session)));
         for (entry, step, cursor) in batch.steps {
             let (outcome, changed) = self.complete(entry, step, cursor, &mut outcomes)?;

@@ -8,7 +8,7 @@ use crate::feature_level::FeatureLevel;
 use crate::machine::deadline::Postponed;
 use crate::machine::instance::Instance;
 use crate::machine::upgrade::{argument_for, refusal_as_value};
-use crate::machine::{Budget, ComponentSource, Factory, Fault, Genesis, Machine, Stream};
+use crate::machine::{Budget, ComponentSource, Factory, Fault, Genesis, Machine, Shapes, Stream};
 use crate::service::Service;
 use crate::types::{Digest, Index};
 
@@ -52,6 +52,7 @@ impl Machine {
             backend_version,
             instance,
             postponed: Postponed::default(),
+            shapes: Shapes::default(),
             ..*self
         }))
     }

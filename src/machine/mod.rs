@@ -42,6 +42,8 @@ mod request_ids;
 mod retained;
 mod ruling;
 mod runner;
+#[cfg_attr(not(feature = "server"), allow(dead_code, reason = "only a node repeats samples"))]
+mod samples;
 mod session;
 mod settings;
 mod signatures;
@@ -70,11 +72,12 @@ pub use outside::OutboundView;
 pub use outside_state::Push;
 #[cfg(feature = "server")]
 pub(crate) use prefetch::TrialCalls;
-#[cfg(feature = "server")]
-pub(crate) use probe::{Sample, SampleKind};
 pub use request_ids::RequestIdChanges;
 pub use ruling::{Ruling, Rulings};
 pub use runner::{ApplyFailure, Attempt, Rebuild, ReplayTarget, Run, RunError, RunOutcome, Runner};
+pub(crate) use samples::Shapes;
+#[cfg(feature = "server")]
+pub(crate) use samples::{Sample, SampleKind};
 pub use session::SessionTerms;
 #[cfg(feature = "server")]
 pub(crate) use settings::only_raises_fuel;
@@ -141,6 +144,7 @@ pub struct Machine {
     instance: Instance,
     postponed: Postponed,
     eviction_warning: EvictionWarning,
+    shapes: Shapes,
 }
 
 impl Machine {
@@ -171,6 +175,7 @@ impl Machine {
             instance,
             postponed: Postponed::default(),
             eviction_warning: EvictionWarning::default(),
+            shapes: Shapes::default(),
         })
     }
 
@@ -266,6 +271,7 @@ impl Machine {
             instance,
             postponed: Postponed::default(),
             eviction_warning: EvictionWarning::default(),
+            shapes: Shapes::default(),
         })
     }
 

@@ -23,7 +23,7 @@ use crate::description::UpgradeArgument;
 use crate::feature_level::FeatureLevel;
 use crate::machine::deadline::Postponed;
 use crate::machine::{
-    Budget, ComponentSource, Factory, Fault, Instance, Instantiate as _, Key, Machine, Moment, Origin, Outcome,
+    Budget, ComponentSource, Factory, Fault, Instance, Instantiate as _, Key, Machine, Moment, Origin, Outcome, Shapes,
     StartError,
 };
 use crate::protocol::{UpgradePlan, UpgradeRefusal};
@@ -99,6 +99,7 @@ impl Machine {
 
         // Nothing fails from here on, so a fault has left a service as it was.
         self.sessions.forget_orphans();
+        self.shapes = Shapes::default();
         if let Instance::Service(old) = std::mem::replace(&mut self.instance, instance)
             && self.level >= FeatureLevel::FORMER_SIGNATURES
         {

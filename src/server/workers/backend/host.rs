@@ -338,7 +338,7 @@ impl BackendHost {
     }
 
     fn applied(&mut self, common: &mut Common, run: &Run, outcome: RunOutcome) -> Result<(), HostError> {
-        self.reproducibility.applied(common, &run.entries, &outcome.applied);
+        self.reproducibility.applied(common, &outcome.applied);
         if outcome.applied.iter().any(|applied| matches!(applied.outcome, Outcome::Upgraded { .. })) {
             // Nothing is known yet about the snapshots of the new build.
             self.capturer.forbid();

@@ -13,8 +13,7 @@ pub(crate) mod defect;
 pub(super) mod samples;
 mod schedule;
 
-use crate::machine::{Applied, Machine, Outcome, ReplayTarget, Sample, only_raises_fuel};
-use crate::raft::Entry;
+use crate::machine::{Applied, Machine, Outcome, ReplayTarget, Runner, Sample, only_raises_fuel};
 use crate::server::workers::backend::reproducibility::audit::{
     Audit, AuditFailure, AuditResult, AuditTask, Finding, repeat_samples,
 };
@@ -88,14 +87,8 @@ impl Reproducibility {
         }
     }
 
-    pub(super) fn applied(&mut self, common: &mut Common, entries: &[Entry], applied: &[Applied]) {
-        for (entry, Applied { position, outcome, chain, .. }) in entries.iter().zip(applied) {
-            if let Outcome::Written(Ok(_)) | Outcome::Answered { reply: Ok(_), .. } = outcome
-                && let Some(call) = Sample::of_entry(entry)
-            {
-                self.served(&call, position.index);
-            }
-
+    pub(super) fn applied(&mut self, common: &mut Common, applied: &[Applied]) {
+        for Applied { position, outcome, chain, .. } in applied {
             if let Outcome::Upgraded { component, .. } = outcome {
                 self.instance_began(*component, position.index);
                 self.upgraded_at = position.index;
@@ -115,6 +108,12 @@ impl Reproducibility {
             {
                 let defect = self.defect_at(common.source.snapshot_index().max(self.upgraded_at));
                 self.set_defect(common, Some(Defect { may_have_lost_results: true, ..defect }));
+            }
+        }
+
+        if let Some(machine) = common.runner.as_mut().and_then(Runner::machine_mut) {
+            for call in machine.new_samples() {
+                self.served(&call, machine.applied().index);
             }
         }
     }
