@@ -179,7 +179,8 @@ impl Reproducibility {
         self.schedule.copies_before_snapshot(latest, next)
     }
 
-    /// Tries the samples on a machine from a new snapshot, if they include new ones. An audit would come too late for the log.
+    /// Tries the samples on a machine from a new snapshot, if they include new ones. An audit would come too late
+    /// for the log.
     pub(super) fn try_samples(&self, restored: Machine, source: &RebuildSource) -> Option<Finding> {
         if self.has_defect() || !self.has_news_since(source.snapshot_index()) {
             return None;

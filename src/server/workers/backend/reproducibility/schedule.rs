@@ -1,5 +1,5 @@
-//! Decides when a backend is audited: often after it has served a call of a new [shape](crate::machine::Shapes), and within a
-//! small share of the CPU, so that the cost does not grow with the number of writes.
+//! Decides when a backend is audited: often after it has served a call of a new [shape](crate::machine::Shapes),
+//! and within a small share of the CPU, so that the cost does not grow with the number of writes.
 
 use std::time::Duration;
 
