@@ -201,6 +201,8 @@ pub(crate) enum NodeRefusal<'a> {
     NameTaken { name: &'a str, limitation: Option<&'a str> },
     /// The leader on this node refuses a write for lack of memory.
     MemoryFull { node: &'a str },
+    /// Some peers of a new cluster might not have started. The others are kept.
+    PartlyCreated { failures: &'a str },
 }
 
 #[cfg(feature = "client")]
@@ -211,12 +213,15 @@ impl<'a> NodeRefusal<'a> {
     const BEFORE_FULL_NODE: &'static str = "the memory of ";
     const AFTER_FULL_NODE: &'static str = " is full, and this cluster grows: the write was not applied; an \
         administrator can make room, or force writes that delete data";
+    const PARTLY_CREATED: &'static str = "it may be running without some peers. See `zraft status`, and then use \
+        `zraft replace` or `zraft delete --force`. These did not confirm their start: ";
 
     /// Returns the string that is sent for this refusal.
     #[cfg(feature = "server")]
     pub(crate) fn encode(self) -> String {
         match self {
             Self::Malformed { error } => [Self::MALFORMED, error].concat(),
+            Self::PartlyCreated { failures } => [Self::PARTLY_CREATED, failures].concat(),
             Self::MemoryFull { node } => [Self::BEFORE_FULL_NODE, node, Self::AFTER_FULL_NODE].concat(),
             Self::NameTaken { name, limitation: None } => [Self::BEFORE_NAME, name, Self::AFTER_NAME].concat(),
             Self::NameTaken { name, limitation: Some(limitation) } => {
@@ -229,6 +234,9 @@ impl<'a> NodeRefusal<'a> {
     pub(crate) fn decode(reason: &'a str) -> Option<Self> {
         if let Some(error) = reason.strip_prefix(Self::MALFORMED) {
             return Some(Self::Malformed { error });
+        }
+        if let Some(failures) = reason.strip_prefix(Self::PARTLY_CREATED) {
+            return Some(Self::PartlyCreated { failures });
         }
         if let Some(rest) = reason.strip_prefix(Self::BEFORE_FULL_NODE) {
             return rest.strip_suffix(Self::AFTER_FULL_NODE).map(|node| Self::MemoryFull { node });

@@ -1,4 +1,4 @@
-//! Tests that cluster creation is atomic: it either succeeds on all nodes or leaves nothing behind.
+//! Tests that cluster creation leaves nothing behind, unless peers might have started.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -240,4 +240,31 @@ fn creation_if_absent_warns_of_differences_and_refuses_what_is_not_one_whole_clu
 
     nodes.run_ok(&["create", &second, "--backend", "kv"]);
     assert!(create(1, &[&second, "--backend", "kv"]).contains("different clusters"));
+}
+
+/// The other two can acknowledge writes before their coordinator learns of the failure.
+#[test]
+fn a_node_that_fails_after_it_has_prepared_its_peer_leaves_the_others_running() {
+    let mut nodes = Nodes::start(3);
+    let peers = nodes.list("kv", &[0, 1, 2]);
+    let has_component = |nodes: &Nodes| cluster_files(nodes, 2).iter().any(|name| name.starts_with("components/"));
+    // An attempt is rolled back if the node stops before it has answered.
+    let has_failed_between_phases = (0..5).any(|_| {
+        until("nothing is left of the last attempt", || !has_component(&nodes));
+        nodes.pause(1);
+        let creation = nodes.command(&["create", &peers, "--backend", "kv"]).stderr(Stdio::piped()).spawn().unwrap();
+        until("the third node prepares", || has_component(&nodes));
+        nodes.run_ok(&["status", nodes.address(2).as_str()]);
+        nodes.kill(2);
+        nodes.resume(1);
+        nodes.start_node(2);
+
+        let output = creation.wait_with_output().unwrap();
+        output.status.code() == Some(3) && String::from_utf8_lossy(&output.stderr).contains("did not confirm")
+    });
+    assert!(has_failed_between_phases);
+
+    until("a write succeeds", || nodes.zraft(&["kv", "put", &peers, "a", "1"]).status.success());
+    nodes.run_ok(&["replace", nodes.address(2).as_str(), "--via", nodes.address(0).as_str()]);
+    nodes.until_equal("kv");
 }

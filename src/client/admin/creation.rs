@@ -8,7 +8,7 @@ use crate::access::AccessList;
 use crate::client::{CallError, Client};
 use crate::protocol::extension::ExtensionRequest;
 use crate::protocol::fleet::FleetRequest;
-use crate::protocol::{CreateCluster, PeerFailure, Reply, Request, RequestError};
+use crate::protocol::{CreateCluster, NodeRefusal, PeerFailure, Reply, Request, RequestError};
 use crate::settings::Settings;
 use crate::types::{ClusterId, Digest, NodeAddr, PeerId};
 
@@ -70,8 +70,8 @@ pub enum CreateError {
     /// The first peer's node could not be reached. Nothing was changed.
     #[error("the cluster was not created: {0}")]
     Unreachable(CallError),
-    /// The connection to the first peer's node broke after the request was sent. The cluster may exist, or may still be
-    /// created: check the status of the nodes.
+    /// The connection to the first peer's node broke after the request was sent, or a node failed while the peers
+    /// started. The cluster may exist, or may still be created: check the status of the nodes.
     #[error("it is not known whether the cluster was created: {0}")]
     Unknown(CallError),
     /// No peers were given.
@@ -85,6 +85,11 @@ impl CreateError {
         match reply {
             Ok(Reply::Created { cluster }) => Ok(cluster),
             Ok(Reply::Failed(RequestError::NotCreated { failures })) => Err(Self::Peers(failures)),
+            Ok(Reply::Failed(RequestError::Invalid { reason }))
+                if matches!(NodeRefusal::decode(&reason), Some(NodeRefusal::PartlyCreated { .. })) =>
+            {
+                Err(Self::Unknown(CallError::Absent(RequestError::Invalid { reason })))
+            }
             Ok(Reply::Failed(error)) => Err(Self::Refused(error)),
             Ok(_) => Err(Self::Unknown(CallError::Mismatched { node: node.clone() })),
             Err(error) if error.may_have_arrived() => Err(Self::Unknown(error)),

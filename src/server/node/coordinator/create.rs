@@ -1,17 +1,17 @@
-//! Creates a cluster: validates the request, assigns random IDs to the cluster and its peers, and creates either all
-//! peers or none.
+//! Creates a cluster: validates the request, assigns random IDs to the cluster and its peers, and starts them if
+//! all could be prepared.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 
 use crate::feature_level::FeatureLevel;
-use crate::protocol::{CreateCluster, MAX_CONFIG_BYTES, RequestError};
+use crate::protocol::{CreateCluster, MAX_CONFIG_BYTES, NodeRefusal, RequestError, format_failures};
 use crate::server::node::coordinator::members::check_peers;
 use crate::server::node::coordinator::upgrade::FEATURE_LEVEL_TIMEOUT;
 use crate::server::node::coordinator::{Coordinator, assign_incarnations, check_digest, random_cluster};
 use crate::server::node::messages::event::Event;
-use crate::server::node::messages::wire::ClusterSpec;
+use crate::server::node::messages::wire::{BulkRequest, ClusterSpec};
 use crate::types::{ClusterId, Digest, Incarnation, PeerId};
 
 /// Interval at which a new cluster's feature level is polled.
@@ -30,22 +30,34 @@ impl Coordinator {
         let time_ms = self.ask(|reply| Event::Time { reply }).await.map_err(|_| RequestError::Stopping)?;
         let spec = self.cluster_spec(request, time_ms)?;
         check_digest(&component, spec.component)?;
-        let failures = self.create_peers(&spec, component).await;
-        if failures.is_empty() {
-            if let Some(incarnation) = spec.id() {
-                self.start_serving(incarnation, spec.component).await;
-            }
-            tracing::info!(cluster = %spec.cluster, component = %spec.component, "created a cluster");
-            return Ok(spec.cluster);
+        let failures = self.prepare_peers(&spec, component).await;
+        if !failures.is_empty() {
+            self.discard_peers(&spec).await;
+            return Err(RequestError::NotCreated { failures });
         }
-        self.discard_peers(&spec).await;
-        Err(RequestError::NotCreated { failures })
+
+        self.start_cluster(&spec).await?;
+        tracing::info!(cluster = %spec.cluster, component = %spec.component, "created a cluster");
+        Ok(spec.cluster)
+    }
+
+    /// Starts the prepared peers of a new cluster. A failure discards none: while this node waits for a silent one, a
+    /// majority can elect a leader and acknowledge writes.
+    pub(super) async fn start_cluster(&self, spec: &ClusterSpec) -> Result<(), RequestError> {
+        let Some(first) = spec.id() else { return Ok(()) };
+        let failures = self.call_all_nodes(spec, &BulkRequest::Start(first), Bytes::new()).await;
+        if !failures.is_empty() {
+            let reason = NodeRefusal::PartlyCreated { failures: &format_failures(&failures) }.encode();
+            return Err(RequestError::Invalid { reason });
+        }
+        self.start_serving(first, spec.component).await;
+        Ok(())
     }
 
     /// Makes the first peer of a new cluster campaign, and waits until the cluster has reached its feature level. A
     /// leader raises the level only after it has heard from all members, so a node that failed right after creation
     /// would otherwise leave the cluster without the features of higher levels.
-    pub(super) async fn start_serving(&self, first: Incarnation, component: Digest) {
+    async fn start_serving(&self, first: Incarnation, component: Digest) {
         // If the event loop has ended, the node is stopping and need not lead.
         let _ = self.events.send(Event::Campaign { peers: vec![first] }).await;
         let has_level = async {

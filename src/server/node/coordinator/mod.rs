@@ -4,8 +4,8 @@
 //! New peers are created in two phases, all or none. First the coordinator asks every node to *prepare*: to compile and
 //! test-start the component, and to reserve the peers' names. If all nodes succeed, it asks them to *start* the peers.
 //! Otherwise it asks all of them to *discard* what they have of the cluster, and reports every peer that failed. Peers
-//! that are prepared but never started expire after six minutes. If the coordinator crashes between the two phases,
-//! some peers might exist without the others.
+//! that are prepared but never started expire after six minutes. If a node fails between the two phases,
+//! some peers of a new cluster might exist without the others.
 
 pub(super) mod canary;
 pub(super) mod components;
@@ -146,8 +146,8 @@ impl Coordinator {
         }
     }
 
-    /// Creates peers on all their nodes, and returns those that could not be created. If there are any, the caller must
-    /// discard the others.
+    /// Creates joining peers on all their nodes, and returns those that could not be created. If there are any, the
+    /// caller must discard the others.
     async fn create_peers(&self, spec: &ClusterSpec, component: Bytes) -> Vec<PeerFailure> {
         let Some(id) = spec.id() else { return Vec::new() };
         let failures = self.prepare_peers(spec, component).await;

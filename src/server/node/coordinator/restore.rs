@@ -12,7 +12,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::access::AccessList;
 use crate::feature_level::FeatureLevel;
 use crate::machine::Budget;
-use crate::protocol::{PeerFailure, RequestError};
+use crate::protocol::RequestError;
 use crate::raft::Configuration;
 use crate::server::memory::Ceiling;
 use crate::server::memory::policy::SMALL_BACKEND_BYTES;
@@ -88,7 +88,6 @@ impl Coordinator {
             base: Some(meta),
             ..spec.clone()
         };
-        let Some(id) = spec.id() else { return Ok(()) };
         let failures = self.prepare_peers(&spec, component).await;
         if !failures.is_empty() {
             self.discard_peers(&spec).await;
@@ -96,12 +95,7 @@ impl Coordinator {
             return Err(RequestError::NotCreated { failures });
         }
         // From here on the first peer's log might need the snapshot, so it is only removed together with that peer.
-        let failures: Vec<PeerFailure> = self.call_all_nodes(&spec, &BulkRequest::Start(id), Bytes::new()).await;
-        if !failures.is_empty() {
-            self.discard_peers(&spec).await;
-            return Err(RequestError::NotCreated { failures });
-        }
-        self.start_serving(id, spec.component).await;
+        self.start_cluster(&spec).await?;
         tracing::info!(cluster = %spec.cluster, component = %spec.component, %position, "created a cluster from a backup");
         Ok(())
     }
