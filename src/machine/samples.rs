@@ -107,11 +107,15 @@ impl Shapes {
     }
 
     fn shorten_shapes(&mut self) {
+        let size_bytes = |sample: &Option<Sample>| sample.as_ref().map(|sample| sample.data.len());
         self.shape_bytes -= 1;
         for (mut shape, sample) in std::mem::take(&mut self.by_shape) {
             shape.truncate(self.shape_bytes);
             let kept = self.by_shape.entry(shape).or_default();
-            *kept = kept.take().or(sample);
+            // The smaller one might have been cut.
+            if size_bytes(&sample) > size_bytes(kept) {
+                *kept = sample;
+            }
         }
     }
 }
