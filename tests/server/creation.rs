@@ -1,5 +1,6 @@
 //! Tests that cluster creation leaves nothing behind, unless peers might have started.
 
+use std::cell::RefCell;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -7,6 +8,7 @@ use tokio::time::timeout;
 use zraft::client::{CreateError, NewCluster};
 use zraft::protocol::RequestError;
 use zraft::types::Digest;
+use zraft_test_support::components::write_spin;
 
 use crate::harness::{KV, MAX_WAIT, Nodes, runtime, until};
 
@@ -246,25 +248,30 @@ fn creation_if_absent_warns_of_differences_and_refuses_what_is_not_one_whole_clu
 #[test]
 fn a_node_that_fails_after_it_has_prepared_its_peer_leaves_the_others_running() {
     let mut nodes = Nodes::start(3);
-    let peers = nodes.list("kv", &[0, 1, 2]);
+    let component = write_spin(nodes.folder());
+    let peers = nodes.list("spin", &[0, 1, 2]);
     let has_component = |nodes: &Nodes| cluster_files(nodes, 2).iter().any(|name| name.starts_with("components/"));
-    // An attempt is rolled back if the node stops before it has answered.
-    let has_failed_between_phases = (0..5).any(|_| {
+    // An attempt is rolled back if the third node is killed before it has answered, or the second is paused too long.
+    let has_failed_between_phases = (0..10).any(|_| {
         until("nothing is left of the last attempt", || !has_component(&nodes));
         nodes.pause(1);
-        let creation = nodes.command(&["create", &peers, "--backend", "kv"]).stderr(Stdio::piped()).spawn().unwrap();
-        until("the third node prepares", || has_component(&nodes));
+        let creation = RefCell::new(
+            nodes.command(&["create", &peers, "--backend", &component]).stderr(Stdio::piped()).spawn().unwrap(),
+        );
+        until("the third node prepares", || {
+            has_component(&nodes) || creation.borrow_mut().try_wait().unwrap().is_some()
+        });
         nodes.run_ok(&["status", nodes.address(2).as_str()]);
         nodes.kill(2);
         nodes.resume(1);
         nodes.start_node(2);
 
-        let output = creation.wait_with_output().unwrap();
+        let output = creation.into_inner().wait_with_output().unwrap();
         output.status.code() == Some(3) && String::from_utf8_lossy(&output.stderr).contains("did not confirm")
     });
     assert!(has_failed_between_phases);
 
-    until("a write succeeds", || nodes.zraft(&["kv", "put", &peers, "a", "1"]).status.success());
+    nodes.run_ok(&["members", &nodes.list("spin", &[0, 1]), "--timeout-ms", "60000"]);
     nodes.run_ok(&["replace", nodes.address(2).as_str(), "--via", nodes.address(0).as_str()]);
-    nodes.until_equal("kv");
+    nodes.until_equal("spin");
 }
