@@ -13,7 +13,6 @@ mod missing_component;
 mod notes;
 mod prefetch;
 mod query_machine;
-mod reproducibility;
 mod snapshot;
 mod spares;
 mod views;
