@@ -26,6 +26,7 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(3);
 const LIGHT_RATE: f64 = 2.0;
 /// The capacity is the rate of a burst with long timeouts that has this much work.
 const BURST_MS: f64 = 5_000.0;
+const CALIBRATION_WRITES: u32 = 15;
 
 /// Runs the benchmark, prints the results, and returns whether the targets are met.
 pub fn measure(dir: &Path) -> bool {
@@ -41,7 +42,8 @@ pub fn measure(dir: &Path) -> bool {
         let rounds = 50e6;
         let writer = Writer::new(&nodes, rounds, patient()).await;
         writer.warm_up(1).await;
-        let rounds_per_ms = rounds / writer.latency_ms().await;
+        // In the quickest write, the leader did not share its CPU with a follower.
+        let rounds_per_ms = rounds / writer.latencies_ms(CALIBRATION_WRITES).await.into_iter().fold(f64::MAX, f64::min);
 
         let mut holds = true;
         for cost_ms in COSTS_MS {
@@ -61,7 +63,7 @@ async fn measure_cost(nodes: &Nodes, cost_ms: f64, rounds: f64) -> bool {
     let unhurried = Writer::new(nodes, rounds, patient()).await;
     let burst_count = (BURST_MS / cost_ms) as u32;
     unhurried.warm_up(burst_count).await;
-    let normal_ms = unhurried.latency_ms().await;
+    let normal_ms = median(unhurried.latencies_ms(CALIBRATION_WRITES).await);
 
     let began = Instant::now();
     let burst = unhurried.send(burst_count, Duration::ZERO).await;
@@ -74,7 +76,7 @@ async fn measure_cost(nodes: &Nodes, cost_ms: f64, rounds: f64) -> bool {
         let (of_heavy, of_light) = tokio::join!(heavy.at_rate(load * capacity), light.at_rate(LIGHT_RATE));
         let percent = 100.0 * (of_heavy.answered + of_light.answered) / (capacity * began.elapsed().as_secs_f64());
         sleep_until(began + LOAD_TIME + RECOVERY_TIME).await;
-        let slowdown = unhurried.latency_ms().await / normal_ms;
+        let slowdown = median(unhurried.latencies_ms(3).await) / normal_ms;
 
         println!("{load} times the capacity: {of_heavy:?}");
         holds &= judge("answers in time: at least 70% of the capacity", percent, "%", percent >= 70.0);
@@ -122,15 +124,15 @@ impl Writer {
         sleep(RECOVERY_TIME).await;
     }
 
-    /// The median of a few writes at a fixed pace, so that a backlog would delay all of them.
-    async fn latency_ms(&self) -> f64 {
+    /// Times writes at a fixed pace, so that a backlog would delay all of them.
+    async fn latencies_ms(&self, count: u32) -> Vec<f64> {
         let timed = |writer: Self, number: u32| async move {
             sleep(number * Duration::from_millis(400)).await;
             let began = Instant::now();
             writer.write().await.unwrap();
             1e3 * began.elapsed().as_secs_f64()
         };
-        median((0..3).map(|number| timed(self.clone(), number)).collect::<JoinSet<_>>().join_all().await)
+        (0..count).map(|number| timed(self.clone(), number)).collect::<JoinSet<_>>().join_all().await
     }
 
     async fn at_rate(&self, per_second: f64) -> Outcomes {
