@@ -80,6 +80,11 @@ impl Snapshots {
         Ok(snapshots)
     }
 
+    #[cfg(feature = "server")]
+    pub(crate) fn root(&self) -> &Path {
+        &self.root
+    }
+
     /// Sets the size of the page cache of each service's state that is opened from now on.
     #[cfg(feature = "server")]
     pub(crate) fn set_state_cache_bytes(&self, bytes: usize) {

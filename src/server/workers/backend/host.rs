@@ -235,9 +235,7 @@ impl BackendHost {
         written: &WrittenSnapshot,
         restored: Machine,
     ) -> Result<(), RebuildError> {
-        if self.may_audit(common)
-            && let Some(finding) = self.reproducibility.try_samples(restored, &common.source)
-        {
+        if let Some(finding) = self.reproducibility.try_samples(restored, &common.source) {
             self.reproducibility.found(common, finding);
             common.events.push(MachineEvent::SnapshotDeclined);
             common.source.store.snapshots().remove_one(common.source.incarnation, meta.position)?;

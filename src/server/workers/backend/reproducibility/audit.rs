@@ -7,14 +7,11 @@
 use std::time::Duration;
 
 use crate::machine::{Budget, Fault, GuestFault, Machine, Rebuild as _, ReplayTarget, Rulings, Sample, SampleKind};
-use crate::raft::{Configuration, SnapshotMeta};
 use crate::server::workers::backend::reproducibility::samples::Behavior;
-use crate::server::workers::rebuild::{RebuildSource, snapshot_header};
+use crate::server::workers::backend::reproducibility::throwaway::ThrowawaySnapshot;
+use crate::server::workers::rebuild::RebuildSource;
 use crate::sys::clock::thread_cpu_time;
 use crate::types::Index;
-
-/// Maximum size of a throw-away snapshot, which is kept in memory.
-const MAX_SNAPSHOT_BYTES: usize = 64 << 20;
 
 /// An audit can give up after each run of this many entries.
 const STEP_ENTRIES: usize = 64;
@@ -158,7 +155,7 @@ impl Audit {
     }
 }
 
-/// Compares a throw-away machine with its copy.
+/// Compares a throw-away machine with its copy. Only one of them exists at a time.
 pub(super) fn repeat_samples(
     mut machine: Machine,
     samples: &[Sample],
@@ -173,9 +170,11 @@ pub(super) fn repeat_samples(
     let commands = samples.iter().filter(|sample| sample.kind != SampleKind::Query);
     check_survived(&Behavior::of(&mut machine, commands))?;
 
-    let copy = copy_of(&mut machine, source)?;
+    let snapshot = ThrowawaySnapshot::of(&mut machine, source).map_err(inconclusive)?;
     let behavior = Behavior::of(&mut machine, samples);
-    if behavior.differs_from(copy) {
+    drop(machine);
+
+    if behavior.differs_from(snapshot.restore(source).map_err(inconclusive)?) {
         return Err(AuditFailure::Found(Finding::LossySnapshot(at)));
     }
     check_survived(&behavior)
@@ -187,24 +186,7 @@ fn check_survived(behavior: &Behavior<'_>) -> Result<(), AuditFailure> {
 
 /// Restores a machine from a throw-away snapshot of another. After an error, that one might be dead.
 fn copy_of(machine: &mut Machine, source: &RebuildSource) -> Result<Machine, AuditFailure> {
-    let meta = SnapshotMeta {
-        position: machine.applied(),
-        time_ms: machine.time_ms(),
-        configuration: Configuration::default(),
-    };
-    let header = snapshot_header(machine, &meta);
-
-    let mut chunks = Vec::new();
-    let mut size_bytes = 0;
-    let written = machine.write_snapshot(&mut |chunk| {
-        size_bytes += chunk.len();
-        chunks.push(chunk);
-        if size_bytes > MAX_SNAPSHOT_BYTES { Err("the state is too large".to_owned()) } else { Ok(()) }
-    });
-    written.map_err(inconclusive)?;
-
-    let mut chunks = chunks.into_iter();
-    source.restore(header, &mut || Ok(chunks.next())).map_err(inconclusive)
+    ThrowawaySnapshot::of(machine, source).map_err(inconclusive)?.restore(source).map_err(inconclusive)
 }
 
 fn inconclusive(error: impl std::error::Error) -> AuditFailure {

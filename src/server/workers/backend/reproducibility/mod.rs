@@ -12,6 +12,7 @@ pub(in crate::server::workers) mod audit;
 pub(crate) mod defect;
 pub(super) mod samples;
 mod schedule;
+mod throwaway;
 
 use crate::machine::{Applied, Machine, Outcome, ReplayTarget, Runner, Sample, only_raises_fuel};
 use crate::server::workers::backend::reproducibility::audit::{

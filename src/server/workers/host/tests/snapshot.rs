@@ -131,10 +131,13 @@ fn the_audit_of_a_new_kind_of_command_waits_for_no_further_entries() {
 }
 
 #[test]
-fn a_lossy_snapshot_is_declined_even_if_no_audit_has_ended() {
+fn a_lossy_snapshot_is_declined_even_if_the_backend_is_too_large_for_audits() {
     for isolation in [Isolation::Separate, Isolation::Shared] {
         let peer = forgetful_peer();
-        let events = take_snapshot_at(&mut peer.host(isolation), 3);
+        let mut host = peer.host(isolation);
+        host.backend().large_state_bytes = 0;
+
+        let events = take_snapshot_at(&mut host, 3);
         assert!(matches!(events[..], [MachineEvent::Defect(Some(_)), MachineEvent::SnapshotDeclined]), "{events:?}");
         assert!(peer.store.snapshots().open(PEER, meta(3).position).is_err());
     }
