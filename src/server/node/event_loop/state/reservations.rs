@@ -11,6 +11,10 @@ use crate::types::{Digest, Incarnation, PeerId};
 /// How long a reservation lasts, in milliseconds: longer than the slowest node may take to prepare.
 const RESERVED_MS: u64 = 360_000;
 
+/// A change of members that is not prepared after this long might time out. Its component then stays for the next
+/// attempt. Otherwise a busy node would delete what it has compiled too late, and never be in time.
+const SLOW_MS: u64 = 30_000;
+
 /// Maximum number of cluster creations and membership changes in preparation on a node.
 const MAX_RESERVATIONS: usize = 64;
 
@@ -19,7 +23,7 @@ const MAX_RESERVATIONS: usize = 64;
 pub(super) struct Reservations {
     /// Keyed by [`ClusterSpec::id`].
     specs: BTreeMap<Incarnation, Reservation>,
-    /// Components for upgrades, and when their reservations expire.
+    /// Components for upgrades and slow changes, and when their reservations expire.
     components: BTreeMap<Digest, u64>,
 }
 
@@ -84,9 +88,21 @@ impl Reservations {
 
     /// Drops expired reservations, and returns whether there were any.
     pub(super) fn expire(&mut self, now_ms: u64) -> bool {
+        self.keep_components_of_slow_changes(now_ms);
+
         let specs = self.specs.extract_if(.., |_, reservation| reservation.expires_ms <= now_ms).count();
         let components = self.components.extract_if(.., |_, expires_ms| *expires_ms <= now_ms).count();
         specs + components > 0
+    }
+
+    fn keep_components_of_slow_changes(&mut self, now_ms: u64) {
+        for Reservation { spec, expires_ms } in self.specs.values() {
+            let reserved_at_ms = expires_ms - RESERVED_MS;
+            if now_ms >= reserved_at_ms + SLOW_MS && !spec.is_new_cluster() {
+                let kept_until_ms = self.components.entry(spec.component).or_default();
+                *kept_until_ms = (*kept_until_ms).max(*expires_ms);
+            }
+        }
     }
 }
 
@@ -128,6 +144,23 @@ mod tests {
         let left: Vec<_> =
             [1, 2, 3, 9].into_iter().filter(|id| reservations.take(Incarnation(*id)).is_some()).collect();
         assert_eq!(left, [2, 3, 9], "those of a later leader, of another cluster and of a new one stay");
+    }
+
+    #[test]
+    fn the_component_of_a_change_that_was_too_slow_stays_for_the_next_attempt() {
+        let peers = BTreeMap::from([(Incarnation(9), "kv@h:2".parse().unwrap())]);
+        let joining = ClusterSpec { introduction: Some(Introduction { term: Term(1), peers }), ..spec(1, &["kv@h:1"]) };
+
+        for (failed_at_ms, kept) in [(SLOW_MS - 1, 0), (SLOW_MS, 1)] {
+            let mut reservations = Reservations::default();
+            reservations.add(joining.clone(), 0);
+            reservations.expire(failed_at_ms);
+            reservations.discard(&joining.incarnations());
+            assert_eq!(reservations.components().count(), kept);
+
+            reservations.expire(RESERVED_MS);
+            assert_eq!(reservations.components().count(), 0);
+        }
     }
 
     #[test]
