@@ -1,6 +1,6 @@
 //! Tests the checkers of the service workloads on histories from a simulated service, with and without bugs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
@@ -194,11 +194,13 @@ impl Simulation {
 
     fn confirm(&mut self, request: u64) {
         // A client knows a ticket only after the call that created it has returned.
-        let known: Vec<_> = self.operations.iter().filter(|one| one.ended_ns < (self.now_ms - 400) * MS).collect();
-        let has = |id: &u64| {
-            known.iter().any(|one| matches!(one.outcome, Ended::Ok(Answer::Ticket { id: known, .. }) if known == *id))
-        };
-        let tickets: Vec<_> = self.tickets.iter().copied().filter(has).collect();
+        let mut known = BTreeSet::new();
+        for operation in self.operations.iter().filter(|one| one.ended_ns < (self.now_ms - 400) * MS) {
+            if let Ended::Ok(Answer::Ticket { id, .. }) = operation.outcome {
+                known.insert(id);
+            }
+        }
+        let tickets: Vec<_> = self.tickets.iter().copied().filter(|id| known.contains(id)).collect();
         // Pick a recent ticket or the next one to expire.
         let next = self.held.keys().next().copied().filter(|id| tickets.contains(id) && self.rng.random_ratio(1, 2));
         let last = &tickets[tickets.len().saturating_sub(4)..];
