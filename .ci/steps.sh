@@ -343,7 +343,7 @@ step_campaigns() {
 step_new_seeds() {
     export CORE_FROM=${CORE_FROM:-$((RANDOM << 15 | RANDOM))}
     echo "to repeat this: CORE_FROM=$CORE_FROM .ci/run new-seeds"
-    SIM_SEEDS=600 REPLICA_SIM_SEEDS=1000 CUTS_SEEDS=350 DATA_MODEL_SEEDS=5000 RECOVERY_SEEDS=1000 \
+    SIM_SEEDS=600 REPLICA_SIM_SEEDS=1000 CUTS_SEEDS=350 DATA_MODEL_SEEDS=5000 RECOVERY_SEEDS=1000 STATES_SEEDS=200 \
         without_wrapper tests/core/whole
 }
 

@@ -17,9 +17,10 @@ use zraft::store::{
 use zraft::types::{ClusterId, Digest, HashChain, Incarnation, Index, LogPosition, Term};
 
 use crate::disk::SimDisk;
+use crate::sample::Seeds;
 
 const PEER: Incarnation = Incarnation(7);
-const RUNS: u64 = 60;
+const SEEDS: Seeds = Seeds { name: "STATES", sample: 10, whole: 60 };
 const PROCESSES: usize = 6;
 
 fn open(disk: &SimDisk) -> Result<StorageEngine, StoreError> {
@@ -145,7 +146,7 @@ fn run(disk: &SimDisk, expected: &mut Expected, next: &mut u64, rng: &mut ChaCha
 #[test]
 fn a_crash_leaves_a_whole_checkpoint() {
     let (mut interrupted, mut adopted) = (0, 0);
-    for seed in 0..RUNS {
+    for seed in SEEDS.range() {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let disk = SimDisk::new(seed);
         let mut engine = open(&disk).unwrap();
@@ -169,5 +170,7 @@ fn a_crash_leaves_a_whole_checkpoint() {
         run(&disk, &mut expected, &mut next, &mut rng).unwrap();
         adopted += u32::from(in_doubt.is_some());
     }
-    assert!(interrupted > 20 && adopted > 0, "{interrupted} {adopted}");
+
+    let missing = [(interrupted <= 20).then_some("interrupted checkpoints"), (adopted == 0).then_some("adopted ones")];
+    SEEDS.check_coverage(missing.into_iter().flatten());
 }

@@ -136,7 +136,11 @@ const CRASH: Scope = Scope {
 const SMALL: [Scope; 4] = [GROWTH, REPLACEMENT, CRASH_OF_TWO, COMMANDS];
 
 /// Scopes that are fast without optimization.
-const SAMPLE: [Scope; 1] = [CRASH_OF_TWO];
+const SAMPLE: [Scope; 1] = [Scope {
+    name: "a command and a crash among two",
+    budget: Budget { heartbeats: 0, ..CRASH_OF_TWO.budget },
+    ..CRASH_OF_TWO
+}];
 
 /// Scopes that take minutes.
 const LARGE: [Scope; 4] = [

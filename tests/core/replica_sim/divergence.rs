@@ -11,6 +11,7 @@ use rand::seq::IteratorRandom;
 use zraft::types::Incarnation;
 
 use super::{HEALED_STEPS, Sim};
+use crate::sample::is_whole;
 
 /// The number of steps within which all replicas learn that a diverged one has recovered.
 const QUIET_STEPS: u64 = 100;
@@ -102,7 +103,8 @@ impl Sim {
 /// another replica's state.
 #[test]
 fn a_diverged_leader_steps_down_and_gets_a_correct_state() {
-    for seed in 0..20 {
+    let seeds = if is_whole() { 20 } else { 5 };
+    for seed in 0..seeds {
         let mut sim = Sim::new(seed);
         sim.loss = 0.0;
         sim.sessions.iter_mut().for_each(|client| client.silent_until = u64::MAX);

@@ -19,7 +19,7 @@ const TIMEOUT_MS: u64 = 10_000;
 const TIMEOUTS: u64 = 3;
 
 fn sessions() -> u64 {
-    if is_whole() { 10_000 } else { 1_000 }
+    if is_whole() { 10_000 } else { 400 }
 }
 
 fn plan() -> Plan {
