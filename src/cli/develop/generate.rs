@@ -115,7 +115,14 @@ fn interface_of_file(file: &Path) -> Result<Arc<Interface>, Failure> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::LazyLock;
+
     use super::*;
+
+    /// Shared, since reading it compiles the component.
+    static SEATS: LazyLock<Arc<Interface>> = LazyLock::new(|| {
+        interface_of_file(&Path::new(env!("CARGO_MANIFEST_DIR")).join("guests/dist/seats.wasm")).unwrap()
+    });
 
     #[test]
     fn a_target_is_a_file_or_peers() {
@@ -132,7 +139,7 @@ mod tests {
     #[test]
     fn the_committed_client_of_seats_is_current() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-        let client = rust(&interface_of_file(&root.join("guests/dist/seats.wasm")).unwrap());
+        let client = rust(&SEATS);
         let committed = std::fs::read_to_string(root.join("tests/docs/programs/seats.rs")).unwrap();
         assert!(
             client == committed,
@@ -142,11 +149,9 @@ mod tests {
 
     #[test]
     fn every_language_has_the_functions_and_comments_of_a_component() {
-        let component = Path::new(env!("CARGO_MANIFEST_DIR")).join("guests/dist/seats.wasm");
-        let interface = interface_of_file(&component).unwrap();
-        assert!(interface.rule("here").unwrap().ephemeral);
+        assert!(SEATS.rule("here").unwrap().ephemeral);
         for (language, is_native) in Language::value_variants().iter().flat_map(|it| [(it, false), (it, true)]) {
-            let text = language.describe(&interface, is_native);
+            let text = language.describe(&SEATS, is_native);
             for part in ["set-capacity", "until-ms", "Holds seats of an event for 30 seconds."] {
                 assert!(text.contains(part), "{language:?}: {part}");
             }
