@@ -25,14 +25,13 @@ plan() {
     gate book "the manual builds"
     gate lints "clippy, in the container's context"
     gate client-alone "the client builds without the engine and the database"
-    gate api "the public APIs, against the last release; rustdoc has no warning"
 
     # Six nodes miss their deadlines beside anything but work of low priority.
     stage
     gate chaos "two minutes of random faults"
     beside
     gate engine "the lints of the JavaScript engine"
-    gate simulations "optimized simulations on fixed seeds, with their checks of coverage"
+    gate api "the public APIs, against the last release; rustdoc has no warning"
 
     stage
     gate systems "tests that need IPv6, huge pages, namespaces, a wrong clock or a terminal"
@@ -51,6 +50,9 @@ plan() {
     beside
     gate typescript-sdk "the SDK for TypeScript, and its test cluster against a node"
     gate c-backend "a backend in C is built and run"
+    # These tests wait more than the chaos run does, and for longer.
+    beside
+    gate simulations "optimized simulations on fixed seeds, with their checks of coverage"
 
     stage
     all long-nodes "the long tests of real nodes"
