@@ -182,14 +182,22 @@ impl Reproducibility {
 
     /// Tries the samples on a machine from a new snapshot, if they include new ones. An audit would come too late
     /// for the log.
-    pub(super) fn try_samples(&self, restored: Machine, source: &RebuildSource) -> Option<Finding> {
+    pub(super) fn try_samples(&mut self, restored: Machine, source: &RebuildSource) -> Option<Finding> {
         if self.has_defect() || !self.has_news_since(source.snapshot_index()) {
             return None;
         }
+
+        let at = restored.applied().index;
         match source.memory.bounded(|| repeat_samples(restored, &self.samples.to_vec(), source)) {
-            Ok(Err(AuditFailure::Found(finding))) => Some(finding),
-            _ => None,
+            Ok(Ok(())) => return None,
+            Ok(Err(AuditFailure::Found(finding))) => return Some(finding),
+            Ok(Err(AuditFailure::FatalSample(sample))) => self.samples.discard(&sample),
+            Ok(Err(AuditFailure::Inconclusive)) | Err(_) => tracing::warn!(peer = %source.incarnation, entry = %at,
+                "cannot check that a snapshot has the backend's whole state, probably for lack of memory or disk space"),
         }
+        // The next snapshot tries again.
+        self.schedule.new_shape(at);
+        None
     }
 
     /// Whether the snapshot after the one at this entry must be audited.

@@ -28,9 +28,14 @@ impl ThrowawaySnapshot {
         };
         let header = snapshot_header(machine, &meta);
 
+        // Other clusters share the disk.
+        let snapshots = source.store.snapshots();
+        let mut room_bytes = (snapshots.free_bytes().unwrap_or(0) / 2).max(MAX_BYTES_IN_MEMORY as u64);
+
         let mut chunk_sizes = Vec::new();
-        let mut chunks = SpooledTempFile::new_in(MAX_BYTES_IN_MEMORY, source.store.snapshots().root());
+        let mut chunks = SpooledTempFile::new_in(MAX_BYTES_IN_MEMORY, snapshots.root());
         machine.write_snapshot(&mut |chunk| {
+            room_bytes = room_bytes.checked_sub(chunk.len() as u64).ok_or("the disk has too little room")?;
             chunk_sizes.push(chunk.len());
             chunks.write_all(&chunk).map_err(|error| error.to_string())
         })?;
