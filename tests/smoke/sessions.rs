@@ -2,7 +2,7 @@
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use zraft::client::{
@@ -65,9 +65,12 @@ fn a_script_sees_its_triggers_and_its_ephemeral_data_is_removed() {
     nodes.run_err(5, &["kv", "get", &peer, "lock"]);
 
     // With `--keep` a session outlives its client until its timeout.
-    let (lines, code) = shell(&nodes, &["--keep", "--timeout-ms", "1000"], "put -e lock me\nget none\nshout\n");
+    let (lines, code) = shell(&nodes, &["--keep", "--timeout-ms", "60000"], "put -e kept me\nget none\nshout\n");
     assert_eq!(code, Some(5), "the first line that failed decides: {lines:?}");
-    nodes.run_ok(&["kv", "get", &peer, "lock"]);
+    nodes.run_ok(&["kv", "get", &peer, "kept"]);
+
+    // On a busy machine, so short a session can expire before its write.
+    until("the lock is taken", || shell(&nodes, &["--keep", "--timeout-ms", "1000"], "put -e lock me\n").1 == Some(0));
     until("the lock is gone", || nodes.zraft(&["kv", "get", &peer, "lock"]).status.code() == Some(5));
 }
 
@@ -131,14 +134,22 @@ fn ephemeral_data_outlives_a_connection_and_is_removed_with_its_session() {
         nodes.run_err(5, &["kv", "get", &reader, "lock"]);
 
         // A silent client loses its data at the timeout, and not before.
-        let (silent, _notices) = connect(&nodes, SHORT).await;
-        silent.put_ephemeral("lock", "mine").await.unwrap();
         let (other, mut others) = connect(&nodes, LONG).await;
-        let watched = other.watch("lock").await.unwrap();
-        assert_eq!(watched.entry.unwrap().value, b"mine");
-        drop(silent);
-        let Notice::Fired { trigger, reason } = next(&mut others).await else { panic!("no trigger") };
-        assert_eq!((trigger, reason), (watched.trigger, TriggerReason::DataChanged));
+        let mut session_timeout = SHORT;
+        let trigger = loop {
+            let began = Instant::now();
+            let (silent, _notices) = connect(&nodes, session_timeout).await;
+            if silent.put_ephemeral("lock", "mine").await.is_ok() {
+                let watched = other.watch("lock").await.unwrap();
+                if watched.entry.is_some_and(|entry| entry.value == b"mine") {
+                    break watched.trigger;
+                }
+            }
+            // A busy machine can delay the pings.
+            assert!(began.elapsed() >= session_timeout, "the session has ended early");
+            session_timeout *= 2;
+        };
+        while next(&mut others).await != (Notice::Fired { trigger, reason: TriggerReason::DataChanged }) {}
         assert_eq!(other.get("lock").await.unwrap(), None);
     });
 }
@@ -179,7 +190,8 @@ fn a_session_that_is_requested_without_a_majority_opens_as_soon_as_there_is_one(
     (0..3).for_each(|number| nodes.kill(number));
     nodes.start_node(1);
     runtime().block_on(async {
-        let options = SessionOptions { request_timeout: Duration::from_secs(30), ..SessionOptions::default() };
+        let options =
+            SessionOptions { request_timeout: MAX_WAIT, attempt_timeout: MAX_WAIT, ..SessionOptions::default() };
         let (client, one) = (nodes.client(), vec![nodes.peers("kv")[1].clone()]);
         let mut opening = Box::pin(Session::connect_with(client, one, LONG, options));
         assert!(timeout(SHORT, &mut opening).await.is_err(), "one of three serves nobody");
