@@ -21,6 +21,8 @@ use crate::sample::Seeds;
 
 const PEER: Incarnation = Incarnation(7);
 const SEEDS: Seeds = Seeds { name: "STATES", sample: 10, whole: 60 };
+/// Its first process dies between renaming the database and syncing the directory, and the second loses power.
+const UNSYNCED_RENAME_SEED: u64 = 641_757_217;
 const PROCESSES: usize = 6;
 
 fn open(disk: &SimDisk) -> Result<StorageEngine, StoreError> {
@@ -146,7 +148,7 @@ fn run(disk: &SimDisk, expected: &mut Expected, next: &mut u64, rng: &mut ChaCha
 #[test]
 fn a_crash_leaves_a_whole_checkpoint() {
     let (mut interrupted, mut adopted) = (0, 0);
-    for seed in SEEDS.range() {
+    for seed in SEEDS.range().chain([UNSYNCED_RENAME_SEED]) {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let disk = SimDisk::new(seed);
         let mut engine = open(&disk).unwrap();

@@ -104,6 +104,8 @@ impl OpenStates {
             Some(0) => return open.damage.note(Err(StoreError::corrupt(&path, "it is empty"))),
             Some(_) => {}
         }
+        // A process can have died right after it renamed the file. A power cut would undo that, with all later commits.
+        files::sync_dir(disk.as_ref(), &self.dir(peer))?;
 
         let closing = Closing::new();
         let gate = closing.gate();
