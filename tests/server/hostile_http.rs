@@ -37,6 +37,19 @@ fn bodies_without_end_and_too_many_headers_are_refused() {
     // The node stops reading once the body exceeds the limit.
     while endless.write_all(chunk.as_bytes()).is_ok() {}
     assert_eq!(Answer::read(endless).status, 413);
+    // An announced size is refused before the body arrives. A client that still sends it keeps its connection.
+    let oversized = vec![b'x'; 3 << 20];
+    let mut announced = begin(&known, &format!("connection: close\r\ncontent-length: {}\r\n", oversized.len()));
+    announced.peek(&mut [0]).unwrap();
+    announced.write_all(&oversized).unwrap();
+    assert_eq!(Answer::read(announced).status, 413);
+    // Bodies reserve only their announced size. At the maximum size, 128 would exhaust the caller's limit.
+    let small: Vec<_> = (0..130).map(|_| begin(&known, "expect: 100-continue\r\ncontent-length: 9\r\n")).collect();
+    for mut stream in &small {
+        let mut status = [0; 12];
+        stream.read_exact(&mut status).unwrap();
+        assert_eq!(&status, b"HTTP/1.1 100");
+    }
     // The node does not wait for the body of an unauthenticated request.
     assert_eq!(Answer::read(begin("", "connection: close\r\ncontent-length: 9\r\n")).status, 401);
     let many: String = (0..200).map(|number| format!("x-{number}: y\r\n")).collect();

@@ -100,8 +100,11 @@ fn a_node_answers_probes_and_scrapes_and_says_what_is_wrong_with_a_request() {
     let request =
         |line: &str, headers: &str| send(address, &format!("{line} HTTP/1.1\r\nconnection: close\r\n{headers}\r\n"));
     let host = format!("host: {address}\r\n");
-    let answer = request("POST /metrics", &format!("{host}content-length: 0\r\n"));
-    assert!(answer.status == 405 && answer.head.contains("allow: get"), "{}", answer.head);
+    for line in ["POST /metrics", "POST /console", "POST /v1/kv/openapi.json"] {
+        let answer = request(line, &format!("{host}content-length: 0\r\n"));
+        assert!(answer.status == 405 && answer.head.contains("allow: get"), "{}", answer.head);
+        assert!(answer.body.contains("does not accept POST"), "{}", answer.body);
+    }
     assert!(request("GET /nothing", &host).json()["detail"].as_str().unwrap().contains("/metrics"));
     assert_eq!(request("GET /metrics", "host: evil.example\r\n").status, 421);
     assert_eq!(request("GET /metrics", &format!("{host}x: {}\r\n", "y".repeat(20 << 10))).status, 431);

@@ -16,10 +16,10 @@
 
 use std::net::IpAddr;
 
-use axum::extract::{Request, State};
+use axum::body::Body;
+use axum::extract::Request;
 use axum::http::uri::Authority;
 use axum::http::{HeaderName, Method, StatusCode, header};
-use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
 use crate::server::http::api;
@@ -27,21 +27,21 @@ use crate::server::http::origins::AllowedOrigins;
 use crate::server::http::problem::Problem;
 use crate::server::http::state::HttpState;
 
-/// Middleware that rejects requests from foreign pages.
-pub(super) async fn guard(State(http): State<HttpState>, request: Request, next: Next) -> Response {
-    let allowed = if http.is_plain_on_loopback() { check_host(&request, http.node().host()) } else { Ok(()) };
-    if let Err(problem) = allowed.and_then(|()| check_origin(&request, http.origins())) {
-        return problem.into_response();
+/// Returns the response that rejects a request, if that comes from a foreign page.
+pub(super) fn rejection(http: &HttpState, request: &Request) -> Option<Response> {
+    let mut response = check(http, request).err()?.into_response();
+    // The router does this for all other responses.
+    if request.method() == Method::HEAD {
+        *response.body_mut() = Body::empty();
     }
-    let (method, uri) = (request.method().clone(), request.uri().clone());
-    let response = next.run(request).await;
-    if response.status() != StatusCode::METHOD_NOT_ALLOWED {
-        return response;
+    Some(response)
+}
+
+fn check(http: &HttpState, request: &Request) -> Result<(), Problem> {
+    if http.is_plain_on_loopback() {
+        check_host(request, http.node().host())?;
     }
-    // The router's 405 response has no body. It adds the `Allow` header after this middleware has run.
-    let path = uri.path();
-    let detail = format!("{path} does not accept {method}; the Allow header lists the methods that it accepts");
-    Problem::new(StatusCode::METHOD_NOT_ALLOWED, detail).into_response()
+    check_origin(request, http.origins())
 }
 
 /// Returns the host and port that a request was sent to. Only HTTP/1.0 clients omit them.
@@ -99,8 +99,6 @@ fn check_origin(request: &Request, origins: &AllowedOrigins) -> Result<(), Probl
 
 #[cfg(test)]
 mod tests {
-    use axum::body::Body;
-
     use super::*;
 
     fn request(method: &str, headers: &[(&str, &str)]) -> Request {

@@ -45,16 +45,12 @@ mod problem_type;
 pub(crate) mod state;
 mod tokens;
 
-use std::time::Duration;
-
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::http::{StatusCode, Uri};
-use axum::middleware::from_fn_with_state;
 use axum::response::Redirect;
 use axum::routing::get;
 use tokio::runtime::Handle;
-use tower_http::timeout::RequestBodyTimeoutLayer;
 
 use crate::server::config::{Config, HttpTls};
 use crate::server::http::listener::server::{HttpServer, StartError};
@@ -64,9 +60,6 @@ pub(crate) use listener::open_files::possible_connections;
 
 /// Maximum size of a request body, in bytes, except for service calls.
 const MAX_BODY_BYTES: usize = 4 << 10;
-
-/// How long a client may pause while it sends the body of a request.
-const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Starts the HTTP listener on a runtime, if one is configured.
 pub(crate) fn start(config: &Config, runtime: &Handle) -> Result<Option<HttpServer>, StartError> {
@@ -80,20 +73,19 @@ pub(crate) fn start(config: &Config, runtime: &Handle) -> Result<Option<HttpServ
     HttpServer::start(http.listen, credentials, state.clone(), router(state, page), runtime).map(Some)
 }
 
-/// All routes.
+/// All routes. Each layer costs a request several allocations, so the listener itself applies what all routes share: the
+/// guard, the timeout of bodies, and the metrics.
 fn router(state: HttpState, page: Router<HttpState>) -> Router {
-    // Each call of `layer` would cost every request several allocations.
-    let guard = from_fn_with_state(state.clone(), guard::guard);
-    let layers = (guard, RequestBodyTimeoutLayer::new(BODY_TIMEOUT), DefaultBodyLimit::max(MAX_BODY_BYTES));
     Router::new()
         .route("/", get(|| async { Redirect::temporary("/console") }))
         .merge(monitoring::health::routes())
         .merge(monitoring::metrics::routes())
         .merge(console::routes())
-        .merge(api::routes(&state))
         .merge(page)
+        .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
+        .method_not_allowed_fallback(problem::method_not_allowed)
+        .merge(api::routes(&state))
         .fallback(not_found)
-        .layer(layers)
         .with_state(state)
 }
 

@@ -1,6 +1,6 @@
 //! Errors as `application/problem+json` (RFC 9457), and other JSON responses.
 
-use axum::http::{StatusCode, header};
+use axum::http::{Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use serde_json::{Map, Value, json};
 
@@ -65,6 +65,13 @@ impl IntoResponse for Problem {
         let headers = [(header::CONTENT_TYPE, "application/problem+json"), (header::CACHE_CONTROL, "no-store")];
         (self.status, headers, self.into_json().to_string()).into_response()
     }
+}
+
+/// Handles the methods that a route does not have. The router adds the `Allow` header.
+pub(super) async fn method_not_allowed(method: Method, uri: Uri) -> Problem {
+    let path = uri.path();
+    let detail = format!("{path} does not accept {method}; the Allow header lists the methods that it accepts");
+    Problem::new(StatusCode::METHOD_NOT_ALLOWED, detail)
 }
 
 /// Builds a JSON response.

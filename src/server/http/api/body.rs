@@ -19,6 +19,9 @@ use crate::server::http::api::limits::{Limits, RequestPermit};
 /// binary data.
 pub(super) const MAX_JSON_BYTES: usize = 2 * MAX_DATA_BYTES;
 
+/// How much of an oversized body is discarded before its connection or stream is closed, in bytes.
+const MAX_DISCARDED_BYTES: usize = 2 * MAX_JSON_BYTES;
+
 /// Timeout for the whole body of a request. The gap between two chunks has a separate timeout.
 const MAX_TIME: Duration = Duration::from_secs(30);
 
@@ -56,6 +59,9 @@ async fn read_within(
 ) -> Result<(Bytes, RequestPermit), ApiError> {
     let announced = body.size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok());
     if announced.is_some_and(|bytes| bytes > max_bytes) {
+        if let Ok(permit) = limits.request(0) {
+            tokio::spawn(tokio::time::timeout(time, discard(body, permit)));
+        }
         return Err(too_large(max_bytes));
     }
     let is_in_advance = charging == Charging::InAdvance;
@@ -96,6 +102,18 @@ async fn collect(
         all.extend_from_slice(&part);
     }
     checked(all.freeze(), max_bytes)
+}
+
+/// Reads a body that has been refused. Many clients read the response only after they have sent everything, and would
+/// otherwise see a broken connection instead of the reason.
+async fn discard(body: Body, _permit: RequestPermit) {
+    let mut parts = body.into_data_stream();
+    let mut discarded_bytes = 0;
+    while discarded_bytes <= MAX_DISCARDED_BYTES
+        && let Some(Ok(part)) = parts.next().await
+    {
+        discarded_bytes += part.len();
+    }
 }
 
 fn checked(body: Bytes, max_bytes: usize) -> Result<Bytes, ApiError> {

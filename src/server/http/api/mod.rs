@@ -42,6 +42,7 @@ use tower_http::cors::{AllowOrigin, CorsLayer};
 use crate::server::http::api::gateway::Gateway;
 use crate::server::http::api::headers::{IDEMPOTENCY_KEY, INDEX, LAST_EVENT_ID, TIMEOUT};
 use crate::server::http::origins::AllowedOrigins;
+use crate::server::http::problem::method_not_allowed;
 use crate::server::http::state::HttpState;
 
 pub(super) use identity::has_token_of_page;
@@ -66,6 +67,8 @@ pub(super) fn routes(http: &HttpState) -> Router<HttpState> {
         .route("/v1/{cluster}/streams/{function}", get(events::streams::follow))
         .route("/v1/{cluster}/webhooks/{kind}", post(events::webhooks::receive))
         .route("/v1/{cluster}/session", get(socket::open))
+        // Before the layers, so that they wrap it: a CORS preflight request has such a method.
+        .method_not_allowed_fallback(method_not_allowed)
         .layer(CompressionLayer::new().quality(CompressionLevel::Fastest).compress_when(compressed));
     let routes = if http.origins().is_empty() { routes } else { routes.layer(cors(http.origins().clone())) };
     routes.with_state(Gateway::new(http.clone()))

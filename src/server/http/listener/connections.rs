@@ -225,6 +225,12 @@ pub(crate) struct OpenStream {
 /// A request whose response is not complete. The connection is not evicted until this is dropped.
 pub(in crate::server::http) struct OpenRequest(Connection);
 
+impl OpenRequest {
+    pub(in crate::server::http) fn connection(&self) -> &Connection {
+        &self.0
+    }
+}
+
 impl Drop for OpenRequest {
     fn drop(&mut self) {
         self.0.0.slot.change(|state| state.requests -= 1);

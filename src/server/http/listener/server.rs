@@ -12,10 +12,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::Router;
+use axum::body::Body;
 use axum::http::StatusCode;
-use hyper::Request;
+use futures_util::{FutureExt as _, TryFutureExt as _, future};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
+use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use rustls::ServerConfig;
@@ -32,6 +34,7 @@ use tokio_rustls::TlsAcceptor;
 use tower_service::Service as _;
 
 use crate::server::http::caller::Caller;
+use crate::server::http::guard;
 use crate::server::http::listener::bodies::{RequestBody, ResponseBody};
 use crate::server::http::listener::connections::{Connection, MAX_STREAMS_OF_CONNECTION, no_room};
 use crate::server::http::listener::counted::Counted;
@@ -130,6 +133,32 @@ impl Lifetime {
 struct Routes {
     router: Router,
     state: HttpState,
+}
+
+impl Routes {
+    /// Passes a request through the guard to its route, and counts the response.
+    fn respond(
+        &self,
+        request: Request<Incoming>,
+        caller: &Caller,
+        connection: &Connection,
+    ) -> impl Future<Output = Result<Response<ResponseBody>, Infallible>> + use<> {
+        let open_request = Arc::new(connection.request_begins());
+        let mut request = request.map(|body| Body::new(RequestBody::new(body, Arc::clone(&open_request))));
+        request.extensions_mut().insert(caller.clone());
+        request.extensions_mut().insert(connection.clone());
+
+        // An `async` block would hold the router's large future twice.
+        let Self { mut router, state } = self.clone();
+        let responding = match guard::rejection(&state, &request) {
+            Some(rejection) => future::ok(rejection).left_future(),
+            None => router.call(request).right_future(),
+        };
+        responding.map_ok(move |response| {
+            state.status_counts().count_response(&response);
+            response.map(|body| ResponseBody::new(body, open_request))
+        })
+    }
 }
 
 impl HttpServer {
@@ -311,18 +340,7 @@ async fn serve_requests(
     mut lifetime: Lifetime,
 ) {
     let tracked = this.clone();
-    let service = service_fn(move |mut request: Request<Incoming>| {
-        let open_request = tracked.request_begins();
-        request.extensions_mut().insert(caller.clone());
-        request.extensions_mut().insert(tracked.clone());
-        let Routes { mut router, state } = routes.clone();
-        let answering = router.call(request.map(|body| RequestBody::new(body, tracked.clone())));
-        async move {
-            let response = answering.await?;
-            state.status_counts().count_response(&response);
-            Ok::<_, Infallible>(response.map(|answer| ResponseBody::new(answer, open_request)))
-        }
-    });
+    let service = service_fn(move |request| routes.respond(request, &caller, &tracked));
     let builder = connection_builder();
     let mut connection = Box::pin(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
     let (mut is_first, mut is_ending) = (true, false);
