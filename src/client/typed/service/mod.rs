@@ -93,7 +93,8 @@ impl Service {
     /// # Errors
     /// [`ServiceError::Session`]
     pub async fn refresh(&self) -> Result<Arc<Interface>, ServiceError> {
-        let interface = self.session().interface().await?;
+        // Boxed, so that the futures of calls stay small.
+        let interface = Box::pin(self.session().interface()).await?;
         Ok(self.learn(interface))
     }
 
@@ -120,7 +121,7 @@ impl Service {
         match (self.run(function, &Arguments::Json(arguments), kind).await, request_id) {
             (Ok((call, Written { index, reply })), _) => Ok(Called { index, result: call.read(&reply)? }),
             (Err(error), Some(id)) if error.depends_on_signature() => {
-                self.retry_with_former_signatures(function, arguments, id).await?.ok_or(error)
+                Box::pin(self.retry_with_former_signatures(function, arguments, id)).await?.ok_or(error)
             }
             (Err(error), _) => Err(error),
         }

@@ -1,5 +1,11 @@
 //! The handlers for calls and queries: typed for services, and raw bytes for backends.
+//!
+//! Each request allocates and copies its handler's future. To keep that small, the handlers pin their work instead of moving
+//! it into another future, and box what is rare.
 
+use std::pin::pin;
+
+use axum::body::Body;
 use axum::extract::Request;
 use axum::response::Response;
 use serde_json::Value;
@@ -18,11 +24,11 @@ const BYTES: &str = "application/octet-stream";
 /// Calls a function as a command.
 pub(super) async fn call(target: ClusterRequest, request: Request) -> Result<Response, ApiError> {
     let id = target.request_id(request.headers())?;
-    let (arguments, permit) = read_arguments(&target, request).await?;
-    let calling = async {
+    let (arguments, permit) = read_arguments(&target, request.into_body()).await?;
+    let calling = pin!(async {
         let service = target.route.service().await?;
         service.call(&target.function, &arguments, id.as_deref()).await
-    };
+    });
     let called = target.in_time(true, calling).await?;
     json(&called.result, Some(called.index), permit)
 }
@@ -53,18 +59,18 @@ async fn query_by_url(mut target: ClusterRequest, request: Request, is_live: boo
     let function = interface.functions.get(&target.function).ok_or_else(unknown)?;
     let arguments = arguments::from_query(request.uri().query().unwrap_or_default(), function)?;
     if let Some(stream) = stream {
-        return live::events(&target, &arguments, stream).await;
+        return Box::pin(live::events(&target, &arguments, stream)).await;
     }
     let permit = target.route.limits.request(0)?;
-    let result = target.in_time(false, service.query(&target.function, &arguments)).await?;
+    let result = target.in_time(false, pin!(service.query(&target.function, &arguments))).await?;
     json(&result, None, permit)
 }
 
 /// Calls a function as a query, with arguments that are too long for a URL.
 pub(super) async fn post_query(target: ClusterRequest, request: Request) -> Result<Response, ApiError> {
     accept::check_single_answer(request.headers(), "application/json")?;
-    let (arguments, permit) = read_arguments(&target, request).await?;
-    let querying = async { target.route.service().await?.query(&target.function, &arguments).await };
+    let (arguments, permit) = read_arguments(&target, request.into_body()).await?;
+    let querying = pin!(async { target.route.service().await?.query(&target.function, &arguments).await });
     let result = target.in_time(false, querying).await?;
     json(&result, None, permit)
 }
@@ -74,12 +80,12 @@ pub(super) async fn write(target: ClusterRequest, request: Request) -> Result<Re
     let id = target.request_id(request.headers())?;
     let (data, permit) = body::read(request.into_body(), MAX_DATA_BYTES, &target.route.limits).await?;
     let session = target.route.session();
-    let writing = async {
+    let writing = pin!(async {
         match &id {
             Some(id) => session.write_once(id, data).await,
             None => session.write(data).await,
         }
-    };
+    });
     let written = target.in_time(true, writing).await?;
     answer(BYTES, written.reply, Some(written.index), permit)
 }
@@ -88,7 +94,7 @@ pub(super) async fn write(target: ClusterRequest, request: Request) -> Result<Re
 pub(super) async fn raw_query(target: ClusterRequest, request: Request) -> Result<Response, ApiError> {
     accept::check_single_answer(request.headers(), BYTES)?;
     let (data, permit) = body::read(request.into_body(), MAX_DATA_BYTES, &target.route.limits).await?;
-    let reply = target.in_time(false, target.route.session().query(data)).await?;
+    let reply = target.in_time(false, pin!(target.route.session().query(data))).await?;
     answer(BYTES, reply, None, permit)
 }
 
@@ -100,8 +106,8 @@ pub(super) async fn openapi(target: ClusterRequest) -> Result<Response, ApiError
 }
 
 /// Reads the arguments in the body of a request.
-async fn read_arguments(target: &ClusterRequest, request: Request) -> Result<(Value, RequestPermit), ApiError> {
-    let (body, permit) = body::read(request.into_body(), body::MAX_JSON_BYTES, &target.route.limits).await?;
+async fn read_arguments(target: &ClusterRequest, body: Body) -> Result<(Value, RequestPermit), ApiError> {
+    let (body, permit) = body::read(body, body::MAX_JSON_BYTES, &target.route.limits).await?;
     let arguments = arguments::from_body(&body)?;
     if body.len() > MAX_DATA_BYTES {
         // Only the encoded call shows whether such a body is too large. Running the call reports any other error.

@@ -195,7 +195,7 @@ impl Gateway {
         if matches!(&*key.0, Role::Client(client) if level_of_client(client) > FeatureLevel::FIRST) {
             Box::pin(self.wait_for_level(name)).await;
         }
-        self.check(name).await?;
+        Box::pin(self.check(name)).await?;
         if let Some(cluster) = self.cache().clusters.get(name) {
             cluster.check_level(&key.0)?;
         }
@@ -402,7 +402,7 @@ impl Route {
     /// access.
     pub(super) async fn service(&self) -> Result<&Service, ServiceError> {
         let fetch = || async {
-            let interface = self.fetch_interface().await?;
+            let interface = Box::pin(self.fetch_interface()).await?;
             Ok(Service::with_interface(session(&self.client, &self.peers, self.is_local), interface))
         };
         self.service.get_or_try_init(fetch).await

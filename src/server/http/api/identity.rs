@@ -5,6 +5,7 @@
 //! subprotocol `bearer.TOKEN`, or in the URL of a GET as `access_token` (RFC 6750, section 2.3). No parameter of a
 //! function can have that name.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use axum::http::request::Parts;
@@ -96,17 +97,17 @@ impl Identity {
 }
 
 /// The token of a request, if it has one.
-fn token(parts: &Parts) -> Result<Option<String>, ApiError> {
+fn token(parts: &Parts) -> Result<Option<Cow<'_, str>>, ApiError> {
     if let Some(value) = parts.headers.get(header::AUTHORIZATION) {
         let (scheme, token) = value.to_str().ok().and_then(|value| value.split_once(' ')).unwrap_or_default();
         if !scheme.eq_ignore_ascii_case("bearer") {
             return Err(ApiError::new(StatusCode::UNAUTHORIZED, "the header Authorization must be `Bearer TOKEN`"));
         }
-        return Ok(Some(token.trim().to_owned()));
+        return Ok(Some(token.trim().into()));
     }
     let in_protocols = protocol_token(&parts.headers);
     let in_address = || (parts.method == Method::GET).then(|| query_value(parts.uri.query()?, ACCESS_TOKEN)).flatten();
-    Ok(in_protocols.or_else(in_address))
+    Ok(in_protocols.or_else(in_address).map(Cow::Owned))
 }
 
 /// Whether a WebSocket will be authenticated by a token that its page supplied. A page cannot set `Authorization` on a
@@ -134,7 +135,8 @@ mod tests {
         let token = |method: &str, uri: &str, headers: &[(&str, &str)]| {
             let builder = Request::builder().method(method).uri(uri);
             let builder = headers.iter().fold(builder, |builder, (name, value)| builder.header(*name, *value));
-            token(&builder.body(()).unwrap().into_parts().0).map_err(|error| error.status())
+            let (parts, ()) = builder.body(()).unwrap().into_parts();
+            token(&parts).map(|token| token.map(Cow::into_owned)).map_err(|error| error.status())
         };
         let some = |token: &str| Ok(Some(token.to_owned()));
         assert_eq!(token("POST", "/", &[("authorization", "bearer a.b.c")]), some("a.b.c"));

@@ -119,9 +119,12 @@ impl ClusterRequest {
 
 /// Whether a request asks for an event stream or a WebSocket.
 fn is_long_lived(Parts { method, uri, headers, .. }: &Parts) -> bool {
+    if !matches!(*method, Method::GET | Method::HEAD) {
+        return false;
+    }
     let is_stream = uri.path().split('/').nth(3) == Some("streams");
     let is_socket = headers.get(header::UPGRADE).is_some_and(|to| to.as_bytes().eq_ignore_ascii_case(b"websocket"));
-    matches!(*method, Method::GET | Method::HEAD) && (is_socket || is_stream || accept::prefers_events(headers))
+    is_socket || is_stream || accept::prefers_events(headers)
 }
 
 fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, ApiError> {
@@ -147,7 +150,8 @@ fn request_id(headers: &HeaderMap) -> Result<Option<String>, ApiError> {
 
 /// Builds a JSON response.
 pub(super) fn json(value: &Value, index: Option<Index>, permit: RequestPermit) -> Result<Response, ApiError> {
-    answer("application/json", value.to_string().into(), index, permit)
+    let data = serde_json::to_vec(value).expect("the keys of a JSON value are strings");
+    answer("application/json", data.into(), index, permit)
 }
 
 /// Builds a response. `index` is the entry that ran the command, if the request was one.
