@@ -3,16 +3,17 @@
 use std::process::Command;
 
 use etcd_client::Client;
-use zraft::load::{self, LoadClient, Measurement, Plan, Service, key_name};
+use zraft::load::{LoadClient, Plan, Service, key_name};
 use zraft_test_support::launch::{ChildProcess, free_port};
 use zraft_test_support::waiting::{runtime, until_some};
 
+use crate::NODES;
 use crate::comparison::System;
+use crate::period::{Period, connect_all};
 use crate::processes::{RunDir, spawn};
 
 pub const NAME: &str = "etcd";
 
-const NODES: usize = 3;
 const PROGRAM: &str = "etcd";
 /// A quota larger than the runs write. With the default, etcd refuses writes beyond 2 GiB.
 const MOST_DATA_BYTES: &str = "8589934592";
@@ -21,7 +22,7 @@ pub struct Etcd {
     nodes: Vec<ChildProcess>,
     /// The client URLs of the members.
     pub endpoints: Vec<String>,
-    pub version: String,
+    version: String,
 }
 
 fn version() -> Option<String> {
@@ -94,8 +95,8 @@ impl System for Etcd {
         &self.nodes
     }
 
-    fn measure(&self, plan: &Plan, connections: usize) -> Measurement {
-        load::run(&AtLeader { etcd: self, connections }, plan, |_, _| {}).expect("etcd can be driven")
+    fn measure(&self, plan: &Plan, connections: usize) -> Period {
+        Period::measure(&self.nodes, &AtLeader { etcd: self, connections }, plan)
     }
 }
 
@@ -110,10 +111,13 @@ impl Service for AtLeader<'_> {
 
     async fn connect(&self, _thread: usize, count: usize) -> Result<Vec<EtcdClient>, String> {
         let leader = self.etcd.leader().await.ok_or("etcd has no leader")?;
-        let mut connections = Vec::new();
-        for _ in 0..self.connections {
-            connections.push(Client::connect([&leader], None).await.map_err(|error| error.to_string())?);
-        }
+        let connect = async || {
+            let mut client = Client::connect([&leader], None).await.map_err(|error| error.to_string())?;
+            // The client dials only for its first request, which must not be part of the load.
+            client.get(key_name(0), None).await.map_err(|error| error.to_string())?;
+            Ok(client)
+        };
+        let connections = connect_all(self.connections, connect).await?;
         Ok((0..count).map(|number| EtcdClient(connections[number % connections.len()].clone())).collect())
     }
 }

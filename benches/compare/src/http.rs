@@ -2,10 +2,9 @@
 //!
 //! Both get the same requests from the same client code: HTTP/1.1 to the leader's node, with one persistent connection
 //! per client. A call of `set-capacity` reads and writes a row, where etcd puts a key. A query of `free` reads a row,
-//! where etcd reads a key. The kv backend on the same nodes gets puts and gets as raw bytes.
+//! where etcd reads a key.
 
 use std::path::Path;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use data_encoding::BASE64;
@@ -15,37 +14,34 @@ use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
 use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
-use zraft::client::{KvCommand, KvQuery};
-use zraft::codec;
-use zraft::load::{self, LoadClient, Measurement, Plan, key_name};
+use zraft::load::{self, LoadClient, Plan, key_name};
 use zraft_test_support::launch::ChildProcess;
 use zraft_test_support::waiting::{runtime, until_some};
 
 use crate::Arguments;
-use crate::comparison::{Kind, Scenario, System, Target};
+use crate::comparison::{self, Scenario, System};
 use crate::etcd::{self, Etcd};
+use crate::period::{Kind, Period};
 use crate::processes::RunDir;
-use crate::services::{self, SEATS};
+use crate::services::call_for_each_key;
+use crate::table::Target;
 use crate::zraft_nodes::Zraft;
 
-const NODES: usize = 3;
-const KV: &str = "kv";
-/// The number of clients. Each has its own connection.
-const CLIENTS: usize = 64;
-const TARGET: Target = Target::new(etcd::NAME, 3.0).at_lower_p99();
+pub const SEATS: &str = "seats";
 
-/// Runs the comparison, prints the results, and returns the table.
-pub fn compare(arguments: &Arguments, run_dir: &RunDir, binary: &Path) -> String {
-    let zraft = Zraft::start_nodes(run_dir, binary, NODES, settings);
-    services::create(&zraft, SEATS);
-    zraft.create(KV, "kv");
-    let tokens = [zraft.token("bench")];
-    let [seats, kv] = [SEATS, KV].map(|name| Cluster { zraft: &zraft, name, tokens: &tokens });
+/// The number of clients. Each has its own connection.
+pub const CLIENTS: usize = 64;
+const CALL_TARGETS: [Target; 1] = [Target { to: etcd::NAME, must: None, goal: 3.0 }];
+
+pub fn compare(arguments: &Arguments, run_dir: &RunDir, binary: &Path) {
+    let zraft = Zraft::start_nodes(run_dir, binary, settings);
+    let seats = Seats::create(&zraft);
     let etcd = arguments.etcd(run_dir).map(Gateway);
-    let mut systems: Vec<&dyn System> = vec![&seats, &kv];
+
+    let mut systems: Vec<&dyn System> = vec![&seats];
     systems.extend(etcd.as_ref().map(|etcd| etcd as &dyn System));
-    let scenario = |kind| Scenario::separate(kind, CLIENTS, vec![TARGET]);
-    arguments.comparison(systems, &[CLIENTS]).run(&[Kind::Writes, Kind::Reads].map(scenario)).markdown()
+    let calls = Scenario::separate(Kind::Writes, CLIENTS, &CALL_TARGETS);
+    comparison::run(arguments, &systems, &[calls, Scenario::separate(Kind::Reads, CLIENTS, &[])]);
 }
 
 /// The settings of a node that serves HTTP, on the same port number as QUIC.
@@ -53,42 +49,39 @@ pub fn settings(address: &str, certs: &Path) -> String {
     format!("http_addr = \"{address}\"\nhttp_token_keys = \"{}/token.pem\"\n", certs.display())
 }
 
-/// The cluster [`SEATS`] or [`KV`].
-pub struct Cluster<'a> {
-    pub zraft: &'a Zraft,
-    pub name: &'static str,
-    /// Each request has one of these, chosen by its key.
-    pub tokens: &'a [String],
+/// A cluster of the bundled service `seats`.
+pub struct Seats<'a> {
+    zraft: &'a Zraft,
+    token: String,
 }
 
-impl Cluster<'_> {
+impl<'a> Seats<'a> {
+    /// Creates the cluster [`SEATS`], with an event for each key.
+    pub fn create(zraft: &'a Zraft) -> Self {
+        zraft.create(SEATS, "seats");
+        call_for_each_key(zraft, SEATS, "set-capacity");
+        Self { zraft, token: zraft.token("bench") }
+    }
+
     /// The leader's node, as a target of a load.
     pub fn server(&self) -> Server {
-        let leader = until_some("an election of zraft", || runtime().block_on(self.zraft.leader(self.name)));
-        let mut server = Server {
+        let leader = until_some("an election of zraft", || runtime().block_on(self.zraft.leader(SEATS)));
+        Server {
             address: leader,
-            authorizations: self.tokens.iter().map(|token| format!("Bearer {token}")).collect(),
+            authorization: Some(format!("Bearer {}", self.token)),
             write: |key, value| {
                 // A varying capacity that exceeds the number of held seats.
                 let seats = u32::from_le_bytes([value[0], value[1], value[2], 1]);
-                (format!("/v1/{SEATS}/call/set-capacity"), format!("[\"{}\",{seats}]", key_name(key)).into())
+                (format!("/v1/{SEATS}/call/set-capacity"), format!("[\"{}\",{seats}]", key_name(key)))
             },
-            read: |key| (format!("/v1/{SEATS}/query/free"), format!("[\"{}\"]", key_name(key)).into()),
-        };
-        if self.name == KV {
-            server.write = |key, value| {
-                let put = KvCommand::Put { key: key_name(key).into(), value: value[..4].to_vec() };
-                (format!("/v1/{KV}/write"), codec::encode(&put))
-            };
-            server.read = |key| (format!("/v1/{KV}/query"), codec::encode(&KvQuery::Get { key: key_name(key).into() }));
+            read: |key| (format!("/v1/{SEATS}/query/free"), format!("[\"{}\"]", key_name(key))),
         }
-        server
     }
 }
 
-impl System for Cluster<'_> {
+impl System for Seats<'_> {
     fn name(&self) -> &'static str {
-        self.name
+        SEATS
     }
 
     fn about(&self) -> String {
@@ -99,8 +92,8 @@ impl System for Cluster<'_> {
         self.zraft.nodes()
     }
 
-    fn measure(&self, plan: &Plan, _connections: usize) -> Measurement {
-        load::run(&self.server(), plan, |_, _| {}).expect("zraft can be driven over HTTP")
+    fn measure(&self, plan: &Plan, _connections: usize) -> Period {
+        Period::measure(self.nodes(), &self.server(), plan)
     }
 }
 
@@ -120,34 +113,31 @@ impl System for Gateway {
         self.0.nodes()
     }
 
-    fn measure(&self, plan: &Plan, _connections: usize) -> Measurement {
+    fn measure(&self, plan: &Plan, _connections: usize) -> Period {
         let leader = until_some("an election of etcd", || runtime().block_on(self.0.leader()));
         let server = Server {
             address: leader.trim_start_matches("http://").to_owned(),
-            authorizations: Arc::default(),
+            authorization: None,
             write: |key, value| {
                 let (key, value) = (BASE64.encode(key_name(key).as_bytes()), BASE64.encode(&value[..4]));
-                ("/v3/kv/put".to_owned(), format!("{{\"key\":\"{key}\",\"value\":\"{value}\"}}").into())
+                ("/v3/kv/put".to_owned(), format!("{{\"key\":\"{key}\",\"value\":\"{value}\"}}"))
             },
             read: |key| {
-                (
-                    "/v3/kv/range".to_owned(),
-                    format!("{{\"key\":\"{}\"}}", BASE64.encode(key_name(key).as_bytes())).into(),
-                )
+                ("/v3/kv/range".to_owned(), format!("{{\"key\":\"{}\"}}", BASE64.encode(key_name(key).as_bytes())))
             },
         };
-        load::run(&server, plan, |_, _| {}).expect("etcd can be driven over HTTP")
+        Period::measure(self.nodes(), &server, plan)
     }
 }
 
 /// The path and the body of a request.
-type Message = (String, Vec<u8>);
+type Message = (String, String);
 
 /// An HTTP server and the requests to send to it.
 #[derive(Clone)]
 pub struct Server {
     address: String,
-    authorizations: Arc<[String]>,
+    authorization: Option<String>,
     write: fn(u64, &[u8]) -> Message,
     read: fn(u64) -> Message,
 }
@@ -181,7 +171,7 @@ pub struct HttpClient {
 }
 
 impl HttpClient {
-    async fn post(&mut self, key: u64, (path, body): Message) -> Result<(), String> {
+    async fn post(&mut self, (path, body): Message) -> Result<(), String> {
         if self.connection.ready().await.is_err() {
             self.connection = self.server.dial().await?;
         }
@@ -190,8 +180,8 @@ impl HttpClient {
             .uri(path)
             .header(HOST, &self.server.address)
             .header(CONTENT_TYPE, "application/json");
-        if let Some(user) = (key as usize).checked_rem(self.server.authorizations.len()) {
-            request = request.header(AUTHORIZATION, &self.server.authorizations[user]);
+        if let Some(authorization) = &self.server.authorization {
+            request = request.header(AUTHORIZATION, authorization);
         }
         let request = request.body(Full::from(body)).map_err(|error| error.to_string())?;
         let answer = self.connection.send_request(request).await.map_err(|error| error.to_string())?;
@@ -203,10 +193,10 @@ impl HttpClient {
 
 impl LoadClient for HttpClient {
     async fn write(&mut self, key: u64, value: &[u8]) -> Result<(), String> {
-        self.post(key, (self.server.write)(key, value)).await
+        self.post((self.server.write)(key, value)).await
     }
 
     async fn read(&mut self, key: u64) -> Result<(), String> {
-        self.post(key, (self.server.read)(key)).await
+        self.post((self.server.read)(key)).await
     }
 }

@@ -1,139 +1,68 @@
-//! Compares service calls with the kv backend and with etcd, and queries on all CPUs with queries on one.
-//!
-//! Each command of the `ledger` service reads one row and writes two. The commands of the bundled `seats` alternate
-//! between `hold` and `confirm`, and also set or cancel a timer.
+//! Compares calls of the service `ledger`, in each language, with puts to etcd. A call reads one row and writes two.
 
 use std::path::Path;
+use std::process::Command;
 use std::sync::Arc;
-use std::time::Duration;
 
-use serde_json::{Value, json};
-use tokio::task::JoinSet;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use serde_json::json;
 use zraft::client::{LightSession, Service};
-use zraft::load::{self, LoadClient, Measurement, Plan, key_name};
+use zraft::load::{self, LoadClient, Plan, key_name};
 use zraft_test_support::launch::ChildProcess;
 use zraft_test_support::waiting::{runtime, until_some};
 
-use crate::comparison::{Kind, Scenario, System, Target};
+use crate::comparison::{self, Scenario, System};
+use crate::period::{Kind, Period};
 use crate::processes::RunDir;
+use crate::table::Target;
 use crate::zraft_nodes::{Zraft, connect, patient};
-use crate::{Arguments, CLIENTS_A_CONNECTION, CONNECTIONS, KEYS, etcd};
+use crate::{Arguments, KEYS, etcd};
 
-/// The cluster names of the services.
-pub const SEATS: &str = "seats";
 pub const LEDGER: &str = "ledger";
 pub const LEDGER_FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/components/ledger.wasm");
 
-/// The number of rows that a ledger query reads. It is large enough that the queries, not the load generator, use the
-/// CPUs.
-const QUERIED_ROWS: u32 = 200;
+/// The languages other than Rust. Their components are too large to commit.
+const LANGUAGES: [&str; 2] = ["typescript", "python"];
 
-const CLIENTS: [usize; 3] = [1, 64, 256];
-/// The number of clients in the query benchmark.
-const ASKING: usize = 256;
+const CLIENTS: usize = 256;
+const TARGETS: [Target; 1] = [Target { to: etcd::NAME, must: None, goal: 3.0 }];
 
-/// The target: a number of clients, and the multiple of etcd's write throughput that the service should reach with
-/// them.
-const TARGET: (usize, f64) = (256, 3.5);
-
-/// More seats than a benchmark sells.
-const CAPACITY: u32 = u32::MAX;
-/// The number of concurrent calls that set up events.
-const PREPARING: usize = 256;
-
-/// Runs the comparisons, prints the results, and returns the tables.
-pub fn compare(arguments: &Arguments, run_dir: &RunDir, binary: &Path) -> String {
-    let writes = commands(arguments, run_dir, binary);
-    writes + "\n" + &queries(arguments, binary)
-}
-
-fn commands(arguments: &Arguments, run_dir: &RunDir, binary: &Path) -> String {
-    let zraft = Zraft::start(run_dir, binary);
-    let about = "three nodes with default settings";
-    let [ledger, seats] = [LEDGER, SEATS].map(|cluster| Hosted::create(&zraft, cluster, cluster, about));
-    let kv = Kv(&zraft);
+pub fn compare(arguments: &Arguments, run_dir: &RunDir, binary: &Path) {
+    let zraft = Zraft::start_nodes(run_dir, binary, |_, _| String::new());
+    let mut ledgers = vec![Ledger::create(&zraft, "rust", LEDGER_FILE)];
+    for language in LANGUAGES.into_iter().filter(|language| !arguments.leaves_out(language)) {
+        ledgers.push(Ledger::create(&zraft, language, &build(binary, run_dir.path(), language)));
+    }
     let etcd = arguments.etcd(run_dir);
-    let mut systems: Vec<&dyn System> = vec![&ledger, &seats, &kv];
+
+    let mut systems: Vec<_> = ledgers.iter().map(|ledger| ledger as &dyn System).collect();
     systems.extend(etcd.as_ref().map(|etcd| etcd as &dyn System));
-    let scenario = |clients| {
-        let target = (clients == TARGET.0).then(|| Target::new(etcd::NAME, TARGET.1));
-        Scenario::shared(Kind::Writes, clients, target.into_iter().collect())
+    comparison::run(arguments, &systems, &[Scenario::shared(Kind::Writes, CLIENTS, &TARGETS)]);
+}
+
+/// Builds the ledger into `dir`, and returns its file.
+fn build(binary: &Path, dir: &Path, language: &str) -> String {
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../guests/build-examples");
+    let built = Command::new(script).arg(dir).args([language, LEDGER]).env("ZRAFT", binary).status();
+    assert!(
+        built.is_ok_and(|status| status.success()),
+        "install the tools of {language}, or pass --without {language}"
+    );
+    format!("{}/{language}/{LEDGER}.wasm", dir.display())
+}
+
+/// Calls a function that takes a key and a number.
+pub fn call_for_each_key(zraft: &Zraft, cluster: &str, function: &str) {
+    let call_all = async || {
+        let service = &services(zraft, cluster, 1, 1).await?[0];
+        let call = async |key| service.call(function, &json!([key_name(key), u32::MAX]), None).await.map(drop);
+        stream::iter(0..KEYS).map(Ok).try_for_each_concurrent(CLIENTS, call).await.map_err(|error| error.to_string())
     };
-    arguments.comparison(systems, &CONNECTIONS).run(&CLIENTS.map(scenario)).markdown()
-}
-
-/// Compares a node that runs queries on all CPUs with a node that runs them on one.
-fn queries(arguments: &Arguments, binary: &Path) -> String {
-    let run_dirs = [RunDir::new(), RunDir::new()];
-    let cpus = std::thread::available_parallelism().map_or(1, usize::from);
-    let start = |run_dir: &RunDir, threads: usize| {
-        Zraft::start_nodes(run_dir, binary, 1, move |_, _| format!("guest_threads = {threads}"))
-    };
-    let (all, one) = (start(&run_dirs[0], cpus), start(&run_dirs[1], 1));
-    let about = format!("one node with {cpus} threads for queries");
-    let all = Hosted::create(&all, LEDGER, "all CPUs", &about);
-    let one = Hosted::create(&one, LEDGER, "one CPU", "one node with one thread for queries");
-    let scenario = Scenario::shared(Kind::Reads, ASKING, Vec::new());
-    arguments.comparison(vec![&all, &one], &CONNECTIONS).run(&[scenario]).markdown()
-}
-
-/// A service on some nodes.
-pub struct Hosted<'a> {
-    zraft: &'a Zraft,
-    cluster: &'static str,
-    name: &'static str,
-    about: String,
-}
-
-impl<'a> Hosted<'a> {
-    pub fn create(zraft: &'a Zraft, cluster: &'static str, name: &'static str, about: &str) -> Self {
-        create(zraft, cluster);
-        Self { zraft, cluster, name, about: format!("{cluster}, {about}") }
-    }
-
-    /// Creates a cluster of another build of the ledger.
-    pub fn ledger(zraft: &'a Zraft, cluster: &'static str, name: &'static str, about: &str, file: &str) -> Self {
-        create_from(zraft, cluster, file);
-        Self { zraft, cluster, name, about: format!("{cluster}, {about}") }
-    }
-}
-
-/// Creates the cluster [`SEATS`], with events that have enough seats, or [`LEDGER`], with accounts.
-pub fn create(zraft: &Zraft, cluster: &str) {
-    create_from(zraft, cluster, if cluster == SEATS { SEATS } else { LEDGER_FILE });
-}
-
-/// Like [`create`], with any build of the ledger.
-pub fn create_from(zraft: &Zraft, cluster: &str, component: &str) {
-    let function = if cluster == SEATS { "set-capacity" } else { "book" };
-    zraft.create(cluster, component);
-    let prepare = || {
-        runtime().block_on(async {
-            let service = services(zraft, cluster, 1, 1).await?.remove(0);
-            let mut preparing = JoinSet::new();
-            for key in 0..KEYS {
-                if preparing.len() == PREPARING {
-                    preparing.join_next().await.expect("there are some").expect("it does not panic")?;
-                }
-                let service = service.clone();
-                preparing.spawn(async move {
-                    let arguments = json!([key_name(key), CAPACITY]);
-                    service.call(function, &arguments, None).await.map_err(|error| error.to_string())
-                });
-            }
-            preparing.join_all().await.into_iter().collect::<Result<Vec<_>, String>>()
-        })
-    };
-    until_some("preparing the service", || prepare().inspect_err(|error| eprintln!("{error}")).ok());
-}
-
-/// Runs a load on a service that was [created](create). Also returns the CPU time of all nodes and this process.
-pub fn drive_and_time(zraft: &Zraft, cluster: &'static str, plan: &Plan) -> (Measurement, Duration) {
-    zraft.time(&Asked { zraft, cluster, connections: plan.clients.div_ceil(CLIENTS_A_CONNECTION) }, plan)
+    until_some("preparing the service", || runtime().block_on(call_all()).map_err(|error| eprintln!("{error}")).ok());
 }
 
 /// Creates service clients that share `connections` connections.
-pub async fn services(zraft: &Zraft, cluster: &str, connections: usize, count: usize) -> Result<Vec<Service>, String> {
+async fn services(zraft: &Zraft, cluster: &str, connections: usize, count: usize) -> Result<Vec<Service>, String> {
     let clients = connect(&zraft.credentials, connections)?;
     let session = |number: usize| {
         LightSession::with_options(clients[number % clients.len()].clone(), zraft.peers(cluster), patient())
@@ -143,86 +72,62 @@ pub async fn services(zraft: &Zraft, cluster: &str, connections: usize, count: u
     Ok((0..count).map(|number| Service::with_interface(session(number), Arc::clone(&interface))).collect())
 }
 
-impl System for Hosted<'_> {
+/// A cluster of some build of the ledger.
+pub struct Ledger<'a> {
+    zraft: &'a Zraft,
+    cluster: &'static str,
+}
+
+impl<'a> Ledger<'a> {
+    /// Creates the cluster, with an account for each key.
+    pub fn create(zraft: &'a Zraft, cluster: &'static str, file: &str) -> Self {
+        zraft.create(cluster, file);
+        call_for_each_key(zraft, cluster, "book");
+        Self { zraft, cluster }
+    }
+}
+
+impl System for Ledger<'_> {
     fn name(&self) -> &'static str {
-        self.name
+        self.cluster
     }
 
     fn about(&self) -> String {
-        self.about.clone()
+        "the service ledger, default settings, mutual TLS".to_owned()
     }
 
     fn nodes(&self) -> &[ChildProcess] {
         self.zraft.nodes()
     }
 
-    fn measure(&self, plan: &Plan, connections: usize) -> Measurement {
-        let asked = Asked { zraft: self.zraft, cluster: self.cluster, connections };
-        load::run(&asked, plan, |_, _| {}).expect("the service can be driven")
+    fn measure(&self, plan: &Plan, connections: usize) -> Period {
+        Period::measure(self.nodes(), &AtLeader { ledger: self, connections }, plan)
     }
 }
 
-/// The load on a service that was [created](create).
-pub struct Asked<'a> {
-    pub zraft: &'a Zraft,
-    pub cluster: &'static str,
-    pub connections: usize,
+/// The leader, reached through a number of connections.
+struct AtLeader<'a> {
+    ledger: &'a Ledger<'a>,
+    connections: usize,
 }
 
-impl load::Service for Asked<'_> {
-    type Client = ServiceClient;
+impl load::Service for AtLeader<'_> {
+    type Client = LedgerClient;
 
-    async fn connect(&self, _thread: usize, count: usize) -> Result<Vec<ServiceClient>, String> {
-        let Self { zraft, cluster, connections } = *self;
-        let services = services(zraft, cluster, connections, count).await?;
-        Ok(services.into_iter().map(|service| ServiceClient { service, cluster, held: None }).collect())
+    async fn connect(&self, _thread: usize, count: usize) -> Result<Vec<LedgerClient>, String> {
+        let services = services(self.ledger.zraft, self.ledger.cluster, self.connections, count).await?;
+        Ok(services.into_iter().map(LedgerClient).collect())
     }
 }
 
-pub struct ServiceClient {
-    service: Service,
-    cluster: &'static str,
-    /// The ticket to confirm next.
-    held: Option<Value>,
-}
+struct LedgerClient(Service);
 
-impl LoadClient for ServiceClient {
+impl LoadClient for LedgerClient {
     async fn write(&mut self, key: u64, _value: &[u8]) -> Result<(), String> {
-        let (function, arguments) = match self.held.take() {
-            _ if self.cluster != SEATS => ("book", json!([key_name(key), 1])),
-            Some(ticket) => ("confirm", json!([ticket["id"]])),
-            None => ("hold", json!([key_name(key), 1])),
-        };
-        let called = self.service.call(function, &arguments, None).await.map_err(|error| error.to_string())?;
-        // Only `hold` returns a record.
-        self.held = Some(called.result).filter(Value::is_object);
-        Ok(())
+        self.0.call("book", &json!([key_name(key), 1]), None).await.map(drop).map_err(|error| error.to_string())
     }
 
     async fn read(&mut self, key: u64) -> Result<(), String> {
-        let (function, arguments) =
-            if self.cluster != SEATS { ("turnover", json!([QUERIED_ROWS])) } else { ("free", json!([key_name(key)])) };
-        self.service.query(function, &arguments).await.map(drop).map_err(|error| error.to_string())
-    }
-}
-
-/// The kv backend on the same nodes.
-struct Kv<'a>(&'a Zraft);
-
-impl System for Kv<'_> {
-    fn name(&self) -> &'static str {
-        "kv"
-    }
-
-    fn about(&self) -> String {
-        "puts to the kv backend, on the nodes of the service".to_owned()
-    }
-
-    fn nodes(&self) -> &[ChildProcess] {
-        self.0.nodes()
-    }
-
-    fn measure(&self, plan: &Plan, connections: usize) -> Measurement {
-        self.0.measure(plan, connections)
+        self.0.query("balance", &json!([key_name(key)])).await.map(drop).map_err(|error| error.to_string())
     }
 }

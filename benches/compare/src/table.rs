@@ -1,106 +1,99 @@
 //! The results of a comparison, as a Markdown table.
 
-use zraft::load::Measurement;
+use crate::comparison::Scenario;
+use crate::period::Period;
+use crate::{etcd, zookeeper};
 
-use crate::comparison::{Scenario, Target};
+pub const HEAD: &str = "| load | system | connections | per second | p99 in ms | nodes' µs | clients' µs | datagrams \
+                        | nodes' MiB | times |\n|---|---|--:|--:|--:|--:|--:|--:|--:|---|";
 
-/// Rows of medians: requests per second with their p99 latency, and the first system's ratio to each of the others.
-pub struct Table {
-    systems: Vec<&'static str>,
-    rows: Vec<Row>,
+/// The multiple of another system's throughput that zraft should reach.
+#[derive(Clone, Copy, Debug)]
+pub struct Target {
+    /// The name of the other system.
+    pub to: &'static str,
+    pub must: Option<f64>,
+    pub goal: f64,
 }
 
 /// The results of one scenario.
 pub struct Row {
     pub scenario: Scenario,
-    /// Requests per second, for each system.
-    pub throughputs: Vec<f64>,
-    markdown: String,
+    pub figures: Vec<Figures>,
 }
 
-impl Table {
-    pub fn new(systems: Vec<&'static str>) -> Self {
-        Self { systems, rows: Vec::new() }
-    }
-
-    pub fn systems(&self) -> &[&'static str] {
-        &self.systems
-    }
-
-    pub fn rows(&self) -> &[Row] {
-        &self.rows
-    }
-
-    pub fn head(&self) -> String {
-        let first = self.systems.first().copied().unwrap_or_default();
-        format!(
-            "| per second (p99 in ms) | {first} | compared with | ratio (target) | connections | MiB of all nodes |\n|---|---|---|---|---|---|"
-        )
-    }
-
-    /// Adds a scenario's row, computed from several measurements of each system, and returns it.
-    pub fn add(
-        &mut self,
-        scenario: &Scenario,
-        (connections, memory_bytes): (&[usize], &[u64]),
-        measured: &[Vec<Measurement>],
-    ) -> String {
-        let medians: Vec<Medians> = measured.iter().map(|runs| Medians::of(runs)).collect();
-        let Some((first, others)) = medians.split_first() else { return String::new() };
-        let others: Vec<_> = self.systems.iter().skip(1).zip(others).collect();
-        let figures: Vec<_> = others.iter().map(|(name, other)| format!("{name} {}", other.figures())).collect();
-        let ratios: Vec<_> = others
-            .iter()
-            .map(|(name, other)| ratio(first, other, scenario.targets.iter().find(|target| target.to == **name)))
-            .collect();
-        let connections: Vec<_> = connections.iter().map(ToString::to_string).collect();
-        let memory: Vec<_> = memory_bytes.iter().map(|bytes| (bytes >> 20).to_string()).collect();
-        let lists = [figures, ratios, connections, memory].map(|list| list.join(", "));
-        let row = format!("| {} | {} | {} |", scenario.name(), first.figures(), lists.join(" | "));
-        let throughputs = medians.iter().map(|medians| medians.throughput).collect();
-        self.rows.push(Row { scenario: scenario.clone(), throughputs, markdown: row.clone() });
-        row
-    }
-
-    pub fn markdown(&self) -> String {
-        let rows: Vec<_> = self.rows.iter().map(|row| row.markdown.as_str()).collect();
-        format!("{}\n{}\n", self.head(), rows.join("\n"))
-    }
+/// The results of one system in a scenario.
+pub struct Figures {
+    pub system: &'static str,
+    pub connections: usize,
+    pub medians: Period,
+    /// Of all nodes, afterwards.
+    pub memory_bytes: u64,
 }
 
-/// Formats the ratio of two throughputs, in bold if it misses the target.
-fn ratio(first: &Medians, other: &Medians, target: Option<&Target>) -> String {
-    let ratio = first.throughput / other.throughput;
-    let Some(Target { least, at_lower_p99, .. }) = target else { return short(ratio) };
-    let holds = ratio >= *least && (!at_lower_p99 || first.p99_ms < other.p99_ms);
-    let found = if holds { short(ratio) } else { format!("**{}**", short(ratio)) };
-    format!("{found} (≥ {least}{})", if *at_lower_p99 { " at a lower p99" } else { "" })
-}
-
-struct Medians {
-    throughput: f64,
-    p99_ms: f64,
-    failed: u64,
-}
-
-impl Medians {
-    fn of(runs: &[Measurement]) -> Self {
-        Self {
-            throughput: median(runs.iter().map(Measurement::throughput).collect()),
-            p99_ms: median(runs.iter().map(|run| run.all().percentile(99.0).as_secs_f64() * 1e3).collect()),
-            failed: runs.iter().map(Measurement::failed).sum(),
+impl Row {
+    /// Prints a line for each system.
+    pub fn print(&self) {
+        let (first, others) = self.figures.split_first().expect("zraft is never left out");
+        println!("| {} | {} |", self.scenario.name(), self.cells(first, self.scenario.targets));
+        for other in others {
+            println!("| | {} |", self.cells(other, &[]));
         }
     }
 
-    fn figures(&self) -> String {
-        let failed = if self.failed > 0 { format!(", {} failed", self.failed) } else { String::new() };
-        format!("{} ({}{failed})", with_commas(self.throughput), short(self.p99_ms))
+    fn cells(&self, figures: &Figures, targets: &[Target]) -> String {
+        let Period { per_second, p99_ms, cost, failed } = figures.medians;
+        let failed = if failed > 0 { format!(", {failed} failed") } else { String::new() };
+        let cells = [
+            figures.system.to_owned(),
+            figures.connections.to_string(),
+            with_commas(per_second) + &failed,
+            short(p99_ms),
+            short(cost.nodes_us),
+            short(cost.clients_us),
+            if figures.is_zraft() { format!("{:.2}", cost.datagrams) } else { String::new() },
+            (figures.memory_bytes >> 20).to_string(),
+            if figures.is_zraft() { self.ratios(per_second, targets) } else { String::new() },
+        ];
+        cells.join(" | ")
+    }
+
+    fn ratios(&self, per_second: f64, targets: &[Target]) -> String {
+        let mut ratios = Vec::new();
+        for other in self.figures.iter().filter(|other| !other.is_zraft()) {
+            let ratio = per_second / other.medians.per_second;
+            let shown = match targets.iter().find(|target| target.to == other.system) {
+                Some(&Target { must: Some(must), goal, .. }) => {
+                    against_target(ratio, ratio > must, &format!("must > {must}, goal {goal}"))
+                }
+                Some(Target { goal, .. }) => format!("{ratio:.2} (goal {goal})"),
+                None => format!("{ratio:.2}"),
+            };
+            ratios.push(format!("{} {shown}", other.system));
+        }
+        ratios.join(", ")
     }
 }
 
-/// Formats a figure with at least two digits and at most one decimal place.
+impl Figures {
+    fn is_zraft(&self) -> bool {
+        ![etcd::NAME, zookeeper::NAME].contains(&self.system)
+    }
+}
+
+/// Formats a ratio with its target, in bold if it misses what it must reach.
+pub fn against_target(ratio: f64, holds: bool, target: &str) -> String {
+    if holds { format!("{ratio:.2} ({target})") } else { format!("**{ratio:.2}** ({target})") }
+}
+
+/// Formats a figure with two or three significant digits, or as a whole number.
 pub fn short(figure: f64) -> String {
-    if figure < 10.0 { format!("{figure:.1}") } else { format!("{figure:.0}") }
+    match figure {
+        ..0.1 => format!("{figure:.3}"),
+        ..1.0 => format!("{figure:.2}"),
+        ..100.0 => format!("{figure:.1}"),
+        _ => format!("{figure:.0}"),
+    }
 }
 
 pub fn with_commas(figure: f64) -> String {
@@ -113,10 +106,4 @@ pub fn with_commas(figure: f64) -> String {
         text.push(digit);
     }
     text
-}
-
-/// Returns the median, or 0 if there are no figures.
-pub fn median(mut figures: Vec<f64>) -> f64 {
-    figures.sort_by(f64::total_cmp);
-    figures.get(figures.len() / 2).copied().unwrap_or_default()
 }

@@ -4,23 +4,26 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use zookeeper_client::{Acls, Client, CreateMode, Error};
-use zraft::load::{self, LoadClient, Measurement, Plan, Service, key_name};
+use zraft::load::{LoadClient, Plan, Service, key_name};
 use zraft_test_support::launch::{ChildProcess, free_port};
 use zraft_test_support::waiting::{runtime, until_some};
 
-use crate::KEYS;
 use crate::comparison::System;
+use crate::period::{Period, connect_all};
 use crate::processes::{RunDir, spawn};
+use crate::{KEYS, NODES};
 
 pub const NAME: &str = "ZooKeeper";
 
 /// The path in Debian's package.
 const SERVER: &str = "/usr/share/zookeeper/bin/zkServer.sh";
-const NODES: usize = 3;
 /// A fixed heap that is far larger than the data, so that the garbage collector has little to do.
 const HEAP: &str = "-Xms1g -Xmx1g";
+/// The time that the JVMs get to compile the hot code.
+const WARM_UP: Duration = Duration::from_secs(30);
 /// The parent of all znodes that are written.
 const ROOT: &str = "/compare";
 /// The number of znodes to create concurrently.
@@ -121,8 +124,12 @@ impl System for ZooKeeper {
         &self.nodes
     }
 
-    fn measure(&self, plan: &Plan, connections: usize) -> Measurement {
-        load::run(&AtLeader { zookeeper: self, connections }, plan, |_, _| {}).expect("ZooKeeper can be driven")
+    fn measure(&self, plan: &Plan, connections: usize) -> Period {
+        Period::measure(&self.nodes, &AtLeader { zookeeper: self, connections }, plan)
+    }
+
+    fn warm_up(&self) -> Duration {
+        WARM_UP
     }
 }
 
@@ -137,10 +144,8 @@ impl Service for AtLeader<'_> {
 
     async fn connect(&self, _thread: usize, count: usize) -> Result<Vec<ZooKeeperClient>, String> {
         let leader = self.zookeeper.leader().ok_or("ZooKeeper has no leader")?;
-        let mut connections = Vec::new();
-        for _ in 0..self.connections {
-            connections.push(Client::connect(leader).await.map_err(|error| error.to_string())?);
-        }
+        let connect = async || Client::connect(leader).await.map_err(|error| error.to_string());
+        let connections = connect_all(self.connections, connect).await?;
         Ok((0..count).map(|number| ZooKeeperClient(connections[number % connections.len()].clone())).collect())
     }
 }

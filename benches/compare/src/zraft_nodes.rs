@@ -3,25 +3,23 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
+use std::rc::Rc;
 
 use bytes::Bytes;
-use zraft::client::{Client, KvCommand, KvQuery, LightSession, Session, SessionOptions};
-use zraft::load::{self, LoadClient, Measurement, Phase, Plan, Service, key_name};
+use zraft::client::{Client, KvCommand, KvQuery, LightSession, SessionOptions};
+use zraft::load::{LoadClient, Plan, Service, key_name};
 use zraft::transport::{Credentials, TlsFiles};
 use zraft::types::{PeerId, RoleName};
 use zraft_test_support::launch::{ChildProcess, free_port, node_config};
-use zraft_test_support::usage;
 use zraft_test_support::waiting::{runtime, until_some};
 
-use crate::CLIENTS_A_CONNECTION;
+use crate::NODES;
 use crate::comparison::System;
+use crate::period::{Period, connect_all};
 use crate::processes::{MAX_WAIT, RunDir, spawn};
 
-const NODES: usize = 3;
-
 /// The cluster that is compared with other systems.
-pub const FIRST: &str = "kv";
+pub const KV: &str = "kv";
 
 pub struct Zraft {
     nodes: Vec<ChildProcess>,
@@ -30,7 +28,7 @@ pub struct Zraft {
     addresses: Vec<String>,
     binary: PathBuf,
     /// The certificate directory.
-    pub certs: PathBuf,
+    certs: PathBuf,
 }
 
 /// Builds the binary with the profile that releases use, and returns its path.
@@ -43,27 +41,14 @@ pub fn build() -> PathBuf {
 }
 
 impl Zraft {
-    /// Starts the nodes and creates the cluster [`FIRST`].
-    pub fn start(run_dir: &RunDir, binary: &Path) -> Self {
-        let zraft = Self::start_nodes(run_dir, binary, NODES, |_, _| String::new());
-        zraft.create(FIRST, "kv");
-        zraft
-    }
-
     /// Starts nodes without clusters. `settings` takes a node's address and the certificate directory, and returns
     /// additional configuration lines.
-    pub fn start_nodes(
-        run_dir: &RunDir,
-        binary: &Path,
-        count: usize,
-        settings: impl Fn(&str, &Path) -> String,
-    ) -> Self {
+    pub fn start_nodes(run_dir: &RunDir, binary: &Path, settings: impl Fn(&str, &Path) -> String) -> Self {
         let (certs, binary) = (run_dir.make("certs"), binary.to_owned());
         run(&binary, &certs, &["cert", "ca"]).unwrap_or_else(|error| panic!("{error}"));
         run(&binary, &certs, &["cert", "client", "admin", "--admin"]).unwrap_or_else(|error| panic!("{error}"));
-        // Ignore errors, so that builds without HTTP and tokens can be compared too.
-        let _ = run(&binary, &certs, &["cert", "token-key"]);
-        let addresses: Vec<_> = (0..count).map(|_| format!("127.0.0.1:{}", free_port())).collect();
+        run(&binary, &certs, &["cert", "token-key"]).unwrap_or_else(|error| panic!("{error}"));
+        let addresses: Vec<_> = (0..NODES).map(|_| format!("127.0.0.1:{}", free_port())).collect();
         let start = |address: &String| {
             run(&binary, &certs, &["cert", "node", address]).unwrap_or_else(|error| panic!("{error}"));
             let data = run_dir.make(&format!("zraft-{}", address.replace(':', "-")));
@@ -81,13 +66,9 @@ impl Zraft {
 
     /// Creates a cluster that runs a backend or service, given by its bundled name or its path.
     pub fn create(&self, name: &str, backend: &str) {
-        self.create_with(name, backend, &[]);
-    }
-
-    pub fn create_with(&self, name: &str, backend: &str, options: &[&str]) {
         let peers: Vec<_> = self.peers(name).iter().map(ToString::to_string).collect();
         let peers: Vec<_> = peers.iter().map(String::as_str).collect();
-        let arguments = [&["create", "--backend", backend], options, &peers].concat();
+        let arguments = [&["create", "--backend", backend], &peers[..]].concat();
         // This fails until all nodes have started.
         until_some("creating a cluster of zraft", || run(&self.binary, &self.certs, &arguments).ok());
     }
@@ -97,42 +78,9 @@ impl Zraft {
         self.addresses.iter().map(|address| format!("{name}@{address}").parse().expect("a peer")).collect()
     }
 
-    /// The cluster [`FIRST`] as the target of a load, through this many connections.
-    pub fn first_cluster(&self, connections: usize) -> impl Service + use<> {
-        let (credentials, clusters) = (self.credentials.clone(), vec![self.peers(FIRST)]);
-        Clusters { credentials, clusters, has_sessions: false, connections }
-    }
-
-    /// Runs a load on clusters, given by their peers, through sessions or light sessions.
-    pub fn drive(&self, clusters: Vec<Vec<PeerId>>, has_sessions: bool, plan: &Plan) -> Measurement {
-        self.drive_and_time(clusters, has_sessions, plan).0
-    }
-
-    /// Like [`drive`](Self::drive), but also returns the CPU time that all nodes and this process used during the
-    /// measurement.
-    pub fn drive_and_time(
-        &self,
-        clusters: Vec<Vec<PeerId>>,
-        has_sessions: bool,
-        plan: &Plan,
-    ) -> (Measurement, Duration) {
-        let connections = plan.clients.div_ceil(CLIENTS_A_CONNECTION);
-        let driven = Clusters { credentials: self.credentials.clone(), clusters, has_sessions, connections };
-        self.time(&driven, plan)
-    }
-
-    /// Runs a load on these nodes. Also returns the CPU time that they and this process used during the measurement.
-    pub fn time(&self, driven: &impl Service, plan: &Plan) -> (Measurement, Duration) {
-        let this = usage::Process(std::process::id());
-        let taken =
-            || self.nodes.iter().map(ChildProcess::usage).chain([this]).map(usage::Process::time).sum::<Duration>();
-        let (mut before, mut after) = (Duration::ZERO, Duration::ZERO);
-        let note = |phase, _: &_| match phase {
-            Phase::WarmUp => before = taken(),
-            Phase::Measurement => after = taken(),
-        };
-        let measured = load::run(driven, plan, note).expect("zraft can be driven");
-        (measured, after - before)
+    /// The cluster [`KV`] as the target of a load, through this many connections.
+    pub fn kv(&self, connections: usize) -> impl Service {
+        AtLeader { zraft: self, connections }
     }
 
     /// Returns the address of the node that leads a cluster.
@@ -156,16 +104,6 @@ impl Zraft {
     /// Issues an HTTP bearer token for `client`.
     pub fn token(&self, client: &str) -> String {
         run(&self.binary, &self.certs, &["token", client]).unwrap_or_else(|error| panic!("{error}"))
-    }
-
-    /// Creates a certificate for another node.
-    pub fn certify(&self, address: &str) {
-        run(&self.binary, &self.certs, &["cert", "node", address]).unwrap_or_else(|error| panic!("{error}"));
-    }
-
-    /// Returns the memory use of each node, in bytes.
-    pub fn memory_of_nodes(&self) -> Vec<u64> {
-        self.nodes.iter().map(|node| node.usage().memory()).collect()
     }
 }
 
@@ -191,44 +129,31 @@ impl System for Zraft {
         &self.nodes
     }
 
-    fn measure(&self, plan: &Plan, connections: usize) -> Measurement {
-        load::run(&self.first_cluster(connections), plan, |_, _| {}).expect("zraft can be driven")
+    fn measure(&self, plan: &Plan, connections: usize) -> Period {
+        Period::measure(&self.nodes, &self.kv(connections), plan)
     }
 }
 
-/// Clusters over which clients are distributed.
-struct Clusters {
-    credentials: Credentials,
-    /// The peers of each cluster.
-    clusters: Vec<Vec<PeerId>>,
-    has_sessions: bool,
-    /// The number of connections that all clients share.
+/// The leader of [`KV`], reached through a number of connections.
+struct AtLeader<'a> {
+    zraft: &'a Zraft,
     connections: usize,
 }
 
-impl Service for Clusters {
+impl Service for AtLeader<'_> {
     type Client = ZraftClient;
 
     async fn connect(&self, _thread: usize, count: usize) -> Result<Vec<ZraftClient>, String> {
-        let options = patient();
-        let connections = connect(&self.credentials, self.connections)?;
-        let mut clients = Vec::with_capacity(count);
-        for number in 0..count {
-            let client = connections[number % connections.len()].clone();
-            let peers = self.clusters[number % self.clusters.len()].clone();
-            clients.push(if self.has_sessions {
-                let connected = Session::connect_with(client, peers, MAX_WAIT, options).await;
-                ZraftClient::Session(connected.map_err(|error| error.to_string())?.0)
-            } else {
-                let mut light = ZraftClient::Light(Box::new(LightSession::with_options(client, peers, options)));
-                // Like the clients of the other systems, it is connected to the leader before the load begins.
-                if number < connections.len() {
-                    light.write(0, b"").await?;
-                }
-                light
-            });
-        }
-        Ok(clients)
+        // Like the clients of the other systems, each is connected to the leader before the load begins.
+        let connect = async || {
+            let client = Client::new(self.zraft.credentials.clone()).map_err(|error| error.to_string())?;
+            let session = LightSession::with_options(client, self.zraft.peers(KV), patient());
+            let mut client = ZraftClient(Rc::new(session));
+            client.write(0, b"").await?;
+            Ok(client)
+        };
+        let connections = connect_all(self.connections, connect).await?;
+        Ok(connections.into_iter().cycle().take(count).collect())
     }
 }
 
@@ -242,26 +167,18 @@ pub fn connect(credentials: &Credentials, count: usize) -> Result<Vec<Client>, S
     (0..count).map(|_| Client::new(credentials.clone()).map_err(|error| error.to_string())).collect()
 }
 
-enum ZraftClient {
-    Light(Box<LightSession>),
-    Session(Session),
-}
+#[derive(Clone)]
+struct ZraftClient(Rc<LightSession>);
 
 impl LoadClient for ZraftClient {
     async fn write(&mut self, key: u64, value: &[u8]) -> Result<(), String> {
         let command: Bytes =
             zraft::codec::encode(&KvCommand::Put { key: key_name(key).into_bytes(), value: value.to_vec() }).into();
-        match self {
-            Self::Light(session) => session.write(command).await.map(drop).map_err(|error| error.to_string()),
-            Self::Session(session) => session.write(command).await.map(drop).map_err(|error| error.to_string()),
-        }
+        self.0.write(command).await.map(drop).map_err(|error| error.to_string())
     }
 
     async fn read(&mut self, key: u64) -> Result<(), String> {
         let query: Bytes = zraft::codec::encode(&KvQuery::Get { key: key_name(key).into_bytes() }).into();
-        match self {
-            Self::Light(session) => session.query(query).await.map(drop).map_err(|error| error.to_string()),
-            Self::Session(session) => session.query(query).await.map(drop).map_err(|error| error.to_string()),
-        }
+        self.0.query(query).await.map(drop).map_err(|error| error.to_string())
     }
 }

@@ -1,4 +1,4 @@
-//! Reads the memory use and CPU time of processes from `/proc`.
+//! Reads the memory use and CPU time of processes, and the count of datagrams, from `/proc`.
 
 use std::fs;
 use std::path::PathBuf;
@@ -14,17 +14,13 @@ impl Process {
         self.status("VmRSS").unwrap()
     }
 
-    /// Returns the peak resident memory since [`forget_peak`](Self::forget_peak), in bytes.
+    /// Returns the peak resident memory, in bytes.
     pub fn peak_memory(self) -> u64 {
         self.peak_memory_unless_ended().unwrap()
     }
 
     pub fn peak_memory_unless_ended(self) -> Option<u64> {
         self.status("VmHWM")
-    }
-
-    pub fn forget_peak(self) {
-        fs::write(self.path().join("clear_refs"), "5").unwrap();
     }
 
     /// Returns the CPU time of the whole process, including threads that have exited.
@@ -58,4 +54,12 @@ impl Process {
     fn path(self) -> PathBuf {
         PathBuf::from(format!("/proc/{}", self.0))
     }
+}
+
+/// Returns how many UDP datagrams this machine has sent over IPv4. Those that the kernel splits count once.
+pub fn sent_datagrams() -> u64 {
+    let counters = fs::read_to_string("/proc/net/snmp").unwrap();
+    let mut lines = counters.lines().filter(|line| line.starts_with("Udp:")).map(str::split_whitespace);
+    let column = lines.next().unwrap().position(|name| name == "OutDatagrams").unwrap();
+    lines.next().unwrap().nth(column).unwrap().parse().unwrap()
 }

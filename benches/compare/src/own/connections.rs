@@ -17,16 +17,19 @@ use zraft_test_support::usage::Process;
 use zraft_test_support::waiting::runtime;
 
 use crate::processes::{MAX_WAIT, RunDir};
-use crate::zraft_nodes::{FIRST, Zraft, patient};
+use crate::zraft_nodes::{KV, Zraft, patient};
 
-const NODES: usize = 3;
 const SESSIONS: usize = 10_000;
 const OPENED_AT_ONCE: usize = 64;
 
 /// This machine computes both sides of all handshakes, which delays the pings of the sessions that are back.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(120);
 
-const IDLE: Duration = Duration::from_secs(10);
+/// The pause after the last session has opened.
+const SETTLING: Duration = Duration::from_secs(10);
+/// Sessions that opened together do their periodic work together, so this spans whole periods: of their pings, of QUIC's
+/// keepalives, and of their requests for the cluster's members.
+const IDLE: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(100);
 
 /// What the sessions have done so far.
@@ -39,19 +42,19 @@ struct Counts {
 pub fn measure(binary: &Path) {
     let run_dir = RunDir::new();
     let limits = format!("max_connections = {0}\nmax_connections_per_client = {0}", 2 * SESSIONS);
-    let zraft = Zraft::start_nodes(&run_dir, binary, NODES, |_, _| limits.clone());
-    zraft.create(FIRST, "kv");
-    let leader = zraft.leading_node(FIRST);
+    let zraft = Zraft::start_nodes(&run_dir, binary, |_, _| limits.clone());
+    zraft.create(KV, "kv");
+    let leader = zraft.leading_node(KV);
     let (counts, memory_before) = (Arc::new(Counts::default()), leader.usage().memory());
 
     runtime().block_on(async {
         let opening = Arc::new(Semaphore::new(OPENED_AT_ONCE));
         for number in 0..SESSIONS {
-            let (credentials, peers) = (zraft.credentials.clone(), zraft.peers(FIRST));
+            let (credentials, peers) = (zraft.credentials.clone(), zraft.peers(KV));
             tokio::spawn(hold_session(credentials, peers, number, Arc::clone(&opening), Arc::clone(&counts)));
         }
         println!("{SESSIONS} sessions were opened in {:.1} s", counts.until_triggers(SESSIONS).await.as_secs_f64());
-        sleep(IDLE).await;
+        sleep(SETTLING).await;
         print_idle_cost(leader.usage(), memory_before).await;
 
         let term = status_of_leader(&zraft).await.term.0;
@@ -65,6 +68,7 @@ pub fn measure(binary: &Path) {
         let (status, ended) = (status_of_leader(&zraft).await, counts.ended.load(Ordering::Relaxed));
         judge("sessions that have ended: none", ended as f64, "", ended == 0);
         judge("elections: one", (status.term.0 - term) as f64, "", status.term.0 == term + 1);
+        println!("the idle CPU time and the failover must take at most 0.75 of version 0.3.0's; the goal is half");
     });
 }
 
@@ -98,7 +102,7 @@ async fn hold_session(
 
 /// Fires all triggers, on a thread of its own, since this one is busy with the sessions.
 async fn change_all_keys(zraft: &Zraft) {
-    let (credentials, peers) = (zraft.credentials.clone(), zraft.peers(FIRST));
+    let (credentials, peers) = (zraft.credentials.clone(), zraft.peers(KV));
     let changing = async move {
         let client = Client::new(credentials).expect("a socket opens");
         let (session, _) = Session::connect_with(client, peers, MAX_WAIT, patient()).await.expect("a session opens");
@@ -130,12 +134,12 @@ async fn print_idle_cost(leader: Process, memory_before: u64) {
     let percent = 100.0 * (leader.time() - before).div_duration_f64(IDLE);
     let memory = leader.memory();
     let each_kib = (memory.saturating_sub(memory_before) / SESSIONS as u64) >> 10;
-    println!("the idle leader uses {percent:.0} % of a CPU and {} MiB, {each_kib} KiB per session", memory >> 20);
+    println!("the idle leader uses {percent:.1} % of a CPU and {} MiB, {each_kib} KiB per session", memory >> 20);
 }
 
 async fn status_of_leader(zraft: &Zraft) -> PeerStatus {
     let client = Client::new(zraft.credentials.clone()).expect("a socket opens");
-    for peer in zraft.peers(FIRST) {
+    for peer in zraft.peers(KV) {
         let Ok(status) = client.status(peer.node()).await else { continue };
         if let Some(leader) = status.peers.into_iter().find(|peer| peer.role == RoleName::Leader) {
             return leader;

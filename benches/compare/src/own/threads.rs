@@ -7,64 +7,55 @@ use std::time::Duration;
 use zraft::load::{self, Phase, Plan, Service};
 use zraft_test_support::launch::ChildProcess;
 
-use super::{us, warm_up_cluster, writes};
-use crate::DURATION;
-use crate::http;
+use crate::comparison::System as _;
+use crate::http::{self, SEATS, Seats};
+use crate::period::{Kind, median_of, us};
 use crate::processes::RunDir;
-use crate::services::{self, SEATS};
-use crate::table::median;
-use crate::zraft_nodes::{FIRST, Zraft};
+use crate::zraft_nodes::{KV, Zraft};
+use crate::{Arguments, WARM_UP};
 
-const NODES: usize = 3;
 const CLIENTS: usize = 256;
 const SHARED_CONNECTIONS: usize = 4;
-const TURNS: usize = 3;
+const PERIOD: Duration = Duration::from_secs(2);
 
 /// The threads that are shown, by the start of their names. Only the I/O threads share their work.
 const THREADS: [&str; 6] = ["zraft-node", "zraft-network", "zraft-http", "store-writer", "zraft-guest", "zraft-io"];
 
 type Costs = [f64; THREADS.len()];
 
-/// Prints a table for this build with eight I/O threads, and for another build with its defaults.
-pub fn measure(binary: &Path, beside: Option<&Path>) {
-    let builds = [("8 I/O threads", binary, "io_threads = 8"), ("the other build", beside.unwrap_or(binary), "")];
-    let builds = &builds[..1 + usize::from(beside.is_some())];
-    let run_dirs: Vec<_> = builds.iter().map(|_| RunDir::new()).collect();
-    let start = |((_, binary, settings), run_dir): (&(_, &Path, &str), _)| start(run_dir, binary, settings);
-    let started: Vec<_> = builds.iter().zip(&run_dirs).map(start).collect();
+pub fn measure(arguments: &Arguments, binary: &Path) {
+    let run_dir = RunDir::new();
+    let zraft =
+        Zraft::start_nodes(&run_dir, binary, |address, certs| http::settings(address, certs) + "io_threads = 8");
+    zraft.create(KV, "kv");
+    let seats = Seats::create(&zraft);
+    zraft.measure(&Kind::Writes.plan(CLIENTS, arguments.shorten(WARM_UP)), SHARED_CONNECTIONS);
 
-    println!("| µs per request | nodes | {} |\n|---|---|{}", THREADS.join(" | "), "--:|".repeat(THREADS.len()));
-    let print = |name: &str, run: &dyn Fn(&Zraft) -> Costs| {
-        let turns: Vec<Vec<Costs>> = (0..TURNS).map(|_| started.iter().map(run).collect()).collect();
-        for (build, (label, ..)) in builds.iter().enumerate() {
-            let of_thread = |thread: usize| median(turns.iter().map(|turn| turn[build][thread]).collect());
-            let costs: Vec<_> = (0..THREADS.len()).map(|thread| format!("{:.1}", of_thread(thread))).collect();
-            println!("| {name} | {label} | {} |", costs.join(" | "));
+    println!("| µs per request | {} |\n|---|{}", THREADS.join(" | "), "--:|".repeat(THREADS.len()));
+    for connections in [SHARED_CONNECTIONS, CLIENTS] {
+        for kind in [Kind::Writes, Kind::Reads] {
+            print_row(arguments, &format!("{}, {connections} connections", kind.name()), || {
+                costs(zraft.leading_node(KV), &zraft.kv(connections), &kind.plan(CLIENTS, PERIOD))
+            });
         }
-    };
-    for (kind, reads_percent) in [("writes", 0), ("reads", 100)] {
-        let plan = Plan { reads_percent, ..writes(CLIENTS, DURATION) };
-        for connections in [SHARED_CONNECTIONS, CLIENTS] {
-            let run = |zraft: &Zraft| costs(zraft.leading_node(FIRST), &zraft.first_cluster(connections), &plan);
-            print(&format!("{kind}, {connections} connections"), &run);
-        }
-        print(&format!("{kind} over HTTP, {CLIENTS} connections"), &|zraft| {
-            let server = http::Cluster { zraft, name: SEATS, tokens: &[zraft.token("bench")] }.server();
-            costs(zraft.leading_node(SEATS), &server, &plan)
-        });
     }
+    print_row(arguments, &format!("calls over HTTP, {CLIENTS} connections"), || {
+        costs(zraft.leading_node(SEATS), &seats.server(), &Kind::Writes.plan(CLIENTS, PERIOD))
+    });
 }
 
-fn start(run_dir: &RunDir, binary: &Path, settings: &str) -> Zraft {
-    let zraft = Zraft::start_nodes(run_dir, binary, NODES, |address, certs| http::settings(address, certs) + settings);
-    zraft.create(FIRST, "kv");
-    services::create(&zraft, SEATS);
-    warm_up_cluster(&zraft, FIRST);
-    zraft
+fn print_row(arguments: &Arguments, name: &str, measure: impl Fn() -> Costs) {
+    if !arguments.selects(name) {
+        return;
+    }
+    let runs: Vec<_> = (0..arguments.runs()).map(|_| measure()).collect();
+    let cells: Vec<_> = (0..THREADS.len()).map(|at| format!("{:.1}", median_of(&runs, |costs| costs[at]))).collect();
+    println!("| {name} | {} |", cells.join(" | "));
 }
 
 fn costs(node: &ChildProcess, target: &impl Service, plan: &Plan) -> Costs {
-    let (mut before, mut after) = ([Duration::ZERO; THREADS.len()], [Duration::ZERO; THREADS.len()]);
+    let mut before = [Duration::ZERO; THREADS.len()];
+    let mut after = before;
     let note = |phase, _: &_| {
         let times = if phase == Phase::WarmUp { &mut before } else { &mut after };
         *times = THREADS.map(|name| node.usage().time_of(name));

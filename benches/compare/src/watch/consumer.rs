@@ -8,9 +8,6 @@ use std::time::{Duration, Instant};
 
 use crate::VALUE_BYTES;
 
-/// A consumer times one of this many events, because reading the clock is a large share of its work for an event.
-const SAMPLE_EVERY: u64 = 64;
-
 /// A set of writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
@@ -34,6 +31,8 @@ pub fn value(sent_ns: u64) -> [u8; VALUE_BYTES] {
 pub struct Consumer {
     /// Staggers the samples, so that every event is timed by some consumers.
     number: u64,
+    /// It times one of this many events.
+    sample_every: u64,
     /// The time from which `sent_ns` counts.
     epoch: Instant,
     received: Mutex<Received>,
@@ -47,14 +46,16 @@ struct Received {
 }
 
 impl Consumer {
-    pub fn new(number: u64, epoch: Instant) -> Self {
-        Self { number, epoch, received: Mutex::default() }
+    pub fn new(number: u64, sample_every: u64, epoch: Instant) -> Self {
+        Self { number, sample_every, epoch, received: Mutex::default() }
     }
 
     /// Takes the position and the value of an event.
     pub fn receive(&self, position: u64, value: &[u8]) -> Result<(), String> {
-        let sent = value.first_chunk().filter(|_| value.len() == VALUE_BYTES);
-        let sent_ns = u64::from_le_bytes(*sent.ok_or_else(|| format!("the event at {position} has a wrong size"))?);
+        if value.len() != VALUE_BYTES {
+            return Err(format!("the event at {position} has a wrong size"));
+        }
+        let sent_ns = u64::from_le_bytes(*value.first_chunk().expect("a value is longer than a time"));
         let mut received = self.received.lock().expect("no thread has panicked");
         if position <= received.last_position {
             return Err(format!("the event at {position} came after that at {}", received.last_position));
@@ -62,7 +63,7 @@ impl Consumer {
 
         received.last_position = position;
         received.tally.add(position, sent_ns);
-        if (received.tally.count + self.number).is_multiple_of(SAMPLE_EVERY) {
+        if (received.tally.count + self.number).is_multiple_of(self.sample_every) {
             received.latencies.push(self.epoch.elapsed().saturating_sub(Duration::from_nanos(sent_ns)));
         }
         Ok(())

@@ -1,92 +1,140 @@
-//! Compares the delivery of events to many consumers: a stream of the backend `ticker`, and etcd's watch of a prefix.
+//! Compares the delivery of events: a stream of the backend `ticker`, and etcd's watch of a prefix.
 //!
-//! Both get the same keys, values, writers and numbers of connections. `run` has the method, `consumer` the checks, and
-//! `systems` the clients.
+//! Both get the same keys, values, writers and connections. `run` has the method, `consumer` the checks, and `systems`
+//! the clients.
 
 mod consumer;
 mod run;
 mod systems;
 
 use std::path::Path;
-use std::time::Duration;
 
-use crate::comparison::QUICK_DURATION;
+use crate::etcd::Etcd;
+use crate::period::median_of;
 use crate::processes::RunDir;
-use crate::table::{median, short, with_commas};
+use crate::table::{against_target, short, with_commas};
 use crate::zraft_nodes::Zraft;
-use crate::{Arguments, DURATION, ticker};
+use crate::{Arguments, NODES, ticker};
 use run::{Load, Outcome, measure};
 
-const NODES: usize = 3;
 const CLUSTER: &str = "ticker";
 
-/// The candidate numbers of the consumers' connections, which divide evenly among the nodes. Both systems use the one
-/// that suits etcd best.
-const CONNECTIONS: [usize; 3] = [3, 12, 48];
-const TRIAL: Duration = Duration::from_secs(2);
+/// The names of the peers, by their ranks.
+const PEERS: [&str; NODES] = ["the leader", "follower 1", "follower 2"];
 
-/// The writes per second of the second load. At full speed, the latency is mostly that of the backlog.
+const CONSUMERS: usize = 1000;
+/// The candidate numbers of their connections, which divide evenly among the nodes.
+const CONNECTIONS: [usize; 3] = [3, 12, 48];
+
+/// The writes per second at which latencies are compared. At full speed, they are mostly the time in the backlog.
 const STEADY_RATE: u32 = 50;
 
-/// The multiple of etcd's deliveries per second that zraft should reach at full speed.
-const TARGET: f64 = 2.0;
+/// The highest p50 at that rate, as a multiple of etcd's at the same kind of peer.
+const MUST: f64 = 2.0;
+const GOAL: f64 = 1.0;
 
-const HEAD: &str = "| load | system | deliveries per second | writes per second | p50 in ms | p99 in ms | times etcd (target) |\n\
-                    |---|---|--:|--:|--:|--:|--:|";
+const HEAD: &str = "| load | system | connections | deliveries per second | nodes' µs | clients' µs | p99 in ms \
+                    | p50 in ms, leader first | times etcd |\n|---|---|--:|--:|--:|--:|--:|--:|---|";
 
-/// Runs the comparison, prints the results, and returns the table.
-pub fn compare(arguments: &Arguments, run_dir: &RunDir, binary: &Path) -> String {
-    let zraft = Zraft::start_nodes(run_dir, binary, NODES, |_, _| String::new());
+pub fn compare(arguments: &Arguments, run_dir: &RunDir, binary: &Path) {
+    let zraft = Zraft::start_nodes(run_dir, binary, |_, _| String::new());
     zraft.create(CLUSTER, ticker::FILE);
-    let etcd = arguments.etcd(run_dir);
-    let (consumers, writers) = (arguments.consumers.get(), arguments.writers.get());
+    let systems = Systems { zraft, etcd: arguments.etcd(run_dir) };
 
-    // The trials also warm up both systems.
-    let trials = CONNECTIONS.map(|connections| {
-        let trial = Load { consumers, connections, writers, rate: None, duration: TRIAL };
-        let own = measure(&zraft, &trial).deliveries_per_second;
-        let other = etcd.as_ref().map(|etcd| measure(etcd, &trial).deliveries_per_second);
-        let shown = other.map(|other| format!(", etcd {}", with_commas(other))).unwrap_or_default();
-        println!("trial with {connections} connections: zraft {}{shown} deliveries per second", with_commas(own));
-        (other.unwrap_or(own), trial)
-    });
-    let (_, best) = trials.into_iter().max_by(|(one, _), (other, _)| one.total_cmp(other)).expect("there are trials");
-    println!("\n{consumers} consumers on {} connections, {writers} writers on one\n\n{HEAD}", best.connections);
+    let period = arguments.period();
+    let lone = Load { consumers: 1, connections: 1, first_rank: 0, rate: Some(STEADY_RATE), duration: period / 2 };
+    let many = Load { consumers: CONSUMERS, connections: NODES, duration: period, ..lone };
+    let mut loads = Vec::new();
+    for (first_rank, peer) in PEERS.into_iter().enumerate() {
+        loads.push((format!("{STEADY_RATE} a second, 1 consumer at {peer}"), Load { first_rank, ..lone }));
+    }
+    loads.push((format!("{STEADY_RATE} a second, {CONSUMERS} consumers"), many));
+    loads.push((format!("full speed, {CONSUMERS} consumers"), Load { rate: None, ..many }));
 
-    let (runs, duration) = if arguments.quick { (1, QUICK_DURATION) } else { (arguments.runs.get(), DURATION) };
-    let loads = [("full speed".to_owned(), None), (format!("{STEADY_RATE} writes per second"), Some(STEADY_RATE))];
-    let mut table = format!("{HEAD}\n");
-    for (name, rate) in loads.into_iter().filter(|(name, _)| name.contains(&arguments.only)) {
-        let load = Load { rate, duration, ..best };
-        let (mut own, mut other) = (Vec::new(), Vec::new());
-        for _ in 0..runs {
-            own.push(measure(&zraft, &load));
-            other.extend(etcd.as_ref().map(|etcd| measure(etcd, &load)));
+    let warm_up = Load { rate: None, ..lone };
+    systems.measure(&warm_up, 1);
+
+    println!("{HEAD}");
+    for (name, mut load) in loads.into_iter().filter(|(name, _)| arguments.selects(name)) {
+        if let Some(etcd) = &systems.etcd
+            && load.consumers > 1
+            && !arguments.quick
+        {
+            load.connections = best_connections(etcd, load);
         }
-
-        let ratio = if rate.is_none() && etcd.is_some() { ratio(&own, &other) } else { String::new() };
-        let mut rows = format!("| {name} | zraft | {} | {ratio} |\n", figures(&own));
-        if let Some(etcd) = &etcd {
-            rows += &format!("| | etcd {} | {} | |\n", etcd.version, figures(&other));
-        }
-        print!("{rows}");
-        table += &rows;
+        systems.measure(&load, arguments.runs()).print(&name, &load);
     }
     println!();
-    table
 }
 
-/// Formats the medians of a system's runs as cells.
-fn figures(runs: &[Outcome]) -> String {
-    let of = |figure: fn(&Outcome) -> f64| median(runs.iter().map(figure).collect());
-    let rates = [of(|run| run.deliveries_per_second), of(|run| run.writes_per_second)].map(with_commas);
-    let latencies = [of(|run| run.p50_ms), of(|run| run.p99_ms)].map(short);
-    [rates, latencies].concat().join(" | ")
+/// Both systems use the number of connections with which etcd has the lowest latency or, at full speed, the highest rate.
+fn best_connections(etcd: &Etcd, load: Load) -> usize {
+    let tried = CONNECTIONS.map(|connections| {
+        let outcome = measure(etcd, &Load { connections, duration: load.duration / 2, ..load });
+        let time = if load.rate.is_some() { outcome.p50_ms.iter().sum() } else { 1.0 / outcome.deliveries_per_second };
+        (time, connections)
+    });
+    let (_, best) = tried.into_iter().min_by(|(one, _), (other, _)| one.total_cmp(other)).expect("there are trials");
+    best
 }
 
-/// Formats the median of the rounds' ratios, in bold if it misses the target.
-fn ratio(own: &[Outcome], other: &[Outcome]) -> String {
-    let ratios = own.iter().zip(other).map(|(own, other)| own.deliveries_per_second / other.deliveries_per_second);
-    let ratio = median(ratios.collect());
-    if ratio >= TARGET { format!("{ratio:.2} (≥ {TARGET})") } else { format!("**{ratio:.2}** (≥ {TARGET})") }
+struct Systems {
+    zraft: Zraft,
+    etcd: Option<Etcd>,
+}
+
+impl Systems {
+    fn measure(&self, load: &Load, count: usize) -> Runs {
+        let mut runs = Runs::default();
+        for _ in 0..count {
+            runs.zraft.push(measure(&self.zraft, load));
+            runs.etcd.extend(self.etcd.as_ref().map(|etcd| measure(etcd, load)));
+        }
+        runs
+    }
+}
+
+#[derive(Default)]
+struct Runs {
+    zraft: Vec<Outcome>,
+    etcd: Vec<Outcome>,
+}
+
+impl Runs {
+    fn print(&self, name: &str, load: &Load) {
+        let ratios = if self.etcd.is_empty() { String::new() } else { self.ratios(load) };
+        println!("| {name} | zraft | {} | {} | {ratios} |", load.connections, cells(&self.zraft));
+        if !self.etcd.is_empty() {
+            println!("| | etcd | {} | {} | |", load.connections, cells(&self.etcd));
+        }
+    }
+
+    fn ratios(&self, load: &Load) -> String {
+        if load.rate.is_none() {
+            return format!("deliveries {:.2}", deliveries(&self.zraft) / deliveries(&self.etcd));
+        }
+        let ratios = p50s(&self.zraft).zip(p50s(&self.etcd)).map(|(own, other)| own / other);
+        let worst = ratios.fold(0.0, f64::max);
+        format!("worst p50 {}", against_target(worst, worst <= MUST, &format!("must ≤ {MUST}, goal < {GOAL}")))
+    }
+}
+
+/// Formats the medians of a system's runs.
+fn cells(runs: &[Outcome]) -> String {
+    let cells = [
+        with_commas(deliveries(runs)),
+        short(median_of(runs, |run| run.cost.nodes_us)),
+        short(median_of(runs, |run| run.cost.clients_us)),
+        short(median_of(runs, |run| run.p99_ms)),
+        p50s(runs).map(short).collect::<Vec<_>>().join(", "),
+    ];
+    cells.join(" | ")
+}
+
+fn deliveries(runs: &[Outcome]) -> f64 {
+    median_of(runs, |run| run.deliveries_per_second)
+}
+
+fn p50s(runs: &[Outcome]) -> impl Iterator<Item = f64> {
+    (0..runs[0].p50_ms.len()).map(|peer| median_of(runs, |run| run.p50_ms[peer]))
 }

@@ -11,13 +11,20 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::task::{JoinSet, LocalSet};
 use tokio::time::{sleep, sleep_until, timeout};
-use zraft_test_support::waiting::runtime;
+use zraft_test_support::waiting::{runtime, until_some};
 
 use super::consumer::{Consumer, Tally, value};
-use crate::KEYS;
 use crate::comparison::System;
+use crate::period::{Cost, Counters};
 use crate::processes::MAX_WAIT;
 use crate::ticker::KEY_BYTES;
+use crate::{KEYS, NODES};
+
+/// Each has at most one write pending.
+const WRITERS: usize = 64;
+
+/// At full speed, a consumer times one of this many events, because reading the clock is a large share of its work.
+const SAMPLE_EVERY: u64 = 64;
 
 /// How many writes may be ahead of the slowest consumer. Their events fit many times into the 8 MiB that a backend keeps,
 /// and they fill etcd's largest batches, which have 1,000 revisions.
@@ -39,13 +46,16 @@ pub type Subscriptions = JoinSet<Result<(), String>>;
 pub trait Watched: System + Sync {
     type Writer: Writer + 'static;
 
+    /// Returns the number of the node that leads.
+    async fn leader_number(&self) -> Option<usize>;
+
     /// Connects to the leader.
     async fn writer(&self) -> Result<Self::Writer, String>;
 
-    /// Subscribes consumers to all later writes, through connection number `connection`.
+    /// Subscribes consumers to all later writes, through a new connection to the node with this number.
     async fn subscribe(
         &self,
-        connection: usize,
+        node: usize,
         consumers: Vec<Arc<Consumer>>,
         subscriptions: &mut Subscriptions,
     ) -> Result<(), String>;
@@ -60,10 +70,10 @@ pub trait Writer {
 #[derive(Clone, Copy)]
 pub struct Load {
     pub consumers: usize,
-    /// The number of connections that the consumers share.
+    /// The number of connections that the consumers share. They go to the peers in turn.
     pub connections: usize,
-    /// Each has one write pending.
-    pub writers: usize,
+    /// The peer of the first connection: 0 for the leader, and 1 or 2 for a follower.
+    pub first_rank: usize,
     /// Writes per second of all writers together. `None` for as many as the consumers keep up with.
     pub rate: Option<u32>,
     /// How long writes are started.
@@ -73,9 +83,10 @@ pub struct Load {
 pub struct Outcome {
     /// Of all consumers together.
     pub deliveries_per_second: f64,
-    pub writes_per_second: f64,
-    /// From the start of a write to its delivery.
-    pub p50_ms: f64,
+    pub cost: Cost,
+    /// From the start of a write to its delivery, for each peer that has consumers.
+    pub p50_ms: Vec<f64>,
+    /// Of all peers together.
     pub p99_ms: f64,
 }
 
@@ -86,14 +97,20 @@ pub fn measure(system: &impl Watched, load: &Load) -> Outcome {
 
 fn run(system: &impl Watched, load: &Load) -> Result<Outcome, String> {
     let epoch = Instant::now();
-    let consumers: Vec<_> = (0..load.consumers as u64).map(|number| Arc::new(Consumer::new(number, epoch))).collect();
-    let (consuming, mut subscriptions) = (runtime(), Subscriptions::new());
-    for connection in 0..load.connections.min(load.consumers) {
+    let sample_every = if load.rate.is_some() { 1 } else { SAMPLE_EVERY };
+    let consumer = |number| Arc::new(Consumer::new(number, sample_every, epoch));
+    let consumers: Vec<_> = (0..load.consumers as u64).map(consumer).collect();
+
+    let consuming = runtime();
+    let leader = until_some("an election", || consuming.block_on(system.leader_number()));
+    let mut subscriptions = Subscriptions::new();
+    for connection in 0..load.connections {
+        let node = (leader + load.first_rank + connection) % NODES;
         let own = consumers.iter().skip(connection).step_by(load.connections).cloned().collect();
-        consuming.block_on(system.subscribe(connection, own, &mut subscriptions))?;
+        consuming.block_on(system.subscribe(node, own, &mut subscriptions))?;
     }
 
-    let (written, elapsed) = std::thread::scope(|scope| {
+    let Delivered { written, elapsed, cost } = std::thread::scope(|scope| {
         let (mut report, reported) = oneshot::channel();
         let consumers = &consumers;
         scope.spawn(move || {
@@ -120,28 +137,42 @@ fn run(system: &impl Watched, load: &Load) -> Result<Outcome, String> {
     if let Some(received) = consumers.iter().map(|consumer| consumer.tally()).find(|received| *received != written) {
         return Err(format!("the writes are {written:?}, but a consumer has received {received:?}"));
     }
-    let mut latencies: Vec<_> = consumers.iter().flat_map(|consumer| consumer.take_latencies()).collect();
-    latencies.sort_unstable();
-    let percentile_ms =
-        |percent: usize| latencies.get(latencies.len() * percent / 100).map_or(f64::NAN, |it| it.as_secs_f64() * 1e3);
-    let writes_per_second = written.count as f64 / elapsed.as_secs_f64();
-    Ok(Outcome {
-        deliveries_per_second: writes_per_second * load.consumers as f64,
-        writes_per_second,
-        p50_ms: percentile_ms(50),
-        p99_ms: percentile_ms(99),
-    })
+    let deliveries_per_second = written.count as f64 * load.consumers as f64 / elapsed.as_secs_f64();
+
+    let mut latencies = vec![Vec::new(); load.connections.min(NODES)];
+    for (number, consumer) in consumers.iter().enumerate() {
+        latencies[number % load.connections % NODES].extend(consumer.take_latencies());
+    }
+    let p99_ms = percentile_ms(latencies.concat(), 99);
+    let p50_ms = latencies.into_iter().map(|of_peer| percentile_ms(of_peer, 50)).collect();
+    Ok(Outcome { deliveries_per_second, cost, p50_ms, p99_ms })
 }
 
-/// Writes, and waits for the consumers. Returns the writes, and the time until the last delivery.
+fn percentile_ms(mut latencies: Vec<Duration>, percent: usize) -> f64 {
+    latencies.sort_unstable();
+    latencies.get(latencies.len() * percent / 100).map_or(f64::NAN, |latency| latency.as_secs_f64() * 1e3)
+}
+
+/// Writes that all consumers have received.
+struct Delivered {
+    written: Tally,
+    /// From the first write to the last delivery.
+    elapsed: Duration,
+    /// Of a delivery, with its share of the write.
+    cost: Cost,
+}
+
+/// Writes, and waits for the consumers.
 async fn write(
     system: &impl Watched,
     load: &Load,
     consumers: &[Arc<Consumer>],
     epoch: Instant,
-) -> Result<(Tally, Duration), String> {
+) -> Result<Delivered, String> {
+    let connection = system.writer().await?;
+    let before = Counters::read(system.nodes());
     let writers = Rc::new(Writers {
-        connection: system.writer().await?,
+        connection,
         load: *load,
         epoch,
         began: Instant::now(),
@@ -150,7 +181,7 @@ async fn write(
         written: Cell::default(),
     });
     let mut running = JoinSet::new();
-    for _ in 0..load.writers {
+    for _ in 0..WRITERS {
         running.spawn_local(Rc::clone(&writers).write_until_the_end());
     }
 
@@ -169,7 +200,10 @@ async fn write(
     };
     let followed = timeout(load.duration + MAX_WAIT, follow).await;
     followed.map_err(|_| format!("a consumer is stuck at {delivered} of {} events", writers.written.get().count))??;
-    Ok((writers.written.get(), writers.began.elapsed()))
+
+    let written = writers.written.get();
+    let cost = Counters::read(system.nodes()).cost_since(&before, written.count * consumers.len() as u64);
+    Ok(Delivered { written, elapsed: writers.began.elapsed(), cost })
 }
 
 /// What the writers share.

@@ -4,7 +4,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use etcd_client::{WatchOptions, WatchStream};
+use futures_util::future::try_join_all;
 use zraft::client::{Client, Events, LightSession, Start};
+use zraft::types::PeerId;
 
 use super::CLUSTER;
 use super::consumer::Consumer;
@@ -16,32 +18,37 @@ use crate::zraft_nodes::{Zraft, patient};
 impl Watched for Zraft {
     type Writer = LightSession;
 
+    async fn leader_number(&self) -> Option<usize> {
+        let leader = self.leader(CLUSTER).await?;
+        self.peers(CLUSTER).iter().position(|peer| peer.node().to_string() == leader)
+    }
+
     async fn writer(&self) -> Result<LightSession, String> {
-        let session = session(self)?;
+        let session = session(self, self.peers(CLUSTER))?;
         // It finds the leader with a write that has no event.
         session.write(Action::Put.command([0; KEY_BYTES], b"")).await.map_err(|error| error.to_string())?;
         Ok(session)
     }
 
-    /// Each client chooses a node at random.
+    /// A consumer stays with the peer that answers it first. All begin at once, while their client knows no other.
     async fn subscribe(
         &self,
-        _connection: usize,
+        node: usize,
         consumers: Vec<Arc<Consumer>>,
         subscriptions: &mut Subscriptions,
     ) -> Result<(), String> {
-        let session = session(self)?;
-        for consumer in consumers {
-            let events = session.events(STREAM, Start::Now).await.map_err(|error| error.to_string())?;
+        let session = session(self, vec![self.peers(CLUSTER).remove(node)])?;
+        let begun = try_join_all(consumers.iter().map(|_| session.events(STREAM, Start::Now))).await;
+        for (events, consumer) in begun.map_err(|error| error.to_string())?.into_iter().zip(consumers) {
             subscriptions.spawn(follow(events, consumer));
         }
         Ok(())
     }
 }
 
-fn session(zraft: &Zraft) -> Result<LightSession, String> {
+fn session(zraft: &Zraft, peers: Vec<PeerId>) -> Result<LightSession, String> {
     let client = Client::new(zraft.credentials.clone()).map_err(|error| error.to_string())?;
-    Ok(LightSession::with_options(client, zraft.peers(CLUSTER), patient()))
+    Ok(LightSession::with_options(client, peers, patient()))
 }
 
 /// Fails if the retention overtakes the consumer.
@@ -64,19 +71,27 @@ impl Writer for LightSession {
 impl Watched for Etcd {
     type Writer = etcd_client::Client;
 
-    async fn writer(&self) -> Result<etcd_client::Client, String> {
-        let leader = self.leader().await.ok_or("there is no leader")?;
-        etcd_client::Client::connect([leader], None).await.map_err(|error| error.to_string())
+    async fn leader_number(&self) -> Option<usize> {
+        let leader = self.leader().await?;
+        self.endpoints.iter().position(|endpoint| *endpoint == leader)
     }
 
-    /// The connections go to the members in turn. As in etcd's own client, the watchers of a connection share one stream.
+    async fn writer(&self) -> Result<etcd_client::Client, String> {
+        let leader = self.leader().await.ok_or("there is no leader")?;
+        let mut client = etcd_client::Client::connect([leader], None).await.map_err(|error| error.to_string())?;
+        // It dials only for its first request.
+        client.status().await.map_err(|error| error.to_string())?;
+        Ok(client)
+    }
+
+    /// As in etcd's own client, the watchers of a connection share one stream.
     async fn subscribe(
         &self,
-        connection: usize,
+        node: usize,
         consumers: Vec<Arc<Consumer>>,
         subscriptions: &mut Subscriptions,
     ) -> Result<(), String> {
-        let member = &self.endpoints[connection % self.endpoints.len()];
+        let member = &self.endpoints[node];
         let (stream, watchers) = create_watchers(member, consumers).await.map_err(|error| error.to_string())?;
         subscriptions.spawn(dispatch(stream, watchers));
         Ok(())
