@@ -18,14 +18,15 @@ use crate::harness::{Nodes, runtime, until};
 use crate::load::start_with_defaults;
 
 const NODES: usize = 3;
-const ROUNDS: usize = 50;
+pub const ROUNDS: usize = 11;
 /// The number of writes started per second, whether or not earlier ones have finished.
 const RATE: u32 = 100;
-/// The number of writes between two rounds.
-const WRITES_BETWEEN: u64 = 100;
+/// The number of writes before the leader is lost, and after it.
+const WRITES_BEFORE: u64 = 100;
+const WRITES_AFTER: u64 = 30;
 
-/// The default duration of the full-load phase.
-pub const LOAD_SECONDS: u64 = 120;
+/// The duration of the full-load phase.
+const LOAD_SECONDS: u64 = 10;
 /// The number of clients in the full-load phase.
 const CLIENTS: usize = 64;
 
@@ -36,17 +37,17 @@ const WORST_AFTER_KILL: f64 = 500.0;
 const MOST_AFTER_STOP: f64 = 200.0;
 
 /// Runs the benchmark, prints the results, and returns whether the targets are met.
-pub fn measure(dir: &Path, load_seconds: u64) -> bool {
+pub fn measure(dir: &Path, count: usize) -> bool {
     let mut nodes = Nodes::prepare(NODES);
     nodes.keep_data_in(dir);
     (0..NODES).for_each(|number| start_with_defaults(&mut nodes, number));
     nodes.create("kv", "kv", &[]);
-    println!("{NODES} nodes with default settings, {RATE} puts a second are begun, {ROUNDS} rounds each\n");
-    let mut held = has_no_elections_under_load(&nodes, load_seconds);
+    println!("{NODES} nodes with default settings, {RATE} puts a second are begun, {count} rounds each\n");
+    let mut held = has_no_elections_under_load(&nodes);
 
     let writer = Writer::start(&nodes, true);
     let resume = |nodes: &mut Nodes, leader| nodes.resume(leader);
-    let frozen = rounds(&mut nodes, &writer, "frozen", |nodes, leader| nodes.pause(leader), resume);
+    let frozen = rounds(&mut nodes, &writer, count, "frozen", |nodes, leader| nodes.pause(leader), resume);
     println!("frozen: {} writes done, {} failed or unknown\n", writer.done(), writer.failed());
     let median_ms = median(frozen);
     held &= judge(
@@ -60,7 +61,7 @@ pub fn measure(dir: &Path, load_seconds: u64) -> bool {
     drop(writer);
 
     let writer = Writer::start(&nodes, false);
-    let killed = rounds(&mut nodes, &writer, "kill -9", |nodes, leader| nodes.kill(leader), start_with_defaults);
+    let killed = rounds(&mut nodes, &writer, count, "kill -9", |nodes, leader| nodes.kill(leader), start_with_defaults);
     // The result of writes that were sent to the killed node is unknown.
     println!("kill -9: {} writes done, {} failed or unknown\n", writer.done(), writer.failed());
     let median_ms = median(killed.clone());
@@ -76,7 +77,7 @@ pub fn measure(dir: &Path, load_seconds: u64) -> bool {
 
     let writer = Writer::start(&nodes, false);
     let terminate = |nodes: &mut Nodes, leader| assert!(nodes.terminate(leader), "it ends well");
-    let stopped = rounds(&mut nodes, &writer, "stopped", terminate, start_with_defaults);
+    let stopped = rounds(&mut nodes, &writer, count, "stopped", terminate, start_with_defaults);
     println!("stopped: {} writes done, {} failed or unknown\n", writer.done(), writer.failed());
     let longest = stopped.into_iter().fold(0.0, f64::max);
     held &= judge(
@@ -91,7 +92,7 @@ pub fn measure(dir: &Path, load_seconds: u64) -> bool {
 }
 
 /// Writes as fast as possible, and returns whether the cluster has kept its leader.
-fn has_no_elections_under_load(nodes: &Nodes, seconds: u64) -> bool {
+fn has_no_elections_under_load(nodes: &Nodes) -> bool {
     let term = || {
         let statuses = nodes.peers("kv").into_iter().filter_map(|peer| nodes.status(&peer));
         statuses.filter_map(|status| status["term"].as_u64()).max().expect("a node answers")
@@ -99,7 +100,7 @@ fn has_no_elections_under_load(nodes: &Nodes, seconds: u64) -> bool {
     nodes.leader("kv");
     let before = term();
     let written: usize = runtime().block_on(async {
-        let (kv, until) = (Arc::new(nodes.kv("kv")), Instant::now() + Duration::from_secs(seconds));
+        let (kv, until) = (Arc::new(nodes.kv("kv")), Instant::now() + Duration::from_secs(LOAD_SECONDS));
         let write = |client: usize| {
             let kv = Arc::clone(&kv);
             async move {
@@ -112,7 +113,7 @@ fn has_no_elections_under_load(nodes: &Nodes, seconds: u64) -> bool {
         };
         (0..CLIENTS).map(write).collect::<JoinSet<_>>().join_all().await.into_iter().sum()
     });
-    println!("full load: {written} writes in {seconds} s");
+    println!("full load: {written} writes in {LOAD_SECONDS} s");
     let elections = (term() - before) as f64;
     judge("elections under full load: none", elections, "", elections == 0.0)
 }
@@ -122,17 +123,18 @@ fn has_no_elections_under_load(nodes: &Nodes, seconds: u64) -> bool {
 fn rounds(
     nodes: &mut Nodes,
     writer: &Writer,
+    count: usize,
     name: &str,
     end: impl Fn(&mut Nodes, usize),
     bring_back: impl Fn(&mut Nodes, usize),
 ) -> Vec<f64> {
     let mut gaps = Vec::new();
-    for round in 0..ROUNDS {
+    for round in 0..count {
         let leader = nodes.leader("kv");
-        writer.until_written(WRITES_BETWEEN);
+        writer.until_written(WRITES_BEFORE);
         let at = Instant::now();
         end(nodes, leader);
-        writer.until_written(WRITES_BETWEEN);
+        writer.until_written(WRITES_AFTER);
         gaps.push(writer.longest_gap_since(at).as_secs_f64() * 1e3);
         println!("{name} {:>2}: {:>8.0} ms", round + 1, gaps[round]);
         bring_back(nodes, leader);

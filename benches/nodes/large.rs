@@ -1,21 +1,22 @@
-//! A kv cluster with a large state.
+//! Fills a kv cluster with a large state, on which it measures a node's start and a backup.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use zraft::client::{Client, NewCluster};
+use zraft::client::Client;
 use zraft::protocol::PeerStatus;
 use zraft::types::PeerId;
 use zraft_test_support::usage::Process;
 
-use crate::harness::Nodes;
+use crate::harness::{Nodes, runtime};
 use crate::load::{self, Puts};
+use crate::{backup, start};
 
 /// Roughly the most that a kv cluster holds with these values and the default memory budget.
 pub const FULL_MEGABYTES: usize = 740;
 
 /// The size of each value.
-pub const VALUE_BYTES: usize = 4 << 10;
+const VALUE_BYTES: usize = 4 << 10;
 const KEY_BYTES: usize = 12;
 
 const NODES: usize = 3;
@@ -24,51 +25,44 @@ const NAME: &str = "kv";
 const QUIET: Duration = Duration::from_secs(2);
 const LOOK: Duration = Duration::from_millis(50);
 
+/// Runs the benchmarks, prints the results, and returns whether the targets are met.
+pub fn measure(dir: &Path, megabytes: usize) -> bool {
+    let runtime = runtime();
+    let mut large = runtime.block_on(Large::load(&dir.join("nodes"), megabytes));
+    let starts_soon = start::measure(&runtime, &mut large);
+    runtime.block_on(backup::measure(&large, dir)) && starts_soon
+}
+
 /// Returns the number of entries in a state of this size, counting both keys and values.
-pub fn entries(megabytes: usize) -> usize {
+fn entries(megabytes: usize) -> usize {
     megabytes * 1_000_000 / (KEY_BYTES + VALUE_BYTES)
-}
-
-/// Creates a kv cluster.
-pub async fn create(nodes: &Nodes, client: &Client, name: &str) {
-    let kv = include_bytes!("../../guests/dist/kv.wasm");
-    client.create(NewCluster::new(nodes.peers(name), kv.as_slice().into())).await.unwrap();
-}
-
-/// Returns the status of a replica.
-pub async fn status_of(client: &Client, peer: &PeerId) -> PeerStatus {
-    let status = client.status(peer.node()).await.unwrap();
-    status.peers.into_iter().find(|status| status.peer == *peer).unwrap()
 }
 
 /// Three nodes with a cluster whose state has been loaded.
 pub struct Large {
     pub nodes: Nodes,
     pub peers: Vec<PeerId>,
-    pub client: Client,
-    /// A load of puts to the keys of the state.
-    pub puts: Puts,
+    client: Client,
 }
 
 impl Large {
     /// Starts the nodes and writes the state.
-    pub async fn load(dir: &Path, megabytes: usize) -> Self {
+    async fn load(dir: &Path, megabytes: usize) -> Self {
         let mut nodes = Nodes::prepare(NODES);
         nodes.keep_data_in(dir);
         (0..NODES).for_each(|number| nodes.start_node(number));
-        let (client, peers) = (nodes.client(), nodes.peers(NAME));
-        create(&nodes, &client, NAME).await;
+        nodes.create(NAME, "kv", &[]);
+
         let puts = Puts::new(load::kv(&nodes, NAME), entries(megabytes), VALUE_BYTES);
-        let large = Self { nodes, peers, client, puts };
         let begun = Instant::now();
         let loaded = async {
-            while large.puts.begun() < entries(megabytes) {
+            while puts.begun() < entries(megabytes) {
                 tokio::time::sleep(LOOK).await;
             }
         };
-        large.puts.at_full_speed(loaded).await;
+        puts.at_full_speed(loaded).await;
         println!("{megabytes} MB were loaded in {:.1} s", begun.elapsed().as_secs_f64());
-        large
+        Self { peers: nodes.peers(NAME), client: nodes.client(), nodes }
     }
 
     /// Returns a load of small puts to a thousand keys.
@@ -77,7 +71,9 @@ impl Large {
     }
 
     pub async fn status(&self, number: usize) -> PeerStatus {
-        status_of(&self.client, &self.peers[number]).await
+        let peer = &self.peers[number];
+        let status = self.client.status(peer.node()).await.unwrap();
+        status.peers.into_iter().find(|status| status.peer == *peer).unwrap()
     }
 
     /// Waits until all replicas have applied the same entries and none is writing a snapshot.

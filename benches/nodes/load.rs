@@ -35,18 +35,6 @@ pub fn kv(nodes: &Nodes, name: &str) -> Kv {
 pub struct Latencies(Vec<Duration>);
 
 impl Latencies {
-    pub fn count(&self) -> usize {
-        self.0.len()
-    }
-
-    pub fn add(&mut self, latency: Duration) {
-        self.0.push(latency);
-    }
-
-    pub fn extend(&mut self, more: Self) {
-        self.0.extend(more.0);
-    }
-
     /// Returns a percentile, in milliseconds.
     pub fn percentile(&self, percent: usize) -> f64 {
         let mut all = self.0.clone();
@@ -59,7 +47,7 @@ impl Latencies {
 impl fmt::Display for Latencies {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [half, most, all] = [50, 99, 100].map(|percent| self.percentile(percent));
-        write!(f, "{half:>8.2} ms p50 {most:>8.2} ms p99 {all:>8.2} ms at most, of {}", self.count())
+        write!(f, "{half:>8.2} ms p50 {most:>8.2} ms p99 {all:>8.2} ms at most, of {}", self.0.len())
     }
 }
 
@@ -87,12 +75,6 @@ impl Puts {
     async fn put(&self) {
         let number = self.next.replace(self.next.get() + 1) % self.keys;
         self.kv.put(format!("key {number:08}"), self.value.to_vec()).await.expect("a write comes through in time");
-    }
-
-    /// Puts at a [steady rate](at_rate).
-    pub async fn at_rate(&self, per_second: u32, until: impl Future<Output = ()>) -> Latencies {
-        let puts = self.clone();
-        at_rate(per_second, async move || puts.put().await, until).await
     }
 
     /// Writes as fast as possible until `until` completes.

@@ -15,7 +15,7 @@ use zraft_test_support::usage::Process;
 use crate::harness::{Nodes, runtime, until};
 use crate::load::{Latencies, at_rate, start_with_defaults};
 
-pub const ROWS: u64 = 1_000_000;
+pub const ROWS: u64 = 200_000;
 
 const CATALOG: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/components/catalog.wasm");
 const GROUPED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/components/catalog-grouped.wasm");

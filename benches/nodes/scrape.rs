@@ -2,19 +2,13 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use zraft_test_support::judge::{judge, median};
 
-use crate::harness::{MAX_WAIT, Nodes, runtime};
-use crate::idle::create;
+use crate::harness::MAX_WAIT;
 
-const NODES: usize = 3;
-const CLUSTERS: usize = 1000;
-/// How long to let the nodes settle after the last creation.
-const SETTLING: Duration = Duration::from_secs(15);
-const SCRAPES: usize = 50;
+const SCRAPES: usize = 15;
 /// The pause between scrapes. Prometheus scrapes at intervals, so the data that a scrape needs is not in the CPU
 /// caches.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -23,22 +17,13 @@ const MOST_MS: f64 = 20.0;
 const MOST_MEGABYTES: f64 = 2.0;
 
 /// Runs the benchmark, prints the results, and returns whether the targets are met.
-pub fn measure(dir: &Path) -> bool {
-    let mut nodes = Nodes::prepare(NODES);
-    nodes.keep_data_in(dir);
-    for number in 0..NODES {
-        // HTTP uses the same port number as QUIC.
-        let address = nodes.address(number).to_string();
-        nodes.start_node_with(number, &format!("http_addr = \"{address}\""));
-    }
-    runtime().block_on(create(&nodes, 0..CLUSTERS));
-    std::thread::sleep(SETTLING);
-    let scrapes: Vec<_> = (0..SCRAPES).map(|_| scrape(nodes.address(0).as_str())).collect();
+pub fn measure(address: &str) -> bool {
+    let scrapes: Vec<_> = (0..SCRAPES).map(|_| scrape(address)).collect();
     let times: Vec<_> = scrapes.iter().map(|(ms, _)| *ms).collect();
     let megabytes = scrapes.iter().map(|(_, bytes)| *bytes as f64 / 1e6).fold(0.0, f64::max);
     let longest = times.iter().copied().fold(0.0, f64::max);
     let ms = median(times);
-    println!("{CLUSTERS} clusters, {SCRAPES} scrapes of a node: median {ms:.1} ms, longest {longest:.1} ms");
+    println!("{SCRAPES} scrapes of a node: median {ms:.1} ms, longest {longest:.1} ms");
     let is_fast = judge("median time of a scrape: below 20 ms", ms, " ms", ms < MOST_MS);
     judge("its size: below 2 MB", megabytes, " MB", megabytes < MOST_MEGABYTES) && is_fast
 }

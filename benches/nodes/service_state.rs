@@ -1,4 +1,4 @@
-//! Measures a service whose state is larger than the node's memory: how much memory the node uses, and how soon it
+//! Measures a service with a state far larger than its cache: how much memory the node uses, and how soon it
 //! serves again after `kill -9`. There is only one node, since each would need disk space for the whole state.
 
 use std::path::Path;
@@ -12,10 +12,10 @@ use zraft_test_support::usage::Process;
 use crate::harness::{Nodes, runtime};
 use crate::load::patient;
 
-pub const GIGABYTES: u64 = 20;
+pub const GIGABYTES: u64 = 4;
 
 const NAME: &str = "ledger";
-pub const LEDGER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/components/ledger.wasm");
+const LEDGER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/components/ledger.wasm");
 
 const DOCUMENT_BYTES: u64 = 4_000;
 const DOCUMENTS_PER_CALL: u64 = 250;

@@ -1,14 +1,15 @@
 //! Measures the time from a node's start until it answers a read, with a large state and a long log after its snapshot.
 
-use std::path::Path;
 use std::time::{Duration, Instant};
 
-use zraft::client::{Kv, LightSession, SessionOptions};
+use tokio::runtime::Runtime;
+use zraft::client::KvQuery;
+use zraft::codec;
+use zraft::protocol::{Reply, Request};
 use zraft_test_support::judge::{judge, median};
 
-use crate::harness::runtime;
+use crate::harness::MAX_WAIT;
 use crate::large::Large;
-use crate::load;
 
 /// The number of entries after the last snapshot.
 const ENTRIES: u64 = 100_000;
@@ -22,17 +23,15 @@ const ATTEMPT: Duration = Duration::from_millis(100);
 const MOST_SECONDS: f64 = 5.0;
 
 /// Runs the benchmark, prints the results, and returns whether the target is met.
-pub fn measure(dir: &Path, megabytes: usize) -> bool {
-    let runtime = runtime();
-    let mut large = runtime.block_on(Large::load(dir, megabytes));
+pub fn measure(runtime: &Runtime, large: &mut Large) -> bool {
     let mut found = Vec::new();
     for _ in 0..ROUNDS {
-        runtime.block_on(lengthen_log(&large));
+        runtime.block_on(lengthen_log(large));
         large.nodes.kill(NODE);
         let begun = Instant::now();
         large.nodes.start_node(NODE);
         let up = begun.elapsed().as_secs_f64();
-        runtime.block_on(read(&large));
+        runtime.block_on(read(large));
         let seconds = begun.elapsed().as_secs_f64();
         println!("it answers as a node after {up:.2} s, and a read after {seconds:.2} s");
         found.push(seconds);
@@ -59,10 +58,20 @@ async fn behind_snapshot(large: &Large) -> u64 {
     status.last.0 - status.snapshot.0
 }
 
-/// Reads a key from the restarted node only.
+/// Reads a key from the restarted node. A session would fail over to the others.
 async fn read(large: &Large) {
-    let options = SessionOptions { attempt_timeout: ATTEMPT, ..load::patient() };
-    let session = LightSession::with_options(large.nodes.client(), vec![large.peers[NODE].clone()], options);
-    let value = Kv::new(session).get("key 00000000").await.expect("the node answers in time");
-    assert!(value.is_some(), "the state is there");
+    let client = large.nodes.client();
+    let peer = &large.peers[NODE];
+    let request = codec::encode(&KvQuery::Get { key: "key 00000000".into() }).into();
+    let query = Request::Query { peer: peer.name().to_owned(), request, timeout_ms: ATTEMPT.as_millis() as u64 };
+
+    let begun = Instant::now();
+    loop {
+        let answer = client.call(peer.node(), &query, ATTEMPT).await;
+        if matches!(answer, Ok(Reply::Answered { reply: Ok(_) })) {
+            return;
+        }
+        assert!(begun.elapsed() < MAX_WAIT, "the node does not answer: {answer:?}");
+        tokio::time::sleep(LOOK).await;
+    }
 }

@@ -1,5 +1,5 @@
 //! The interface of backends: state machines that keep their own state. `wasm` implements it for components, and tests
-//! and benchmarks implement it in native code.
+//! implement it in native code.
 
 use bytes::Bytes;
 

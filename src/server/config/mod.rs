@@ -48,7 +48,7 @@ pub struct Config {
     /// Compiles the components that clients and other nodes send.
     pub compiler: Compiler,
     /// Native backends that run in place of the components with these digests. They are not sandboxed, and all nodes of
-    /// a cluster must have the same ones. Benchmarks use them to measure the overhead of a component.
+    /// a cluster must have the same ones.
     pub native: BTreeMap<Digest, Arc<dyn BackendFactory>>,
 }
 
