@@ -168,7 +168,12 @@ impl Functions for Shop {
         self.build.migrations > 0
     }
 
-    fn run(&self, invocation: Invocation<'_>, mut transaction: Transaction, _: Budget) -> Result<Completed, Fault> {
+    fn run(
+        &self,
+        invocation: Invocation<'_>,
+        mut transaction: Box<Transaction>,
+        _: Budget,
+    ) -> Result<Completed, Fault> {
         let result = self.invoke(invocation, &mut transaction).map_err(|error| error.to_string());
         Ok(Completed { transaction, result, fuel: 0 })
     }
@@ -234,10 +239,7 @@ impl Shop {
             }
             Call::AddBallast => {
                 let bytes = Budgets::MIN_MEMORY_BYTES - ROOM_BYTES;
-                store.put(
-                    BALLAST.into(),
-                    [vec![1, 17], encode_integer(bytes), vec![0; bytes as usize]].concat().into(),
-                )?;
+                store.put(BALLAST, [vec![1, 17], encode_integer(bytes), vec![0; bytes as usize]].concat().into())?;
             }
         }
         Ok(ids)

@@ -49,7 +49,7 @@ impl Functions for Seats {
     fn run(
         &self,
         invocation: Invocation<'_>,
-        mut transaction: Transaction,
+        mut transaction: Box<Transaction>,
         budget: Budget,
     ) -> Result<Completed, Fault> {
         let wear = self.factory.wear();
