@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use crate::raft::role::Role;
 use crate::raft::validate::InvalidMessage;
-use crate::raft::{Envelope, Message, Raft};
+use crate::raft::{Envelope, Message, Raft, ReadId};
 use crate::types::{Incarnation, Term};
 
 impl Raft {
@@ -33,6 +33,7 @@ impl Raft {
             Message::AppendReply(reply) => self.on_append_reply(from, reply),
             Message::HeartbeatReply { round } => self.on_heartbeat_reply(from, round),
             Message::QuiesceReply { round } => self.on_quiesce_reply(from, round),
+            Message::ReadIndex { id: ReadId::SUBSCRIBE } => self.on_subscribe(from),
             Message::ReadIndex { id } => self.on_read_index(from, id),
             Message::ReadIndexReply { id, index } => self.on_read_index_reply(from, id, index),
         }

@@ -7,6 +7,7 @@ impl Raft {
     pub(super) fn tick_follower(&mut self) {
         let follower = self.role.expect_follower_mut();
         follower.silent_ticks = follower.silent_ticks.saturating_add(1);
+        follower.has_subscribed_in_tick = false;
         let lost = follower.reads.tick(self.config.election_ticks);
         self.out.reads_lost.extend(lost);
         self.longest_silence.tick(self.config.election_ticks);

@@ -112,6 +112,7 @@ impl Raft {
         }
 
         self.send_deferred();
+        self.tick_subscriptions();
         let leader = self.role.expect_leader_mut();
         leader.heartbeat_ticks += 1;
         leader.progress.values_mut().for_each(|progress| progress.ticks_since_sent += 1);

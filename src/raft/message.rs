@@ -160,6 +160,11 @@ pub enum AppendReply {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ReadId(pub u64);
 
+impl ReadId {
+    /// Marks a request as a [subscription](crate::raft::Raft::subscribe). A read that draws this ID is lost, and retried.
+    pub const SUBSCRIBE: Self = Self(u64::MAX);
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

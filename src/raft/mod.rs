@@ -29,7 +29,7 @@
 //! - `contradiction`: a peer with committed entries that the rest of the cluster has lost through such a rollback.
 //! - `recovery`: a peer that continues alone after its cluster has lost its majority permanently.
 //! - `quiesce`: idle clusters stop sending heartbeats.
-//! - `quorum_first`: a leader sends entries to a bare quorum first.
+//! - `quorum_first`: a leader sends entries to a bare quorum first. `subscription`: followers that cannot wait.
 //! - `leader_timeout`: followers adapt their timeout to the leader's heartbeats (`longest_silence`), and campaign in
 //!   turn.
 //!
@@ -74,6 +74,7 @@ mod role;
 mod rollback;
 mod status;
 mod storage;
+mod subscription;
 mod transfer;
 mod transitions;
 mod upgrade;

@@ -296,6 +296,7 @@ impl Raft {
     /// Reports that the machine has applied everything up to `index`, or has restored the snapshot there.
     pub fn applied(&mut self, index: Index) {
         self.apply_cursor.set_applied(index);
+        self.notify_subscribers();
     }
 
     /// Delivers the entries that [`Ready::log_reads`] asked for. `entries` is empty if they were compacted. A result

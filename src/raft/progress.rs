@@ -30,6 +30,14 @@ pub enum Health {
     Healthy,
 }
 
+/// A follower's exemption from deferral: see `subscription`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Subscription {
+    pub(super) ticks_left: u32,
+    /// The leader's commit index when `ticks_left` was set.
+    pub(super) commit: Index,
+}
+
 /// A follower as its leader sees it.
 ///
 /// Invariants:
@@ -53,6 +61,9 @@ pub(super) struct Progress {
     pub(super) round: u64,
     /// The latest commit index sent.
     pub(super) sent_commit: Index,
+    /// The last entry that the leader had applied when it last sent an append to this follower as a subscriber.
+    pub(super) sent_applied: Index,
+    pub(super) subscription: Option<Subscription>,
     /// The outstanding read of entries for this follower.
     pub(super) reading: Option<LogRead>,
     /// Whether entries and commit updates for this follower must be sent without deferral.
@@ -82,6 +93,8 @@ impl Progress {
             was_heard: true,
             round: 0,
             sent_commit: Index::ZERO,
+            sent_applied: Index::ZERO,
+            subscription: None,
             reading: None,
             is_urgent: false,
             was_sent_entries: false,
@@ -104,6 +117,11 @@ impl Progress {
     /// The last entry that counts as durable on the follower for quorums.
     pub(super) fn acknowledged(&self) -> Index {
         if self.may_have_lost_entries { Index::ZERO } else { self.matched }
+    }
+
+    /// Whether the follower is a subscriber that was sent no append since the leader has applied this entry.
+    pub(super) fn awaits_notice_of(&self, applied: Index) -> bool {
+        self.subscription.is_some() && self.sent_applied < applied
     }
 
     /// Whether the follower needs a heartbeat.

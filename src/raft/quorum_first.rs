@@ -8,7 +8,7 @@
 //! and takes its place.
 //!
 //! The cost is that fewer followers have all committed entries when a leader dies, so an election might need a second
-//! attempt. A follower that serves reads gets its entries immediately.
+//! attempt. A follower that serves reads gets its entries immediately, as does one with a `subscription`.
 //!
 //! - Updates of the commit index are deferred for all followers, as the next entries carry them.
 //! - Entries also show that the leader is alive, so followers that acknowledge them promptly get no heartbeats.
@@ -110,6 +110,10 @@ impl Raft {
             && leader.transfer.is_none()
             && self.log.configuration().is_settled();
         let entries = self.log.last().next().0 - progress.next.0;
+        if (entries > 0 && progress.subscription.is_some()) || progress.awaits_notice_of(self.apply_cursor.applied()) {
+            return false;
+        }
+
         let has_pending = entries > 0 || progress.sent_commit < self.log.commit();
         let can_wait = || {
             entries == 0

@@ -103,8 +103,10 @@ impl Raft {
             }
         };
 
-        // An empty append is only worth sending as a probe, or for a new commit index.
-        if entries.is_empty() && !probing && progress.sent_commit >= self.log.commit() {
+        // An empty append is only worth sending as a probe, for a new commit index, or to notify a subscriber.
+        let has_update =
+            progress.sent_commit < self.log.commit() || progress.awaits_notice_of(self.apply_cursor.applied());
+        if entries.is_empty() && !probing && !has_update {
             return false;
         }
         self.send_append(to, entries);
@@ -121,6 +123,9 @@ impl Raft {
 
         let commit = self.log.commit();
         progress.sent_commit = commit;
+        if progress.subscription.is_some() {
+            progress.sent_applied = self.apply_cursor.applied();
+        }
         let last = entries.last().map_or(prev, |entry| entry.index);
         progress.sent(last, entries.iter().map(Entry::size_bytes).sum());
         progress.was_sent_entries |= self.config.is_quorum_first && !entries.is_empty();

@@ -37,6 +37,9 @@ pub(super) struct Follower {
     pub(super) is_quiescent: bool,
     /// Reads that were forwarded to the leader.
     pub(super) reads: ForwardedReads,
+    /// The commit index when this follower last subscribed at its leader: see `subscription`.
+    pub(super) subscribed_at: Option<Index>,
+    pub(super) has_subscribed_in_tick: bool,
 }
 
 /// Collects votes or pre-votes.

@@ -234,7 +234,8 @@ impl Replica {
         end < last
     }
 
-    /// Reports whether consumers wait for events, so that a follower applies each entry as soon as it is committed.
+    /// Reports whether consumers of events or live queries wait for entries. A follower then gets and applies each one
+    /// as soon as it may.
     pub fn set_has_consumers(&mut self, has_consumers: bool) {
         self.has_consumers = has_consumers;
     }

@@ -43,6 +43,9 @@ impl Replica {
             self.note_read_request(request);
         }
         self.streams.ask(&mut self.raft);
+        if self.has_consumers {
+            self.raft.subscribe();
+        }
 
         let ready = self.raft.ready();
         let mut jobs = Vec::new();

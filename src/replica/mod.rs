@@ -130,7 +130,7 @@ pub struct Replica {
     held_after: Option<Index>,
     /// The last entry that is known to be in the cluster's archive.
     archived: Index,
-    /// Whether consumers follow the streams of this replica.
+    /// Whether consumers of events or live queries follow this replica.
     has_consumers: bool,
     upgrades: Upgrades,
     levels: FeatureLevels,

@@ -11,6 +11,7 @@ mod reads;
 mod services;
 mod sessions;
 mod snapshots;
+mod subscriptions;
 mod triggers;
 mod upgrades;
 mod writes;

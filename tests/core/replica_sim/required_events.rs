@@ -32,6 +32,7 @@ pub const MUST_OCCUR: &[&str] = &[
     "divergence",
     "divergence: found by the replica itself",
     "duplicate",
+    "events: a follower subscribes",
     "events: a peer is behind the cursor",
     "events: a table changes",
     "events: cursors outlast a change of their table",

@@ -2,7 +2,7 @@
 
 use rand::Rng;
 use zraft::machine::{Outcome, Ruling};
-use zraft::raft::{Entry, Message, Payload};
+use zraft::raft::{Entry, Message, Payload, ReadId};
 use zraft::replica::{PeerMessage, Piggyback, Report};
 use zraft::service::limits::MAX_EXPIRED_KEYS;
 use zraft::types::{Incarnation, Index};
@@ -19,6 +19,11 @@ impl Sim {
         let disk_works = log_works && is_over(self.stalled_disks.get(&id));
         let machine_works = state_works && has_memory && is_over(self.slow_machines.get(&id));
         self.watch_nodes(id);
+        // The peers take turns in having consumers. The last ones stay, and must not keep the cluster awake.
+        if !self.is_quiet() {
+            let has_consumers = (self.now / 100) % 3 == id.0 % 3;
+            self.replica(id).set_has_consumers(has_consumers);
+        }
         self.wake_for_deadline(id, clocks);
         if self.rng.random_bool(0.9) && !self.nodes[&id].replica.is_quiescent() {
             self.replica(id).tick(clocks);
@@ -149,6 +154,9 @@ impl Sim {
         for message in effects.messages {
             if let Some(Piggyback::Report(Report { retry: Some((_, has_passed)), .. })) = message.piggyback {
                 self.count(if has_passed { "retry: passed" } else { "retry: failed" });
+            }
+            if matches!(message.envelope.message, Message::ReadIndex { id: ReadId::SUBSCRIBE }) {
+                self.count("events: a follower subscribes");
             }
             self.send_message(message, None);
         }

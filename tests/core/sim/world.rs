@@ -328,6 +328,10 @@ impl Sim {
         if self.rng.random_bool(0.1) {
             self.read(id);
         }
+        // The peers take turns, so that subscriptions also expire.
+        if (self.now / 100) % 3 == id.0 % 3 {
+            self.host(id).peer.raft.subscribe();
+        }
     }
 
     /// Starts a read. Its answer must cover everything that is committed at this point.

@@ -23,6 +23,7 @@ impl EventLoop {
     pub(super) fn carry_out_effects(&mut self, incarnation: Incarnation) -> bool {
         let now = self.now_of(incarnation);
         let Some(peer) = self.peers.get_mut(&incarnation).filter(|peer| peer.stopped.is_none()) else { return false };
+        peer.replica.set_has_consumers(peer.outside.is_followed() || peer.live_clients.count() > 0);
         let effects = peer.replica.effects(now);
         let has_more = peer.replica.has_effects();
         peer.live_clients.make_visible(peer.replica.machine().0);

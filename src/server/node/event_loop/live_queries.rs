@@ -42,6 +42,8 @@ impl EventLoop {
         let (visible, workers) = (peer.live_clients.visible(), self.parts.workers.clone());
         let (latest, answers) = watch::channel(None);
         self.jobs.push((incarnation, MachineJob::Live(LiveJob::Watch(LiveQuery { id, caller, request, latest }))));
+        // A follower subscribes at its leader with its next effects.
+        self.touched.insert(incarnation);
         tokio::spawn(async move {
             tokio::select! {
                 () = forward(answers, visible, known, updates) => {}

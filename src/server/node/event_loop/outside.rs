@@ -43,19 +43,24 @@ impl EventLoop {
         let list = &peer.replica.access().list;
         reader.map_or(Ok(()), |reader| list.check_client(reader, Access::Read)).map_err(RequestError::AccessDenied)?;
 
-        Ok(PeerFeed {
+        let is_first_consumer = !peer.outside.is_followed();
+        let feed = PeerFeed {
             name: peer.record.peer.name().to_owned(),
             feed: peer.outside.feed(incarnation, peer.replica.machine().0, &workers),
             sender: peer.outside.sender.as_ref().map(|sender| sender.1.handle.clone()),
             is_quiescent: peer.is_quiescent(),
-        })
+        };
+        if is_first_consumer {
+            // A follower subscribes at its leader with its next effects.
+            self.touched.insert(incarnation);
+        }
+        Ok(feed)
     }
 
     /// Starts or stops the sender of a peer, and ends its feed if it might be stale.
     pub(super) fn update_outside(&mut self, incarnation: Incarnation) {
         let lacks_space = self.nodes_blocking_writes_of(incarnation).is_some();
         let Some(peer) = self.peers.get_mut(&incarnation) else { return };
-        peer.replica.set_has_consumers(peer.outside.is_followed());
         let raft = peer.replica.raft();
         if peer.stopped.is_some()
             || peer.is_leftover()

@@ -35,9 +35,9 @@ impl PeerOutside {
         Arc::clone(feed)
     }
 
-    /// Whether anything but the feed itself waits for entries.
+    /// Whether a request, a tail or the sender uses the feed.
     pub(in crate::server::node) fn is_followed(&self) -> bool {
-        self.feed.as_ref().is_some_and(|(_, visible)| visible.receiver_count() > 1)
+        self.feed.as_ref().is_some_and(|(feed, _)| Arc::strong_count(feed) > 1)
     }
 
     pub(in crate::server::node) fn make_visible(&self, index: Index) {
