@@ -187,6 +187,12 @@ impl StoredStream {
         Ok(before_bytes - self.size_bytes())
     }
 
+    /// Whether the open segment is known to have all events after an entry.
+    pub(super) fn is_recent(&self, after: Index) -> bool {
+        let first_open = self.open.as_ref().and_then(|open| Record::peek(&open.records));
+        self.oldest_sealed.is_none() || first_open.is_some_and(|(first, _)| first <= after)
+    }
+
     /// The first segment that ends after an entry. `state` is that of a service.
     pub(super) fn segment_after(
         &self,
@@ -196,8 +202,9 @@ impl StoredStream {
     ) -> Result<Option<Segment>, Fault> {
         let open = self.open.as_ref().filter(|open| open.last > after);
         // Most readers are in the open segment, and need not search the state.
-        let is_in_open = open.and_then(|open| Record::peek(&open.records)).is_some_and(|(first, _)| first <= after);
-        if !is_in_open && let Some((segment, _)) = self.sealed_after(name, after, state)? {
+        if !self.is_recent(after)
+            && let Some((segment, _)) = self.sealed_after(name, after, state)?
+        {
             return Ok(Some(segment));
         }
         Ok(open.map(|open| Segment {

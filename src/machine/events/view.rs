@@ -61,6 +61,12 @@ impl StreamView {
         &self.access
     }
 
+    /// Whether a read after this cursor needs no disk, and copies at most one segment.
+    #[must_use]
+    pub fn is_recent(&self, after: Cursor) -> bool {
+        self.stored.is_recent(after.index)
+    }
+
     /// Reads the first page after a position, up to the entry `visible`: the machine can be ahead of that by entries that
     /// are later rolled back. All events of a page have one format.
     ///

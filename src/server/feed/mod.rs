@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::time::Instant;
 
-use crate::machine::{Caller, Machine, StreamAccess, StreamView};
+use crate::machine::{Caller, Machine, StreamAccess};
 use crate::protocol::{MAX_STREAMS, Page, ReadEvents, RequestError, Start, StreamRefusal};
 use crate::types::Index;
 use shared_page::SharedPage;
@@ -87,8 +87,7 @@ impl Feed {
     ) -> Result<T, RequestError> {
         let _permit = self.reads.acquire().await.expect("the semaphore is never closed");
         let view = self.inspect(take).await?;
-        let reading = tokio::task::spawn_blocking(move || read(view).map_err(|error| error.to_string()));
-        reading.await.map_err(|_| RequestError::Stopping)?.map_err(|reason| RequestError::PeerStopped { reason })
+        read_blocking(move || read(view)).await
     }
 
     /// Answers a poll.
@@ -122,12 +121,18 @@ impl Feed {
         // A feed that has ended might be that of a stale or diverged peer.
         self.visible.has_changed().map_err(|_| RequestError::NoLeader)?;
         let (stream, visible) = (stream.to_owned(), *self.visible.borrow());
-        let read = move |view: Option<StreamView>| {
-            let Some(view) = view else { return Ok(None) };
-            let start = if view.access().check(&caller) == Ok(Ok(())) { start } else { Start::Now };
-            view.read(start, visible).map(|page| Some((view.access().clone(), page.map_err(StreamRefusal::Expired))))
+        let _permit = self.reads.acquire().await.expect("the semaphore is never closed");
+        let Some(view) = self.inspect(move |machine| machine.stream(&stream)).await? else { return Ok(None) };
+        let access = view.access().clone();
+        let start = if access.check(&caller) == Ok(Ok(())) { start } else { Start::Now };
+
+        // Copying the latest events takes less time than waking another thread.
+        let page = if matches!(start, Start::After(cursor) if view.is_recent(cursor)) {
+            view.read(start, visible).map_err(stopped)?
+        } else {
+            read_blocking(move || view.read(start, visible)).await?
         };
-        self.read_view(move |machine| machine.stream(&stream), read).await
+        Ok(Some((access, page.map_err(StreamRefusal::Expired))))
     }
 
     /// Subscribes to the tail of a stream, and starts it if necessary.
@@ -155,4 +160,15 @@ impl Feed {
         tails.insert(stream.to_owned(), tail.clone());
         Some(tail)
     }
+}
+
+/// Reads on a thread that may wait for the disk.
+async fn read_blocking<T: Send + 'static, E: ToString>(
+    read: impl FnOnce() -> Result<T, E> + Send + 'static,
+) -> Result<T, RequestError> {
+    tokio::task::spawn_blocking(move || read().map_err(stopped)).await.map_err(|_| RequestError::Stopping)?
+}
+
+fn stopped(error: impl ToString) -> RequestError {
+    RequestError::PeerStopped { reason: error.to_string() }
 }

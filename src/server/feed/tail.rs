@@ -25,17 +25,17 @@ const MAX_SERVED_PAGES: usize = 32;
 /// The memory of a page, besides its records and its format.
 const PAGE_OVERHEAD_BYTES: usize = 128;
 
-/// The least time between two reads. Each waiting consumer adds [`PAUSE_PER_CONSUMER`], so that many consumers get larger
-/// pages instead of taking the node's time from the writes.
+/// The least time between two reads. Each poll that the first has woken adds [`PAUSE_PER_POLL`], so that many clients get
+/// larger pages instead of taking the node's time from the writes.
 const MIN_PAUSE: Duration = Duration::from_millis(1);
-const PAUSE_PER_CONSUMER: Duration = Duration::from_micros(20);
+const PAUSE_PER_POLL: Duration = Duration::from_micros(20);
 const MAX_PAUSE: Duration = Duration::from_millis(100);
 
 /// Consumers learn at most this often that the log has grown without events for them.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A tail ends if nobody has polled for about this long.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// A tail ends if nobody has polled for about this long. Until then, a follower does not batch its work.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Consecutive pages.
 #[derive(Default)]
@@ -171,18 +171,23 @@ pub(super) async fn follow<F: Future<Output = Option<(StreamAccess, Page)>>>(
         let (through, is_full) = (page.through, page.records.len() >= Page::FULL_BYTES);
         start = Start::After(page.after.at(through));
 
-        let waiting = u32::try_from(tail.receiver_count()).unwrap_or(u32::MAX);
+        let mut pause = MIN_PAUSE;
+        let polls = waiting_polls(&tail);
         let is_progress_due = announced.0.elapsed() >= PROGRESS_INTERVAL;
         if tail.send_if_modified(|tail| tail.push(access, page) || is_progress_due) {
             announced = (Instant::now(), through);
+            pause += PAUSE_PER_POLL.saturating_mul(polls);
         }
         if !is_full {
-            sleep_until(began + MAX_PAUSE.min(MIN_PAUSE + PAUSE_PER_CONSUMER.saturating_mul(waiting))).await;
+            sleep_until(began + pause.min(MAX_PAUSE)).await;
         }
 
         loop {
             if checked_at.elapsed() >= IDLE_TIMEOUT {
-                if !tail.borrow().is_used.swap(false, Ordering::Relaxed) {
+                // A poll that waits now also counts for the next check, which might fall between it and its successor.
+                let is_awaited = waiting_polls(&tail) > 0;
+                let was_used = tail.borrow().is_used.swap(is_awaited, Ordering::Relaxed);
+                if !is_awaited && !was_used {
                     return;
                 }
                 checked_at = Instant::now();
@@ -199,6 +204,11 @@ pub(super) async fn follow<F: Future<Output = Option<(StreamAccess, Page)>>>(
             }
         }
     }
+}
+
+fn waiting_polls(tail: &watch::Sender<Tail>) -> u32 {
+    // The feed has one receiver.
+    u32::try_from(tail.receiver_count().saturating_sub(1)).unwrap_or(u32::MAX)
 }
 
 fn size_bytes(page: &Page) -> usize {
@@ -246,6 +256,21 @@ mod tests {
         push(&mut tail, 10);
         assert_eq!(page_after(&tail, 1).through, Index(4));
         assert_eq!(Record::peek(&page_after(&tail, 2).records).unwrap().0, Index(3));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_tail_outlasts_a_long_poll_and_ends_soon_after_the_last_one() {
+        let (_make_visible, visible) = watch::channel(Index(1));
+        let (sender, tail) = watch::channel(Tail::default());
+        let read = |_| async {
+            let page =
+                Page { after: cursor(1), through: Index(1), format_id: 0, format: Bytes::new(), records: Bytes::new() };
+            Some((StreamAccess::of_anybody(), page))
+        };
+        let following = tokio::spawn(follow(visible, read, sender));
+
+        assert!(wait(tail.clone(), cursor(1), Duration::from_secs(25)).await.is_some());
+        timeout(Duration::from_secs(5), following).await.unwrap().unwrap();
     }
 
     #[test]
