@@ -7,7 +7,7 @@ use tokio::time::timeout;
 use super::cluster::{number_in, payload, query};
 use super::network::Link;
 use super::testbed::{GENEROUS_TIMEOUT, Testbed, beside_tick, first_peers, simulate};
-use crate::client::{LogEvent, Notice, SessionError, Start};
+use crate::client::{Events, LightSession, LogEvent, Notice, SessionError, Start};
 use crate::protocol::{DataItem, DataRead, RequestError};
 use crate::types::Index;
 
@@ -70,6 +70,53 @@ fn events_deliver_each_entry() {
             assert_eq!(beside_tick!(TICK, events.next()).unwrap().events, [payload(number, 0)]);
         }
         assert_eq!(testbed.cluster.get().repeated, []);
+    });
+}
+
+#[test]
+fn consumers_share_their_polls_although_one_stalls_and_one_is_dropped() {
+    on_distant_link(async |testbed| {
+        let open = async || testbed.light_session(GENEROUS_TIMEOUT).events("writes", Start::Now).await.unwrap();
+        let (mut dropped, mut stalled, first, second) = tokio::join!(open(), open(), open(), open());
+        timeout(TICK, dropped.next()).await.unwrap_err();
+        timeout(TICK, stalled.next()).await.unwrap_err();
+        drop(dropped);
+
+        testbed.write_in_background(WRITES, SHORT_PAUSE);
+        let consume = async |mut events: Events| {
+            for number in 1..=WRITES {
+                assert_eq!(beside_tick!(TICK, events.next()).unwrap().events, [payload(number, 0)]);
+            }
+        };
+        tokio::join!(consume(first), consume(second));
+        assert_eq!(testbed.cluster.get().repeated, []);
+        consume(stalled).await;
+    });
+}
+
+#[test]
+fn consumers_share_no_polls_across_identities_streams_or_clusters() {
+    on_distant_link(async |testbed| {
+        let own = &testbed.client;
+        let consumers = [
+            (own.clone(), &testbed.cluster, "writes"),
+            (own.clone(), &testbed.cluster, "other"),
+            (own.clone(), &testbed.neighbor, "writes"),
+            (own.as_anonymous(), &testbed.cluster, "writes"),
+        ];
+        let mut waiting = Vec::new();
+        for (client, cluster, stream) in consumers {
+            let mut events = LightSession::new(client, first_peers(cluster)).events(stream, Start::Now).await.unwrap();
+            timeout(LONG_PAUSE, events.next()).await.unwrap_err();
+            waiting.push(events);
+        }
+
+        testbed.cluster.update(|cluster| cluster.write(payload(1, 0), None));
+        testbed.neighbor.update(|cluster| cluster.write(payload(2, 0), None));
+        for (events, number) in waiting.iter_mut().zip([1, 1, 2, 1]) {
+            assert_eq!(events.next().await.unwrap().events, [payload(number, 0)]);
+        }
+        assert_eq!(testbed.cluster.get().repeated.len(), 2, "the event was sent three times");
     });
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
-use crate::client::pending::Pending;
+use crate::client::shared_polls::{GroupKey, PollGroup, PollResult, SendPoll, SharedPoll};
 use crate::client::{LightSession, SessionError};
 use crate::description::streams::EventFormat;
 use crate::protocol::extension::EventsRequest;
@@ -47,17 +47,18 @@ pub enum EventsError {
 /// A consumer of a stream. It gets each entry once and in order, and fails over to other peers by itself.
 ///
 /// It asks for the next page of events only when it is awaited, so a consumer that pauses holds at most one page.
+/// The consumers of one [`Client`](crate::client::Client) that wait for the same page share one request.
 pub struct Events {
-    session: Arc<LightSession>,
-    stream: String,
+    group: Arc<PollGroup>,
     cursor: Cursor,
     /// The entries of the current page that were not returned yet, and the last index that the page covers.
     records: Bytes,
     through: Index,
     format: Option<EventFormat>,
     format_id: u64,
+    encoded_format: Bytes,
     /// The request for the page after the cursor. There is none while entries are left.
-    pending: Pending<Result<Page, EventsError>>,
+    pending: Option<Arc<SharedPoll>>,
 }
 
 impl EventEntry {
@@ -86,17 +87,24 @@ impl LightSession {
     pub async fn events(&self, stream: &str, start: Start) -> Result<Events, EventsError> {
         let session = Arc::new(self.for_any_peer());
         let read = ReadEvents { stream: stream.to_owned(), start, known_format: 0, wait_ms: 0 };
-        let page = poll(Arc::clone(&session), read, Duration::ZERO).await?;
+        let page = poll(Arc::clone(&session), read, Duration::ZERO).await??;
+
+        let stream = stream.to_owned();
+        let key = GroupKey { members: self.selector().members(), stream: stream.clone(), options: self.options() };
+        let send: SendPoll = Box::new(move |after, known_format| {
+            let read = ReadEvents { stream: stream.clone(), start: Start::After(after), known_format, wait_ms: 0 };
+            Box::pin(poll(Arc::clone(&session), read, POLL_WAIT))
+        });
 
         let mut events = Events {
-            session,
-            stream: stream.to_owned(),
+            group: self.client().poll_groups.join(key, send),
             cursor: page.after,
             records: Bytes::new(),
             through: page.after.index,
             format: None,
             format_id: 0,
-            pending: Pending::new(),
+            encoded_format: Bytes::new(),
+            pending: None,
         };
         events.begin_page(page)?;
         Ok(events)
@@ -129,23 +137,13 @@ impl Events {
     /// # Errors
     /// [`EventsError`]. No error moves the cursor.
     pub async fn next_or_progress(&mut self) -> Result<Option<EventEntry>, EventsError> {
-        self.fill(POLL_WAIT).await?;
-        self.try_next()
-    }
-
-    /// Asks for the next page, unless the current one has entries left. Cancel safe: the next call continues the
-    /// request, with the first `max_wait`.
-    pub(crate) async fn fill(&mut self, max_wait: Duration) -> Result<(), EventsError> {
-        if !self.records.is_empty() {
-            return Ok(());
+        if self.records.is_empty() {
+            let join = || self.group.poll(self.cursor, self.format_id, &self.encoded_format);
+            let result = self.pending.get_or_insert_with(join).result().await;
+            self.pending = None;
+            self.begin_page(result??)?;
         }
-        let request = || {
-            let start = Start::After(self.cursor);
-            let read = ReadEvents { stream: self.stream.clone(), start, known_format: self.format_id, wait_ms: 0 };
-            poll(Arc::clone(&self.session), read, max_wait)
-        };
-        let page = self.pending.finish(request).await.ok_or(SessionError::Failed(RequestError::Stopping))??;
-        self.begin_page(page)
+        self.try_next()
     }
 
     /// Returns the next entry if it has already arrived.
@@ -186,6 +184,7 @@ impl Events {
         if page.format_id != self.format_id {
             self.format = EventFormat::parse(&page.format).map_err(unreadable)?;
             self.format_id = page.format_id;
+            self.encoded_format = page.format;
         }
         self.records = page.records;
         self.through = page.through;
@@ -193,9 +192,9 @@ impl Events {
     }
 }
 
-async fn poll(session: Arc<LightSession>, read: ReadEvents, max_wait: Duration) -> Result<Page, EventsError> {
+async fn poll(session: Arc<LightSession>, read: ReadEvents, max_wait: Duration) -> PollResult {
     let request = |wait_ms| EventsRequest::Read(ReadEvents { wait_ms, ..read.clone() });
-    Ok(session.ask_events::<Result<Page, StreamRefusal>>(request, max_wait).await??)
+    session.ask_events(request, max_wait).await
 }
 
 fn unreadable(reason: String) -> EventsError {
