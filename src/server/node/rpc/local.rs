@@ -1,6 +1,7 @@
 //! Serves the requests of this node's own HTTP listener, on that listener's threads and without QUIC. They have the
 //! rights and the quota of their caller, like those that other nodes forward.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +23,12 @@ use crate::server::node::rpc::live::{LiveAnswers, LiveRequest};
 use crate::server::node::rpc::quota::{Quota, RequestPermits};
 use crate::transport::{Charge, Role};
 use crate::types::NodeAddr;
+
+/// Maximum number of writes and queries that go to the event loop as one event.
+const MAX_BATCH_REQUESTS: usize = 64;
+
+/// Maximum number of requests that wait for their batch. Further callers wait in front of the queue, where they can give up.
+const MAX_QUEUED_REQUESTS: usize = 4 * MAX_BATCH_REQUESTS;
 
 /// This node, as one caller of its HTTP listener reaches it.
 #[derive(Clone)]
@@ -59,9 +66,12 @@ impl LocalCaller {
         let is_query = matches!(request, Request::Query { .. });
         let request = DataRequest::check(request)?;
         let held = self.admit(request.data_bytes())?;
+
+        let queue = self.listener.local_requests.get_or_init(|| start_batching(self.listener.events.clone()));
+        let slot = queue.reserve().await.map_err(|_| RequestError::Stopping)?;
         let (reply_to, reply) = oneshot::channel();
-        let event = request.into_event((&self.identity, &self.claims), ReplyTo::local(reply_to, held));
-        self.listener.events.send(event).await.map_err(|_| RequestError::Stopping)?;
+        slot.send(request.into_event((&self.identity, &self.claims), ReplyTo::local(reply_to, held)));
+
         // An event loop that drops a write might have proposed it.
         let reply = reply.await.map_err(|_| if is_query { RequestError::Stopping } else { RequestError::Unknown })?;
         check_reply_size(reply.answer_bytes(), matches!(reply, Reply::Written { .. }))?;
@@ -136,7 +146,8 @@ impl LocalNode for LocalCaller {
             // This error sends the caller to another node without a pause.
             let stopping = CallError::Absent(RequestError::Stopping);
             let _drain_guard = self.listener.drain.request_unless_closing().ok_or(stopping)?;
-            match tokio::time::timeout(timeout, self.answer(request)).await {
+            let answering = pin!(self.answer(request));
+            match tokio::time::timeout(timeout, answering).await {
                 Ok(answer) => Ok(answer.unwrap_or_else(Reply::Failed)),
                 Err(_) => Err(CallError::Timeout { node: self.address.clone(), after: timeout }),
             }
@@ -179,5 +190,70 @@ impl LocalAnswers for LocalLive {
             let has_room = self.quota.bytes().charge().add(reply.answer_bytes());
             Some((if has_room { reply } else { over_budget(&reply) }, json))
         })
+    }
+}
+
+/// Returns a queue whose writes and queries reach the event loop in batches.
+///
+/// The event loop is faster than HTTP. If it got each request at once, it would wake up, write the log and send messages
+/// for every few of them.
+fn start_batching(events: mpsc::Sender<Event>) -> mpsc::Sender<Event> {
+    let (queue, mut requests) = mpsc::channel(MAX_QUEUED_REQUESTS);
+    tokio::spawn(async move {
+        while let Some(first) = requests.recv().await {
+            // The thread first runs its other ready tasks, which can add requests. A lone request does not wait.
+            if 1 + requests.len() < MAX_BATCH_REQUESTS {
+                tokio::task::yield_now().await;
+            }
+
+            let count = MAX_BATCH_REQUESTS.min(1 + requests.len());
+            let mut batch = Vec::with_capacity(count);
+            batch.push(first);
+            requests.recv_many(&mut batch, count - 1).await;
+            match events.reserve().await {
+                Ok(slot) => slot.send(Event::Requests(batch)),
+                Err(_) => batch.into_iter().for_each(refuse_as_stopping),
+            }
+        }
+    });
+    queue
+}
+
+/// Refuses a request that never reached the event loop. Dropping a write would leave its outcome unknown.
+fn refuse_as_stopping(request: Event) {
+    if let Event::Write { reply, .. } | Event::Query { reply, .. } = request {
+        reply.send(Reply::Failed(RequestError::Stopping));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    async fn write(queue: mpsc::Sender<Event>) -> Option<Reply> {
+        let (reply_to, reply) = oneshot::channel::<Reply>();
+        let request = ("kv".to_owned(), Bytes::new(), 1_000);
+        let event = Event::write((&Role::anonymous(), &SharedClaims::default()), None, request, reply_to.into());
+        queue.send(event).await.ok()?;
+        reply.await.ok()
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn the_requests_of_ready_tasks_share_a_batch() {
+        let (events, mut event_loop) = mpsc::channel(1);
+        let queue = start_batching(events);
+        for count in [1, 8] {
+            let writes: Vec<_> = (0..count).map(|_| write(queue.clone())).collect();
+            // On the worker, so that all of them are ready before the first runs.
+            tokio::spawn(async { writes.into_iter().for_each(|write| drop(tokio::spawn(write))) });
+            let Some(Event::Requests(batch)) = event_loop.recv().await else { panic!("no batch") };
+            assert_eq!(batch.len(), count);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_write_that_misses_the_event_loop_is_known_not_to_be_applied() {
+        let (events, _) = mpsc::channel(1);
+        assert_eq!(write(start_batching(events)).await, Some(Reply::Failed(RequestError::Stopping)));
     }
 }

@@ -31,7 +31,7 @@ pub(super) mod stream_slots;
 mod transfers;
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
@@ -84,6 +84,8 @@ pub(super) struct Listener {
     data_slots: Arc<Semaphore>,
     /// For the live queries of this node's HTTP listener.
     local_live_slots: Arc<Semaphore>,
+    /// The queue of that listener's writes and queries. Its first caller starts it, on the listener's runtime.
+    local_requests: Arc<OnceLock<mpsc::Sender<Event>>>,
 }
 
 impl Listener {
@@ -115,6 +117,7 @@ impl Listener {
             backup_slots: Arc::new(Semaphore::new(MAX_BACKUPS)),
             data_slots: Arc::new(Semaphore::new(administration::MAX_DATA_READS)),
             local_live_slots: Arc::new(Semaphore::new(stream_slots::MAX_LIVE)),
+            local_requests: Arc::default(),
         }
     }
 
