@@ -16,7 +16,7 @@
 
 use std::net::IpAddr;
 
-use axum::body::Body;
+use axum::body::{Body, HttpBody as _};
 use axum::extract::Request;
 use axum::http::uri::Authority;
 use axum::http::{HeaderName, Method, StatusCode, header};
@@ -32,7 +32,8 @@ pub(super) fn rejection(http: &HttpState, request: &Request) -> Option<Response>
     let mut response = check(http, request).err()?.into_response();
     // The router does this for all other responses.
     if request.method() == Method::HEAD {
-        *response.body_mut() = Body::empty();
+        let body: Body = std::mem::take(response.body_mut());
+        response.headers_mut().insert(header::CONTENT_LENGTH, body.size_hint().lower().into());
     }
     Some(response)
 }
