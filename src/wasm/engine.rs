@@ -1,11 +1,12 @@
 //! Loads components: compiles them, caches the compiled code, and checks them against their contract.
 
+mod user_cache;
+
 use std::collections::BTreeSet;
-use std::fs::{self, File};
+use std::fs;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
@@ -30,6 +31,8 @@ use super::world::World;
 use crate::sys::{files, permissions};
 use crate::types::Digest;
 
+pub(crate) use user_cache::UserCache;
+
 /// The size of the checksum at the start of a cached file.
 const CHECKSUM_BYTES: usize = size_of::<Digest>();
 
@@ -46,9 +49,17 @@ pub struct Wasm {
     instance_cache_bytes: usize,
     compiling: CompileService,
     limits: CompileLimits,
-    cache: PathBuf,
+    cache: Cache,
     watchdog: Watchdog,
     _ticker: Ticker,
+}
+
+/// Where an engine keeps compiled code.
+#[derive(Debug)]
+enum Cache {
+    /// A directory whose owner knows which components are in use.
+    Own(PathBuf),
+    User(UserCache),
 }
 
 impl Wasm {
@@ -61,6 +72,15 @@ impl Wasm {
     pub fn new(cache: &Path, compiler: Compiler, limits: CompileLimits) -> Result<Self, WasmError> {
         let failed = |source| WasmError::Cache { path: cache.to_owned(), source };
         create_private(cache).map_err(failed)?;
+        Self::start(Cache::Own(cache.to_owned()), compiler, limits)
+    }
+
+    /// Starts an engine that shares compiled code with the user's other commands, as far as that is possible.
+    pub(crate) fn for_command(cache: UserCache, compiler: Compiler) -> Result<Self, WasmError> {
+        Self::start(Cache::User(cache), compiler, CompileLimits::default())
+    }
+
+    fn start(cache: Cache, compiler: Compiler, limits: CompileLimits) -> Result<Self, WasmError> {
         let engine = new_engine()?;
         let watchdog = Watchdog::default();
         let ticker = Ticker::start(watchdog.clone()).map_err(|error| WasmError::Engine(error.to_string()))?;
@@ -73,7 +93,7 @@ impl Wasm {
             instance_cache_bytes: DEFAULT_INSTANCE_CACHE_BYTES,
             compiling,
             limits,
-            cache: cache.to_owned(),
+            cache,
             watchdog,
             _ticker: ticker,
         })
@@ -162,22 +182,19 @@ impl Wasm {
         let digest = Digest::of(bytes);
         // All scripts of an interpreter share its compiled code.
         let (code, script) = split_script(bytes);
-        let path = self.cached_path(if script.is_some() { Digest::of(code) } else { digest });
-        let (component, compiled) = match self.cached(&path) {
+        let name = self.file_name(if script.is_some() { Digest::of(code) } else { digest });
+        let (component, compiled) = match self.cached(&name) {
             Some(cached) => cached,
             None => {
                 let compiled = self.compiling.compile(&self.engine, code, limits)?;
                 let component = load_compiled(&self.engine, &compiled);
                 let component = component.map_err(|error| ComponentError::Host(format!("{error:#}")))?;
-                // The cache only speeds up later starts.
-                if let Err(error) = write_checked(&path, &compiled) {
-                    tracing::warn!(path = %path.display(), %error, "cannot cache a compiled component");
-                }
+                self.cache.write(&name, &compiled);
                 (component, Bytes::from(compiled))
             }
         };
         if script.is_some() {
-            self.link_cached(&path, digest);
+            self.link_cached(&name, digest);
         }
         match World::of(&self.engine, &component) {
             World::Backend => {
@@ -220,28 +237,31 @@ impl Wasm {
 
     /// Gives an interpreter's compiled code a second name for a service that runs on it, by which
     /// [`forget_all_but`](Self::forget_all_but) knows that the code is in use. If that fails, it is compiled again.
-    fn link_cached(&self, interpreter: &Path, service: Digest) {
-        let link = self.link_path(service);
+    fn link_cached(&self, interpreter: &str, service: Digest) {
+        let Cache::Own(dir) = &self.cache else { return };
+        let link = self.link_path(dir, service);
         let _ = fs::remove_file(&link);
-        let _ = fs::hard_link(interpreter, link);
+        let _ = fs::hard_link(dir.join(interpreter), link);
     }
 
     /// Whether the cache has the component.
     #[cfg(test)]
     pub(super) fn has_compiled(&self, digest: Digest) -> bool {
-        self.cached_path(digest).exists()
+        self.cache.locate(&self.file_name(digest)).is_some_and(|path| path.exists())
     }
 
     /// Deletes all files in the cache except the compiled code of the components in `keep`, or of their interpreters.
+    /// A user's cache is left alone, because other commands share it.
     ///
     /// # Errors
     /// Returns the error for the first file that could not be deleted.
     pub fn forget_all_but(&self, keep: &BTreeSet<Digest>) -> io::Result<()> {
+        let Cache::Own(dir) = &self.cache else { return Ok(()) };
         let kept: BTreeSet<PathBuf> =
-            keep.iter().flat_map(|digest| [self.cached_path(*digest), self.link_path(*digest)]).collect();
+            keep.iter().flat_map(|digest| [dir.join(self.file_name(*digest)), self.link_path(dir, *digest)]).collect();
         let inode = |path: &PathBuf| fs::metadata(path).ok().map(|metadata| files::inode(&metadata));
         let linked: BTreeSet<u64> = kept.iter().filter_map(inode).collect();
-        let entries = match fs::read_dir(&self.cache) {
+        let entries = match fs::read_dir(dir) {
             // The directory was deleted. It is recreated when the next component is cached.
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             entries => entries?,
@@ -257,8 +277,9 @@ impl Wasm {
     }
 
     /// Loads a component from the cache, and also returns its compiled code.
-    fn cached(&self, path: &Path) -> Option<(Component, Bytes)> {
-        let bytes = Bytes::from(fs::read(path).ok()?);
+    fn cached(&self, name: &str) -> Option<(Component, Bytes)> {
+        let path = self.cache.locate(name)?;
+        let bytes = Bytes::from(fs::read(&path).ok()?);
         let checksum = bytes.get(..CHECKSUM_BYTES)?;
         let compiled = bytes.slice(CHECKSUM_BYTES..);
         if Digest::of(&compiled).0 != checksum {
@@ -275,20 +296,48 @@ impl Wasm {
     }
 
     /// The name includes a hash of all that determines the code, so the files of other versions are ignored.
-    fn cached_path(&self, digest: Digest) -> PathBuf {
+    fn file_name(&self, digest: Digest) -> String {
         let mut hasher = DefaultHasher::new();
         (self.engine.precompile_compatibility_hash(), INSTRUMENTATION_VERSION).hash(&mut hasher);
-        self.cache.join(format!("{digest}-{:016x}.cwasm", hasher.finish()))
+        format!("{digest}-{:016x}.cwasm", hasher.finish())
     }
 
-    fn link_path(&self, service: Digest) -> PathBuf {
-        self.cached_path(service).with_extension(LINK_EXTENSION)
+    fn link_path(&self, dir: &Path, service: Digest) -> PathBuf {
+        dir.join(self.file_name(service)).with_extension(LINK_EXTENSION)
     }
 }
 
 impl std::fmt::Debug for Wasm {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Wasm").field("cache", &self.cache).finish_non_exhaustive()
+    }
+}
+
+impl Cache {
+    fn locate(&self, name: &str) -> Option<PathBuf> {
+        match self {
+            Self::Own(dir) => Some(dir.join(name)),
+            Self::User(cache) => cache.locate(name),
+        }
+    }
+
+    /// A failure only slows down later starts.
+    fn write(&self, name: &str, compiled: &[u8]) {
+        let Some(path) = self.locate(name) else { return };
+        match self {
+            Self::Own(dir) => {
+                // The directory might have been deleted since the node started.
+                if let Err(error) = create_private(dir).and_then(|()| write_checked(&path, compiled)) {
+                    tracing::warn!(path = %path.display(), %error, "cannot cache a compiled component");
+                }
+            }
+            Self::User(cache) => {
+                // A read-only home is usual in containers, and deserves no warning.
+                if let Err(error) = write_checked(&path, compiled).and_then(|()| cache.evict()) {
+                    tracing::debug!(path = %path.display(), %error, "cannot cache a compiled component");
+                }
+            }
+        }
     }
 }
 
@@ -308,29 +357,21 @@ fn create_private(dir: &Path) -> io::Result<()> {
 
 /// Atomically writes compiled code, preceded by its checksum.
 fn write_checked(path: &Path, compiled: &[u8]) -> io::Result<()> {
-    // Other threads and processes might write the same component.
-    static NEXT: AtomicU64 = AtomicU64::new(0);
-    let number = NEXT.fetch_add(1, Ordering::Relaxed);
-    let temporary = path.with_extension(format!("{}-{number}.tmp", std::process::id()));
-    // The directory might have been deleted since the node started.
-    path.parent().map_or(Ok(()), create_private)?;
-    let written = File::create(&temporary).and_then(|mut file| {
-        file.write_all(&Digest::of(compiled).0)?;
-        file.write_all(compiled)?;
-        file.sync_all()
-    });
-    written.and_then(|()| fs::rename(&temporary, path)).inspect_err(|_| {
-        // Best effort: the first error is the one that matters.
-        let _ = fs::remove_file(&temporary);
-    })
+    // Others might write the same component, and in containers even with the same process ID.
+    let mut file = tempfile::Builder::new().suffix(".tmp").tempfile_in(path.with_file_name(""))?;
+    file.write_all(&Digest::of(compiled).0)?;
+    file.write_all(compiled)?;
+    file.as_file().sync_all()?;
+    file.persist(path)?;
+    Ok(())
 }
 
 /// Loads the output of [`Engine::precompile_component`].
 #[allow(unsafe_code)]
 fn load_compiled(engine: &Engine, compiled: &[u8]) -> wasmtime::Result<Component> {
     // SAFETY: the bytes must come from an engine's compiler. Either they were compiled just now, in this process or by
-    // a child process that runs the program that the operator has configured; or they come from the node's own
-    // directory, to which only the node writes, and match the checksum from when they were written. They are in memory
+    // a child process that runs the program that the operator has configured; or they come from a cache
+    // directory to which only this user writes, and match the checksum from when they were written. They are in memory
     // that nothing else modifies.
     unsafe { Component::deserialize(engine, compiled) }
 }

@@ -9,9 +9,11 @@ use wasmtime::component::Component;
 
 use super::backend::WasmBackend;
 use super::checks::export_names;
+use super::compiler::Compiler;
 use super::component::WasmComponent;
 use super::config::{GUEST_THREAD_STACK_BYTES, new_engine};
 use super::core_module::componentize;
+use super::engine::{UserCache, Wasm};
 use super::error::{ComponentError, WasmError};
 use super::imports::{self, Import};
 use super::instance::{Instance, WasmFactory};
@@ -110,6 +112,22 @@ impl Inspection {
     /// Fails if this host cannot run the engine. Problems with the file are reported in [`Self::refusal`].
     pub fn of(bytes: &[u8], config: &[u8], budgets: Budgets) -> Result<Self, WasmError> {
         let engine = new_engine()?;
+        Self::with_loader(bytes, config, budgets, |inspection| inspection.compile(&engine, bytes))
+    }
+
+    /// Like [`Self::of`] with the defaults, but takes the code from the user's cache if possible. It omits what only a
+    /// compilation shows: `kind`, `compiled`, and obstacles to rollback in the code.
+    pub(crate) fn of_cached(bytes: &[u8]) -> Result<Self, WasmError> {
+        let wasm = Wasm::for_command(UserCache::from_environment(), Compiler::InProcess)?.without_rollback();
+        Self::with_loader(bytes, &[], Budgets::default(), |_| wasm.compile_component(bytes))
+    }
+
+    fn with_loader(
+        bytes: &[u8],
+        config: &[u8],
+        budgets: Budgets,
+        load: impl FnOnce(&mut Self) -> Result<WasmComponent, ComponentError>,
+    ) -> Result<Self, WasmError> {
         let mut inspection = Self {
             kind: None,
             digest: Digest::of(bytes),
@@ -123,7 +141,7 @@ impl Inspection {
             rollback_obstacle: None,
             first_calls: None,
         };
-        match inspection.compile(&engine, bytes) {
+        match load(&mut inspection) {
             Ok(WasmComponent::Backend(backend)) => {
                 inspection.has_timers = backend.has_timers();
                 let factory = backend.factory(ClusterId(0), budgets);

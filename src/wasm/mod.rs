@@ -53,6 +53,7 @@ pub use compiler::{COMPILE_COMMAND, CompileLimits, Compiler, MEMORY_FLAG, compil
 pub use component::WasmComponent;
 pub use config::{ENGINE, GUEST_THREAD_STACK_BYTES};
 pub use core_module::to_component;
+pub(crate) use engine::UserCache;
 pub use engine::Wasm;
 pub use error::{ComponentError, WasmError};
 pub use events::MAX_BACKEND_EMITTED_BYTES;

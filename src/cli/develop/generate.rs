@@ -12,7 +12,6 @@ use crate::cli::common::output::{Failure, Output};
 use crate::cli::common::runtime::block_on;
 use crate::client::{LightSession, Service};
 use crate::interface::{Interface, native_python, native_typescript, openapi, python, rust, typescript};
-use crate::settings::Budgets;
 use crate::wasm::{Inspection, interface_of};
 
 const DESCRIPTION_EXPORT: &[u8] = b"zraft:service/description";
@@ -107,7 +106,7 @@ fn interface_of_file(file: &Path) -> Result<Arc<Interface>, Failure> {
     if !bytes.windows(DESCRIPTION_EXPORT.len()).any(|window| window == DESCRIPTION_EXPORT) {
         return interface_of(&bytes).map(Arc::new).map_err(|error| invalid(&error));
     }
-    match Inspection::of(&bytes, b"", Budgets::default()).map_err(|error| Failure::failed(error.to_string()))? {
+    match Inspection::of_cached(&bytes).map_err(|error| Failure::failed(error.to_string()))? {
         Inspection { refusal: Some(refusal), .. } => Err(invalid(&refusal)),
         Inspection { interface, .. } => interface.ok_or_else(|| invalid(&"it is a backend")),
     }

@@ -24,7 +24,6 @@ mod upgrades;
 #[cfg(test)]
 pub(crate) mod tests;
 
-use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -32,10 +31,7 @@ use bytes::Bytes;
 use crate::machine::Genesis;
 use crate::raft::{Configuration, SnapshotMeta};
 use crate::types::{ClusterId, LogPosition};
-use crate::util::temporary;
-use crate::wasm::{
-    CompileLimits, Compiler, ComponentError, GUEST_THREAD_STACK_BYTES, Meter, Usage, Wasm, WasmComponent,
-};
+use crate::wasm::{Compiler, ComponentError, GUEST_THREAD_STACK_BYTES, Meter, Usage, UserCache, Wasm, WasmComponent};
 use context::{CheckContext, ReferenceRun};
 use history::History;
 use promises::{CheckAbort, Finding};
@@ -50,30 +46,27 @@ pub(crate) use upgrades::UpgradeSummary;
 
 /// Checks a component. Blocks until all runs have ended.
 pub(crate) fn run(component: &Bytes, plan: &Plan, compiler: Compiler) -> Result<Report, CheckError> {
-    // No other user may write there, because the files are run as machine code.
-    let cache = temporary::private_directory("zraft-check-")
-        .map_err(|error| CheckError::Failed(format!("cannot create a temporary directory: {error}")))?;
-    run_with_cache(component, plan, cache.path(), compiler)
+    // Other commands compile without a node's limits, so their code does not show that a node accepts the component.
+    let wasm = Wasm::for_command(UserCache::from_environment().with_namespace("check"), compiler);
+    run_on(wasm.map_err(|error| CheckError::Failed(error.to_string()))?, component, plan)
 }
 
-/// Like [`run`], with a directory for compiled code.
-fn run_with_cache(component: &Bytes, plan: &Plan, cache: &Path, compiler: Compiler) -> Result<Report, CheckError> {
+/// Like [`run`], on this engine.
+fn run_on(wasm: Wasm, component: &Bytes, plan: &Plan) -> Result<Report, CheckError> {
     // Components need a large stack.
     let thread = std::thread::Builder::new().name("check".to_owned()).stack_size(GUEST_THREAD_STACK_BYTES);
     std::thread::scope(|scope| {
-        let checking = thread.spawn_scoped(scope, || check(component, plan, cache, compiler));
+        let checking = thread.spawn_scoped(scope, || check(wasm, component, plan));
         let checking = checking.map_err(|error| CheckError::Failed(format!("the system refused a thread: {error}")))?;
         checking.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })
 }
 
 /// Checks a component on this thread.
-fn check(component: &Bytes, plan: &Plan, cache: &Path, compiler: Compiler) -> Result<Report, CheckError> {
+fn check(wasm: Wasm, component: &Bytes, plan: &Plan) -> Result<Report, CheckError> {
     let budgets = plan.settings.budgets;
     let mut report = Report::new(component, budgets, plan.seed, plan.earlier.is_some());
 
-    let wasm = Wasm::new(cache, compiler, CompileLimits::default());
-    let wasm = wasm.map_err(|error| CheckError::Failed(error.to_string()))?;
     let compiled = match wasm.compile_component(component) {
         Ok(compiled) => compiled,
         Err(error @ (ComponentError::Host(_) | ComponentError::Compiler(_))) => {

@@ -42,7 +42,7 @@ fn plan(earlier: Option<&'static [u8]>, config: &str, samples: Option<&str>) -> 
 }
 
 fn report_of_plan(component: &'static [u8], plan: &Plan) -> Report {
-    run_with_cache(&Bytes::from_static(component), plan, cache_dir(), Compiler::InProcess).unwrap()
+    run_on(Wasm::in_process(cache_dir()).unwrap(), &Bytes::from_static(component), plan).unwrap()
 }
 
 fn broken_promises(report: &Report) -> Vec<Promise> {

@@ -13,7 +13,7 @@ use crate::machine::{ComponentSource, Factory, Fault};
 use crate::protocol::LogScope;
 use crate::settings::Budgets;
 use crate::types::{ClusterId, Digest};
-use crate::wasm::{CompileLimits, Compiler, Meter, Wasm, WasmComponent};
+use crate::wasm::{Meter, Wasm, WasmComponent};
 
 /// Maximum number of components that stay loaded. A long history can have thousands.
 const MAX_LOADED: usize = 4;
@@ -36,11 +36,9 @@ pub(super) struct Components {
 }
 
 impl Engine {
-    /// Starts an engine that keeps compiled code in the directory `compiled`, and states in `scratch`.
-    pub(super) fn start(compiler: Compiler, compiled: &Path, scratch: &Path) -> Result<Arc<Self>, HistoryError> {
-        let wasm = Wasm::new(compiled, compiler, CompileLimits::default());
-        let wasm = wasm.map_err(|error| HistoryError::Engine(error.to_string()))?;
-        Ok(Arc::new(Self { wasm, scratch: scratch.to_owned(), loaded: Mutex::default() }))
+    /// Creates an engine that keeps states in `scratch`.
+    pub(super) fn new(wasm: Wasm, scratch: &Path) -> Arc<Self> {
+        Arc::new(Self { wasm, scratch: scratch.to_owned(), loaded: Mutex::default() })
     }
 
     /// Creates a directory that is removed when it is dropped.

@@ -44,7 +44,10 @@ impl Script {
         let cannot_run = |error| HistoryError::Script(format!("the script cannot be run: {error}"));
 
         let mut command = Command::new("sh");
-        command.arg("-c").arg(&self.text).env(COMPILED_VARIABLE, &workspace.compiled);
+        command.arg("-c").arg(&self.text);
+        if let Some(compiled) = &workspace.compiled {
+            command.env(COMPILED_VARIABLE, compiled);
+        }
         command.env("ZRAFT_INDEX", index.to_string()).env("ZRAFT_TIME", Point::Time(time_ms).to_string());
         match answer.as_ref().map(|answer| answer.get("result")) {
             Some(None) => return Ok(false),

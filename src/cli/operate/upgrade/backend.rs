@@ -6,7 +6,6 @@ use tokio::sync::OnceCell;
 use crate::cli::common::output::Failure;
 use crate::protocol::UpgradePlan;
 use crate::protocol::pending_work::{PendingWork, TIMERS_LOST};
-use crate::settings::Budgets;
 use crate::wasm::Inspection;
 
 /// A component that is compiled here only if a cluster has something to lose.
@@ -52,7 +51,7 @@ impl NewBackend {
         let component = self.component.clone();
         let compile = async || {
             // On another thread, so that the client's connections stay alive.
-            let compiling = tokio::task::spawn_blocking(move || Inspection::of(&component, &[], Budgets::default()));
+            let compiling = tokio::task::spawn_blocking(move || Inspection::of_cached(&component));
             let inspection = compiling.await.map_err(|error| Failure::failed(error.to_string()))?;
             inspection.map_err(|error| Failure::failed(error.to_string()))
         };

@@ -1,40 +1,26 @@
 //! Shows what the upgrade of a service changes, and prepares it while the old component serves.
 
-mod cache;
-
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cli::common::output::{Failure, Output};
 use crate::cli::common::printable::in_line;
 use crate::cli::common::progress::Progress;
-use crate::cli::operate::upgrade::plan::cache::{Described, TargetCache};
 use crate::client::ClusterAdmin;
+use crate::interface::Interface;
 use crate::protocol::{DataWrite, DataWritten, UpgradePlan, UpgradeTarget};
-use crate::settings::Budgets;
-use crate::types::Digest;
 use crate::wasm::Inspection;
 
-/// Returns the description and the interface of a service, from the user's cache if possible.
-pub(super) fn target(component: &[u8], drop: Vec<String>) -> Result<Described, Failure> {
-    let (target, interface) = match TargetCache::of_user() {
-        Some(cache) => cache.get_or_insert(Digest::of(component), || describe(component))?,
-        None => describe(component)?,
-    };
-    Ok((UpgradeTarget { drop, ..target }, interface))
-}
-
-/// Compiles a service here, because its description is the result of a call.
-fn describe(component: &[u8]) -> Result<Described, Failure> {
-    let inspection = Inspection::of(component, &[], Budgets::default());
-    match inspection.map_err(|error| Failure::failed(error.to_string()))? {
+/// Returns the description and the interface of a service. It runs here, because its description is the result of a call.
+pub(super) fn target(component: &[u8], drop: Vec<String>) -> Result<(UpgradeTarget, Interface), Failure> {
+    match Inspection::of_cached(component).map_err(|error| Failure::failed(error.to_string()))? {
         Inspection { refusal: Some(reason), .. } => Err(Failure::failed(format!("nodes would refuse it: {reason}"))),
         Inspection { interface: None, .. } => {
             Err(Failure::usage("--deny-breaking is only for services; --canary tests the upgrade of a backend"))
         }
         Inspection { description, has_migration, interface: Some(interface), .. } => {
             let description = description.map(|it| it.to_json());
-            Ok((UpgradeTarget { description, has_migration, drop: Vec::new() }, Arc::unwrap_or_clone(interface)))
+            Ok((UpgradeTarget { description, has_migration, drop }, Arc::unwrap_or_clone(interface)))
         }
     }
 }

@@ -9,15 +9,14 @@ use super::inputs::{Inputs, reported_by};
 use super::tools::{find, output_of};
 use crate::tools::project::error::ProjectError;
 use crate::types::Digest;
-use crate::util::temporary::private_directory;
-use crate::wasm::{GUEST_THREAD_STACK_BYTES, Wasm, with_script};
+use crate::wasm::{Compiler, GUEST_THREAD_STACK_BYTES, UserCache, Wasm, WasmError, with_script};
 
 const ENGINE: &[u8] = include_bytes!("../../../../bundled/components/quickjs.wasm");
 
 /// The SDK's program, relative to the directory in which it is installed.
 const BUNDLER: &str = "node_modules/zraft-service/dist/build/main.js";
 
-/// Keeps the compiled engine between builds, beside the other code that a build runs.
+/// Keeps the compiled engine if the user has no cache, beside the other code that a build runs.
 const CACHE_DIR: &str = "node_modules/.cache/zraft";
 
 /// Builds the module `entry` in a directory. Returns the component. `warnings` are those of the last build.
@@ -48,15 +47,7 @@ pub(super) fn build(
 /// Runs the script's top level on the engine, as a node does. Only that shows what the script needs of it.
 pub(super) fn load(dir: &Path, component: &[u8]) -> Result<(), ProjectError> {
     let compile = || {
-        let temporary;
-        let wasm = match Wasm::in_process(&dir.join(CACHE_DIR)) {
-            Ok(wasm) => wasm,
-            // The project may be read-only.
-            Err(_) => {
-                temporary = private_directory("zraft-build-").map_err(|error| error.to_string())?;
-                Wasm::in_process(temporary.path()).map_err(|error| error.to_string())?
-            }
-        };
+        let wasm = start_engine(dir).map_err(|error| error.to_string())?;
         wasm.compile_component(component).map_err(|reason| format!("nodes would refuse it: {reason}"))?;
         // This only saves space.
         let _ = wasm.forget_all_but(&BTreeSet::from([Digest::of(component)]));
@@ -69,4 +60,15 @@ pub(super) fn load(dir: &Path, component: &[u8]) -> Result<(), ProjectError> {
         loading.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     });
     loaded.map_err(ProjectError::failed)
+}
+
+fn start_engine(project: &Path) -> Result<Wasm, WasmError> {
+    let cache = UserCache::from_environment();
+    // The project may be read-only too.
+    if !cache.is_writable()
+        && let Ok(wasm) = Wasm::in_process(&project.join(CACHE_DIR))
+    {
+        return Ok(wasm);
+    }
+    Wasm::for_command(cache, Compiler::InProcess)
 }
