@@ -68,8 +68,15 @@ pub fn nested_once<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer:
 /// If the type's `Serialize` fails. That never happens for this crate's types.
 #[must_use]
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
+    build(|buffer| encode_into(value, buffer))
+}
+
+/// Returns the bytes that `write` appends to an empty buffer. Unless they are many, that takes one allocation of their
+/// exact size, which becomes [`Bytes`] without another.
+#[inline]
+pub(crate) fn build(write: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     let mut scratch = SCRATCH.take();
-    encode_into(value, &mut scratch);
+    write(&mut scratch);
     if scratch.len() > MAX_SCRATCH_BYTES {
         return scratch;
     }
@@ -83,9 +90,17 @@ pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
 /// # Panics
 /// If the type's `Serialize` fails.
 pub fn with_encoded<T: Serialize, R>(value: &T, inspect: impl FnOnce(&[u8]) -> R) -> R {
+    with_buffer(|buffer| {
+        encode_into(value, buffer);
+        inspect(buffer)
+    })
+}
+
+/// Lends out an empty buffer that is reused.
+#[inline]
+pub(crate) fn with_buffer<R>(work: impl FnOnce(&mut Vec<u8>) -> R) -> R {
     let mut scratch = SCRATCH.take();
-    encode_into(value, &mut scratch);
-    let result = inspect(&scratch);
+    let result = work(&mut scratch);
     put_back(scratch);
     result
 }

@@ -71,7 +71,9 @@ impl Effect {
         components: &mut dyn ComponentSource,
     ) -> Result<Self, Fault> {
         Self::begin(machine);
-        let applied = machine.apply_transaction(entry, rulings, components)?.pop().expect("an entry has an outcome");
+        let mut outcomes = Vec::new();
+        machine.apply_transaction(entry, rulings, components, &mut outcomes)?;
+        let applied = outcomes.pop().expect("an entry has an outcome");
         Ok(Self::of(applied, machine))
     }
 

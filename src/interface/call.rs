@@ -38,3 +38,41 @@ impl Call {
         codec::decode_shared(data)
     }
 }
+
+/// A [`Call`] that borrows from its encoding.
+#[derive(Deserialize)]
+pub(crate) struct CallRef<'a> {
+    pub(crate) window: u32,
+    pub(crate) function: &'a str,
+    pub(crate) digest: u64,
+    pub(crate) arguments: &'a [u8],
+}
+
+impl<'a> CallRef<'a> {
+    /// Fails with the errors of [`Call::decode`], whose text is replicated.
+    pub(crate) fn decode(data: &'a Bytes) -> Result<Self, DecodeError> {
+        codec::decode(data).map_err(|error| Call::decode(data).err().unwrap_or(error))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_borrowed_call_has_the_same_fields_and_errors() {
+        let valid = Call { window: 1, function: "book".to_owned(), digest: u64::MAX, arguments: "abc".into() }.encode();
+        for at in 0..valid.len() {
+            for byte in 0..=u8::MAX {
+                let data = Bytes::from([&valid[..at], &[byte], &valid[at + 1..]].concat());
+                let borrowed = CallRef::decode(&data).map(|CallRef { window, function, digest, arguments }| Call {
+                    window,
+                    function: function.to_owned(),
+                    digest,
+                    arguments: Bytes::copy_from_slice(arguments),
+                });
+                assert_eq!(borrowed, Call::decode(&data));
+            }
+        }
+    }
+}

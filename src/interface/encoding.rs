@@ -23,6 +23,7 @@
 use bytes::Bytes;
 
 use super::{Function, MAX_TYPE_DEPTH, Type, Value, ValueError};
+use crate::codec;
 
 /// Maximum number of values in one call or answer, including nested ones. A string or a `list<u8>` counts as one.
 ///
@@ -39,9 +40,7 @@ const NAN_64: u64 = 0x7ff8_0000_0000_0000;
 /// Encodes the arguments of a call.
 #[must_use]
 pub fn encode_arguments(arguments: &[Value]) -> Bytes {
-    let mut out = Vec::new();
-    arguments.iter().for_each(|argument| argument.encode(&mut out));
-    out.into()
+    codec::build(|out| arguments.iter().for_each(|argument| argument.encode(out))).into()
 }
 
 impl Value {
@@ -128,8 +127,10 @@ impl Function {
     /// [`ValueError`] if the bytes are not the encoding of values of the parameters' types.
     pub fn decode_arguments(&self, bytes: &[u8]) -> Result<Vec<Value>, ValueError> {
         let mut decoder = Decoder::new(bytes);
-        let argument = |(name, ty): &(String, Type)| decoder.value(ty, 1).map_err(|error| error.in_field(name));
-        let arguments = self.params.iter().map(argument).collect::<Result<_, _>>()?;
+        let mut arguments = Vec::with_capacity(self.params.len());
+        for (name, ty) in &self.params {
+            arguments.push(decoder.value(ty, 1).map_err(|error| error.in_field(name))?);
+        }
         decoder.end()?;
         Ok(arguments)
     }

@@ -34,6 +34,7 @@ use crate::access::Rules;
 
 #[cfg(feature = "client")]
 pub use crate::codegen::{native_python, native_typescript, openapi, openapi_of_cluster, python, rust, typescript};
+pub(crate) use call::CallRef;
 pub use call::{Call, MAX_FUNCTION_NAME_BYTES};
 pub use encoding::{MAX_VALUES, encode_arguments};
 pub use error::ValueError;

@@ -8,23 +8,28 @@ use twox_hash::XxHash3_64;
 
 use super::encoding::{Decoder, malformed, put_varint};
 use super::{Function, MAX_TYPE_DEPTH, Type, ValueError};
+use crate::codec;
 
 impl Function {
     /// The digest of its [signature](Self::signature).
     #[must_use]
     pub fn digest(&self) -> u64 {
-        XxHash3_64::oneshot(&self.signature())
+        codec::with_buffer(|bytes| {
+            self.put_signature(bytes);
+            XxHash3_64::oneshot(bytes)
+        })
     }
 
     /// Encodes the names and types of the parameters and the result. Comments and type names are omitted, because calls
     /// do not depend on them.
     #[must_use]
     pub fn signature(&self) -> Vec<u8> {
-        // This runs for every call, and most signatures fit without reallocation.
-        let mut bytes = Vec::with_capacity(128);
-        put_fields(&self.params, &mut bytes);
-        put_optional(self.result.as_ref(), &mut bytes);
-        bytes
+        codec::build(|bytes| self.put_signature(bytes))
+    }
+
+    fn put_signature(&self, bytes: &mut Vec<u8>) {
+        put_fields(&self.params, bytes);
+        put_optional(self.result.as_ref(), bytes);
     }
 
     /// Decodes a function from its [signature](Self::signature).

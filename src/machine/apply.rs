@@ -17,7 +17,7 @@ use crate::access::{self, Access, AccessControl, AccessList, AccessRefusal};
 use crate::codec;
 use crate::component::BackendReply;
 use crate::feature_level::FeatureLevel;
-use crate::machine::command::unsupported;
+use crate::machine::command::{command_of, unsupported};
 use crate::machine::request_ids::{Lookup, Retention};
 use crate::machine::session::{Admission, Admitted, SessionCursor};
 use crate::machine::step::{Batch, PerEntry, Step};
@@ -53,12 +53,25 @@ impl Machine {
         rulings: &Rulings,
         components: &mut dyn ComponentSource,
     ) -> Result<Vec<Applied>, Fault> {
+        let mut applied = Vec::new();
+        self.apply_into(entries, rulings, components, &mut applied)?;
+        Ok(applied)
+    }
+
+    /// Like [`apply`](Self::apply), but appends the outcomes.
+    pub(super) fn apply_into(
+        &mut self,
+        entries: &[Entry],
+        rulings: &Rulings,
+        components: &mut dyn ComponentSource,
+        applied: &mut Vec<Applied>,
+    ) -> Result<(), Fault> {
         self.instance.set_budget(rulings.budget);
-        let mut applied = Vec::with_capacity(entries.len());
+        applied.reserve_exact(entries.len());
         let mut event_bytes = 0;
         for entries in entries.chunks(Self::MAX_BATCH_ENTRIES) {
             let first = applied.len();
-            self.apply_chunk(entries, rulings, components, &mut applied)?;
+            self.apply_chunk(entries, rulings, components, applied)?;
             for applied in &mut applied[first..] {
                 if event_bytes > MAX_REPORTED_EVENT_BYTES {
                     applied.events = Vec::new();
@@ -66,7 +79,7 @@ impl Machine {
                 event_bytes += applied.events.iter().map(Event::size_bytes).sum::<usize>();
             }
         }
-        Ok(applied)
+        Ok(())
     }
 
     /// Applies entries in as few batches as possible, and appends their outcomes.
@@ -78,53 +91,68 @@ impl Machine {
         applied: &mut Vec<Applied>,
     ) -> Result<(), Fault> {
         let mut batch = Batch::of(entries.len());
-        let commands: PerEntry<_> = entries.iter().map(command).collect();
+        let commands: PerEntry<_> = entries.iter().map(command_of).collect();
         self.sessions.prefetch(commands.iter().flatten().flatten().filter_map(Command::writer));
 
         for (entry, command) in entries.iter().zip(commands) {
-            let ruling = rulings.on(entry.index);
-            let is_kept = ruling == Some(&Ruling::Keep);
-            let mut budget = rulings.budget;
-            if is_kept {
-                // A kept entry runs alone, so that no other entry gets its unlimited budget.
-                self.run(std::mem::take(&mut batch), applied)?;
-                budget = Budget::Unlimited;
-                self.instance.set_budget(budget);
-            }
-            if matches!(command, Ok(Some(Command::RaiseLevel { .. } | Command::SetSeed { .. }))) {
-                // The outcomes of earlier entries depend on the previous level and seed.
-                self.run(std::mem::take(&mut batch), applied)?;
-            }
+            self.add_to_batch(entry, command, rulings, components, &mut batch, applied)?;
+        }
+        self.run(&mut batch, applied)
+    }
 
-            let (step, cursor) = self.decide(entry, command?, ruling, &mut batch.commands)?;
-            let at = Moment { index: entry.index.0, time_ms: entry.time_ms };
-            if let Step::Upgrade(upgrade) = &step {
-                // The new backend takes over the state after all earlier entries.
-                self.run(std::mem::take(&mut batch), applied)?;
-                let (outcome, changed) = self.upgrade(at, upgrade, budget, components)?;
-                self.record(entry, outcome, changed, None, applied)?;
-            } else if let Step::ChangeSettings(changes) = step {
-                self.run(std::mem::take(&mut batch), applied)?;
-                let outcome = self.change_settings(at, changes, budget, components)?;
-                self.record(entry, outcome, Vec::new(), None, applied)?;
-            } else {
-                let is_level = matches!(step, Step::Level(_));
-                let ends_batch = is_kept || step.ends_batch(self.kind());
-                batch.steps.push((entry, step, cursor));
-                if ends_batch {
-                    self.run(std::mem::take(&mut batch), applied)?;
-                }
-                if is_level {
-                    self.instance.set_level(self.level);
-                    self.instance.set_seed(self.seed);
-                }
-            }
+    /// Decides on an entry and adds it to a batch. Runs the batch before or after that, if the entry requires it.
+    #[inline(always)]
+    pub(super) fn add_to_batch<'a>(
+        &mut self,
+        entry: &'a Entry,
+        command: Result<Option<Command>, Fault>,
+        rulings: &Rulings,
+        components: &mut dyn ComponentSource,
+        batch: &mut Batch<'a>,
+        applied: &mut Vec<Applied>,
+    ) -> Result<(), Fault> {
+        let ruling = rulings.on(entry.index);
+        let is_kept = ruling == Some(&Ruling::Keep);
+        let mut budget = rulings.budget;
+        if is_kept {
+            // A kept entry runs alone, so that no other entry gets its unlimited budget.
+            self.run(batch, applied)?;
+            budget = Budget::Unlimited;
+            self.instance.set_budget(budget);
+        }
+        if matches!(command, Ok(Some(Command::RaiseLevel { .. } | Command::SetSeed { .. }))) {
+            // The outcomes of earlier entries depend on the previous level and seed.
+            self.run(batch, applied)?;
+        }
 
-            if is_kept {
-                self.instance.set_budget(rulings.budget);
+        let (step, cursor) = self.decide(entry, command?, ruling, &mut batch.commands)?;
+        let at = Moment { index: entry.index.0, time_ms: entry.time_ms };
+        if let Step::Upgrade(upgrade) = &step {
+            // The new backend takes over the state after all earlier entries.
+            self.run(batch, applied)?;
+            let (outcome, changed) = self.upgrade(at, upgrade, budget, components)?;
+            self.record(entry, outcome, changed, None, applied)?;
+        } else if let Step::ChangeSettings(changes) = step {
+            self.run(batch, applied)?;
+            let outcome = self.change_settings(at, changes, budget, components)?;
+            self.record(entry, outcome, Vec::new(), None, applied)?;
+        } else {
+            let is_level = matches!(step, Step::Level(_));
+            let ends_batch = is_kept || step.ends_batch(self.kind());
+            batch.steps.push((entry, step, cursor));
+            if ends_batch {
+                self.run(batch, applied)?;
+            }
+            if is_level {
+                self.instance.set_level(self.level);
+                self.instance.set_seed(self.seed);
             }
         }
-        self.run(batch, applied)
+
+        if is_kept {
+            self.instance.set_budget(rulings.budget);
+        }
+        Ok(())
     }
 
     /// Decides what to do for an entry, and returns the state of its session after it. `command` is the entry's decoded
@@ -343,17 +371,18 @@ impl Machine {
         skipped.map_or(Step::End { session, end }, |fault| Step::Orphan { session, end, fault })
     }
 
-    /// Calls the backend for a batch, and records the outcome of each entry.
-    fn run(&mut self, batch: Batch<'_>, applied: &mut Vec<Applied>) -> Result<(), Fault> {
+    /// Calls the backend for a batch, records the outcome of each entry, and empties the batch.
+    pub(super) fn run(&mut self, batch: &mut Batch<'_>, applied: &mut Vec<Applied>) -> Result<(), Fault> {
         debug_assert!(batch.is_well_formed(self.kind()), "no step of a batch depends on another");
         let outcomes = self.backend_outcomes(&batch.commands)?;
         if self.kind() == Kind::Backend {
             self.shapes.add_commands(&batch.commands, &outcomes);
         }
+        batch.commands.clear();
 
         let mut outcomes = outcomes.into_iter();
         self.sessions.prefetch(batch.steps.iter().filter_map(|(_, _, cursor)| Some((*cursor)?.session)));
-        for (entry, step, cursor) in batch.steps {
+        for (entry, step, cursor) in batch.steps.drain(..) {
             let (outcome, changed) = self.complete(entry, step, cursor, &mut outcomes)?;
             self.record(entry, outcome, changed, cursor, applied)?;
         }
@@ -580,18 +609,4 @@ fn caller<'a>(
         ..Caller::default()
     };
     is_read.then(|| Box::new(caller()))
-}
-
-/// Decodes the command of an entry, if it has one. A replica that cannot read a committed entry must stop: if it
-/// skipped the entry, it would diverge from replicas that can read it.
-fn command(entry: &Entry) -> Result<Option<Command>, Fault> {
-    let Payload::Data(data) = &entry.payload else { return Ok(None) };
-    let unknown = |error| {
-        Fault::Host(format!(
-            "entry {} holds no command that this version of zraft knows ({error}); run the version that the other \
-             replicas run",
-            entry.index
-        ))
-    };
-    Command::decode(data).map(Some).map_err(unknown)
 }

@@ -12,6 +12,7 @@ use crate::component::{Fault, Seed};
 use crate::feature_level::FeatureLevel;
 use crate::machine::SessionTerms;
 use crate::protocol::{DataWrite, Delivery, HttpResponse, ImportBatch, OutboundChange, TimerAction};
+use crate::raft::{Entry, Payload};
 use crate::settings::Setting;
 use crate::types::{Index, SessionId};
 
@@ -243,6 +244,20 @@ fn write_of_client<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Box<Com
         Command::WriteBy { .. } | Command::WriteOnce { .. } | Command::SessionWrite { .. } => Ok(command),
         _ => Err(D::Error::custom("only the write of a client can have claims")),
     }
+}
+
+/// Decodes the command of an entry, if it has one. A replica that cannot read a committed entry must stop: if it
+/// skipped the entry, it would diverge from replicas that can read it.
+pub(super) fn command_of(entry: &Entry) -> Result<Option<Command>, Fault> {
+    let Payload::Data(data) = &entry.payload else { return Ok(None) };
+    let unknown = |error| {
+        Fault::Host(format!(
+            "entry {} holds no command that this version of zraft knows ({error}); run the version that the other \
+             replicas run",
+            entry.index
+        ))
+    };
+    Command::decode(data).map(Some).map_err(unknown)
 }
 
 /// The fault of a replica that does not support a feature level. It must stop before it applies entries of that level.

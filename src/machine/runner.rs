@@ -316,8 +316,9 @@ impl Runner {
         if run.entries.len() == 1 || is_nearly_full || machine.kind() == Kind::Service {
             return self.apply_one_by_one(run, source).map(Attempt::Known);
         }
-        Ok(match self.apply_some(&run.entries, run, source)? {
-            Ok(applied) => Attempt::Known(RunOutcome { applied, died: None }),
+        let mut applied = Vec::new();
+        Ok(match self.apply_some(&run.entries, run, source, &mut applied)? {
+            Ok(()) => Attempt::Known(RunOutcome { applied, died: None }),
             Err(_) => Attempt::Unknown,
         })
     }
@@ -333,7 +334,7 @@ impl Runner {
     }
 
     fn apply_one_by_one<P: Rebuild>(&mut self, run: &Run, source: &mut P) -> Result<RunOutcome, RunError<P::Error>> {
-        let mut outcome = RunOutcome::default();
+        let mut outcome = RunOutcome { applied: Vec::with_capacity(run.entries.len()), died: None };
         let work_of = |machine: &Machine| machine.service().map(Service::work);
         let mut work = 0;
         let service = self.machine().and_then(Machine::service).filter(|_| run.entries.len() > 1);
@@ -341,12 +342,9 @@ impl Runner {
         for entry in &run.entries {
             // Without a machine, the other entries are part of a snapshot that a later job restores.
             let Some(before) = self.machine().map(work_of) else { break };
-            match self.apply_some(std::slice::from_ref(entry), run, source)? {
-                Ok(applied) => outcome.applied.extend(applied),
-                Err(fault) => {
-                    outcome.died = Some(ApplyFailure::of(entry, run, fault));
-                    break;
-                }
+            if let Err(fault) = self.apply_some(std::slice::from_ref(entry), run, source, &mut outcome.applied)? {
+                outcome.died = Some(ApplyFailure::of(entry, run, fault));
+                break;
             }
 
             if let Some((before, after)) = before.zip(self.machine().and_then(work_of)) {
@@ -361,26 +359,28 @@ impl Runner {
         Ok(outcome)
     }
 
-    /// Applies some entries of a run. If the backend dies, the machine is unloaded, unless they are transactions.
+    /// Applies some entries of a run, and appends their outcomes. If the backend dies, the machine is unloaded, unless
+    /// they are transactions.
     fn apply_some<P: Rebuild>(
         &mut self,
         entries: &[Entry],
         run: &Run,
         source: &mut P,
-    ) -> Result<Result<Vec<Applied>, BackendFault>, RunError<P::Error>> {
-        let Some(machine) = self.machine.as_mut() else { return Ok(Ok(Vec::new())) };
+        applied: &mut Vec<Applied>,
+    ) -> Result<Result<(), BackendFault>, RunError<P::Error>> {
+        let Some(machine) = self.machine.as_mut() else { return Ok(Ok(())) };
         debug_assert_eq!((machine.applied().index, machine.chain()), self.target.at, "the machine is at its target");
 
-        let (applied, survives) = match entries {
+        let (result, survives) = match entries {
             [entry] if machine.kind() == Kind::Service => {
-                (machine.apply_transaction(entry, &run.rulings, source), true)
+                (machine.apply_transaction(entry, &run.rulings, source, applied), true)
             }
-            entries => (machine.apply(entries, &run.rulings, source), false),
+            entries => (machine.apply_into(entries, &run.rulings, source, applied), false),
         };
 
-        let outcome = host_fault_as_error(applied)?;
+        let outcome = host_fault_as_error(result)?;
         match &outcome {
-            Ok(applied) => self.advance_target(applied),
+            Ok(()) => self.advance_target(applied),
             Err(_) if survives => {}
             Err(_) => self.unload(),
         }

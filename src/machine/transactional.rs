@@ -4,35 +4,46 @@
 //! needs to be replayed. A batch can also end after any entry, which matters because a few bytes of log can change
 //! megabytes.
 
+use crate::machine::command::command_of;
+use crate::machine::step::Batch;
 use crate::machine::{Applied, Command, ComponentSource, Fault, Machine, Rulings};
-use crate::raft::{Entry, Payload};
+use crate::raft::Entry;
 
 impl Machine {
     /// A service's batch ends once it has done this much work. Until then, its changes and replies stay in memory, and
     /// queries wait.
     pub const MAX_BATCH_WORK: u64 = 8 << 20;
 
-    /// Applies the next entry. After a [`Fault::Guest`] the machine is alive, and that entry is still the next.
+    /// Applies the next entry, and appends its outcome. After a [`Fault::Guest`] the machine is alive, and that entry
+    /// is still the next.
     pub(crate) fn apply_transaction(
         &mut self,
         entry: &Entry,
         rulings: &Rulings,
         components: &mut dyn ComponentSource,
-    ) -> Result<Vec<Applied>, Fault> {
+        applied: &mut Vec<Applied>,
+    ) -> Result<(), Fault> {
+        let command = command_of(entry)?;
+
         // A session admits its command before the component is called, so a fault must undo that. Evictions of request
         // IDs need no undo: the same entry would evict them again.
-        let session = match &entry.payload {
-            Payload::Data(data) if self.sessions.len() > 0 => Command::decode(data).ok().and_then(|it| it.writer()),
-            _ => None,
-        };
+        let session = command.as_ref().and_then(Command::writer);
         let before = session.and_then(|session| self.sessions.cursor(session));
         let position = self.applied;
 
-        self.apply(std::slice::from_ref(entry), rulings, components).inspect_err(|_| {
+        self.instance.set_budget(rulings.budget);
+        let mut batch = Batch::default();
+        let mut result = self.add_to_batch(entry, Ok(command), rulings, components, &mut batch, applied);
+        if result.is_ok() && !batch.steps.is_empty() {
+            result = self.run(&mut batch, applied);
+        }
+
+        if result.is_err() {
             assert_eq!(self.applied, position, "an entry that faults is still the next");
             if let Some(before) = before {
                 self.sessions.rewind(before);
             }
-        })
+        }
+        result
     }
 }

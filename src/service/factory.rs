@@ -36,7 +36,12 @@ impl ServiceFactory {
         let Self { functions, max_state_bytes } = self.clone();
         let description = functions.description().cloned();
         let (streams, level) = (description.as_deref().map(streams_of).unwrap_or_default(), FeatureLevel::FIRST);
-        Service::new(Component { functions, description, streams, config, max_state_bytes, level, seed: None }, state)
+        let digests = functions.interface().functions.iter().map(|(name, function)| (name.clone(), function.digest()));
+        let digests = Arc::new(digests.collect());
+        Service::new(
+            Component { functions, digests, description, streams, config, max_state_bytes, level, seed: None },
+            state,
+        )
     }
 
     /// Starts a service from the chunks of a snapshot. `chunks` returns `None` after the last one.

@@ -164,7 +164,11 @@ impl Service {
     /// # Errors
     /// [`Fault`] if a call did not return.
     pub fn apply(&mut self, commands: &[BackendCommand]) -> Result<Vec<BackendOutcome>, Fault> {
-        commands.iter().map(|command| self.run(command)).collect()
+        let mut outcomes = Vec::with_capacity(commands.len());
+        for command in commands {
+            outcomes.push(self.run(command)?);
+        }
+        Ok(outcomes)
     }
 
     /// Answers a query as an administrator, with a fixed nonce. `at` is the last applied entry.

@@ -97,7 +97,7 @@ impl Functions for Seats {
     fn run(
         &self,
         invocation: Invocation<'_>,
-        mut transaction: Transaction,
+        mut transaction: Box<Transaction>,
         _budget: Budget,
     ) -> std::result::Result<Completed, Fault> {
         let store = &mut transaction;
@@ -160,7 +160,7 @@ fn call(store: &mut Transaction, function: &str, arguments: &[Value]) -> Result<
         }
 
         ("present", [Value::String(name)]) => {
-            store.put(format!("present/{name}").into(), Bytes::new())?;
+            store.put(format!("present/{name}"), Bytes::new())?;
             None
         }
         ("here", []) => {
@@ -194,7 +194,7 @@ fn fail(store: &mut Transaction, how: &str) -> std::result::Result<Result<Option
         "overflow" => Err(Fault::Guest { kind: GuestFault::StackOverflow, message: "recursion".to_owned() }),
         "node" => Err(Fault::Host("out of memory".to_owned())),
         "refused" => {
-            let _ = store.get(&vec![0; 2_000].into());
+            let _ = store.get(&vec![0; 2_000]);
             Ok(Ok(Some(Value::Result(Ok(None)))))
         }
         _ => Ok(written.map(|()| Some(Value::Result(Ok(None))))),
@@ -231,13 +231,13 @@ fn free(store: &mut Transaction, event: &str) -> Result<i64> {
 }
 
 fn count(store: &mut Transaction, what: &str, event: &str) -> Result<i64> {
-    let count = store.get(&format!("{what}/{event}").into())?;
+    let count = store.get(format!("{what}/{event}").as_bytes())?;
     Ok(count.and_then(|count| count.first_chunk().map(|count| i64::from_be_bytes(*count))).unwrap_or(0))
 }
 
 fn add(store: &mut Transaction, what: &str, event: &str, number: i64) -> Result<()> {
     let count = count(store, what, event)? + number;
-    store.put(format!("{what}/{event}").into(), Bytes::copy_from_slice(&count.to_be_bytes()))
+    store.put(format!("{what}/{event}"), Bytes::copy_from_slice(&count.to_be_bytes()))
 }
 
 fn hold_key(id: u64) -> Key {

@@ -52,7 +52,7 @@ pub(super) struct HostState {
     pub(super) limits: InstanceLimits,
     pub(super) timers: Timers,
     /// The transaction of a service's call. `None` for a backend.
-    pub(super) transaction: Option<Transaction>,
+    pub(super) transaction: Option<Box<Transaction>>,
     /// The caller that a backend sees.
     pub(super) caller: Caller,
     /// The streams and events of a backend.
@@ -100,7 +100,8 @@ struct Call {
     last: Moment,
     started_ns: u64,
     monotonic_ns: u64,
-    random: Option<ChaCha12Rng>,
+    /// Boxed, because it is large and most calls have none.
+    random: Option<Box<ChaCha12Rng>>,
     /// Whether the call has drawn random numbers without a secret.
     is_predictable: bool,
     fuel: u64,
@@ -194,7 +195,7 @@ impl HostState {
         cluster: ClusterId,
         limits: InstanceLimits,
         watched: WatchedInstance,
-        transaction: Transaction,
+        transaction: Box<Transaction>,
         random_salt: Vec<u8>,
     ) -> Self {
         let (transaction, follows_entries) = (Some(transaction), true);
@@ -204,7 +205,7 @@ impl HostState {
 
     /// Replaces the state of a rolled back instance with that for its next call. Only the limits remain, which count
     /// the instance's memory and tables.
-    pub(super) fn renew_for_call(&mut self, cluster: ClusterId, transaction: Transaction, random_salt: Vec<u8>) {
+    pub(super) fn renew_for_call(&mut self, cluster: ClusterId, transaction: Box<Transaction>, random_salt: Vec<u8>) {
         *self = Self::for_call(cluster, self.limits.clone(), self.watched.clone(), transaction, random_salt);
     }
 
@@ -249,10 +250,11 @@ impl HostState {
     }
 
     fn finish_lines(&mut self) {
-        for (source, line) in [(Source::Stdout, self.stdout.finish()), (Source::Stderr, self.stderr.finish())] {
-            if let Some(line) = line {
-                self.log_line(source, &line);
-            }
+        if let Some(line) = self.stdout.finish() {
+            self.log_line(Source::Stdout, &line);
+        }
+        if let Some(line) = self.stderr.finish() {
+            self.log_line(Source::Stderr, &line);
         }
     }
 
@@ -432,16 +434,16 @@ impl HostState {
 
     fn random(&mut self) -> &mut ChaCha12Rng {
         // The seed is hashed at most once per call.
-        let random = self.call.random.take().unwrap_or_else(|| self.new_generator());
+        let random = self.call.random.take().unwrap_or_else(|| Box::new(self.new_generator()));
         self.call.random.insert(random)
     }
 
     fn new_generator(&mut self) -> ChaCha12Rng {
         let Call { name, at, .. } = self.call;
         if name == "query" {
-            return random::for_query(self.transaction.as_mut().map_or(self.nonce, Transaction::seed));
+            return random::for_query(self.transaction.as_deref_mut().map_or(self.nonce, Transaction::seed));
         }
-        if let Some(seed) = self.transaction.as_mut().map_or(self.seed, Transaction::seed) {
+        if let Some(seed) = self.transaction.as_deref_mut().map_or(self.seed, Transaction::seed) {
             return random::for_entry(seed, name, at, &self.random_salt);
         }
         self.call.is_predictable = true;

@@ -102,7 +102,12 @@ impl Functions for Build {
         !self.description.migrations.is_empty()
     }
 
-    fn run(&self, invocation: Invocation<'_>, mut transaction: Transaction, _: Budget) -> Result<Completed, Fault> {
+    fn run(
+        &self,
+        invocation: Invocation<'_>,
+        mut transaction: Box<Transaction>,
+        _: Budget,
+    ) -> Result<Completed, Fault> {
         let result = if let Invocation::Convert { rows, .. } = invocation {
             let item = self.description.item_from_json(&row(&self.converted));
             let Ok(DataItem::Key { value, .. }) = item else { panic!("{item:?}") };

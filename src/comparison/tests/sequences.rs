@@ -13,8 +13,8 @@ fn with_body(body: Body) -> Build {
 #[test]
 fn one_difference_causes_no_others() {
     fn append(store: &mut Transaction, first: &'static str) -> Result<Option<Value>, StoreError> {
-        let before = store.get(&"log".into())?.unwrap_or_else(|| first.into());
-        store.put("log".into(), [&before[..], b"."].concat().into()).map(|()| None)
+        let before = store.get(b"log")?.unwrap_or_else(|| first.into());
+        store.put("log", [&before[..], b"."].concat().into()).map(|()| None)
     }
     let old = with_body(|store| append(store, "old"));
     let command = call(&old);
@@ -28,7 +28,7 @@ fn the_handlers_of_timers_and_sessions_are_compared() {
     let old = Build::writing(&json!("u8"), &[json!({ "timer": "k/1", "at_ms": 1_000, "data": 1 })]);
     let body: Body = |store| {
         let is_handler = store.context().caller.is_host;
-        if is_handler { store.put("handled".into(), Bytes::new()).map(|()| None) } else { Ok(None) }
+        if is_handler { store.put("handled", Bytes::new()).map(|()| None) } else { Ok(None) }
     };
     let commands = [call(&old), Command::AdvanceTime, Command::CloseSession { session: SessionId(1) }];
     let mut pair = Pair::of(old.clone(), Build { body, ..old });
@@ -83,8 +83,8 @@ fn extra_ids_do_not_shift_those_of_later_calls() {
 fn an_equal_build_has_the_seed_and_does_not_migrate_again() {
     let build = with_migration(with_body(|store| {
         assert_eq!(store.context().seed, Some(Seed::FIXED));
-        let is_first = store.get(&"ran".into())?.is_none();
-        store.put("ran".into(), Bytes::new()).map(|()| Some(Value::U64(is_first.into())))
+        let is_first = store.get(b"ran")?.is_none();
+        store.put("ran", Bytes::new()).map(|()| Some(Value::U64(is_first.into())))
     }));
     assert!(!compare_call(build.clone(), build).differs());
 }

@@ -124,7 +124,12 @@ impl Functions for EchoService {
         false
     }
 
-    fn run(&self, invocation: Invocation<'_>, mut transaction: Transaction, _: Budget) -> Result<Completed, Fault> {
+    fn run(
+        &self,
+        invocation: Invocation<'_>,
+        mut transaction: Box<Transaction>,
+        _: Budget,
+    ) -> Result<Completed, Fault> {
         let Invocation::Call { arguments, .. } = invocation else { unreachable!("it has only a function") };
         let [Value::String(text)] = &arguments[..] else { unreachable!("that takes a string") };
         transaction.emit(&text[..1], stored(Kind::Service, text)).unwrap();

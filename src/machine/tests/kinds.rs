@@ -127,7 +127,7 @@ impl Functions for Porter {
         false
     }
 
-    fn run(&self, _: Invocation<'_>, mut transaction: Transaction, _: Budget) -> Result<Completed, Fault> {
+    fn run(&self, _: Invocation<'_>, mut transaction: Box<Transaction>, _: Budget) -> Result<Completed, Fault> {
         let key = Key::from_static(b"calls");
         let Caller { session, client, claims, .. } = transaction.context().caller.clone();
         let count = transaction.get(&key).unwrap().map_or(0, |count| count[0]);

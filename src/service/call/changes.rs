@@ -27,28 +27,31 @@ pub fn split_changes(changed: &[Key]) -> Option<(impl Iterator<Item = &[u8]>, u3
 #[derive(Default)]
 pub(in crate::service) struct Changed {
     keys: Vec<Key>,
-    digests: SmallVec<[u8; 16]>,
+    digests: SmallVec<[[u8; 16]; 1]>,
 }
 
 impl Changed {
     /// Applies writes to a state, and records them.
     pub(in crate::service) fn apply(&mut self, writes: Writes, state: &mut State) -> Result<(), StoreError> {
-        self.digests.extend(writes.digest().into_iter().flatten());
+        if let Some(digest) = writes.digest() {
+            self.digests.push(digest);
+        }
         writes.apply(state, |key| self.keys.push(key))
     }
 
     pub(in crate::service) fn into_keys(mut self) -> Vec<Key> {
-        if self.digests.is_empty() {
-            return self.keys;
-        }
-        if self.digests.len() > 16 {
-            // Several calls may have changed the same key.
-            self.keys.sort_unstable();
-            self.keys.dedup();
-            self.digests = XxHash3_128::oneshot(&self.digests).to_be_bytes().into();
-        }
+        let digest = match self.digests[..] {
+            [] => return self.keys,
+            [digest] => digest,
+            _ => {
+                // Several calls may have changed the same key.
+                self.keys.sort_unstable();
+                self.keys.dedup();
+                XxHash3_128::oneshot(self.digests.as_flattened()).to_be_bytes()
+            }
+        };
         self.keys.push(ReadSet::ANY_CHANGE);
-        self.keys.push(layout::named(DIGEST, &self.digests));
+        self.keys.push(layout::named(DIGEST, &digest));
         self.keys
     }
 }

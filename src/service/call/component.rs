@@ -1,13 +1,15 @@
 //! Runs one command or query of a service against a given state.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::codec;
 use crate::component::{BackendAnswer, BackendReply, Budget, Caller, Fault, Moment, ReadSet, Seed, Stream};
 use crate::description::Description;
 use crate::feature_level::FeatureLevel;
-use crate::interface::{Call, Function, Interface, MAX_FUNCTION_NAME_BYTES, Value};
+use crate::interface::{CallRef, MAX_FUNCTION_NAME_BYTES, Value};
 use crate::protocol::{HostRefusal, MAX_REPLY_BYTES};
 use crate::service::call::authorization;
 use crate::service::call::overlay::Writes;
@@ -17,6 +19,8 @@ use crate::service::{CallContext, Completed, Functions, Invocation, Returned, St
 #[derive(Clone)]
 pub(in crate::service) struct Component {
     pub(in crate::service) functions: Arc<dyn Functions>,
+    /// The digest of the type of each function.
+    pub(in crate::service) digests: Arc<BTreeMap<String, u64>>,
     pub(in crate::service) description: Option<Arc<Description>>,
     /// Those of tables come last.
     pub(in crate::service) streams: Arc<[Stream]>,
@@ -59,7 +63,7 @@ impl Component {
         at: Moment,
         caller: Caller,
         owner: Option<u64>,
-    ) -> Transaction {
+    ) -> Box<Transaction> {
         Transaction::command(state.clone(), self.context(at, caller, self.seed), owner, self.max_state_bytes)
             .described(self.description.clone())
     }
@@ -68,14 +72,14 @@ impl Component {
     pub(in crate::service) fn call(
         &self,
         data: &Bytes,
-        mut transaction: Transaction,
+        mut transaction: Box<Transaction>,
         budget: Budget,
     ) -> Result<Called, Fault> {
-        let (function, arguments) = match decode(self.functions.interface(), data, &mut transaction) {
+        let (function, arguments) = match decode(self, data, &mut transaction) {
             Ok(call) => call,
             Err(reason) => return Ok(Called { reply: Err(reason), writes: None, fuel: 0 }),
         };
-        let completed = self.functions.run(Invocation::Call { function: &function, arguments }, transaction, budget)?;
+        let completed = self.functions.run(Invocation::Call { function, arguments }, transaction, budget)?;
         let fuel = completed.fuel;
         let (reply, transaction) = answer(completed)?;
         Ok(match transaction.map(written).transpose()?.transpose() {
@@ -95,7 +99,7 @@ impl Component {
     ) -> Result<ViewAnswer, Fault> {
         let mut transaction =
             Transaction::query(state.clone(), self.context(at, caller, nonce)).described(self.description.clone());
-        let (function, arguments) = match decode(self.functions.interface(), request, &mut transaction) {
+        let (function, arguments) = match decode(self, request, &mut transaction) {
             Ok(call) => call,
             Err(reason) => {
                 // Another caller must not share a refusal that is about this one.
@@ -105,7 +109,7 @@ impl Component {
         };
 
         let completed =
-            self.functions.run(Invocation::Call { function: &function, arguments }, transaction, Budget::Configured)?;
+            self.functions.run(Invocation::Call { function, arguments }, transaction, Budget::Configured)?;
         let reads = completed.transaction.reads().clone();
         let (reply, transaction) = answer(completed)?;
         let failure = transaction.map(written).transpose()?.and_then(Result::err);
@@ -119,9 +123,13 @@ impl Component {
 
 /// Decodes a call, and checks that the function exists, that its rule allows the call, and that the arguments have the
 /// right types. Errors are deterministic.
-fn decode(interface: &Interface, data: &Bytes, transaction: &mut Transaction) -> Result<(String, Vec<Value>), String> {
-    let Call { window, function, digest, arguments } =
-        Call::decode(data).map_err(|error| HostRefusal::NotACall { error: &error.to_string() }.encode())?;
+fn decode<'a>(
+    component: &Component,
+    data: &'a Bytes,
+    transaction: &mut Transaction,
+) -> Result<(&'a str, Vec<Value>), String> {
+    let CallRef { window, function, digest, arguments } =
+        CallRef::decode(data).map_err(|error| HostRefusal::NotACall { error: &error.to_string() }.encode())?;
     if window != 1 {
         return Err(format!("{window} calls cannot share an instance: each has its own"));
     }
@@ -129,21 +137,22 @@ fn decode(interface: &Interface, data: &Bytes, transaction: &mut Transaction) ->
         return Err(format!("the name of a function may have {MAX_FUNCTION_NAME_BYTES} bytes"));
     }
 
-    let Some(known) = interface.functions.get(&function) else {
-        return Err(HostRefusal::NoSuchFunction { name: &function }.encode());
+    let interface = component.functions.interface();
+    let Some(known) = interface.functions.get(function) else {
+        return Err(HostRefusal::NoSuchFunction { name: function }.encode());
     };
-    authorization::admit(interface, &function, transaction)?;
+    authorization::admit(interface, function, transaction)?;
 
-    if Function::digest(known) != digest {
+    if component.digests.get(function) != Some(&digest) {
         return Err(HostRefusal::InterfaceChanged.encode());
     }
     let arguments =
-        known.decode_arguments(&arguments).map_err(|error| format!("the arguments of \"{function}\": {error}"))?;
+        known.decode_arguments(arguments).map_err(|error| format!("the arguments of \"{function}\": {error}"))?;
     Ok((function, arguments))
 }
 
 /// Returns the reply of a completed call, and its transaction unless it must be rolled back.
-fn answer(completed: Completed) -> Result<(BackendReply, Option<Transaction>), Fault> {
+fn answer(completed: Completed) -> Result<(BackendReply, Option<Box<Transaction>>), Fault> {
     let Completed { transaction, result, .. } = completed;
     if let Some(StoreError::Host(reason)) = transaction.failure() {
         return Err(Fault::Host(reason.clone()));
@@ -154,10 +163,7 @@ fn answer(completed: Completed) -> Result<(BackendReply, Option<Transaction>), F
         Err(reason) => return Ok((Err(reason), None)),
     };
 
-    let mut reply = Vec::new();
-    if let Some(value) = &value {
-        value.encode(&mut reply);
-    }
+    let reply = value.as_ref().map_or_else(Vec::new, |value| codec::build(|reply| value.encode(reply)));
     if reply.len() > MAX_REPLY_BYTES {
         return Ok((Err(format!("the result exceeds {} MiB: return it in parts", MAX_REPLY_BYTES >> 20)), None));
     }
@@ -168,7 +174,7 @@ fn answer(completed: Completed) -> Result<(BackendReply, Option<Transaction>), F
 }
 
 /// Returns the writes of a transaction, or the reason to roll it back.
-pub(in crate::service) fn written(transaction: Transaction) -> Result<Result<Writes, String>, Fault> {
+pub(in crate::service) fn written(transaction: Box<Transaction>) -> Result<Result<Writes, String>, Fault> {
     match transaction.into_writes() {
         Ok(writes) => Ok(Ok(writes)),
         Err(StoreError::Refused(reason)) => Ok(Err(reason)),

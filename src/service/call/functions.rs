@@ -54,7 +54,12 @@ pub trait Functions: Send + Sync {
     /// # Errors
     /// [`Fault::Host`] if this node could not run the call. [`Fault::Guest`] after a stack overflow, on which replicas
     /// might disagree. Any other failure is a refusal in [`Completed::result`].
-    fn run(&self, invocation: Invocation<'_>, transaction: Transaction, budget: Budget) -> Result<Completed, Fault>;
+    fn run(
+        &self,
+        invocation: Invocation<'_>,
+        transaction: Box<Transaction>,
+        budget: Budget,
+    ) -> Result<Completed, Fault>;
 }
 
 /// The export to call, with its arguments.
@@ -108,7 +113,7 @@ pub enum Invocation<'a> {
 #[derive(Debug)]
 pub struct Completed {
     /// The call's reads and writes.
-    pub transaction: Transaction,
+    pub transaction: Box<Transaction>,
     /// The return value, or why the call was aborted.
     pub result: Result<Returned, String>,
     /// The fuel used.

@@ -15,6 +15,7 @@ pub(super) mod ids;
 pub(super) mod lifetimes;
 pub(super) mod overlay;
 pub(super) mod reads;
+mod small_map;
 pub(super) mod timers;
 pub(super) mod trace;
 pub(super) mod transaction;

@@ -1,24 +1,20 @@
 //! Uncommitted changes on top of a state.
 
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt;
 
 use bytes::Bytes;
-use smallvec::SmallVec;
 use twox_hash::XxHash3_128;
 
+use crate::codec;
 use crate::component::{Event, Key};
 use crate::service::call::reads;
-use crate::service::state::layout::{self, Counters};
+use crate::service::call::small_map::SmallMap;
+use crate::service::state::layout::{self, Counters, InlineKey};
 use crate::service::state::map::Path;
 use crate::service::state::merge::{Cursor, Merge, Source};
 use crate::service::state::ranges::{Ranges, Span};
 use crate::service::{KeyRange, Order, State, StoreError};
-
-/// Most calls write no more keys and bytes than this, and need no allocation for them.
-const USUAL_WRITES: usize = 4;
-const USUAL_WRITTEN_BYTES: usize = 512;
 
 /// A state with buffered changes. Dropping it discards them; [`into_writes`](Self::into_writes) extracts them for a
 /// commit.
@@ -30,7 +26,7 @@ const USUAL_WRITTEN_BYTES: usize = 512;
 pub(in crate::service) struct Overlay {
     state: State,
     /// The new values, with whether the state has each key, and where.
-    values: BTreeMap<Key, (Bytes, bool, Path)>,
+    values: SmallMap<(Bytes, bool, Path)>,
     /// The deleted keys of the state.
     deleted: BTreeSet<Key>,
     /// The deletions that were [merged](Self::merge_deletions) into ranges for scans to skip. Most calls never need
@@ -39,7 +35,7 @@ pub(in crate::service) struct Overlay {
     unmerged: Vec<Key>,
     pub(in crate::service) counters: Counters,
     /// The key that was last read from the state. Most calls write what they have just read.
-    last_read: Option<(Key, Stored)>,
+    last_read: Option<(InlineKey, Stored)>,
     /// False only if no key has a lifetime.
     pub(in crate::service) may_have_lifetimes: bool,
     pub(in crate::service) work: Work,
@@ -83,7 +79,7 @@ impl Overlay {
             counters: state.counters(),
             may_have_lifetimes: state.summary().may_have_lifetimes,
             state,
-            values: BTreeMap::new(),
+            values: SmallMap::default(),
             deleted: BTreeSet::new(),
             ranges: None,
             unmerged: Vec::new(),
@@ -108,12 +104,12 @@ impl Overlay {
     }
 
     /// Like [`get`](Self::get), but caches the result, so that a following write of the key needs no second lookup.
-    pub(in crate::service) fn get_for_update(&mut self, key: Key) -> Result<Option<Bytes>, StoreError> {
+    pub(in crate::service) fn get_for_update(&mut self, key: InlineKey) -> Result<Option<Bytes>, StoreError> {
         self.changed(&key).map_or_else(|| self.get_original(key), Ok)
     }
 
     /// Returns the value that a key had before the overlay's changes.
-    pub(in crate::service) fn get_original(&mut self, key: Key) -> Result<Option<Bytes>, StoreError> {
+    pub(in crate::service) fn get_original(&mut self, key: InlineKey) -> Result<Option<Bytes>, StoreError> {
         let (value, path) = self.state.search(&key)?;
         self.last_read = Some((key, Stored { value_bytes: value.as_ref().map(Bytes::len), path }));
         Ok(value)
@@ -131,63 +127,51 @@ impl Overlay {
         value_bytes: usize,
         value: Option<Bytes>,
     ) -> Result<(), StoreError> {
-        if !self.values.contains_key(&key) {
-            self.last_read = Some((key.clone(), Stored { value_bytes: Some(value_bytes), path: Path::default() }));
+        if self.values.get(&key).is_none() {
+            self.last_read =
+                Some((InlineKey::from_slice(&key), Stored { value_bytes: Some(value_bytes), path: Path::default() }));
         }
         self.set(key, value)
     }
 
     /// Sets or deletes an entry. Creating a key and deleting it again leaves no trace.
     pub(in crate::service) fn set(&mut self, key: Key, value: Option<Bytes>) -> Result<(), StoreError> {
-        let key_bytes = key.len();
-        let size = |value: &Bytes| (key_bytes + value.len()) as u64;
-        let new = value.as_ref().map_or(0, size);
+        let size = |value_bytes: usize| (key.len() + value_bytes) as u64;
+        let new = value.as_ref().map_or(0, |value| size(value.len()));
 
-        // Yields the size that the entry had, and its key if it must now be deleted from the state.
-        let (old, deleted) = match (self.values.entry(key), value) {
-            (Entry::Occupied(mut write), Some(value)) => {
-                (size(&std::mem::replace(&mut write.get_mut().0, value)), None)
-            }
-            (Entry::Occupied(write), None) => {
-                let (key, (old, replaces, _)) = write.remove_entry();
-                (size(&old), replaces.then_some(key))
-            }
-            (Entry::Vacant(write), None) if self.deleted.contains(write.key()) => (0, None),
-            (Entry::Vacant(write), Some(value)) if self.deleted.remove(write.key()) => {
-                write.insert((value, true, Path::default()));
-                (0, None)
-            }
-            // The key's first change, which needs what the state has under it.
-            (Entry::Vacant(write), value) => {
-                let Stored { value_bytes: stored, path } = match self.last_read.take_if(|(read, _)| read == write.key())
-                {
-                    Some((_, stored)) => stored,
-                    None => {
-                        let (stored, path) = self.state.search(write.key())?;
-                        self.work.read_fuel += stored.as_ref().map_or(0, size);
-                        Stored { value_bytes: stored.as_ref().map(Bytes::len), path }
-                    }
-                };
-                let old = stored.map_or(0, |value_bytes| (key_bytes + value_bytes) as u64);
-                match value {
-                    Some(value) => {
-                        write.insert((value, stored.is_some(), path));
-                        (old, None)
-                    }
-                    None => (old, stored.map(|_| write.into_key())),
-                }
-            }
+        // The size that the entry had, whether the state has its key, and where.
+        let (old, replaces, path) = if let Some((old, replaces, path)) = self.values.get(&key) {
+            (size(old.len()), *replaces, *path)
+        } else if self.deleted.contains(&key) {
+            (0, true, Path::default())
+        } else {
+            let Stored { value_bytes, path } = self.stored(&key)?;
+            (value_bytes.map_or(0, size), value_bytes.is_some(), path)
         };
 
-        if let Some(key) = deleted {
-            self.unmerged.push(key.clone());
-            let is_new = self.deleted.insert(key);
-            debug_assert!(is_new, "a key is deleted once");
+        if let Some(value) = value {
+            self.deleted.remove(&key);
+            self.values.insert(key, (value, replaces, path));
+        } else {
+            self.values.remove(&key);
+            if replaces && self.deleted.insert(key.clone()) {
+                self.unmerged.push(key);
+            }
         }
         self.work.entries += 1;
         self.counters.bytes =
             (self.counters.bytes + new).checked_sub(old).ok_or_else(|| layout::damaged("the size"))?;
         Ok(())
+    }
+
+    /// What the state has under a key, for its first change.
+    fn stored(&mut self, key: &[u8]) -> Result<Stored, StoreError> {
+        if let Some((_, stored)) = self.last_read.take_if(|(read, _)| read[..] == *key) {
+            return Ok(stored);
+        }
+        let (value, path) = self.state.search(key)?;
+        self.work.read_fuel += value.as_ref().map_or(0, |value| (key.len() + value.len()) as u64);
+        Ok(Stored { value_bytes: value.as_ref().map(Bytes::len), path })
     }
 
     /// The entries of a range, including the changes.
@@ -215,18 +199,28 @@ impl Overlay {
     }
 
     /// Releases the clone of the state, so that the writes can be applied in place.
-    pub(in crate::service) fn into_writes(self) -> Writes {
-        let values = self
-            .values
-            .into_iter()
-            .map(|(key, (value, replaces, path))| (key, Write { value: Some(value), replaces, path }));
-        let deleted =
-            self.deleted.into_iter().map(|key| (key, Write { value: None, replaces: true, path: Path::default() }));
-        let mut entries: SmallVec<[_; USUAL_WRITES]> = values.chain(deleted).collect();
-        // The stable sort merges the two sorted runs in linear time.
-        entries.sort_by(|(key, _), (other, _)| key.cmp(other));
+    pub(in crate::service) fn into_writes(mut self) -> Writes {
+        self.take_writes()
+    }
+
+    /// The same without moving the overlay, which must be dropped next.
+    pub(super) fn take_writes(&mut self) -> Writes {
+        let values = std::mem::take(&mut self.values).into_sorted().into_iter();
+        let mut entries: Vec<_> =
+            values.map(|(key, (value, replaces, path))| (key, Write { value: Some(value), replaces, path })).collect();
+        if !self.deleted.is_empty() {
+            let deleted = std::mem::take(&mut self.deleted).into_iter();
+            entries.extend(deleted.map(|key| (key, Write { value: None, replaces: true, path: Path::default() })));
+            // The stable sort merges the two sorted runs in linear time.
+            entries.sort_by(|(key, _), (other, _)| key.cmp(other));
+        }
         debug_assert!(entries.is_sorted_by(|(key, _), (next, _)| key < next), "no key is both set and deleted");
-        Writes { entries, before: self.state.counters(), counters: self.counters, events: self.events }
+        Writes {
+            entries,
+            before: self.state.counters(),
+            counters: self.counters,
+            events: std::mem::take(&mut self.events),
+        }
     }
 
     fn changed(&self, key: &[u8]) -> Option<Option<Bytes>> {
@@ -237,7 +231,7 @@ impl Overlay {
 
 impl Source for Overlay {
     fn cursor(&self, range: &KeyRange, order: Order) -> Cursor<'_> {
-        let values = self.values.range::<Key, _>(range.bounds()).map(|(key, (value, ..))| (key.clone(), value.clone()));
+        let values = self.values.range(range).map(|(key, (value, ..))| (key.clone(), value.clone()));
         Cursor::InMemory(match order {
             Order::Ascending => Box::new(values),
             Order::Descending => Box::new(values.rev()),
@@ -262,7 +256,7 @@ impl fmt::Debug for Overlay {
 #[derive(Clone, Debug)]
 pub(in crate::service) struct Writes {
     /// Sorted by key.
-    entries: SmallVec<[(Key, Write); USUAL_WRITES]>,
+    entries: Vec<(Key, Write)>,
     /// The counters of the state that the transaction has read.
     before: Counters,
     counters: Counters,
@@ -282,17 +276,19 @@ impl Writes {
         let size = |(key, write): &(Key, Write)| {
             3 * size_of::<u64>() + key.len() + write.value.as_ref().map_or(0, |value| 1 + value.len())
         };
-        let mut bytes = SmallVec::<[u8; USUAL_WRITTEN_BYTES]>::with_capacity(self.entries.iter().map(size).sum());
-        let mut put = |part: &[u8]| {
-            bytes.extend_from_slice(&(part.len() as u64).to_le_bytes());
-            bytes.extend_from_slice(part);
-        };
-        for (key, Write { value, .. }) in self.entries.iter().filter(|(key, _)| !layout::is_of_indexes(key)) {
-            put(key);
-            put(value.as_ref().map_or(&[], |_| &[1]));
-            put(value.as_deref().unwrap_or_default());
-        }
-        (!bytes.is_empty()).then(|| XxHash3_128::oneshot(&bytes).to_be_bytes())
+        codec::with_buffer(|bytes| {
+            bytes.reserve(self.entries.iter().map(size).sum());
+            let mut put = |part: &[u8]| {
+                bytes.extend_from_slice(&(part.len() as u64).to_le_bytes());
+                bytes.extend_from_slice(part);
+            };
+            for (key, Write { value, .. }) in self.entries.iter().filter(|(key, _)| !layout::is_of_indexes(key)) {
+                put(key);
+                put(value.as_ref().map_or(&[], |_| &[1]));
+                put(value.as_deref().unwrap_or_default());
+            }
+            (!bytes.is_empty()).then(|| XxHash3_128::oneshot(bytes).to_be_bytes())
+        })
     }
 
     /// The keys that are set or deleted, in order.

@@ -182,7 +182,7 @@ impl Overlay {
         key: Key,
         change: impl FnOnce(u64) -> u64,
     ) -> Result<(), StoreError> {
-        let count = change(layout::count_or_zero(self.get_for_update(key.clone())?.as_ref())?);
+        let count = change(layout::count_or_zero(self.get_for_update(key[..].into())?.as_ref())?);
         self.set(key, (count > 0).then(|| layout::encode_count(count)))
     }
 }

@@ -42,6 +42,8 @@ pub struct CallContext {
 
 /// The reads and writes of one call. The writes are committed only if the call succeeds. A query has none, and
 /// those of a command are within [`MAX_WRITTEN_BYTES`].
+///
+/// It is always boxed, because it is large and changes hands a dozen times in a call.
 #[derive(Debug)]
 pub struct Transaction {
     context: CallContext,
@@ -89,42 +91,40 @@ enum Puts {
 impl Transaction {
     /// Begins a read-only transaction.
     #[must_use]
-    pub fn query(state: State, context: CallContext) -> Self {
-        let overlay = Overlay::new(state);
-        let reads = ReadSet::default();
-        Self {
+    pub fn query(state: State, context: CallContext) -> Box<Self> {
+        Box::new(Self {
             context,
             description: None,
-            overlay,
+            overlay: Overlay::new(state),
             writing: None,
-            reads,
+            reads: ReadSet::default(),
             footprint: None,
             unknown_reason: None,
             passed: 0,
             fuel: 0,
             fuel_limit: u64::MAX,
             failure: None,
-        }
+        })
     }
 
     /// Begins a transaction that can write. `max_state_bytes` is the quota for keys and values. For an ephemeral
     /// command, `owner` is the session that owns what it writes.
     #[must_use]
-    pub fn command(state: State, context: CallContext, owner: Option<u64>, max_state_bytes: u64) -> Self {
+    pub fn command(state: State, context: CallContext, owner: Option<u64>, max_state_bytes: u64) -> Box<Self> {
         let puts = owner.map_or(Puts::Permanent, Puts::Ephemeral);
-        Self {
-            writing: Some(Writing { puts, max_state_bytes, allowed_bytes: 0, written_bytes: 0, emitted_bytes: 0 }),
-            ..Self::query(state, context)
-        }
+        let mut call = Self::query(state, context);
+        call.writing = Some(Writing { puts, max_state_bytes, allowed_bytes: 0, written_bytes: 0, emitted_bytes: 0 });
+        call
     }
 
     /// Holds the call to what the service has declared.
-    pub(in crate::service) fn described(self, description: Option<Arc<Description>>) -> Self {
-        Self { description, ..self }
+    pub(in crate::service) fn described(mut self: Box<Self>, description: Option<Arc<Description>>) -> Box<Self> {
+        self.description = description;
+        self
     }
 
     /// Turns the transaction into a step of a migration.
-    pub(in crate::service) fn for_migration(mut self) -> Self {
+    pub(in crate::service) fn for_migration(mut self: Box<Self>) -> Box<Self> {
         if let Some(writing) = self.writing.as_mut().filter(|_| self.context.level >= FeatureLevel::KEPT_LIFETIMES) {
             writing.puts = Puts::Unchanged;
         }
@@ -133,7 +133,7 @@ impl Transaction {
     }
 
     /// Gives the call other random numbers than calls of the same entry with the same arguments.
-    pub(in crate::service) fn salted(mut self, salt: &[u8]) -> Self {
+    pub(in crate::service) fn salted(mut self: Box<Self>, salt: &[u8]) -> Box<Self> {
         self.context.seed = self.context.seed.map(|seed| seed.derive(salt));
         self
     }
@@ -161,15 +161,15 @@ impl Transaction {
     ///
     /// # Errors
     /// [`StoreError`] if an operation has failed, or the state would grow beyond its quota.
-    pub fn into_state(self) -> Result<State, StoreError> {
+    pub fn into_state(self: Box<Self>) -> Result<State, StoreError> {
         let mut state = self.overlay.state().clone();
         self.into_writes()?.apply(&mut state, drop)?;
         Ok(state)
     }
 
     /// Returns the call's writes, unless it must be rolled back.
-    pub(in crate::service) fn into_writes(self) -> Result<Writes, StoreError> {
-        if let Some(failure) = self.failure {
+    pub(in crate::service) fn into_writes(mut self: Box<Self>) -> Result<Writes, StoreError> {
+        if let Some(failure) = self.failure.take() {
             return Err(failure);
         }
         match &self.writing {
@@ -182,7 +182,7 @@ impl Transaction {
         if self.context.level >= FeatureLevel::SETTINGS {
             self.check_quota(self.overlay.state().size_bytes(), HostRefusal::state_full)?;
         }
-        Ok(self.overlay.into_writes())
+        Ok(self.overlay.take_writes())
     }
 
     /// The error of the operation that aborted the call, if any.
@@ -279,12 +279,12 @@ impl Transaction {
     ///
     /// # Errors
     /// [`StoreError`]
-    pub fn get(&mut self, key: &Key) -> Result<Option<Bytes>, StoreError> {
+    pub fn get(&mut self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         self.attempt(|call| {
             check_key(key)?;
-            let place = layout::named(DATA, key);
+            let place = layout::named_inline(DATA, key);
             if call.is_read_only() {
-                reads::add_key(&mut call.reads, place.clone());
+                reads::add_key(&mut call.reads, Key::copy_from_slice(&place));
             }
 
             if call.is_expired(key)? {
@@ -318,14 +318,15 @@ impl Transaction {
     ///
     /// # Errors
     /// [`StoreError`]
-    pub fn put(&mut self, key: Key, value: Bytes) -> Result<(), StoreError> {
+    pub fn put(&mut self, key: impl AsRef<[u8]>, value: Bytes) -> Result<(), StoreError> {
+        let key = key.as_ref();
         self.write(|call| {
             let lifetime = match call.writing.as_ref().map(|writing| writing.puts) {
                 None | Some(Puts::Permanent | Puts::Forbidden) => None,
-                Some(Puts::Unchanged) => call.overlay.lifetime(&key)?.filter(|lifetime| !call.has_passed(*lifetime)),
-                Some(Puts::Ephemeral(session)) => call.ephemeral_lifetime(&key, session)?,
+                Some(Puts::Unchanged) => call.overlay.lifetime(key)?.filter(|lifetime| !call.has_passed(*lifetime)),
+                Some(Puts::Ephemeral(session)) => call.ephemeral_lifetime(key, session)?,
             };
-            call.put_data(&key, value, lifetime)
+            call.put_data(key, value, lifetime)
         })
     }
 
@@ -461,14 +462,14 @@ impl Transaction {
 
     /// The lifetime of a key that an ephemeral call writes. The call must not shorten the lifetime of a key that
     /// existed before it, even by deleting the key first.
-    fn ephemeral_lifetime(&mut self, key: &Key, session: u64) -> Result<Option<Lifetime>, StoreError> {
+    fn ephemeral_lifetime(&mut self, key: &[u8], session: u64) -> Result<Option<Lifetime>, StoreError> {
         if self.context.level >= FeatureLevel::KEPT_LIFETIMES {
             match self.overlay.original_lifetime(key)? {
                 Some(owner @ Lifetime::Session(_)) => return Ok(Some(owner)),
                 Some(lifetime) if self.has_passed(lifetime) => {}
                 Some(Lifetime::Until(_)) => return Ok(None),
                 None => {
-                    if let Some(value) = self.overlay.get_original(layout::named(DATA, key))? {
+                    if let Some(value) = self.overlay.get_original(layout::named_inline(DATA, key))? {
                         return self.use_fuel(value.len() as u64).map(|()| None);
                     }
                 }
@@ -482,7 +483,7 @@ impl Transaction {
         Ok(Some(Lifetime::Session(session)))
     }
 
-    fn put_data(&mut self, key: &Key, value: Bytes, lifetime: Option<Lifetime>) -> Result<(), StoreError> {
+    fn put_data(&mut self, key: &[u8], value: Bytes, lifetime: Option<Lifetime>) -> Result<(), StoreError> {
         check_key(key)?;
         check_size("a value", value.len(), MAX_VALUE_BYTES)?;
         self.charge(key.len() + value.len())?;

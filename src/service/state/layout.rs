@@ -32,6 +32,7 @@
 //! Sessions, times and counts are big-endian 64-bit numbers, so their keys sort numerically. An ID has 32 bits.
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 use crate::component::Key;
 use crate::protocol::{DataRead, Lifetime, TimerFailure};
@@ -101,7 +102,20 @@ impl Counters {
 
 /// Builds a key from a kind and a name.
 pub(in crate::service) fn named(kind: u8, name: &[u8]) -> Key {
-    [&[kind], name].concat().into()
+    let mut key = Vec::with_capacity(1 + name.len());
+    key.push(kind);
+    key.extend_from_slice(name);
+    key.into_boxed_slice().into()
+}
+
+/// A key that is only looked up, and so rarely needs an allocation.
+pub(in crate::service) type InlineKey = SmallVec<[u8; 64]>;
+
+/// Like [`named`], for a lookup.
+pub(in crate::service) fn named_inline(kind: u8, name: &[u8]) -> InlineKey {
+    let mut key = InlineKey::from_elem(kind, 1 + name.len());
+    key[1..].copy_from_slice(name);
+    key
 }
 
 /// Builds a key from a kind and a number.

@@ -251,6 +251,11 @@ fn find<V>(entries: &[(NodeKey, V)], key: &SearchKey<'_>) -> Result<usize, usize
 /// search, but in two rounds instead of five, and the CPU cache misses of a round overlap.
 fn count_leading<T>(items: &[(NodeKey, T)], matches: impl Fn(&NodeKey) -> bool) -> usize {
     const BLOCK: usize = MAX_ENTRIES.isqrt() + 1;
+    // Most new keys are appended to a table, which is the end of most nodes on their path.
+    if items.last().is_some_and(|(last, _)| matches(last)) {
+        return items.len();
+    }
+
     let count = |(key, _): &(NodeKey, T)| usize::from(matches(key));
     let start = BLOCK * items.chunks_exact(BLOCK).map(|block| count(&block[BLOCK - 1])).sum::<usize>();
     start + items[start..].iter().take(BLOCK - 1).map(count).sum::<usize>()
@@ -304,6 +309,10 @@ fn insert<V: Clone>(
                 }
                 Err(at) => at,
             };
+            if entries.len() >= MAX_ENTRIES / 2 {
+                // Doubling its capacity just before it is split would leave half of a full leaf unused.
+                entries.reserve_exact(MAX_ENTRIES + 1 - entries.len());
+            }
             entries.insert(at, (key.into(), value(None)));
             debug_assert!(is_in_order_at(entries, at) && is_in_order_at(entries, at + 1), "keys ascend in a leaf");
 

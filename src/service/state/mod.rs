@@ -280,7 +280,9 @@ impl State {
 
         self.counters = counters;
         // Deletions go in together, so that neighbouring keys become one range in a single pass.
-        self.top.delete(deleted, |range| Merge::new(range, Order::Ascending, self.below.layers()))?;
+        if !deleted.is_empty() {
+            self.top.delete(deleted, |range| Merge::new(range, Order::Ascending, self.below.layers()))?;
+        }
         if is_first_deleted {
             self.find_deadlines()?;
         }

@@ -107,7 +107,7 @@ proptest! {
             if let Step::Set(number, value) = step {
                 let value = value.map(|value| Bytes::from(vec![value]));
                 let read = key(number & !1);
-                prop_assert_eq!(overlay.get_for_update(read.clone()).unwrap(), model.get(&read).cloned());
+                prop_assert_eq!(overlay.get_for_update(read[..].into()).unwrap(), model.get(&read).cloned());
                 overlay.set(key(*number), value.clone()).unwrap();
                 set(&mut model, key(*number), value);
             } else {
@@ -206,7 +206,7 @@ fn a_pop_reads_as_little_after_thousands_of_pops_as_at_first() {
     let context = CallContext { level: FeatureLevel::NEWEST, ..CallContext::default() };
     let call = |state: &State| Transaction::command(state.clone(), context.clone(), None, u64::MAX);
     let mut filling = call(&State::default());
-    (0..ROWS).for_each(|row| filling.put(row.to_be_bytes().to_vec().into(), Bytes::new()).unwrap());
+    (0..ROWS).for_each(|row| filling.put(row.to_be_bytes(), Bytes::new()).unwrap());
     let rows = commit(&mut filling.into_state().unwrap());
 
     for (order, pops_per_call) in [(Order::Ascending, 1), (Order::Descending, 1), (Order::Ascending, ROWS)] {

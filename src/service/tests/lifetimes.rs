@@ -17,7 +17,7 @@ fn context(time_ms: u64) -> CallContext {
     CallContext { at: at(5, time_ms), level: FeatureLevel::NEWEST, ..CallContext::default() }
 }
 
-fn command(state: &State, time_ms: u64, owner: Option<u64>) -> Transaction {
+fn command(state: &State, time_ms: u64, owner: Option<u64>) -> Box<Transaction> {
     Transaction::command(state.clone(), context(time_ms), owner, u64::MAX)
 }
 
@@ -39,7 +39,7 @@ fn state() -> State {
 }
 
 /// The lifetimes of these keys after a call has put them.
-fn after_putting<const N: usize>(mut call: Transaction, keys: [&str; N]) -> [Option<Lifetime>; N] {
+fn after_putting<const N: usize>(mut call: Box<Transaction>, keys: [&str; N]) -> [Option<Lifetime>; N] {
     keys.iter().for_each(|name| call.put(key(name), VALUE).unwrap());
     let mut query = Transaction::query(call.into_state().unwrap(), context(0));
     keys.map(|name| query.lifetime_of(&key(name)).unwrap())

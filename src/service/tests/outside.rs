@@ -93,7 +93,12 @@ impl Functions for Build {
         self.script.lock().unwrap().body.is_some()
     }
 
-    fn run(&self, invocation: Invocation<'_>, mut transaction: Transaction, _: Budget) -> Result<Completed, Fault> {
+    fn run(
+        &self,
+        invocation: Invocation<'_>,
+        mut transaction: Box<Transaction>,
+        _: Budget,
+    ) -> Result<Completed, Fault> {
         let (mut script, store) = (self.script.lock().unwrap(), &mut transaction);
         let result = match invocation {
             Invocation::Call { .. } => script.body.take().unwrap()(store).map(|()| Returned::Value(None)),
@@ -145,7 +150,9 @@ impl Cluster {
 
     fn try_apply(&mut self, payload: Payload) -> Result<Outcome, Fault> {
         let entry = Entry { term: Term(1), index: self.machine.applied().index.next(), time_ms: self.time_ms, payload };
-        Ok(self.machine.apply_transaction(&entry, &Rulings::default(), &mut self.build)?.remove(0).outcome)
+        let mut applied = Vec::new();
+        self.machine.apply_transaction(&entry, &Rulings::default(), &mut self.build, &mut applied)?;
+        Ok(applied.remove(0).outcome)
     }
 
     fn apply(&mut self, command: &Command) -> Outcome {

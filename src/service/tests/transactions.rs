@@ -14,11 +14,11 @@ fn context() -> CallContext {
     CallContext { at: at(5, 1_000), caller: Caller::default(), ..CallContext::default() }
 }
 
-fn command(state: &State) -> Transaction {
+fn command(state: &State) -> Box<Transaction> {
     Transaction::command(state.clone(), context(), None, u64::MAX)
 }
 
-fn query(state: &State) -> Transaction {
+fn query(state: &State) -> Box<Transaction> {
     Transaction::query(state.clone(), context())
 }
 

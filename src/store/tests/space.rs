@@ -340,7 +340,7 @@ fn a_commit_of_a_state_waits_for_space_while_reads_continue() {
         let (bench, disk, peer) = bench();
         let snapshots = bench.store.snapshots();
         let fill = |state, byte| {
-            change(state, |call| (0..=255).for_each(|n| call.put(vec![n].into(), vec![byte; 2_000].into()).unwrap()))
+            change(state, |call| (0..=255).for_each(|n| call.put([n], vec![byte; 2_000].into()).unwrap()))
         };
         let mut state = fill(State::default(), 1);
         let first = load(&snapshots, peer, &mut state);

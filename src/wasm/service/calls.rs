@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 use twox_hash::XxHash3_128;
 use wasmtime::component::{ComponentExportIndex, Instance, Val};
 use wasmtime::{OutOfMemory, Store};
@@ -36,6 +37,9 @@ pub(crate) const FUNCTION_FAILED: &str = "the function failed; operators find th
 
 /// A batch waits for its last trial, which might take a longer path than the real call. This is about a millisecond.
 const MAX_TRIAL_FUEL: u64 = 5_000_000;
+
+/// Most functions have no more parameters than this, and need no allocation for them.
+const USUAL_PARAMS: usize = 4;
 
 /// The return type of `migration.migrate`.
 pub(super) type MigrationResult = Result<Option<Vec<u8>>, String>;
@@ -90,7 +94,7 @@ impl ServiceFunctions {
     fn run_with_room(
         &self,
         invocation: Invocation<'_>,
-        transaction: Transaction,
+        transaction: Box<Transaction>,
         recording: &mut Recording<'_>,
     ) -> Result<Completed, Fault> {
         if transaction.context().level < FeatureLevel::SERVICE_LIMITS {
@@ -114,7 +118,7 @@ impl ServiceFunctions {
     fn run_within(
         &self,
         invocation: Invocation<'_>,
-        transaction: Transaction,
+        transaction: Box<Transaction>,
         transfer_bytes: usize,
         recording: &mut Recording<'_>,
     ) -> Result<Attempt, Fault> {
@@ -171,7 +175,7 @@ impl ServiceFunctions {
             Ok(returned) => Ok(returned),
             Err(refusal) => Err(refusal?),
         };
-        let transaction = store.data_mut().transaction.take().expect("nothing else takes it out");
+        let transaction = store.data_mut().transaction.take().expect("imports put it back");
         if let (Some(reuse), Some((instance, baseline))) = (&service.reuse, kept)
             && let Some(reusable) = reuse.roll_back(Reusable { store, instance, baseline })
         {
@@ -312,7 +316,12 @@ impl Functions for ServiceFunctions {
 
     /// Always uses the configured budget. Exceeding it is a replicated outcome, so it must not depend on which replica
     /// applies the entry, or when.
-    fn run(&self, invocation: Invocation<'_>, transaction: Transaction, _budget: Budget) -> Result<Completed, Fault> {
+    fn run(
+        &self,
+        invocation: Invocation<'_>,
+        transaction: Box<Transaction>,
+        _budget: Budget,
+    ) -> Result<Completed, Fault> {
         let mut recording = Recording::begin(&invocation, &transaction, self.description().map(Arc::as_ref));
         let result = self.run_with_room(invocation, transaction, &mut recording);
         if !self.is_silent {
@@ -333,14 +342,17 @@ fn call_function(
     if arguments.len() != ty.params.len() {
         return Err(wrong_type());
     }
-    let arguments = arguments.into_iter().zip(&ty.params).map(|(value, (_, ty))| to_engine(value, ty));
-    let arguments: Vec<Val> = arguments.collect::<Option<_>>().ok_or_else(wrong_type)?;
+    let mut params = SmallVec::<[Val; USUAL_PARAMS]>::new();
+    for (value, (_, ty)) in arguments.into_iter().zip(&ty.params) {
+        params.push(to_engine(value, ty).ok_or_else(wrong_type)?);
+    }
+
     let missing = || Failure::Refused("the component does not export this function".to_owned());
     let function = instance.get_func(&mut *store, index).ok_or_else(missing)?;
     // A placeholder that the engine overwrites.
-    let mut results = vec![Val::Bool(false); usize::from(ty.result.is_some())];
-    function.call(store, &arguments, &mut results)?;
-    match (results.pop(), &ty.result) {
+    let mut result = ty.result.is_some().then_some(Val::Bool(false));
+    function.call(store, &params, result.as_mut_slice())?;
+    match (result, &ty.result) {
         (Some(value), Some(ty)) => {
             let wrong_type = || Failure::Refused("it returned a value of another type".to_owned());
             let value = from_engine(value, ty).ok_or_else(wrong_type)?;

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use wasmtime::component::types::ComponentItem;
-use wasmtime::component::{Component, ComponentType, Lift, LinkerInstance, Lower};
+use wasmtime::component::{Component, ComponentType, Lift, LinkerInstance, Lower, WasmList};
 use wasmtime::{Engine, StoreContextMut};
 
 use crate::machine::CallerKind;
@@ -84,15 +84,15 @@ fn define_abort(linker: &mut LinkerInstance<'_, HostState>, function: &str) -> w
 
 fn define_store(linker: &mut LinkerInstance<'_, HostState>, function: &str) -> wasmtime::Result<bool> {
     match function {
-        "get" => linker.func_wrap(function, |mut context: Context<'_>, (key,): (Vec<u8>,)| {
+        "get" => linker.func_wrap(function, |mut context: Context<'_>, (key,): (WasmList<u8>,)| {
             charge(&mut context, STORE_CALL_FUEL + READ_BYTE_FUEL * key.len() as u64)?;
-            let value = operate(&mut context, |store| store.get(&Bytes::from(key)))?;
+            let value = operate_with_memory(&mut context, |store, memory| store.get(key.as_le_slice(memory)))?;
             charge(&mut context, READ_BYTE_FUEL * value.as_ref().map_or(0, Bytes::len) as u64)?;
             Ok((value.map(Vec::from),))
         })?,
-        "put" => linker.func_wrap(function, |mut context: Context<'_>, (key, value): (Vec<u8>, Vec<u8>)| {
+        "put" => linker.func_wrap(function, |mut context: Context<'_>, (key, value): (WasmList<u8>, Vec<u8>)| {
             charge_write(&mut context, key.len() + value.len())?;
-            operate(&mut context, |store| store.put(key.into(), value.into()))
+            operate_with_memory(&mut context, |store, memory| store.put(key.as_le_slice(memory), value.into()))
         })?,
         "put-for" => linker.func_wrap(
             function,
@@ -255,8 +255,11 @@ fn send(
 }
 
 fn transaction<'a>(context: &'a mut Context<'_>) -> Result<&'a mut Transaction, Forbidden> {
-    let transaction = context.data_mut().transaction.as_mut();
-    transaction.ok_or_else(|| Forbidden("it used the store or the context outside of a call".to_owned()))
+    context.data_mut().transaction.as_deref_mut().ok_or_else(outside_of_call)
+}
+
+fn outside_of_call() -> Forbidden {
+    Forbidden("it used the store or the context outside of a call".to_owned())
 }
 
 /// Runs a store operation, and charges the fuel that the store reports for its internal work.
@@ -264,13 +267,23 @@ fn operate<T>(
     context: &mut Context<'_>,
     operation: impl FnOnce(&mut Transaction) -> Result<T, StoreError>,
 ) -> wasmtime::Result<T> {
+    operate_with_memory(context, |store, _| operation(store))
+}
+
+/// Like [`operate`], for an operation that borrows its arguments from the guest's memory.
+fn operate_with_memory<T>(
+    context: &mut Context<'_>,
+    operation: impl FnOnce(&mut Transaction, &Context<'_>) -> Result<T, StoreError>,
+) -> wasmtime::Result<T> {
     let fuel_left = context.get_fuel()?;
-    let store = transaction(context)?;
+    let mut store = context.data_mut().transaction.take().ok_or_else(outside_of_call)?;
     store.limit_fuel(fuel_left);
-    let result = operation(store);
-    match store.take_fuel() {
-        0 => {}
-        fuel => charge(context, fuel)?,
+    let result = operation(&mut store, context);
+    let fuel = store.take_fuel();
+    context.data_mut().transaction = Some(store);
+
+    if fuel > 0 {
+        charge(context, fuel)?;
     }
     Ok(result?)
 }

@@ -177,7 +177,7 @@ fn a_migration_is_stopped_early_only_if_it_repeats_itself() {
         |_, store| first_booking(store)?.map(|(key, _)| store.delete(&key).map(|()| Bytes::new())).transpose();
     let stores_its_cursor: Handler = |_, store| {
         let cursor = store.get(&LOG)?.map_or(0, |cursor| cursor[0]);
-        store.get(&vec![cursor].into())?;
+        store.get(&[cursor])?;
         store.put(LOG, vec![cursor + 1].into()).map(|()| (cursor < 50).then(Bytes::new))
     };
     let counts: Handler = |invocation, _| {

@@ -130,7 +130,12 @@ impl Functions for Build {
         self.migration.is_some() || self.pieces.is_some()
     }
 
-    fn run(&self, invocation: Invocation<'_>, mut transaction: Transaction, _: Budget) -> Result<Completed, Fault> {
+    fn run(
+        &self,
+        invocation: Invocation<'_>,
+        mut transaction: Box<Transaction>,
+        _: Budget,
+    ) -> Result<Completed, Fault> {
         let result = match invocation {
             Invocation::Convert { rows, .. } if !rows.iter().all(|row| (self.reads_row)(&untyped(row))) => {
                 Err("trap".to_owned())

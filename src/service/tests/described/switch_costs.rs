@@ -62,8 +62,8 @@ fn the_plan_estimates_the_wait_and_includes_the_indexes() {
 
 #[test]
 fn the_quota_applies_to_the_result_of_an_upgrade() {
-    let small: Migration = |store| store.put("key".into(), "value".into());
-    let large: Migration = |store| store.put("key".into(), vec![0; 50_000].into());
+    let small: Migration = |store| store.put("key", "value".into());
+    let large: Migration = |store| store.put("key", vec![0; 50_000].into());
     for (migration, fits) in [(None, true), (Some(small), true), (Some(large), false)] {
         let mut replica = filled();
         let quota_bytes = fill_to(&mut replica, 73);
@@ -81,7 +81,7 @@ fn the_quota_applies_to_the_result_of_an_upgrade() {
 fn writing_handler() -> Build {
     let events: Handler = |event, store| {
         let name = if let Invocation::Timer { name, .. } = event { name } else { "ended" };
-        store.put(format!("{name:>39}").into(), Bytes::new()).map(|()| None)
+        store.put(format!("{name:>39}"), Bytes::new()).map(|()| None)
     };
     Build { events: Some(events), ..tables(1, 1) }
 }

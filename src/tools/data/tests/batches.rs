@@ -34,7 +34,7 @@ impl Functions for Desks {
         false
     }
 
-    fn run(&self, invocation: Invocation<'_>, transaction: Transaction, _: Budget) -> Result<Completed, Fault> {
+    fn run(&self, invocation: Invocation<'_>, transaction: Box<Transaction>, _: Budget) -> Result<Completed, Fault> {
         let result = match invocation {
             Invocation::Convert { rows, .. } if rows.len() <= 7 => {
                 Ok(Returned::Rows(rows.iter().map(|row| Bytes::copy_from_slice(row)).collect()))

@@ -79,7 +79,12 @@ impl Functions for Notes {
         Some(Arc::new(self.clone()))
     }
 
-    fn run(&self, invocation: Invocation<'_>, mut transaction: Transaction, _: Budget) -> Result<Completed, Fault> {
+    fn run(
+        &self,
+        invocation: Invocation<'_>,
+        mut transaction: Box<Transaction>,
+        _: Budget,
+    ) -> Result<Completed, Fault> {
         let Invocation::Call { arguments, .. } = invocation else { panic!("{invocation:?}") };
         let [Value::String(word)] = &arguments[..] else { panic!("{arguments:?}") };
         match word.as_str() {
