@@ -106,7 +106,7 @@ async fn print_past(session: &LightSession, stream: &str, start: Start, mut prin
         if is_empty || !printer.wants_more() || events.cursor().index() >= end {
             return Ok(());
         }
-        events.fill(Duration::ZERO).await?;
+        events = session.events(stream, Start::After(events.cursor())).await?;
     }
 }
 
