@@ -371,6 +371,11 @@ impl Credentials {
         Ok(config)
     }
 
+    /// Equal for credentials that trust the same CAs.
+    pub(crate) fn ca_digest(&self) -> Digest {
+        self.trust.digest
+    }
+
     /// The trusted CAs, for verifying the certificates of connecting processes.
     pub(in crate::transport) fn trust(&self) -> &Arc<Trust> {
         &self.trust

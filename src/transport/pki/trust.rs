@@ -19,6 +19,7 @@ use x509_parser::x509::X509Name;
 
 use super::identity::Role;
 use crate::transport::printable::printable;
+use crate::types::Digest;
 
 /// The organizational unit that marks an intermediate CA as one for nodes only. webpki has no name constraints for URIs.
 pub(super) const NODE_ISSUER_UNIT: &str = "zraft node issuer";
@@ -32,6 +33,8 @@ pub(in crate::transport) struct Trust {
     /// Never empty.
     groups: Vec<Group>,
     cas: Vec<CaSummary>,
+    /// The digest of their certificates.
+    pub(super) digest: Digest,
     root_hints: Vec<DistinguishedName>,
     signature_algorithms: WebPkiSupportedAlgorithms,
 }
@@ -113,8 +116,9 @@ impl Trust {
         let groups: Vec<_> =
             grouped.iter().map(|cas| Group::new(cas, lists, provider)).collect::<Result<_, UnusableTrust>>()?;
         let root_hints = groups.iter().flat_map(|group| group.clients.root_hint_subjects()).cloned().collect();
+        let digest = Digest::of(&cas.iter().flat_map(|der| der.iter().copied()).collect::<Vec<_>>());
         let cas = grouped.iter().flatten().map(Ca::summary).collect();
-        Ok(Self { groups, cas, root_hints, signature_algorithms: provider.signature_verification_algorithms })
+        Ok(Self { groups, cas, digest, root_hints, signature_algorithms: provider.signature_verification_algorithms })
     }
 
     /// The names of the trusted CAs, as servers send them.

@@ -8,6 +8,7 @@ use std::time::Duration;
 pub use quinn::{RecvStream, SendStream};
 
 use super::limits::ConnectionPermit;
+use super::task_group::Spawner;
 use crate::transport::error::ConnectionLost;
 use crate::transport::pki::identity::Role;
 use crate::transport::{CloseCode, Protocol};
@@ -35,6 +36,7 @@ pub struct Connection {
     quic: Arc<quinn::Connection>,
     identity: Arc<Role>,
     protocol: Protocol,
+    spawner: Spawner,
     _permit: Option<Arc<ConnectionPermit>>,
 }
 
@@ -45,7 +47,23 @@ impl Connection {
         protocol: Protocol,
         permit: Option<ConnectionPermit>,
     ) -> Self {
-        Self { quic, identity: Arc::new(identity), protocol, _permit: permit.map(Arc::new) }
+        Self {
+            quic,
+            identity: Arc::new(identity),
+            protocol,
+            spawner: Spawner::default(),
+            _permit: permit.map(Arc::new),
+        }
+    }
+
+    pub(super) fn with_spawner(self, spawner: Spawner) -> Self {
+        Self { spawner, ..self }
+    }
+
+    /// Starts a task that serves a stream of this connection, in the [group](super::task_group) of the connection's own
+    /// task if that has one.
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.spawner.spawn(Box::pin(task));
     }
 
     /// The identity of the other side, from its certificate.
@@ -97,7 +115,7 @@ impl Connection {
         controller.meter.slow_link(tokio::time::Instant::now().into_std())
     }
 
-    pub(in crate::transport) fn quic(&self) -> &quinn::Connection {
+    pub(in crate::transport) fn quic(&self) -> &Arc<quinn::Connection> {
         &self.quic
     }
 

@@ -146,7 +146,8 @@ impl ConnectAttempt {
             .map_err(|error| self.unreachable(&error.to_string()))?;
         let crypto = QuicClientConfig::try_from(tls).map_err(|error| self.unreachable(&error.to_string()))?;
         let mut config = quinn::ClientConfig::new(Arc::new(crypto));
-        config.transport_config(Arc::new(tuning::dialing(self.protocol, address)));
+        let is_node = self.keys.credentials.identity().is_some_and(Role::is_node);
+        config.transport_config(Arc::new(tuning::dialing(self.protocol, address, is_node)));
         Ok(config)
     }
 

@@ -2,6 +2,7 @@
 
 #[cfg(feature = "load")]
 mod closing;
+mod read_ahead;
 #[cfg(all(test, feature = "server"))]
 pub(super) mod simulated;
 
@@ -10,14 +11,17 @@ use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
+use quinn::Runtime as _;
 use tokio::sync::{Mutex, mpsc};
 
+use self::read_ahead::{Backlog, ReadAhead};
 use super::connection::{Connection, Incoming, canonical};
 use super::handshake::{Acceptor, Serving};
 use super::keyring::Keyring;
 use super::limits::Limits;
 use super::resolve::Resolver;
 use super::runtimes::{QuicRuntime, Runtimes};
+use super::task_group::Spawner;
 use super::{dial, tuning};
 use crate::sys::udp::Sending;
 use crate::transport::error::{ConnectError, TransportError};
@@ -51,6 +55,8 @@ pub struct Endpoint {
 
 struct Inner {
     quic: quinn::Endpoint,
+    spawner: Spawner,
+    backlog: Arc<Backlog>,
     keyring: Arc<Keyring>,
     resolver: Resolver,
     acceptor: Option<Arc<Acceptor>>,
@@ -110,10 +116,15 @@ impl Endpoint {
 
         let _on_network = network.enter();
         let sending = if clients.id() == network.id() { Sending::InBatches } else { Sending::Immediately };
-        let quic = open(config, Some(acceptor.default_config()?), socket, sending)?;
+        let runtime = Arc::new(QuicRuntime { sending, spawner: Spawner::default() });
+        let backlog = Arc::default();
+        let socket = Arc::new(ReadAhead::new(runtime.wrap_udp_socket(socket)?, Arc::clone(&backlog)));
+        let quic =
+            quinn::Endpoint::new_with_abstract_socket(config, Some(acceptor.default_config()?), socket, runtime)?;
+
         let (sender, accepted) = mpsc::channel(tuning::ACCEPT_BACKLOG);
         handshakes.spawn(Arc::clone(&acceptor).serve(quic.clone(), sender));
-        Ok(Self::assemble(quic, keyring, Some(acceptor), accepted))
+        Ok(Self::assemble(quic, Spawner::default(), backlog, keyring, Some(acceptor), accepted))
     }
 
     /// Opens an endpoint that only dials. Must be called within a tokio runtime, which then drives it.
@@ -121,9 +132,13 @@ impl Endpoint {
     /// # Errors
     /// [`TransportError`] when no socket can be opened.
     pub fn client(credentials: Credentials) -> Result<Self, TransportError> {
-        let quic = open(tuning::endpoint(None), None, tuning::bind_any()?, Sending::Immediately)?;
+        let spawner = Spawner::grouping();
+        let runtime = Arc::new(QuicRuntime { sending: Sending::Immediately, spawner: spawner.clone() });
+        let quic = quinn::Endpoint::new(tuning::endpoint(None), None, tuning::bind_any()?, runtime)?;
+
         let (_, accepted) = mpsc::channel(1);
-        let endpoint = Self::assemble(quic, Arc::new(Keyring::new(credentials)), None, accepted);
+        let endpoint =
+            Self::assemble(quic, spawner, Arc::default(), Arc::new(Keyring::new(credentials)), None, accepted);
         #[cfg(feature = "load")]
         closing::register(&endpoint);
         Ok(endpoint)
@@ -131,6 +146,8 @@ impl Endpoint {
 
     fn assemble(
         quic: quinn::Endpoint,
+        spawner: Spawner,
+        backlog: Arc<Backlog>,
         keyring: Arc<Keyring>,
         acceptor: Option<Arc<Acceptor>>,
         accepted: mpsc::Receiver<Incoming>,
@@ -138,6 +155,8 @@ impl Endpoint {
         Self {
             inner: Arc::new(Inner {
                 quic,
+                spawner,
+                backlog,
                 keyring,
                 resolver: Resolver::default(),
                 acceptor,
@@ -149,7 +168,15 @@ impl Endpoint {
     /// The next accepted connection; `None` once the endpoint is closed, or if it only dials. Refused connections are
     /// logged as warnings and counted by [`Endpoint::refused`].
     pub async fn accept(&self) -> Option<Incoming> {
-        self.inner.accepted.lock().await.recv().await
+        let incoming = self.inner.accepted.lock().await.recv().await?;
+        self.prefer_if_peer_link(&incoming.connection);
+        Some(incoming)
+    }
+
+    fn prefer_if_peer_link(&self, connection: &Connection) {
+        if matches!(connection.protocol(), Protocol::Peer | Protocol::PeerV1) {
+            self.inner.backlog.add_node(connection.quic());
+        }
     }
 
     /// Connects to a node and returns once it has accepted this side. Tries all addresses of its host, within five
@@ -195,8 +222,10 @@ impl Endpoint {
         protocol: Protocol,
         silence_timeout: Duration,
     ) -> Result<Connection, ConnectError> {
-        let Inner { quic, keyring, resolver, .. } = &*self.inner;
-        dial::connect(quic, keyring, resolver, node, at, protocol, silence_timeout).await
+        let Inner { quic, spawner, keyring, resolver, .. } = &*self.inner;
+        let connection = dial::connect(quic, keyring, resolver, node, at, protocol, silence_timeout).await?;
+        self.prefer_if_peer_link(&connection);
+        Ok(connection.with_spawner(spawner.clone()))
     }
 
     /// The local address of the socket.
@@ -266,15 +295,6 @@ fn reset_key_for(key: &[u8; 32], protocols: &[Protocol]) -> [u8; 32] {
         [Protocol::Snapshot] => Digest::of(&[key.as_slice(), b"zraft snapshots"].concat()).0,
         _ => *key,
     }
-}
-
-fn open(
-    config: quinn::EndpointConfig,
-    server: Option<quinn::ServerConfig>,
-    socket: UdpSocket,
-    sending: Sending,
-) -> Result<quinn::Endpoint, TransportError> {
-    Ok(quinn::Endpoint::new(config, server, socket, Arc::new(QuicRuntime(sending)))?)
 }
 
 #[cfg(test)]

@@ -15,4 +15,5 @@ pub(super) mod resolve;
 pub(super) mod runtimes;
 #[cfg(feature = "server")]
 pub(super) mod saturation;
+mod task_group;
 pub(super) mod tuning;

@@ -58,11 +58,23 @@ impl ProcessWatch {
     /// Returns true once the process has exited, or false once `is_needed` returns false. Waits forever if the remote
     /// host does not report the exit.
     pub async fn has_ended(&mut self, is_needed: impl Fn() -> bool) -> bool {
-        let (mut heard_at, mut received) = (Instant::now(), self.connection.received_datagrams());
-        while is_needed() {
-            if self.is_unreliable {
-                return std::future::pending().await;
-            }
+        let has_ended = self.probe_while(is_needed).await;
+        if self.is_unreliable {
+            return std::future::pending().await;
+        }
+        has_ended
+    }
+
+    /// Whether probes can still tell anything about the process.
+    pub(crate) fn is_reliable(&self) -> bool {
+        !self.is_unreliable
+    }
+
+    /// Like [`has_ended`](Self::has_ended), but also returns false once probes have proved unreliable.
+    pub(crate) async fn probe_while(&mut self, is_needed: impl Fn() -> bool) -> bool {
+        let mut heard_at = Instant::now();
+        let mut received = self.connection.received_datagrams();
+        while self.is_reliable() && is_needed() {
             let interval = (heard_at.elapsed() / SHARE_OF_SILENCE).clamp(MIN_INTERVAL, MAX_INTERVAL);
             if self.is_refused(interval).await {
                 received = self.connection.received_datagrams();

@@ -16,6 +16,7 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::{Sleep, sleep_until};
 
+use super::task_group::{Spawner, Task};
 use crate::sys::udp::{self, Sending};
 use crate::transport::Protocol;
 
@@ -68,15 +69,18 @@ impl Mover {
 
 /// tokio for quinn, with tasks that can move.
 #[derive(Debug)]
-pub(super) struct QuicRuntime(pub(super) Sending);
+pub(super) struct QuicRuntime {
+    pub(super) sending: Sending,
+    pub(super) spawner: Spawner,
+}
 
 impl quinn::Runtime for QuicRuntime {
     fn new_timer(&self, at: Instant) -> Pin<Box<dyn AsyncTimer>> {
         Box::pin(Timer(Box::pin(sleep_until(at.into()))))
     }
 
-    fn spawn(&self, mut task: Pin<Box<dyn Future<Output = ()> + Send>>) {
-        let Ok(Some(destination)) = DESTINATION.try_with(Cell::take) else { return drop(tokio::spawn(task)) };
+    fn spawn(&self, mut task: Task) {
+        let Ok(Some(destination)) = DESTINATION.try_with(Cell::take) else { return self.spawner.spawn(task) };
         tokio::spawn(async move {
             tokio::select! {
                 biased;
@@ -87,7 +91,7 @@ impl quinn::Runtime for QuicRuntime {
     }
 
     fn wrap_udp_socket(&self, socket: UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
-        udp::register(socket, self.0)
+        udp::register(socket, self.sending)
     }
 
     fn now(&self) -> Instant {

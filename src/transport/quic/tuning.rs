@@ -87,6 +87,13 @@ const PEER_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 const KEEP_ALIVE: Duration = Duration::from_secs(3);
 const PEER_KEEP_ALIVE: Duration = Duration::from_secs(1);
 
+/// The interval for a client that is not a node. Sessions ping at least every 5 s, so they need no keepalives. NATs keep
+/// their mappings for much longer, and nodes before version 0.4.0 wait for [`IDLE_TIMEOUT`].
+const CLIENT_KEEP_ALIVE: Duration = Duration::from_millis(5500);
+
+/// Leaves a client as much time after its keepalive as a node has. A connection uses the shorter timeout of its two sides.
+const CLIENT_IDLE_TIMEOUT: Duration = IDLE_TIMEOUT.saturating_sub(KEEP_ALIVE).saturating_add(CLIENT_KEEP_ALIVE);
+
 /// The round-trip time that is assumed before the first measurement. A lost first packet is resent after three times
 /// this. The default of 333 ms finds a restarted node late. On a slower network a few packets are resent needlessly.
 const INITIAL_RTT: Duration = Duration::from_millis(100);
@@ -104,12 +111,13 @@ const MIN_MTU: u16 = 1200;
 /// clients, and slows down large transfers.
 const ACK_ELICITING_THRESHOLD: u32 = 8;
 
-/// The settings of a connection that this side dials.
-pub(in crate::transport) fn dialing(protocol: Protocol, remote: SocketAddr) -> TransportConfig {
+/// The settings of a connection that this side dials. `is_node` is whether this side is a node.
+pub(in crate::transport) fn dialing(protocol: Protocol, remote: SocketAddr, is_node: bool) -> TransportConfig {
     let (idle, keep_alive) = match protocol {
         // A restarted node listens for snapshots on another port, so no reset tells the sender that the connection is
         // lost.
         Protocol::Peer | Protocol::PeerV1 | Protocol::Snapshot => (PEER_IDLE_TIMEOUT, PEER_KEEP_ALIVE),
+        Protocol::Client if !is_node => (CLIENT_IDLE_TIMEOUT, CLIENT_KEEP_ALIVE),
         Protocol::Client | Protocol::Bulk => (IDLE_TIMEOUT, KEEP_ALIVE),
     };
     let mut transport = common(remote, idle);
@@ -131,7 +139,7 @@ pub(in crate::transport) fn dialing(protocol: Protocol, remote: SocketAddr) -> T
 /// The settings of a connection that this side accepts. The protocol is not known yet, so [`window`] is applied after
 /// the handshake.
 pub(in crate::transport) fn accepting(remote: SocketAddr) -> TransportConfig {
-    let mut transport = common(remote, IDLE_TIMEOUT);
+    let mut transport = common(remote, CLIENT_IDLE_TIMEOUT);
     transport.receive_window(VarInt::from_u32(CLIENT_WINDOW_BYTES));
     transport
 }

@@ -53,7 +53,7 @@ pub async fn start_upload(connection: &Connection, header: &[u8]) -> Result<Uplo
                 from,
                 send: writer.into_inner(),
                 answers,
-                quic: connection.quic().clone(),
+                quic: quinn::Connection::clone(connection.quic()),
                 written_bytes: 0,
                 delivered_bytes: 0,
             }))

@@ -59,6 +59,7 @@ struct Direction {
     /// The number of datagrams up to the next loss.
     until_loss: Option<u32>,
     carried_bytes: usize,
+    carried_datagrams: usize,
     overflowed_bytes: usize,
 }
 
@@ -108,6 +109,10 @@ impl Network {
         self.upstream.lock().unwrap().carried_bytes + self.downstream.lock().unwrap().carried_bytes
     }
 
+    pub(crate) fn carried_datagrams(&self) -> usize {
+        self.upstream.lock().unwrap().carried_datagrams + self.downstream.lock().unwrap().carried_datagrams
+    }
+
     /// The client's bytes that were dropped because the router's queue was full.
     pub(crate) fn overflowed_bytes(&self) -> usize {
         self.upstream.lock().unwrap().overflowed_bytes
@@ -119,7 +124,16 @@ impl Direction {
         let (in_flight, datagrams) = mpsc::unbounded_channel();
         tokio::spawn(deliver(datagrams));
         let rng = ChaCha8Rng::seed_from_u64(seed);
-        Self { link, rng, in_flight, idle_at: Instant::now(), until_loss: None, carried_bytes: 0, overflowed_bytes: 0 }
+        Self {
+            link,
+            rng,
+            in_flight,
+            idle_at: Instant::now(),
+            until_loss: None,
+            carried_bytes: 0,
+            carried_datagrams: 0,
+            overflowed_bytes: 0,
+        }
     }
 
     fn send(&mut self, source: SocketAddr, destination: Weak<Socket>, payload: &[u8]) {
@@ -135,6 +149,7 @@ impl Direction {
         let bits = 8 * u32::try_from(payload.len()).unwrap();
         self.idle_at = self.idle_at.max(now) + Duration::from_secs(bits.into()) / self.link.bits_per_second;
         self.carried_bytes += payload.len();
+        self.carried_datagrams += 1;
         let arrives_at = self.idle_at + self.link.round_trip / 2;
         // An error means that the runtime is shutting down.
         let _ = self.in_flight.send(Datagram { source, destination, payload: payload.to_vec(), arrives_at });

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use quinn::AsyncUdpSocket;
 use tokio::sync::mpsc;
 
-use super::{Acceptor, Endpoint, Keyring, Limits, PROTOCOLS, QuicRuntime, Role, Sending, Serving, tuning};
+use super::{Acceptor, Endpoint, Keyring, Limits, PROTOCOLS, QuicRuntime, Role, Sending, Serving, Spawner, tuning};
 use crate::transport::Credentials;
 use crate::types::Digest;
 
@@ -28,14 +28,15 @@ impl Endpoint {
             Arc::new(Acceptor::new(Arc::clone(&keyring), Limits::default(), Serving::here(PROTOCOLS)).unwrap())
         });
         let server = acceptor.as_ref().map(|acceptor| acceptor.default_config().unwrap());
-        let runtime = Arc::new(QuicRuntime(Sending::Immediately));
+        let spawner = if is_node { Spawner::default() } else { Spawner::grouping() };
+        let runtime = Arc::new(QuicRuntime { sending: Sending::Immediately, spawner: spawner.clone() });
         let quic = quinn::Endpoint::new_with_abstract_socket(config, server, socket, runtime).unwrap();
 
         let (sender, accepted) = mpsc::channel(tuning::ACCEPT_BACKLOG);
         if let Some(acceptor) = &acceptor {
             tokio::spawn(Arc::clone(acceptor).serve(quic.clone(), sender));
         }
-        Self::assemble(quic, keyring, acceptor, accepted)
+        Self::assemble(quic, spawner, Arc::default(), keyring, acceptor, accepted)
     }
 }
 
