@@ -1,6 +1,9 @@
 //! Keepalive: pings, and whether the client may rely on its session being alive.
 
 use std::collections::VecDeque;
+use std::time::{Duration, UNIX_EPOCH};
+
+use tokio::time::Instant;
 
 /// The client's side of a session's timeout.
 ///
@@ -48,6 +51,22 @@ impl Keepalive {
     const MAX_SILENCE_MS: u64 = 2000;
     /// Maximum number of unanswered pings.
     const MAX_PINGS: usize = 4;
+    /// Idle sessions ping slightly early, at a multiple of this. The pings of many then arrive together, and the leader
+    /// confirms them with one round of heartbeats.
+    const SLOT_MS: u64 = 50;
+    /// Shorter intervals are kept exactly.
+    const MIN_SLOTTED_INTERVAL_MS: u64 = 1000;
+
+    /// An origin for a session's clock, which gives it the same slots as others. Those on other machines have them too, as
+    /// far as their wall clocks agree.
+    pub(super) fn clock_origin() -> Instant {
+        // Simulated time has no wall clock, and its runs must be reproducible.
+        if cfg!(test) {
+            return Instant::now();
+        }
+        let in_second_us = u64::from(UNIX_EPOCH.elapsed().unwrap_or_default().subsec_micros());
+        Instant::now() - Duration::from_micros(in_second_us % (Self::SLOT_MS * 1000))
+    }
 
     pub(super) fn new(timeout_ms: u64) -> Self {
         Self {
@@ -81,7 +100,12 @@ impl Keepalive {
     fn next_ping_ms(&self, is_busy: bool) -> Option<u64> {
         let last = self.confirmed_at_ms?.max(self.pinged_at_ms);
         let max_interval_ms = if is_busy { Self::MAX_BUSY_INTERVAL_MS } else { u64::MAX };
-        (self.pings.len() < Self::MAX_PINGS).then_some(last + self.interval_ms().min(max_interval_ms))
+        let interval_ms = self.interval_ms().min(max_interval_ms);
+        let mut due_ms = last + interval_ms;
+        if interval_ms >= Self::MIN_SLOTTED_INTERVAL_MS {
+            due_ms -= due_ms % Self::SLOT_MS;
+        }
+        (self.pings.len() < Self::MAX_PINGS).then_some(due_ms)
     }
 
     /// Whether to send a ping now. `is_busy`: a call waits for an answer.
@@ -235,6 +259,16 @@ mod tests {
         keepalive.confirmed(1500);
         assert!(!keepalive.is_unconfirmed_since(1100));
         assert!(!keepalive.ping_out_of_band(1999));
+    }
+
+    #[test]
+    fn idle_sessions_ping_together_and_never_late() {
+        for (confirmed_at_ms, due_ms) in [(100, 2600), (149, 2600), (150, 2650)] {
+            let mut keepalive = Keepalive::new(10_000);
+            keepalive.confirmed(confirmed_at_ms);
+            assert_eq!(keepalive.next_ping_ms(false), Some(due_ms));
+            assert_eq!(keepalive.next_ping_ms(true), Some(confirmed_at_ms + Keepalive::MAX_BUSY_INTERVAL_MS));
+        }
     }
 
     #[test]

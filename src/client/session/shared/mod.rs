@@ -26,6 +26,7 @@ use crate::client::session::SessionFailure;
 use crate::client::session::attachment::{
     AttachError, AttachTarget, Attachment, DetachReason, DetachedStream, OutOfBandPing, OutOfBandPong,
 };
+use crate::client::session::keepalive::Keepalive;
 use crate::client::session::link::{Connected, Link};
 use crate::client::session::outstanding::Outstanding;
 use crate::client::session::state::{Completion, SessionState};
@@ -126,7 +127,7 @@ impl SharedSession {
             attachment: None,
             streams: 0,
             detached_stream: None,
-            started: Instant::now(),
+            started: Keepalive::clock_origin(),
             time_asleep: time_asleep(),
             pending_writes: Outstanding::default(),
             pending_queries: BTreeMap::new(),
