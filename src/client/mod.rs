@@ -110,6 +110,7 @@ pub mod kv_api;
 mod pending;
 mod routing;
 pub mod session;
+mod shared_polls;
 #[cfg(all(test, feature = "server"))]
 mod tests;
 mod typed;

@@ -8,7 +8,7 @@ use crate::transport::{ConnectError, FrameError};
 use crate::types::NodeAddr;
 
 /// Why a request was not answered.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub enum CallError {
     /// No connection could be opened. The node has not received the request.
     #[error(transparent)]

@@ -29,7 +29,9 @@ use crate::client::connection::node_activity::NodeActivity;
 use crate::client::connection::node_connection::{NodeConnection, StreamHandle};
 use crate::client::connection::pool::Pool;
 use crate::client::connection::principal::Principal;
+use crate::client::routing::leader_hint::{LeaderChanges, LeaderHint};
 use crate::client::routing::members::Directory;
+use crate::client::shared_polls::PollGroups;
 use crate::codec;
 use crate::protocol::Request;
 use crate::protocol::fleet::qualify;
@@ -60,6 +62,8 @@ pub struct Client {
     cluster: Option<ClusterId>,
     /// Whether new clusters take their names without the consent of silent nodes.
     pub(in crate::client) skips_silent: bool,
+    /// The consumers of events that share their polls. A client with other rights, or for another cluster, has its own.
+    pub(in crate::client) poll_groups: Arc<PollGroups>,
 }
 
 struct ClientInner {
@@ -96,6 +100,7 @@ impl Client {
             local: None,
             cluster: None,
             skips_silent: false,
+            poll_groups: Arc::default(),
         }
     }
 
@@ -116,6 +121,7 @@ impl Client {
             local: None,
             cluster: None,
             skips_silent: false,
+            poll_groups: Arc::default(),
         }
     }
 
@@ -143,20 +149,20 @@ impl Client {
 
     pub(crate) fn acting_as(&self, client: &Role, claims: Claims) -> Self {
         let principal = Principal { identity: client.to_string(), claims };
-        Self { on_behalf_of: Some(Arc::new(principal)), local: None, ..self.clone() }
+        Self { on_behalf_of: Some(Arc::new(principal)), local: None, poll_groups: Arc::default(), ..self.clone() }
     }
 
     /// Sends the requests for the node in this process directly to it. That node knows where its clusters are, so
     /// the client need not follow them.
     #[cfg(feature = "server")]
     pub(crate) fn with_local(self, local: Arc<dyn LocalNode>) -> Self {
-        Self { local: Some(local), directory: None, ..self }
+        Self { local: Some(local), directory: None, poll_groups: Arc::default(), ..self }
     }
 
     /// Makes sure that no request reaches another cluster, even if it has taken the name. Needs feature level 7.
     #[cfg(feature = "server")]
     pub(crate) fn only_for(self, cluster: ClusterId) -> Self {
-        Self { cluster: Some(cluster), ..self }
+        Self { cluster: Some(cluster), poll_groups: Arc::default(), ..self }
     }
 
     /// The name of a peer in a request.
@@ -298,6 +304,47 @@ impl Client {
         }
     }
 
+    /// Like [`connect_or_detour`](Self::connect_or_detour). But if another client finds the leader meanwhile, replaces
+    /// `preferred` with it, and connects there.
+    pub(in crate::client) async fn connect_or_follow(
+        &self,
+        preferred: &mut PeerId,
+        others: Vec<PeerId>,
+        timeout: Duration,
+        changes: Option<LeaderChanges>,
+    ) -> Result<Option<PeerId>, CallError> {
+        let Some(changes) = changes else { return self.connect_or_detour(preferred, others, timeout).await };
+        let began = Instant::now();
+        let mut peers = others.clone();
+        peers.push(preferred.clone());
+        *preferred = tokio::select! {
+            biased;
+            leader = changes.next_among(&peers) => leader,
+            connected = self.connect_or_detour(preferred, others, timeout) => return connected,
+        };
+
+        peers.retain(|other| other.node() != preferred.node());
+        for other in &peers {
+            self.inner.pool.leave_queue(other.node());
+        }
+
+        let timeout = timeout.saturating_sub(began.elapsed());
+        let heard_at = NodeActivity::of(preferred.node()).heard_at();
+        if heard_at.is_none_or(|at| at.elapsed() > Self::SILENCE_TIMEOUT) {
+            // The other client has needed a relay, and a detour connects to one.
+            return self.connect_or_detour(preferred, peers, timeout).await;
+        }
+        // The leader has just answered, so a detour would only add handshakes.
+        self.node_connection(preferred.node(), timeout).await?;
+        Ok(None)
+    }
+
+    /// What this process knows about the leader of these peers. `None` for a client that follows no clusters.
+    pub(in crate::client) fn leader_hint(&self, given: &[PeerId]) -> Option<Arc<LeaderHint>> {
+        self.directory.as_ref()?;
+        Some(LeaderHint::of(self.inner.pool.endpoint().credentials().ca_digest(), given))
+    }
+
     /// How often a connection has become unavailable. While this stays the same, there is no need to call
     /// [`take_lost`](Self::take_lost).
     pub(in crate::client) fn losses(&self) -> u64 {
@@ -312,7 +359,12 @@ impl Client {
 
     /// Returns whether there is a usable connection to a node.
     pub(in crate::client) fn is_connected(&self, node: &NodeAddr) -> bool {
-        self.local(node).is_some() || self.inner.pool.available(node).is_some()
+        self.local(node).is_some() || self.inner.pool.is_available(node)
+    }
+
+    /// Returns whether a call is waiting for a connection to a node.
+    pub(in crate::client) fn is_connecting(&self, node: &NodeAddr) -> bool {
+        self.inner.pool.is_awaited(node)
     }
 
     /// Returns whether the node could be reached.

@@ -5,12 +5,14 @@
 //! and are more patient with a node that others hear from.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::runtime::{self, Handle};
+use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 
 use crate::types::NodeAddr;
@@ -18,8 +20,9 @@ use crate::types::NodeAddr;
 /// Maximum number of concurrent handshakes with one node. That keeps a CPU busy, and leaves the node room for others.
 const MAX_DIALS: usize = 32;
 
-/// How long a client waits for its turn to dial a node that answers others.
-pub(in crate::client) const MAX_WAIT_FOR_TURN: Duration = Duration::from_secs(30);
+/// How long a client waits for its turn to dial a node that answers others. It must cover the handshakes of tens of
+/// thousands of clients, since each that gives up dials another node as well.
+pub(in crate::client) const MAX_WAIT_FOR_TURN: Duration = Duration::from_secs(120);
 
 static NODES: Mutex<BTreeMap<NodeAddr, Weak<NodeActivity>>> = Mutex::new(BTreeMap::new());
 
@@ -29,22 +32,39 @@ pub(in crate::client) struct NodeActivity {
     created_at: Instant,
     /// When the node was last heard, in microseconds after the creation. Zero if it never was.
     heard_us: AtomicU64,
+    exit_watches: Mutex<Vec<Weak<ExitWatch>>>,
+}
+
+/// What the streams to one process share, to notice its exit.
+pub(in crate::client) struct ExitWatch {
+    /// The node's name can resolve to a new address while streams still wait for the old one.
+    remote: SocketAddr,
+    /// A runtime that is not being driven must not hold up the streams of another.
+    runtime: runtime::Id,
+    /// Has one permit, for the stream that watches.
+    pub(in crate::client) turn: Semaphore,
+    pub(in crate::client) ended: Notify,
 }
 
 impl NodeActivity {
     pub(in crate::client) fn of(node: &NodeAddr) -> Arc<Self> {
         let mut nodes = nodes();
         nodes.get(node).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let (dials, heard_us) = (Semaphore::new(MAX_DIALS), AtomicU64::new(0));
-            let activity = Arc::new(Self { node: node.clone(), dials, created_at: Instant::now(), heard_us });
+            let activity = Arc::new(Self {
+                node: node.clone(),
+                dials: Semaphore::new(MAX_DIALS),
+                created_at: Instant::now(),
+                heard_us: AtomicU64::new(0),
+                exit_watches: Mutex::default(),
+            });
             nodes.insert(node.clone(), Arc::downgrade(&activity));
             activity
         })
     }
 
     /// Records that the node has completed a handshake, or sent a frame.
-    pub(in crate::client) fn note_answer(&self) {
-        let now_us = u64::try_from(self.created_at.elapsed().as_micros()).unwrap_or(u64::MAX);
+    pub(in crate::client) fn note_answer(&self, now: Instant) {
+        let now_us = u64::try_from((now - self.created_at).as_micros()).unwrap_or(u64::MAX);
         self.heard_us.store(now_us.max(1), Ordering::Relaxed);
     }
 
@@ -55,6 +75,21 @@ impl NodeActivity {
 
     pub(in crate::client) fn was_heard_since(&self, time: Instant) -> bool {
         self.heard_at().is_some_and(|heard_at| heard_at > time)
+    }
+
+    /// Returns the watch for the node's process at this address.
+    pub(in crate::client) fn exit_watch(&self, remote: SocketAddr) -> Arc<ExitWatch> {
+        let runtime = Handle::current().id();
+        let mut watches = self.exit_watches.lock().unwrap_or_else(PoisonError::into_inner);
+        watches.retain(|watch| watch.strong_count() > 0);
+        let is_same = |watch: &Arc<ExitWatch>| watch.remote == remote && watch.runtime == runtime;
+        if let Some(watch) = watches.iter().filter_map(Weak::upgrade).find(is_same) {
+            return watch;
+        }
+
+        let watch = Arc::new(ExitWatch { remote, runtime, turn: Semaphore::new(1), ended: Notify::new() });
+        watches.push(Arc::downgrade(&watch));
+        watch
     }
 
     /// Whether a new attempt to dial would have to wait for its turn.

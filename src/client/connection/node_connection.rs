@@ -24,6 +24,9 @@ const SHARE_OF_SUSPENSION: u32 = 4;
 /// How often a suspended connection is probed. QUIC's own retransmissions back off exponentially.
 const SUSPENDED_PROBE_INTERVAL: Duration = Duration::from_millis(200);
 
+/// Maximum interval between two checks whether anything has arrived for a client that only listens.
+const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
 /// A connection to a node, with its multiplexed stream.
 pub(in crate::client) struct NodeConnection {
     pub(in crate::client) node: NodeAddr,
@@ -95,12 +98,15 @@ impl NodeConnection {
     /// Waits until the connection is drained or suspended. Probes the node whenever nothing has arrived for `interval`,
     /// because a client that only listens would not notice its silence.
     pub(in crate::client) async fn unavailable(&self, interval: Duration) {
+        let pause = interval.min(MAX_CHECK_INTERVAL);
+        let mut silence = Duration::ZERO;
         loop {
             let received = self.connection.received_datagrams();
-            if timeout(interval, self.drain.unavailable()).await.is_ok() {
+            if timeout(pause, self.drain.unavailable()).await.is_ok() {
                 return;
             }
-            if self.connection.received_datagrams() == received {
+            silence = if self.connection.received_datagrams() == received { silence + pause } else { Duration::ZERO };
+            if silence >= interval {
                 self.multiplexed.probe();
             }
         }

@@ -3,16 +3,19 @@
 //! If a connection is lost or drained, the next request opens a new one, while pending requests keep waiting on the old
 //! one. If it is [suspended](DrainState), the next request waits until the node answers on it again. A node
 //! that cannot be reached is reached through one that can, if that [relays](crate::client::connection::path).
+//!
+//! Connections that nothing uses are closed, such as the one to a follower that has named the leader.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::Poll;
 use std::time::Duration;
 
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use crate::client::connection::drain::DrainState;
@@ -41,15 +44,30 @@ const MAX_RELAYS: usize = 3;
 /// How often a node that is reached through a relay is dialed again.
 const REDIAL_RELAYED: Duration = Duration::from_secs(30);
 
+/// A connection is closed if nothing has used it between two checks that are this far apart.
+const UNUSED_CHECK_INTERVAL: Duration = Duration::from_secs(30);
+
 /// The latest connection to each node.
 pub(in crate::client) struct Pool {
     dialer: Dialer,
-    slots: Mutex<BTreeMap<NodeAddr, Slot>>,
+    slots: Arc<Mutex<Slots>>,
+    /// Closes unused connections.
+    _closer: JoinSet<()>,
+}
+
+type Slots = BTreeMap<NodeAddr, Slot>;
+
+struct Slot {
+    outcome: Outcome,
+    /// Each caller that waits for the outcome holds a clone.
+    waiters: Arc<()>,
+    /// Whether the connection was asked for since the last check for unused ones.
+    was_used: bool,
 }
 
 /// A connection, or why there is none; `None` while it is being opened. All requests wait for the same attempt, which
 /// continues even if they give up.
-type Slot = watch::Receiver<Option<Result<Arc<NodeConnection>, NotConnected>>>;
+type Outcome = watch::Receiver<Option<Result<Arc<NodeConnection>, NotConnected>>>;
 
 #[derive(Clone)]
 struct NotConnected {
@@ -61,6 +79,7 @@ struct NotConnected {
 #[derive(Clone)]
 struct Dialer {
     endpoint: Endpoint,
+    slots: Weak<Mutex<Slots>>,
     /// How often a connection has become unavailable.
     losses: Arc<AtomicU64>,
     /// The latest refusal by a node that had reached a limit on connections.
@@ -71,8 +90,21 @@ struct Dialer {
 
 impl Pool {
     pub(in crate::client) fn new(endpoint: Endpoint) -> Self {
-        let dialer = Dialer { endpoint, losses: Arc::default(), refusal: Arc::default(), failures: Arc::default() };
-        Self { dialer, slots: Mutex::default() }
+        let slots = Arc::default();
+        let dialer = Dialer {
+            endpoint,
+            slots: Arc::downgrade(&slots),
+            losses: Arc::default(),
+            refusal: Arc::default(),
+            failures: Arc::default(),
+        };
+
+        let mut closer = JoinSet::new();
+        // Nodes are few, and will need each other again.
+        if !dialer.is_node() {
+            closer.spawn(close_unused(Arc::downgrade(&slots)));
+        }
+        Self { dialer, slots, _closer: closer }
     }
 
     pub(in crate::client) fn endpoint(&self) -> &Endpoint {
@@ -95,7 +127,29 @@ impl Pool {
 
     /// Returns the connection to a node, if it takes requests now.
     pub(in crate::client) fn available(&self, node: &NodeAddr) -> Option<Arc<NodeConnection>> {
-        established(self.slots().get(node)?).filter(|connection| connection.drain.is_available())
+        let mut slots = self.slots();
+        let slot = slots.get_mut(node)?;
+        slot.was_used = true;
+        slot.available()
+    }
+
+    /// Whether there is such a connection. Asking this does not keep it open.
+    pub(in crate::client) fn is_available(&self, node: &NodeAddr) -> bool {
+        self.slots().get(node).and_then(Slot::available).is_some()
+    }
+
+    /// Whether a caller is waiting for a connection to a node.
+    pub(in crate::client) fn is_awaited(&self, node: &NodeAddr) -> bool {
+        self.slots().get(node).is_some_and(Slot::is_awaited)
+    }
+
+    /// Ends an attempt to connect that no caller waits for, if clients are queuing to dial the node.
+    pub(in crate::client) fn leave_queue(&self, node: &NodeAddr) {
+        let mut slots = self.slots();
+        let is_unneeded = slots.get(node).is_some_and(|slot| slot.outcome.borrow().is_none() && !slot.is_awaited());
+        if is_unneeded && NodeActivity::of(node).is_crowded() {
+            slots.remove(node);
+        }
     }
 
     /// Starts connecting to a node if necessary. The returned future waits for the connection.
@@ -103,11 +157,16 @@ impl Pool {
         &self,
         node: &NodeAddr,
     ) -> impl Future<Output = Result<Arc<NodeConnection>, ConnectError>> + use<> {
-        let mut slot = self.slot(&mut self.slots(), node);
+        let mut slots = self.slots();
+        self.open_if_needed(&mut slots, node);
+        let mut outcome = slots[node].outcome.clone();
+        let waiter = Arc::clone(&slots[node].waiters);
+
         let node = node.clone();
         async move {
             // An error means that the attempt was cancelled, because the runtime is shutting down.
-            let opened = slot.wait_for(Option::is_some).await.ok().and_then(|opened| opened.clone());
+            let opened = outcome.wait_for(Option::is_some).await.ok().and_then(|opened| opened.clone());
+            drop(waiter);
             opened.ok_or(ConnectError::EndpointClosed { node })?.map_err(|failure| failure.error)
         }
     }
@@ -131,12 +190,12 @@ impl Pool {
     /// Returns whether the connection to a node has become unavailable. Each loss is reported once.
     pub(in crate::client) fn take_lost(&self, node: &NodeAddr) -> bool {
         let mut slots = self.slots();
-        let connection = slots.get(node).and_then(established);
+        let connection = slots.get(node).and_then(Slot::established);
         let Some(lost) = connection.filter(|connection| !connection.drain.is_available()) else { return false };
         if lost.drain.is_draining() {
             slots.remove(node);
         } else {
-            self.slot(&mut slots, node);
+            self.open_if_needed(&mut slots, node);
         }
         true
     }
@@ -147,28 +206,27 @@ impl Pool {
         self.slots().clear();
     }
 
-    /// Returns the slot of the node's current connection. Starts opening or resuming one if none is available.
-    fn slot(&self, slots: &mut BTreeMap<NodeAddr, Slot>, node: &NodeAddr) -> Slot {
+    /// Starts opening or resuming a connection to the node, unless one is available or being opened.
+    fn open_if_needed(&self, slots: &mut Slots, node: &NodeAddr) {
         let mut previous = None;
         if let Some(slot) = slots.get(node) {
-            let is_abandoned = slot.has_changed().is_err();
-            previous = match &*slot.borrow() {
+            let is_abandoned = slot.outcome.has_changed().is_err();
+            previous = match &*slot.outcome.borrow() {
                 Some(Ok(connection)) if !connection.drain.is_available() => Some(Arc::clone(connection)),
                 Some(Err(failure)) => failure.suspended.clone(),
                 // The runtime of the attempt has ended.
                 None if is_abandoned => None,
-                Some(Ok(_)) | None => return slot.clone(),
+                Some(Ok(_)) | None => return,
             };
         }
 
-        let (sender, slot) = watch::channel(None);
+        let (sender, outcome) = watch::channel(None);
         let suspended = previous.filter(|connection| !connection.drain.is_draining());
-        let can_relay = |other: &Arc<NodeConnection>| other.drain.is_available() && !other.connection.is_relayed();
-        let relays = slots.values().filter_map(established).filter(can_relay).filter(|_| !self.dialer.is_node());
-        let (dialer, target, relays) = (self.dialer.clone(), node.clone(), relays.take(MAX_RELAYS).collect());
+        let dialer = self.dialer.clone();
+        let target = node.clone();
         tokio::spawn(async move {
             let opening = async {
-                let opened = dialer.open(&target, suspended.clone(), relays).await;
+                let opened = dialer.open(&target, suspended.clone()).await;
                 let is_relayed = opened.as_ref().is_ok_and(|opened| opened.connection.is_relayed());
                 sender.send_replace(Some(opened.map_err(|error| NotConnected { error, suspended })));
                 if is_relayed {
@@ -181,11 +239,10 @@ impl Pool {
                 () = sender.closed() => {}
             }
         });
-        slots.insert(node.clone(), slot.clone());
-        slot
+        slots.insert(node.clone(), Slot { outcome, waiters: Arc::default(), was_used: true });
     }
 
-    fn slots(&self) -> MutexGuard<'_, BTreeMap<NodeAddr, Slot>> {
+    fn slots(&self) -> MutexGuard<'_, Slots> {
         self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -200,7 +257,6 @@ impl Dialer {
         &self,
         node: &NodeAddr,
         suspended: Option<Arc<NodeConnection>>,
-        relays: Vec<Arc<NodeConnection>>,
     ) -> Result<Arc<NodeConnection>, ConnectError> {
         let (began, activity) = (Instant::now(), NodeActivity::of(node));
         let mut direct = pin!(self.resume_or_dial(node, suspended));
@@ -212,7 +268,7 @@ impl Dialer {
             Err(_) => None,
         };
 
-        let mut relayed = pin!(self.relay(node, relays));
+        let mut relayed = pin!(self.relay(node));
         if failure.is_none() {
             tokio::select! {
                 biased;
@@ -231,8 +287,8 @@ impl Dialer {
     }
 
     /// Asks one node after another to relay.
-    async fn relay(&self, node: &NodeAddr, relays: Vec<Arc<NodeConnection>>) -> Option<Arc<NodeConnection>> {
-        for relay in relays {
+    async fn relay(&self, node: &NodeAddr) -> Option<Arc<NodeConnection>> {
+        for relay in self.relays() {
             let Some((path, offer)) = relay.connection.onward(node).await else { continue };
             let drain = DrainState::new(Arc::clone(&self.losses), NodeActivity::of(&relay.node));
             if let Ok(opened) = NodeConnection::open(node.clone(), (path, Some(offer)), drain, false).await {
@@ -241,6 +297,17 @@ impl Dialer {
             }
         }
         None
+    }
+
+    /// The connections that can relay now. Some might have been opened since the attempt began.
+    fn relays(&self) -> Vec<Arc<NodeConnection>> {
+        if self.is_node() {
+            return Vec::new();
+        }
+        let Some(slots) = self.slots.upgrade() else { return Vec::new() };
+        let slots = slots.lock().unwrap_or_else(PoisonError::into_inner);
+        let available = slots.values().filter_map(Slot::available);
+        available.filter(|other| !other.connection.is_relayed()).take(MAX_RELAYS).collect()
     }
 
     async fn dial_until_reached(&self, node: &NodeAddr) -> Arc<NodeConnection> {
@@ -285,7 +352,7 @@ impl Dialer {
         };
         self.record(node, connected.as_ref().err());
         let connection = connected?;
-        activity.note_answer();
+        activity.note_answer(Instant::now());
 
         let drain = DrainState::new(Arc::clone(&self.losses), activity);
         let opened = NodeConnection::open(node.clone(), (Path::direct(connection), None), drain, self.is_node()).await;
@@ -310,6 +377,40 @@ impl Dialer {
     }
 }
 
-fn established(slot: &Slot) -> Option<Arc<NodeConnection>> {
-    slot.borrow().as_ref()?.as_ref().ok().cloned()
+impl Slot {
+    fn established(&self) -> Option<Arc<NodeConnection>> {
+        self.outcome.borrow().as_ref()?.as_ref().ok().cloned()
+    }
+
+    fn available(&self) -> Option<Arc<NodeConnection>> {
+        self.established().filter(|connection| connection.drain.is_available())
+    }
+
+    fn is_awaited(&self) -> bool {
+        Arc::strong_count(&self.waiters) > 1
+    }
+
+    /// Whether it has a connection that nothing has asked for lately, and that no request or session holds.
+    fn is_unused(&self) -> bool {
+        !self.was_used && matches!(&*self.outcome.borrow(), Some(Ok(connection)) if Arc::strong_count(connection) == 1)
+    }
+}
+
+async fn close_unused(slots: Weak<Mutex<Slots>>) {
+    loop {
+        sleep(UNUSED_CHECK_INTERVAL).await;
+        let Some(slots) = slots.upgrade() else { return };
+        let mut slots = slots.lock().unwrap_or_else(PoisonError::into_inner);
+
+        // Only connected nodes can relay. So one connection always stays, and all do once a relay was needed.
+        let is_one_in_use = slots.values().any(|slot| !slot.is_unused() && slot.available().is_some());
+        let needs_relay = slots.values().filter_map(Slot::established).any(|opened| opened.connection.is_relayed());
+        if is_one_in_use && !needs_relay {
+            slots.retain(|_, slot| !slot.is_unused());
+        }
+
+        for slot in slots.values_mut() {
+            slot.was_used = false;
+        }
+    }
 }

@@ -321,6 +321,7 @@ async fn pending_calls_fail_at_once_when_the_process_of_the_node_has_ended() {
     let advertised = front.local_addr().unwrap().to_string().parse().unwrap();
     let (client, node, address, _) = client_and_node(Some(advertised));
     let process = tokio::spawn(proxy(front, address, Arc::default()));
+    client.call(&node, &query("a"), TIMEOUT).await.unwrap();
     let began = Instant::now();
     // The probe's result is not trusted for a connection that was just opened.
     while began.elapsed() < MIN_SILENCE_TIMEOUT {
@@ -331,6 +332,31 @@ async fn pending_calls_fail_at_once_when_the_process_of_the_node_has_ended() {
     let has_ended = FrameError::from(ConnectionLost::process_ended());
     assert!(matches!(&pending, Err(CallError::Lost { source, .. }) if *source == has_ended), "{pending:?}");
     assert!(client.take_lost(&node));
+}
+
+#[tokio::test]
+async fn all_streams_that_wait_for_a_process_learn_of_its_end() {
+    let front = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let advertised = front.local_addr().unwrap().to_string().parse().unwrap();
+    let (client, node, address, _) = client_and_node(Some(advertised));
+    let process = tokio::spawn(proxy(front, address, Arc::default()));
+    // The proxy serves only one socket.
+    let clients = [(); 3].map(|()| Client::on_endpoint(client.inner.pool.endpoint().clone()));
+    let mut calls = Vec::new();
+    for client in &clients {
+        calls.push(client.ask(&node, &query("never"), TIMEOUT.into(), OnSilence::Wait).await.unwrap());
+    }
+    // The probe's result is not trusted for a connection that was just opened.
+    clients[0].call(&node, &query("never"), 2 * MIN_SILENCE_TIMEOUT).await.unwrap_err();
+
+    // The stream that has been watching hands over to the next.
+    drop(calls.remove(0));
+    process.abort();
+    let has_ended = FrameError::from(ConnectionLost::process_ended());
+    for call in calls {
+        let lost = call.await;
+        assert!(matches!(&lost, Err(CallError::Lost { source, .. }) if *source == has_ended), "{lost:?}");
+    }
 }
 
 #[tokio::test]

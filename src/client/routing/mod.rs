@@ -1,6 +1,7 @@
 //! Finds where a cluster is, and which of its peers gets the next request.
 
 pub(super) mod attempts;
+pub(super) mod leader_hint;
 pub(super) mod locate;
 pub(super) mod members;
 pub(super) mod peers;

@@ -4,11 +4,13 @@
 //! requests that reach one peer together share a ReadIndex round and need fewer packets. Peers that have just failed
 //! are skipped.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use crate::client::routing::attempts::Attempt;
+use crate::client::routing::leader_hint::{LeaderChanges, LeaderHint};
 use crate::client::routing::members::Members;
 use crate::client::routing::retry::{Outcome, Step};
 use crate::client::{Client, SessionOptions};
@@ -27,6 +29,9 @@ pub(in crate::client) struct PeerSelector {
     next: usize,
     /// How many connections the client had lost when [`PeerSelector::choose_unless_lost`] last checked the peers.
     losses: u64,
+    hint: Option<Arc<LeaderHint>>,
+    /// Whether `leader` has acted as the leader, and was not merely named by another peer.
+    is_leader_confirmed: bool,
 }
 
 /// When a call makes its next attempt.
@@ -62,7 +67,50 @@ impl PeerSelector {
     /// The search for a peer begins with number `first`, taken modulo the number of peers.
     pub(in crate::client) fn new(mut members: Members, first: usize, options: SessionOptions) -> Self {
         let peers = members.borrow_and_update().iter().cloned().map(PeerHealth::new).collect();
-        Self { members, peers, options, leader: None, last_responder: None, next: first, losses: 0 }
+        Self {
+            members,
+            peers,
+            options,
+            leader: None,
+            last_responder: None,
+            next: first,
+            losses: 0,
+            hint: None,
+            is_leader_confirmed: false,
+        }
+    }
+
+    /// Shares what it learns about the leader with the other clients of this process.
+    pub(in crate::client) fn sharing(self, hint: Option<Arc<LeaderHint>>) -> Self {
+        Self { hint, ..self }
+    }
+
+    /// Like [`choose_for`](Self::choose_for), for a request that only the leader serves. Reads ignore the hint, so that
+    /// they stay spread over all peers.
+    pub(in crate::client) fn choose_leader_for(&mut self, client: &Client) -> Option<PeerId> {
+        let chosen = self.choose_for(client);
+        self.hinted_leader().or(chosen)
+    }
+
+    /// The leader that another client has found, unless this one knows better.
+    fn hinted_leader(&self) -> Option<PeerId> {
+        if self.leader.is_some() {
+            return None;
+        }
+        let hinted = self.hint.as_ref()?.get()?;
+        let known = self.peers.iter().find(|peer| peer.id == hinted)?;
+        (!known.has_failed_within(self.options.fail_timeout)).then_some(hinted)
+    }
+
+    /// The leaders that other clients find from now on.
+    pub(in crate::client) fn leader_changes(&self) -> Option<LeaderChanges> {
+        self.hint.as_deref().map(LeaderHint::changes)
+    }
+
+    fn clear_hint_if(&self, is_doubtful: impl FnOnce(&PeerId) -> bool) {
+        if let Some(hint) = &self.hint {
+            hint.clear_if(is_doubtful);
+        }
     }
 
     /// Returns the peer to ask next, or `None` if no peer is known.
@@ -201,8 +249,12 @@ impl PeerSelector {
         known.failed_at = None;
         known.is_lost = false;
         known.answered_at = Some(Instant::now());
-        if is_leader && self.leader.as_ref() != Some(peer) {
+        if is_leader && (!self.is_leader_confirmed || self.leader.as_ref() != Some(peer)) {
             self.leader = Some(peer.clone());
+            self.is_leader_confirmed = true;
+            if let Some(hint) = &self.hint {
+                hint.set(peer);
+            }
         }
         self.last_responder.get_or_insert_with(|| peer.clone());
     }
@@ -236,6 +288,7 @@ impl PeerSelector {
         }
         known.is_lost |= is_lost;
         known.failed_at = known.failed_at.max(Some(began));
+        self.clear_hint_if(|hinted| hinted == peer);
         self.leader.take_if(|leader| leader == peer);
         self.last_responder.take_if(|last_responder| last_responder == peer);
     }
@@ -249,6 +302,8 @@ impl PeerSelector {
         let known = self.health(&leader);
         let is_usable =
             if known.is_lost { is_connected(leader.node()) } else { !known.has_failed_within(fail_timeout) };
+        self.clear_hint_if(|hinted| *hinted != leader || !is_usable);
+        self.is_leader_confirmed = false;
         self.leader = is_usable.then_some(leader);
         if !is_usable {
             self.last_responder = None;
@@ -258,6 +313,7 @@ impl PeerSelector {
 
     /// Prefers no peer any more: the one that was asked knows no leader, or is slow to connect.
     pub(in crate::client) fn lost_leader(&mut self) {
+        self.clear_hint_if(|_| true);
         self.leader = None;
         self.last_responder = None;
     }
@@ -300,6 +356,27 @@ mod tests {
 
     fn chosen(peers: &mut PeerSelector, count: usize) -> String {
         (0..count).map(|_| peers.choose().unwrap().name().to_owned()).collect()
+    }
+
+    #[test]
+    fn a_shared_hint_names_only_known_peers_and_ends_at_the_first_doubt() {
+        let hint = LeaderHint::of(Default::default(), &[peer("a")]);
+        let sharing = || peers(Duration::MAX).sharing(Some(Arc::clone(&hint)));
+        sharing().succeeded(&peer("d"), true);
+        assert_eq!(sharing().hinted_leader(), None);
+
+        let doubts: [fn(&mut PeerSelector); 3] = [
+            PeerSelector::lost_leader,
+            |peers| peers.failed(&peer("b")),
+            |peers| assert!(peers.follow_leader_hint(peer("c"), |_| true)),
+        ];
+        for doubt in doubts {
+            sharing().succeeded(&peer("b"), true);
+            sharing().failed(&peer("a"));
+            assert_eq!(sharing().hinted_leader(), Some(peer("b")));
+            doubt(&mut sharing());
+            assert_eq!(sharing().hinted_leader(), None);
+        }
     }
 
     #[test]

@@ -76,8 +76,12 @@ impl Task {
     const QUICK_ROUNDS: u32 = 4;
 
     pub(super) fn new(config: SessionConfig, shared: Arc<SharedSession>, notices: mpsc::Sender<Notice>) -> Self {
-        // The first choice does not matter: every session ends up at the leader.
-        let peers = PeerSelector::new(config.client.follow(config.peers.clone(), 0), 0, config.options);
+        // Every session ends up at the leader, so the members are best watched there too.
+        let hint = config.client.leader_hint(&config.peers);
+        let leader = hint.as_ref().and_then(|hint| hint.get());
+        let first = config.peers.iter().position(|peer| Some(peer) == leader.as_ref()).unwrap_or(0);
+        let members = config.client.follow(config.peers.clone(), first);
+        let peers = PeerSelector::new(members, first, config.options).sharing(hint);
         Self {
             config,
             peers,
@@ -228,7 +232,8 @@ impl Task {
     }
 
     fn dial_in(&mut self, epoch: Option<u64>, pause: Duration) {
-        let Some(peer) = self.peers.choose_for(&self.config.client) else {
+        let leader_changes = self.peers.leader_changes();
+        let Some(peer) = self.peers.choose_leader_for(&self.config.client) else {
             return self.shared.lock().fail(SessionFailure::NoPeers);
         };
         let secret = self.config.secret;
@@ -249,7 +254,8 @@ impl Task {
             let mut attempt = Attempt::at(peer);
             let attached = async {
                 // Connecting has its own timeouts, which allow for high-latency links.
-                let detour = client.connect_or_detour(&attempt.peer, others, MAX_WAIT_FOR_TURN).await;
+                let detour =
+                    client.connect_or_follow(&mut attempt.peer, others, MAX_WAIT_FOR_TURN, leader_changes).await;
                 if let Some(other) = detour.map_err(AttachError::Call)? {
                     attempt.peer = other;
                 }

@@ -5,7 +5,7 @@
 //! | `cluster` | a model of a cluster: its log, sessions and members, without Raft |
 //! | `node` | a stand-in node, which serves that model in the real protocol |
 //! | `testbed` | five such nodes, two clusters and a client, and the faults of nodes |
-//! | `slow_links`, `failover`, `cancellation`, `ended_runtime` | stories |
+//! | `slow_links`, `failover`, `connections`, `cancellation`, `ended_runtime` | stories |
 //! | `simulation`, `workload` | seeded runs that mix faults, and the programs that run in them |
 //!
 //! A seed determines the link, the losses, the faults, the calls, quinn's random numbers and the client's first choice
@@ -15,6 +15,7 @@
 
 mod cancellation;
 mod cluster;
+mod connections;
 mod ended_runtime;
 mod failover;
 mod node;

@@ -45,6 +45,7 @@ pub(super) struct Testbed {
     pub(super) cluster: SharedCluster,
     /// Another cluster on the same nodes, which has the lock.
     pub(super) neighbor: SharedCluster,
+    client_credentials: Credentials,
     hosts: Vec<Host>,
 }
 
@@ -97,8 +98,10 @@ impl Testbed {
         let network = Network::new(client_address, link, seed);
         let client_socket = network.bind(client_address);
         let client_credentials = credentials(authority.issue_client("ann", 1).unwrap());
-        let client =
-            Client::simulated(Endpoint::simulated(client_socket.clone(), client_credentials, seed), seed as usize);
+        let client = Client::simulated(
+            Endpoint::simulated(client_socket.clone(), client_credentials.clone(), seed),
+            seed as usize,
+        );
 
         let addresses = [(); NODES].map(|()| unused_address());
         let nodes = addresses.map(|address| address.to_string().parse::<NodeAddr>().unwrap());
@@ -114,9 +117,26 @@ impl Testbed {
             seed: seed ^ ((number as u64 + 1) << 56),
             process: Mutex::default(),
         };
-        let testbed = Self { network, client, client_socket, cluster, neighbor, hosts: (0..NODES).map(host).collect() };
+        let testbed = Self {
+            network,
+            client,
+            client_socket,
+            cluster,
+            neighbor,
+            client_credentials,
+            hosts: (0..NODES).map(host).collect(),
+        };
         (0..NODES).for_each(|node| testbed.recover(node));
         testbed
+    }
+
+    /// Creates another client in the same process.
+    pub(super) fn new_client(&self, first_choice: usize) -> Client {
+        let socket = self.network.bind(unused_address());
+        Client::simulated(
+            Endpoint::simulated(socket, self.client_credentials.clone(), first_choice as u64),
+            first_choice,
+        )
     }
 
     pub(super) fn clusters(&self) -> [&SharedCluster; 2] {

@@ -5,7 +5,7 @@
 //! That timer also detects silent nodes. QUIC acknowledges every packet promptly, so a node is silent if no datagram at
 //! all arrives within the [silence timeout](silence_timeout) after something was sent to it. New requests then go to
 //! other nodes long before a request times out. Pending requests keep waiting, since the node might only have paused.
-//! If its process [has ended](ProcessWatch), they fail immediately.
+//! If its process [has ended](node_exit), they fail immediately.
 //!
 //! On a slow link, a request or its answer can wait behind much data. So whatever arrives on the stream counts as
 //! *progress* for all of them, and extends their [timeouts](Timeout). A node that still answers requests also refuses
@@ -13,6 +13,7 @@
 //! that hangs, up to the caller's deadline.
 
 mod congestion;
+mod node_exit;
 mod state;
 
 use std::future::poll_fn;
@@ -38,17 +39,10 @@ use crate::protocol::{
 };
 use crate::transport::{
     Connection, ConnectionLost, FrameError, FrameReader, FrameWriter, MultiplexedReader, MultiplexedWriter,
-    ProcessWatch,
 };
 
 /// Sessions stop sending while this many bytes wait to be written.
 const MAX_QUEUED_BYTES: usize = 256 << 10;
-
-/// How long a node may take to acknowledge a packet (RFC 9000, section 18.2).
-const MAX_ACK_DELAY: Duration = Duration::from_millis(25);
-
-/// Makes sure that the first probe is sent, however short the round trip is.
-const MIN_TRIAL: Duration = Duration::from_millis(10);
 
 /// Why a request was not answered.
 #[derive(Debug)]
@@ -131,8 +125,6 @@ pub(in crate::client) struct HandlerRef {
 /// The multiplexed stream of a connection. Dropping it ends the stream.
 pub(in crate::client) struct MultiplexedStream {
     shared: Arc<StreamInner>,
-    /// The task that serves the stream.
-    _task: JoinSet<()>,
 }
 
 struct StreamInner {
@@ -207,9 +199,14 @@ impl MultiplexedStream {
             asked: Notify::new(),
             state: Mutex::new(state),
         });
-        let mut task = JoinSet::new();
-        task.spawn(Driver { inner: Arc::clone(&shared), is_of_client: client.is_some() }.run(reader));
-        Ok(Self { shared, _task: task })
+        let driver = Driver { inner: Arc::clone(&shared), is_of_client: client.is_some() };
+        if driver.is_of_client {
+            // There can be thousands of these, which would crowd out the connections from their group.
+            tokio::spawn(driver.run(reader));
+        } else {
+            path.spawn(driver.run(reader));
+        }
+        Ok(Self { shared })
     }
 
     /// Sends a request, once fewer than [`MAX_MULTIPLEXED_REQUESTS`] are unanswered. The returned future waits for the
@@ -287,12 +284,19 @@ impl MultiplexedStream {
     }
 }
 
+impl Drop for MultiplexedStream {
+    fn drop(&mut self) {
+        self.shared.state().abort(FrameError::Ended);
+    }
+}
+
 impl Driver {
     async fn run(self, reader: FrameReader) {
-        let end = tokio::select! {
-            end = self.inner.serve(reader, self.is_of_client) => end,
-            () = self.inner.process_ended() => StreamEnd::Lost(ConnectionLost::process_ended().into()),
-        };
+        // In a task of its own, so that it is not polled with each frame.
+        let mut exit_watch = JoinSet::new();
+        exit_watch.spawn(node_exit::watch(Arc::clone(&self.inner)));
+
+        let end = self.inner.serve(reader, self.is_of_client).await;
         if !self.is_of_client || matches!(end, StreamEnd::Lost(FrameError::Lost(_))) {
             self.inner.drain.start();
         }
@@ -305,7 +309,6 @@ impl Drop for Driver {
         if !self.is_of_client {
             self.inner.drain.start();
         }
-        // If the stream's owner has dropped it, nobody is left to see this reason.
         if self.inner.state().failure.is_none() {
             self.inner.fail(&StreamEnd::Lost(ConnectionLost::runtime_ended().into()));
         }
@@ -413,8 +416,9 @@ impl StreamInner {
 
     /// Handles the frame that a fragment has completed, if any, and all that have arrived together with it.
     fn handle_frames(&self, first: Option<(u64, Bytes)>, reader: &mut MultiplexedReader) -> Result<(), FrameError> {
-        self.drain.node().note_answer();
-        self.state().note_progress(Instant::now(), || self.connection.carried_bytes())?;
+        let now = Instant::now();
+        self.drain.node().note_answer(now);
+        self.state().note_progress(now, || self.connection.carried_bytes())?;
 
         if let Some((number, frame)) = first {
             self.handle_frame(number, frame);
@@ -445,34 +449,6 @@ impl StreamInner {
         let for_session = self.state().received(number, frame);
         if let Some((handler, stream, frame)) = for_session {
             handler.on_frame(stream, Ok(frame));
-        }
-    }
-
-    /// Waits until the node's process has ended. Probes only while something waits for a node that is silent, and for a
-    /// round trip at the start, which shows whether probes mean anything on this network.
-    async fn process_ended(&self) {
-        let mut process = ProcessWatch::new(&self.connection);
-        self.asked.notified().await;
-        let trial_ends = Instant::now() + 2 * self.connection.rtt() + MIN_TRIAL;
-        if process.has_ended(|| Instant::now() < trial_ends).await {
-            return;
-        }
-
-        let mut since = Instant::now();
-        loop {
-            while !self.state().is_waiting() {
-                self.asked.notified().await;
-                since = Instant::now();
-            }
-            let node = self.drain.node();
-            let received = self.connection.received_datagrams();
-            sleep_until(since + MAX_ACK_DELAY + 2 * self.connection.rtt()).await;
-
-            let is_heard = || self.connection.received_datagrams() != received || node.was_heard_since(since);
-            if process.has_ended(|| self.state().is_waiting() && !is_heard()).await {
-                return;
-            }
-            since = node.heard_at().filter(|heard_at| *heard_at > since).unwrap_or_else(Instant::now);
         }
     }
 
@@ -512,9 +488,13 @@ impl StreamInner {
         is_silent.then_some(timeout)
     }
 
-    /// Writes what is queued and handles timeouts. Ready only if writing fails.
+    /// Writes what is queued and handles timeouts. Ready only if writing fails, or the stream is aborted.
     fn poll_work(&self, context: &mut Context<'_>, mut timer: Pin<&mut Sleep>) -> Poll<FrameError> {
         let mut state = self.state();
+        if let Some(reason) = state.abort_reason.take() {
+            return Poll::Ready(reason);
+        }
+
         let mut silent_for = None;
         while let Some(next_timeout) = state.next_timeout {
             if timer.deadline() != next_timeout {

@@ -34,6 +34,8 @@ pub(super) struct StreamState {
     pub(super) congestion: Congestion,
     /// The next request's number.
     pub(super) next: u64,
+    /// Tells the stream's task to end the stream.
+    pub(super) abort_reason: Option<FrameError>,
     /// Why the stream has ended, if it has.
     pub(super) failure: Option<StreamEnd>,
 }
@@ -77,6 +79,7 @@ impl StreamState {
             progress_at: None,
             congestion: Congestion::default(),
             next: 0,
+            abort_reason: None,
             failure: None,
         }
     }
@@ -95,6 +98,10 @@ impl StreamState {
     /// Queues a request that expects an answer.
     pub(super) fn ask(&mut self, request: &Request, pending: PendingRequest) -> Result<u64, StreamEnd> {
         let number = self.begin(request)?;
+        // The timer is for requests that were answered, and postponing it is cheaper than letting it fire.
+        if !self.is_waiting() {
+            self.next_timeout = None;
+        }
         self.schedule_timeout(pending.asked_at + pending.timeout.idle.min(MIN_SILENCE_TIMEOUT));
         self.pending_requests.insert(number, pending);
         Ok(number)
@@ -200,10 +207,20 @@ impl StreamState {
         request: &MultiplexedRequest<&Request, &SessionRequest>,
     ) -> Result<(), FrameError> {
         codec::with_encoded(request, |frame| self.writer.queue_copy(number, frame))?;
+        self.wake_driver();
+        Ok(())
+    }
+
+    /// Makes the stream's task end the stream.
+    pub(super) fn abort(&mut self, reason: FrameError) {
+        self.abort_reason = Some(reason);
+        self.wake_driver();
+    }
+
+    fn wake_driver(&mut self) {
         if let Some(driver) = self.driver.take() {
             driver.wake();
         }
-        Ok(())
     }
 
     /// Handles a frame. The answer to a pending request goes to its caller, who may have given up. A session's frame is

@@ -8,10 +8,11 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::sync::{Semaphore, watch};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::client::connection::node_activity::MAX_WAIT_FOR_TURN;
 use crate::client::routing::attempts::pause_after;
+use crate::client::routing::leader_hint::LeaderHint;
 use crate::client::routing::members::view::{ClusterView, MAX_KNOWN_PEERS};
 use crate::client::routing::members::{Directory, Members};
 use crate::client::routing::polled_status::STATUS_INTERVAL;
@@ -29,7 +30,7 @@ const POLL_INTERVAL: Duration = STATUS_INTERVAL;
 const MIN_PAUSE: Duration = Duration::from_millis(50);
 
 /// The node is probed if nothing has arrived for this long. Keepalives are more frequent, so a live node never is.
-const PROBE_INTERVAL: Duration = Duration::from_millis(3500);
+const PROBE_INTERVAL: Duration = Duration::from_secs(6);
 
 struct Watcher {
     client: Client,
@@ -37,8 +38,9 @@ struct Watcher {
     view: ClusterView,
     members: watch::Sender<Vec<PeerId>>,
     push_slots: Arc<Semaphore>,
-    /// The peer that the first call asks. Sharing its connection saves a handshake.
-    first: PeerId,
+    /// The peer that the first call asks, and later the leader. Sharing its connection saves a handshake.
+    preferred: PeerId,
+    hint: Option<Arc<LeaderHint>>,
 }
 
 impl Client {
@@ -52,7 +54,8 @@ impl Client {
             let watcher = Watcher {
                 client: self.without_directory(),
                 directory: Arc::downgrade(directory),
-                first: given[first % given.len()].clone(),
+                preferred: given[first % given.len()].clone(),
+                hint: self.leader_hint(&given),
                 view: ClusterView::new(given),
                 members: sender.clone(),
                 push_slots: Arc::clone(&directory.push_slots),
@@ -92,7 +95,14 @@ impl Watcher {
                 failures = failures.saturating_add(1);
             }
             sleep(pause_after(failures, MIN_PAUSE, POLL_INTERVAL)).await;
+            if let Some(leader) = self.leader() {
+                self.preferred = leader;
+            }
         }
+    }
+
+    fn leader(&self) -> Option<PeerId> {
+        self.hint.as_ref()?.get()
     }
 
     /// Asks the known peers, and those that they name, until one of them is current.
@@ -104,9 +114,16 @@ impl Watcher {
         while asked.len() < MAX_KNOWN_PEERS {
             let mut candidates = self.view.candidates();
             candidates.retain(|peer| !asked.contains(peer));
-            candidates.sort_by_key(|peer| (!self.client.is_connected(peer.node()), *peer != self.first));
-            let Some((preferred, others)) = candidates.split_first() else { break };
-            let connected = self.client.connect_or_detour(preferred, others.to_vec(), MAX_WAIT_FOR_TURN).await;
+            candidates.sort_by_key(|peer| {
+                (
+                    !self.client.is_connected(peer.node()),
+                    !self.client.is_connecting(peer.node()),
+                    *peer != self.preferred,
+                )
+            });
+            let Some((preferred, others)) = candidates.split_first_mut() else { break };
+            let changes = self.hint.as_deref().map(LeaderHint::changes);
+            let connected = self.client.connect_or_follow(preferred, others.to_vec(), MAX_WAIT_FOR_TURN, changes).await;
             let Ok(detour) = connected else {
                 asked.insert(preferred.clone());
                 has_all_answers = false;
@@ -171,14 +188,20 @@ impl Watcher {
                 sleep(POLL_INTERVAL).await;
             }
             let wait = if slot.is_ok() { WAIT } else { Duration::ZERO };
+            let asked_at = Instant::now();
             let Ok(Some(location)) = self.ask(peer, Some(known.clone()), wait).await else { return };
             if !self.learn(&location) || !location.is_current() {
                 return;
             }
 
-            // A node that answers early must not cause a busy loop.
+            // Move to the leader if the client is connected to it anyway, so that this connection can close.
+            if self.leader().is_some_and(|leader| leader != *peer && self.client.is_connected(leader.node())) {
+                return;
+            }
+
+            // A node that answers early must not cause a busy loop. Otherwise the next request carries the ACK.
             if location.is_equivalent(&known) {
-                sleep(MIN_PAUSE).await;
+                sleep_until(asked_at + MIN_PAUSE).await;
             }
             known = location;
         }
@@ -201,6 +224,9 @@ impl Watcher {
     fn publish(&self) {
         let peers = self.view.peers();
         if *self.members.borrow() != peers {
+            if let Some(hint) = &self.hint {
+                hint.clear_if(|leader| !peers.contains(leader));
+            }
             self.members.send_replace(peers);
         }
     }

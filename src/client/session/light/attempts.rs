@@ -9,7 +9,7 @@ use crate::client::CallError;
 use crate::client::connection::multiplexed::OnSilence;
 use crate::client::connection::timeout::{Timeout, node_timeout_ms};
 use crate::client::routing::attempts::{Attempt, Reasons, is_too_late, pause_after, reason_of, with_jitter};
-use crate::client::routing::peers::Retry;
+use crate::client::routing::peers::{PeerSelector, Retry};
 use crate::client::routing::retry::{CallKind, Cause, Outcome, Step, is_transient, next_step};
 use crate::protocol::{Reply, Request, RequestError};
 use crate::types::PeerId;
@@ -47,7 +47,7 @@ impl LightSession {
         request: impl Fn(&PeerId, u64) -> Request,
         kind: CallKind,
     ) -> Result<Reply, SessionError> {
-        let peer = self.choose_first()?;
+        let peer = self.choose_first(kind)?;
         let started = Instant::now();
         let SessionOptions { request_timeout, attempt_timeout, .. } = self.options;
         let request_timeout = deadline::limit(request_timeout, started);
@@ -83,12 +83,16 @@ impl LightSession {
     }
 
     /// The peer at which a call begins.
-    pub(super) fn choose_first(&self) -> Result<PeerId, SessionError> {
+    pub(super) fn choose_first(&self, kind: CallKind) -> Result<PeerId, SessionError> {
         let mut peers = self.peers();
         if self.begins_with_own {
             peers.return_to_first(TRUST_IN_LEADER);
         }
-        peers.choose_for(&self.client).ok_or(SessionError::NoPeers)
+        self.choose(&mut peers, kind).ok_or(SessionError::NoPeers)
+    }
+
+    fn choose(&self, peers: &mut PeerSelector, kind: CallKind) -> Option<PeerId> {
+        if kind == CallKind::Query { peers.choose_for(&self.client) } else { peers.choose_leader_for(&self.client) }
     }
 
     async fn send(
@@ -192,7 +196,7 @@ impl<'a> Attempts<'a> {
                 sleep(retry_pause).await;
             }
 
-            let chosen = session.peers().choose_for(&session.client);
+            let chosen = session.choose(&mut session.peers(), self.kind);
             attempt = Attempt::at(chosen.ok_or_else(|| self.unless_in_doubt(SessionError::NoPeers))?);
         }
     }
@@ -202,7 +206,8 @@ impl<'a> Attempts<'a> {
         let mut others = self.session.peers().alternatives(peer);
         // An idle connection might lead to a node that has died, so prefer the peers that this call has reached.
         others.sort_by_key(|other| !self.reasons.has(other));
-        if let Some(other) = self.session.client.connect_or_detour(peer, others, timeout).await? {
+        let changes = if self.kind == CallKind::Query { None } else { self.session.peers().leader_changes() };
+        if let Some(other) = self.session.client.connect_or_follow(peer, others, timeout, changes).await? {
             self.session.peers().lost_leader();
             self.reasons.note_detour(&std::mem::replace(peer, other));
         }

@@ -9,7 +9,7 @@ use crate::protocol::RequestError;
 use crate::types::PeerId;
 
 /// Why a call on a light session failed.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub enum SessionError {
     /// The backend refused the command or the query. This is a normal answer.
     #[error("{0}")]

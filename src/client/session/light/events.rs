@@ -30,7 +30,7 @@ impl LightSession {
         request: impl Fn(u64) -> EventsRequest,
         max_wait: Duration,
     ) -> Result<T, SessionError> {
-        let peer = self.choose_first()?;
+        let peer = self.choose_first(CallKind::Query)?;
         let first = if !max_wait.is_zero() && self.client.is_connected(peer.node()) {
             let timeout = Timeout { idle: self.options.attempt_timeout, total: self.options.request_timeout };
             let wait_ms = max_wait.as_millis().try_into().unwrap_or(u64::MAX);

@@ -27,7 +27,7 @@ impl LightSession {
             };
             self.client.call_wire(peer.node(), &request.into(), &Bytes::new(), timeout).await
         };
-        match Attempts::new(self, kind, Instant::now()).run(self.choose_first()?, None, send).await {
+        match Attempts::new(self, kind, Instant::now()).run(self.choose_first(kind)?, None, send).await {
             Err(SessionError::Failed(error)) => {
                 Err(SessionError::Failed(explained(error, "a node of the cluster", "has no forced writes")))
             }

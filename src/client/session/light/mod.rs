@@ -87,7 +87,8 @@ impl LightSession {
 
     fn beginning_with(first: usize, client: Client, peers: Vec<PeerId>, options: SessionOptions) -> Self {
         let has_one_peer = peers.len() == 1;
-        let peers = Mutex::new(PeerSelector::new(client.follow(peers, first), first, options));
+        let hint = client.leader_hint(&peers);
+        let peers = Mutex::new(PeerSelector::new(client.follow(peers, first), first, options).sharing(hint));
         Self {
             client,
             options,
