@@ -8,7 +8,7 @@
 //! Further reading:
 //!
 //! - [`Command`]: the commands that entries contain.
-//! - `apply`: how entries are applied.
+//! - `apply` and `decide`: how entries are applied.
 //! - `session`: why a session's commands run exactly once.
 //! - `request_ids`: how a write without a session runs exactly once.
 //! - `signatures`: how such a write can be retried after an upgrade.
@@ -27,6 +27,7 @@ mod apply;
 mod chain;
 mod command;
 mod deadline;
+mod decide;
 mod events;
 mod fork;
 mod genesis;

@@ -1,0 +1,279 @@
+//! The first phase of applying an entry: decides what to do for it.
+//!
+//! Replicas batch entries differently, and that must not affect the results. So a decision depends only on earlier
+//! entries, and never on the result of a call in the same batch.
+//!
+//! The machine also enforces write access, using the access list as of each entry. The leader cannot do that: a new
+//! leader might not have applied the latest list yet, and a deposed one might lack it. The leader only rejects early
+//! what is certain to be denied (`Replica::check_access`).
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::access::{self, Access, AccessControl, AccessList, AccessRefusal};
+use crate::feature_level::FeatureLevel;
+use crate::machine::command::unsupported;
+use crate::machine::request_ids::{Lookup, Retention};
+use crate::machine::session::{Admission, Admitted, SessionCursor};
+use crate::machine::step::{PerEntry, Step};
+use crate::machine::{BackendCommand, Caller, Command, Fault, Machine, Moment, Ruling, Seed, SessionTerms};
+use crate::protocol::{BackendFault, SessionEnd, SessionRefusal, UpgradeRefusal};
+use crate::raft::{Entry, Payload, Upgrade};
+use crate::types::{Index, SessionId};
+
+impl Machine {
+    /// Decides what to do for an entry, and returns the state of its session after it. `command` is the entry's decoded
+    /// data. A command for the backend is added to `commands`.
+    pub(super) fn decide(
+        &mut self,
+        entry: &Entry,
+        command: Option<Command>,
+        ruling: Option<&Ruling>,
+        commands: &mut PerEntry<BackendCommand>,
+    ) -> Result<(Step, Option<SessionCursor>), Fault> {
+        let skipped = || match ruling {
+            Some(Ruling::Skip(fault)) => Some(fault.clone()),
+            Some(Ruling::Keep) | None => None,
+        };
+        let Some(command) = command else {
+            // Entries with data always have a command.
+            let step = match &entry.payload {
+                Payload::Upgrade(upgrade) => self.decide_upgrade(upgrade, skipped()),
+                Payload::Data(_) | Payload::Noop | Payload::Membership(_) | Payload::Verdict(_) => Step::Pass,
+            };
+            return Ok((step, None));
+        };
+
+        let at = Moment { index: entry.index.0, time_ms: entry.time_ms };
+        let step = match command {
+            Command::Write { data } => {
+                let caller = caller(self.instance.reads_caller(), None, || None);
+                decide_write(at, caller, data, skipped(), commands)
+            }
+            Command::WriteBy { client, data } => match self.access.list.check_client(&client, Access::Write) {
+                Ok(()) => {
+                    let caller = caller(self.instance.reads_caller(), None, || Some(&client));
+                    decide_write(at, caller, data, skipped(), commands)
+                }
+                Err(denied) => Step::Deny(denied),
+            },
+            Command::WriteOnce { identity, id, data } => self.decide_once(at, identity, id, data, skipped(), commands),
+            Command::WithClaims { claims, write } => {
+                let position = commands.len();
+                let decided = self.decide(entry, Some(*write), ruling, commands)?;
+                if let Some(caller) = commands.get_mut(position).and_then(|command| command.caller.as_mut()) {
+                    caller.claims = claims;
+                }
+                return Ok(decided);
+            }
+
+            Command::OpenSession(terms) => {
+                let session = SessionId(entry.index.0);
+                return Ok((self.decide_open(session, terms), self.sessions.cursor(session)));
+            }
+            Command::SessionWrite { session, seq, acked_up_to, is_ephemeral, data } => {
+                let write = SessionWrite { session, seq, acked_up_to, is_ephemeral, data };
+                return Ok(self.decide_session_write(at, write, skipped(), commands));
+            }
+            Command::CloseSession { session } => self.decide_end(session, SessionEnd::Closed, skipped()),
+            Command::ExpireSession { session } => self.decide_end(session, SessionEnd::Expired, skipped()),
+
+            Command::AdvanceTime if !self.extended.timers => Step::AdvanceTime,
+            Command::AdvanceTime => skipped().map_or(Step::AdvanceTime, Step::SkipDue),
+            Command::RaiseLevel { level } if level.is_supported() => self.raise_level(level),
+            Command::RaiseLevel { level } => return Err(unsupported(format_args!("entry {}", entry.index), level)),
+
+            Command::SetSeed { by, seed } => self.decide_seed(by.as_deref(), seed),
+            Command::SetAccess { by, expected, list } => self.decide_access(entry.index, by.as_deref(), expected, list),
+            Command::ChangeSettings { by, changes } => {
+                self.decide_as_admin(by.as_deref(), Step::ChangeSettings(changes), skipped())
+            }
+            Command::ChangeTimer { by, name, action } => {
+                self.decide_as_admin(by.as_deref(), Step::ChangeTimer { name, action }, skipped())
+            }
+            Command::Import { by, batch } => self.decide_as_admin(by.as_deref(), Step::Import(batch), skipped()),
+            Command::Outside { by, command } => self.decide_as_admin(by.as_deref(), Step::Outside(command), skipped()),
+            Command::WriteData { by, write } => self.decide_as_admin(by.as_deref(), Step::WriteData(write), skipped()),
+        };
+        Ok((step, None))
+    }
+
+    /// Runs a command of a session, unless the client has sent it before.
+    fn decide_session_write(
+        &mut self,
+        at: Moment,
+        SessionWrite { session, seq, acked_up_to, is_ephemeral, data }: SessionWrite,
+        skipped: Option<BackendFault>,
+        commands: &mut PerEntry<BackendCommand>,
+    ) -> (Step, Option<SessionCursor>) {
+        let reads_caller = self.instance.reads_caller();
+        let max_unacknowledged = self.genesis.settings.max_unacknowledged;
+        let may_be_anonymous = self.sessions.has_anonymous();
+        let admitted = self.sessions.admit(session, seq, acked_up_to, max_unacknowledged);
+        let Some(Admitted { admission, cursor, terms }) = admitted else {
+            return (Step::Refuse(SessionRefusal::Expired), None);
+        };
+
+        // Most lists allow all clients to write. Avoid loading the session's identity then: the cache miss would be a
+        // significant part of the host's cost per write.
+        let check_access = || match &self.access.list {
+            list if list.lets_all(Access::Write) && !may_be_anonymous => Ok(()),
+            list => list.check_identity(&terms.identity, Access::Write),
+        };
+        let step = match admission {
+            Ok(Admission::Run) => match (check_access(), skipped) {
+                (Err(denied), _) => Step::DenyInSession { session, seq, denied },
+                (Ok(()), _) if is_ephemeral && !self.extended.ephemeral_calls => Step::RefuseEphemeral { session, seq },
+                (Ok(()), Some(fault)) => Step::SkipInSession { session, seq, fault },
+                (Ok(()), None) => {
+                    let caller = caller(reads_caller, Some(session), || access::client_of(&terms.identity));
+                    let session_id = is_ephemeral.then_some(session.0);
+                    commands.push(BackendCommand { at, session: session_id, caller, data });
+                    Step::RunInSession { session, seq }
+                }
+            },
+            Ok(Admission::Duplicate) => Step::Duplicate { session, seq },
+            Err(refusal) => Step::Refuse(refusal),
+        };
+        (step, Some(cursor))
+    }
+
+    /// Decides what to do for a write with a request ID. A retry gets the first reply, even if the client has lost its
+    /// access since.
+    fn decide_once(
+        &mut self,
+        at: Moment,
+        identity: String,
+        id: String,
+        data: Bytes,
+        fault: Option<BackendFault>,
+        commands: &mut PerEntry<BackendCommand>,
+    ) -> Step {
+        let evicts_own = self.level >= FeatureLevel::SETTINGS;
+        let retention = Retention { ttl_ms: self.extended.request_id_ttl_ms, evicts_own };
+        match self.request_ids.look_up(&identity, &id, &data, at.time_ms, retention) {
+            Lookup::Ran(index, reply) => return Step::RanBefore { index, reply },
+            Lookup::Refused(reason) => return Step::RefuseId(reason),
+            Lookup::NewAfterEviction => self.eviction_warning.log(self.genesis.cluster, &identity, at.time_ms),
+            Lookup::New => {}
+        }
+        if let Err(denied) = self.access.list.check_identity(&identity, Access::Write) {
+            return Step::Deny(denied);
+        }
+        if fault.is_none() {
+            let caller = caller(self.instance.reads_caller(), None, || access::client_of(&identity));
+            commands.push(BackendCommand { at, session: None, caller, data: data.clone() });
+        }
+        Step::RunOnce { identity, id, data, fault }
+    }
+
+    /// A new list applies to all later entries, including those in the same batch.
+    fn decide_access(&mut self, at: Index, by: Option<&str>, expected: Index, list: AccessList) -> Step {
+        if let Some(Err(denied)) = by.map(|client| self.access.list.check_client(client, Access::Admin)) {
+            return Step::NotAllowed(denied);
+        }
+        if expected != self.access.set_at {
+            return Step::Access(Err(AccessRefusal::Changed { now: self.access.set_at }));
+        }
+        if let Err(error) = list.check_at(self.level) {
+            return Step::Access(Err(AccessRefusal::Invalid(error)));
+        }
+
+        // A client's `expected` identifies a list only if no two lists have the same index.
+        assert!(at > self.access.set_at, "an access list is replaced by a later entry");
+        let access = AccessControl { list, set_at: at };
+        self.access = Arc::new(access.clone());
+        Step::Access(Ok(access))
+    }
+
+    /// Decides whether to take a step that needs admin access. `by` is `None` for administrators.
+    fn decide_as_admin(&self, by: Option<&str>, step: Step, skipped: Option<BackendFault>) -> Step {
+        match by.map(|client| self.access.list.check_client(client, Access::Admin)) {
+            Some(Err(denied)) => Step::NotAllowed(denied),
+            Some(Ok(())) | None => skipped.map_or(step, Step::Skip),
+        }
+    }
+
+    fn decide_seed(&mut self, by: Option<&str>, seed: Seed) -> Step {
+        if let Some(Err(denied)) = by.map(|client| self.access.list.check_client(client, Access::Admin)) {
+            return Step::NotAllowed(denied);
+        }
+        self.seed = Some(seed);
+        self.raise_level(FeatureLevel::SECRET_SEED)
+    }
+
+    fn raise_level(&mut self, level: FeatureLevel) -> Step {
+        self.level = self.level.max(level);
+        Step::Level(self.level)
+    }
+
+    fn decide_open(&mut self, session: SessionId, terms: SessionTerms) -> Step {
+        if let Err(denied) = self.access.list.check_identity(&terms.identity, Access::Read) {
+            return Step::NotAllowed(denied);
+        }
+        if self.sessions.len() as u64 >= self.genesis.settings.max_sessions {
+            return Step::Refuse(SessionRefusal::TooManySessions);
+        }
+        if self.sessions.count_of(&terms.identity) >= self.genesis.settings.max_sessions_per_identity {
+            return Step::Refuse(SessionRefusal::TooManyOfIdentity);
+        }
+        self.sessions.open(session, terms.clone());
+        Step::Open(terms)
+    }
+
+    /// Decides whether to upgrade. All earlier upgrades must have been run, since they change the current component.
+    fn decide_upgrade(&self, upgrade: &Upgrade, skipped: Option<BackendFault>) -> Step {
+        if upgrade.from != self.genesis.component {
+            return Step::KeepBackend(UpgradeRefusal::Changed { now: self.genesis.component });
+        }
+        skipped.map_or_else(|| Step::Upgrade(upgrade.clone()), |fault| Step::KeepBackend(UpgradeRefusal::Fault(fault)))
+    }
+
+    /// The session stays open until this entry takes effect, because the replies of earlier entries must still be
+    /// stored in it.
+    fn decide_end(&self, session: SessionId, end: SessionEnd, skipped: Option<BackendFault>) -> Step {
+        if !self.sessions.contains(session) {
+            return Step::Refuse(SessionRefusal::Expired);
+        }
+        skipped.map_or(Step::End { session, end }, |fault| Step::Orphan { session, end, fault })
+    }
+}
+
+/// The fields of [`Command::SessionWrite`].
+struct SessionWrite {
+    session: SessionId,
+    seq: u64,
+    acked_up_to: u64,
+    is_ephemeral: bool,
+    data: Bytes,
+}
+
+/// Runs an allowed write, unless a ruling skips it.
+fn decide_write(
+    at: Moment,
+    caller: Option<Box<Caller>>,
+    data: Bytes,
+    skipped: Option<BackendFault>,
+    commands: &mut PerEntry<BackendCommand>,
+) -> Step {
+    if let Some(fault) = skipped {
+        return Step::Skip(fault);
+    }
+    commands.push(BackendCommand { at, session: None, caller, data });
+    Step::Run
+}
+
+/// The sender of a command. The client is looked up only if the component can read it.
+fn caller<'a>(
+    is_read: bool,
+    session: Option<SessionId>,
+    client: impl FnOnce() -> Option<&'a str>,
+) -> Option<Box<Caller>> {
+    let caller = || Caller {
+        session: session.map(|session| session.0),
+        client: client().map(str::to_owned),
+        ..Caller::default()
+    };
+    is_read.then(|| Box::new(caller()))
+}
