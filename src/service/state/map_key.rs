@@ -3,27 +3,23 @@
 
 use std::cmp::Ordering;
 use std::ops::Deref;
+use std::sync::Arc;
 
 use crate::component::Key;
 
-/// Enough for the name of a table and a short ID. A key in a node then has the size of a cache line.
-const HEAD_BYTES: usize = 32;
+/// Enough for the name of a table and a short ID.
+const INLINE_BYTES: usize = 31;
 
-/// The first bytes of a key, padded with zeros.
-type Head = [u8; HEAD_BYTES];
+/// The first bytes of a key, padded with zeros, and then its length. All longer keys have the same length here. So heads
+/// that differ have the order of their keys.
+type Head = [u8; INLINE_BYTES + 1];
 
-/// A key in a node of the [map](super::map).
+/// A key in a node of the [map](super::map). It is small, because searches and copies of nodes wait for memory.
 #[derive(Clone)]
 pub(in crate::service) struct NodeKey {
     head: Head,
-    whole: Whole,
-}
-
-#[derive(Clone)]
-enum Whole {
-    /// The key is this many bytes of its head.
-    InHead(u8),
-    Long(Key),
+    /// The whole key, if the head has only a part of it.
+    long: Option<Arc<Key>>,
 }
 
 /// A borrowed key for lookups.
@@ -35,9 +31,9 @@ pub(in crate::service) struct SearchKey<'a> {
 
 impl NodeKey {
     pub(in crate::service) fn to_key(&self) -> Key {
-        match &self.whole {
-            Whole::InHead(_) => Key::copy_from_slice(self),
-            Whole::Long(key) => key.clone(),
+        match &self.long {
+            Some(key) => Key::clone(key),
+            None => Key::copy_from_slice(self),
         }
     }
 
@@ -48,11 +44,7 @@ impl NodeKey {
         let (other_high, other_low) = numbers(&other.head);
         // These operators do not branch, and a branch in a search is mispredicted half of the time.
         if (high == other_high) & (low == other_low) {
-            return match &self.whole {
-                // The shorter one is a prefix of the other, which continues with zeros.
-                Whole::InHead(length) => usize::from(*length).cmp(&other.bytes.len()),
-                Whole::Long(key) => key[..].cmp(other.bytes),
-            };
+            return self.long.as_ref().map_or(Ordering::Equal, |key| key[..].cmp(other.bytes));
         }
         if (high < other_high) | ((high == other_high) & (low < other_low)) {
             Ordering::Less
@@ -64,8 +56,8 @@ impl NodeKey {
 
 impl From<&Key> for NodeKey {
     fn from(key: &Key) -> Self {
-        let whole = if key.len() <= HEAD_BYTES { Whole::InHead(key.len() as u8) } else { Whole::Long(key.clone()) };
-        Self { head: SearchKey::of(key).head, whole }
+        let long = (key.len() > INLINE_BYTES).then(|| Arc::new(key.clone()));
+        Self { head: SearchKey::of(key).head, long }
     }
 }
 
@@ -73,18 +65,19 @@ impl Deref for NodeKey {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        match &self.whole {
-            Whole::InHead(length) => &self.head[..usize::from(*length)],
-            Whole::Long(key) => key,
+        match &self.long {
+            Some(key) => key,
+            None => &self.head[..usize::from(self.head[INLINE_BYTES])],
         }
     }
 }
 
 impl<'a> SearchKey<'a> {
     pub(in crate::service) fn of(bytes: &'a [u8]) -> Self {
-        let mut head = [0; HEAD_BYTES];
-        let length = bytes.len().min(HEAD_BYTES);
-        head[..length].copy_from_slice(&bytes[..length]);
+        let mut head = Head::default();
+        let inline = bytes.len().min(INLINE_BYTES);
+        head[..inline].copy_from_slice(&bytes[..inline]);
+        head[INLINE_BYTES] = bytes.len().min(INLINE_BYTES + 1) as u8;
         Self { head, bytes }
     }
 }
