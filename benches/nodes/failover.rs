@@ -25,8 +25,8 @@ const RATE: u32 = 100;
 const WRITES_BEFORE: u64 = 100;
 const WRITES_AFTER: u64 = 30;
 
-/// The duration of the full-load phase.
-const LOAD_SECONDS: u64 = 10;
+/// The duration of the full-load phase. Followers take this long to adapt their timeout to the leader's heartbeats.
+const LOAD_SECONDS: u64 = 60;
 /// The number of clients in the full-load phase.
 const CLIENTS: usize = 64;
 
