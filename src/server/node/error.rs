@@ -1,11 +1,24 @@
 //! Errors that prevent a node from starting, or stop it.
 
 use crate::codec;
-use crate::server::http::listener::server::StartError;
+use crate::server::config::ConfigError;
+use crate::server::http::listener::server::StartError as HttpError;
 use crate::store::StoreError;
 use crate::transport::TransportError;
 use crate::types::NodeAddr;
 use crate::wasm::WasmError;
+
+/// Why a node could not start from a configuration file.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum StartError {
+    /// The file, or a file that it names, is missing or invalid.
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    /// The settings are valid, but the node cannot run with them.
+    #[error(transparent)]
+    Node(#[from] NodeError),
+}
 
 /// Why a node could not start, or has failed.
 #[derive(Debug, thiserror::Error)]
@@ -59,11 +72,11 @@ pub enum NodeError {
 }
 
 impl NodeError {
-    pub(super) fn of_http(error: StartError) -> Self {
+    pub(super) fn of_http(error: HttpError) -> Self {
         match error {
-            StartError::Bind { address, source } => Self::Http { address, source },
-            StartError::Tls(error) => Self::Transport(error),
-            StartError::Socket(error) => Self::Thread(error),
+            HttpError::Bind { address, source } => Self::Http { address, source },
+            HttpError::Tls(error) => Self::Transport(error),
+            HttpError::Socket(error) => Self::Thread(error),
         }
     }
 }

@@ -1,64 +1,83 @@
-//! A node: one process that hosts members of many clusters.
+//! Runs a node inside your program. A node hosts members of many clusters.
 //!
-//! A *peer* is a cluster's member on this node. It has two parts: a `Replica`, which is Raft plus the waiting clients,
-//! without I/O; and a *machine*, which is the cluster's WebAssembly component and its state. A single task, the *event
-//! loop*, owns all replicas. Everything else runs alongside it and sends it events.
+//! ```no_run
+//! # fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! let node = zraft::node::Node::start_from_file("zraft.toml")?;
+//! println!("the node listens on {}", node.address());
+//! // The node has its own threads, so your program can do its work here.
+//! node.stop()?;
+//! # Ok(())
+//! # }
+//! ```
 //!
-//! # Threads
+//! The file is the one that `zraft serve --config` reads, and `zraft config example` prints all its settings. Other
+//! nodes, the command line and [`connect`](crate::connect()) reach an embedded node like any other.
+//! `examples/embedded.rs` is a whole program.
 //!
-//! | thread | job |
-//! |---|---|
-//! | `zraft-node` | runs the event loop, and on a small machine the established QUIC connections too |
-//! | `zraft-http`, or `zraft-io` and `zraft-network` | serve the connections of QUIC and HTTP (`io_threads`) |
-//! | `zraft-transfer` | sends and receives snapshots on a separate QUIC endpoint (`snapshot_transfer`) |
-//! | `store-writer` | writes and syncs the write-ahead log (`crate::store`) |
-//! | `store-database` | moves entries from the write-ahead log into the database (`crate::store`) |
-//! | `zraft-guest-N` | applies entries and runs queries, taking the peers in turn (`workers::pool`) |
-//! | `zraft-snapshot` | writes the snapshots of backends, at low priority (`workers::pool`) |
-//! | `zraft-commit-N` | commits the states of services to their databases (`workers::pool`) |
-//! | `zraft-archive` | one upload to an archive, at low priority (`archiving`) |
-//! | tokio's blocking pool | reads old log entries, and does other file I/O |
+//! Starting and stopping block, so async code calls them through `tokio::task::spawn_blocking`. The node logs through
+//! `tracing`, and leaves signals to your program.
 //!
-//! Other threads exist only for the duration of one task:
-//!
-//! | thread | task |
-//! |---|---|
-//! | `zraft-prepare` | compiles an uploaded component in a child process, and test-starts it (`coordinator`) |
-//! | `zraft-restore` | restores a new cluster's state from an uploaded backup (`workers::restoration`) |
-//! | `zraft-canary` | runs a canary (`workers::canary`) |
-//! | `zraft-read` | reads ahead in a large snapshot while a backend restores it (`workers::backend::read_ahead`) |
-//! | `zraft-prefetch` | loads the cold pages that a batch of a service will read (`workers::service::prefetch`) |
-//! | `zraft-free` | frees a large service state that is no longer needed (`workers::service_state`) |
-//!
-//! The threads communicate through bounded queues. The store and the workers can block on the event loop, but it never
-//! blocks on them, so they cannot deadlock. No lock is held across an await.
-//!
-//! # The life of a write
-//!
-//! 1. `rpc::multiplexed` decodes the request, and sends the event loop an `Event::Write` with a `ReplyTo`.
-//! 2. `event_loop::requests` registers the client under a ticket, and passes the write to the replica.
-//! 3. `event_loop::effects` carries out the replica's effects: log writes, messages to followers, and machine jobs.
-//! 4. `event_loop::completions` notifies the replica when the entry is durable, and when the machine has applied it.
-//! 5. `EventLoop::answer_client` in `event_loop::requests` replies to the ticket's client through its `ReplyTo`.
-//!
-//! # Where to look
-//!
-//! | directory | subject |
-//! |---|---|
-//! | `startup` | starting a node |
-//! | `rpc` | incoming connections, and the requests of the HTTP listener |
-//! | `messages` | what the parts of a node send to each other and to other nodes |
-//! | `event_loop`, `peer` | the event loop, with one file per subject, and its state for each peer |
-//! | `coordinator` | operations that span nodes: creating, restoring, changing, upgrading and deleting clusters |
-//! | `backup` | a backup from the files of a running peer |
-//! | `archiving` | the tasks with which leaders upload to the archives of their clusters |
-//! | `snapshot_transfer` | sending snapshots to other nodes |
-//! | `safety` | guards against full disks and damaged data |
-//! | `hints` | saving what the node has learned about other nodes and their clusters |
-//! | `offline` | inspecting and repairing the files of a stopped node |
-//!
-//! A subject that spans directories usually has a file of the same name in each: an upgrade, for example, is in
-//! `coordinator::upgrade` and `event_loop::upgrade`.
+//! For tests, [`TestNodes`](crate::testing::TestNodes) starts nodes without any files of yours.
+
+// A *peer* is a cluster's member on this node. It has two parts: a `Replica`, which is Raft plus the waiting clients,
+// without I/O; and a *machine*, which is the cluster's WebAssembly component and its state. A single task, the *event
+// loop*, owns all replicas. Everything else runs alongside it and sends it events.
+//
+// # Threads
+//
+// | thread | job |
+// |---|---|
+// | `zraft-node` | runs the event loop, and on a small machine the established QUIC connections too |
+// | `zraft-http`, or `zraft-io` and `zraft-network` | serve the connections of QUIC and HTTP (`io_threads`) |
+// | `zraft-transfer` | sends and receives snapshots on a separate QUIC endpoint (`snapshot_transfer`) |
+// | `store-writer` | writes and syncs the write-ahead log (`crate::store`) |
+// | `store-database` | moves entries from the write-ahead log into the database (`crate::store`) |
+// | `zraft-guest-N` | applies entries and runs queries, taking the peers in turn (`workers::pool`) |
+// | `zraft-snapshot` | writes the snapshots of backends, at low priority (`workers::pool`) |
+// | `zraft-commit-N` | commits the states of services to their databases (`workers::pool`) |
+// | `zraft-archive` | one upload to an archive, at low priority (`archiving`) |
+// | tokio's blocking pool | reads old log entries, and does other file I/O |
+//
+// Other threads exist only for the duration of one task:
+//
+// | thread | task |
+// |---|---|
+// | `zraft-prepare` | compiles an uploaded component in a child process, and test-starts it (`coordinator`) |
+// | `zraft-restore` | restores a new cluster's state from an uploaded backup (`workers::restoration`) |
+// | `zraft-canary` | runs a canary (`workers::canary`) |
+// | `zraft-read` | reads ahead in a large snapshot while a backend restores it (`workers::backend::read_ahead`) |
+// | `zraft-prefetch` | loads the cold pages that a batch of a service will read (`workers::service::prefetch`) |
+// | `zraft-free` | frees a large service state that is no longer needed (`workers::service_state`) |
+//
+// The threads communicate through bounded queues. The store and the workers can block on the event loop, but it never
+// blocks on them, so they cannot deadlock. No lock is held across an await.
+//
+// # The life of a write
+//
+// 1. `rpc::multiplexed` decodes the request, and sends the event loop an `Event::Write` with a `ReplyTo`.
+// 2. `event_loop::requests` registers the client under a ticket, and passes the write to the replica.
+// 3. `event_loop::effects` carries out the replica's effects: log writes, messages to followers, and machine jobs.
+// 4. `event_loop::completions` notifies the replica when the entry is durable, and when the machine has applied it.
+// 5. `EventLoop::answer_client` in `event_loop::requests` replies to the ticket's client through its `ReplyTo`.
+//
+// # Where to look
+//
+// | directory | subject |
+// |---|---|
+// | `startup` | starting a node |
+// | `rpc` | incoming connections, and the requests of the HTTP listener |
+// | `messages` | what the parts of a node send to each other and to other nodes |
+// | `event_loop`, `peer` | the event loop, with one file per subject, and its state for each peer |
+// | `coordinator` | operations that span nodes: creating, restoring, changing, upgrading and deleting clusters |
+// | `backup` | a backup from the files of a running peer |
+// | `archiving` | the tasks with which leaders upload to the archives of their clusters |
+// | `snapshot_transfer` | sending snapshots to other nodes |
+// | `safety` | guards against full disks and damaged data |
+// | `hints` | saving what the node has learned about other nodes and their clusters |
+// | `offline` | inspecting and repairing the files of a stopped node |
+//
+// A subject that spans directories usually has a file of the same name in each: an upgrade, for example, is in
+// `coordinator::upgrade` and `event_loop::upgrade`.
 
 mod archiving;
 mod backup;
@@ -79,6 +98,7 @@ mod startup;
 mod tests;
 mod timing;
 
+use std::path::Path;
 use std::thread::JoinHandle;
 
 use tokio::sync::mpsc;
@@ -93,7 +113,7 @@ pub use crate::server::config::{
 };
 pub(crate) use crate::server::http::possible_connections;
 pub use crate::server::outbound::{Endpoints, EndpointsError};
-pub use error::NodeError;
+pub use error::{NodeError, StartError};
 pub use messages::wire::{Introduction, PeerRecord};
 pub(crate) use offline::backup::backup_header;
 pub use offline::inspect::{NodeCheck, NodeLog};
@@ -104,8 +124,9 @@ use crate::server::node::messages::event::{Event, MAX_EVENTS};
 use crate::server::node::startup::start::run;
 use crate::transport::Role;
 use crate::types::NodeAddr;
+use crate::wasm::Compiler;
 
-/// A running node.
+/// A running node. Dropping this handle does not stop it.
 pub struct Node {
     address: NodeAddr,
     events: mpsc::Sender<Event>,
@@ -113,6 +134,22 @@ pub struct Node {
 }
 
 impl Node {
+    /// Starts a node from the TOML file that `zraft serve --config` reads, and blocks until it accepts connections.
+    ///
+    /// Unlike `zraft serve`, it takes no settings from the environment. It also compiles components in this process, where
+    /// `compile_memory_bytes` and `compile_deadline_ms` do not apply, so upload only components that you trust.
+    ///
+    /// # Errors
+    /// [`StartError`] if the settings are invalid, or the certificate, the files or an address cannot be used.
+    pub fn start_from_file(path: impl AsRef<Path>) -> Result<Self, StartError> {
+        let settings = AllSettings::load(path.as_ref())?;
+        settings.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+
+        let options = settings.options()?;
+        let config = settings.into_config(Compiler::InProcess).map_err(ConfigError::from)?;
+        Ok(Self::start_with(config, options)?)
+    }
+
     /// Checks that a node could start with this configuration: that its certificate, directories and addresses are
     /// usable, and that components can run. Changes nothing. Like a real start, it reads the whole log. Returns whether
     /// the node is already running, in which case the log is not checked.
