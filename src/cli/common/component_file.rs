@@ -4,24 +4,15 @@ use std::path::Path;
 
 use bytes::Bytes;
 
+use crate::bundled::{COUNTER, KV, LOCK, QUEUE, SEATS};
 use crate::cli::common::output::{Failure, complain};
 use crate::cli::common::progress;
 use crate::client::Client;
 use crate::wasm::{ignored_export_warning, ignored_exports};
 
-/// The bundled key-value backend: `--backend kv`.
-pub(in crate::cli) const BUNDLED_KV: &[u8] = include_bytes!("../../../bundled/components/kv.wasm");
-/// The bundled counter: `--backend counter`.
-pub(in crate::cli) const BUNDLED_COUNTER: &[u8] = include_bytes!("../../../bundled/components/counter.wasm");
-
 /// The bundled components by name.
-const BUNDLED: &[(&str, &[u8])] = &[
-    ("kv", BUNDLED_KV),
-    ("counter", BUNDLED_COUNTER),
-    ("lock", include_bytes!("../../../bundled/components/lock.wasm")),
-    ("queue", include_bytes!("../../../bundled/components/queue.wasm")),
-    ("seats", include_bytes!("../../../bundled/components/seats.wasm")),
-];
+static BUNDLED: &[(&str, &[u8])] =
+    &[("kv", KV), ("counter", COUNTER), ("lock", LOCK), ("queue", QUEUE), ("seats", SEATS)];
 
 /// The progress message while nodes compile a component.
 pub(in crate::cli) const COMPILING: &str = "the nodes compile the component if it is new to them";

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::sessions::{SESSION_TIMEOUT, expect};
 use super::{DemoRun, MAX_WAIT, in_ms};
-use crate::cli::common::component_file::BUNDLED_COUNTER;
+use crate::bundled;
 use crate::cli::common::output::Failure;
 use crate::client::{Client, NewCluster, Session, SessionOptions};
 use crate::types::PeerId;
@@ -18,7 +18,7 @@ impl DemoRun {
     /// Counts to 1,000 with the writes of a session, and stops the leader's node halfway. Returns the sum.
     pub(super) async fn count(&mut self, client: &Client) -> Result<usize, Failure> {
         let peers = self.local.peers_named(COUNTER);
-        let component = Bytes::from_static(BUNDLED_COUNTER);
+        let component = Bytes::from_static(bundled::COUNTER);
         client.create(NewCluster::new(peers.clone(), component)).await?;
         let options = SessionOptions { request_timeout: MAX_WAIT, ..SessionOptions::default() };
         let (session, _notices) =
