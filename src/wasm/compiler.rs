@@ -7,6 +7,7 @@
 //! limit, as macOS does that of the address space, the child compiles without it.
 
 mod child;
+mod shared;
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -24,6 +25,7 @@ use super::limits::MAX_COMPONENT_BYTES;
 use crate::sys::process;
 
 pub use child::compile_for_parent;
+pub(crate) use shared::SharedCode;
 
 /// The hidden subcommand of zraft that starts the child process.
 pub const COMPILE_COMMAND: &str = "compile-component";

@@ -16,7 +16,7 @@ use wasmtime::Engine;
 use wasmtime::component::Component;
 
 use super::backend::WasmBackend;
-use super::compiler::{CompileLimits, CompileService, Compiler};
+use super::compiler::{CompileLimits, CompileService, Compiler, SharedCode};
 use super::component::WasmComponent;
 use super::config::new_engine;
 use super::error::{ComponentError, WasmError};
@@ -48,6 +48,7 @@ pub struct Wasm {
     rollback: OnceLock<Result<Arc<Rollback>, String>>,
     instance_cache_bytes: usize,
     compiling: CompileService,
+    shared_code: Option<&'static SharedCode>,
     limits: CompileLimits,
     cache: Cache,
     watchdog: Watchdog,
@@ -92,6 +93,7 @@ impl Wasm {
             rollback,
             instance_cache_bytes: DEFAULT_INSTANCE_CACHE_BYTES,
             compiling,
+            shared_code: None,
             limits,
             cache,
             watchdog,
@@ -108,6 +110,11 @@ impl Wasm {
     /// Sets the memory for idle instances. It has no effect once rollback was checked or a service was loaded.
     pub(crate) fn with_instance_cache_bytes(self, instance_cache_bytes: usize) -> Self {
         Self { instance_cache_bytes, ..self }
+    }
+
+    /// Shares compiled code with other engines of this process.
+    pub(crate) fn with_shared_code(self, shared_code: Option<&'static SharedCode>) -> Self {
+        Self { shared_code, ..self }
     }
 
     /// Checks whether the instances of services are rolled back after each call. The first check tests the system.
@@ -186,7 +193,7 @@ impl Wasm {
         let (component, compiled) = match self.cached(&name) {
             Some(cached) => cached,
             None => {
-                let compiled = self.compiling.compile(&self.engine, code, limits)?;
+                let compiled = self.compile_code(code, limits)?;
                 let component = load_compiled(&self.engine, &compiled);
                 let component = component.map_err(|error| ComponentError::Host(format!("{error:#}")))?;
                 self.cache.write(&name, &compiled);
@@ -209,6 +216,14 @@ impl Wasm {
                 WasmService::new(engine, &component, (bytes, digest), instances, self.watchdog.clone())
                     .map(WasmComponent::Service)
             }
+        }
+    }
+
+    fn compile_code(&self, code: &[u8], limits: CompileLimits) -> Result<Vec<u8>, ComponentError> {
+        let compile = || self.compiling.compile(&self.engine, code, limits);
+        match self.shared_code {
+            Some(shared) => shared.get_or_compile(Digest::of(code), compile),
+            None => compile(),
         }
     }
 
@@ -369,7 +384,7 @@ fn write_checked(path: &Path, compiled: &[u8]) -> io::Result<()> {
 /// Loads the output of [`Engine::precompile_component`].
 #[allow(unsafe_code)]
 fn load_compiled(engine: &Engine, compiled: &[u8]) -> wasmtime::Result<Component> {
-    // SAFETY: the bytes must come from an engine's compiler. Either they were compiled just now, in this process or by
+    // SAFETY: the bytes must come from an engine's compiler. Either they were compiled in this process or by
     // a child process that runs the program that the operator has configured; or they come from a cache
     // directory to which only this user writes, and match the checksum from when they were written. They are in memory
     // that nothing else modifies.

@@ -49,6 +49,7 @@ mod world;
 mod tests;
 
 pub use backend::WasmBackend;
+pub(crate) use compiler::SharedCode;
 pub use compiler::{COMPILE_COMMAND, CompileLimits, Compiler, MEMORY_FLAG, compile_for_parent};
 pub use component::WasmComponent;
 pub use config::{ENGINE, GUEST_THREAD_STACK_BYTES};

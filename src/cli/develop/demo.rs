@@ -12,7 +12,7 @@ use clap::Args;
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use crate::cli::common::component_file::BUNDLED_KV;
+use crate::bundled;
 use crate::cli::common::logging::log;
 use crate::cli::common::output::{Failure, Output};
 use crate::cli::common::runtime::runtime;
@@ -20,10 +20,10 @@ use crate::cli::common::signals::Signals;
 use crate::cli::compile;
 use crate::client::{Client, Kv, KvError, LightSession, NewCluster, SessionError, SessionOptions};
 use crate::protocol::PeerStatus;
-use crate::server::node::{Endpoints, LogFormat};
+use crate::server::node::LogFormat;
 use crate::settings::Settings;
 use crate::sys::files::disk_size;
-use crate::tools::local::{LocalCluster, LocalHttp, bind_any};
+use crate::tools::local::{LocalCluster, LocalConfig, bind_any};
 use crate::types::{Index, PeerId};
 use crate::util::temporary;
 
@@ -87,7 +87,7 @@ impl DemoRun {
 
         let started = Instant::now();
         let sockets = (0..NODES).map(|_| bind_any()).collect::<Result<_, _>>()?;
-        let local = LocalCluster::start(dir, sockets, LocalHttp::Off, Endpoints::default(), compile::compiler()?)?;
+        let local = LocalCluster::start(dir, sockets, LocalConfig::new(compile::compiler()?))?;
         Ok(Self { output, local, started })
     }
 
@@ -142,7 +142,7 @@ impl DemoRun {
     async fn create(&self, client: &Client) -> Result<(), Failure> {
         let started = Instant::now();
         let settings = Settings { max_log_count: SNAPSHOT_AFTER, kept_log_count: KEPT_ENTRIES, ..Settings::default() };
-        let kv = NewCluster { settings, ..NewCluster::new(self.local.peers(), Bytes::from_static(BUNDLED_KV)) };
+        let kv = NewCluster { settings, ..NewCluster::new(self.local.peers(), Bytes::from_static(bundled::KV)) };
         let cluster = client.create(kv).await?.cluster;
         self.step(format_args!(
             "The kv component was uploaded and compiled on all three nodes, and cluster {cluster} was created ({}).",

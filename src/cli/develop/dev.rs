@@ -6,12 +6,15 @@ mod printer;
 
 use std::net::{TcpListener, UdpSocket};
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use clap::Args;
 use serde_json::json;
 
-use crate::cli::common::component_file::{BUNDLED_KV, read_component};
+use crate::bundled;
+use crate::cli::common::component_file::read_component;
 use crate::cli::common::logging::log;
 use crate::cli::common::output::{Failure, Output};
 use crate::cli::common::runtime::runtime;
@@ -22,7 +25,7 @@ use crate::cli::develop::dev::endpoints::EndpointsFile;
 use crate::cli::develop::dev::printer::Printer;
 use crate::client::NewCluster;
 use crate::server::node::LogFormat;
-use crate::tools::local::{ADMIN, LocalCluster, LocalHttp, PEER_NAME, bind};
+use crate::tools::local::{ADMIN, LocalCluster, LocalConfig, LocalHttp, PEER_NAME, bind};
 use crate::tools::project::{Builder, ClientFile, Project, is_service};
 use crate::types::PeerId;
 
@@ -120,8 +123,14 @@ impl Dev {
         let sockets = self.bind().map_err(|failure| failure.with_advice("choose other ports with --port"))?;
         let http = self.http(&sockets)?;
         let has_http = http != LocalHttp::Off;
+        let mut config = LocalConfig { http, ..LocalConfig::new(compile::compiler()?) };
+        config.options.endpoints = file.endpoints.clone();
+        // The nodes report ready only once a script can use all clusters, and read what is printed about them.
+        let is_deploying = Arc::clone(&config.options.is_deploying);
+        is_deploying.store(true, Ordering::Release);
+
         let mut printer = Printer::install();
-        let local = LocalCluster::start(&self.data, sockets, http, file.endpoints.clone(), compile::compiler()?)?;
+        let local = LocalCluster::start(&self.data, sockets, config)?;
         if let Some(path) = file.used() {
             output.say(format_args!("the nodes use {}: {}", path.display(), file.endpoints.summary()));
         }
@@ -134,7 +143,7 @@ impl Dev {
             let serve = async {
                 let existing = cluster_names(&local, &client).await?;
                 if existing.is_empty() {
-                    client.create(NewCluster::new(local.peers(), Bytes::from_static(BUNDLED_KV))).await?;
+                    client.create(NewCluster::new(local.peers(), Bytes::from_static(bundled::KV))).await?;
                 }
                 for (name, component) in &components {
                     create_or_upgrade(&local, &client, name, component.clone(), existing.contains(*name)).await?;
@@ -144,12 +153,17 @@ impl Dev {
                 let mut kinds: Vec<_> = components.iter().map(|(name, bytes)| (*name, is_service(bytes))).collect();
                 let Some((name, project)) = project else {
                     self.explain(&local, &kinds, token.as_deref(), output);
+                    is_deploying.store(false, Ordering::Release);
                     return std::future::pending::<Result<(), Failure>>().await;
                 };
                 let mut deployment = self.deployment(name, project, &local)?;
                 deployment.next(&local, &client, output).await?;
                 kinds.push((name, deployment.is_service()));
                 self.explain(&local, &kinds, token.as_deref(), output);
+                while !deployment.is_current() {
+                    deployment.next(&local, &client, output).await?;
+                }
+                is_deploying.store(false, Ordering::Release);
                 loop {
                     deployment.next(&local, &client, output).await?;
                 }
@@ -222,36 +236,36 @@ impl Dev {
             ),
             None => "There is no HTTP, since another program has the TCP ports. ".to_owned(),
         };
-        let (first, last) = (&peers[0], &peers[peers.len() - 1]);
         let (subject, kv_commands) = match self.project {
             Some(_) => ("zraft", String::new()),
-            None => {
-                ("A kv cluster", format!("zraft kv put {first} greeting hello\n  zraft kv get {last} greeting\n  "))
-            }
+            None => (
+                "A kv cluster",
+                format!("zraft kv put {PEER_NAME} greeting hello\n  zraft kv get {PEER_NAME} greeting\n  "),
+            ),
         };
         let text = format!(
             "{subject} is running on {count} local nodes. Try it in another terminal:\n\n  \
-             export ZRAFT_CERTS={certs}\n  \
+             export ZRAFT_CERTS={certs} ZRAFT_NODES={nodes}\n  \
              {kv_commands}zraft status {nodes}\n\n\
              {about_http}Files are in {data}. Ctrl-C stops the nodes; the data stays.",
             count = peers.len(),
             certs = certs.display(),
-            nodes = local.addresses().iter().map(ToString::to_string).collect::<Vec<_>>().join(" "),
+            nodes = local.nodes(),
             data = self.data.display(),
         );
         let services: Vec<_> = components.iter().map(|(name, _)| local.peers_named(name)).collect();
-        let calls = services.iter().zip(components).map(|(peers, (_, is_service))| {
+        let calls = components.iter().map(|(name, is_service)| {
             if !is_service {
-                return format!("\n  zraft write {0} COMMAND\n  zraft query {0} QUERY", peers[0]);
+                return format!("\n  zraft write {name} COMMAND\n  zraft query {name} QUERY");
             }
-            let service = format!("{http}/v1/{}", peers[0].name());
+            let service = format!("{http}/v1/{name}");
             let by_http = token.map(|token| {
                 format!(
                     "\n  curl -H \"authorization: Bearer $TOKEN\" {service}/query/FUNCTION\n  \
                      in a browser: {service}/openapi.json?access_token={token}"
                 )
             });
-            format!("\n  zraft call {} FUNCTION ARGUMENT…{}", peers[0], by_http.unwrap_or_default())
+            format!("\n  zraft call {name} FUNCTION ARGUMENT…{}", by_http.unwrap_or_default())
         });
         let calls: String = calls.collect();
         let text = if calls.is_empty() {
@@ -273,7 +287,7 @@ impl Dev {
             text,
             &json!({
                 "peers": peers, "certs": certs, "identity": ADMIN, "console": console, "token": token,
-                "services": services, "page": page,
+                "services": services, "page": page, "nodes": local.addresses(),
             }),
         );
     }

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use crate::archive::Location;
@@ -10,7 +12,7 @@ use crate::server::config::archive_targets::TargetLocations;
 use crate::server::outbound::Endpoints;
 use crate::store::DEFAULT_STATE_CACHE_BYTES;
 use crate::types::NodeAddr;
-use crate::wasm::DEFAULT_INSTANCE_CACHE_BYTES;
+use crate::wasm::{DEFAULT_INSTANCE_CACHE_BYTES, SharedCode};
 
 /// Up to this many CPUs, a node is faster if its clients share the event loop's thread.
 const MAX_CPUS_OF_SMALL_MACHINE: usize = 4;
@@ -31,6 +33,9 @@ pub struct NodeOptions {
     pub(crate) instance_cache_bytes: usize,
     pub(crate) state_cache_bytes: usize,
     pub(crate) memory_limit_bytes: Option<u64>,
+    pub(crate) shared_code: Option<&'static SharedCode>,
+    /// Set until `zraft dev` has deployed its components. The node is not ready meanwhile.
+    pub(crate) is_deploying: Arc<AtomicBool>,
 }
 
 impl Default for NodeOptions {
@@ -45,6 +50,8 @@ impl Default for NodeOptions {
             instance_cache_bytes: DEFAULT_INSTANCE_CACHE_BYTES,
             state_cache_bytes: DEFAULT_STATE_CACHE_BYTES,
             memory_limit_bytes: None,
+            shared_code: None,
+            is_deploying: Arc::default(),
         }
     }
 }

@@ -3,22 +3,19 @@
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use tokio::task::JoinSet;
 
+use super::config::{LocalConfig, LocalHttp};
 use super::error::LocalError;
 use crate::client::Client;
-use crate::server::node::{
-    ArchiveLocation, Config, Endpoints, HttpConfig, HttpTls, Listen, Node, NodeOptions, TargetLocations, Tuning,
-    possible_connections,
-};
+use crate::client::fleet::Nodes;
+use crate::server::node::{ArchiveLocation, Config, HttpConfig, HttpTls, Listen, Node, TargetLocations};
 use crate::server::token::{SigningKey, TokenClaims, TokenKeys, TokenRules};
 use crate::tools::cert_dir::{self, OverwritePolicy};
 use crate::transport::issue::CertificateAuthority;
 use crate::transport::{Credentials, TlsFiles};
 use crate::types::{NodeAddr, PeerId};
-use crate::wasm::Compiler;
 
 /// The name of the admin's certificate.
 pub(crate) const ADMIN: &str = "admin";
@@ -26,36 +23,18 @@ pub(crate) const ADMIN: &str = "admin";
 pub(crate) const PEER_NAME: &str = "kv";
 const DAYS: u32 = 365;
 
-/// What each node serves over HTTP. Its TCP port has the same number as its UDP port.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum LocalHttp {
-    Off,
-    /// The API, monitoring and the console, plus the files of `page` at `/app/`. That page may call all nodes.
-    On {
-        page: Option<PathBuf>,
-    },
-}
-
-/// The nodes of a local cluster.
+/// The nodes of a local cluster. Dropping it stops them.
 pub(crate) struct LocalCluster {
     dir: PathBuf,
     addresses: Vec<NodeAddr>,
     /// `None` for stopped nodes.
     nodes: Vec<Option<Node>>,
-    http: LocalHttp,
-    endpoints: Endpoints,
-    compiler: Compiler,
+    config: LocalConfig,
 }
 
 impl LocalCluster {
     /// Starts a node on each socket, with files in `dir`. Creates missing certificates.
-    pub(crate) fn start(
-        dir: &Path,
-        sockets: Vec<UdpSocket>,
-        http: LocalHttp,
-        endpoints: Endpoints,
-        compiler: Compiler,
-    ) -> Result<Self, LocalError> {
+    pub(crate) fn start(dir: &Path, sockets: Vec<UdpSocket>, config: LocalConfig) -> Result<Self, LocalError> {
         let address = |socket: &UdpSocket| {
             let address =
                 socket.local_addr().map_err(|error| LocalError::Setup(format!("a socket failed: {error}")))?;
@@ -63,7 +42,7 @@ impl LocalCluster {
         };
         let addresses = sockets.iter().map(address).collect::<Result<_, _>>()?;
         let nodes = sockets.iter().map(|_| None).collect();
-        let mut local = Self { dir: dir.to_owned(), addresses, nodes, http, endpoints, compiler };
+        let mut local = Self { dir: dir.to_owned(), addresses, nodes, config };
 
         for (number, socket) in sockets.into_iter().enumerate() {
             local.start_node_on(number, Listen::Socket(socket))?;
@@ -80,7 +59,8 @@ impl LocalCluster {
         self.addresses[number].as_str().parse().expect("nodes on this machine have IP addresses")
     }
 
-    fn start_node_on(&mut self, number: usize, listen: Listen) -> Result<(), LocalError> {
+    /// Starts a stopped node on its address, or on a socket that is bound to it.
+    pub(crate) fn start_node_on(&mut self, number: usize, listen: Listen) -> Result<(), LocalError> {
         let node = self.addresses[number].clone();
         let data = self.node_dir(number);
         let config = Config {
@@ -92,20 +72,12 @@ impl LocalCluster {
             http: self.http_config(number)?,
             snapshot_dir: data.join("snapshots"),
             log_dir: data,
-            tuning: Tuning {
-                guest_threads: 1,
-                // All nodes compile a component at the same time on the same CPUs.
-                compile_deadline_ms: 3 * Tuning::default().compile_deadline_ms,
-                // The user did not choose this limit, so lower it to fit the open-file limit without a warning.
-                http_max_connections: possible_connections(Tuning::default().http_max_connections),
-                ..Tuning::default()
-            },
-            compiler: self.compiler.clone(),
+            tuning: self.config.tuning,
+            compiler: self.config.compiler.clone(),
             native: BTreeMap::new(),
         };
-        // No rollout waits for these nodes.
-        let options = NodeOptions::default().archive_targets(self.archive_targets()?).ready_grace(Duration::ZERO);
-        self.nodes[number] = Some(Node::start_with(config, options.endpoints(self.endpoints.clone()))?);
+        let options = self.config.options.clone().archive_targets(self.archive_targets()?);
+        self.nodes[number] = Some(Node::start_with(config, options)?);
         Ok(())
     }
 
@@ -118,7 +90,7 @@ impl LocalCluster {
     }
 
     fn http_config(&self, number: usize) -> Result<Option<HttpConfig>, LocalError> {
-        let LocalHttp::On { page } = &self.http else { return Ok(None) };
+        let LocalHttp::On { page } = &self.config.http else { return Ok(None) };
         let keys = self.token_files()?.cert;
         let tokens = TokenKeys::load(TokenRules { keys, ..TokenRules::default() });
         let tokens = Some(tokens.map_err(|error| LocalError::Setup(error.to_string()))?);
@@ -159,12 +131,17 @@ impl LocalCluster {
 
     /// Stops a node and waits until it has stopped.
     pub(crate) async fn stop_node(&mut self, number: usize) -> Result<(), LocalError> {
-        stop_all(self.nodes[number].take()).await
+        stop_all(self.take_node(number)).await
+    }
+
+    /// Hands a running node over to the caller, who must stop it.
+    pub(crate) fn take_node(&mut self, number: usize) -> Option<Node> {
+        self.nodes[number].take()
     }
 
     /// Stops all nodes.
-    pub(crate) async fn stop(self) -> Result<(), LocalError> {
-        stop_all(self.nodes.into_iter().flatten()).await
+    pub(crate) async fn stop(mut self) -> Result<(), LocalError> {
+        stop_all(self.nodes.drain(..).flatten()).await
     }
 
     /// The directory with all certificates.
@@ -181,6 +158,12 @@ impl LocalCluster {
         &self.addresses
     }
 
+    /// The addresses, as `ZRAFT_NODES` has them.
+    pub(crate) fn nodes(&self) -> Nodes {
+        let addresses: Vec<_> = self.addresses.iter().map(NodeAddr::as_str).collect();
+        addresses.join(",").parse().expect("there is at least one node")
+    }
+
     /// A peer of the kv cluster on each node.
     pub(crate) fn peers(&self) -> Vec<PeerId> {
         self.peers_named(PEER_NAME)
@@ -194,6 +177,11 @@ impl LocalCluster {
 
     /// Creates a client with an admin certificate. Must be called within a runtime.
     pub(crate) fn admin(&self) -> Result<Client, LocalError> {
+        Ok(Client::new(self.admin_credentials()?)?)
+    }
+
+    /// Loads the admin's certificate, creating it if it is missing.
+    pub(crate) fn admin_credentials(&self) -> Result<Credentials, LocalError> {
         let certs = self.certs();
         let files = TlsFiles::in_folder(&certs, ADMIN);
         if !files.cert.exists() {
@@ -201,7 +189,19 @@ impl LocalCluster {
             let issued = issued.map_err(|error| LocalError::Setup(error.to_string()))?;
             cert_dir::store(&certs, ADMIN, &issued, OverwritePolicy::Replace)?;
         }
-        Ok(Client::new(Credentials::load(&files)?)?)
+        Ok(Credentials::load(&files)?)
+    }
+}
+
+impl Drop for LocalCluster {
+    fn drop(&mut self) {
+        // This thread might run async code, from which a node cannot be stopped.
+        std::thread::scope(|scope| {
+            for node in self.nodes.drain(..).flatten() {
+                // A node logs its own failure, and a panic here could abort the process.
+                let _ = std::thread::Builder::new().spawn_scoped(scope, || drop(node.stop_now()));
+            }
+        });
     }
 }
 

@@ -43,6 +43,11 @@ impl<'a> Deployment<'a> {
         self.is_service
     }
 
+    /// Whether the latest build has been deployed.
+    pub(super) fn is_current(&self) -> bool {
+        self.reported.is_some()
+    }
+
     /// Waits for the next build and deploys it. A failure is shown, and leaves the cluster as it is.
     pub(super) async fn next(&mut self, local: &LocalCluster, client: &Client, output: Output) -> Result<(), Failure> {
         let build = self.builds.recv().await.ok_or_else(|| Failure::failed("the thread that builds has ended"))?;
@@ -81,12 +86,13 @@ impl<'a> Deployment<'a> {
         exists: bool,
         output: Output,
     ) -> Result<(), Failure> {
-        let peer = &local.peers_named(self.name)[0];
+        let name = self.name;
+        let peer = &local.peers_named(name)[0];
         if let Some((_, target)) = build.service.as_ref().filter(|_| exists) {
             let plan = client.plan_upgrade(peer, target.clone(), UPGRADE_TIMEOUT).await?;
             plan::show(&plan, output).map_err(|refused| {
-                let upgrade = format!("`zraft upgrade {peer} --service service.wasm` takes --drop and --migrate");
-                Failure::failed(format!("{refused}\n{upgrade}, and `zraft delete {peer}` deletes all its data"))
+                let upgrade = format!("`zraft upgrade {name} --service service.wasm` takes --drop and --migrate");
+                Failure::failed(format!("{refused}\n{upgrade}, and `zraft delete {name}` deletes all its data"))
             })?;
         }
         create_or_upgrade(local, client, self.name, build.component.clone(), exists).await?;

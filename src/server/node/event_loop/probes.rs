@@ -1,5 +1,7 @@
 //! Runs the reads with which peers catch up (`state::readiness`), and gathers the facts for `state::probes`.
 
+use std::sync::atomic::Ordering;
+
 use crate::protocol::MAX_REQUEST_TIMEOUT_MS;
 use crate::replica::Wanted;
 use crate::server::node::event_loop::state::EventLoop;
@@ -43,12 +45,20 @@ impl EventLoop {
         let condition = NodeCondition {
             peers: peers.collect(),
             missing: self.missing_locations(),
-            uncertainty: discovery.uncertainty(),
+            uncertainty: self.uncertainty(),
             is_stopping: self.shutdown.is_some(),
             reaches_fleet: self.parts.coordinator.fleet.as_ref().is_some_and(|fleet| !fleet.answering().is_empty()),
             has_moved_clusters: discovery.has_moved_clusters(),
         };
         condition.probe()
+    }
+
+    /// Why the node cannot name all the peers that it should have, if it cannot.
+    fn uncertainty(&self) -> Option<String> {
+        if self.parts.is_deploying.load(Ordering::Acquire) {
+            return Some("`zraft dev` has not deployed its components yet; its output shows any errors".to_owned());
+        }
+        self.parts.discovery.uncertainty()
     }
 
     /// The condition of a peer that has a name.

@@ -13,6 +13,7 @@ pub(super) mod waiting_clients;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use tokio::sync::{mpsc, watch};
@@ -89,6 +90,8 @@ pub(in crate::server::node) struct Parts {
     pub(in crate::server::node) network: Network,
     pub(in crate::server::node) threads: Threads,
     pub(in crate::server::node) discovery: Discovery,
+    /// Whether `zraft dev` still has clusters to create or upgrade.
+    pub(in crate::server::node) is_deploying: Arc<AtomicBool>,
     /// Each new value is saved.
     pub(in crate::server::node) hints: watch::Sender<Hints>,
     pub(in crate::server::node) chains: ChainFile,

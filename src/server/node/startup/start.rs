@@ -155,6 +155,7 @@ fn start_parts(
     events: mpsc::Sender<Event>,
 ) -> Result<(Parts, Endpoint, SnapshotTransferThread), NodeError> {
     let wasm = open_wasm(&config, &config.log_dir.join(COMPILED_FOLDER), options.instance_cache_bytes)?;
+    let wasm = wasm.with_shared_code(options.shared_code);
     let rollback_detector = RollbackDetector::open(&config.log_dir, !peers.is_empty(), seeds()?)?;
     let store_histories = StoreHistories::new(config.node.clone(), rollback_detector);
     let fleet_file = HintFile::in_dir(&config.log_dir).of_fleet();
@@ -234,6 +235,7 @@ fn start_parts(
         ),
         threads,
         discovery,
+        is_deploying: Arc::clone(&options.is_deploying),
         hints,
         chains,
         store_histories,
