@@ -1,8 +1,11 @@
 //! `zraft health`: the probes of a node or a cluster, which report through the exit code.
 
+mod wait;
+
 use std::time::Duration;
 
 use clap::Args;
+use futures_util::future::try_join_all;
 use serde_json::json;
 
 use crate::cli::common::connect::{Identity, Peers, is_name, nodes_of_environment};
@@ -10,21 +13,30 @@ use crate::cli::common::fleet::Members;
 use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::common::runtime::block_on;
 use crate::client::Client;
+use crate::client::fleet::Nodes;
 use crate::server::node::parse_millis;
 use crate::types::{NodeAddr, ParseError};
 
 /// Fits probes that allow one second.
 const TIMEOUT_MS: u64 = 800;
 
-/// Leaves time to find out that another node is down.
-const MAY_STOP_TIMEOUT_MS: u64 = 10_000;
+/// Leaves time to find out that another node is down, or to reach one that is busy starting.
+const LONG_TIMEOUT_MS: u64 = 10_000;
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Health {
     /// A node (host:port), to check that it responds; or a cluster's name or peers (name@host:port, separated by commas), to check
     /// that the cluster serves requests.
-    #[arg(env = "ZRAFT_NODE")]
-    target: Target,
+    #[arg(env = "ZRAFT_NODE", required_unless_present = "wait")]
+    target: Option<Target>,
+    /// Retry until the check passes, for 5 minutes or as long as given: `--wait=30s`. Without a target, wait until all
+    /// nodes of ZRAFT_NODES are ready.
+    ///
+    /// For nodes, it implies --ready unless another check is chosen. The certificates need not exist yet. The nodes of
+    /// `zraft dev` are ready once it has deployed all its components.
+    #[arg(long, value_name = "TIME", value_parser = parse_millis::<u64>)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "5min")]
+    wait: Option<u64>,
     /// Check that the node has caught up: every peer that it should have exists, votes and is up to date. For peers,
     /// check each of them.
     #[arg(long, group = "probe")]
@@ -38,7 +50,7 @@ pub(in crate::cli) struct Health {
     /// Ignore the clusters with these names, separated by commas.
     #[arg(long, value_name = "NAMES", value_delimiter = ',', requires = "probe", conflicts_with = "serving")]
     exclude: Vec<String>,
-    /// Overall timeout in milliseconds. [default: 800, or 10000 with --may-stop]
+    /// Timeout of one check in milliseconds. [default: 800, or 10000 with --may-stop or --wait]
     #[arg(long, value_name = "MS", value_parser = parse_millis::<u64>)]
     timeout_ms: Option<u64>,
     #[command(flatten)]
@@ -47,7 +59,7 @@ pub(in crate::cli) struct Health {
 
 #[derive(Clone, Debug)]
 enum Target {
-    Node(NodeAddr),
+    Nodes(Nodes),
     Peers(Members),
 }
 
@@ -65,14 +77,15 @@ impl std::str::FromStr for Target {
         if text.contains('@') || is_name(text) && nodes_of_environment().is_ok() {
             return text.parse().map(Self::Peers);
         }
-        text.parse().map(Self::Node).map_err(|error: ParseError| error.to_string())
+        let node: NodeAddr = text.parse().map_err(|error: ParseError| error.to_string())?;
+        Ok(Self::Nodes(node.into()))
     }
 }
 
 impl std::fmt::Display for Target {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Node(node) => write!(f, "{node}"),
+            Self::Nodes(nodes) => write!(f, "{nodes}"),
             Self::Peers(peers) => write!(f, "{}", peers.given),
         }
     }
@@ -80,38 +93,85 @@ impl std::fmt::Display for Target {
 
 impl Health {
     pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
-        let timeout_ms = self.timeout_ms.unwrap_or(if self.may_stop { MAY_STOP_TIMEOUT_MS } else { TIMEOUT_MS });
-        let timeout = Duration::from_millis(timeout_ms);
+        let target = self.target()?;
+        let default_ms = if self.may_stop || self.wait.is_some() { LONG_TIMEOUT_MS } else { TIMEOUT_MS };
+        let timeout = Duration::from_millis(self.timeout_ms.unwrap_or(default_ms));
+        match self.wait {
+            Some(limit_ms) => wait::retry(limit_ms, |time_left| self.attempt(&target, timeout.min(time_left), output)),
+            None => self.attempt(&target, timeout, output),
+        }
+    }
+
+    fn target(&self) -> Result<Target, Failure> {
+        match &self.target {
+            Some(Target::Peers(_)) if self.serving || self.may_stop => {
+                Err(Failure::usage("--serving and --may-stop take a node: host:port"))
+            }
+            Some(target) => Ok(target.clone()),
+            // That each node may stop does not mean that all may.
+            None if self.may_stop => Err(Failure::usage("--may-stop takes a node: host:port")),
+            None => nodes_of_environment().map(Target::Nodes).map_err(|_| {
+                Failure::usage("name a node or a cluster, or set ZRAFT_NODES to nodes: host:port, separated by commas")
+            }),
+        }
+    }
+
+    /// Loads the certificate anew, since `zraft dev` might only just have written it.
+    fn attempt(&self, target: &Target, timeout: Duration, output: Output) -> Result<(), Failure> {
         block_on(async {
             let client = self.identity.client()?;
-            let late = |_| Err(Failure::unreachable(format!("{} did not answer within {timeout_ms} ms", self.target)));
             // Leave time for the cluster's error to arrive if it is not serving.
-            tokio::time::timeout(timeout, self.check(&client, timeout.mul_f32(0.9), output)).await.unwrap_or_else(late)
+            let check = self.check(&client, target, timeout.mul_f32(0.9), output);
+            let late = |_| Failure::unreachable(format!("{target} did not answer within {} ms", timeout.as_millis()));
+            tokio::time::timeout(timeout, check).await.map_err(late)?
         })
     }
 
-    async fn check(&self, client: &Client, timeout: Duration, output: Output) -> Result<(), Failure> {
-        let probes = [(self.ready, Probe::Ready), (self.serving, Probe::Serving), (self.may_stop, Probe::MayStop)];
-        let probe = probes.into_iter().find_map(|(is_chosen, probe)| is_chosen.then_some(probe));
-        match (&self.target, probe) {
-            (Target::Node(node), None) => drop(client.status(node).await?),
-            (Target::Node(node), Some(probe)) => probe.check(client, node, None, &self.exclude).await?,
-            (Target::Peers(peers), None) => return check_cluster(client, &peers.given, timeout, output).await,
-            (Target::Peers(peers), Some(Probe::Ready)) => {
-                let deadline = tokio::time::Instant::now() + timeout;
+    async fn check(&self, client: &Client, target: &Target, timeout: Duration, output: Output) -> Result<(), Failure> {
+        let deadline = tokio::time::Instant::now() + timeout;
+        match target {
+            Target::Nodes(nodes) => {
+                try_join_all(nodes.as_slice().iter().map(|node| self.check_node(client, node))).await?;
+            }
+            Target::Peers(peers) if self.ready => {
                 for peer in &peers.find(client).await?.0 {
                     let check = Probe::Ready.check(client, peer.node(), Some(peer.name()), &self.exclude);
                     let late = |_| Failure::unreachable(format!("{peer} did not answer in time"));
                     tokio::time::timeout_at(deadline, check).await.map_err(late)??;
                 }
             }
-            (Target::Peers(_), Some(_)) => {
-                return Err(Failure::usage("--serving and --may-stop take a node: host:port"));
-            }
+            Target::Peers(peers) => return check_cluster(client, &peers.given, timeout, output).await,
         }
-        let verdict = probe.map_or("answers", |probe| probe.verdict(true));
-        output.result(format_args!("{} {verdict}", self.target), &json!({ "healthy": true }));
+
+        let is_plural = matches!(target, Target::Nodes(nodes) if nodes.as_slice().len() > 1);
+        let verdict = match self.probe() {
+            Some(Probe::Ready) if is_plural => "are ready",
+            Some(Probe::Serving) if is_plural => "are serving",
+            Some(probe) => probe.verdict(true),
+            None => "answers",
+        };
+        output.result(format_args!("{target} {verdict}"), &json!({ "healthy": true }));
         Ok(())
+    }
+
+    async fn check_node(&self, client: &Client, node: &NodeAddr) -> Result<(), Failure> {
+        match self.probe() {
+            Some(probe) => probe.check(client, node, None, &self.exclude).await,
+            None => Ok(client.status(node).await.map(drop)?),
+        }
+    }
+
+    /// The probe that a node must pass. Without one, it only has to answer.
+    fn probe(&self) -> Option<Probe> {
+        if self.serving {
+            Some(Probe::Serving)
+        } else if self.may_stop {
+            Some(Probe::MayStop)
+        } else if self.ready || self.wait.is_some() {
+            Some(Probe::Ready)
+        } else {
+            None
+        }
     }
 }
 
