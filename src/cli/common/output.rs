@@ -24,6 +24,10 @@ use crate::tools::local::LocalError;
 use crate::tools::project::ProjectError;
 use crate::transport::{TlsError, TransportError};
 
+/// The warning of a debug build, for the commands whose speed matters.
+pub(in crate::cli) const UNOPTIMIZED: &str =
+    "this is an unoptimized build of zraft, which is several times slower; build it with --release";
+
 /// Prints results as text for people, or as one line of JSON for programs.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::cli) struct Output {
@@ -342,9 +346,11 @@ impl From<FleetError> for Failure {
             FleetError::Membership(error) => return error.into(),
             FleetError::Call(CallError::Absent(RequestError::PermissionDenied { .. })) => Self::FAILED,
             FleetError::Call(_) | FleetError::Unavailable(_) => Self::UNREACHABLE,
-            FleetError::NoFleet(_) | FleetError::Name(_) => Self::USAGE,
+            FleetError::NoFleet(_) | FleetError::TooFewGiven { .. } | FleetError::Name(_) => Self::USAGE,
             FleetError::NoSuchNode(_) | FleetError::NoSuchCluster(_) => Self::ABSENT,
-            FleetError::Ambiguous(_) | FleetError::Placement(_) | FleetError::Outdated => Self::FAILED,
+            FleetError::Exists(_) | FleetError::Ambiguous(_) | FleetError::Placement(_) | FleetError::Outdated => {
+                Self::FAILED
+            }
         };
         Self::new(code, error.to_string())
     }

@@ -9,20 +9,19 @@ use crate::cli::common::connect::{Identity, is_name};
 use crate::cli::common::fleet::{Via, ZoneFlag};
 use crate::cli::common::output::{Failure, complain};
 use crate::cli::common::runtime::block_on;
-use crate::client::fleet::{FleetAdmin, FleetError, Nodes, PlacementError};
+use crate::client::fleet::{DEFAULT_REPLICAS, FleetAdmin, FleetError, Nodes, PlacementError};
 use crate::protocol::MAX_PEERS;
 use crate::protocol::resources::Resource;
 use crate::types::{ParseError, PeerId};
 
-pub(in crate::cli) const DEFAULT_REPLICAS: u8 = 3;
-
 #[derive(Debug, Args)]
 pub(super) struct Target {
-    /// The cluster's name, to have its nodes chosen among those of a fleet. Or its peers, separated by spaces or commas:
-    /// name@host:port. The node of the first one coordinates the creation.
+    /// The cluster's name, to have its nodes chosen among those of a fleet, or else of --nodes. Or its peers, separated by
+    /// spaces or commas: name@host:port. The node of the first one coordinates the creation.
     #[arg(required = true, value_delimiter = ',')]
     peers: Vec<PeerOrName>,
-    /// The number of peers of a cluster that is given by its name, or as name@host:port with any node. [default: 3]
+    /// The number of peers of a cluster that is given by its name, or as name@host:port with any node. [default: 3, or
+    /// one on each node without a fleet]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=MAX_PEERS as i64))]
     replicas: Option<u8>,
     #[command(flatten)]
@@ -68,17 +67,16 @@ impl Target {
 
         block_on(async {
             let fleet = identity.client()?.fleet(nodes);
-            let replicas = usize::from(self.replicas.unwrap_or(DEFAULT_REPLICAS));
-            match fleet.find(name).await {
+            let replicas = self.replicas.map(usize::from);
+            match fleet.resolve(name).await {
                 Ok(peers) if may_exist => {
+                    let replicas = replicas.unwrap_or(DEFAULT_REPLICAS);
                     if peers.len() != replicas {
                         complain(format_args!("warning: '{name}' has {} peers, and not {replicas}", peers.len()));
                     }
                     return Ok(peers);
                 }
-                Ok(peers) => {
-                    return Err(Failure::failed(format!("the cluster '{name}' exists already, as {}", peers[0])));
-                }
+                Ok(peers) => return Err(FleetError::Exists(peers[0].clone()).into()),
                 // The creation asks all nodes again, and says what to do about silent ones.
                 Err(FleetError::NoSuchCluster(_) | FleetError::Unavailable(_)) => {}
                 Err(error) => return Err(error.into()),
@@ -93,15 +91,16 @@ impl Target {
 pub(in crate::cli) async fn place(
     fleet: &FleetAdmin,
     name: &str,
-    replicas: usize,
+    replicas: Option<usize>,
     zones: ZoneFlag,
     used: &BTreeSet<Resource>,
 ) -> Result<Vec<PeerId>, Failure> {
-    fleet.place_using(name, replicas, zones.zones(), used).await.map_err(|error| match error {
+    fleet.place_new(name, replicas, zones.zones(), used).await.map_err(|error| match error {
         FleetError::Placement(PlacementError::TooFewZones) => {
             Failure::from(error).with_advice("see `zraft nodes`, or pass --ignore-zones")
         }
         FleetError::Placement(_) => Failure::from(error).with_advice("see `zraft nodes`, or lower --replicas"),
+        FleetError::TooFewGiven { .. } => Failure::from(error).with_advice("--replicas sets the number of peers"),
         error => error.into(),
     })
 }

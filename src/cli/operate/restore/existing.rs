@@ -27,7 +27,7 @@ pub(super) async fn find(
     name: &str,
     original: ClusterId,
 ) -> Result<Option<ClusterId>, Failure> {
-    let peers = match fleet.find(name).await {
+    let peers = match fleet.resolve(name).await {
         Ok(peers) => Peers(peers),
         Err(FleetError::NoSuchCluster(_)) => return Ok(None),
         Err(error @ FleetError::Unavailable(_)) => {
@@ -57,7 +57,7 @@ pub(super) async fn find(
 
     let Err(failure) = wait_until_whole(client, &peers.0, cluster).await else { return Ok(Some(cluster)) };
     // Further peers can have started meanwhile.
-    let peers = Peers(fleet.find(name).await?);
+    let peers = Peers(fleet.resolve(name).await?);
     if !matches!(is_abandoned(client, fleet, &peers.0, original).await, Ok(true)) {
         return Err(failure.with_advice("if one of its nodes is down, start or drain that"));
     }

@@ -20,8 +20,9 @@ use crate::cli::common::selection::listed;
 use crate::cli::common::units::utc;
 use crate::cli::history::{ReadingFlags, Replayed, Restored, supported_level, workspace};
 use crate::cli::operate::backup::restore::Restore;
-use crate::cli::operate::create::target::{DEFAULT_REPLICAS, place};
+use crate::cli::operate::create::target::place;
 use crate::client::Client;
+use crate::client::fleet::FleetError;
 use crate::machine::Machine;
 use crate::protocol::MAX_PEERS;
 use crate::protocol::resources::Resource;
@@ -65,16 +66,22 @@ enum Outcome {
 impl RestoreCommand {
     pub(in crate::cli) fn run(mut self, output: Output) -> Result<(), Failure> {
         self.identity.relays = Some(self.via.nodes()?.clone());
-        // Without a fleet, every cluster would fail with the same error.
-        block_on(async { Ok(self.via.fleet(&self.identity.client()?)?.nodes().await?) })?;
+        // If no node answers, every cluster would fail with the same error.
+        let is_fleet = block_on(async {
+            match self.via.fleet(&self.identity.client()?)?.nodes().await {
+                Ok(_) => Ok(true),
+                Err(FleetError::NoFleet(_)) => Ok(false),
+                Err(error) => Err(error.into()),
+            }
+        })?;
 
         let directory = workspace::private_directory()?;
         let path = directory.path().to_owned();
         let interrupted = Failure::unfinished("interrupted: run the command again to continue");
-        workspace::until_signal(move || self.restore_all(&workspace::open(path)?, output), interrupted)
+        workspace::until_signal(move || self.restore_all(&workspace::open(path)?, is_fleet, output), interrupted)
     }
 
-    fn restore_all(&self, workspace: &Workspace, output: Output) -> Result<(), Failure> {
+    fn restore_all(&self, workspace: &Workspace, is_fleet: bool, output: Output) -> Result<(), Failure> {
         let pattern = self.pattern.as_deref().unwrap_or("*");
         let mut outcomes = Vec::new();
         let mut halted = Vec::new();
@@ -104,11 +111,13 @@ impl RestoreCommand {
             return Err(Failure::absent(format!("{source} has no cluster to restore whose name matches '{pattern}'")));
         }
         if outcomes.iter().any(|outcome| *outcome != Outcome::OriginalRuns) {
+            // Only a fleet can list the clusters that match.
+            let clusters = if is_fleet { format!("--match '{pattern}'") } else { "NAME".to_owned() };
             output.say(format_args!(
                 "restored clusters have no archive, run no timers and send nothing until you run:\n  \
-                 zraft archive on --match '{pattern}'\n  \
-                 zraft settings --match '{pattern}' --timers on\n  \
-                 zraft outbound --match '{pattern}' --resume"
+                 zraft archive on {clusters}\n  \
+                 zraft settings {clusters} --timers on\n  \
+                 zraft outbound {clusters} --resume"
             ));
         }
         if !halted.is_empty() {
@@ -169,7 +178,6 @@ impl RestoreCommand {
         let had_timers = original.settings().extended.timers;
         let was_paused = original.outbound().is_paused && original.endpoints().next().is_some();
         let replicas = self.replicas.map(usize::from).or(replayed.replay.voter_count());
-        let replicas = replicas.unwrap_or(DEFAULT_REPLICAS.into());
         let (peers, supported) = block_on(async {
             let client = self.identity.connect().await?;
             let mut peers = place(&self.via.fleet(&client)?, name, replicas, self.zones, &used).await?;
@@ -193,7 +201,7 @@ impl RestoreCommand {
             "outcome": "restored", "cluster": cluster.to_string(), "peers": peers, "restored": moment.to_json(),
             "source": source.path.display().to_string(), "had_timers": had_timers, "was_paused": was_paused,
         });
-        output.result(format_args!("restored with {replicas} peers at {moment}{timers}{pause}"), &json);
+        output.result(format_args!("restored with {} peers at {moment}{timers}{pause}", peers.len()), &json);
         Ok(Outcome::Restored { was_halted: !had_timers || was_paused })
     }
 }
