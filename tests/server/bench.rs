@@ -77,10 +77,14 @@ fn the_functions_of_a_service_are_measured() {
 }
 
 #[test]
-fn refused_connections_are_reported() {
+fn refused_connections_and_an_unoptimized_build_are_reported() {
     let mut nodes = Nodes::prepare(1);
     nodes.start_node_with(0, "max_connections_per_client = 3");
     nodes.create("kv", "kv", &[]);
     let output = nodes.zraft(&["bench", &nodes.list("kv", &[0]), "--clients=4", "--connections=4", "--duration=3"]);
     assert!(String::from_utf8_lossy(&output.stderr).contains("has 3 connections"), "{output:?}");
+
+    for text in [String::from_utf8(output.stderr).unwrap(), nodes.log(0)] {
+        assert_eq!(text.contains("an unoptimized build"), cfg!(debug_assertions), "{text}");
+    }
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use clap::Args;
 
 use crate::cli::common::connect::{Identity, Peers};
-use crate::cli::common::output::{Failure, Output, complain};
+use crate::cli::common::output::{Failure, Output, UNOPTIMIZED, complain};
 use crate::server::node::parse_size;
 use crate::tools::load::{self, LoadError, Phase, Plan};
 use crate::util::units::{self, UnitError};
@@ -101,6 +101,10 @@ impl Bench {
     pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
         let steps = self.steps()?;
         let cluster = self.cluster()?;
+        if cfg!(debug_assertions) {
+            complain(format_args!("warning: {UNOPTIMIZED}"));
+        }
+
         output.say(report::HEADER);
         let mut measured = Vec::with_capacity(steps.len());
         for plan in steps {

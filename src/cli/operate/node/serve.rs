@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::Args;
 
 use crate::cli::common::logging::log;
-use crate::cli::common::output::Failure;
+use crate::cli::common::output::{Failure, UNOPTIMIZED};
 use crate::cli::common::runtime::runtime;
 use crate::cli::common::signals::Signals;
 use crate::cli::compile;
@@ -46,6 +46,9 @@ impl Serve {
         }
         let node = Node::start_with(config, options)?;
         stop_on_signal(&node)?;
+        if cfg!(debug_assertions) {
+            tracing::warn!("{UNOPTIMIZED}");
+        }
         Ok(node.wait()?)
     }
 }
