@@ -14,6 +14,7 @@ plan() {
     gate checksums "the committed components are those of their sources"
     gate demo "the README's first command"
     gate test "its second: unit tests, golden scripts, a few seeds, tidy, smoke tests"
+    gate examples "the programs in examples/"
     gate nodes "the other tests of real nodes"
     gate sdks "the SDKs of all languages give the same answers and bytes on the real host"
     # Much of zraft's build runs on one CPU, and tests of nodes often wait. These use the idle time.
@@ -97,6 +98,12 @@ step_demo() {
 
 step_test() {
     cargo test --locked
+}
+
+# `cargo test` has already built them.
+step_examples() {
+    local example
+    for example in examples/*.rs; do cargo run --locked --example "$(basename "$example" .rs)"; done
 }
 
 step_nodes() {
@@ -193,7 +200,7 @@ step_board() {
 }
 
 step_pages() {
-    test_pages README.md,docs/tutorial-backend,docs/guides/rust-client
+    test_pages README.md,docs/backends/tutorial,docs/backends/rust-client
 }
 
 step_contenders() {
