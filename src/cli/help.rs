@@ -13,12 +13,14 @@ on several nodes with linearizable reads and writes. Start with `zraft demo` or 
 A component is either a service (typed functions over a store that zraft keeps) or a backend (a state
 machine that keeps its own state). A cluster runs one component. Its replicas are called peers, are
 written as name@host:port, and are hosted by nodes (`zraft serve`). Nodes with seed_nodes form a
-fleet. If ZRAFT_NODES names any of them, the name of a cluster stands for its peers.";
+fleet. If ZRAFT_NODES names any of them, the name of a cluster stands for its peers. Without a fleet,
+as with `zraft dev`, ZRAFT_NODES lists all nodes.";
 
 pub(super) const EXIT_CODES: &str = "\
 Exit codes:
   0  Success
-  1  The command failed, and nothing was changed
+  1  The command failed, and nothing was changed; but a write whose answer cannot be decoded or
+     printed has been applied
   2  Invalid usage or configuration
   3  The outcome is unknown, or a change is still in progress
   4  No node could be reached

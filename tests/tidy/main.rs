@@ -1,6 +1,7 @@
 //! Checks of the source tree: the layers of modules, files that must be equal in two places, and the tables of golden
 //! scripts. Clippy's lists of disallowed items cannot do this: they apply to a whole package.
 
+mod manual;
 mod packed_crate;
 mod structure;
 mod system_calls;
@@ -18,7 +19,7 @@ const GROUPS: [&str; 3] = ["util", "server", "tools"];
 /// The modules of `src` and of its groups, from the lowest layer up. A module depends on lower layers only.
 const LAYERS: [&[&str]; 19] = [
     &["types", "histogram", "log_rate_limit", "feature_level", "fault_injection", "text", "text_file", "units"],
-    &["access", "codec", "settings", "placement"],
+    &["access", "codec", "settings", "placement", "bundled"],
     &["interface", "protocol", "id_map"],
     &["raft", "component", "description", "codegen"],
     &["service"],
@@ -37,7 +38,7 @@ const LAYERS: [&[&str]; 19] = [
     // The tools.
     &["load", "cert_dir", "project", "check", "data"],
     &["history", "local"],
-    &["cli"],
+    &["cli", "testing"],
 ];
 
 /// The highest layer that does no I/O.

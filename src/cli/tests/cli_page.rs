@@ -1,12 +1,16 @@
 //! Renders clap's definitions of all visible commands as Markdown. An option that several commands have, with the same
-//! help, is printed once at the end.
+//! help, is printed once at the end. The page has what `-h` prints, and leaves further paragraphs to `--help`.
 
-use clap::{Arg, Command, CommandFactory as _};
+use std::sync::LazyLock;
+
+use clap::{Arg, Args as _, Command, CommandFactory as _};
 
 use crate::cli::Arguments;
 use crate::cli::help::{EXIT_CODES, GROUPS, LONG_ABOUT};
+use crate::server::node::AllSettings;
 
-const TABLE_HEADER: &str = "\n| Argument | Description |\n|---|---|\n";
+/// The commands that share an option are not named if there are more. Each of them links to it.
+const MAX_NAMED_COMMANDS: usize = 15;
 
 /// A positional argument explains its command's usage, so it is only shared if this many commands have it.
 const MIN_COMMANDS_OF_POSITIONAL: usize = 10;
@@ -22,14 +26,15 @@ pub(super) fn render() -> String {
     program.build();
     let command = |name| program.find_subcommand(name).unwrap();
 
-    let mut page = format!("# Command line\n\n{LONG_ABOUT}\n\n| Group | Command | Purpose |\n|---|---|---|\n");
+    let mut page = format!("# Command line\n\n{LONG_ABOUT}\n\n");
     let mut all = Vec::new();
     for (heading, names) in GROUPS {
-        for (position, name) in names.iter().enumerate() {
-            let group = if position == 0 { heading } else { "" };
-            page.push_str(&format!("| {group} | [`{name}`](#zraft-{name}) | {} |\n", about(command(name))));
+        let mut links = Vec::new();
+        for name in names {
+            links.push(format!("[`{name}`](#zraft-{name})"));
             all.extend(with_subcommands(command(name)));
         }
+        page.push_str(&format!("- **{heading}:** {}\n", links.join(", ")));
     }
     page.push_str(&format!(
         "\nEvery command accepts `--help`, and `--json` to print its results as JSON, one object per line. An error \
@@ -47,7 +52,9 @@ pub(super) fn render() -> String {
 
     page.push_str("\n## Shared options\n");
     for group in &shared {
-        page.push_str(&format!("\nIn {}:\n{TABLE_HEADER}{}", group.commands.join(", "), group.rows.concat()));
+        let is_common = group.commands.len() > MAX_NAMED_COMMANDS;
+        let commands = if is_common { "most commands".to_owned() } else { group.commands.join(", ") };
+        page.push_str(&format!("\nIn {commands}:\n\n{}", group.rows.concat()));
     }
     page
 }
@@ -69,7 +76,7 @@ fn find_shared(all: &[&Command]) -> Vec<Shared> {
     for command in all {
         let name = format!("`{}`", command.get_bin_name().unwrap().trim_start_matches("zraft "));
         for arg in arguments(command) {
-            uses.push((name.clone(), arg, table_row(arg)));
+            uses.push((name.clone(), arg, list_row(arg)));
         }
     }
 
@@ -97,12 +104,15 @@ fn add_command(command: &Command, level: &str, shared: &[Shared], page: &mut Str
     let usage = command.clone().render_usage().to_string();
     let usage: Vec<_> = usage.trim_start_matches("Usage:").lines().map(str::trim).collect();
     let name = command.get_bin_name().unwrap();
-    page.push_str(&format!("\n{level} {name}\n\n{}.\n\n```text\n{}\n```\n", about(command), usage.join("\n")));
+    page.push_str(&format!("\n{level} {name}\n\n{}.\n", about(command)));
+    if !command.is_subcommand_required_set() {
+        page.push_str(&format!("\n`{}`\n", usage.join("` or `")));
+    }
 
     let mut own_rows = String::new();
     let mut shared_names = Vec::new();
     for arg in arguments(command) {
-        let row = table_row(arg);
+        let row = list_row(arg);
         if is_shared(&row, shared) {
             shared_names.push(arg.get_long().map_or_else(|| format!("`{arg}`"), |long| format!("`--{long}`")));
         } else {
@@ -110,11 +120,19 @@ fn add_command(command: &Command, level: &str, shared: &[Shared], page: &mut Str
         }
     }
     if !own_rows.is_empty() {
-        page.push_str(TABLE_HEADER);
+        page.push('\n');
         page.push_str(&own_rows);
     }
     if !shared_names.is_empty() {
         page.push_str(&format!("\n[Shared](#shared-options): {}.\n", shared_names.join(", ")));
+    }
+    if command.get_arguments().any(is_node_setting) {
+        page.push_str(
+            "\nEach [setting of a node](settings.md#node) is also a flag, such as `--log-dir` for `log_dir`.\n",
+        );
+    }
+    if command.get_after_long_help().is_some() {
+        page.push_str("\n`--help` has more details.\n");
     }
 
     if let Some(notes) = command.get_after_help() {
@@ -128,14 +146,19 @@ fn add_command(command: &Command, level: &str, shared: &[Shared], page: &mut Str
 /// The visible arguments of a command, with the positional ones first.
 fn arguments(command: &Command) -> Vec<&Arg> {
     let is_listed = |arg: &&Arg| !arg.is_hide_set() && !arg.is_global_set() && arg.get_id() != "help";
-    let mut arguments: Vec<_> = command.get_arguments().filter(is_listed).collect();
+    let mut arguments: Vec<_> = command.get_arguments().filter(is_listed).filter(|arg| !is_node_setting(arg)).collect();
     arguments.sort_by_key(|arg| !arg.is_positional());
     arguments
 }
 
-fn table_row(arg: &Arg) -> String {
-    let cells = [spellings(arg), description(arg)].map(|cell| cell.replace('|', "\\|"));
-    format!("| {} |\n", cells.join(" | "))
+/// Those have a page of their own.
+fn is_node_setting(arg: &Arg) -> bool {
+    static SETTINGS: LazyLock<Command> = LazyLock::new(|| AllSettings::augment_args(Command::new("settings")));
+    SETTINGS.get_arguments().any(|setting| setting.get_id() == arg.get_id() && setting.get_env() == arg.get_env())
+}
+
+fn list_row(arg: &Arg) -> String {
+    format!("- {}: {}\n", spellings(arg), description(arg))
 }
 
 fn about(command: &Command) -> String {
@@ -153,7 +176,7 @@ fn spellings(arg: &Arg) -> String {
 }
 
 fn description(arg: &Arg) -> String {
-    let help = arg.get_long_help().or(arg.get_help()).map(ToString::to_string).unwrap_or_default();
+    let help = arg.get_help().map(ToString::to_string).unwrap_or_default();
     // Some defaults are written into the help by hand, in clap's style.
     let (help, note) = match help.rsplit_once(" [").and_then(|(help, note)| Some((help, note.split_once(": ")?))) {
         Some((help, ("default", value))) => (help, Some(("Default", value))),

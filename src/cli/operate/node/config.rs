@@ -24,7 +24,7 @@ pub(in crate::cli) enum ConfigCommand {
         #[command(flatten)]
         settings: Box<AllSettings>,
     },
-    /// Print an example configuration with every setting, its meaning and its default.
+    /// Print an example configuration with every setting and its default.
     Example,
 }
 
