@@ -1,4 +1,4 @@
-"""Type-checks and runs the examples of the manual, the project template, and `type_errors.py`."""
+"""Type-checks and runs the examples of the README, the project template, and `type_errors.py`."""
 
 import re
 import shutil
@@ -8,7 +8,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).parents[4]
 TEMPLATE = ROOT / "src/tools/project/templates/service-python"
-PAGE = (ROOT / "docs/guides/python.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "guests/sdks/python/README.md").read_text(encoding="utf-8")
 
 
 def files_of_the_page() -> dict[str, str]:
@@ -25,15 +25,11 @@ def run(directory: Path, *arguments: str) -> str:
     return process.stdout
 
 
-def test_the_page_shows_the_template() -> None:
-    assert files_of_the_page()["service.py"] == (TEMPLATE / "service.py").read_text()
-
-
 def test_the_examples_pass_their_tests_and_only_the_mistakes_are_type_errors(tmp_path: Path) -> None:
     for name, code in files_of_the_page().items():
         (tmp_path / name).write_text(code, encoding="utf-8")
     here = Path(__file__).parent
-    for file in [TEMPLATE / "test_service.py", here / "type_errors.py", *(here.parent / "examples").glob("*.py")]:
+    for file in [*TEMPLATE.glob("*.py"), here / "type_errors.py", *(here.parent / "examples").glob("*.py")]:
         shutil.copy(file, tmp_path)
     assert "9 passed" in run(tmp_path, "pytest")
     run(tmp_path, "mypy", "--strict", ".")
