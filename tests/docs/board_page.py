@@ -1,9 +1,9 @@
-"""Uses the web page of either tutorial in headless Chromium, as Alice and Bob on different nodes.
+"""Uses the web page of the services tutorial in headless Chromium, as Alice and Bob on different nodes.
 
     board_page.py notes          tests the first version of the page
     board_page.py votes [FILE]   tests the second version, and saves a screenshot in FILE
 
-Each tutorial runs this from hidden blocks, while its `zraft dev` is up. It talks to Chromium by the DevTools protocol.
+The tutorial runs this from hidden blocks, while its `zraft dev` is up. It talks to Chromium by the DevTools protocol.
 """
 
 import base64
