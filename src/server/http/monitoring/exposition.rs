@@ -18,7 +18,7 @@ const MAX_EXACT_INTEGER: f64 = (1_u64 << 53) as f64;
 pub(in crate::server::http) struct Family {
     pub(in crate::server::http) name: &'static str,
     pub(in crate::server::http) kind: Kind,
-    /// A single line. `docs/operating/monitoring.md` repeats it.
+    /// A single line. `docs/reference/metrics.md` repeats it.
     pub(in crate::server::http) help: &'static str,
 }
 

@@ -1,6 +1,6 @@
 //! `/metrics`: the node's metrics in the Prometheus text format.
 //!
-//! Add each new metric to the table in `docs/operating/monitoring.md` too; a test compares them. The cluster name is
+//! Add each new metric to the table in `docs/reference/metrics.md` too; a test compares them. The cluster name is
 //! the only unbounded label allowed: a node can have thousands of clusters, and each sample costs memory in the
 //! collector.
 
@@ -432,8 +432,7 @@ pub(in crate::server::http) mod tests {
     fn the_documented_metrics_are_those_that_are_served() {
         let text = render(&scrape(vec![cluster("kv")]));
         let served = families(&text);
-        let page =
-            std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/operating/monitoring.md")).unwrap();
+        let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/metrics.md")).unwrap();
         let rows = page.lines().filter_map(|line| line.strip_prefix("| `")?.strip_suffix(" |")?.split_once("` | "));
         let rows = rows.filter_map(|(name, rest)| Some((name, rest.split_once(" | ")?)));
         let documented: BTreeMap<_, _> =
