@@ -25,7 +25,7 @@ const DEFAULT_REFRESH_MS: u64 = 300_000;
 /// One second to one day.
 const ALLOWED_REFRESH_MS: RangeInclusive<u64> = 1_000..=86_400_000;
 
-/// Issuers of bearer tokens, as described in `docs/operating/tokens.md`. Parsed from an inline TOML table.
+/// Issuers of bearer tokens, as described in `docs/reference/tokens.md`. Parsed from an inline TOML table.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(transparent)]
 pub struct Issuers(BTreeMap<String, IssuerSettings>);
@@ -232,7 +232,7 @@ mod tests {
 
     #[test]
     fn the_documented_issuers_are_valid() {
-        let blocks = include_str!("../../../docs/operating/tokens.md").split("```toml\n").skip(1);
+        let blocks = include_str!("../../../docs/reference/tokens.md").split("```toml\n").skip(1);
         let blocks = blocks.filter_map(|block| block.split("```").next());
         let count: usize =
             blocks.chain([include_str!("../../../docs/zraft.toml")]).map(|text| in_file(text).len()).sum();

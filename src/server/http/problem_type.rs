@@ -1,7 +1,7 @@
 //! The `type` of a problem document (RFC 9457).
 //!
 //! Each cause that clients handle differently has its own type. Clients match on the names, so they never change. Add
-//! each new type to the table in `docs/guides/http.md` too; a test compares them.
+//! each new type to the table in `docs/reference/http.md` too; a test compares them.
 
 use std::fmt;
 
@@ -10,7 +10,7 @@ use axum::http::StatusCode;
 /// Defines the enum from one table, so that no type lacks its name or is missing from `ALL`.
 macro_rules! problem_types {
     ($($variant:ident = $name:literal,)*) => {
-        /// The cause of a problem. `docs/guides/http.md` explains each one.
+        /// The cause of a problem. `docs/reference/http.md` explains each one.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub(crate) enum ProblemType {
             $($variant,)*
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn the_documented_types_are_those_that_exist() {
-        let (_, errors) = include_str!("../../../docs/guides/http.md").split_once("\n## Errors\n").unwrap();
+        let (_, errors) = include_str!("../../../docs/reference/http.md").split_once("\n## Errors\n").unwrap();
         let rows =
             errors.lines().take_while(|line| !line.starts_with("## ")).skip_while(|line| !line.starts_with("|-"));
         let documented: Vec<_> = rows.filter_map(|row| Some(row.strip_prefix("| `")?.split_once('`')?.0)).collect();
