@@ -7,7 +7,6 @@ use super::constants::Constants;
 use crate::client::SessionOptions;
 use crate::server::node::Tuning;
 use crate::settings::ClusterSettings;
-use crate::transport::Limits;
 
 const TEMPLATE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/cli/tests/limits.template");
 
@@ -29,17 +28,13 @@ pub(super) fn render() -> String {
 }
 
 fn default(name: &str) -> u64 {
-    let (tuning, connections) = (Tuning::default(), Limits::default());
+    let tuning = Tuning::default();
     match name {
         "max_connections" => tuning.max_connections as u64,
         "max_connections_per_client" => tuning.max_connections_per_client as u64,
         "http_max_connections" => tuning.http_max_connections as u64,
-        "min_free_bytes" => tuning.min_free_bytes,
         "compile_memory_bytes" => tuning.compile_memory_bytes,
         "compile_deadline_ms" => tuning.compile_deadline_ms,
-        "election_timeout_ms" => tuning.election_timeout_ms,
-        "connections_per_node" => connections.per_node as u64,
-        "handshake_timeout" => connections.handshake.as_millis() as u64,
         "request_timeout" => SessionOptions::default().request_timeout.as_millis() as u64,
         _ => {
             let setting = ClusterSettings::default().list().into_iter().find(|setting| setting.name() == name);
