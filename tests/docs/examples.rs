@@ -1,6 +1,6 @@
 //! Turns the files, edits and expected output that a page shows into shell commands.
 //!
-//! The tutorial and the recipes show whole programs. A tag after a block's language says what to do with the block:
+//! A tag after a block's language says what to do with the block:
 //!
 //! | tag | meaning |
 //! |---|---|
@@ -9,9 +9,9 @@
 //! | `edit=PATH` | Apply the block, a diff. `@@` separates hunks, and each hunk must match exactly one place. |
 //! | `output` | The preceding block must print exactly this to stdout. `…` matches one word or number. |
 //!
-//! Paths are relative to the shell's current directory. On a page that writes files, `$CHECKOUT` is the root of the
-//! repository, and `python3` can import the client in `clients/python`. A page can hide a further check from its
-//! readers by putting the block in an HTML comment. Such a block can call the functions of `examples.sh`.
+//! Paths are relative to the shell's current directory. `$CHECKOUT` is the root of the repository, and `python3` can
+//! import the client in `clients/python`. A page can hide a further check from its readers by putting the block in an
+//! HTML comment. Such a block can call the functions of `examples.sh`.
 
 use std::process::Command;
 use std::sync::LazyLock;
@@ -32,9 +32,8 @@ static PYTHON_BIN: LazyLock<String> = LazyLock::new(|| {
 /// Replaces each block that has one of the tags above with a `bash` block that carries it out.
 pub fn expand(blocks: Vec<Block>) -> Vec<Block> {
     let mut expanded = vec![];
-    if blocks.iter().any(|block| path(block, "file").is_some()) {
-        let checkout = quote(&root().display().to_string());
-        expanded.push(with_functions(vec![format!("export CHECKOUT={checkout} PATH={}:$PATH", quote(&PYTHON_BIN))]));
+    if blocks.iter().any(runs_python) {
+        expanded.push(bash(vec![format!("export PATH={}:$PATH", quote(&PYTHON_BIN))]));
     }
     for block in blocks {
         let text = block.lines.join("\n");
@@ -45,18 +44,27 @@ pub fn expand(blocks: Vec<Block>) -> Vec<Block> {
         } else if let Some(path) = path(&block, "edit") {
             let hunks = block.lines.split(|line| line == "@@");
             let edits = hunks.map(|hunk| format!("replace_once {path} {} {}", side(hunk, '-'), side(hunk, '+')));
-            expanded.push(with_functions(edits.collect()));
+            expanded.push(bash(edits.collect()));
         } else if block.has("output") {
-            let commands = expanded.pop().filter(|commands| commands.has("bash") && !commands.has("no-test"));
+            let commands = expanded.pop().filter(Block::is_run);
             let commands = commands.unwrap_or_else(|| panic!("this output does not follow commands that run:\n{text}"));
             let check = format!("expect_output {}", quote(&text));
             let lines = [vec!["capture_output".to_owned()], commands.lines, vec![check]];
-            expanded.push(with_functions(lines.concat()));
+            expanded.push(bash(lines.concat()));
         } else {
             expanded.push(block);
         }
     }
     expanded
+}
+
+/// Returns the script that runs these commands, with the functions that they can call.
+pub fn script(commands: &[String]) -> String {
+    format!("source {}\nset -v\n{}", quote(FUNCTIONS), commands.join("\n"))
+}
+
+fn runs_python(block: &Block) -> bool {
+    block.is_run() && block.lines.iter().any(|line| line.contains("python") || line.contains(".py"))
 }
 
 /// Returns the path in a tag such as `file=src/lib.rs`, quoted for the shell.
@@ -80,12 +88,6 @@ fn quote(text: &str) -> String {
     format!("$'{}'", text.replace('\\', r"\\").replace('\'', r"\'").replace('\n', r"\n").replace('#', r"\x23"))
 }
 
-fn with_functions(mut lines: Vec<String>) -> Block {
-    // `set -v` would print the whole file each time.
-    lines.insert(0, format!("set +v; source {}; set -v", quote(FUNCTIONS)));
-    bash(lines)
-}
-
 fn bash(lines: Vec<String>) -> Block {
     Block { tags: vec!["bash".to_owned()], lines }
 }
@@ -98,7 +100,7 @@ fn passes(blocks: &[(&str, &str)]) -> bool {
     });
     let lines: Vec<_> = expand(blocks.collect()).into_iter().flat_map(|block| block.lines).collect();
     let dir = tempfile::tempdir().unwrap();
-    let shell = Command::new("bash").args(["-euc", &lines.join("\n")]).current_dir(dir.path()).output();
+    let shell = Command::new("bash").args(["-euc", &script(&lines)]).current_dir(dir.path()).output();
     shell.unwrap().status.success()
 }
 

@@ -65,15 +65,15 @@ fn relative_links_and_their_anchors_resolve() {
 }
 
 #[test]
-fn both_tables_of_contents_list_every_page() {
+fn the_table_of_contents_lists_every_page() {
     let docs = root().join("docs");
-    for contents in [docs.join("SUMMARY.md"), docs.join("README.md")] {
-        let links = relative_links(&std::fs::read_to_string(&contents).unwrap());
-        let listed: BTreeSet<PathBuf> = links.iter().map(|link| docs.join(link)).collect();
-        let mut missing = markdown_files(&docs);
-        missing.retain(|page| !listed.contains(page) && *page != contents && !page.ends_with("SUMMARY.md"));
-        assert!(missing.is_empty(), "{} does not list {missing:?}", contents.display());
-    }
+    let contents = docs.join("SUMMARY.md");
+    let links = relative_links(&std::fs::read_to_string(&contents).unwrap());
+    let listed: BTreeSet<PathBuf> = links.iter().map(|link| docs.join(link)).collect();
+
+    let mut missing = markdown_files(&docs);
+    missing.retain(|page| !listed.contains(page) && *page != contents);
+    assert!(missing.is_empty(), "SUMMARY.md does not list {missing:?}");
 }
 
 #[test]

@@ -1,24 +1,38 @@
-//! Checks README.md and the manual in `docs/`: their commands, their code and their links.
+//! Checks README.md, the manual in `docs/` and some pages beside the code: their commands, their code and their links.
 //!
 //! All `bash` blocks of a page run in order, in one shell, in an empty directory, with this build's `zraft`. If a
 //! command is followed by a comment that is just a number, it must print that number. A block is tagged `no-test` if a
 //! test cannot run it, and `ci` if `.ci/run` runs it. A page that shows several languages runs once for each.
 //!
 //! Some pages build components, which needs a toolchain for wasm. So this runs only by name: `cargo test --test docs`.
-//! `ZRAFT_PAGES=tutorial,recipes/lock` runs the commands of only those pages whose paths contain one of these parts.
-//! `ZRAFT_PAGES=lock.md:ts` chooses one language of a page.
+//! `ZRAFT_PAGES=tutorial,concepts/` runs the commands of only those pages whose paths contain one of these parts.
+//! A whole path, such as `README.md`, chooses only that page. `ZRAFT_PAGES=languages.md:rust` chooses one language.
 
+mod examples;
+mod excerpts;
 mod links;
 mod programs;
 mod runs;
-
-mod examples;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 /// The time limit for one page, in seconds. Most of the time goes into building components.
 const PAGE_TIMEOUT: &str = "600";
+
+/// The pages outside the manual whose commands run too.
+const PAGES_BESIDE_CODE: &[&str] = &[
+    "guests/examples/booking/README.md",
+    "guests/examples/election/README.md",
+    "guests/examples/jobs/README.md",
+    "guests/examples/locks/README.md",
+    "guests/examples/orders/README.md",
+    "guests/sdks/python/README.md",
+    "guests/sdks/rust/README.md",
+    "guests/sdks/typescript/README.md",
+    "packaging/certificates.md",
+    "packaging/monitoring/status.md",
+];
 
 /// A fenced block: the words after the opening fence, and the lines.
 #[derive(Clone)]
@@ -30,6 +44,11 @@ struct Block {
 impl Block {
     fn has(&self, tag: &str) -> bool {
         self.tags.iter().any(|own| own == tag)
+    }
+
+    /// Whether the block has commands for the page's shell.
+    fn is_run(&self) -> bool {
+        self.has("bash") && !self.has("no-test") && !self.has("ci")
     }
 
     /// Returns the value in a tag such as `file=src/lib.rs`.
@@ -58,9 +77,15 @@ fn markdown_files(dir: &Path) -> Vec<PathBuf> {
     files
 }
 
-fn pages() -> Vec<PathBuf> {
+fn manual() -> Vec<PathBuf> {
     let mut pages = vec![root().join("README.md")];
     pages.extend(markdown_files(&root().join("docs")));
+    pages
+}
+
+fn pages() -> Vec<PathBuf> {
+    let mut pages = manual();
+    pages.extend(PAGES_BESIDE_CODE.iter().map(|path| root().join(path)));
     pages
 }
 
@@ -91,17 +116,17 @@ fn checked(line: &str) -> String {
     }
 }
 
-fn run_script(page: &Path, name: &str, script: &str) {
+fn run_script(name: &str, script: &str) {
     let dir = tempfile::tempdir().unwrap();
     let bin_dir = Path::new(env!("CARGO_BIN_EXE_zraft")).parent().unwrap();
     let path = format!("{}:{}", bin_dir.display(), std::env::var("PATH").unwrap());
-    let script = format!("{script}\n{}", programs::command(page).unwrap_or_default());
     // Whatever happens, nodes that were started in the background end with the shell.
-    let script = format!("set -euo pipefail\ntrap 'kill $(jobs -p) 2>/dev/null || true; wait' EXIT\nset -v\n{script}");
+    let script = format!("set -euo pipefail\ntrap 'kill $(jobs -p) 2>/dev/null || true; wait' EXIT\n{script}");
     let status = Command::new("timeout")
         .args([PAGE_TIMEOUT, "bash", "-c", &script])
         .current_dir(dir.path())
         .env("PATH", path)
+        .env("CHECKOUT", root())
         // The projects of all pages are built with the same dependencies.
         .env("CARGO_TARGET_DIR", concat!(env!("CARGO_MANIFEST_DIR"), "/guests/target/docs"))
         .stdin(Stdio::null())
@@ -114,17 +139,19 @@ fn run_script(page: &Path, name: &str, script: &str) {
 fn commands_do_what_the_pages_say() {
     let mut count = 0;
     let wanted = std::env::var("ZRAFT_PAGES").unwrap_or_default();
-    let is_chosen = |name: &str| wanted.split(',').any(|part| name.contains(part));
 
     for page in pages() {
         let path = page.strip_prefix(root()).unwrap().to_string_lossy();
-        for run in runs::of_page(&path, &blocks(&page)).into_iter().filter(|run| is_chosen(&run.name)) {
+        for run in runs::of_page(&path, &blocks(&page)).into_iter().filter(|run| run.is_chosen_by(&wanted)) {
+            let programs = programs::commands(&run.blocks);
             let blocks = examples::expand(run.blocks);
-            let shell = blocks.iter().filter(|block| block.has("bash") && !block.has("no-test") && !block.has("ci"));
-            let lines: Vec<_> = shell.flat_map(|block| &block.lines).map(|line| checked(line)).collect();
+            let shell = blocks.iter().filter(|block| block.is_run());
+            let mut lines: Vec<_> = shell.flat_map(|block| &block.lines).map(|line| checked(line)).collect();
+            lines.extend(programs);
+
             count += lines.len();
             if !lines.is_empty() {
-                run_script(&page, &run.name, &lines.join("\n"));
+                run_script(&run.name, &examples::script(&lines));
             }
         }
     }
@@ -139,59 +166,5 @@ fn ci_runs_the_commands_that_are_left_to_it() {
     for line in blocks.iter().flat_map(|block| &block.lines) {
         let command = line.split('#').next().unwrap().trim();
         assert!(ci.lines().any(|line| line.trim() == command), ".ci/run does not run: {command}");
-    }
-}
-
-/// The templates are built and run by `tests/languages/run` and by the commands of the pages.
-#[test]
-fn code_in_the_pages_is_code_that_is_tested() {
-    let templates = "src/tools/project/templates";
-    check_code(
-        "README.md",
-        &[sources(&format!("{templates}/service-typescript")), sources("tests/docs/programs")].concat(),
-    );
-    let booking = std::fs::read_to_string(root().join("guests/examples/booking/service.ts")).unwrap();
-    check_code("docs/recipes/outside-api.md", &[plain(&booking), sources("tests/guests/courier/src")].concat());
-    check_code("docs/guides/rust-client.md", &sources("tests/docs/programs"));
-    // The tests in `guests` run the code of `seats`, and the examples in the documentation of the SDKs.
-    check_code(
-        "docs/guides/backends.md",
-        &[sources(&format!("{templates}/rust/src")), sources("guests/sdks/backend/src")].concat(),
-    );
-    check_code(
-        "docs/tutorial-backend.md",
-        &[sources("guests/examples/book/src"), sources("guests/examples/trader/src")].concat(),
-    );
-    check_code(
-        "docs/guides/services.md",
-        &[sources("guests/bundled/seats/src"), sources("guests/sdks/rust/src")].concat(),
-    );
-}
-
-/// The text of all files in a directory, normalized by [`plain`].
-fn sources(dir: &str) -> String {
-    let files = root().join(dir).read_dir().unwrap().map(|entry| entry.unwrap().path());
-    let mut files: Vec<_> = files.filter(|path| path.is_file()).collect();
-    files.sort();
-    files.iter().map(|file| plain(&std::fs::read_to_string(file).unwrap())).collect()
-}
-
-/// Removes indentation, empty lines and the markers of doc comments.
-fn plain(text: &str) -> String {
-    let lines = text.lines().map(|line| {
-        let line = line.trim();
-        let line = line.strip_prefix("///").or_else(|| line.strip_prefix("//!")).unwrap_or(line);
-        line.trim()
-    });
-    lines.filter(|line| !line.is_empty()).map(|line| format!("{line}\n")).collect()
-}
-
-fn check_code(page: &str, sources: &str) {
-    let blocks = blocks(&root().join(page));
-    let is_code = |block: &&Block| ["rust", "wit", "ts"].iter().any(|it| block.has(it)) && !block.has("no-test");
-    let code: Vec<_> = blocks.iter().filter(is_code).map(|block| block.lines.join("\n")).collect();
-    assert!(!code.is_empty(), "{page} has no code");
-    for code in code {
-        assert!(sources.contains(&plain(&code)), "{page}: this is not in the sources:\n{code}");
     }
 }

@@ -4,13 +4,23 @@
 
 use std::collections::BTreeSet;
 
-use crate::Block;
+use crate::{Block, root};
 
 /// Blocks that run together, in one shell and one empty directory.
 pub struct Run {
-    /// The page's path, followed by the language if there is one: `docs/recipes/lock.md:ts`.
+    /// The page's path, followed by the language if there is one: `docs/services/languages.md:rust`.
     pub name: String,
     pub blocks: Vec<Block>,
+}
+
+impl Run {
+    /// Whether a value of `ZRAFT_PAGES` chooses this run.
+    pub fn is_chosen_by(&self, wanted: &str) -> bool {
+        wanted.split(',').any(|part| {
+            let is_whole_path = root().join(part).is_file();
+            if is_whole_path { self.name.starts_with(part) } else { self.name.contains(part) }
+        })
+    }
 }
 
 pub fn of_page(path: &str, blocks: &[Block]) -> Vec<Run> {
@@ -25,6 +35,15 @@ pub fn of_page(path: &str, blocks: &[Block]) -> Vec<Run> {
         runs.push(Run { name: format!("{path}:{language}"), blocks: own.cloned().collect() });
     }
     runs
+}
+
+#[test]
+fn a_whole_path_chooses_only_its_page() {
+    let run = |name: &str| Run { name: name.to_owned(), blocks: Vec::new() };
+    assert!(run("README.md").is_chosen_by("README.md"));
+    assert!(!run("guests/sdks/rust/README.md").is_chosen_by("README.md"));
+    assert!(run("guests/sdks/rust/README.md").is_chosen_by("README.md,sdks/"));
+    assert!(run("docs/start.md").is_chosen_by(""));
 }
 
 #[test]

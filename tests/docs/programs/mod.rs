@@ -1,15 +1,14 @@
-//! The Rust programs that pages show.
+//! The Rust programs that pages show, with the tag `from=tests/docs/programs/NAME.rs`.
 //!
-//! A program uses the ports and the files of the nodes that its page starts. So it is compiled into this test binary as
-//! an ignored test, which the page's shell runs after the page's own commands.
+//! A program uses the nodes, files and variables that its page sets up. So it is compiled into this test binary as an
+//! ignored test, which the page's shell runs after the page's own commands.
 
-use std::path::Path;
+use std::collections::BTreeSet;
 
-use crate::root;
+use crate::{Block, blocks, pages};
 
-/// Each page that shows a program, and the name of that program's module.
-const PROGRAMS: [(&str, &str); 3] =
-    [("README.md", "readme"), ("docs/guides/events.md", "events"), ("docs/guides/rust-client.md", "rust_client")];
+/// The names of all programs, in alphabetical order.
+const PROGRAMS: [&str; 6] = ["events", "locks", "readme", "rust_client", "sessions", "testing"];
 
 macro_rules! program {
     ($name:ident) => {
@@ -17,7 +16,7 @@ macro_rules! program {
             include!(concat!(stringify!($name), ".rs"));
 
             #[test]
-            #[ignore = "needs the nodes of its page, whose shell runs it"]
+            #[ignore = "needs what its page sets up, whose shell runs it"]
             fn run() {
                 main().unwrap();
             }
@@ -26,24 +25,31 @@ macro_rules! program {
 }
 
 program!(events);
+program!(locks);
 program!(readme);
 program!(rust_client);
+program!(sessions);
 
-/// Returns the shell command that runs a page's program, if the page has one.
-pub fn command(page: &Path) -> Option<String> {
-    let (_, name) = PROGRAMS.iter().find(|(path, _)| root().join(path) == page)?;
+// This one is a test already.
+mod testing;
+
+/// Returns the name of the program that a block is from.
+fn program_of(block: &Block) -> Option<&str> {
+    block.value("from")?.strip_prefix("tests/docs/programs/")?.strip_suffix(".rs")
+}
+
+/// Returns the shell commands that run the programs which these blocks show.
+pub fn commands(blocks: &[Block]) -> Vec<String> {
+    let names: BTreeSet<_> = blocks.iter().filter_map(program_of).collect();
     let binary = std::env::current_exe().unwrap().display().to_string().replace('\'', r"'\''");
     // A filter that matches no test would succeed too, so look for the count.
-    Some(format!("'{binary}' --ignored --exact programs::{name}::run --nocapture | grep ' 1 passed'"))
+    let command = |name| format!("'{binary}' --ignored programs::{name}:: --nocapture | grep ' 1 passed'");
+    names.into_iter().map(command).collect()
 }
 
 #[test]
-fn pages_show_their_programs_whole() {
-    for (page, name) in PROGRAMS {
-        let program = std::fs::read_to_string(root().join(format!("tests/docs/programs/{name}.rs"))).unwrap();
-        let blocks = crate::blocks(&root().join(page));
-        let rust = blocks.iter().filter(|block| block.has("rust"));
-        let shown: String = rust.map(|block| crate::plain(&block.lines.join("\n"))).collect();
-        assert!(shown.contains(&crate::plain(&program)), "{page} does not show {name}.rs as it is");
-    }
+fn every_program_has_a_page_that_runs_it() {
+    let blocks: Vec<_> = pages().iter().flat_map(|page| blocks(page)).collect();
+    let shown: BTreeSet<_> = blocks.iter().filter_map(program_of).collect();
+    assert_eq!(Vec::from_iter(shown), PROGRAMS);
 }

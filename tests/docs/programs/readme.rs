@@ -1,19 +1,15 @@
-use std::time::Duration;
-use zraft::client::{Client, KvSession, Session};
-use zraft::transport::{Credentials, TlsFiles};
+use zraft::{JsonApi, Result};
+
+type Tally = JsonApi<i64, (), i64>; // the types of a command, a query and a reply
 
 #[tokio::main(flavor = "current_thread")]
-async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let client = Client::new(Credentials::load(&TlsFiles::in_folder("zraft-dev/certs".as_ref(), "admin"))?)?;
-    let peers = vec!["app@127.0.0.1:7400".parse()?, "app@127.0.0.1:7401".parse()?];
-    let (worker, _) = Session::connect(client.clone(), peers.clone(), Duration::from_secs(10)).await?;
-    let (monitor, mut notices) = Session::connect(client, peers, Duration::from_secs(10)).await?;
-    let (worker, monitor) = (KvSession::new(worker), KvSession::new(monitor));
+async fn main() -> Result<()> {
+    let zraft = zraft::connect_from_env().await?;
+    let tally = zraft.create::<Tally>("tally", std::fs::read("../tally/backend.wasm")?).if_absent().await?;
 
-    worker.put_ephemeral("workers/ann", "idle").await?; // lives as long as the worker's session
-    assert!(monitor.watch("workers/ann").await?.entry.is_some()); // reads the key and arms a trigger
-    worker.session().close().await?; // a crash has the same effect, ten seconds later
-    notices.next().await; // the trigger fires
-    assert!(monitor.get("workers/ann").await?.is_none());
+    let (before, trigger) = tally.watch(&()).await?; // reads the sum, and arms a trigger
+    tally.write(&5).await?; // runs exactly once, even if the leader fails
+    println!("the trigger has fired: {}", trigger.await);
+    assert_eq!(tally.read(&()).await?, before + 5);
     Ok(())
 }
