@@ -1,60 +1,36 @@
-//! A client of the order book. `docs/tutorial-backend.md` explains it.
+//! A client of the order book. `docs/backends/tutorial.md` explains it.
 
 use std::time::Duration;
 
 use book::api::{Command, Question, Reply, Side, Trade};
-use zraft::client::{Api, Client, Codec, Json, LightSession, Session, Start, Typed};
-use zraft::transport::{Credentials, TlsFiles};
+use zraft::{JsonApi, Result, Start};
 
-type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
-
-enum Book {}
-
-impl Api for Book {
-    type Codec = Json;
-    type Command = Command;
-    type Query = Question;
-    type Reply = Reply;
-}
-
-fn client(name: &str) -> Result<Client> {
-    let certs = std::env::var("ZRAFT_CERTS")?;
-    Ok(Client::new(Credentials::load(&TlsFiles::in_folder(certs.as_ref(), name))?)?)
-}
+type Book = JsonApi<Command, Question, Reply>;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
-    let peers = vec!["book@127.0.0.1:7400".parse()?, "book@127.0.0.1:7401".parse()?];
-    let timeout = Duration::from_secs(10);
+    let zraft = zraft::connect_from_env().await?;
+    let book = zraft.cluster::<Book>("book").await?;
 
     // A screen follows the best prices.
-    let (session, _) = Session::connect(client("bob")?, peers.clone(), timeout).await?;
-    let screen = Typed::<Book, _>::new(session);
-    let mut top = screen.follow(&Question::Top)?;
-    println!("at first:     {:?}", top.next().await?.value);
+    let mut top = book.follow(&Question::Top);
+    let mut next_top = async || top.next().await.expect("updates end only after an error");
+    println!("at first:   {:?}", next_top().await?);
 
-    // Ann's offer lasts as long as her session.
-    let (session, _) = Session::connect(client("ann")?, peers.clone(), timeout).await?;
-    let ann = Typed::<Book, _>::new(session);
-    ann.apply_ephemeral(&Command::Place { side: Side::Sell, price: 101, size: 10, ttl_ms: None }).await?;
-    println!("ann offers:   {:?}", top.next().await?.value);
+    // This offer lasts as long as its session.
+    let session = book.session(Duration::from_secs(10)).await?;
+    session.write_ephemeral(&Command::Place { side: Side::Sell, price: 101, size: 10, ttl_ms: None }).await?;
+    println!("offered:    {:?}", next_top().await?);
+    session.close().await?;
+    println!("withdrawn:  {:?}", next_top().await?);
 
-    // Bob needs no session. His order runs exactly once, even if the leader fails.
-    let bob = Typed::<Book, _>::new(LightSession::new(client("bob")?, peers));
-    let placed = bob.apply(&Command::Place { side: Side::Buy, price: 101, size: 4, ttl_ms: None }).await?;
-    println!("bob buys:     {:?}", placed.value);
+    // This purchase runs exactly once, even if the leader fails.
+    let placed = book.write(&Command::Place { side: Side::Buy, price: 105, size: 1, ttl_ms: None }).await?;
+    println!("bought:     {placed:?}");
 
-    ann.session().close().await?;
-    println!("ann has left: {:?}", top.next().await?.value);
-
-    bob.apply(&Command::Place { side: Side::Buy, price: 99, size: 1, ttl_ms: Some(3000) }).await?;
-    println!("bob bids:     {:?}", top.next().await?.value);
-    println!("it expires:   {:?}", top.next().await?.value);
-
-    // The cluster has kept Bob's trade.
-    let mut trades = bob.session().events("trades", Start::Oldest).await?;
-    for event in trades.next().await?.events {
-        println!("it traded:    {:?}", Json::decode::<Trade>(&event)?);
+    let mut trades = book.events("trades", Start::Oldest).await?;
+    if let Some(entry) = trades.next().await {
+        println!("published:  {:?}", entry?.json::<Trade>()?);
     }
-    Ok(screen.session().close().await?)
+    Ok(())
 }
