@@ -1,5 +1,5 @@
 //! Measures elections, requests, connection setup and snapshots on a high-latency network, and fails if any of them
-//! does not work at all. The results for three regions are in docs/benchmarks.md.
+//! does not work at all. The results for three regions are in docs/reference/benchmarks.md.
 
 use std::time::{Duration, Instant};
 

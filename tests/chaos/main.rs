@@ -7,7 +7,7 @@
 //! ```
 //!
 //! The harness needs root on Linux, `/dev/net/tun`, `ip`, `mkfs.ext4`, `strace` and libfaketime, so a plain
-//! `cargo test` skips it. docs/internals/chaos.md describes the faults and the report.
+//! `cargo test` skips it. README.md describes the faults and the report.
 
 mod admin;
 mod archive;

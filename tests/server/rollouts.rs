@@ -1,7 +1,7 @@
 //! Tests that nothing is lost when all nodes restart with empty disks, each as soon as the previous one is ready.
 //!
 //! There are three variants: the clusters are busy, they are quiescent, or each empty node is cut off at first.
-//! `ROLLOUT_RUNS`, `ROLLOUT_CLUSTERS` and `ROLLOUT_MEGABYTES` scale the test. See docs/internals/testing.md.
+//! `ROLLOUT_RUNS`, `ROLLOUT_CLUSTERS` and `ROLLOUT_MEGABYTES` scale the test. See tests/README.md.
 
 use std::ops::Range;
 use std::thread;

@@ -130,7 +130,7 @@ fn a_state_that_is_lost_or_damaged_comes_back_from_the_leader() {
         nodes
             .peers("seats")
             .iter()
-            .all(|peer| reason(peer).is_some_and(|reason| reason.contains("docs/operating/backup.md")))
+            .all(|peer| reason(peer).is_some_and(|reason| reason.contains("docs/operating/restore.md")))
     });
 }
 

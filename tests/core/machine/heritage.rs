@@ -1,4 +1,4 @@
-//! Regression tests for two defects in zraft_lib, this project's predecessor (see `docs/heritage.md`).
+//! Regression tests for two defects in zraft_lib, this project's predecessor (see `docs/reference/zraft-lib.md`).
 
 use bytes::Bytes;
 use zraft::machine::{Command, Outcome, SessionTerms};

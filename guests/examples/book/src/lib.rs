@@ -1,4 +1,4 @@
-//! An order book with cancel-on-disconnect and expiring orders. `docs/tutorial-backend.md` explains it.
+//! An order book with cancel-on-disconnect and expiring orders. `docs/backends/tutorial.md` explains it.
 
 pub mod api;
 

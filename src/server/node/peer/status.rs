@@ -239,7 +239,7 @@ impl HostedPeer {
 }
 
 /// The advice for a cluster whose state is lost on every peer.
-const FROM_BACKUP: &str = "create the cluster again from a backup, as docs/operating/backup.md describes";
+const FROM_BACKUP: &str = "create the cluster again from a backup, as docs/operating/restore.md describes";
 
 /// Shown for a peer that has served clients from an older copy of its files, in which it was the only member.
 const FORKED: &str = "it may hold acknowledged writes that the cluster lacks: its files were put back to an older \

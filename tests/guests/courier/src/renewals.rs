@@ -1,4 +1,4 @@
-//! Subscriptions that timers renew. `docs/recipes/outside-api.md` quotes this file.
+//! Subscriptions that timers renew.
 
 use serde::{Deserialize, Serialize};
 use zraft_service::outside::{Request, RequestKind, Response};

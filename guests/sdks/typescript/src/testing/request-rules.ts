@@ -1,5 +1,5 @@
 /**
- * The rules of `docs/reference/description.md` for the parts of a request, and for when it is retried.
+ * The rules of `docs/reference/requests.md` for the parts of a request, and for when it is retried.
  *
  * @module
  */

@@ -49,7 +49,7 @@ impl Defect {
             "the snapshots of {peer} do not reproduce its backend (digest {digest:.12}): {consequence}. Look for the \
              order of a HashMap or HashSet, a field that is not saved, or a global variable; `zraft component check \
              --samples` helps. Then `zraft upgrade` to a corrected build. It gets only what this one saves: see \
-             docs/guides/lossy-snapshots.md"
+             docs/backends/snapshots.md"
         )
     }
 }

@@ -1,4 +1,4 @@
-"""The rules that a node applies to a request, as `docs/reference/description.md` lists them."""
+"""The rules that a node applies to a request, as `docs/reference/requests.md` lists them."""
 
 import re
 from collections.abc import Iterator
