@@ -1,5 +1,5 @@
-//! Tests hostile components on nodes that also serve other clusters. docs/operating/security.md describes the expected
-//! behaviour.
+//! Tests hostile components on nodes that also serve other clusters. docs/reference/security-model.md describes the
+//! expected behaviour.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

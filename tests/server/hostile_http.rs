@@ -1,5 +1,5 @@
 //! Tests misbehaving HTTP clients. Each gets an error status or loses its connection, and the node keeps serving
-//! others. docs/operating/security.md lists the cases.
+//! others. docs/reference/security-model.md lists the cases.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

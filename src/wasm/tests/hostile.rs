@@ -1,6 +1,6 @@
 //! Hostile components. Whatever they do must harm neither the node nor other clusters.
-//! `docs/operating/security.md` describes what must happen. `tests/server/hostile.rs` runs such components on real
-//! nodes.
+//! `docs/reference/security-model.md` describes what must happen. `tests/server/hostile.rs` runs such components on
+//! real nodes.
 //!
 //! An empty snapshot is accepted, since a component can have an empty state. If the snapshot is wrong, the hash chain
 //! reveals it, because the chain does not depend on snapshots.
