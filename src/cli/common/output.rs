@@ -352,7 +352,7 @@ impl From<FleetError> for Failure {
                 Self::FAILED
             }
         };
-        Self::new(code, error.to_string())
+        Self { is_name_taken: matches!(error, FleetError::Exists(_)), ..Self::new(code, error.to_string()) }
     }
 }
 

@@ -86,13 +86,13 @@ impl<'a> Deployment<'a> {
         exists: bool,
         output: Output,
     ) -> Result<(), Failure> {
-        let name = self.name;
-        let peer = &local.peers_named(name)[0];
+        // The advice names a peer, since ZRAFT_NODES could lead a bare name to another cluster.
+        let peer = &local.peers_named(self.name)[0];
         if let Some((_, target)) = build.service.as_ref().filter(|_| exists) {
             let plan = client.plan_upgrade(peer, target.clone(), UPGRADE_TIMEOUT).await?;
             plan::show(&plan, output).map_err(|refused| {
-                let upgrade = format!("`zraft upgrade {name} --service service.wasm` takes --drop and --migrate");
-                Failure::failed(format!("{refused}\n{upgrade}, and `zraft delete {name}` deletes all its data"))
+                let upgrade = format!("`zraft upgrade {peer} --service service.wasm` takes --drop and --migrate");
+                Failure::failed(format!("{refused}\n{upgrade}, and `zraft delete {peer}` deletes all its data"))
             })?;
         }
         create_or_upgrade(local, client, self.name, build.component.clone(), exists).await?;

@@ -82,7 +82,11 @@ impl Target {
                 Err(error) => return Err(error.into()),
             }
 
-            place(&fleet, name, replicas, self.zones, &BTreeSet::new()).await
+            match place(&fleet, name, replicas, self.zones, &BTreeSet::new()).await {
+                // A concurrent creation has just won.
+                Err(failure) if may_exist && failure.is_name_taken() => Ok(fleet.resolve(name).await?),
+                placed => placed,
+            }
         })
     }
 }
