@@ -12,6 +12,7 @@ use crate::cli::common::connect::{Identity, Peers, is_name, nodes_of_environment
 use crate::cli::common::fleet::Members;
 use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::common::runtime::block_on;
+use crate::cli::common::tunnel;
 use crate::client::Client;
 use crate::client::fleet::Nodes;
 use crate::server::node::parse_millis;
@@ -20,7 +21,7 @@ use crate::types::{NodeAddr, ParseError};
 /// Fits probes that allow one second.
 const TIMEOUT_MS: u64 = 800;
 
-/// Leaves time to find out that another node is down, or to reach one that is busy starting.
+/// Leaves time to find out that another node is down, or to reach one that is busy starting or behind a tunnel.
 const LONG_TIMEOUT_MS: u64 = 10_000;
 
 #[derive(Debug, Args)]
@@ -50,7 +51,7 @@ pub(in crate::cli) struct Health {
     /// Ignore the clusters with these names, separated by commas.
     #[arg(long, value_name = "NAMES", value_delimiter = ',', requires = "probe", conflicts_with = "serving")]
     exclude: Vec<String>,
-    /// Timeout of one check in milliseconds. [default: 800, or 10000 with --may-stop or --wait]
+    /// Timeout of one check in milliseconds. [default: 800, or 10000 with --may-stop, --wait or --tunnel]
     #[arg(long, value_name = "MS", value_parser = parse_millis::<u64>)]
     timeout_ms: Option<u64>,
     #[command(flatten)]
@@ -94,7 +95,8 @@ impl std::fmt::Display for Target {
 impl Health {
     pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
         let target = self.target()?;
-        let default_ms = if self.may_stop || self.wait.is_some() { LONG_TIMEOUT_MS } else { TIMEOUT_MS };
+        let is_slow = self.may_stop || self.wait.is_some() || tunnel::address().is_some();
+        let default_ms = if is_slow { LONG_TIMEOUT_MS } else { TIMEOUT_MS };
         let timeout = Duration::from_millis(self.timeout_ms.unwrap_or(default_ms));
         match self.wait {
             Some(limit_ms) => wait::retry(limit_ms, |time_left| self.attempt(&target, timeout.min(time_left), output)),

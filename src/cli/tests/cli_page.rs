@@ -39,7 +39,8 @@ pub(super) fn render() -> String {
     page.push_str(&format!(
         "\nEvery command accepts `--help`, and `--json` to print its results as JSON, one object per line. An error \
          is then `{{\"error\": …, \"exit_code\": …}}`. A flag takes precedence over its environment variable, and an \
-         empty variable counts as unset.\n\n```text\n{EXIT_CODES}\n```\n"
+         empty variable counts as unset. `--tunnel HOST:PORT`, or `ZRAFT_TUNNEL`, reaches the nodes through a \
+         [tunnel](../operating/tunnels.md).\n\n```text\n{EXIT_CODES}\n```\n"
     ));
 
     let shared = find_shared(&all);

@@ -41,7 +41,8 @@ impl Serve {
         let options = settings.options()?;
         let mut config =
             when_valid(|| settings.clone().into_config(compiler.clone()), || std::thread::sleep(CERTIFICATE_POLL))?;
-        if self.local_http && config.http.is_none() {
+        let has_tunnel_on_port = options.tunnel_listen.is_some_and(|tunnel| tunnel.port() == config.node.port());
+        if self.local_http && config.http.is_none() && !has_tunnel_on_port {
             config.http = local_http(config.node.port());
         }
         let node = Node::start_with(config, options)?;
