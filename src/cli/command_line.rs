@@ -9,17 +9,47 @@ use std::ffi::{OsStr, OsString};
 
 use clap::{Arg, Command, CommandFactory, FromArgMatches};
 
+use crate::cli::common::tunnel;
 use crate::cli::{Arguments, help};
+use crate::client::Client;
+use crate::client::fleet::Nodes;
+use crate::types::NodeAddr;
 
 impl Arguments {
     /// Parses the arguments of this process. Exits if they are invalid or ask for help.
     #[must_use]
     pub fn from_command_line() -> Self {
-        let mut command = help::with_groups(without_empty_variables(Self::command()));
+        let mut command = Self::command();
         let arguments = options_first(&command, std::env::args_os().collect());
+        if let Some(address) = tunnel_in(&arguments, std::env::var(Client::TUNNEL_VARIABLE).ok().as_deref()) {
+            command = with_default_nodes(command, tunnel::remember(address).as_str());
+        }
+
+        let mut command = help::with_groups(without_empty_variables(command));
         let mut matches = command.try_get_matches_from_mut(arguments).unwrap_or_else(|error| error.exit());
         Self::from_arg_matches_mut(&mut matches).unwrap_or_else(|error| error.format(&mut command).exit())
     }
+}
+
+/// Finds the tunnel ahead of clap, since other arguments depend on it. clap reports an invalid one.
+fn tunnel_in(arguments: &[OsString], variable: Option<&str>) -> Option<NodeAddr> {
+    let mut words = arguments.iter().filter_map(|word| word.to_str()).take_while(|word| *word != "--");
+    let mut address = variable;
+    while let Some(word) = words.next() {
+        if word == "--tunnel" {
+            address = words.next();
+        } else if let Some(value) = word.strip_prefix("--tunnel=") {
+            address = Some(value);
+        }
+    }
+    address?.parse().ok()
+}
+
+/// Gives a default to each argument that `ZRAFT_NODES` can set.
+fn with_default_nodes(command: Command, nodes: &'static str) -> Command {
+    let names_nodes = |arg: &Arg| arg.get_env().is_some_and(|name| name == Nodes::VARIABLE);
+    let with_default = |arg: Arg| if names_nodes(&arg) { arg.required(false).default_value(nodes) } else { arg };
+    command.mut_args(with_default).mut_subcommands(|subcommand| with_default_nodes(subcommand, nodes))
 }
 
 /// Ignores empty environment variables, such as `ZRAFT_CRL=` in a unit file or a container definition.
@@ -43,7 +73,7 @@ fn options_first(command: &Command, arguments: Vec<OsString>) -> Vec<OsString> {
         begin += 1;
         match leaf.find_subcommand(word) {
             Some(found) => leaf = found,
-            None if option_named(leaf, word).is_some() => {}
+            None if let Some(option) = option_named(leaf, word) => begin += separate_values(option, word),
             None => return arguments,
         }
     }
@@ -68,9 +98,9 @@ fn options_first(command: &Command, arguments: Vec<OsString>) -> Vec<OsString> {
         let is_needed = values.len() + 1 + more_values == required;
         match option_named(leaf, &word) {
             Some(option) if !(takes_any && is_needed) => {
-                let has_separate_value = option.get_action().takes_values() && !word.to_string_lossy().contains('=');
+                let count = separate_values(option, &word);
                 options.push(word);
-                options.extend(rest.by_ref().take(usize::from(has_separate_value)));
+                options.extend(rest.by_ref().take(count));
             }
             None if !takes_any && word.len() > 1 && word.to_string_lossy().starts_with('-') => options.push(word),
             _ => values.push(word),
@@ -79,6 +109,11 @@ fn options_first(command: &Command, arguments: Vec<OsString>) -> Vec<OsString> {
     options.push("--".into());
     options.extend(values);
     options
+}
+
+/// How many of the words after an option belong to it.
+fn separate_values(option: &Arg, word: &OsStr) -> usize {
+    usize::from(option.get_action().takes_values() && !word.to_string_lossy().contains('='))
 }
 
 /// The option that a word names, as `--name`, `--name=value` or `-n`.
@@ -126,6 +161,7 @@ mod tests {
         for (given, expected) in [
             ("zraft --json kv put K --as ann k -7", "zraft --json kv put --as ann -- K k -7"),
             ("zraft kv put --as ann K k v --json", "zraft kv put --as ann --json -- K k v"),
+            ("zraft --tunnel h:1 kv put K k --json", "zraft --tunnel h:1 kv put -- K k --json"),
             ("zraft kv put K k --json v", "zraft kv put --json -- K k v"),
             ("zraft kv get K k --certs=c", "zraft kv get --certs=c -- K k"),
             ("zraft kv list K --limit 5", "zraft kv list --limit 5 -- K"),
@@ -138,6 +174,18 @@ mod tests {
             ("zraft kv --help", "zraft kv --help"),
         ] {
             assert_eq!(reordered(given), expected);
+        }
+    }
+
+    #[test]
+    fn the_flag_for_a_tunnel_overrides_its_variable_unless_it_is_data() {
+        for (line, expected) in [
+            ("zraft --tunnel flag:1 list", "flag:1"),
+            ("zraft kv put K k v --tunnel=flag:1", "flag:1"),
+            ("zraft kv put K k --tunnel=data:1", "variable:1"),
+        ] {
+            let words: Vec<_> = reordered(line).split(' ').map(OsString::from).collect();
+            assert_eq!(tunnel_in(&words, Some("variable:1")).unwrap().as_str(), expected);
         }
     }
 

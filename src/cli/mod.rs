@@ -19,7 +19,9 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser, Subcommand};
 
+use crate::client::Client;
 use crate::tools::project::FileName;
+use crate::types::NodeAddr;
 use crate::wasm::COMPILE_COMMAND;
 use common::output::Output;
 
@@ -37,6 +39,9 @@ pub struct Arguments {
     /// Print results as JSON, one object per line.
     #[arg(long, global = true)]
     json: bool,
+    /// Reach all nodes through this TCP address, which leads to the `tunnel_listen` of one of them.
+    #[arg(long, global = true, env = Client::TUNNEL_VARIABLE, value_name = "HOST:PORT")]
+    tunnel: Option<NodeAddr>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -161,6 +166,10 @@ impl Arguments {
 /// Runs the command.
 #[must_use]
 pub fn run(arguments: Arguments) -> ExitCode {
+    if let Some(address) = arguments.tunnel {
+        common::tunnel::remember(address);
+    }
+
     let output = Output::new(arguments.json);
     let result = match arguments.command {
         Command::Demo(demo) => demo.run(output),

@@ -12,7 +12,7 @@ use crate::types::NodeAddr;
 #[derive(Debug, thiserror::Error)]
 pub enum TransportError {
     /// The address cannot be bound.
-    #[error("cannot listen on udp {addr}: {source}")]
+    #[error("cannot listen on {} {addr}: {source}", protocol_of(source))]
     Bind {
         /// The address.
         addr: SocketAddr,
@@ -42,6 +42,22 @@ pub enum TransportError {
     /// The TLS library refused the configuration.
     #[error("TLS configuration: {0}")]
     Tls(#[from] rustls::Error),
+}
+
+/// Marks a [`TransportError::Bind`] as being about the port for tunnels. The released enums cannot get a variant.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}; set `tunnel_listen` to a free address of this machine, which HTTP does not use")]
+struct TunnelPortError(std::io::Error);
+
+#[cfg(feature = "server")]
+impl TransportError {
+    pub(crate) fn of_tunnel_port(addr: SocketAddr, source: std::io::Error) -> Self {
+        Self::Bind { addr, source: std::io::Error::new(source.kind(), TunnelPortError(source)) }
+    }
+}
+
+fn protocol_of(bind_error: &std::io::Error) -> &'static str {
+    if bind_error.get_ref().is_some_and(|cause| cause.is::<TunnelPortError>()) { "tcp" } else { "udp" }
 }
 
 /// Why connecting to a node failed.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::cli::common::output::Failure;
 use crate::cli::common::runtime::block_on;
-use crate::client::Client;
+use crate::cli::common::tunnel;
 use crate::client::fleet::{FleetError, Nodes};
 use crate::transport::Credentials;
 
@@ -32,8 +32,8 @@ pub(in crate::cli) fn explain(failure: Failure) -> Failure {
         return failure;
     };
     let found = block_on(async {
-        let fleet = Client::new(credentials.clone())?.fleet(nodes.clone());
-        Ok(tokio::time::timeout(TIMEOUT, fleet.find(name)).await)
+        let fleet = tunnel::client(credentials.clone())?.fleet(nodes.clone());
+        Ok(tokio::time::timeout(TIMEOUT, fleet.resolve(name)).await)
     });
     match found {
         Ok(Ok(Err(error @ (FleetError::NoSuchCluster(_) | FleetError::Unavailable(_))))) => error.into(),

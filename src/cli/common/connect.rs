@@ -10,7 +10,9 @@ use crate::access::{ANONYMOUS, AccessListError, is_client_name};
 use crate::cli::common::bare_name;
 use crate::cli::common::claims;
 use crate::cli::common::output::{Failure, complain};
+use crate::cli::common::tunnel;
 use crate::client::fleet::Nodes;
+use crate::client::front::{DEFAULT_IDENTITY, identity_files};
 use crate::client::{Client, ClusterAdmin, LightSession, SessionOptions};
 use crate::machine::Caller;
 use crate::server::node::{parse_millis, path_parser};
@@ -19,8 +21,6 @@ use crate::types::{ParseError, PeerId};
 
 /// A command's timeout is divided so that it can try this many unresponsive peers.
 const ATTEMPTS: u32 = 5;
-
-const DEFAULT_IDENTITY: &str = "admin";
 
 /// The certificate to use.
 #[derive(Clone, Debug, Args)]
@@ -44,7 +44,7 @@ impl Identity {
     pub(in crate::cli) fn client(&self) -> Result<Client, Failure> {
         let credentials = self.credentials()?;
         bare_name::remember_credentials(&credentials);
-        let client = Client::new(credentials)?;
+        let client = tunnel::client(credentials)?;
         Ok(if self.skips_silent { client.skipping_silent_nodes() } else { client })
     }
 
@@ -69,7 +69,7 @@ impl Identity {
                 name = self.name,
             ))
         };
-        let loaded = Credentials::load(&self.files());
+        let loaded = Credentials::load(&identity_files(&self.certs, &self.name));
         if loaded.is_err()
             && self.name == "node"
             && let Some(of_node) = credentials_of_node()
@@ -77,16 +77,6 @@ impl Identity {
             return Ok(of_node?);
         }
         loaded.map_err(hint)
-    }
-
-    /// A Secret of Kubernetes has one certificate without a name. It never stands in for one that the user has chosen.
-    fn files(&self) -> TlsFiles {
-        let named = TlsFiles::in_folder(&self.certs, &self.name);
-        let [ca, cert, key] = ["ca.crt", "tls.crt", "tls.key"].map(|file| self.certs.join(file));
-        if self.name == DEFAULT_IDENTITY && !named.cert.exists() && cert.exists() {
-            return TlsFiles { ca, cert, key, crl: None };
-        }
-        named
     }
 }
 
@@ -218,10 +208,12 @@ pub(in crate::cli) fn is_name(text: &str) -> bool {
     !text.is_empty() && !text.contains(['@', ':', ','])
 }
 
-/// The nodes that `ZRAFT_NODES` names, or what to do about it.
+/// The nodes that `ZRAFT_NODES` names, or else the node of the tunnel, or what to do about it.
 pub(in crate::cli) fn nodes_of_environment() -> Result<Nodes, String> {
     match std::env::var(Nodes::VARIABLE).ok().filter(|nodes| !nodes.is_empty()) {
         Some(nodes) => nodes.parse().map_err(|error| format!("in ZRAFT_NODES, {error}")),
-        None => Err("for a cluster's bare name, set ZRAFT_NODES to any node of its fleet".to_owned()),
+        None if let Some(address) = tunnel::address() => Ok(address.clone().into()),
+        None => Err("for a cluster's bare name, set ZRAFT_NODES to any node of its fleet, or as `zraft dev` prints it"
+            .to_owned()),
     }
 }

@@ -49,7 +49,7 @@ pub(in crate::cli) struct Members {
 impl Members {
     pub(in crate::cli) async fn find(&self, client: &Client) -> Result<Peers, Failure> {
         let Some(nodes) = nodes_of_environment().ok().filter(|_| self.is_name) else { return Ok(self.given.clone()) };
-        Ok(Peers(client.fleet(nodes).find(self.given.0[0].name()).await?))
+        Ok(Peers(client.fleet(nodes).resolve(self.given.0[0].name()).await?))
     }
 }
 

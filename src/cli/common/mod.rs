@@ -13,4 +13,5 @@ pub(super) mod progress;
 pub(super) mod runtime;
 pub(super) mod selection;
 pub(super) mod signals;
+pub(super) mod tunnel;
 pub(super) mod units;

@@ -61,6 +61,7 @@ impl Client {
     ///
     /// # Errors
     /// [`CallError`] if there is no answer. A refusal by the node is an answer: [`Reply::Failed`].
+    #[doc(hidden)]
     pub async fn call(&self, node: &NodeAddr, request: &Request, timeout: Duration) -> Result<Reply, CallError> {
         if let Some(local) = self.local(node) {
             local.call(request.clone(), timeout).await

@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 
 use crate::access::Claims;
@@ -76,15 +77,33 @@ struct ClientInner {
 }
 
 impl Client {
+    /// The environment variable in which the command line looks for the address of a [tunnel](Self::with_tunnel).
+    pub const TUNNEL_VARIABLE: &str = "ZRAFT_TUNNEL";
+
     /// Timeout for a node's first response to a new connection.
     pub(in crate::client) const SILENCE_TIMEOUT: Duration = pool::SILENCE_TIMEOUT;
 
     /// Creates a client with this certificate. Must be called within a tokio runtime.
     ///
     /// # Errors
-    /// [`TransportError`] if no UDP socket can be opened.
+    /// [`TransportError`] if no UDP socket can be opened, as outside a runtime.
     pub fn new(credentials: Credentials) -> Result<Self, TransportError> {
+        Handle::try_current().map_err(std::io::Error::other)?;
         let client = Self::on_endpoint(Endpoint::client(credentials)?);
+        Ok(Self { directory: Some(Arc::new(Directory::new())), ..client })
+    }
+
+    /// Like [`new`](Self::new), for places where only TCP works. `address` must lead to the `tunnel_listen` of a node,
+    /// as through `kubectl port-forward` or `ssh -L`.
+    ///
+    /// That node relays to all nodes that it knows, under their advertised addresses, which need not resolve here.
+    /// `address` itself stands for that node. The TCP connection is opened by the first call, and again if it breaks.
+    ///
+    /// # Errors
+    /// [`TransportError`] if the endpoint cannot be created. Calls report a tunnel that does not work.
+    pub fn with_tunnel(credentials: Credentials, address: NodeAddr) -> Result<Self, TransportError> {
+        Handle::try_current().map_err(std::io::Error::other)?;
+        let client = Self::on_endpoint(Endpoint::tunneled(credentials, address)?);
         Ok(Self { directory: Some(Arc::new(Directory::new())), ..client })
     }
 
@@ -259,7 +278,7 @@ impl Client {
         Ok(match Box::pin(tokio::time::timeout(timeout, &mut opened)).await {
             Ok(opened) => opened?,
             Err(_) if timeout >= Self::SILENCE_TIMEOUT && !NodeActivity::of(node).is_crowded() => opened.await?,
-            Err(_) => return Err(ConnectError::Timeout { node: node.clone(), after: timeout }.into()),
+            Err(_) => return Err(self.inner.pool.endpoint().silence_error(node, timeout).into()),
         })
     }
 

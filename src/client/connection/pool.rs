@@ -332,7 +332,7 @@ impl Dialer {
                 () = suspended.drain.started() => {}
                 () = sleep_until(silence.since + REDIAL_AFTER) => {}
                 () = sleep(SILENCE_TIMEOUT) => {
-                    return Err(ConnectError::Timeout { node: node.clone(), after: SILENCE_TIMEOUT });
+                    return Err(self.endpoint.silence_error(node, SILENCE_TIMEOUT));
                 }
             }
             self.dial(node).await
@@ -348,7 +348,7 @@ impl Dialer {
         let activity = NodeActivity::of(node);
         let connected = match activity.turn_to_dial(SILENCE_TIMEOUT).await {
             Some(_turn) => self.endpoint.connect_unless_silent(node, Protocol::Client, SILENCE_TIMEOUT).await,
-            None => Err(ConnectError::Timeout { node: node.clone(), after: SILENCE_TIMEOUT }),
+            None => Err(self.endpoint.silence_error(node, SILENCE_TIMEOUT)),
         };
         self.record(node, connected.as_ref().err());
         let connection = connected?;

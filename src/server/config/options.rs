@@ -1,6 +1,7 @@
 //! The options of a node that [`Config`](super::Config) has no fields for.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -33,6 +34,7 @@ pub struct NodeOptions {
     pub(crate) instance_cache_bytes: usize,
     pub(crate) state_cache_bytes: usize,
     pub(crate) memory_limit_bytes: Option<u64>,
+    pub(crate) tunnel_listen: Option<SocketAddr>,
     pub(crate) shared_code: Option<&'static SharedCode>,
     /// Set until `zraft dev` has deployed its components. The node is not ready meanwhile.
     pub(crate) is_deploying: Arc<AtomicBool>,
@@ -50,6 +52,7 @@ impl Default for NodeOptions {
             instance_cache_bytes: DEFAULT_INSTANCE_CACHE_BYTES,
             state_cache_bytes: DEFAULT_STATE_CACHE_BYTES,
             memory_limit_bytes: None,
+            tunnel_listen: None,
             shared_code: None,
             is_deploying: Arc::default(),
         }
@@ -118,6 +121,12 @@ impl NodeOptions {
     #[must_use]
     pub fn memory_limit_bytes(self, memory_limit_bytes: u64) -> Self {
         Self { memory_limit_bytes: Some(memory_limit_bytes), ..self }
+    }
+
+    /// Makes the node accept [tunnels](crate::client::Client::with_tunnel) at this TCP address. Default: none.
+    #[must_use]
+    pub fn tunnel_listen(self, address: SocketAddr) -> Self {
+        Self { tunnel_listen: Some(address), ..self }
     }
 
     /// Describes the archive targets that should be directories, and are not. Blocks on the file system.

@@ -132,6 +132,10 @@ impl Fleet {
         change(self.table().facts_mut(&self.0.node).expect("a table has its own node"));
     }
 
+    pub(crate) fn contains(&self, node: &NodeAddr) -> bool {
+        self.table().contains(node)
+    }
+
     pub(crate) fn own_state(&self) -> NodeState {
         self.table().state_of(&self.0.node)
     }

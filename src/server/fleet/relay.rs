@@ -30,8 +30,7 @@ struct ResetOnDrop(Option<SendStream>);
 impl Fleet {
     /// Connects to another node of the fleet.
     pub(crate) async fn upstream(&self, to: &NodeAddr) -> Option<Upstream> {
-        let is_member = self.table().contains(to);
-        if is_member { self.0.relay_client.upstream(to).await } else { None }
+        if self.contains(to) { self.0.relay_client.upstream(to).await } else { None }
     }
 
     /// Copies a client's stream to another node and back, until both directions have ended or one fails.

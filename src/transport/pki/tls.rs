@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
@@ -16,7 +17,7 @@ use x509_parser::time::ASN1Time;
 use super::identity::{IdentityError, Role};
 use super::private_key::{self, KeyError};
 use super::trust::{Trust, UnusableTrust};
-use super::verify::{CertificateCell, ClientVerifier, NodeVerifier};
+use super::verify::{AnyNodeVerifier, CertificateCell, ClientVerifier, NodeVerifier};
 use crate::transport::Protocol;
 use crate::types::{Digest, NodeAddr};
 use crate::util::permission;
@@ -357,15 +358,28 @@ impl Credentials {
         seen: CertificateCell,
     ) -> Result<ClientConfig, rustls::Error> {
         let verifier = NodeVerifier::new(Arc::clone(&self.trust), node.clone(), protocol, seen);
+        let mut config = self.dialing_config(Arc::new(verifier))?;
+        config.alpn_protocols = protocol.offered().iter().map(|version| version.alpn().into()).collect();
+        Ok(config)
+    }
+
+    /// Like [`Self::client_config`], for an address behind which any node may answer. It names no protocol.
+    pub(in crate::transport) fn config_for_any_node(
+        &self,
+        seen: CertificateCell,
+    ) -> Result<ClientConfig, rustls::Error> {
+        self.dialing_config(Arc::new(AnyNodeVerifier { trust: Arc::clone(&self.trust), seen }))
+    }
+
+    fn dialing_config(&self, verifier: Arc<dyn ServerCertVerifier>) -> Result<ClientConfig, rustls::Error> {
         let builder = ClientConfig::builder_with_provider(Arc::clone(&self.provider))
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier));
+            .with_custom_certificate_verifier(verifier);
         let mut config = match &self.own {
             Some(own) => builder.with_client_cert_resolver(Arc::clone(&own.certified) as _),
             None => builder.with_no_client_auth(),
         };
-        config.alpn_protocols = protocol.offered().iter().map(|version| version.alpn().into()).collect();
         // A resumed session would skip the certificate check. Connections live long, so resumption would save little.
         config.resumption = rustls::client::Resumption::disabled();
         Ok(config)

@@ -154,6 +154,37 @@ impl ServerCertVerifier for NodeVerifier {
     verify_signatures_by_trust!();
 }
 
+/// Accepts any node whose certificate a trusted CA has issued, and which is valid for that node's own host. A forwarded
+/// port has an address that says nothing about the node behind it.
+#[derive(Debug)]
+pub(super) struct AnyNodeVerifier {
+    pub(super) trust: Arc<Trust>,
+    pub(super) seen: CertificateCell,
+}
+
+impl ServerCertVerifier for AnyNodeVerifier {
+    fn verify_server_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        _server_name: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let identity = Role::of_certificate(end_entity);
+        let judged = if let Ok(Role::Node(node)) = &identity
+            && let Ok(host) = ServerName::try_from(node.host())
+        {
+            self.trust.verify_server(end_entity, intermediates, &host, now).map_err(Refusal::untrusted)
+        } else {
+            Err(Refusal::Untrusted("its certificate is not that of a node".to_owned()).with_tls_error())
+        };
+        record(&self.seen, identity, judged).map(|()| ServerCertVerified::assertion())
+    }
+
+    verify_signatures_by_trust!();
+}
+
 /// Accepts every certificate that a trusted CA has issued and that names a [`Role`]. The permissions of the role are
 /// checked after the handshake, when the protocol is known.
 #[derive(Debug)]

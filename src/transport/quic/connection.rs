@@ -1,7 +1,7 @@
 //! An established connection to an identified process.
 
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,6 +37,8 @@ pub struct Connection {
     identity: Arc<Role>,
     protocol: Protocol,
     spawner: Spawner,
+    /// Whether the remote address is one on the other side of a tunnel.
+    pub(super) is_tunneled: bool,
     _permit: Option<Arc<ConnectionPermit>>,
 }
 
@@ -52,6 +54,7 @@ impl Connection {
             identity: Arc::new(identity),
             protocol,
             spawner: Spawner::default(),
+            is_tunneled: false,
             _permit: permit.map(Arc::new),
         }
     }
@@ -231,4 +234,12 @@ impl fmt::Debug for Connection {
 /// A dual-stack socket reports IPv4 addresses in IPv6 form. Logs and errors show the plain form.
 pub(super) fn canonical(addr: SocketAddr) -> SocketAddr {
     SocketAddr::new(addr.ip().to_canonical(), addr.port())
+}
+
+/// The form of an address that a dual-stack socket needs.
+pub(super) fn dual_stack(addr: SocketAddr) -> SocketAddr {
+    match addr.ip() {
+        IpAddr::V4(ip) => (ip.to_ipv6_mapped(), addr.port()).into(),
+        IpAddr::V6(_) => addr,
+    }
 }

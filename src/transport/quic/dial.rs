@@ -47,27 +47,30 @@ struct ConnectAttempt {
     answered_at: Arc<Mutex<Option<Instant>>>,
 }
 
-/// Connects to `node` at the address `at`. Gives up if the node has not responded at all within `silence_timeout`, or
-/// has not completed the handshake within [`CONNECT_TIMEOUT`]. Name resolution does not count towards either.
+pub(super) async fn resolve(resolver: &Resolver, at: &NodeAddr) -> Result<Vec<SocketAddr>, ConnectError> {
+    resolver.resolve(at.host(), at.port()).await.map_err(|reason| ConnectError::Unreachable {
+        node: at.clone(),
+        reason: format!("its name does not resolve: {reason}; check the name, and this machine's name servers"),
+    })
+}
+
+/// Connects to `node` at the `addresses` of `at`. Gives up if the node has not responded at all within
+/// `silence_timeout`, or has not completed the handshake within [`CONNECT_TIMEOUT`].
 pub(super) async fn connect(
     quic: &quinn::Endpoint,
     keyring: &Arc<Keyring>,
-    resolver: &Resolver,
+    addresses: &[SocketAddr],
     node: &NodeAddr,
     at: &NodeAddr,
     protocol: Protocol,
     silence_timeout: Duration,
 ) -> Result<Connection, ConnectError> {
-    let addresses = resolver.resolve(at.host(), at.port()).await.map_err(|reason| ConnectError::Unreachable {
-        node: at.clone(),
-        reason: format!("its name does not resolve: {reason}; check the name, and this machine's name servers"),
-    })?;
     let (quic, keyring, keys) = (quic.clone(), Arc::clone(keyring), keyring.keys());
     let answered_at = Arc::default();
     let dial = ConnectAttempt { quic, keyring, keys, node: node.clone(), at: at.clone(), protocol, answered_at };
     let timed_out = |after| Err(ConnectError::Timeout { node: at.clone(), after });
     tokio::select! {
-        outcome = timeout(CONNECT_TIMEOUT, dial.race_addresses(&addresses)) => {
+        outcome = timeout(CONNECT_TIMEOUT, dial.race_addresses(addresses)) => {
             outcome.unwrap_or_else(|_| timed_out(CONNECT_TIMEOUT))
         }
         () = dial.silence(silence_timeout) => timed_out(silence_timeout),

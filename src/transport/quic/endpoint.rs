@@ -5,6 +5,7 @@ mod closing;
 mod read_ahead;
 #[cfg(all(test, feature = "server"))]
 pub(super) mod simulated;
+mod tunnels;
 
 use std::fmt;
 use std::net::{SocketAddr, UdpSocket};
@@ -22,6 +23,7 @@ use super::limits::Limits;
 use super::resolve::Resolver;
 use super::runtimes::{QuicRuntime, Runtimes};
 use super::task_group::Spawner;
+use super::tunnel::client::Tunnel;
 use super::{dial, tuning};
 use crate::sys::udp::Sending;
 use crate::transport::error::{ConnectError, TransportError};
@@ -59,6 +61,8 @@ struct Inner {
     backlog: Arc<Backlog>,
     keyring: Arc<Keyring>,
     resolver: Resolver,
+    /// Takes the place of the socket and the resolver.
+    tunnel: Option<Arc<Tunnel>>,
     acceptor: Option<Arc<Acceptor>>,
     accepted: Mutex<mpsc::Receiver<Incoming>>,
 }
@@ -124,7 +128,7 @@ impl Endpoint {
 
         let (sender, accepted) = mpsc::channel(tuning::ACCEPT_BACKLOG);
         handshakes.spawn(Arc::clone(&acceptor).serve(quic.clone(), sender));
-        Ok(Self::assemble(quic, Spawner::default(), backlog, keyring, Some(acceptor), accepted))
+        Ok(Self::assemble(quic, Spawner::default(), backlog, keyring, Some(acceptor), accepted, None))
     }
 
     /// Opens an endpoint that only dials. Must be called within a tokio runtime, which then drives it.
@@ -132,13 +136,21 @@ impl Endpoint {
     /// # Errors
     /// [`TransportError`] when no socket can be opened.
     pub fn client(credentials: Credentials) -> Result<Self, TransportError> {
+        Self::for_dialing(Arc::new(Keyring::new(credentials)), None)
+    }
+
+    fn for_dialing(keyring: Arc<Keyring>, tunnel: Option<Arc<Tunnel>>) -> Result<Self, TransportError> {
         let spawner = Spawner::grouping();
         let runtime = Arc::new(QuicRuntime { sending: Sending::Immediately, spawner: spawner.clone() });
-        let quic = quinn::Endpoint::new(tuning::endpoint(None), None, tuning::bind_any()?, runtime)?;
+        let quic = match tunnel.clone() {
+            None => quinn::Endpoint::new(tuning::endpoint(None), None, tuning::bind_any()?, runtime)?,
+            Some(tunnel) => {
+                quinn::Endpoint::new_with_abstract_socket(Tunnel::endpoint_config(), None, tunnel, runtime)?
+            }
+        };
 
         let (_, accepted) = mpsc::channel(1);
-        let endpoint =
-            Self::assemble(quic, spawner, Arc::default(), Arc::new(Keyring::new(credentials)), None, accepted);
+        let endpoint = Self::assemble(quic, spawner, Arc::default(), keyring, None, accepted, tunnel);
         #[cfg(feature = "load")]
         closing::register(&endpoint);
         Ok(endpoint)
@@ -151,6 +163,7 @@ impl Endpoint {
         keyring: Arc<Keyring>,
         acceptor: Option<Arc<Acceptor>>,
         accepted: mpsc::Receiver<Incoming>,
+        tunnel: Option<Arc<Tunnel>>,
     ) -> Self {
         Self {
             inner: Arc::new(Inner {
@@ -159,6 +172,7 @@ impl Endpoint {
                 backlog,
                 keyring,
                 resolver: Resolver::default(),
+                tunnel,
                 acceptor,
                 accepted: Mutex::new(accepted),
             }),
@@ -222,8 +236,18 @@ impl Endpoint {
         protocol: Protocol,
         silence_timeout: Duration,
     ) -> Result<Connection, ConnectError> {
-        let Inner { quic, spawner, keyring, resolver, .. } = &*self.inner;
-        let connection = dial::connect(quic, keyring, resolver, node, at, protocol, silence_timeout).await?;
+        let Inner { quic, spawner, keyring, resolver, tunnel, .. } = &*self.inner;
+        let (node, addresses) = match tunnel {
+            None => (node.clone(), dial::resolve(resolver, at).await?),
+            Some(tunnel) => tunnel.resolve(node).await.map(|route| (route.node, route.addresses))?,
+        };
+
+        let mut connection = match dial::connect(quic, keyring, &addresses, &node, at, protocol, silence_timeout).await
+        {
+            Err(ConnectError::Timeout { node, after }) => return Err(self.silence_error(&node, after)),
+            connected => connected?,
+        };
+        connection.is_tunneled = tunnel.is_some();
         self.prefer_if_peer_link(&connection);
         Ok(connection.with_spawner(spawner.clone()))
     }
@@ -273,6 +297,9 @@ impl Endpoint {
         self.inner.quic.close(CloseCode::SHUTDOWN.var_int(), reason.as_bytes());
         let acknowledged = tokio::time::timeout(CLOSE_TIMEOUT, self.inner.quic.wait_idle()).await;
         acknowledged.unwrap_or_else(|_| tracing::debug!("some connections did not acknowledge the close"));
+        if let Some(tunnel) = &self.inner.tunnel {
+            tunnel.close().await;
+        }
     }
 }
 

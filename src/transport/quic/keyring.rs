@@ -21,8 +21,12 @@ impl Keys {
     /// Whether the other side of a connection is trusted by these credentials.
     fn trust(&self, quic: &quinn::Connection) -> Result<(), rustls::Error> {
         let chain = quic.peer_identity().and_then(|chain| chain.downcast::<Vec<CertificateDer<'static>>>().ok());
+        self.verify(&chain.unwrap_or_default())
+    }
+
+    /// Whether these credentials trust a chain of certificates.
+    pub(super) fn verify(&self, chain: &[CertificateDer<'_>]) -> Result<(), rustls::Error> {
         let no_chain = || rustls::Error::General("it presented no certificate".to_owned());
-        let chain = chain.ok_or_else(no_chain)?;
         let (own, intermediates) = chain.split_first().ok_or_else(no_chain)?;
         let verified = self.credentials.trust().verify_client(own, intermediates, UnixTime::now());
         verified.map_err(|untrusted| untrusted.error)

@@ -17,3 +17,4 @@ pub(super) mod runtimes;
 pub(super) mod saturation;
 mod task_group;
 pub(super) mod tuning;
+pub(super) mod tunnel;

@@ -50,7 +50,8 @@ impl ProcessWatch {
             connection: connection.clone(),
             opened_at: Instant::now(),
             socket: None,
-            is_unreliable: false,
+            // Probes would bypass a tunnel, and reach some other host with that address.
+            is_unreliable: connection.is_tunneled,
             has_passed_probe: false,
         }
     }

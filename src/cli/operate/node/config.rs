@@ -1,5 +1,7 @@
 //! `zraft config`: checks a node's settings without starting it, or prints an example.
 
+use std::io::ErrorKind;
+use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::time::SystemTime;
 
@@ -9,6 +11,7 @@ use serde_json::json;
 use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::compile;
 use crate::server::node::{AllSettings, Config, ConfigError, Node, path_parser};
+use crate::transport::TransportError;
 
 /// An example with every setting.
 const EXAMPLE: &str = include_str!("../../../../docs/zraft.toml");
@@ -45,6 +48,9 @@ impl ConfigCommand {
                     warnings.extend(tokens.warnings());
                 }
                 let is_running = Node::check(&config).map_err(|error| Failure::usage(error.to_string()))?;
+                if let Some(address) = options.tunnel_listen {
+                    check_tunnel_port(address, &config, is_running)?;
+                }
                 warnings.extend(config.credentials.warnings(SystemTime::now()));
                 warnings.extend(options.warning(&config.node).map(str::to_owned));
                 warnings.extend(options.target_warnings());
@@ -56,6 +62,8 @@ impl ConfigCommand {
                 let endpoints = options.endpoints.summary();
                 let limit = options.memory_limit_bytes.map(|bytes| format!("memory_limit_bytes = {bytes}\n"));
                 let limit = limit.unwrap_or_default();
+                let tunnel = options.tunnel_listen.map(|address| format!("tunnel_listen = \"{address}\"\n"));
+                let tunnel = tunnel.unwrap_or_default();
                 let added = format!(
                     "seed_nodes = {}\nzone = {}\nready_grace_ms = {}\nio_threads = {}\ninstance_cache_bytes = {}\nstate_cache_bytes = {}\n",
                     json!(options.seed_nodes),
@@ -68,7 +76,7 @@ impl ConfigCommand {
                 let running = if is_running { "\nthe node runs now, so its log was not checked" } else { "" };
                 let http = http.map(|http| format!("{http}\n")).unwrap_or_default();
                 let text = format!(
-                    "{} is valid for node {node}{running}\nlog_dir = \"{}\"\nsnapshot_dir = \"{}\"\n{added}{limit}{targets}{endpoints}\n{http}{tuning}",
+                    "{} is valid for node {node}{running}\nlog_dir = \"{}\"\nsnapshot_dir = \"{}\"\n{added}{limit}{tunnel}{targets}{endpoints}\n{http}{tuning}",
                     path.display(),
                     log_dir.display(),
                     snapshot_dir.display(),
@@ -83,5 +91,17 @@ impl ConfigCommand {
             Self::Example => output.result(EXAMPLE.trim_end(), &json!({ "example": EXAMPLE })),
         }
         Ok(())
+    }
+}
+
+/// Binds the port together with that of HTTP, as the node does.
+fn check_tunnel_port(address: SocketAddr, config: &Config, is_running: bool) -> Result<(), Failure> {
+    let http = config.http.as_ref().map(|http| http.listen);
+    let _http_port = http.map(TcpListener::bind);
+    match TcpListener::bind(address) {
+        Ok(_) => Ok(()),
+        // A running node already holds the address.
+        Err(error) if is_running && error.kind() == ErrorKind::AddrInUse && http != Some(address) => Ok(()),
+        Err(error) => Err(Failure::usage(TransportError::of_tunnel_port(address, error).to_string())),
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::cli::common::tunnel;
 use crate::cli::using::bench::service_call::ServiceCall;
 use crate::client::{self, Client, KvCommand, KvQuery, LightSession, Prepared, Session, SessionOptions};
 use crate::codec;
@@ -127,7 +128,7 @@ impl Service for BenchedCluster {
             SessionOptions { request_timeout: TIMEOUT, attempt_timeout: TIMEOUT, ..SessionOptions::default() };
         // A connection belongs to the runtime of one thread, so each thread has its own share of them.
         let share = (thread..self.connections).step_by(self.threads).count().clamp(1, count.max(1));
-        let connect = |_| Client::new(self.credentials.clone()).map_err(|error| error.to_string());
+        let connect = |_| tunnel::client(self.credentials.clone()).map_err(|error| error.to_string());
         let connections = (0..share).map(connect).collect::<Result<Vec<_>, _>>()?;
         let light_session = |client: &Client| LightSession::with_options(client.clone(), self.peers.clone(), options);
         let shared: Vec<_> = connections.iter().map(|client| Rc::new(light_session(client))).collect();

@@ -89,6 +89,10 @@ struct AddedSettings {
     #[arg(long, env = "ZRAFT_MEMORY_LIMIT_BYTES", value_name = "BYTES", value_parser = written::size::<usize>)]
     #[serde(deserialize_with = "in_file::size")]
     memory_limit_bytes: Option<usize>,
+    /// The TCP address for tunnels, which serve clients that cannot use UDP [default: none].
+    #[arg(long, env = "ZRAFT_TUNNEL_LISTEN", value_name = "IP:PORT", value_parser = written::parsed::<String>)]
+    #[serde(deserialize_with = "in_file::parsed")]
+    tunnel_listen: Option<String>,
     #[arg(skip)]
     endpoints: BTreeMap<String, OneOrMany<EndpointSettings>>,
     #[arg(skip)]
@@ -122,6 +126,7 @@ impl AllSettings {
             instance_cache_bytes: self.added.instance_cache_bytes.or(fallback.added.instance_cache_bytes),
             state_cache_bytes: self.added.state_cache_bytes.or(fallback.added.state_cache_bytes),
             memory_limit_bytes: self.added.memory_limit_bytes.or(fallback.added.memory_limit_bytes),
+            tunnel_listen: self.added.tunnel_listen.or(fallback.added.tunnel_listen),
             ..AddedSettings::default()
         };
         let warnings = [self.warnings, fallback.warnings].concat();
@@ -174,6 +179,9 @@ impl AllSettings {
                 check_size("memory_limit_bytes", bytes, MEMORY_LIMIT_MIB)?;
             }
             options = options.memory_limit_bytes(bytes as u64);
+        }
+        if let Some(address) = &self.added.tunnel_listen {
+            options = options.tunnel_listen(super::resolve("tunnel_listen", address)?[0]);
         }
         Ok(options)
     }

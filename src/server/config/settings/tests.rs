@@ -78,7 +78,8 @@ fn every_setting_is_documented_and_in_the_example() {
         (include_str!("../../../../docs/reference/settings.md"), include_str!("../../../../docs/zraft.toml"));
     for key in keys_of::<extended::AllSettings>() {
         assert!(documented.contains(&format!("| `{key}` |")), "{key} is not documented");
-        let is_shown = example.lines().any(|line| line.trim_start_matches("# ").starts_with(&format!("{key} = ")));
+        let is_shown =
+            example.lines().any(|line| line.trim_start_matches(['#', ' ']).starts_with(&format!("{key} = ")));
         assert!(is_shown, "{key} is not in the example");
     }
     let load = |text: &str| {

@@ -4,3 +4,4 @@ pub(super) mod certificates;
 pub(super) mod check;
 pub(super) mod start;
 mod store_events;
+mod tunnels;

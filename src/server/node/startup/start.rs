@@ -41,6 +41,7 @@ use crate::server::node::safety::scrub;
 use crate::server::node::snapshot_transfer::{SnapshotTransferParts, SnapshotTransferThread, SnapshotTransfers};
 use crate::server::node::startup::certificates;
 use crate::server::node::startup::store_events::StoreEvents;
+use crate::server::node::startup::tunnels::{self, Neighbors};
 use crate::server::node::timing::{ELECTION_TICKS, HEARTBEAT_TICKS, QUIESCE_TICKS};
 use crate::server::outbound::SecretWatch;
 use crate::server::store_histories::{StoreHistories, seeds};
@@ -72,6 +73,7 @@ pub(in crate::server::node) async fn run(
     config.listen = Listen::Socket(bind(config.listen)?);
     config.snapshot_listener = Listen::Socket(bind(config.snapshot_listener)?);
     let http = http::start(&config, &runtimes.handshakes).map_err(NodeError::of_http)?;
+    let tunnel_port = options.tunnel_listen.map(|address| tunnels::bind(address, &runtimes.handshakes)).transpose()?;
     let threads =
         Threads { runtimes: runtimes.clone(), event_loop: BusyTime::default(), log_writer: BusyTime::default() };
     let (store, peers) =
@@ -101,6 +103,8 @@ pub(in crate::server::node) async fn run(
     let (archiving, fleet) = (Arc::clone(&parts.archiving), parts.coordinator.fleet.clone());
     let polling = fleet.clone().map(Fleet::run);
     let saving_fleet = fleet.clone().map(|fleet| hints::save(hint_file.of_fleet(), fleet));
+    let neighbors = Box::new(Neighbors { seeds: options.seed_nodes, fleet: fleet.clone(), events: events.clone() });
+    let relaying = tunnel_port.map(|port| endpoint.serve_tunnels(port, node.clone(), neighbors)).transpose()?;
     let disk_watch = parts.disk_watch.clone();
     let set_room = move |bytes| {
         archiving.set_disk_room(bytes);
@@ -120,6 +124,8 @@ pub(in crate::server::node) async fn run(
     }
     let endpoints = [endpoint.clone(), transfer_thread.endpoint.clone()];
     let http_control = http.as_ref().map(HttpServer::control);
+    // Like HTTP, tunnels stay off the thread of the event loop.
+    let relaying = relaying.map(|task| runtimes.handshakes.spawn(task));
     let tasks = [
         tokio::spawn(listener.run(runtimes)),
         tokio::spawn(watching_disk),
@@ -130,13 +136,13 @@ pub(in crate::server::node) async fn run(
         tokio::spawn(certificates::watch(endpoints, http_control, credentials, events)),
         tokio::spawn(recent.sample(latencies)),
     ];
-    let fleet_tasks = [polling.map(tokio::spawn), saving_fleet.map(tokio::spawn)];
+    let optional_tasks = [polling.map(tokio::spawn), saving_fleet.map(tokio::spawn), relaying];
     let listening_on = endpoint.local_addr()?;
     tracing::info!(%node, %listening_on, snapshots_at = %transfer_thread.address, "the node is up");
     // The node runs even if the caller of `Node::start` is gone.
     let _ = ready.send(());
     let ended = event_loop.run(inbox).await;
-    tasks.iter().chain(fleet_tasks.iter().flatten()).for_each(JoinHandle::abort);
+    tasks.iter().chain(optional_tasks.iter().flatten()).for_each(JoinHandle::abort);
     transfer_thread.stop().await;
     if let Some(http) = http {
         http.stop().await;

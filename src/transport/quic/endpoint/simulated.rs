@@ -36,7 +36,7 @@ impl Endpoint {
         if let Some(acceptor) = &acceptor {
             tokio::spawn(Arc::clone(acceptor).serve(quic.clone(), sender));
         }
-        Self::assemble(quic, spawner, Arc::default(), keyring, acceptor, accepted)
+        Self::assemble(quic, spawner, Arc::default(), keyring, acceptor, accepted, None)
     }
 }
 
