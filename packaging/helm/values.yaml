@@ -1,4 +1,4 @@
-# docs/operating/kubernetes.md explains these values.
+# README.md explains these values.
 
 # The number of pods. Each is one node, with a volume of its own.
 nodes: 3
@@ -87,6 +87,11 @@ shortCertHosts: true
 clusterDomain: cluster.local
 # Replaces the name of the StatefulSet and the Services. It cannot change after the installation either.
 fullnameOverride: ""
+
+# Whether each pod accepts tunnels on TCP port 7400 of its loopback interface, so that commands work through
+# `kubectl port-forward`. See docs/operating/tunnels.md.
+tunnel:
+  enabled: false
 
 # Needs the Prometheus Operator.
 podMonitor:

@@ -36,14 +36,15 @@ restore_from_archives() {
     export ZRAFT_NODES=$SERVICE:7400
     documented "Restore a release" 1
     refused "no cluster's name matches" zraft archive status --match '*' --nodes "$NODES_HOST:7400"
-    documented "Restore a release" 2
+    { commands_of "Restore a release" 2 && commands_of "Restore a release" 3; } | SOURCE=zraft-archive from_outside
+    expect "free seats" 42 "$(zraft query shop free opera)"
     # A second run finds its work done.
-    documented "Restore a release" 2
-    documented "Restore a release" 3
+    documented "Restore inside Kubernetes"
+    { commands_of "Through kubectl" && commands_of Resume; } | from_outside
+    documented "Restore a release" 4
 
     expect "peers" 30 "$(zraft nodes --json | jq '.nodes | map(.peers) | add')"
     for cluster in "${IDLE_CLUSTERS[@]}"; do expect "the owner" "$cluster" "$(zraft kv get "$cluster" owner)"; done
-    expect "free seats" 42 "$(zraft query shop free opera)"
     start_client
 }
 
@@ -58,6 +59,17 @@ restore_from_a_backup() {
     zraft delete shop --yes
     documented "Restore from backups"
     expect "free seats" 42 "$(zraft query shop free opera)"
+}
+
+# Runs the commands on its input as on a computer outside Kubernetes, where the names of the nodes do not resolve. They
+# must start `kubectl port-forward`, which ends with them.
+from_outside() {
+    echo "hosts: files" >nsswitch.conf
+    timeout "$TIMEOUT_S" unshare --mount bash -euvo pipefail -c "
+        mount --bind nsswitch.conf /etc/nsswitch.conf
+        if getent hosts $NODES_HOST; then exit 1; fi
+        trap 'kill \$! && wait' EXIT
+        $(cat)"
 }
 
 count_backups() {

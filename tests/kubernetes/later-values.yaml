@@ -21,6 +21,7 @@ service:
   loadBalancerClass: example.com/internal
   loadBalancerSourceRanges: [192.0.2.0/24]
   externalTrafficPolicy: Local
+tunnel: { enabled: true }
 shortCertHosts: false
 fullnameOverride: db
 commonLabels: { team: platform, tier: data }

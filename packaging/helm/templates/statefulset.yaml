@@ -60,6 +60,10 @@ spec:
             - { name: ZRAFT_ISSUER, value: /etc/zraft/issuer.pem }
             - { name: ZRAFT_CERT_HOSTS, value: {{ include "zraft.certHosts" . | quote }} }
             - { name: ZRAFT_CONFIG, value: /etc/zraft/zraft.toml }
+            {{- if (.Values.tunnel | default dict).enabled }}
+            # `kubectl port-forward` connects from inside the pod.
+            - { name: ZRAFT_TUNNEL_LISTEN, value: "127.0.0.1:7400" }
+            {{- end }}
             # For commands that run through `kubectl exec`.
             - { name: ZRAFT_NODES, value: $(ZRAFT_NODE) }
             - { name: ZRAFT_CERTS, value: /etc/zraft }
