@@ -1,9 +1,10 @@
-"""Lists the API of a Rust crate from rustdoc's JSON: what is documented, and the hidden aliases next to it."""
+"""Lists the API of a Rust crate from rustdoc's JSON: what is or was documented, and the hidden aliases next to it."""
 
 import json
 import re
 from collections import defaultdict
 from collections.abc import Iterator
+from itertools import accumulate
 from pathlib import Path
 
 from rules import Fact
@@ -41,16 +42,13 @@ def _is_private(item: Json) -> bool:
     return item["visibility"] not in ("public", "default")
 
 
-def _is_covered(item: Json) -> bool:
-    return not _is_private(item) and (not _is_hidden(item) or item["deprecation"] is not None)
-
-
 class _Crate:
     def __init__(self, document: Json, released: set[Fact]) -> None:
         self.items: dict[int, Json] = {item["id"]: item for item in document["index"].values() if not item["crate_id"]}
         self.definitions: Json = document["paths"]
         self.released_names = {fact.item for fact in released if not fact.text.startswith("alias of ")}
         self.released_hidden = {name for fact in released for name in re.findall(r"\b_::\w+", fact.text)}
+        self.released_paths = {path for fact in released for path in accumulate(fact.item.split("::"), "{}::{}".format)}
         self.printer = Printer(self._name_of)
         self.paths: dict[int, list[str]] = defaultdict(list)
         self._find_paths(self.items[document["root"]], "")
@@ -73,15 +71,21 @@ class _Crate:
             path = f"{prefix}{target['name']}"
 
             if item is None:
-                if not _is_hidden(child):
+                if not _is_hidden(child) or path in self.released_paths:
                     self.paths[target["id"]].append(path)
             elif use and use["is_glob"]:
                 self._find_paths(item, prefix)
             elif "module" in item["inner"]:
-                if _is_covered(child):
+                if self._is_covered(child, path):
                     self._find_paths(item, f"{path}::")
-            elif _is_covered(item):
+            elif self._is_covered(item, path):
                 self.paths[self._resolve_alias(item)].append(path)
+
+    def _is_covered(self, item: Json, path: str) -> bool:
+        """Returns whether an item is part of the API. One that was released stays so when it is hidden."""
+        if _is_private(item):
+            return False
+        return not _is_hidden(item) or item["deprecation"] is not None or path in self.released_paths
 
     def _resolve_alias(self, item: Json) -> int:
         """Treats a deprecated `type Old = New` as another path of `New`, so that a type can be renamed."""
@@ -167,8 +171,9 @@ class _Crate:
             match member["inner"]:
                 case {"function": {"has_body": False}} | {"assoc_const": {"value": None}} | {"assoc_type": _}:
                     yield Fact(name, f"requires {member['name']}")
-            if _is_covered(member):
-                yield from self._item(f"{name}::{member['name']}", member, self.printer)
+            path = f"{name}::{member['name']}"
+            if self._is_covered(member, path):
+                yield from self._item(path, member, self.printer)
 
     def _impl(self, name: str, impl: Json) -> Iterator[Fact]:
         if impl["blanket_impl"] or impl["is_negative"]:
@@ -179,8 +184,10 @@ class _Crate:
         members = [self.items[member] for member in impl["items"] if member in self.items]
 
         if impl["trait"] is None:
-            for member in filter(_is_covered, members):
-                yield from self._item(f"{name}::{member['name']}", member, printer, context)
+            for member in members:
+                path = f"{name}::{member['name']}"
+                if self._is_covered(member, path):
+                    yield from self._item(path, member, printer, context)
             return
 
         head = f"impl {printer.show(impl['trait'])}{context}"
