@@ -1,11 +1,45 @@
-//! zraft replicates any WebAssembly component.
+//! zraft replicates a state machine that you write, with Raft. The state machine is a WebAssembly component that
+//! implements one of two contracts: a *backend* keeps its state in memory, and a *service* keeps it in tables.
 //!
-//! Programs talk to a cluster through [`client`]. Its interface uses types of [`transport`] (certificates),
-//! [`protocol`], [`access`], [`settings`] and [`types`]. [`interface`] has the functions and values of a service, and
-//! [`description`] its tables. [`node`] runs a node inside another program.
+//! This program uploads the backend that `zraft component new` creates, and uses it:
 //!
-//! Modules that are hidden from this documentation are public only for the tests and benchmarks of this package.
+//! ```no_run
+//! use zraft::{JsonApi, Result};
+//!
+//! type Counter = JsonApi<i64, (), i64>; // command, query, reply
+//!
+//! #[tokio::main(flavor = "current_thread")]
+//! async fn main() -> Result<()> {
+//!     let zraft = zraft::connect_from_env().await?;
+//!     let wasm = std::fs::read("backend.wasm")?;
+//!     let counter = zraft.create::<Counter>("counter", wasm).await?;
+//!     let (before, trigger) = counter.watch(&()).await?;
+//!     let after = counter.write(&5).await?; // exactly once, even through a failover
+//!     println!("the sum was {before}, and is {after}");
+//!     println!("the trigger has fired: {}", trigger.await);
+//!     Ok(())
+//! }
+//! ```
+//!
+//! # Where to begin
+//!
+//! - [`connect_from_env`] and [`connect`] return a [`Zraft`], which creates clusters and opens them by name.
+//! - A [`Cluster`] writes exactly once, and reads linearizably. Its type says what it runs: your own backend
+//!   ([`JsonApi`] or another [`Api`]), a service ([`ServiceApi`]), or a [`bundled`] backend ([`KvApi`], [`LockApi`]).
+//! - A [`ClusterSession`] owns ephemeral data, which the cluster removes if your program dies.
+//! - [`Updates`] is the stream of a query's answers, or of events.
+//! - An [`Error`] has a [kind](ErrorKind), and says whether a write [may have been applied](Error::may_be_applied).
+//! - [`testing`] starts real nodes for your tests, and [`node`] runs one inside your program.
+//!
+//! [`client`] has administration, and the lower-level calls on which all this is built. The other modules hold the
+//! types that appear in those calls.
+//!
+//! # Features
+//!
+//! The default feature, `server`, includes the node and its WebAssembly engine. An application that only talks to nodes
+//! builds much faster with `default-features = false, features = ["client"]`. Both need a tokio runtime.
 
+// The hidden modules are public only for the tests and benchmarks of this package.
 pub mod access;
 #[doc(hidden)]
 pub mod codec;
@@ -41,6 +75,8 @@ pub use util::{fault_injection, fault_injection as planted};
 mod sys;
 
 #[cfg(feature = "client")]
+pub mod bundled;
+#[cfg(feature = "client")]
 pub mod client;
 #[cfg(feature = "load")]
 mod tools;
@@ -62,9 +98,19 @@ mod comparison;
 #[cfg(feature = "server")]
 mod server;
 #[cfg(feature = "server")]
+pub mod testing;
+#[cfg(feature = "server")]
 #[doc(hidden)]
 pub mod wasm;
 
+#[cfg(feature = "client")]
+pub use client::front::{
+    Cluster, ClusterApi, ClusterSession, Create, Error, ErrorKind, JsonApi, KvApi, LockApi, Result, ServiceApi,
+    SessionState, Trigger, Updates, Zraft, connect, connect_from_env,
+};
+#[cfg(feature = "client")]
+#[doc(inline)]
+pub use client::{Api, Bincode, Cursor, EventEntry, Indexed, Json, Lease, Start};
 #[cfg(feature = "server")]
 pub use server::node;
 #[cfg(feature = "load")]

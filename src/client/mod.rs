@@ -1,4 +1,4 @@
-//! The client library: async, on tokio.
+//! The lower-level client, and administration. Applications begin with [`Zraft`](crate::Zraft), which is built on it.
 //!
 //! A *cluster* replicates one WebAssembly component, which is a backend or a service. Its members are *peers*: replicas
 //! on different nodes, each written `name@host:port`. A client needs a certificate and the names of some peers. It
@@ -42,56 +42,6 @@
 //!
 //! Every read is linearizable: it reflects all writes that were acknowledged before it began.
 //!
-//! # Your own backend
-//!
-//! ```no_run
-//! # async fn example(client: zraft::client::Client) -> Result<(), Box<dyn std::error::Error>> {
-//! use zraft::client::{Api, Json, LightSession, NewCluster, Typed};
-//!
-//! enum Counter {}
-//!
-//! impl Api for Counter {
-//!     type Codec = Json;
-//!     type Command = i64;
-//!     type Query = ();
-//!     type Reply = i64;
-//! }
-//!
-//! let peers = vec!["counter@10.0.0.1:7400".parse()?, "counter@10.0.0.2:7400".parse()?];
-//! let component = std::fs::read("backend.wasm")?;
-//! client.create(NewCluster::new(peers.clone(), component.into())).await?;
-//! let counter = Typed::<Counter, _>::new(LightSession::new(client, peers));
-//! println!("the sum is {}", counter.apply(&5).await?.value);
-//! # Ok(())
-//! # }
-//! ```
-//!
-//! # Services
-//!
-//! A service is a component that exports typed functions. Their arguments and results are JSON here, or Rust types
-//! ([`Service::call_as`]). Any function can also be a live query, which delivers a new answer whenever the answer
-//! changes.
-//!
-//! ```no_run
-//! # async fn example(client: zraft::client::Client) -> Result<(), Box<dyn std::error::Error>> {
-//! use serde_json::json;
-//! use zraft::client::{LightSession, Service, ServiceError};
-//!
-//! let peers = vec!["seats@10.0.0.1:7400".parse()?, "seats@10.0.0.2:7400".parse()?];
-//! let seats = Service::new(LightSession::new(client, peers)).await?;
-//! match seats.call("hold", &json!(["concert", 2]), None).await {
-//!     Ok(ticket) => println!("held: {}", ticket.result),
-//!     Err(ServiceError::Returned(reason)) => println!("the function has refused: {reason}"),
-//!     Err(error) => return Err(error.into()),
-//! }
-//!
-//! let mut free = seats.live("free", &json!({ "event": "concert" })).await?;
-//! loop {
-//!     println!("free seats: {}", free.next().await?.result);
-//! }
-//! # }
-//! ```
-//!
 //! # Failures
 //!
 //! - *Reads* are retried on other peers until one answers or the call times out. [`SessionOptions`] sets the timeouts.
@@ -106,6 +56,7 @@
 
 mod admin;
 mod connection;
+pub(crate) mod front;
 pub mod kv_api;
 mod pending;
 mod routing;

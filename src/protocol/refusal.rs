@@ -13,7 +13,7 @@
 //! reasons of a node that have no code on the wire (`NodeRefusal`). They are not variants of [`HostRefusal`], because
 //! the replicated machine acts on those.
 
-#[cfg(feature = "server")]
+#[cfg(feature = "client")]
 use crate::protocol::fault::{BackendFault, GuestFault};
 
 /// The refusal of a call whose function an upgrade has changed. The client should fetch the interface again.
@@ -164,9 +164,10 @@ impl<'a> HostRefusal<'a> {
     }
 }
 
-#[cfg(feature = "server")]
+#[cfg(feature = "client")]
 impl BackendFault {
     /// Encodes the fault as the refusal of a service's call that it has aborted.
+    #[cfg(feature = "server")]
     pub(crate) fn to_refusal(&self) -> String {
         format!("{}{}", Self::prefix_of(self.kind), self.message)
     }
@@ -203,6 +204,8 @@ pub(crate) enum NodeRefusal<'a> {
     MemoryFull { node: &'a str },
     /// Some peers of a new cluster might not have started. The others are kept.
     PartlyCreated { failures: &'a str },
+    /// A reply does not fit into a frame. A session gets this as the backend's refusal, although its command has run.
+    ReplyTooLarge { size_bytes: usize },
 }
 
 #[cfg(feature = "client")]
@@ -213,6 +216,8 @@ impl<'a> NodeRefusal<'a> {
     const BEFORE_FULL_NODE: &'static str = "the memory of ";
     const AFTER_FULL_NODE: &'static str = " is full, and this cluster grows: the write was not applied; an \
         administrator can make room, or force writes that delete data";
+    const BEFORE_REPLY_SIZE: &'static str = "the backend's reply has ";
+    const AFTER_REPLY_SIZE: &'static str = " bytes, more than a reply may have; ask for less";
     const PARTLY_CREATED: &'static str = "it may be running without some peers. See `zraft status`, and then use \
         `zraft replace` or `zraft delete --force`. These did not confirm their start: ";
 
@@ -222,6 +227,9 @@ impl<'a> NodeRefusal<'a> {
         match self {
             Self::Malformed { error } => [Self::MALFORMED, error].concat(),
             Self::PartlyCreated { failures } => [Self::PARTLY_CREATED, failures].concat(),
+            Self::ReplyTooLarge { size_bytes } => {
+                [Self::BEFORE_REPLY_SIZE, &size_bytes.to_string(), Self::AFTER_REPLY_SIZE].concat()
+            }
             Self::MemoryFull { node } => [Self::BEFORE_FULL_NODE, node, Self::AFTER_FULL_NODE].concat(),
             Self::NameTaken { name, limitation: None } => [Self::BEFORE_NAME, name, Self::AFTER_NAME].concat(),
             Self::NameTaken { name, limitation: Some(limitation) } => {
@@ -240,6 +248,9 @@ impl<'a> NodeRefusal<'a> {
         }
         if let Some(rest) = reason.strip_prefix(Self::BEFORE_FULL_NODE) {
             return rest.strip_suffix(Self::AFTER_FULL_NODE).map(|node| Self::MemoryFull { node });
+        }
+        if let Some(rest) = reason.strip_prefix(Self::BEFORE_REPLY_SIZE) {
+            return Some(Self::ReplyTooLarge { size_bytes: rest.strip_suffix(Self::AFTER_REPLY_SIZE)?.parse().ok()? });
         }
         let (name, rest) = reason.strip_prefix(Self::BEFORE_NAME)?.split_once(Self::AFTER_NAME)?;
         Some(Self::NameTaken { name, limitation: rest.strip_prefix(": ") })

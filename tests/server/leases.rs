@@ -110,6 +110,6 @@ fn one_candidate_leads_until_it_is_deposed() {
         assert_eq!(kv.get("scheduler").await.unwrap().unwrap().value, b"bob");
 
         let misdirected = Locks::new(nodes.client(), nodes.peers("kv")).acquire("door").await;
-        assert!(matches!(misdirected, Err(LeaseError::Session(_))), "{misdirected:?}");
+        assert!(matches!(misdirected, Err(LeaseError::Malformed(_))), "{misdirected:?}");
     });
 }

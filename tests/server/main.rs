@@ -30,6 +30,7 @@ mod events_cli;
 mod faults;
 mod fleet;
 mod former_members;
+mod front;
 mod full_disk;
 #[cfg(target_os = "linux")]
 mod full_memory;
@@ -76,8 +77,10 @@ mod sockets;
 mod stalled_stderr;
 mod status;
 mod store_command;
+mod test_nodes;
 mod timers;
 mod tokens;
+mod tunnels;
 mod typed_clients;
 mod upgrade;
 mod upgrade_files;

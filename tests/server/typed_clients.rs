@@ -1,7 +1,7 @@
 //! Tests the typed parts of the Rust client: calls that run exactly once, followed queries, and generated clients.
 
 #[path = "../docs/programs/seats.rs"]
-mod seats;
+pub mod seats;
 mod shop {
     include!("../../src/codegen/tests/shop.rs.golden");
 }

@@ -113,7 +113,7 @@ pub enum SessionFailure {
     #[error("no peers were given")]
     NoPeers,
     /// The session was dropped, or its runtime has ended, before the call was answered. A write may still run, once.
-    #[error("the session was dropped, or its tokio runtime has ended; an unanswered write may still run, once")]
+    #[error("the session was dropped, or its tokio runtime has ended; a call that was sent may still run, once")]
     Dropped,
 }
 

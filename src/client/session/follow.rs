@@ -1,7 +1,8 @@
 //! Follows the answer of a backend's query, by arming its trigger again each time that it fires.
 
-use std::convert::Infallible;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,7 +14,7 @@ use super::{Session, SessionFailure, Watched, check_size};
 use crate::client::Indexed;
 use crate::client::pending::Pending;
 use crate::client::routing::retry::{CallKind, Cause, is_transient};
-use crate::protocol::TriggerId;
+use crate::protocol::{TriggerId, TriggerReason};
 use crate::types::Digest;
 
 /// The pause before a refused query is retried.
@@ -28,7 +29,7 @@ pub struct Follow<T = Bytes, E = SessionFailure> {
     request: Bytes,
     decode: fn(Bytes) -> Result<T, E>,
     /// The trigger of the last answer, until it has fired.
-    trigger: Option<Trigger>,
+    trigger: Option<ArmedTrigger>,
     /// The digest of the last answer, which can be large, unless an error has been returned since.
     last: Option<Digest>,
     /// The query that replaces the last answer. There is none while the trigger is armed.
@@ -36,17 +37,17 @@ pub struct Follow<T = Bytes, E = SessionFailure> {
 }
 
 /// An answer, and the trigger that fires when it might have changed.
-struct Answer {
-    watched: Watched,
-    trigger: Trigger,
+pub(in crate::client) struct Answer {
+    pub(in crate::client) watched: Watched,
+    pub(in crate::client) trigger: ArmedTrigger,
 }
 
-/// An armed trigger. Dropping it disarms it.
-struct Trigger {
+/// Completes when it fires. Dropping it disarms it.
+pub(in crate::client) struct ArmedTrigger {
     shared: Arc<SharedSession>,
     id: TriggerId,
-    /// Closed when the trigger fires, or the session ends.
-    fired: oneshot::Receiver<Infallible>,
+    /// Closed when the session ends.
+    fired: oneshot::Receiver<TriggerReason>,
 }
 
 impl Session {
@@ -68,6 +69,11 @@ impl Session {
     pub(in crate::client) fn follow_as<T, E>(&self, request: Bytes, decode: fn(Bytes) -> Result<T, E>) -> Follow<T, E> {
         Follow { session: self.handle(), request, decode, trigger: None, last: None, pending: Pending::new() }
     }
+
+    /// Runs a query whose trigger is a future instead of a notice.
+    pub(in crate::client) async fn ask_and_arm(&self, request: Bytes) -> Result<Answer, SessionFailure> {
+        ask_patiently(self.handle(), request).await
+    }
 }
 
 impl<T, E: From<SessionFailure>> Follow<T, E> {
@@ -86,10 +92,14 @@ impl<T, E: From<SessionFailure>> Follow<T, E> {
         }
     }
 
+    pub(in crate::client) fn session(&self) -> &Session {
+        &self.session
+    }
+
     /// Waits until the last answer might have changed. Cancel safe.
     pub(crate) async fn outdated(&mut self) {
         if let Some(trigger) = &mut self.trigger {
-            let Err(_) = (&mut trigger.fired).await;
+            trigger.await;
             self.trigger = None;
         }
     }
@@ -139,11 +149,19 @@ async fn ask(session: &Session, request: Bytes, deadline: Instant) -> Result<Ans
     let (sender, answer) = oneshot::channel();
     let (waker, fired) = oneshot::channel();
     let id = session.shared.follow(request, PendingCall::new(sender, Some(deadline), permit), waker)?;
-    let trigger = Trigger { shared: Arc::clone(&session.shared), id, fired };
+    let trigger = ArmedTrigger { shared: Arc::clone(&session.shared), id, fired };
     Ok(Answer { watched: answer.await.unwrap_or(Err(SessionFailure::Dropped))?, trigger })
 }
 
-impl Drop for Trigger {
+impl Future for ArmedTrigger {
+    type Output = TriggerReason;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<TriggerReason> {
+        Pin::new(&mut self.fired).poll(context).map(|fired| fired.unwrap_or(TriggerReason::SessionExpired))
+    }
+}
+
+impl Drop for ArmedTrigger {
     fn drop(&mut self) {
         // A session that has ended has no triggers.
         let _ = self.shared.disarm(self.id);

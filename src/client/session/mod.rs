@@ -46,14 +46,16 @@ use tokio::time::{Instant, timeout_at};
 
 pub use failure::{Ending, SessionFailure};
 pub use follow::Follow;
+pub(in crate::client) use follow::{Answer, ArmedTrigger};
 pub use limits::{MAX_UNANSWERED_BYTES, MAX_UNANSWERED_QUERIES, MAX_UNANSWERED_WRITES};
 pub use notice::{Notice, Watched};
 pub(crate) use scoped::ScopedSession;
+pub(in crate::client) use shared::SessionStatus;
 
 use crate::client::{Client, SessionOptions, Written};
 use crate::protocol::{MAX_DATA_BYTES, SessionSecret, TriggerId};
 use crate::types::{PeerId, SessionId};
-use shared::{PendingCall, SessionStatus, SharedSession};
+use shared::{PendingCall, SharedSession};
 use task::{SessionConfig, Task};
 
 /// A session with a cluster: writes that run exactly once, ephemeral data, and triggers.
@@ -298,6 +300,17 @@ impl Session {
         self.shared.refresh_status();
         // The sender lives as long as `shared`.
         let _ = self.status.clone().wait_for(SessionStatus::is_in_doubt).await;
+    }
+
+    /// Whether all further calls fail. It is true as soon as one has failed for that reason, unlike the status.
+    pub(in crate::client) fn has_ended(&self) -> bool {
+        self.shared.lock().has_ended()
+    }
+
+    /// Subscribes to the session's status.
+    pub(in crate::client) fn status(&self) -> watch::Receiver<SessionStatus> {
+        self.shared.refresh_status();
+        self.status.clone()
     }
 
     /// Waits until the session is known to be alive.

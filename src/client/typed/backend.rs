@@ -56,7 +56,9 @@ pub trait Codec {
     fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String>;
 }
 
-/// bincode 2 in its standard configuration.
+/// bincode 2 in its standard configuration. It identifies variants and fields by their position, so a client whose
+/// types have another order than the backend's sends other commands, without an error. Share the types, or use
+/// [`Json`].
 #[derive(Clone, Copy, Debug)]
 pub enum Bincode {}
 
@@ -273,4 +275,9 @@ impl<A: Api> Typed<A, Session> {
         let watched = self.session.query_watch(Self::encode(query)?).await?;
         Ok(TypedWatched { reply: Self::decode(&watched.reply)?, index: watched.index, trigger: watched.trigger })
     }
+}
+
+/// Whether a backend's refusal says that it cannot decode the message, in the words of the SDK and the templates.
+pub(in crate::client) fn is_malformed_message(reason: &str) -> bool {
+    reason.starts_with("malformed command") || reason.starts_with("malformed query")
 }

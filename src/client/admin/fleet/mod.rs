@@ -20,6 +20,7 @@
 mod census;
 mod inventory;
 mod moves;
+mod names;
 mod needs;
 mod nodes;
 
@@ -28,6 +29,8 @@ use std::time::Duration;
 #[cfg(feature = "server")]
 pub(crate) use census::{Census, latest_of_each_cluster, peer_names};
 pub use inventory::{Move, Plan};
+#[cfg(feature = "server")]
+pub(crate) use names::DEFAULT_REPLICAS;
 pub use nodes::Nodes;
 
 use crate::client::{CallError, Client, MembershipError};
@@ -83,6 +86,20 @@ pub enum FleetError {
     /// A change of members has failed, or has not ended in time.
     #[error(transparent)]
     Membership(#[from] MembershipError),
+    /// A new cluster cannot have the name of this peer.
+    #[error("the cluster '{name}' exists already, as {0}", name = .0.name())]
+    Exists(PeerId),
+    /// The nodes are no fleet, so a new cluster can use only those that were given.
+    #[error(
+        "{needed} replicas need {needed} nodes, but the list has {given}, in no fleet: name all nodes, set seed_nodes \
+         on them, or ask for fewer replicas"
+    )]
+    TooFewGiven {
+        /// The number of different nodes that were given.
+        given: usize,
+        /// The number of replicas.
+        needed: usize,
+    },
 }
 
 impl Client {

@@ -10,7 +10,6 @@ mod status;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -19,7 +18,7 @@ use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::Instant;
 
 pub(super) use pending_call::PendingCall;
-pub(super) use status::SessionStatus;
+pub(in crate::client) use status::SessionStatus;
 
 use crate::client::connection::multiplexed::{HandlerRef, StreamHandler};
 use crate::client::session::SessionFailure;
@@ -32,7 +31,7 @@ use crate::client::session::outstanding::Outstanding;
 use crate::client::session::state::{Completion, SessionState};
 use crate::client::{CallError, Watched, Written};
 use crate::codec;
-use crate::protocol::{Reply, SessionEvent, SessionStart, TriggerId};
+use crate::protocol::{Reply, SessionEvent, SessionStart, TriggerId, TriggerReason};
 use crate::sys::suspend::time_asleep;
 use crate::transport::FrameError;
 use crate::types::{NodeAddr, PeerId, SessionId};
@@ -79,8 +78,8 @@ pub(super) struct SessionInner {
     /// The callers of unanswered writes, under the same numbers as the writes.
     pending_writes: Outstanding<PendingCall<Written>>,
     pending_queries: BTreeMap<TriggerId, PendingCall<Watched>>,
-    /// The triggers that wake a [`Follow`](super::Follow) instead of becoming notices, by dropping their sender.
-    followed: BTreeMap<TriggerId, oneshot::Sender<Infallible>>,
+    /// The triggers that complete a future instead of becoming notices. The end of the session drops their senders.
+    followed: BTreeMap<TriggerId, oneshot::Sender<TriggerReason>>,
     /// The timeout of a call, for error messages.
     request_timeout: Duration,
     /// The earliest deadline of a pending call, or an earlier time.
@@ -192,12 +191,12 @@ impl SharedSession {
         self.call(|inner| inner.query(request, watch, caller).map(drop))
     }
 
-    /// Sends a query whose trigger drops `waker` when it fires. The caller must [disarm](Self::disarm) it in the end.
+    /// Sends a query whose trigger fires through `waker`. The caller must [disarm](Self::disarm) it in the end.
     pub(super) fn follow(
         &self,
         request: Bytes,
         caller: PendingCall<Watched>,
-        waker: oneshot::Sender<Infallible>,
+        waker: oneshot::Sender<TriggerReason>,
     ) -> Result<TriggerId, SessionFailure> {
         self.call(|inner| {
             let id = inner.query(request, true, caller)?;
@@ -367,6 +366,10 @@ impl SessionInner {
         }
     }
 
+    pub(super) fn has_ended(&self) -> bool {
+        self.is_closed || self.state.ending().is_some()
+    }
+
     /// Continues after the writes up to this number, which another program has sent.
     pub(super) fn resume_after(&mut self, number: u64) {
         self.state.resume_after(number);
@@ -421,13 +424,22 @@ impl SessionInner {
     }
 
     fn received(&mut self, event: SessionEvent, now_ms: u64) {
-        let fired = if let SessionEvent::Fired { id, .. } = event { Some(id) } else { None };
+        if let SessionEvent::Answered { id, result: Ok(Ok(_)), watched, .. } = &event
+            && watched.is_empty()
+            && self.followed.contains_key(id)
+        {
+            tracing::warn!("the backend watches no key for a query, so changes of its answer will not be reported");
+        }
+
+        let fired = if let SessionEvent::Fired { id, reason } = event { Some((id, reason)) } else { None };
         if let Some(completion) = self.state.received(event, now_ms) {
             self.complete(completion);
         }
-        if let Some(trigger) = fired
-            && self.followed.remove(&trigger).is_some()
+        if let Some((trigger, reason)) = fired
+            && let Some(waker) = self.followed.remove(&trigger)
         {
+            // The receiver may be about to disarm it.
+            let _ = waker.send(reason);
             // That removes its notice.
             self.state.disarm(trigger);
         }

@@ -5,7 +5,7 @@ use crate::types::SessionId;
 
 /// The status of a session, as [`Session`](crate::client::Session) sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(in crate::client::session) struct SessionStatus {
+pub(in crate::client) struct SessionStatus {
     pub(in crate::client::session) session: Option<SessionId>,
     pub(in crate::client::session) is_suspended: bool,
     /// Whether a node serves the session.
@@ -18,8 +18,12 @@ pub(in crate::client::session) struct SessionStatus {
 
 impl SessionStatus {
     /// Whether the session's ephemeral data might be gone.
-    pub(in crate::client::session) fn is_in_doubt(&self) -> bool {
-        self.is_suspended || self.failure.is_some()
+    pub(in crate::client) fn is_in_doubt(&self) -> bool {
+        self.is_suspended || self.has_ended()
+    }
+
+    pub(in crate::client) fn has_ended(&self) -> bool {
+        self.failure.is_some()
     }
 
     /// The error for calls after the session's task has ended.

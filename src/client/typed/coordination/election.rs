@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use super::{Lease, LeaseError, Sessions};
 use crate::client::session::ScopedSession;
-use crate::client::{Client, CompareAndSet, Follow, KvEntry, KvError, KvExpected, KvSession, SessionFailure};
+use crate::client::{
+    Client, CompareAndSet, Follow, KvEntry, KvError, KvExpected, KvSession, SessionFailure, SessionOptions,
+};
 use crate::types::PeerId;
 
 /// Elects one leader among programs, in a cluster that runs the bundled backend `kv`. Cheap to clone.
@@ -13,19 +15,8 @@ use crate::types::PeerId;
 /// it with [`Kv::get`](crate::client::Kv::get) or [`KvSession::follow`], and the entry's index is its fencing token.
 /// Deleting or overwriting the entry deposes the leader, which learns of that a moment later.
 ///
-/// ```no_run
-/// # async fn run_the_scheduler(token: u64) {}
-/// # async fn example(client: zraft::client::Client) -> Result<(), Box<dyn std::error::Error>> {
-/// let election = zraft::client::Election::new(client, vec!["kv@10.0.0.1:7400".parse()?], "scheduler");
-/// loop {
-///     let leadership = election.campaign("10.0.0.7:8080").await?;
-///     tokio::select! {
-///         () = run_the_scheduler(leadership.token()) => {}
-///         () = leadership.lost() => {}
-///     }
-/// }
-/// # }
-/// ```
+/// A campaign fails if the cluster stays unreachable. A daemon should use
+/// [`Cluster::campaign`](crate::Cluster::campaign), which waits through outages.
 #[derive(Clone)]
 pub struct Election {
     sessions: Sessions,
@@ -43,6 +34,11 @@ impl Election {
     #[must_use]
     pub fn with_timeout(self, timeout: Duration) -> Self {
         Self { sessions: Sessions { timeout, ..self.sessions }, ..self }
+    }
+
+    pub(in crate::client) fn with_options(mut self, options: SessionOptions) -> Self {
+        self.sessions.options = options;
+        self
     }
 
     /// Waits until this program is the leader, and publishes `value`. Dropping the future withdraws.

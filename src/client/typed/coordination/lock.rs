@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::{Lease, LeaseError, Sessions};
 use crate::client::session::ScopedSession;
-use crate::client::{Api, Client, Json, Typed};
+use crate::client::{Api, Client, Json, SessionOptions, Typed};
 use crate::types::PeerId;
 
 /// Fair locks with fencing tokens, in a cluster that runs the bundled backend `lock`. Cheap to clone.
@@ -63,6 +63,11 @@ impl Locks {
     #[must_use]
     pub fn with_timeout(self, timeout: Duration) -> Self {
         Self { sessions: Sessions { timeout, ..self.sessions } }
+    }
+
+    pub(in crate::client) fn with_options(mut self, options: SessionOptions) -> Self {
+        self.sessions.options = options;
+        self
     }
 
     /// Waits until the lock is granted, in the order of the requests. Dropping the future leaves the queue.

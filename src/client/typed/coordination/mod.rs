@@ -14,7 +14,8 @@ pub use lease::Lease;
 pub use lock::Locks;
 
 use crate::client::session::ScopedSession;
-use crate::client::{Client, Ending, KvError, Session, SessionFailure, TypedError};
+use crate::client::typed::backend::is_malformed_message;
+use crate::client::{Client, Ending, KvError, Session, SessionFailure, SessionOptions, TypedError};
 use crate::types::PeerId;
 
 /// How long a silent holder keeps its lease by default.
@@ -33,6 +34,13 @@ pub enum LeaseError {
 }
 
 impl LeaseError {
+    fn of_call(failure: SessionFailure) -> Self {
+        match failure {
+            SessionFailure::Refused(reason) if is_malformed_message(&reason) => Self::Malformed(reason),
+            failure => Self::Session(failure),
+        }
+    }
+
     /// Whether an outage has interrupted a wait, which can begin again in a new session.
     fn is_interruption(&self) -> bool {
         use SessionFailure::{Ended, Timeout, Unanswered, Unknown};
@@ -46,7 +54,7 @@ impl LeaseError {
 impl From<TypedError> for LeaseError {
     fn from(error: TypedError) -> Self {
         match error {
-            TypedError::InSession(failure) => Self::Session(failure),
+            TypedError::InSession(failure) => Self::of_call(failure),
             error => Self::Malformed(error.to_string()),
         }
     }
@@ -55,7 +63,7 @@ impl From<TypedError> for LeaseError {
 impl From<KvError> for LeaseError {
     fn from(error: KvError) -> Self {
         match error {
-            KvError::InSession(failure) => Self::Session(failure),
+            KvError::InSession(failure) => Self::of_call(failure),
             error => Self::Malformed(error.to_string()),
         }
     }
@@ -67,15 +75,17 @@ struct Sessions {
     client: Client,
     peers: Vec<PeerId>,
     timeout: Duration,
+    options: SessionOptions,
 }
 
 impl Sessions {
     fn new(client: Client, peers: Vec<PeerId>) -> Self {
-        Self { client, peers, timeout: DEFAULT_TIMEOUT }
+        Self { client, peers, timeout: DEFAULT_TIMEOUT, options: SessionOptions::default() }
     }
 
     async fn open(&self) -> Result<ScopedSession, SessionFailure> {
-        let (session, _) = Session::connect(self.client.clone(), self.peers.clone(), self.timeout).await?;
+        let (session, _) =
+            Session::connect_with(self.client.clone(), self.peers.clone(), self.timeout, self.options).await?;
         Ok(ScopedSession::new(session))
     }
 

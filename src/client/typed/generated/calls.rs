@@ -7,7 +7,8 @@ use std::sync::Arc;
 use serde_json::Value as Json;
 
 use super::{FromJson, FunctionError};
-use crate::client::{Called, Indexed, LightSession, Live, LiveAnswer, Service, ServiceError, Session};
+use crate::client::typed::service::Arguments;
+use crate::client::{Indexed, LightSession, Live, LiveAnswer, Service, ServiceError, Session};
 
 type Pending<T, E> = Pin<Box<dyn Future<Output = Result<T, FunctionError<E>>> + Send>>;
 
@@ -78,13 +79,14 @@ impl<T: FromJson + 'static, E: FromJson + 'static> IntoFuture for Command<T, E> 
         let Self { call: Query { caller, function, arguments, .. }, request_id, is_ephemeral } = self;
         Box::pin(async move {
             let misused = |problem| Err(ServiceError::Arguments(format!("{function}: {problem}")).into());
-            let Called { index, result } = match (&caller.session, &request_id) {
+            let arguments = Arguments::of_json(&arguments);
+            let (call, written) = match (&caller.session, &request_id) {
                 (None, _) if is_ephemeral => return misused("an ephemeral call needs a session"),
                 (Some(_), Some(_)) => return misused("a call in a session takes no request ID"),
-                (None, id) => caller.service.call(function, &arguments, id.as_deref()).await?,
-                (Some(session), None) => caller.service.call_in(session, function, &arguments, is_ephemeral).await??,
+                (None, id) => caller.service.run_command(function, &arguments, id.as_deref()).await?,
+                (Some(session), None) => caller.service.run_in(session, function, &arguments, is_ephemeral).await??,
             };
-            Ok(Indexed { index, value: decode(&result)? })
+            Ok(Indexed { index: written.index, value: decode(&call.read(&written.reply)?)? })
         })
     }
 }

@@ -8,6 +8,7 @@ mod rust_values;
 #[cfg(all(test, feature = "server"))]
 mod tests;
 
+use std::borrow::Cow;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -18,12 +19,12 @@ use tokio::time::Instant;
 
 pub use error::ServiceError;
 pub use live::{Live, LiveAnswer};
+pub(in crate::client) use prepared::Arguments;
 pub use prepared::Prepared;
 
 use crate::client::{LightSession, Session, SessionFailure, Written};
 use crate::interface::Interface;
 use crate::types::{Index, PeerId};
-use prepared::Arguments;
 
 /// A call that does not match the cached interface triggers a refresh, unless the interface is younger than this.
 const MIN_INTERFACE_AGE: Duration = Duration::from_secs(1);
@@ -117,13 +118,22 @@ impl Service {
         arguments: &Value,
         request_id: Option<&str>,
     ) -> Result<Called, ServiceError> {
-        let kind = CallKind::Command { request_id };
-        match (self.run(function, &Arguments::Json(arguments), kind).await, request_id) {
-            (Ok((call, Written { index, reply })), _) => Ok(Called { index, result: call.read(&reply)? }),
+        let (call, written) = self.run_command(function, &Arguments::of_json(arguments), request_id).await?;
+        Ok(Called { index: written.index, result: call.read(&written.reply)? })
+    }
+
+    /// Like [`call`](Self::call), but leaves it to the caller to decode the reply.
+    pub(in crate::client) async fn run_command(
+        &self,
+        function: &str,
+        arguments: &Arguments<'_>,
+        request_id: Option<&str>,
+    ) -> Result<(Prepared, Written), ServiceError> {
+        match (self.run(function, arguments, CallKind::Command { request_id }).await, request_id) {
             (Err(error), Some(id)) if error.depends_on_signature() => {
                 Box::pin(self.retry_with_former_signatures(function, arguments, id)).await?.ok_or(error)
             }
-            (Err(error), _) => Err(error),
+            (result, _) => result,
         }
     }
 
@@ -163,7 +173,7 @@ impl Service {
     /// # Errors
     /// [`ServiceError`]
     pub async fn query(&self, function: &str, arguments: &Value) -> Result<Value, ServiceError> {
-        let (call, answer) = self.run(function, &Arguments::Json(arguments), CallKind::Query).await?;
+        let (call, answer) = self.run(function, &Arguments::of_json(arguments), CallKind::Query).await?;
         call.read(&answer.reply)
     }
 
@@ -185,8 +195,16 @@ impl Service {
     /// # Errors
     /// [`ServiceError`] if the arguments do not match the function. [`Live::next`] reports all other errors.
     pub async fn live(&self, function: &str, arguments: &Value) -> Result<Live, ServiceError> {
-        let call = self.prepare_with_refresh(function, &Arguments::Json(arguments)).await?;
-        Ok(Live::new(self.clone(), function, arguments.clone(), call))
+        self.live_with(function, Arguments::Json(Cow::Owned(arguments.clone()))).await
+    }
+
+    pub(in crate::client) async fn live_with(
+        &self,
+        function: &str,
+        arguments: Arguments<'static>,
+    ) -> Result<Live, ServiceError> {
+        let call = self.prepare_with_refresh(function, &arguments).await?;
+        Ok(Live::new(self.clone(), function, arguments, call))
     }
 
     /// Encodes a call with the cached interface, for use in a [`Session`]: as a write or a query, with ephemeral data
@@ -208,19 +226,18 @@ impl Service {
     /// if it might have changed, and whenever the session refuses a call with
     /// [`INTERFACE_CHANGED`](crate::protocol::INTERFACE_CHANGED).
     pub fn prepare(&self, function: &str, arguments: &Value) -> Result<Prepared, ServiceError> {
-        Prepared::new(self.interface(), function, &Arguments::Json(arguments))
+        Prepared::new(self.interface(), function, &Arguments::of_json(arguments))
     }
 
     /// Calls a function as a command of a session. Like [`run`](Self::run), it is retried once after an upgrade.
-    pub(in crate::client) async fn call_in(
+    pub(in crate::client) async fn run_in(
         &self,
         session: &Session,
         function: &str,
-        arguments: &Value,
+        arguments: &Arguments<'_>,
         is_ephemeral: bool,
-    ) -> Result<Result<Called, ServiceError>, SessionFailure> {
-        let arguments = Arguments::Json(arguments);
-        let mut prepared = self.prepare_with_refresh(function, &arguments).await;
+    ) -> Result<Result<(Prepared, Written), ServiceError>, SessionFailure> {
+        let mut prepared = self.prepare_with_refresh(function, arguments).await;
         let mut may_retry = true;
         loop {
             let call = match prepared {
@@ -230,14 +247,14 @@ impl Service {
             let data = call.data.clone();
             let written = if is_ephemeral { session.write_ephemeral(data).await } else { session.write(data).await };
             let error = match written {
-                Ok(Written { index, reply }) => return Ok(call.read(&reply).map(|result| Called { index, result })),
+                Ok(written) => return Ok(Ok((call, written))),
                 Err(SessionFailure::Refused(reason)) => ServiceError::refused(reason),
                 Err(failure) => return Err(failure),
             };
             if !matches!(error, ServiceError::InterfaceChanged) || !std::mem::take(&mut may_retry) {
                 return Ok(Err(error));
             }
-            prepared = self.refresh().await.and_then(|interface| Prepared::new(interface, function, &arguments));
+            prepared = self.refresh().await.and_then(|interface| Prepared::new(interface, function, arguments));
         }
     }
 

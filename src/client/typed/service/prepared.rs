@@ -1,5 +1,6 @@
 //! Encodes a call and decodes its reply.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -22,14 +23,18 @@ pub struct Prepared {
 }
 
 /// The arguments of a call.
-pub(super) enum Arguments<'a> {
-    Json(&'a Value),
+pub(in crate::client) enum Arguments<'a> {
+    Json(Cow<'a, Value>),
     /// Serialized from Rust types by serde.
     Rust(Value),
 }
 
-impl Arguments<'_> {
-    pub(super) fn of_rust(arguments: &impl Serialize) -> Result<Self, ServiceError> {
+impl<'a> Arguments<'a> {
+    pub(in crate::client) fn of_json(arguments: &'a Value) -> Self {
+        Self::Json(Cow::Borrowed(arguments))
+    }
+
+    pub(in crate::client) fn of_rust(arguments: &impl Serialize) -> Result<Self, ServiceError> {
         let arguments = serde_json::to_value(arguments).map_err(|error| ServiceError::Arguments(error.to_string()))?;
         Ok(Self::Rust(arguments))
     }

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::client::Written;
 use crate::client::typed::service::prepared::{Arguments, malformed, read_reply};
-use crate::client::typed::service::{CallKind, Called, Prepared, Service, ServiceError};
+use crate::client::typed::service::{CallKind, Prepared, Service, ServiceError};
 use crate::interface::{Function, Interface};
 use crate::protocol::HostRefusal;
 
@@ -23,9 +23,9 @@ impl Service {
     pub(super) async fn retry_with_former_signatures(
         &self,
         function: &str,
-        arguments: &Value,
+        arguments: &Arguments<'_>,
         id: &str,
-    ) -> Result<Option<Called>, ServiceError> {
+    ) -> Result<Option<(Prepared, Written)>, ServiceError> {
         let signatures = self.session().signatures(function).await?;
         let mut former = Vec::new();
         for signature in signatures.into_iter().rev() {
@@ -36,9 +36,9 @@ impl Service {
         for signature in former {
             let functions = [(function.to_owned(), Function::from_signature(&signature).map_err(malformed)?)].into();
             let interface = Arc::new(Interface { package: String::new(), functions, rules: None });
-            let Ok(call) = Prepared::new(interface, function, &Arguments::Json(arguments)) else { continue };
+            let Ok(call) = Prepared::new(interface, function, arguments) else { continue };
             match self.send(&call, CallKind::Command { request_id: Some(id) }).await {
-                Ok(Written { index, reply }) => return Ok(Some(Called { index, result: call.read(&reply)? })),
+                Ok(written) => return Ok(Some((call, written))),
                 Err(ServiceError::RequestIdReused) => {}
                 // The ID is unknown.
                 Err(ServiceError::InterfaceChanged) => break,

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use crate::codec;
-use crate::protocol::{CommandError, MAX_FRAME_BYTES, MAX_TRIGGERS, RequestError, SessionEvent};
+use crate::protocol::{CommandError, MAX_FRAME_BYTES, MAX_TRIGGERS, NodeRefusal, RequestError, SessionEvent};
 use crate::server::node::messages::replies::Outgoing;
 use crate::transport::MemoryBudget;
 
@@ -143,7 +143,7 @@ fn encode(event: SessionEvent) -> Bytes {
     if bytes.len() <= MAX_FRAME_BYTES {
         return bytes.into();
     }
-    let reason = format!("the backend's reply has {} bytes, more than a reply may have; ask for less", bytes.len());
+    let reason = NodeRefusal::ReplyTooLarge { size_bytes: bytes.len() }.encode();
     codec::encode(&match event {
         SessionEvent::Written { seq, result } => {
             SessionEvent::Written { seq, result: result.map(|(index, _)| (index, Err(CommandError::Refused(reason)))) }

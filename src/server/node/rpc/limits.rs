@@ -45,7 +45,7 @@ pub(super) fn check_reply_size(size: usize, was_applied: bool) -> Result<(), Req
         ..=MAX_FRAME_BYTES => Ok(()),
         // `Invalid` would promise that nothing has changed.
         _ if was_applied => Err(RequestError::Unknown),
-        _ => Err(invalid(format!("the backend's reply has {size} bytes, more than a reply may have; ask for less"))),
+        _ => Err(invalid(NodeRefusal::ReplyTooLarge { size_bytes: size }.encode())),
     }
 }
 

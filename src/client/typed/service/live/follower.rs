@@ -15,9 +15,9 @@ use crate::client::routing::attempts::{Attempt, Reasons, is_too_late, pause_afte
 use crate::client::routing::peers::PeerSelector;
 use crate::client::routing::retry::{CallKind, Cause, next_step};
 use crate::client::session::light::interface::NO_SERVICES;
+use crate::client::typed::service::Prepared;
 use crate::client::typed::service::live::LiveQuery;
 use crate::client::typed::service::live::mailbox::{Answer, Mailbox};
-use crate::client::typed::service::{Arguments, Prepared};
 use crate::client::{CallError, Client, LightSession, ServiceError, SessionError, SessionOptions};
 use crate::protocol::{HostRefusal, Reply, Request, RequestError};
 use crate::transport::FrameError;
@@ -242,7 +242,7 @@ impl Follower {
         let LiveQuery { service, function, arguments, .. } = &*self.query;
         match service.refresh_from(peer).await {
             Ok(interface) => {
-                self.call = Prepared::new(interface, function, &Arguments::Json(arguments))?.into();
+                self.call = Prepared::new(interface, function, arguments)?.into();
                 Ok(())
             }
             // The next attempt asks again.

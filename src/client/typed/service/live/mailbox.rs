@@ -117,7 +117,7 @@ mod tests {
         let mut interface = Interface::default();
         interface.functions.insert("free".to_owned(), Function::default());
         let arguments = serde_json::json!([]);
-        let call = Arc::new(Prepared::new(interface.into(), "free", &Arguments::Json(&arguments)).unwrap());
+        let call = Arc::new(Prepared::new(interface.into(), "free", &Arguments::of_json(&arguments)).unwrap());
         let mailbox = Mailbox::default();
         let put = |index, reply: &'static str| {
             let reply = Ok(Bytes::from_static(reply.as_bytes()));

@@ -9,10 +9,11 @@ mod mailbox;
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::task::JoinSet;
 
-use crate::client::typed::service::Prepared;
+use crate::client::typed::service::{Arguments, Prepared};
 use crate::client::{Service, ServiceError};
 use crate::types::Index;
 use follower::Follower;
@@ -41,13 +42,13 @@ pub struct Live {
 struct LiveQuery {
     service: Service,
     function: String,
-    arguments: Value,
+    arguments: Arguments<'static>,
     /// The call as it was encoded when the query started.
     call: Arc<Prepared>,
 }
 
 impl Live {
-    pub(super) fn new(service: Service, function: &str, arguments: Value, call: Prepared) -> Self {
+    pub(super) fn new(service: Service, function: &str, arguments: Arguments<'static>, call: Prepared) -> Self {
         let failover_timeout = service.session().options().request_timeout;
         let query = LiveQuery { service, function: function.to_owned(), arguments, call: Arc::new(call) };
         Self { query: Arc::new(query), mailbox: Arc::default(), follower: JoinSet::new(), failover_timeout }
@@ -70,6 +71,12 @@ impl Live {
     pub async fn next(&mut self) -> Result<LiveAnswer, ServiceError> {
         let Answer { index, reply, call, .. } = self.next_answer().await?;
         Ok(LiveAnswer { index, result: call.read(&reply.map_err(ServiceError::refused)?)? })
+    }
+
+    /// Like [`next`](Self::next), as a Rust type.
+    pub(in crate::client) async fn next_as<R: DeserializeOwned>(&mut self) -> Result<R, ServiceError> {
+        let Answer { reply, call, .. } = self.next_answer().await?;
+        call.read_as(&reply.map_err(ServiceError::refused)?)
     }
 
     /// Like [`next`](Self::next), but returns the answer as JSON text. It is encoded once for all who get it from the

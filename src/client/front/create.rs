@@ -1,0 +1,152 @@
+//! Creates a cluster under a name.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::Instant;
+
+use super::target::Backoff;
+use super::{Cluster, ClusterApi, Error, ErrorKind, Result, Zraft};
+use crate::access::AccessList;
+use crate::client::NewCluster;
+use crate::client::fleet::Zones;
+use crate::protocol::MAX_PEERS;
+use crate::settings::Settings;
+use crate::types::{Digest, PeerId};
+
+/// How long to wait for another creation that holds the name, and may be compiling.
+const RACE_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// A cluster to be created, from [`Zraft::create`]. Await it to get the [`Cluster`].
+#[must_use = "the cluster is created only when this is awaited"]
+pub struct Create<A> {
+    zraft: Zraft,
+    name: String,
+    /// Its peers are chosen for each attempt.
+    new: NewCluster,
+    may_exist: bool,
+    api: PhantomData<fn() -> A>,
+}
+
+impl Zraft {
+    /// Uploads a component, and creates a cluster that runs it. That needs an admin certificate.
+    ///
+    /// ```no_run
+    /// # async fn example(zraft: zraft::Zraft) -> zraft::Result<()> {
+    /// let kv = zraft.create::<zraft::KvApi>("app", zraft::bundled::KV).if_absent().await?;
+    /// kv.put("greeting", "hello").await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// [`ErrorKind::AlreadyExists`] if the name is taken. After an error that [may be applied](Error::may_be_applied),
+    /// the cluster may exist.
+    pub fn create<A: ClusterApi>(&self, name: &str, component: impl Into<Bytes>) -> Create<A> {
+        let new = NewCluster::new(Vec::new(), component.into());
+        Create { zraft: self.clone(), name: name.to_owned(), new, may_exist: false, api: PhantomData }
+    }
+}
+
+impl<A: ClusterApi> Create<A> {
+    /// Opens the cluster if it exists, so that all instances of a program can run this when they start. An existing
+    /// cluster stays as it is. If it runs another component, that is logged as a warning.
+    pub fn if_absent(self) -> Self {
+        Self { may_exist: true, ..self }
+    }
+
+    /// Sets the configuration that the component's `init` gets. It is empty by default.
+    pub fn config(mut self, config: impl Into<Bytes>) -> Self {
+        self.new.config = config.into();
+        self
+    }
+
+    /// Sets the number of replicas. In a fleet, the default is three. On other nodes, it is one on each given node, of
+    /// which there must then be at least three.
+    pub fn replicas(self, replicas: usize) -> Self {
+        Self { zraft: self.zraft.with_replicas(replicas), ..self }
+    }
+
+    /// Sets the cluster's settings.
+    pub fn settings(mut self, settings: Settings) -> Self {
+        self.new.settings = settings;
+        self
+    }
+
+    /// Sets the access list. By default, every client with a certificate may read and write.
+    pub fn access(mut self, access: AccessList) -> Self {
+        self.new.access = access;
+        self
+    }
+
+    /// Concurrent creations can all lose, each on another node. So a loser both looks for the winner and tries again.
+    async fn open_or_create(&self) -> Result<Cluster<A>> {
+        let deadline = Instant::now() + RACE_TIMEOUT;
+        let mut backoff = Backoff::default();
+        loop {
+            if let Some(cluster) = self.open_existing().await? {
+                return Ok(cluster);
+            }
+            match self.create().await {
+                Err(error) if error.kind() == ErrorKind::AlreadyExists && Instant::now() < deadline => {
+                    backoff.pause().await;
+                }
+                result => return result,
+            }
+        }
+    }
+
+    async fn open_existing(&self) -> Result<Option<Cluster<A>>> {
+        let cluster = match self.zraft.cluster(&self.name).await {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            opened => opened?,
+        };
+        if let Ok((peer, _)) = cluster.admin().locate().await {
+            self.warn_of_other_component(&peer).await;
+        }
+        Ok(Some(cluster))
+    }
+
+    async fn warn_of_other_component(&self, peer: &PeerId) {
+        let Ok(node) = self.zraft.client().status(peer.node()).await else { return };
+        let wanted = Digest::of(&self.new.component);
+        if node.peers.iter().any(|status| status.peer.name() == self.name && status.component != wanted) {
+            tracing::warn!(cluster = self.name, "the cluster exists with another component, and was not upgraded");
+        }
+    }
+
+    async fn create(&self) -> Result<Cluster<A>> {
+        let Self { zraft, name, .. } = self;
+        if zraft.replicas.is_some_and(|replicas| !(1..=MAX_PEERS).contains(&replicas)) {
+            return Err(Error::new(ErrorKind::InvalidInput, format!("a cluster has 1 to {MAX_PEERS} replicas")));
+        }
+        let target = zraft.target(name)?;
+
+        let peers = zraft.fleet().place_new(name, zraft.replicas, Zones::Spread, &BTreeSet::new()).await;
+        let new = NewCluster { peers: peers.map_err(Error::of_read)?, ..self.new.clone() };
+        zraft.client().create(new).await?;
+
+        // The name may have stood for an earlier cluster on other nodes.
+        zraft.client().forget_lists_with(&target.peers);
+        Cluster::open(target).await.map_err(|error| error.after("the cluster was created"))
+    }
+}
+
+impl<A: ClusterApi + 'static> IntoFuture for Create<A> {
+    type Output = Result<Cluster<A>>;
+    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async move { if self.may_exist { self.open_or_create().await } else { self.create().await } })
+    }
+}
+
+impl<A> fmt::Debug for Create<A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Create").field("name", &self.name).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,81 @@
+//! Locks and elections that wait through outages.
+
+use std::time::Duration;
+
+use super::target::{Backoff, Target};
+use super::{Cluster, KvApi, LockApi, Result};
+use crate::client::{Election, Lease, LeaseError, Locks};
+
+/// Fair locks with fencing tokens. A holder that has crashed, or cannot reach the cluster, keeps its lock for `ttl`.
+impl Cluster<LockApi> {
+    /// Waits until the lock is granted, in the order of the requests, and through outages of any length. Dropping the
+    /// future leaves the queue.
+    ///
+    /// ```no_run
+    /// # async fn open_the_door(token: u64) {}
+    /// # async fn example(locks: zraft::Cluster<zraft::LockApi>) -> zraft::Result<()> {
+    /// let lease = locks.acquire("door", std::time::Duration::from_secs(10)).await?;
+    /// tokio::select! {
+    ///     () = open_the_door(lease.token()) => lease.release().await?,
+    ///     () = lease.lost() => println!("another client may have the door now"),
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn acquire(&self, name: &str, ttl: Duration) -> Result<Lease> {
+        let locks = self.locks(ttl);
+        contend(&self.target, || locks.acquire(name)).await
+    }
+
+    /// Acquires the lock if it is free.
+    pub async fn try_acquire(&self, name: &str, ttl: Duration) -> Result<Option<Lease>> {
+        Ok(self.locks(ttl).try_acquire(name).await?)
+    }
+
+    fn locks(&self, ttl: Duration) -> Locks {
+        let Target { client, peers, options, .. } = &*self.target;
+        Locks::new(client.clone(), peers.clone()).with_timeout(ttl).with_options(*options)
+    }
+}
+
+/// Leader elections among your programs.
+impl Cluster<KvApi> {
+    /// Waits until this program is the leader, through outages of any length. Dropping the future withdraws. A leader
+    /// that has crashed, or cannot reach the cluster, stays in office for `ttl`.
+    ///
+    /// The leader has an ephemeral entry with this key and value, so others find it with
+    /// [`follow_key`](Self::follow_key). The entry's index is the fencing token. Deleting the entry deposes the leader.
+    ///
+    /// ```no_run
+    /// # async fn run_the_scheduler(token: u64) {}
+    /// # async fn example(kv: zraft::Cluster<zraft::KvApi>) -> zraft::Result<()> {
+    /// loop {
+    ///     let leadership = kv.campaign("scheduler", "10.0.0.7:8080", std::time::Duration::from_secs(10)).await?;
+    ///     tokio::select! {
+    ///         () = run_the_scheduler(leadership.token()) => {}
+    ///         () = leadership.lost() => {}
+    ///     }
+    /// }
+    /// # }
+    /// ```
+    pub async fn campaign(&self, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>, ttl: Duration) -> Result<Lease> {
+        let Target { client, peers, options, .. } = &*self.target;
+        let election = Election::new(client.clone(), peers.clone(), key).with_timeout(ttl).with_options(*options);
+        let value = value.into();
+        contend(&self.target, || election.campaign(value.clone())).await
+    }
+}
+
+/// Each attempt has a session of its own, so whatever a failed one has written ends with it.
+async fn contend<F>(target: &Target, attempt: impl Fn() -> F) -> Result<Lease>
+where
+    F: Future<Output = Result<Lease, LeaseError>>,
+{
+    let mut backoff = Backoff::default();
+    loop {
+        match attempt().await {
+            Ok(lease) => return Ok(lease),
+            Err(error) => target.wait_out(error.into(), &mut backoff).await?,
+        }
+    }
+}

@@ -1,0 +1,176 @@
+//! A session that the application opens and closes itself.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::stream;
+
+use super::api::{decode, decode_written, encode};
+use super::target::Target;
+use super::watch::{Answers, FollowIn};
+use super::{Error, ErrorKind, Result, Trigger, Updates};
+use crate::client::session::{ScopedSession, SessionStatus};
+use crate::client::{Api, Service, Session, SessionFailure};
+use crate::types::SessionId;
+
+/// A session with a cluster, from [`Cluster::session`](super::Cluster::session). Its ephemeral data is removed when it
+/// ends.
+///
+/// ```no_run
+/// # async fn work() {}
+/// # async fn example(kv: zraft::Cluster<zraft::KvApi>) -> zraft::Result<()> {
+/// let worker = kv.session(std::time::Duration::from_secs(10)).await?;
+/// worker.put_ephemeral("workers/7", "10.0.0.7:8080").await?;
+/// tokio::select! {
+///     () = work() => worker.close().await?,
+///     () = worker.suspended() => println!("the others may think that this worker is dead"),
+/// }
+/// # Ok(())
+/// # }
+/// ```
+///
+/// It survives failovers, and its writes run exactly once. After it has ended, its calls fail with
+/// [`ErrorKind::SessionEnded`]. It is not opened again, because your program must know that its data is gone.
+///
+/// Clones are cheap, and share the session. Dropping the last one closes it in the background, so a program that is
+/// about to exit should call [`close`](Self::close).
+pub struct ClusterSession<A> {
+    target: Arc<Target>,
+    session: Arc<ScopedSession>,
+    /// Set exactly if `A` is `ServiceApi`.
+    pub(super) service: Option<Service>,
+    api: PhantomData<fn() -> A>,
+}
+
+/// What a program knows about its [`ClusterSession`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum SessionState {
+    /// The session is alive, and has been since it was opened.
+    Active,
+    /// The cluster has been out of reach for the session's timeout, so the session may have expired. Stop whatever
+    /// relies on its ephemeral data.
+    Suspended,
+    /// The session was closed, or has expired.
+    Ended,
+}
+
+/// The calls of a backend.
+impl<A: Api> ClusterSession<A> {
+    /// Applies a command exactly once, like [`Cluster::write`](super::Cluster::write), unless the session has ended.
+    pub async fn write(&self, command: &A::Command) -> Result<A::Reply> {
+        decode_written::<A>(&self.session.write(encode::<A>(command)?).await?.reply)
+    }
+
+    /// Like [`write`](Self::write), but the backend removes what the command writes when the session ends.
+    pub async fn write_ephemeral(&self, command: &A::Command) -> Result<A::Reply> {
+        decode_written::<A>(&self.session.write_ephemeral(encode::<A>(command)?).await?.reply)
+    }
+
+    /// Runs a query. The answer reflects every write that was acknowledged before the call.
+    pub async fn read(&self, query: &A::Query) -> Result<A::Reply> {
+        decode::<A>(&self.session.query(encode::<A>(query)?).await.map_err(Error::of_read)?)
+    }
+
+    /// Runs a query, and arms a trigger on the keys that the backend watches for it.
+    pub async fn watch(&self, query: &A::Query) -> Result<(A::Reply, Trigger)> {
+        let (reply, trigger) = Trigger::arm(&self.session, encode::<A>(query)?).await?;
+        Ok((decode::<A>(&reply)?, trigger))
+    }
+
+    /// Follows a query, like [`Cluster::follow`](super::Cluster::follow), until the session ends.
+    pub fn follow(&self, query: &A::Query) -> Updates<A::Reply>
+    where
+        A::Reply: Send + 'static,
+    {
+        let session = FollowIn::Explicit(self.session.handle());
+        Updates::following(&self.target, Answers::new(session, encode::<A>(query), decode::<A>))
+    }
+}
+
+/// The calls of every session.
+impl<A> ClusterSession<A> {
+    pub(super) async fn open(target: Arc<Target>, service: Option<Service>, timeout: Duration) -> Result<Self> {
+        let session = Arc::new(target.open_session(timeout).await?);
+        Ok(Self { target, session, service, api: PhantomData })
+    }
+
+    /// Returns the ID that the component sees with ephemeral commands.
+    #[must_use]
+    pub fn id(&self) -> SessionId {
+        self.session.id()
+    }
+
+    /// Returns whether the session may have expired, or has ended.
+    #[must_use]
+    pub fn is_suspended(&self) -> bool {
+        self.session.is_suspended()
+    }
+
+    /// Waits until the session may have expired, or has ended. If this program cannot reach the cluster, that is before
+    /// the cluster removes its ephemeral data. Cancel safe.
+    pub async fn suspended(&self) {
+        self.session.suspended().await;
+    }
+
+    /// Follows the session's state: the current one, and then each change, up to [`SessionState::Ended`].
+    pub fn states(&self) -> Updates<SessionState> {
+        Updates::new(stream::unfold((self.session.status(), None), |(mut status, last)| async move {
+            if last == Some(SessionState::Ended) {
+                return None;
+            }
+            let has_changed = |status: &SessionStatus| Some(SessionState::of(status)) != last;
+            let state = status.wait_for(has_changed).await.map_or(SessionState::Ended, |it| SessionState::of(&it));
+            Some((Ok(state), (status, Some(state))))
+        }))
+    }
+
+    /// Closes the session once its writes are answered, which removes its ephemeral data.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Unknown`] if the cluster does not confirm that in time. The session then closes later, or expires.
+    pub async fn close(&self) -> Result<()> {
+        self.session.close().await.map_err(|failure| match failure {
+            SessionFailure::Timeout { .. } => Error::caused_by(ErrorKind::Unknown, failure),
+            failure => failure.into(),
+        })
+    }
+
+    /// Returns the lower-level session, for a generated client's `in_session`, or to [pipeline](Session::submit) writes
+    /// in order. Its [notices](crate::client::Notices) are discarded.
+    #[must_use]
+    pub fn raw(&self) -> &Session {
+        &self.session
+    }
+}
+
+impl SessionState {
+    fn of(status: &SessionStatus) -> Self {
+        if status.has_ended() {
+            Self::Ended
+        } else if status.is_in_doubt() {
+            Self::Suspended
+        } else {
+            Self::Active
+        }
+    }
+}
+
+impl<A> Clone for ClusterSession<A> {
+    fn clone(&self) -> Self {
+        Self {
+            target: Arc::clone(&self.target),
+            session: Arc::clone(&self.session),
+            service: self.service.clone(),
+            api: PhantomData,
+        }
+    }
+}
+
+impl<A> fmt::Debug for ClusterSession<A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ClusterSession").field("cluster", &self.target.name).field("id", &self.id()).finish()
+    }
+}

@@ -1,0 +1,105 @@
+//! How to reach one cluster, and how to wait while it is unavailable.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{Error, ErrorKind, Result};
+use crate::client::fleet::{FleetAdmin, FleetError, Nodes};
+use crate::client::routing::attempts::{pause_after, with_jitter};
+use crate::client::session::ScopedSession;
+use crate::client::{Client, LightSession, Session, SessionOptions};
+use crate::types::PeerId;
+
+/// The bounds of the pause between two attempts.
+const MIN_PAUSE: Duration = Duration::from_millis(50);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
+
+/// How long the nodes may take to say why a cluster is unavailable.
+const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A cluster, by its name.
+pub(super) struct Target {
+    pub(super) name: String,
+    pub(super) client: Client,
+    /// The name on each given node. The client learns the members from there, and follows them.
+    pub(super) peers: Vec<PeerId>,
+    pub(super) options: SessionOptions,
+    fleet: FleetAdmin,
+}
+
+impl Target {
+    pub(super) fn new(client: Client, nodes: &Nodes, name: &str, options: SessionOptions) -> Result<Self> {
+        let peers = nodes.peers(name).map_err(FleetError::from)?;
+        Ok(Self { name: name.to_owned(), fleet: client.fleet(nodes.clone()), client, peers, options })
+    }
+
+    pub(super) fn light_session(&self) -> LightSession {
+        LightSession::with_options(self.client.clone(), self.peers.clone(), self.options)
+    }
+
+    /// Opens a session whose notices are discarded. Like a read, this waits for nodes that are restarting.
+    pub(super) async fn open_session(&self, timeout: Duration) -> Result<ScopedSession> {
+        let attempt = || async {
+            match Session::connect_with(self.client.clone(), self.peers.clone(), timeout, self.options).await {
+                Ok((session, _)) => Ok(ScopedSession::new(session)),
+                Err(failure) => Err(self.diagnose(Error::of_read(failure)).await),
+            }
+        };
+        retry_for(self.options.request_timeout, attempt).await
+    }
+
+    /// Pauses if the error is an outage, so that the caller can try again. Returns any other error.
+    pub(super) async fn wait_out(&self, error: Error, backoff: &mut Backoff) -> Result<()> {
+        let error = self.diagnose(error).await;
+        if error.kind() != ErrorKind::Unavailable {
+            return Err(error);
+        }
+
+        if backoff.pauses == 0 {
+            tracing::warn!(cluster = self.name, %error, "waiting for a cluster that is unavailable");
+        }
+        backoff.pause().await;
+        Ok(())
+    }
+
+    /// Looks for a lasting cause of an outage. To a session, a deleted cluster and a refused certificate look like
+    /// nodes that are down.
+    async fn diagnose(&self, error: Error) -> Error {
+        if error.kind() != ErrorKind::Unavailable {
+            return error;
+        }
+        let Ok(Err(cause)) = timeout(DIAGNOSIS_TIMEOUT, self.fleet.resolve(&self.name)).await else { return error };
+        let cause = Error::of_read(cause);
+        // A node can have the wrong certificate for a while, as when it has taken over the IP address of another.
+        if matches!(cause.kind(), ErrorKind::Unavailable | ErrorKind::Config) { error } else { cause }
+    }
+}
+
+/// Exponential backoff with jitter.
+#[derive(Default)]
+pub(super) struct Backoff {
+    pauses: u32,
+}
+
+impl Backoff {
+    pub(super) async fn pause(&mut self) {
+        sleep(with_jitter(pause_after(self.pauses, MIN_PAUSE, MAX_PAUSE))).await;
+        self.pauses = self.pauses.saturating_add(1);
+    }
+}
+
+/// Retries a request that is safe to repeat while it finds the nodes unavailable, until the time is up.
+pub(super) async fn retry_for<T, F>(time: Duration, attempt: impl Fn() -> F) -> Result<T>
+where
+    F: Future<Output = Result<T>>,
+{
+    let started = Instant::now();
+    let mut backoff = Backoff::default();
+    loop {
+        match attempt().await {
+            Err(error) if error.kind() == ErrorKind::Unavailable && started.elapsed() < time => backoff.pause().await,
+            result => return result,
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! Tests the implicit session against a node that ends sessions at chosen moments.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::try_join_all;
+use tokio::sync::{mpsc, watch};
+use tokio::time::timeout;
+
+use super::connect::from_variables;
+use super::implicit_session::MAX_SESSIONS_PER_CALL;
+use super::{Cluster, ErrorKind, JsonApi, Zraft};
+use crate::client::CallError;
+use crate::client::connection::local::{BoxFuture, LocalAnswers, LocalNode};
+use crate::client::routing::tests::Network;
+use crate::codec;
+use crate::protocol::extension::EventsRequest;
+use crate::protocol::{Reply, Request, RequestError, SessionEnd, SessionEvent, SessionRequest, SessionStart};
+use crate::types::{Index, NodeAddr, SessionId};
+
+/// Longer than any timeout of a call. The clock is paused.
+const LONG: Duration = Duration::from_secs(100);
+
+/// A command says how the node treats it. Its reply is the number of its session.
+type Scripted = JsonApi<&'static str, (), u64>;
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Counts {
+    opened: u64,
+    closed: u64,
+    applied: u64,
+}
+
+/// A node on which a session expires as soon as it loses its stream.
+struct ScriptedNode {
+    address: NodeAddr,
+    counts: watch::Sender<Counts>,
+}
+
+impl LocalNode for ScriptedNode {
+    fn address(&self) -> &NodeAddr {
+        &self.address
+    }
+
+    fn call(&self, request: Request, _: Duration) -> BoxFuture<'_, Result<Reply, CallError>> {
+        let reply = match request {
+            Request::Query { .. } => Reply::Answered { reply: Ok("0".into()) },
+            _ => Reply::Failed(RequestError::Invalid { reason: "it runs a backend".to_owned() }),
+        };
+        Box::pin(async { Ok(reply) })
+    }
+
+    fn live(&self, _: String, _: Bytes, _: u64) -> BoxFuture<'_, Result<Box<dyn LocalAnswers>, RequestError>> {
+        unreachable!()
+    }
+
+    fn events(&self, _: String, _: EventsRequest, _: u64) -> BoxFuture<'_, Reply> {
+        unreachable!()
+    }
+
+    fn attach(
+        &self,
+        _: String,
+        start: SessionStart,
+        mut requests: mpsc::Receiver<SessionRequest>,
+        on_frame: Box<dyn Fn(Bytes) + Send + Sync>,
+    ) {
+        let send = move |event: SessionEvent| on_frame(codec::encode(&event).into());
+        let counts = self.counts.clone();
+        tokio::spawn(async move {
+            if !matches!(start, SessionStart::Open { .. }) {
+                return send(SessionEvent::Ended(SessionEnd::Expired));
+            }
+            counts.send_modify(|counts| counts.opened += 1);
+            let session = counts.borrow().opened;
+            send(SessionEvent::Attached { session: SessionId(session) });
+
+            while let Some(request) = requests.recv().await {
+                if let Some(event) = answer(request, session, &counts) {
+                    send(event);
+                }
+            }
+        });
+    }
+}
+
+fn answer(request: SessionRequest, session: u64, counts: &watch::Sender<Counts>) -> Option<SessionEvent> {
+    match request {
+        SessionRequest::Ping { number } => Some(SessionEvent::Pong { number }),
+        SessionRequest::Write { seq, data, .. } => write(serde_json::from_slice(&data).unwrap(), seq, session, counts),
+        SessionRequest::Query { id, request, .. } => {
+            let result = Ok(Ok(counts.borrow().applied.to_string().into()));
+            Some(SessionEvent::Answered { id, index: Index(1), result, watched: vec![request] })
+        }
+        SessionRequest::Close => {
+            counts.send_modify(|counts| counts.closed += 1);
+            Some(SessionEvent::Ended(SessionEnd::Closed))
+        }
+        _ => None,
+    }
+}
+
+fn write(command: &str, seq: u64, session: u64, counts: &watch::Sender<Counts>) -> Option<SessionEvent> {
+    if command == "expire always" || command == "expire once" && session == 1 {
+        return Some(SessionEvent::Ended(SessionEnd::Expired));
+    }
+
+    counts.send_modify(|counts| counts.applied += 1);
+    let reply = match command {
+        "lose the stream" => return Some(SessionEvent::Detached(RequestError::NoLeader)),
+        "never answer" => return None,
+        "garble" => "?".to_owned(),
+        _ => session.to_string(),
+    };
+    Some(SessionEvent::Written { seq, result: Ok((Index(seq), Ok(reply.into()))) })
+}
+
+async fn cluster() -> (Cluster<Scripted>, watch::Receiver<Counts>) {
+    let address: NodeAddr = "127.0.0.1:1".parse().unwrap();
+    let (sender, counts) = watch::channel(Counts::default());
+    let node = ScriptedNode { address: address.clone(), counts: sender };
+    let zraft = Zraft::new(Network::new().client.with_local(Arc::new(node)), address.into());
+    (Cluster::open(zraft.target("scripted").unwrap()).await.unwrap(), counts)
+}
+
+#[tokio::test(start_paused = true)]
+async fn clones_share_one_session_from_the_first_write_to_the_last_drop() {
+    let (cluster, mut counts) = cluster().await;
+    cluster.read(&()).await.unwrap();
+    assert_eq!(counts.borrow().opened, 0);
+
+    // The caller that begins to open the session gives up.
+    assert!(cluster.write(&"apply").now_or_never().is_none());
+    let mut clones = vec![cluster; 8];
+    assert_eq!(try_join_all(clones.iter().map(|clone| clone.write(&"apply"))).await.unwrap(), [1; 8]);
+    assert_eq!(counts.borrow().applied, 8);
+
+    let (_, mut trigger) = clones[0].watch(&()).await.unwrap();
+    clones.clear();
+    timeout(LONG, &mut trigger).await.expect_err("the trigger keeps the session open");
+    drop(trigger);
+    let last = *timeout(LONG, counts.wait_for(|counts| counts.closed == 1)).await.unwrap().unwrap();
+    assert_eq!(last.opened, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn writes_that_have_not_run_move_to_one_new_session() {
+    let (cluster, counts) = cluster().await;
+    assert_eq!(try_join_all((0..3).map(|_| cluster.write(&"expire once"))).await.unwrap(), [2; 3]);
+
+    let error = cluster.write(&"expire always").await.unwrap_err();
+    assert_eq!((error.kind(), error.may_be_applied()), (ErrorKind::Unavailable, false));
+    assert_eq!(counts.borrow().opened, 1 + MAX_SESSIONS_PER_CALL as u64);
+    assert_eq!(counts.borrow().applied, 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_that_may_have_run_is_reported_and_never_retried() {
+    let cases = [
+        ("lose the stream", ErrorKind::Unknown, 2),
+        ("never answer", ErrorKind::Unknown, 1),
+        ("garble", ErrorKind::WrongApi, 1),
+    ];
+    for (command, kind, next_session) in cases {
+        let (cluster, counts) = cluster().await;
+        let error = cluster.write(&command).await.unwrap_err();
+        assert_eq!((error.kind(), error.may_be_applied()), (kind, true), "{command}: {error}");
+        assert_eq!(cluster.write(&"apply").await.unwrap(), next_session, "{command}");
+        assert_eq!(counts.borrow().applied, 2, "{command}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_followed_query_continues_in_the_next_session_and_repeats_no_answer() {
+    let (cluster, _counts) = cluster().await;
+    let mut applied = cluster.follow(&());
+    assert_eq!(applied.next().await.unwrap().unwrap(), 0);
+
+    cluster.write(&"expire always").await.unwrap_err();
+    timeout(LONG, applied.next()).await.expect_err("nothing has changed");
+    cluster.write(&"lose the stream").await.unwrap_err();
+    assert_eq!(timeout(LONG, applied.next()).await.unwrap().unwrap().unwrap(), 1);
+}
+
+#[test]
+fn a_wrong_environment_is_reported_by_its_variable() {
+    let empty = tempfile::tempdir().unwrap();
+    for (nodes, expected) in [("", "ZRAFT_NODES is not set"), ("a", "in ZRAFT_NODES"), ("a:1", "ZRAFT_CERTS")] {
+        let lookup = |name: &str| match name {
+            "ZRAFT_NODES" => Some(nodes.into()),
+            "ZRAFT_CERTS" => Some(empty.path().into()),
+            _ => None,
+        };
+        let error = from_variables(lookup).unwrap_err();
+        assert!(error.kind() == ErrorKind::Config && error.to_string().contains(expected), "{error:?}");
+    }
+}

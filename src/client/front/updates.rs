@@ -1,0 +1,86 @@
+//! The stream of whatever is followed.
+
+use std::fmt;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use futures_util::stream::{self, BoxStream, Stream, StreamExt};
+
+use super::target::{Backoff, Target};
+use super::{Error, ErrorKind, Result};
+
+/// A [`Stream`] of answers, events or states. Dropping it unsubscribes.
+///
+/// ```no_run
+/// # async fn example(kv: zraft::Cluster<zraft::KvApi>) -> zraft::Result<()> {
+/// let mut colors = kv.follow_key("color");
+/// while let Some(entry) = colors.next().await {
+///     println!("the color is {:?}", entry?);
+/// }
+/// # Ok(())
+/// # }
+/// ```
+///
+/// It waits through failovers and outages of any length, and logs an outage as a warning. After
+/// [`ErrorKind::Refused`] and [`ErrorKind::Crashed`] it continues, because the query may succeed once the state has
+/// changed. Any other error is its last item.
+#[must_use = "streams do nothing unless they are polled"]
+pub struct Updates<T>(BoxStream<'static, Result<T>>);
+
+/// Something that can be followed. After an error, `next` continues where it was.
+pub(super) trait Source: Send + 'static {
+    type Item: Send;
+
+    fn next(&mut self) -> impl Future<Output = Result<Self::Item>> + Send;
+}
+
+impl<T> Updates<T> {
+    /// Waits for the next item. Cancel safe: no item is lost if another branch of a `select!` completes first.
+    pub async fn next(&mut self) -> Option<Result<T>> {
+        self.0.next().await
+    }
+
+    pub(super) fn new(items: impl Stream<Item = Result<T>> + Send + 'static) -> Self {
+        Self(items.fuse().boxed())
+    }
+}
+
+impl<T: Send + 'static> Updates<T> {
+    pub(super) fn following(target: &Arc<Target>, source: impl Source<Item = T>) -> Self {
+        let target = Arc::clone(target);
+        Self::new(stream::unfold(Some(source), move |source| advance(Arc::clone(&target), source)))
+    }
+}
+
+/// Returns the next item, and the source unless that item is its last.
+async fn advance<S: Source>(target: Arc<Target>, source: Option<S>) -> Option<(Result<S::Item>, Option<S>)> {
+    let mut source = source?;
+    let mut backoff = Backoff::default();
+    loop {
+        let error = match source.next().await {
+            Ok(item) => return Some((Ok(item), Some(source))),
+            Err(error) => Error::of_read(error),
+        };
+        if matches!(error.kind(), ErrorKind::Refused | ErrorKind::Crashed) {
+            return Some((Err(error), Some(source)));
+        }
+        if let Err(error) = target.wait_out(error, &mut backoff).await {
+            return Some((Err(error), None));
+        }
+    }
+}
+
+impl<T> Stream for Updates<T> {
+    type Item = Result<T>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.0.poll_next_unpin(context)
+    }
+}
+
+impl<T> fmt::Debug for Updates<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Updates").finish_non_exhaustive()
+    }
+}

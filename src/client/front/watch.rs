@@ -1,0 +1,135 @@
+//! Watches the answer to a backend's query: once with a trigger, or continuously.
+
+use std::fmt;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::implicit_session::ImplicitSession;
+use super::target::Backoff;
+use super::updates::Source;
+use super::{Error, ErrorKind, Result};
+use crate::client::session::{Answer, ArmedTrigger, ScopedSession};
+use crate::client::{Follow, Session};
+use crate::protocol::TriggerReason;
+use crate::types::Digest;
+
+/// A session that no node has served for this long is in an outage, and not in a failover.
+const OUTAGE_AFTER: Duration = Duration::from_secs(5);
+
+/// A future that completes when the answer to a query has changed, or may have changed. Dropping it disarms it.
+///
+/// It also fires when its session ends. Whatever the reason, read again to learn the new answer.
+#[must_use = "dropping it disarms it"]
+pub struct Trigger {
+    armed: ArmedTrigger,
+    /// Keeps an implicit session open, even if all handles of the cluster are dropped.
+    _session: Option<Arc<ScopedSession>>,
+}
+
+impl Trigger {
+    /// Runs a query, and returns its answer with its trigger.
+    pub(super) async fn arm(session: &Session, request: Bytes) -> Result<(Bytes, Self)> {
+        let Answer { watched, trigger } = session.ask_and_arm(request).await.map_err(Error::of_read)?;
+        Ok((watched.reply, Self { armed: trigger, _session: None }))
+    }
+
+    pub(super) fn keeping_open(self, session: Arc<ScopedSession>) -> Self {
+        Self { _session: Some(session), ..self }
+    }
+}
+
+impl Future for Trigger {
+    type Output = TriggerReason;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<TriggerReason> {
+        Pin::new(&mut self.armed).poll(context)
+    }
+}
+
+impl fmt::Debug for Trigger {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Trigger").finish_non_exhaustive()
+    }
+}
+
+/// The session in which a query is followed.
+pub(super) enum FollowIn {
+    /// The query continues in the next session when one ends.
+    Implicit(Arc<ImplicitSession>),
+    /// The query ends with this session, and does not keep it open.
+    Explicit(Session),
+}
+
+/// The answers to a query, each of which differs from the one before.
+pub(super) struct Answers<T> {
+    session: FollowIn,
+    /// A query that cannot be encoded fails at the first item, like one that the backend cannot decode.
+    request: Result<Bytes>,
+    decode: fn(&[u8]) -> Result<T>,
+    follow: Option<Follow>,
+    /// The last item, if it was an answer. `Follow` repeats its answer after an outage.
+    last: Option<Digest>,
+    /// Set while the backend refuses the query. That arms no trigger, so the query is polled.
+    polling: Option<Backoff>,
+}
+
+impl<T> Answers<T> {
+    pub(super) fn new(session: FollowIn, request: Result<Bytes>, decode: fn(&[u8]) -> Result<T>) -> Self {
+        Self { session, request, decode, follow: None, last: None, polling: None }
+    }
+
+    async fn next_reply(&mut self) -> Result<Bytes> {
+        let follow = match (&mut self.follow, &self.session) {
+            (Some(follow), _) => follow,
+            (none, FollowIn::Explicit(session)) => none.insert(session.follow(self.request.clone()?)),
+            (none, FollowIn::Implicit(session)) => none.insert(session.get().await?.follow(self.request.clone()?)),
+        };
+
+        // An armed trigger would wait in silence, even for a cluster that was deleted.
+        let outage = follow.session().unreachable_for(OUTAGE_AFTER);
+        tokio::select! {
+            biased;
+            answer = follow.next() => Ok(answer?.value),
+            () = outage => Err(Error::new(ErrorKind::Unavailable, "no leader serves the session")),
+        }
+    }
+
+    /// Prepares the next attempt after an error, and returns what to report.
+    fn handle_failure(&mut self, error: Error) -> Error {
+        match (error.kind(), &self.session) {
+            (ErrorKind::SessionEnded, FollowIn::Implicit(_)) => {
+                self.follow = None;
+                Error::caused_by(ErrorKind::Unavailable, error)
+            }
+            (ErrorKind::Refused | ErrorKind::Crashed, _) => {
+                self.last = None;
+                self.polling.get_or_insert_default();
+                error
+            }
+            _ => error,
+        }
+    }
+}
+
+impl<T: Send + 'static> Source for Answers<T> {
+    type Item = T;
+
+    async fn next(&mut self) -> Result<T> {
+        if let Some(backoff) = &mut self.polling {
+            backoff.pause().await;
+        }
+        loop {
+            let reply = self.next_reply().await.map_err(|error| self.handle_failure(error))?;
+            self.polling = None;
+
+            let digest = Digest::of(&reply);
+            if self.last.replace(digest) != Some(digest) {
+                return (self.decode)(&reply);
+            }
+        }
+    }
+}

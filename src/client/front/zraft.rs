@@ -1,0 +1,99 @@
+//! The handle of a set of nodes, which finds clusters by their names.
+
+use std::fmt;
+use std::time::Duration;
+
+use super::target::{Target, retry_for};
+use super::{Cluster, ClusterApi, Error, Result};
+use crate::client::fleet::{FleetAdmin, Nodes};
+use crate::client::{Client, SessionOptions};
+use crate::protocol::MAX_SESSION_TIMEOUT_MS;
+use crate::types::PeerId;
+
+/// The longest timeout of a request. The implicit session must be able to outlast it.
+const MAX_TIMEOUT: Duration = Duration::from_millis(MAX_SESSION_TIMEOUT_MS);
+
+/// The connection to a set of nodes. It opens, creates and deletes their clusters.
+///
+/// Get one from [`connect_from_env`](super::connect_from_env) or [`connect`](fn@super::connect). Clones are cheap, and
+/// share their connections. It works as long as the tokio runtime in which it was created.
+#[derive(Clone)]
+pub struct Zraft {
+    client: Client,
+    nodes: Nodes,
+    options: SessionOptions,
+    pub(super) replicas: Option<usize>,
+}
+
+impl Zraft {
+    /// Uses a client of your own, such as one that [acts as a user](Client::as_user). Nothing is sent yet.
+    #[must_use]
+    pub fn new(client: Client, nodes: Nodes) -> Self {
+        Self { client, nodes, options: SessionOptions::default(), replicas: None }
+    }
+
+    /// Sets how long each request is retried, for the clusters that are opened through the returned handle. The default
+    /// is ten seconds, and the maximum is a day.
+    #[must_use]
+    pub fn with_timeout(mut self, timeout: Duration) -> Self {
+        self.options.request_timeout = timeout.min(MAX_TIMEOUT);
+        self
+    }
+
+    /// Sets the default for the [replicas](super::Create::replicas) of new clusters.
+    #[must_use]
+    pub fn with_replicas(self, replicas: usize) -> Self {
+        Self { replicas: Some(replicas), ..self }
+    }
+
+    /// Opens the cluster with this name. Keep the handle and clone it, instead of opening one for each call.
+    ///
+    /// # Errors
+    /// [`NotFound`](super::ErrorKind::NotFound) if there is no such cluster. [`WrongApi`](super::ErrorKind::WrongApi)
+    /// if it runs a service where `A` is a backend, or the reverse.
+    pub async fn cluster<A: ClusterApi>(&self, name: &str) -> Result<Cluster<A>> {
+        self.resolve(name).await?;
+        Cluster::open(self.target(name)?).await
+    }
+
+    /// Deletes a cluster with all its data. That needs an admin certificate, or admin access to the cluster.
+    ///
+    /// # Errors
+    /// [`NotFound`](super::ErrorKind::NotFound) if there is no such cluster.
+    /// [`Unavailable`](super::ErrorKind::Unavailable) if one of its nodes is down.
+    pub async fn delete_cluster(&self, name: &str) -> Result<()> {
+        let members = self.resolve(name).await?;
+        Ok(self.client.admin(members).delete(self.options.request_timeout).await?)
+    }
+
+    /// Returns the lower-level client, for example to [renew its certificate](Client::renew).
+    #[must_use]
+    pub fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// Returns the nodes that were given.
+    #[must_use]
+    pub fn nodes(&self) -> &Nodes {
+        &self.nodes
+    }
+
+    pub(super) fn fleet(&self) -> FleetAdmin {
+        self.client.fleet(self.nodes.clone())
+    }
+
+    pub(super) fn target(&self, name: &str) -> Result<Target> {
+        Target::new(self.client.clone(), &self.nodes, name, self.options)
+    }
+
+    async fn resolve(&self, name: &str) -> Result<Vec<PeerId>> {
+        let attempt = || async { self.fleet().resolve(name).await.map_err(Error::of_read) };
+        retry_for(self.options.request_timeout, attempt).await
+    }
+}
+
+impl fmt::Debug for Zraft {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Zraft").field("nodes", &self.nodes.to_string()).finish_non_exhaustive()
+    }
+}
