@@ -1,12 +1,14 @@
-//! The protocol between clients and nodes.
-//!
-//! A QUIC stream carries one [`Request`] and one [`Reply`], each a length-prefixed frame encoded by [`codec`]. After
-//! [`Request::Create`], [`Request::Upgrade`] and [`Request::Canary`] the client sends the component's bytes on the same
-//! stream. Writes, queries and sessions share one multiplexed stream, which begins with [`Request::Numbered`].
-//! [`Request::Backup`], [`Request::ReadData`] and [`Request::Live`] are answered by many frames, and
-//! [`Request::Restore`] is followed by many.
-//!
-//! The two sides negotiate the protocol's version by ALPN when they connect.
+//! What the calls of the client take and return: statuses, reports, refusals and limits.
+
+// The protocol between clients and nodes.
+//
+// A QUIC stream carries one `Request` and one `Reply`, each a length-prefixed frame encoded by `codec`. After
+// `Request::Create`, `Request::Upgrade` and `Request::Canary` the client sends the component's bytes on the same
+// stream. Writes, queries and sessions share one multiplexed stream, which begins with `Request::Numbered`.
+// `Request::Backup`, `Request::ReadData` and `Request::Live` are answered by many frames, and
+// `Request::Restore` is followed by many.
+//
+// The two sides negotiate the protocol's version by ALPN when they connect.
 
 #[cfg(feature = "client")]
 pub(crate) mod archive;
@@ -46,8 +48,12 @@ mod upgrade;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-pub use canary::{CanaryDifference, CanaryEnd, CanaryReport, MAX_CANARY_DIFFERENCES, MAX_CANARY_MS, RunCanary};
-pub use data::{DataItem, DataPart, DataRead, DataWrite, DataWritten, Lifetime, TableSize, UpgradePlan, UpgradeTarget};
+#[doc(hidden)]
+pub use canary::RunCanary;
+pub use canary::{CanaryDifference, CanaryEnd, CanaryReport, MAX_CANARY_DIFFERENCES, MAX_CANARY_MS};
+#[doc(hidden)]
+pub use data::DataPart;
+pub use data::{DataItem, DataRead, DataWrite, DataWritten, Lifetime, TableSize, UpgradePlan, UpgradeTarget};
 pub use erasure::{Retained, RetainedStream};
 pub use error::RequestError;
 pub use events::{
@@ -55,13 +61,20 @@ pub use events::{
 };
 #[doc(hidden)]
 pub use events::{Page, ReadEvents, Record};
-pub use fault::{BackendFault, CommandError, CommandReply, GuestFault};
+pub use fault::{BackendFault, GuestFault};
+#[doc(hidden)]
+pub use fault::{CommandError, CommandReply};
 pub use functions::FunctionUsage;
 pub use import::{Condition, ImportItem, Imported, MAX_IMPORT_BYTES, MAX_LISTED_SKIPS, SkipCause, Skipped};
 #[doc(hidden)]
 pub use import::{ImportBatch, ImportPart};
-pub use logs::{LogCaller, LogCursor, LogLevel, LogPage, LogRecord, LogScope};
-pub use membership::{ChangeMembers, ChangeRefusal, Membership};
+pub use logs::{LogCaller, LogLevel, LogRecord};
+#[doc(hidden)]
+pub use logs::{LogCursor, LogPage, LogScope};
+#[doc(hidden)]
+pub use membership::ChangeMembers;
+pub use membership::{ChangeRefusal, Membership};
+#[doc(hidden)]
 pub use multiplexed::{MAX_MULTIPLEXED_REQUESTS, MAX_MULTIPLEXED_STREAMS, MultiplexedRequest};
 #[allow(deprecated, reason = "these are the names of released versions")]
 pub use multiplexed::{MAX_NUMBERED, MAX_NUMBERED_STREAMS, NumberedRequest};
@@ -76,16 +89,19 @@ pub(crate) use peer_failure::format_failures;
 pub use probe::ProbeResult;
 pub use pushes::{BlockingEvent, SkippedEvents};
 pub(crate) use refusal::HostRefusal;
+pub use refusal::INTERFACE_CHANGED;
 #[cfg(feature = "client")]
 pub(crate) use refusal::NodeRefusal;
+#[doc(hidden)]
 pub use refusal::{
-    INTERFACE_CHANGED, NO_EPHEMERAL_CALLS, NO_SUCH_FUNCTION, NOT_A_CALL, QUERY_WRITES, REQUEST_ID_REUSED,
-    REQUEST_IDS_FULL, STATE_FULL,
+    NO_EPHEMERAL_CALLS, NO_SUCH_FUNCTION, NOT_A_CALL, QUERY_WRITES, REQUEST_ID_REUSED, REQUEST_IDS_FULL, STATE_FULL,
 };
 pub use session::{
-    MAX_SESSION_TIMEOUT_MS, MAX_TRIGGERS, MAX_WATCHED_BYTES, MIN_SESSION_TIMEOUT_MS, SessionEnd, SessionEvent,
-    SessionRefusal, SessionRequest, SessionSecret, SessionStart, TriggerId, TriggerReason,
+    MAX_SESSION_TIMEOUT_MS, MAX_TRIGGERS, MAX_WATCHED_BYTES, MIN_SESSION_TIMEOUT_MS, SessionRefusal, SessionSecret,
+    TriggerId, TriggerReason,
 };
+#[doc(hidden)]
+pub use session::{SessionEnd, SessionEvent, SessionRequest, SessionStart};
 #[cfg(feature = "client")]
 pub(crate) use status::PeerReport;
 pub use status::{
@@ -93,7 +109,9 @@ pub use status::{
     Sending, ServiceUsage, SnapshotProgress,
 };
 pub use timers::{TimerAction, TimerFailure, TimerInfo, TimerPage};
-pub use upgrade::{MAX_MIGRATION_BYTES, UpgradeCluster, UpgradeRefusal, UpgradeStatus};
+#[doc(hidden)]
+pub use upgrade::UpgradeCluster;
+pub use upgrade::{MAX_MIGRATION_BYTES, UpgradeRefusal, UpgradeStatus};
 
 use crate::access::{AccessControl, AccessList, Claims};
 use crate::codec;
@@ -107,6 +125,7 @@ pub const MAX_DATA_WRITE_BYTES: usize = MAX_DATA_BYTES + (2 << 10);
 /// Maximum size of a component's reply, in bytes.
 pub const MAX_REPLY_BYTES: usize = 16 << 20;
 /// Maximum size of the frame of a request or a reply, in bytes: the data and its envelope.
+#[doc(hidden)]
 pub const MAX_FRAME_BYTES: usize = MAX_REPLY_BYTES + (64 << 10);
 /// Maximum size of a component, in bytes.
 pub const MAX_COMPONENT_BYTES: u64 = 64 << 20;
@@ -127,6 +146,7 @@ pub const MAX_REQUEST_TIMEOUT_MS: u64 = 60_000;
 
 /// A client's request to a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(hidden)]
 pub enum Request {
     /// Replicates and applies a command. Only the leader accepts it; another peer answers [`RequestError::NotLeader`].
     Write {
@@ -393,6 +413,7 @@ pub enum Request {
 
 /// The current or a former signature of a service's function.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(hidden)]
 pub struct Signature {
     /// See [`Function::signature`](crate::interface::Function::signature).
     pub bytes: Bytes,
@@ -402,6 +423,7 @@ pub struct Signature {
 
 /// The description of a new cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(hidden)]
 pub struct CreateCluster {
     /// Its peers. The first one must live on the node that receives the request.
     pub peers: Vec<PeerId>,
@@ -419,6 +441,7 @@ pub struct CreateCluster {
 
 /// A node's answer to a [`Request`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(hidden)]
 pub enum Reply {
     /// The command was applied.
     Written {
