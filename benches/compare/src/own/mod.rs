@@ -3,6 +3,7 @@
 pub mod builds;
 mod connections;
 mod events;
+mod front;
 mod pairs;
 mod threads;
 
@@ -20,6 +21,8 @@ pub enum Section {
     Connections,
     /// Commands that emit one event each, compared with the same commands without it.
     Events,
+    /// The writes of a `zraft::Cluster` over three minutes, compared with those of a plain session.
+    Front,
 }
 
 impl Section {
@@ -27,6 +30,7 @@ impl Section {
         match self {
             Self::Threads => threads::measure(arguments, binary),
             Self::Connections => connections::measure(binary),
+            Self::Front => front::measure(arguments, binary),
             Self::Events => events::measure(arguments, binary),
         }
     }
