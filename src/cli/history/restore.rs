@@ -52,7 +52,16 @@ pub(in crate::cli) fn with_moment<T: Send + 'static>(
 pub(in crate::cli) async fn supported_level(client: &Client, peers: &[PeerId]) -> FeatureLevel {
     let mut level = FeatureLevel::NEWEST;
     for peer in peers {
-        let reported = client.report(peer.node()).await.ok().and_then(|report| report.feature_level);
+        let reported = match client.report(peer.node()).await {
+            Ok(report) => report.feature_level,
+            Err(error) => {
+                complain(format_args!(
+                    "warning: the version of {peer} is unknown ({error}), so `zraft status` will not remind you that \
+                     the restored cluster has no archive: turn it on with `zraft archive on`"
+                ));
+                None
+            }
+        };
         level = level.min(reported.unwrap_or(FeatureLevel::FIRST));
     }
     level
