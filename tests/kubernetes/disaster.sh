@@ -35,6 +35,7 @@ restore_from_archives() {
     SERVICE=zraft.default.svc.cluster.local
     export ZRAFT_NODES=$SERVICE:7400
     documented "Restore a release" 1
+    commands_of "Restore a release" 2 | from_outside
     refused "no cluster's name matches" zraft archive status --match '*' --nodes "$NODES_HOST:7400"
     { commands_of "Restore a release" 2 && commands_of "Restore a release" 3; } | SOURCE=zraft-archive from_outside
     expect "free seats" 42 "$(zraft query shop free opera)"
