@@ -80,6 +80,7 @@ async fn commands_take_bare_names_without_a_fleet() -> Result<()> {
     run(&nodes, 0, "backup app backups/app.backup");
     run(&nodes, 0, "delete app --yes");
     run(&nodes, 5, "status app");
+    assert!(run(&nodes, 4, "kv get app greeting --json").contains("there is no cluster 'app'"));
 
     assert!(run(&nodes, 0, "restore backups").contains("zraft outbound NAME --resume"));
     assert_eq!(run(&nodes, 0, "kv get app greeting"), "hello");

@@ -26,6 +26,12 @@ pub(super) fn remember_credentials(credentials: &Credentials) {
     CREDENTIALS.get_or_init(|| credentials.clone());
 }
 
+/// Why a name leads to no cluster.
+enum Cause {
+    InFleet(FleetError),
+    WithoutFleet(FleetError),
+}
+
 /// Returns what the fleet says about the name, if that is the cause of the failure.
 pub(in crate::cli) fn explain(failure: Failure) -> Failure {
     let (Some((name, nodes)), Some(credentials), true) = (NAME.get(), CREDENTIALS.get(), failure.is_unrouted()) else {
@@ -33,10 +39,19 @@ pub(in crate::cli) fn explain(failure: Failure) -> Failure {
     };
     let found = block_on(async {
         let fleet = tunnel::client(credentials.clone())?.fleet(nodes.clone());
-        Ok(tokio::time::timeout(TIMEOUT, fleet.resolve(name)).await)
+        let ask = async {
+            match fleet.find(name).await {
+                Err(FleetError::NoFleet(_)) => fleet.resolve(name).await.map_err(Cause::WithoutFleet),
+                found => found.map_err(Cause::InFleet),
+            }
+        };
+        Ok(tokio::time::timeout(TIMEOUT, ask).await)
     });
-    match found {
-        Ok(Ok(Err(error @ (FleetError::NoSuchCluster(_) | FleetError::Unavailable(_))))) => error.into(),
+    let Ok(Ok(Err(cause))) = found else { return failure };
+    match cause {
+        Cause::InFleet(error @ (FleetError::NoSuchCluster(_) | FleetError::Unavailable(_))) => error.into(),
+        // The exit code is released. With 5, a script would assume that only a key is missing.
+        Cause::WithoutFleet(error @ FleetError::NoSuchCluster(_)) => failure.with_message(error.to_string()),
         _ => failure,
     }
 }

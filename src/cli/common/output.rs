@@ -220,6 +220,11 @@ impl Failure {
         Self::new(Self::DIFFERENT, message)
     }
 
+    /// Replaces the message, and keeps the exit code.
+    pub(in crate::cli) fn with_message(self, message: String) -> Self {
+        Self { message, ..self }
+    }
+
     /// Adds what to do about the failure.
     pub(in crate::cli) fn with_advice(self, advice: &str) -> Self {
         Self { message: format!("{}; {advice}", self.message), ..self }

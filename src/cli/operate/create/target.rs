@@ -66,14 +66,12 @@ impl Target {
         };
 
         block_on(async {
+            let node_count = nodes.as_slice().len();
             let fleet = identity.client()?.fleet(nodes);
             let replicas = self.replicas.map(usize::from);
             match fleet.resolve(name).await {
                 Ok(peers) if may_exist => {
-                    let replicas = replicas.unwrap_or(DEFAULT_REPLICAS);
-                    if peers.len() != replicas {
-                        complain(format_args!("warning: '{name}' has {} peers, and not {replicas}", peers.len()));
-                    }
+                    warn_of_other_size(&fleet, name, peers.len(), replicas, node_count).await;
                     return Ok(peers);
                 }
                 Ok(peers) => return Err(FleetError::Exists(peers[0].clone()).into()),
@@ -88,6 +86,17 @@ impl Target {
                 placed => placed,
             }
         })
+    }
+}
+
+/// Warns if an existing cluster has another number of peers than a new one would get.
+async fn warn_of_other_size(fleet: &FleetAdmin, name: &str, size: usize, replicas: Option<usize>, node_count: usize) {
+    let mut expected = replicas.unwrap_or(DEFAULT_REPLICAS);
+    if replicas.is_none() && node_count > expected && matches!(fleet.find(name).await, Err(FleetError::NoFleet(_))) {
+        expected = node_count;
+    }
+    if size != expected {
+        complain(format_args!("warning: '{name}' has {size} peers, and not {expected}"));
     }
 }
 

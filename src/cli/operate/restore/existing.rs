@@ -56,6 +56,14 @@ pub(super) async fn find(
     }
 
     let Err(failure) = wait_until_whole(client, &peers.0, cluster).await else { return Ok(Some(cluster)) };
+    // Only a fleet can tell that no other node has a peer with later writes.
+    if matches!(fleet.nodes().await, Err(FleetError::NoFleet(_))) {
+        return Err(failure.with_advice(&format!(
+            "if one of its nodes is down, start that; if an interrupted restore has left it, run `zraft delete {name} \
+             --force`"
+        )));
+    }
+
     // Further peers can have started meanwhile.
     let peers = Peers(fleet.resolve(name).await?);
     if !matches!(is_abandoned(client, fleet, &peers.0, original).await, Ok(true)) {
