@@ -135,9 +135,16 @@ impl TestNodes {
 
     /// The variables `ZRAFT_CERTS` and `ZRAFT_NODES`, for [`Command::envs`](std::process::Command::envs). With them, a
     /// child process reaches these nodes through [`connect_from_env`](crate::connect_from_env) or the command line.
+    ///
+    /// `ZRAFT_IDENTITY` and `ZRAFT_TUNNEL` are empty, which counts as unset, so the child does not inherit yours.
     #[must_use]
-    pub fn env(&self) -> [(&'static str, OsString); 2] {
-        [("ZRAFT_CERTS", self.certs().into()), (Nodes::VARIABLE, self.nodes.to_string().into())]
+    pub fn env(&self) -> Vec<(&'static str, OsString)> {
+        vec![
+            ("ZRAFT_CERTS", self.certs().into()),
+            (Nodes::VARIABLE, self.nodes.to_string().into()),
+            ("ZRAFT_IDENTITY", OsString::new()),
+            ("ZRAFT_TUNNEL", OsString::new()),
+        ]
     }
 
     async fn change(&self, number: usize, change: fn(&mut NodeSet, usize) -> Result<(), LocalError>) -> Result<()> {
