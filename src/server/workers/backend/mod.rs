@@ -13,6 +13,7 @@
 
 pub(crate) mod build;
 pub(crate) mod capture;
+mod cpu_stopwatch;
 mod damage;
 pub(super) mod host;
 mod queries;

@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 
 use crate::machine::Sample;
 use crate::replica::{Query, QueryAnswer, SessionStreamId};
+use crate::server::workers::backend::cpu_stopwatch::CpuStopwatch;
 use crate::server::workers::backend::query_machine::QueryMachine;
 use crate::server::workers::backend::reproducibility::samples::sample_of;
 use crate::server::workers::job::{MachineEvent, MachineJob, ReadResult, StateMark};
 use crate::server::workers::rebuild::RebuildSource;
-use crate::sys::clock::thread_cpu_time;
 use crate::types::{HashChain, Index};
 
 /// A machine begins no further query of its batch after this time. The others return to the queue, where clients take turns
@@ -52,7 +52,7 @@ pub(crate) struct Returned {
     pub(in crate::server::workers) unanswered: VecDeque<Query>,
     /// The stream of each session query that the task has reported or left unanswered.
     pub(in crate::server::workers) streams: Vec<SessionStreamId>,
-    /// A lower bound on the CPU time of the slowest query.
+    /// A lower bound on the CPU time of the slowest query, within the error of a [`CpuStopwatch`].
     pub(in crate::server::workers) longest: Duration,
     /// The mean wall time of the answered queries, if there are any.
     pub(in crate::server::workers) mean: Option<Duration>,
@@ -73,7 +73,8 @@ impl QueryBatch {
     /// Answers queries until none is left, the time slice ends or the machine dies. Returns a lower bound on the CPU time
     /// of the slowest.
     fn answer_with(&self, machine: &mut QueryMachine) -> Duration {
-        let (begun, cpu_before) = (Instant::now(), thread_cpu_time());
+        let begun = Instant::now();
+        let stopwatch = CpuStopwatch::start(begun);
         let (mut last, mut longest) = (begun, Duration::ZERO);
         let mut next = machine.exists().then(|| self.lock().left.pop_front()).flatten();
         while let Some(query) = next {
@@ -86,7 +87,7 @@ impl QueryBatch {
             next = progress.left.pop_front_if(|_| machine.exists() && now - begun < TIME_SLICE);
         }
         // Wall time includes preemption, and reading the CPU time for each query would cost a system call.
-        thread_cpu_time().saturating_sub(cpu_before).saturating_sub(last - begun - longest)
+        stopwatch.stop(last).saturating_sub(last - begun - longest)
     }
 
     fn lock(&self) -> MutexGuard<'_, Progress> {
