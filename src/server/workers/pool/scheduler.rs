@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
-use crate::replica::{FairQueue, Origin, Query};
+use crate::replica::{FairQueue, Query};
 use crate::server::workers::pool::round_robin::RoundRobin;
 use crate::server::workers::service::query::QueryTask;
 use crate::server::workers::task::ReadTask;
@@ -65,6 +65,8 @@ impl Turns {
 /// A peer's pending read tasks. The limits on outstanding queries and on live queries bound their number.
 #[derive(Default)]
 pub(in crate::server::workers) struct ReadTasks {
+    /// The batches of a backend, whose queries have already taken turns.
+    batches: VecDeque<ReadTask>,
     queries: FairQueue<ReadTask>,
     /// Clients take turns, because one of them can have hundreds of slow live queries.
     live: RoundRobin<Option<String>, ReadTask>,
@@ -75,14 +77,13 @@ pub(in crate::server::workers) struct ReadTasks {
 
 impl ReadTasks {
     pub(in crate::server::workers) fn is_empty(&self) -> bool {
-        self.queries.is_empty() && self.live.is_empty()
+        self.batches.is_empty() && self.queries.is_empty() && self.live.is_empty()
     }
 
     pub(in crate::server::workers) fn push(&mut self, task: ReadTask) {
         match &task {
             ReadTask::Query(QueryTask { query, .. }) => self.queries.push(query.origin, 1, task),
-            // The queries of a backend have taken turns for their batch.
-            ReadTask::Batch(_) => self.queries.push(Origin::default(), 1, task),
+            ReadTask::Batch(_) => self.batches.push_back(task),
             ReadTask::Live(run) => self.live.push(run.owner.clone(), task),
         }
     }
@@ -95,6 +96,10 @@ impl ReadTasks {
     }
 
     pub(in crate::server::workers) fn pop(&mut self, now: Instant) -> Option<ReadTask> {
+        if let Some(batch) = self.batches.pop_front() {
+            return Some(batch);
+        }
+
         let is_live = self.is_live_next;
         self.is_live_next = !is_live;
         if is_live {
