@@ -84,7 +84,7 @@ impl Common {
         self.restore_count += 1;
         self.source.checkpoint = None;
         self.state_mark.replace();
-        self.wait = Some(Wait::Start(self.source.snapshot.clone()));
+        self.wait = Some(Wait::Start(self.source.snapshot.as_deref().cloned()));
         self.events.push(MachineEvent::StateLost(loss));
     }
 

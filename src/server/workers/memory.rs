@@ -47,7 +47,7 @@ impl Common {
             return Ok(());
         }
         let Some(runner) = runner.take() else {
-            self.wait = Some(Wait::Start(self.source.snapshot.clone()));
+            self.wait = Some(Wait::Start(self.source.snapshot.as_deref().cloned()));
             return Ok(());
         };
 

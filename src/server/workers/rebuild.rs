@@ -49,8 +49,8 @@ pub(super) struct RebuildSource {
     /// Records what all instances of the peer's component use.
     pub(super) meter: Arc<Meter>,
     pub(super) memory: MemoryGauge,
-    /// The latest durable snapshot.
-    pub(super) snapshot: Option<SnapshotMeta>,
+    /// The latest durable snapshot. It is shared, because each batch of queries clones the source.
+    pub(super) snapshot: Option<Arc<SnapshotMeta>>,
     /// For a service, the checkpoint of that snapshot, or of the initial state. `None` while the database is closed.
     pub(super) checkpoint: Option<Arc<Checkpoint>>,
     /// Whether the thread yields between steps. Otherwise a thread that wakes up would wait for the end of this one's
@@ -123,7 +123,7 @@ impl RebuildSource {
     }
 
     pub(super) fn set_snapshot(&mut self, snapshot: Option<SnapshotMeta>) {
-        self.snapshot = snapshot;
+        self.snapshot = snapshot.map(Arc::new);
         self.checkpoint = None;
     }
 
