@@ -99,6 +99,8 @@ pub struct FrameReader {
     stream: RecvStream,
     max_bytes: usize,
     buffer: BytesMut,
+    /// Empty between reads. Most reads find one chunk or none, and should not create and drop all of these.
+    chunks: Box<[Bytes; MAX_CHUNKS_PER_READ]>,
     /// Since when the reader has waited for more bytes of an incomplete frame.
     waiting_since: Option<Instant>,
     charge: Option<Charge>,
@@ -108,7 +110,8 @@ impl FrameReader {
     /// Reads frames of at most `max_bytes` from `stream`. The length field is not counted.
     #[must_use]
     pub fn new(stream: RecvStream, max_bytes: usize) -> Self {
-        Self { stream, max_bytes, buffer: BytesMut::new(), waiting_since: None, charge: None }
+        let chunks = Box::new([const { Bytes::new() }; MAX_CHUNKS_PER_READ]);
+        Self { stream, max_bytes, buffer: BytesMut::new(), chunks, waiting_since: None, charge: None }
     }
 
     /// Charges received bytes to a budget, until [`FrameReader::dealt_with`] is called or the reader is dropped.
@@ -183,12 +186,12 @@ impl FrameReader {
     /// Waits for bytes; false at the end of the stream. Memory is allocated only for received bytes, never for
     /// announced ones.
     async fn fill(&mut self) -> Result<bool, FrameError> {
-        let mut chunks = [const { Bytes::new() }; MAX_CHUNKS_PER_READ];
+        let chunks = self.chunks.as_mut_slice();
         let count = if self.buffer.is_empty() {
-            self.stream.read_chunks(&mut chunks).await?
+            self.stream.read_chunks(chunks).await?
         } else {
             let deadline = *self.waiting_since.get_or_insert_with(Instant::now) + FRAME_TIMEOUT;
-            let read = timeout_at(deadline, self.stream.read_chunks(&mut chunks)).await;
+            let read = timeout_at(deadline, self.stream.read_chunks(chunks)).await;
             read.map_err(|_| FrameError::Stalled { after: FRAME_TIMEOUT })??
         };
         self.waiting_since = None;
@@ -196,10 +199,13 @@ impl FrameReader {
         let Some(count) = count else { return Ok(false) };
         let bytes = chunks[..count].iter().map(Bytes::len).sum();
         if self.charge.as_mut().is_some_and(|charge| !charge.add(bytes)) {
+            chunks.fill(Bytes::new());
             return Err(FrameError::OverBudget);
         }
         self.buffer.reserve(bytes);
-        chunks[..count].iter().for_each(|chunk| self.buffer.put_slice(chunk));
+        for chunk in &mut chunks[..count] {
+            self.buffer.put_slice(&std::mem::take(chunk));
+        }
         Ok(true)
     }
 
