@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
@@ -314,17 +315,30 @@ impl Streams {
         on_process_end: &(dyn Fn() + Send + Sync),
     ) -> FrameError {
         let version = self.connection.protocol();
-        let mut process = ProcessWatch::new(&self.connection);
+        // The set gives the watch a waker of its own, so that its socket and timer are not polled for each frame.
+        let mut watching = FuturesUnordered::from_iter([watch_for_loss(&self.connection, shared, on_process_end)]);
         tokio::select! {
             error = pump(&shared.urgent, &mut self.urgent, version) => error,
             error = pump(&shared.ordered, &mut self.ordered, version) => error,
-            lost = self.connection.closed() => lost.into(),
-            _ = process.has_ended(|| true) => {
-                on_process_end();
-                ConnectionLost::process_ended().into()
-            }
-            lost = lost_by_restart(&self.connection, shared) => lost.into(),
+            Some(lost) = watching.next() => lost.into(),
         }
+    }
+}
+
+/// Waits until the connection is closed, or the process at its other end has exited or restarted.
+async fn watch_for_loss(
+    connection: &Connection,
+    shared: &PeerLinkShared,
+    on_process_end: &(dyn Fn() + Send + Sync),
+) -> ConnectionLost {
+    let mut process = ProcessWatch::new(connection);
+    tokio::select! {
+        lost = connection.closed() => lost,
+        _ = process.has_ended(|| true) => {
+            on_process_end();
+            ConnectionLost::process_ended()
+        }
+        lost = lost_by_restart(connection, shared) => lost,
     }
 }
 
