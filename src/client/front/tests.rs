@@ -1,5 +1,6 @@
 //! Tests the implicit session against a node that ends sessions at chosen moments.
 
+use std::net::UdpSocket;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,6 +37,8 @@ struct Counts {
 /// A node on which a session expires as soon as it loses its stream.
 struct ScriptedNode {
     address: NodeAddr,
+    /// Lookups of the name bypass a local node, and stay unanswered here.
+    _socket: UdpSocket,
     counts: watch::Sender<Counts>,
 }
 
@@ -118,9 +121,10 @@ fn write(command: &str, seq: u64, session: u64, counts: &watch::Sender<Counts>) 
 }
 
 async fn cluster() -> (Cluster<Scripted>, watch::Receiver<Counts>) {
-    let address: NodeAddr = "127.0.0.1:1".parse().unwrap();
+    let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let address: NodeAddr = socket.local_addr().unwrap().to_string().parse().unwrap();
     let (sender, counts) = watch::channel(Counts::default());
-    let node = ScriptedNode { address: address.clone(), counts: sender };
+    let node = ScriptedNode { address: address.clone(), _socket: socket, counts: sender };
     let zraft = Zraft::new(Network::new().client.with_local(Arc::new(node)), address.into());
     (Cluster::open(zraft.target("scripted").unwrap()).await.unwrap(), counts)
 }
