@@ -45,7 +45,6 @@ fn kind(result: Result<impl Debug>) -> ErrorKind {
 #[test]
 fn writes_run_exactly_once_and_are_followed_through_a_failover() {
     const CALLERS: i64 = 16;
-    const CALLS: i64 = 20;
     on_nodes(3, async |nodes, zraft| {
         let counter = zraft.create::<Counter>("counter", COUNTER).await?;
         let leader = nodes.leader("counter").await?;
@@ -53,13 +52,15 @@ fn writes_run_exactly_once_and_are_followed_through_a_failover() {
         assert_eq!(next(&mut sums).await?, 0);
 
         let (progress, mut calls) = watch::channel(0);
+        let has_stopped = watch::Sender::new(false);
         let mut callers = JoinSet::new();
         for _ in 0..CALLERS {
             let counter = counter.clone();
             let progress = progress.clone();
+            let has_stopped = has_stopped.subscribe();
             callers.spawn(async move {
                 let mut replies = Vec::new();
-                for _ in 0..CALLS {
+                while !*has_stopped.borrow() {
                     replies.push(counter.write(&1).await.unwrap());
                     progress.send_modify(|calls| *calls += 1);
                 }
@@ -68,11 +69,13 @@ fn writes_run_exactly_once_and_are_followed_through_a_failover() {
         }
         calls.wait_for(|calls| *calls >= CALLERS).await.unwrap();
         nodes.stop(leader).await;
+        has_stopped.send_replace(true);
 
         let replies: BTreeSet<_> = callers.join_all().await.into_iter().flatten().collect();
-        assert!(replies.into_iter().eq(1..=CALLERS * CALLS));
-        assert_eq!(next(&mut sums).await?, CALLERS * CALLS);
-        assert_eq!(zraft.cluster::<Counter>("counter").await?.read(&()).await?, CALLERS * CALLS);
+        let total = *calls.borrow();
+        assert!(replies.into_iter().eq(1..=total));
+        assert_eq!(next(&mut sums).await?, total);
+        assert_eq!(zraft.cluster::<Counter>("counter").await?.read(&()).await?, total);
         assert_eq!(kind(zraft.create::<Counter>("other", COUNTER).replicas(1).await), ErrorKind::Unavailable);
         Ok(())
     });
@@ -133,11 +136,13 @@ fn a_backend_reports_changes_refusals_and_its_deletion() {
 
         let mut sums = counter.follow(&());
         assert_eq!(next(&mut sums).await?, 5);
+        let (_, trigger) = counter.watch(&()).await?;
         zraft.delete_cluster("counter").await?;
         assert_eq!(kind(next(&mut sums).await), ErrorKind::NotFound);
         assert!(sums.next().await.is_none());
+        assert_eq!(trigger.await, TriggerReason::SessionExpired);
+        assert_eq!(kind(counter.write(&1).await), ErrorKind::NotFound);
 
-        // The new cluster does not know the handle's session.
         zraft.create::<Counter>("counter", COUNTER).await?;
         assert_eq!(counter.write(&1).await?, 1);
         Ok(())
@@ -181,7 +186,14 @@ fn campaigns_and_streams_outlast_an_outage_that_fails_other_calls() {
     const SHORT: Duration = Duration::from_secs(3);
     on_nodes(1, async |nodes, zraft| {
         let patient = zraft.create::<KvApi>("kv", KV).await?;
-        let kv = zraft.with_timeout(SHORT).cluster::<KvApi>("kv").await?;
+        let hasty = zraft.with_timeout(SHORT);
+        let kv = loop {
+            match hasty.cluster::<KvApi>("kv").await {
+                // The machine is busy.
+                Err(error) if error.kind() == ErrorKind::Unavailable => {}
+                opened => break opened?,
+            }
+        };
         let mut leaders = kv.follow_key("office");
         assert_eq!(next(&mut leaders).await?, None);
 

@@ -24,7 +24,8 @@ use crate::types::PeerId;
 ///
 /// Clones are cheap, and share one *implicit session*, in which the cluster recognizes a write that is sent again after
 /// a failover. The session opens at the first write or trigger, opens again if it has expired, and closes with the last
-/// clone. It holds no ephemeral data, so a component notices only its end.
+/// clone. It holds no ephemeral data, so a component notices only its end. Its keepalives keep an idle cluster from
+/// being unloaded, so drop the handles that you no longer use.
 ///
 /// Up to 256 writes are in flight, and further ones wait. Concurrent writes run in any order. Dropping the future of a
 /// write does not withdraw it.

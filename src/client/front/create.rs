@@ -88,27 +88,29 @@ impl<A: ClusterApi> Create<A> {
         let deadline = Instant::now() + RACE_TIMEOUT;
         let mut backoff = Backoff::default();
         loop {
-            if let Some(cluster) = self.open_existing().await? {
-                return Ok(cluster);
-            }
-            match self.create().await {
-                Err(error) if error.kind() == ErrorKind::AlreadyExists && Instant::now() < deadline => {
-                    backoff.pause().await;
-                }
+            // A name that is only reserved is unavailable. The nodes refuse to create it twice.
+            let not_opened = match self.open_existing().await {
+                Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Unavailable) => error,
                 result => return result,
+            };
+            let taken = match self.create().await {
+                Err(error) if error.kind() == ErrorKind::AlreadyExists => error,
+                result => return result,
+            };
+
+            if Instant::now() >= deadline {
+                return Err(if not_opened.kind() == ErrorKind::Unavailable { not_opened } else { taken });
             }
+            backoff.pause().await;
         }
     }
 
-    async fn open_existing(&self) -> Result<Option<Cluster<A>>> {
-        let cluster = match self.zraft.cluster(&self.name).await {
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-            opened => opened?,
-        };
+    async fn open_existing(&self) -> Result<Cluster<A>> {
+        let cluster = self.zraft.cluster(&self.name).await?;
         if let Ok((peer, _)) = cluster.admin().locate().await {
             self.warn_of_other_component(&peer).await;
         }
-        Ok(Some(cluster))
+        Ok(cluster)
     }
 
     async fn warn_of_other_component(&self, peer: &PeerId) {

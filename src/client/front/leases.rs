@@ -73,7 +73,11 @@ where
 {
     let mut backoff = Backoff::default();
     loop {
-        match attempt().await {
+        let result = tokio::select! {
+            result = attempt() => result,
+            error = target.deleted() => return Err(error),
+        };
+        match result {
             Ok(lease) => return Ok(lease),
             Err(error) => target.wait_out(error.into(), &mut backoff).await?,
         }

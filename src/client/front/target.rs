@@ -1,14 +1,16 @@
 //! How to reach one cluster, and how to wait while it is unavailable.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Error, ErrorKind, Result};
+use crate::client::admin::cluster_admin::no_such_peer;
 use crate::client::fleet::{FleetAdmin, FleetError, Nodes};
 use crate::client::routing::attempts::{pause_after, with_jitter};
-use crate::client::session::ScopedSession;
-use crate::client::{Client, LightSession, Session, SessionOptions};
+use crate::client::session::{ScopedSession, SessionStatus};
+use crate::client::{Client, Ending, LightSession, Session, SessionOptions};
 use crate::types::PeerId;
 
 /// The bounds of the pause between two attempts.
@@ -17,6 +19,12 @@ const MAX_PAUSE: Duration = Duration::from_secs(1);
 
 /// How long the nodes may take to say why a cluster is unavailable.
 const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A session that no node has served for this long is in an outage, and not in a failover.
+pub(super) const OUTAGE_AFTER: Duration = Duration::from_secs(5);
+
+/// How often a caller without a deadline checks that the cluster still exists.
+const EXISTENCE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A cluster, by its name.
 pub(super) struct Target {
@@ -39,14 +47,47 @@ impl Target {
     }
 
     /// Opens a session whose notices are discarded. Like a read, this waits for nodes that are restarting.
-    pub(super) async fn open_session(&self, timeout: Duration) -> Result<ScopedSession> {
+    pub(super) async fn open_session(self: &Arc<Self>, timeout: Duration) -> Result<ScopedSession> {
         let attempt = || async {
             match Session::connect_with(self.client.clone(), self.peers.clone(), timeout, self.options).await {
                 Ok((session, _)) => Ok(ScopedSession::new(session)),
                 Err(failure) => Err(self.diagnose(Error::of_read(failure)).await),
             }
         };
-        retry_for(self.options.request_timeout, attempt).await
+        let session = retry_for(self.options.request_timeout, attempt).await?;
+        tokio::spawn(Arc::clone(self).end_with_cluster(session.handle()));
+        Ok(session)
+    }
+
+    /// Ends a session once its cluster is deleted. By itself, it would look for a leader forever.
+    async fn end_with_cluster(self: Arc<Self>, session: Session) {
+        let mut status = session.status();
+        let deleted = async {
+            loop {
+                session.unreachable_for(OUTAGE_AFTER).await;
+                if self.is_deleted().await {
+                    return;
+                }
+            }
+        };
+        tokio::select! {
+            () = deleted => session.abandon(Ending::Refused(no_such_peer(&self.peers[0]))),
+            _ = status.wait_for(SessionStatus::has_ended) => {}
+        }
+    }
+
+    /// Waits until the cluster is deleted, and returns the error for that.
+    pub(super) async fn deleted(&self) -> Error {
+        loop {
+            sleep(EXISTENCE_INTERVAL).await;
+            if self.is_deleted().await {
+                return FleetError::NoSuchCluster(self.name.clone()).into();
+            }
+        }
+    }
+
+    async fn is_deleted(&self) -> bool {
+        matches!(self.fleet.resolve(&self.name).await, Err(FleetError::NoSuchCluster(_)))
     }
 
     /// Pauses if the error is an outage, so that the caller can try again. Returns any other error.

@@ -4,12 +4,11 @@ use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use bytes::Bytes;
 
 use super::implicit_session::ImplicitSession;
-use super::target::Backoff;
+use super::target::{Backoff, OUTAGE_AFTER};
 use super::updates::Source;
 use super::{Error, ErrorKind, Result};
 use crate::client::session::{Answer, ArmedTrigger, ScopedSession};
@@ -17,12 +16,9 @@ use crate::client::{Follow, Session};
 use crate::protocol::TriggerReason;
 use crate::types::Digest;
 
-/// A session that no node has served for this long is in an outage, and not in a failover.
-const OUTAGE_AFTER: Duration = Duration::from_secs(5);
-
 /// A future that completes when the answer to a query has changed, or may have changed. Dropping it disarms it.
 ///
-/// It also fires when its session ends. Whatever the reason, read again to learn the new answer.
+/// It also fires when its session ends, or its cluster is deleted. Whatever the reason, read again.
 #[must_use = "dropping it disarms it"]
 pub struct Trigger {
     armed: ArmedTrigger,
@@ -89,7 +85,7 @@ impl<T> Answers<T> {
             (none, FollowIn::Implicit(session)) => none.insert(session.get().await?.follow(self.request.clone()?)),
         };
 
-        // An armed trigger would wait in silence, even for a cluster that was deleted.
+        // An armed trigger would wait through an outage without a warning.
         let outage = follow.session().unreachable_for(OUTAGE_AFTER);
         tokio::select! {
             biased;

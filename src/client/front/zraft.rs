@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use super::target::{Target, retry_for};
-use super::{Cluster, ClusterApi, Error, Result};
+use super::{Cluster, ClusterApi, Error, ErrorKind, Result};
 use crate::client::fleet::{FleetAdmin, Nodes};
 use crate::client::{Client, SessionOptions};
 use crate::protocol::MAX_SESSION_TIMEOUT_MS;
@@ -49,18 +49,20 @@ impl Zraft {
     /// Opens the cluster with this name. Keep the handle and clone it, instead of opening one for each call.
     ///
     /// # Errors
-    /// [`NotFound`](super::ErrorKind::NotFound) if there is no such cluster. [`WrongApi`](super::ErrorKind::WrongApi)
+    /// [`NotFound`](ErrorKind::NotFound) if there is no such cluster. [`WrongApi`](ErrorKind::WrongApi)
     /// if it runs a service where `A` is a backend, or the reverse.
     pub async fn cluster<A: ClusterApi>(&self, name: &str) -> Result<Cluster<A>> {
-        self.resolve(name).await?;
-        Cluster::open(self.target(name)?).await
+        let target = self.target(name)?;
+        let members = self.resolve(name).await?;
+        self.client.forget_outdated_list(&target.peers, &members);
+        Cluster::open(target).await
     }
 
     /// Deletes a cluster with all its data. That needs an admin certificate, or admin access to the cluster.
     ///
     /// # Errors
-    /// [`NotFound`](super::ErrorKind::NotFound) if there is no such cluster.
-    /// [`Unavailable`](super::ErrorKind::Unavailable) if one of its nodes is down.
+    /// [`NotFound`](ErrorKind::NotFound) if there is no such cluster.
+    /// [`Unavailable`](ErrorKind::Unavailable) if one of its nodes is down.
     pub async fn delete_cluster(&self, name: &str) -> Result<()> {
         let members = self.resolve(name).await?;
         Ok(self.client.admin(members).delete(self.options.request_timeout).await?)
@@ -87,8 +89,15 @@ impl Zraft {
     }
 
     async fn resolve(&self, name: &str) -> Result<Vec<PeerId>> {
-        let attempt = || async { self.fleet().resolve(name).await.map_err(Error::of_read) };
-        retry_for(self.options.request_timeout, attempt).await
+        let timeout = self.options.request_timeout;
+        let attempt = || async {
+            let Ok(resolved) = tokio::time::timeout(timeout, self.fleet().resolve(name)).await else {
+                let message = format!("the nodes did not find '{name}' within {} ms", timeout.as_millis());
+                return Err(Error::new(ErrorKind::Unavailable, message));
+            };
+            resolved.map_err(Error::of_read)
+        };
+        retry_for(timeout, attempt).await
     }
 }
 

@@ -307,6 +307,11 @@ impl Session {
         self.shared.lock().has_ended()
     }
 
+    /// Ends the session in this client, because no node will ever report its end.
+    pub(in crate::client) fn abandon(&self, ending: Ending) {
+        self.shared.abandon(ending);
+    }
+
     /// Subscribes to the session's status.
     pub(in crate::client) fn status(&self) -> watch::Receiver<SessionStatus> {
         self.shared.refresh_status();

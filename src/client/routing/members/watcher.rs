@@ -71,6 +71,17 @@ impl Client {
         members
     }
 
+    /// Forgets a list that leads to none of these members, as after its cluster was restored on other nodes.
+    pub(in crate::client) fn forget_outdated_list(&self, given: &[PeerId], members: &[PeerId]) {
+        let Some(directory) = &self.directory else { return };
+        let mut clusters = directory.clusters();
+        let Some(followed) = clusters.get(given) else { return };
+        let known = followed.members.borrow().clone();
+        if known != given && !known.iter().any(|peer| members.contains(peer)) {
+            clusters.remove(given);
+        }
+    }
+
     /// Forgets the lists that name one of these peers, which belong to a cluster that was just created.
     pub(in crate::client) fn forget_lists_with(&self, peers: &[PeerId]) {
         if let Some(directory) = &self.directory {

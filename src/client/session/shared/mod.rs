@@ -21,7 +21,6 @@ pub(super) use pending_call::PendingCall;
 pub(in crate::client) use status::SessionStatus;
 
 use crate::client::connection::multiplexed::{HandlerRef, StreamHandler};
-use crate::client::session::SessionFailure;
 use crate::client::session::attachment::{
     AttachError, AttachTarget, Attachment, DetachReason, DetachedStream, OutOfBandPing, OutOfBandPong,
 };
@@ -29,6 +28,7 @@ use crate::client::session::keepalive::Keepalive;
 use crate::client::session::link::{Connected, Link};
 use crate::client::session::outstanding::Outstanding;
 use crate::client::session::state::{Completion, SessionState};
+use crate::client::session::{Ending, SessionFailure};
 use crate::client::{CallError, Watched, Written};
 use crate::codec;
 use crate::protocol::{Reply, SessionEvent, SessionStart, TriggerId, TriggerReason};
@@ -91,6 +91,8 @@ pub(super) struct SessionInner {
     next_wakeup_at: Option<Instant>,
     /// Whether the owner has dropped the session.
     is_dropped: bool,
+    /// Why the client has given the session up, if it has.
+    abandoned: Option<Box<Ending>>,
     /// Whether another program may resume the session, in which case this one gives it up.
     pub(super) may_move: bool,
     /// Whether the session's task has ended.
@@ -137,6 +139,7 @@ impl SharedSession {
             published: Published::default(),
             next_wakeup_at: None,
             is_dropped: false,
+            abandoned: None,
             may_move: false,
             is_closed: false,
         };
@@ -235,6 +238,12 @@ impl SharedSession {
     pub(super) fn mark_dropped(&self) {
         self.lock().is_dropped = true;
         self.woken.notify_one();
+    }
+
+    /// Ends the task, which then fails all calls with this ending. Only the task may end an attempt to attach.
+    pub(super) fn abandon(&self, ending: Ending) {
+        self.lock().abandoned = Some(Box::new(ending));
+        self.mark_dropped();
     }
 
     /// Asks a node to serve the session, and waits until it does.
@@ -618,6 +627,13 @@ impl SessionInner {
 
     /// Rejects further calls and fails the pending ones, because the session's task has ended.
     pub(super) fn shut_down(&mut self) {
+        if let Some(ending) = self.abandoned.take() {
+            // Without its stream, a write that was sent counts as one that may have run.
+            self.abandon_attachment();
+            self.state.end(*ending);
+            self.settle(Instant::now());
+        }
+
         self.is_closed = true;
         self.attachment = None;
         self.pending_writes.take().for_each(drop);

@@ -194,6 +194,23 @@ async fn a_live_query_fails_over_and_delivers_no_answer_twice() {
 }
 
 #[tokio::test]
+async fn a_live_query_continues_in_a_new_cluster_with_a_shorter_log() {
+    let ([mut first, mut second], service) = nodes_and_service().await;
+    let mut live = service.live("echo", &json!([0])).await.unwrap();
+    for (index, value) in [(9, 1), (3, 2)] {
+        let answering = async {
+            let mut stream =
+                tokio::select! { stream = first.live_query() => stream, stream = second.live_query() => stream };
+            stream.answer(index, Value::U32(value)).await;
+            stream
+        };
+        let (answer, stream) = tokio::join!(next(&mut live), answering);
+        assert_eq!(answer, (index, json!(value)));
+        stream.connection.close(CloseCode::SHUTDOWN, "the test closes the connection");
+    }
+}
+
+#[tokio::test]
 async fn a_live_query_uses_the_new_interface_after_an_upgrade() {
     let (mut nodes, service) = nodes_and_service().await;
     let mut live = service.live("echo", &json!([0])).await.unwrap();

@@ -228,7 +228,11 @@ impl Follower {
                 Err(Ended::InterfaceChanged)
             }
             Reply::Live { index, reply } => {
-                self.answering_since.get_or_insert_with(Instant::now);
+                if self.answering_since.is_none() {
+                    self.answering_since = Some(Instant::now());
+                    // A peer's first answer is linearizable. If its index is lower, a new cluster has taken the name.
+                    self.mailbox.forget_index();
+                }
                 self.mailbox.put(Answer { index, reply, call: Arc::clone(&self.call), json });
                 Ok(())
             }

@@ -73,6 +73,15 @@ impl Mailbox {
         }
     }
 
+    /// Lets the next answer replace the earlier ones even if its index is lower. A duplicate is still suppressed.
+    pub(super) fn forget_index(&self) {
+        let Content { unread, delivered, .. } = &mut *self.lock();
+        *unread = None;
+        if let Some(answer) = delivered {
+            answer.index = Index::ZERO;
+        }
+    }
+
     /// Ends the query, after the last answer has been read.
     pub(super) fn fail(&self, error: ServiceError) {
         self.lock().failure = Some(error);
