@@ -132,7 +132,7 @@ fn as_text(status: &NodeStatus, report: &NodeReport, now: SystemTime) -> String 
         text.push_str(&format!(", certificate valid until {}", expires.split('T').next().unwrap_or(&expires)));
     }
     text.push_str(&match &report.no_rollback_reason {
-        _ if report.rollback => "\n  instances of services: rolled back".to_owned(),
+        _ if report.rollback => "\n  instances of services: reset after each call".to_owned(),
         Some(reason) => format!("\n  instances of services: fresh for each call, because {reason}"),
         None => "\n  instances of services: fresh for each call".to_owned(),
     });
