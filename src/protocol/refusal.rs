@@ -206,6 +206,12 @@ pub(crate) enum NodeRefusal<'a> {
     PartlyCreated { failures: &'a str },
     /// A reply does not fit into a frame. A session gets this as the backend's refusal, although its command has run.
     ReplyTooLarge { size_bytes: usize },
+    /// A name cannot be claimed, because this node of the fleet does not answer.
+    SilentNode { node: &'a str, details: &'a str },
+    /// A name cannot be claimed, because this node disagrees about which nodes are in the fleet.
+    OtherRoster { node: &'a str },
+    /// A name cannot be claimed, because asking the fleet took too long.
+    SlowFleet,
 }
 
 #[cfg(feature = "client")]
@@ -220,6 +226,10 @@ impl<'a> NodeRefusal<'a> {
     const AFTER_REPLY_SIZE: &'static str = " bytes, more than a reply may have; ask for less";
     const PARTLY_CREATED: &'static str = "it may be running without some peers. See `zraft status`, and then use \
         `zraft replace` or `zraft delete --force`. These did not confirm their start: ";
+    const AFTER_SILENT_NODE: &'static str = " might have a cluster of this name, and does not answer ";
+    const OTHER_ROSTER: &'static str =
+        " knows other nodes than this one does, because the fleet is changing; try again";
+    const SLOW_FLEET: &'static str = "not all nodes of the fleet could be asked in time; try again";
 
     /// Returns the string that is sent for this refusal.
     #[cfg(feature = "server")]
@@ -235,6 +245,9 @@ impl<'a> NodeRefusal<'a> {
             Self::NameTaken { name, limitation: Some(limitation) } => {
                 [Self::BEFORE_NAME, name, Self::AFTER_NAME, ": ", limitation].concat()
             }
+            Self::SilentNode { node, details } => [node, Self::AFTER_SILENT_NODE, details].concat(),
+            Self::OtherRoster { node } => [node, Self::OTHER_ROSTER].concat(),
+            Self::SlowFleet => Self::SLOW_FLEET.to_owned(),
         }
     }
 
@@ -252,6 +265,17 @@ impl<'a> NodeRefusal<'a> {
         if let Some(rest) = reason.strip_prefix(Self::BEFORE_REPLY_SIZE) {
             return Some(Self::ReplyTooLarge { size_bytes: rest.strip_suffix(Self::AFTER_REPLY_SIZE)?.parse().ok()? });
         }
+
+        if let Some((node, details)) = reason.split_once(Self::AFTER_SILENT_NODE) {
+            return Some(Self::SilentNode { node, details });
+        }
+        if let Some(node) = reason.strip_suffix(Self::OTHER_ROSTER) {
+            return Some(Self::OtherRoster { node });
+        }
+        if reason == Self::SLOW_FLEET {
+            return Some(Self::SlowFleet);
+        }
+
         let (name, rest) = reason.strip_prefix(Self::BEFORE_NAME)?.split_once(Self::AFTER_NAME)?;
         Some(Self::NameTaken { name, limitation: rest.strip_prefix(": ") })
     }
@@ -346,6 +370,15 @@ mod tests {
             (NodeRefusal::Malformed { error: "Request: why" }, "malformed Request: why"),
             (taken(None), "a peer named 'kv' is already present on this node"),
             (taken(Some("why")), "a peer named 'kv' is already present on this node: why"),
+            (
+                NodeRefusal::SilentNode { node: "h:1", details: "(why)" },
+                "h:1 might have a cluster of this name, and does not answer (why)",
+            ),
+            (
+                NodeRefusal::OtherRoster { node: "h:1" },
+                "h:1 knows other nodes than this one does, because the fleet is changing; try again",
+            ),
+            (NodeRefusal::SlowFleet, "not all nodes of the fleet could be asked in time; try again"),
         ] {
             assert_eq!(refusal.encode(), text);
             assert_eq!(NodeRefusal::decode(text), Some(refusal));

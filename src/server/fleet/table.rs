@@ -68,18 +68,11 @@ pub(crate) struct Saved {
 }
 
 /// Why a name cannot be taken.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, PartialEq, Eq)]
 pub(crate) enum ClaimRefusal {
-    #[error("{node} has a peer named '{name}'")]
     Taken { name: String, node: NodeAddr },
-    #[error(
-        "{node} might have a cluster of this name, and does not answer ({reason}); start it, or drain it with `zraft \
-         drain {node}`; `zraft create --skip-silent` goes on without it, at the risk of two clusters with one name"
-    )]
     Silent { node: NodeAddr, reason: String },
-    #[error("{0} knows other nodes than this one does, because the fleet is changing; try again")]
     OtherRoster(NodeAddr),
-    #[error("not all nodes of the fleet could be asked in time; try again")]
     Slow,
 }
 

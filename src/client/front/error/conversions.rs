@@ -110,6 +110,7 @@ impl From<CreateError> for Error {
         let kind = match &error {
             CreateError::Unknown(_) => ErrorKind::Unknown,
             CreateError::Peers(failures) if failures.iter().any(is_name_taken) => ErrorKind::AlreadyExists,
+            CreateError::Peers(failures) if failures.iter().any(is_fleet_unavailable) => ErrorKind::Unavailable,
             CreateError::Peers(_) => ErrorKind::Other,
             CreateError::Refused(error) => kind_of_request(error),
             CreateError::Unreachable(error) => kind_of_call(error),
@@ -197,6 +198,13 @@ fn is_oversized_reply(reason: &str) -> bool {
 
 fn is_name_taken(failure: &PeerFailure) -> bool {
     matches!(NodeRefusal::decode(&failure.reason), Some(NodeRefusal::NameTaken { .. }))
+}
+
+fn is_fleet_unavailable(failure: &PeerFailure) -> bool {
+    matches!(
+        NodeRefusal::decode(&failure.reason),
+        Some(NodeRefusal::SilentNode { .. } | NodeRefusal::OtherRoster { .. } | NodeRefusal::SlowFleet)
+    )
 }
 
 fn kind_of_refusal(reason: &str) -> ErrorKind {

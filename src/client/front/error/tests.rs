@@ -22,6 +22,11 @@ fn all_failed(errors: [CallError; 2]) -> Error {
     SessionError::AllFailed(errors.map(|error| (peer(), error)).into()).into()
 }
 
+fn not_created(reasons: &[&str]) -> Error {
+    let failures = reasons.iter().map(|&reason| PeerFailure { peer: peer(), reason: reason.to_owned() });
+    CreateError::Peers(failures.collect()).into()
+}
+
 #[test]
 fn whatever_may_have_run_says_so() {
     // As released nodes word it.
@@ -56,6 +61,7 @@ fn what_has_not_run_has_the_kind_of_its_cause() {
         (SessionError::Refused(HostRefusal::RequestIdsFull.encode()).into(), ErrorKind::Unavailable),
         (ServiceError::Refused("trap: unreachable".to_owned()).into(), ErrorKind::Crashed),
         (CreateError::Peers(vec![taken]).into(), ErrorKind::AlreadyExists),
+        (not_created(&["h:1 might have a cluster of this name, and does not answer (why)"]), ErrorKind::Unavailable),
     ];
     for (error, kind) in cases {
         assert_eq!((error.kind(), error.may_be_applied()), (kind, false), "{error}");

@@ -21,16 +21,14 @@ impl Coordinator {
         let (Some(fleet), Some(first)) = (&self.fleet, new.first()) else { return Vec::new() };
 
         let names = new.iter().map(|peer| peer.name().to_owned()).collect();
-        match fleet.claim(&names, spec.cluster, self.skips_silent).await {
-            Ok(()) => Vec::new(),
-            Err(ClaimRefusal::Taken { name, node }) => {
-                let peer = new.iter().find(|peer| peer.name() == name).unwrap_or(first).on(node);
-                vec![PeerFailure { peer, reason: NodeRefusal::NameTaken { name: &name, limitation: None }.encode() }]
+        let Err(refusal) = fleet.claim(&names, spec.cluster, self.skips_silent).await else { return Vec::new() };
+        let peer = match &refusal {
+            ClaimRefusal::Taken { name, node } => {
+                new.iter().find(|peer| peer.name() == name.as_str()).unwrap_or(first).on(node.clone())
             }
-            Err(refusal) => {
-                vec![PeerFailure { peer: PeerId::clone(first), reason: shorten_reason(&refusal.to_string()) }]
-            }
-        }
+            _ => PeerId::clone(first),
+        };
+        vec![PeerFailure { peer, reason: shorten_reason(&encode_refusal(&refusal)) }]
     }
 
     /// Checks a change by a client that administers only this cluster: its new peers must have a name that this cluster
@@ -99,5 +97,20 @@ impl Coordinator {
             }
         }
         Ok(())
+    }
+}
+
+fn encode_refusal(refusal: &ClaimRefusal) -> String {
+    match refusal {
+        ClaimRefusal::Taken { name, .. } => NodeRefusal::NameTaken { name, limitation: None }.encode(),
+        ClaimRefusal::Silent { node, reason } => {
+            let details = format!(
+                "({reason}); start it, or drain it with `zraft drain {node}`; `zraft create --skip-silent` goes on \
+                 without it, at the risk of two clusters with one name"
+            );
+            NodeRefusal::SilentNode { node: node.as_str(), details: &details }.encode()
+        }
+        ClaimRefusal::OtherRoster(node) => NodeRefusal::OtherRoster { node: node.as_str() }.encode(),
+        ClaimRefusal::Slow => NodeRefusal::SlowFleet.encode(),
     }
 }
