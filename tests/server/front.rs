@@ -114,6 +114,7 @@ fn one_node_of_a_fleet_is_enough() {
         kv.put("key", "value").await.unwrap();
         assert_eq!(kv.admin().members().await.unwrap().len(), 3);
         assert_eq!(kind(zraft.create::<KvApi>("app", KV).await), ErrorKind::AlreadyExists);
+        assert_eq!(kind(zraft.create::<KvApi>("path", "backend.wasm").await), ErrorKind::InvalidInput);
         zraft.delete_cluster("app").await.unwrap();
     });
 }

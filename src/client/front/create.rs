@@ -21,6 +21,9 @@ use crate::types::{Digest, PeerId};
 /// How long to wait for another creation that holds the name, and may be compiling.
 const RACE_TIMEOUT: Duration = Duration::from_secs(120);
 
+/// The first bytes of every component and core module.
+const WASM_MAGIC: &[u8] = b"\0asm";
+
 /// A cluster to be created, from [`Zraft::create`]. Await it to get the [`Cluster`].
 #[must_use = "the cluster is created only when this is awaited"]
 pub struct Create<A> {
@@ -125,6 +128,10 @@ impl<A: ClusterApi> Create<A> {
         let Self { zraft, name, .. } = self;
         if zraft.replicas.is_some_and(|replicas| !(1..=MAX_PEERS).contains(&replicas)) {
             return Err(Error::new(ErrorKind::InvalidInput, format!("a cluster has 1 to {MAX_PEERS} replicas")));
+        }
+        if !self.new.component.starts_with(WASM_MAGIC) {
+            let message = "the component is not binary WebAssembly: pass the contents of its .wasm file";
+            return Err(Error::new(ErrorKind::InvalidInput, message));
         }
         let target = zraft.target(name)?;
 

@@ -116,6 +116,15 @@ impl From<CreateError> for Error {
             CreateError::Unreachable(error) => kind_of_call(error),
             CreateError::NoPeers => ErrorKind::InvalidInput,
         };
+
+        if let CreateError::Peers(failures) = &error
+            && let [first, _, ..] = failures.as_slice()
+            && failures.iter().all(|failure| failure.reason == first.reason)
+        {
+            let peers: Vec<_> = failures.iter().map(|failure| failure.peer.to_string()).collect();
+            let message = format!("the cluster was not created: {}: {}", peers.join(", "), first.reason);
+            return Self { message, ..Self::caused_by(kind, error) };
+        }
         Self::caused_by(kind, error)
     }
 }

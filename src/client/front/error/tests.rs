@@ -69,6 +69,12 @@ fn what_has_not_run_has_the_kind_of_its_cause() {
 }
 
 #[test]
+fn a_reason_that_all_peers_give_is_reported_once() {
+    assert_eq!(not_created(&["a", "a"]).to_string(), "the cluster was not created: kv@node:1, kv@node:1: a");
+    assert_eq!(not_created(&["a", "b"]).to_string(), "the cluster was not created: kv@node:1: a; kv@node:1: b");
+}
+
+#[test]
 fn the_details_of_a_service_stay_available() {
     let returned = Error::from(ServiceError::Returned(json!("sold out")));
     assert_eq!(returned.returned::<String>().unwrap(), "sold out");
