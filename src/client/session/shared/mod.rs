@@ -87,6 +87,8 @@ pub(super) struct SessionInner {
     status: watch::Sender<SessionStatus>,
     /// Comparing with this is cheaper than reading `status`.
     published: Published,
+    /// Whether `status` names a trouble. This spares each event the lock of `status`.
+    has_trouble: bool,
     /// When the task wakes up by itself, if ever.
     next_wakeup_at: Option<Instant>,
     /// Whether the owner has dropped the session.
@@ -137,6 +139,7 @@ impl SharedSession {
             next_call_deadline: None,
             status,
             published: Published::default(),
+            has_trouble: false,
             next_wakeup_at: None,
             is_dropped: false,
             abandoned: None,
@@ -419,7 +422,11 @@ impl SessionInner {
             Ok(Ok(SessionEvent::Detached(error))) => self.detach(DetachReason::Refused(error), now),
             Ok(Ok(event)) => {
                 attachment.fired += u64::from(matches!(event, SessionEvent::Fired { .. }));
-                if !std::mem::replace(&mut attachment.has_served, true) {
+                attachment.has_served = true;
+
+                // A node with a full disk still answers pings and queries.
+                let has_recovered = matches!(event, SessionEvent::Written { .. }) || self.pending_writes.is_empty();
+                if self.has_trouble && has_recovered {
                     self.set_trouble(None);
                 }
                 self.received(event, self.ms(now));
@@ -612,6 +619,7 @@ impl SessionInner {
 
     /// Publishes why the cluster cannot be reached, or with `None` that it can.
     pub(super) fn set_trouble(&mut self, trouble: Option<String>) {
+        self.has_trouble = trouble.is_some();
         self.status.send_if_modified(|status| {
             let has_changed = status.trouble != trouble;
             status.trouble = trouble;

@@ -12,7 +12,7 @@ pub(in crate::client) struct SessionStatus {
     pub(in crate::client::session) is_attached: bool,
     /// Why the session accepts no more calls.
     pub(in crate::client::session) failure: Option<SessionFailure>,
-    /// Why the last attempt to reach the cluster failed. `None` while the cluster is reached.
+    /// Why the last attempt to reach the cluster failed. `None` once it is reached and no write is stuck.
     pub(in crate::client::session) trouble: Option<String>,
 }
 

@@ -1,7 +1,7 @@
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, mpsc};
 
 use super::*;
-use crate::protocol::TriggerReason;
+use crate::protocol::{SessionRequest, TriggerReason};
 use crate::types::Index;
 
 /// An attached session. Its last confirmation lies in the future, so that no ping is due during a test.
@@ -10,6 +10,21 @@ fn attached_session() -> (SharedSession, watch::Receiver<SessionStatus>) {
     let shared = SharedSession::new(60_000, Duration::from_secs(5), status);
     shared.lock().state.attached(SessionId(1), 1 << 40, 0);
     (shared, receiver)
+}
+
+/// Gives the session a new stream with the number 1, and returns the node's end.
+fn add_stream(shared: &SharedSession) -> mpsc::Receiver<SessionRequest> {
+    let (sender, requests) = mpsc::channel(8);
+    shared.lock().attachment = Some(Attachment {
+        number: 1,
+        stream: Link::Local(sender),
+        attaching: None,
+        has_served: false,
+        fired: 0,
+        early_pong: None,
+        target: Box::new(AttachTarget { peer: "kv@a:1".parse().unwrap(), requested_at_ms: 0 }),
+    });
+    requests
 }
 
 /// A call and the receiver of its answer.
@@ -64,20 +79,8 @@ async fn the_timeout_runs_while_the_machine_sleeps() {
 async fn a_pong_out_of_band_waits_for_the_triggers_that_fired_before_it() {
     let (status, receiver) = watch::channel(SessionStatus::default());
     let shared = SharedSession::new(60_000, Duration::from_secs(5), status);
-    let peer: PeerId = "kv@a:1".parse().unwrap();
-    let (sender, _requests) = tokio::sync::mpsc::channel(8);
-    let target = Box::new(AttachTarget { peer, requested_at_ms: 0 });
-    let stream = Link::Local(sender);
+    let _requests = add_stream(&shared);
     shared.update(|inner, _| {
-        inner.attachment = Some(Attachment {
-            number: 1,
-            stream,
-            attaching: None,
-            has_served: true,
-            fired: 0,
-            early_pong: None,
-            target,
-        });
         inner.state.attached(SessionId(1), 0, 0);
         inner.started -= Duration::from_secs(60);
     });
@@ -112,4 +115,22 @@ async fn calls_time_out_at_their_deadline_and_the_others_keep_waiting() {
     for (mut answer, index) in [(without_deadline, Index(2)), (in_time, Index(3))] {
         assert_eq!(answer.try_recv().unwrap().unwrap().index, index);
     }
+}
+
+#[tokio::test]
+async fn the_last_trouble_is_kept_while_a_write_is_stuck() {
+    let (shared, status) = attached_session();
+    let _requests = add_stream(&shared);
+    let is_kept_after = |event: &SessionEvent| {
+        shared.lock().set_trouble(Some("the disk is full".to_owned()));
+        shared.on_frame(1, Ok(codec::encode(event).into()));
+        status.borrow().trouble.is_some()
+    };
+    let (caller, _answer) = call(None);
+    shared.write(Bytes::new(), false, caller).unwrap();
+
+    let fired = SessionEvent::Fired { id: TriggerId(1), reason: TriggerReason::SessionExpired };
+    assert!(is_kept_after(&fired));
+    assert!(!is_kept_after(&SessionEvent::Written { seq: 1, result: Ok((Index(1), Ok(Bytes::new()))) }));
+    assert!(!is_kept_after(&fired));
 }
