@@ -43,7 +43,9 @@ impl List {
             let clusters = latest_of_each_cluster(peers);
 
             let lines: Vec<_> = clusters.iter().map(as_text).collect();
-            let text = if lines.is_empty() { "no clusters".to_owned() } else { lines.join("\n") };
+            let if_empty =
+                if failed.is_empty() { "no clusters" } else { "the clusters are unknown: nodes did not answer" };
+            let text = if lines.is_empty() { if_empty.to_owned() } else { lines.join("\n") };
             let all: Vec<_> = clusters.iter().map(as_json).collect();
             output.result(text, &json!({ "clusters": all }));
             warn_of_shared_names(&clusters);
