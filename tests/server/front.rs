@@ -250,7 +250,9 @@ fn events_continue_after_a_restart() {
     const EMIT: &str = "\x01some keyvalue";
     on_nodes(1, async |nodes, zraft| {
         let ticker = zraft.create::<JsonApi<(), (), ()>>("ticker", TICKER).await?;
-        assert_eq!(kind(ticker.events("none", Start::Now).await), ErrorKind::NotFound);
+        let misspelled = ticker.events("tiks", Start::Now).await.unwrap_err();
+        assert_eq!(misspelled.kind(), ErrorKind::NotFound);
+        assert!(misspelled.to_string().contains("'tiks'"), "{misspelled}");
         let mut ticks = ticker.events("ticks", Start::Now).await?;
         let writer = ticker.light_session().with_request_ids();
 

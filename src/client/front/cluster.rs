@@ -140,7 +140,10 @@ impl<A> Cluster<A> {
     /// [`ErrorKind::NotFound`] if there is no such stream. [`ErrorKind::CursorExpired`], here or as the last item, if
     /// events would be missed.
     pub async fn events(&self, stream: &str, start: Start) -> Result<Updates<EventEntry>> {
-        Ok(Updates::following(&self.target, self.light.events(stream, start).await?))
+        match self.light.events(stream, start).await {
+            Ok(events) => Ok(Updates::following(&self.target, events)),
+            Err(error) => Err(Error::from(error).with_context(&format!("cannot follow the stream '{stream}'"))),
+        }
     }
 
     /// Returns the administrative calls, such as upgrades and backups.

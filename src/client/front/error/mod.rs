@@ -108,6 +108,10 @@ impl Error {
         Self { source: Some(Arc::new(source)), ..error }
     }
 
+    pub(super) fn with_context(self, context: &str) -> Self {
+        Self { message: format!("{context}: {}", self.message), ..self }
+    }
+
     pub(super) fn with_advice(self, advice: &str) -> Self {
         Self { message: format!("{}; {advice}", self.message), ..self }
     }
