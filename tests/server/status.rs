@@ -110,7 +110,7 @@ fn a_node_reports_whether_it_rolls_back_instances() {
     nodes.start_node_with(0, "");
     nodes.start_node_with(1, "rollback = false");
     let [on, off] = [0, 1].map(|number| nodes.address(number).to_string());
-    assert!(nodes.run_ok(&["status", &on]).contains("instances of services: rolled back"));
+    assert!(nodes.run_ok(&["status", &on]).contains("instances of services: reset after each call"));
     assert!(nodes.run_ok(&["status", &off]).contains("fresh for each call, because the setting `rollback` is off"));
     let status = |node: &str| serde_json::from_str::<Value>(&nodes.run_ok(&["status", "--json", node])).unwrap();
     assert_eq!([&on, &off].map(|node| status(node)["rollback"].clone()), [json!(true), json!(false)]);
