@@ -82,7 +82,7 @@ pub enum StreamRefusal {
     #[error("this stream is only for {0}")]
     Forbidden(String),
     /// The stream cannot continue at the cursor without a gap.
-    #[error("{0}; start again, for a table from an export")]
+    #[error("{0}; start again, or export the table again if you keep a copy of one")]
     Expired(Expiry),
 }
 

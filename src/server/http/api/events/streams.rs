@@ -52,7 +52,7 @@ pub(in crate::server::http::api) async fn follow(
     request: Request,
 ) -> Result<Response, ApiError> {
     if request.headers().get(LAST_EVENT_ID).is_some_and(|id| id == EXPIRED_ID) {
-        let detail = "the cursor has expired; start again, for a table from an export";
+        let detail = "the cursor has expired; start again, or export the table again if you keep a copy of one";
         return Err(ApiError::new(StatusCode::GONE, detail).with_type(ProblemType::CursorExpired));
     }
 
