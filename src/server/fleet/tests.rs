@@ -145,9 +145,9 @@ fn a_seed_that_another_node_has_not_reached_might_have_any_name() {
         Tables([('a', 'a'), ('b', 'a'), ('c', 'b')].map(|it| with_seed(it.0, it.1, Saved::default())).into());
     tables.poll('c', "bb");
     assert!(matches!(tables.at('c').lookup("t", None), Lookup::Unknown(_)));
-    assert!(matches!(tables.claim('c', 1, false), Err(ClaimRefusal::Silent { node, .. }) if node == address('a')));
-    let refusal = tables.claim('c', 1, false).unwrap_err().to_string();
-    assert!(refusal.contains(&format!("seed_nodes of {}", address('b'))), "{refusal}");
+    let Err(ClaimRefusal::Silent { node, reason }) = tables.claim('c', 1, false) else { panic!("no node is silent") };
+    assert_eq!(node, address('a'));
+    assert!(reason.contains(&format!("seed_nodes of {}", address('b'))), "{reason}");
 
     assert!(tables.at('c').mark(&address('a'), NodeState::Drained));
     tables.poll('c', "b");
