@@ -56,6 +56,7 @@
 
 mod admin;
 mod connection;
+mod first_polls;
 pub(crate) mod front;
 pub mod kv_api;
 mod pending;

@@ -16,6 +16,7 @@ use tokio::sync::SetOnce;
 use tokio::task::AbortHandle;
 
 use crate::client::connection::local::BoxFuture;
+use crate::client::first_polls::FirstPolls;
 use crate::client::routing::members::Members;
 use crate::client::{SessionError, SessionOptions};
 use crate::protocol::{Cursor, Page, Record, RequestError, StreamRefusal};
@@ -46,6 +47,7 @@ pub(super) struct PollGroup {
     key: GroupKey,
     send: SendPoll,
     polls: Mutex<Polls>,
+    pub(super) first_polls: FirstPolls,
 }
 
 /// A request for the page after a cursor. Dropping it cancels the request.
@@ -67,7 +69,7 @@ impl PollGroups {
             return group;
         }
 
-        let group = Arc::new(PollGroup { key, send, polls: Mutex::default() });
+        let group = Arc::new(PollGroup { key, send, polls: Mutex::default(), first_polls: FirstPolls::new() });
         groups.retain(|group| group.strong_count() > 0);
         groups.push(Arc::downgrade(&group));
         group

@@ -82,12 +82,15 @@ impl LightSession {
 
     /// Begins to follow a stream. With [`Start::Now`], it gets the events of all writes that begin after this has returned.
     ///
+    /// If many consumers of a stream begin at once, they take turns. The timeout does not count that wait as long as the
+    /// cluster answers.
+    ///
     /// # Errors
     /// [`EventsError`].
     pub async fn events(&self, stream: &str, start: Start) -> Result<Events, EventsError> {
         let session = Arc::new(self.for_any_peer());
         let read = ReadEvents { stream: stream.to_owned(), start, known_format: 0, wait_ms: 0 };
-        let page = poll(Arc::clone(&session), read, Duration::ZERO).await??;
+        let first_poll = Box::pin(poll(Arc::clone(&session), read, Duration::ZERO));
 
         let stream = stream.to_owned();
         let key = GroupKey { members: self.selector().members(), stream: stream.clone(), options: self.options() };
@@ -96,8 +99,11 @@ impl LightSession {
             Box::pin(poll(Arc::clone(&session), read, POLL_WAIT))
         });
 
+        let group = self.client().poll_groups.join(key, send);
+        let page = group.first_polls.run(self.options().request_timeout, first_poll).await??;
+
         let mut events = Events {
-            group: self.client().poll_groups.join(key, send),
+            group,
             cursor: page.after,
             records: Bytes::new(),
             through: page.after.index,
