@@ -74,6 +74,21 @@ fn events_deliver_each_entry() {
 }
 
 #[test]
+fn a_skipped_entry_can_be_read_later() {
+    on_distant_link(async |testbed| {
+        fill_log(testbed);
+        let mut events = testbed.light_session(GENEROUS_TIMEOUT).events("writes", Start::Oldest).await.unwrap();
+        for number in 1..=WRITES {
+            beside_tick!(TICK, events.wait_for_page()).unwrap();
+            let (cursor, _) = events.peek().unwrap();
+            let entry = events.skip_entry().try_next().unwrap().unwrap();
+            assert_eq!(entry.events, [payload(number, 0)]);
+            assert_eq!([entry.cursor, events.cursor()], [cursor; 2]);
+        }
+    });
+}
+
+#[test]
 fn consumers_share_their_polls_although_one_stalls_and_one_is_dropped() {
     on_distant_link(async |testbed| {
         let open = async || testbed.light_session(GENEROUS_TIMEOUT).events("writes", Start::Now).await.unwrap();

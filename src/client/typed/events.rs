@@ -54,7 +54,7 @@ pub struct Events {
     /// The entries of the current page that were not returned yet, and the last index that the page covers.
     records: Bytes,
     through: Index,
-    format: Option<EventFormat>,
+    format: Option<Arc<EventFormat>>,
     format_id: u64,
     encoded_format: Bytes,
     /// The request for the page after the cursor. There is none while entries are left.
@@ -143,13 +143,19 @@ impl Events {
     /// # Errors
     /// [`EventsError`]. No error moves the cursor.
     pub async fn next_or_progress(&mut self) -> Result<Option<EventEntry>, EventsError> {
+        self.wait_for_page().await?;
+        self.try_next()
+    }
+
+    /// Waits for entries or a progress mark, unless entries are left. Cancel safe.
+    pub(crate) async fn wait_for_page(&mut self) -> Result<(), EventsError> {
         if self.records.is_empty() {
             let join = || self.group.poll(self.cursor, self.format_id, &self.encoded_format);
             let result = self.pending.get_or_insert_with(join).result().await;
             self.pending = None;
             self.begin_page(result??)?;
         }
-        self.try_next()
+        Ok(())
     }
 
     /// Returns the next entry if it has already arrived.
@@ -169,9 +175,7 @@ impl Events {
             }
         }
 
-        self.cursor = self.cursor.at(if rest.is_empty() { self.through } else { index });
-        // Even an empty slice can keep its page in memory.
-        self.records = if rest.is_empty() { Bytes::new() } else { rest };
+        self.advance(index, rest);
         Ok(Some(EventEntry { index, time_ms, cursor: self.cursor.at(index), events, is_json: self.format.is_some() }))
     }
 
@@ -181,6 +185,36 @@ impl Events {
         self.records.len()
     }
 
+    /// The cursor and the stored size of the next entry, if it has arrived.
+    #[cfg(feature = "server")]
+    pub(crate) fn peek(&self) -> Option<(Cursor, usize)> {
+        Record::peek(&self.records).map(|(index, size_bytes)| (self.cursor.at(index), size_bytes))
+    }
+
+    /// Passes the next entry without decoding it, and returns a consumer that is still before it.
+    #[cfg(feature = "server")]
+    pub(crate) fn skip_entry(&mut self) -> Self {
+        let before = Self {
+            group: Arc::clone(&self.group),
+            records: self.records.clone(),
+            format: self.format.clone(),
+            encoded_format: self.encoded_format.clone(),
+            pending: None,
+            ..*self
+        };
+        if let Some((index, size_bytes)) = Record::peek(&self.records) {
+            self.advance(index, self.records.slice(size_bytes..));
+        }
+        before
+    }
+
+    /// Moves past the entry `index`, which `rest` follows in the page.
+    fn advance(&mut self, index: Index, rest: Bytes) {
+        self.cursor = self.cursor.at(if rest.is_empty() { self.through } else { index });
+        // Even an empty slice can keep its page in memory.
+        self.records = if rest.is_empty() { Bytes::new() } else { rest };
+    }
+
     fn begin_page(&mut self, page: Page) -> Result<(), EventsError> {
         assert!(self.records.is_empty(), "a page replaces no unread entries");
         if page.records.is_empty() {
@@ -188,7 +222,7 @@ impl Events {
             return Ok(());
         }
         if page.format_id != self.format_id {
-            self.format = EventFormat::parse(&page.format).map_err(unreadable)?;
+            self.format = EventFormat::parse(&page.format).map_err(unreadable)?.map(Arc::new);
             self.format_id = page.format_id;
             self.encoded_format = page.format;
         }

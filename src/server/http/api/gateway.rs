@@ -23,6 +23,7 @@ use crate::machine::Kind;
 use crate::protocol::{PeerStatus, RequestError};
 use crate::server::http::admissions::{Admission, Admissions};
 use crate::server::http::api::error::ApiError;
+use crate::server::http::api::events::large_entries::LargeEntries;
 use crate::server::http::api::identity::Identity;
 use crate::server::http::api::limits::Limits;
 use crate::server::http::api::remote::{Remote, RemoteClusters};
@@ -116,6 +117,7 @@ pub(super) struct Route {
     interface: SharedInterface,
     pub(super) limits: Limits,
     pub(super) claims: SharedClaims,
+    pub(super) large_entries: LargeEntries,
 }
 
 impl Gateway {
@@ -395,7 +397,17 @@ impl Route {
         // Below that level, a member might run a version that knows no IDs in requests.
         let client = if !is_local && cluster.level >= FeatureLevel::SECRET_SEED { client.only_for(id) } else { client };
         let session = session(&client, &peers, is_local);
-        Self { client, peers, is_local, session, service: OnceCell::new(), interface, limits, claims }
+        Self {
+            client,
+            peers,
+            is_local,
+            session,
+            service: OnceCell::new(),
+            large_entries: LargeEntries::default(),
+            interface,
+            limits,
+            claims,
+        }
     }
 
     /// The service that the cluster runs. Each caller's first request asks for its functions, which checks the caller's

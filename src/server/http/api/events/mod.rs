@@ -1,4 +1,5 @@
 //! Events that leave a cluster, and webhooks that arrive at it.
 
+pub(super) mod large_entries;
 pub(super) mod streams;
 pub(super) mod webhooks;

@@ -2,6 +2,7 @@
 
 use std::io::Write as _;
 use std::pin::Pin;
+use std::sync::Arc;
 
 use axum::extract::Request;
 use axum::http::{StatusCode, header};
@@ -16,6 +17,7 @@ use crate::server::http::api::arguments::query_value;
 use crate::server::http::api::body::charged;
 use crate::server::http::api::claims::StreamClaims;
 use crate::server::http::api::error::ApiError;
+use crate::server::http::api::gateway::Route;
 use crate::server::http::api::headers::LAST_EVENT_ID;
 use crate::server::http::api::identity::Identity;
 use crate::server::http::api::limits::{Limits, StreamPermit};
@@ -36,7 +38,8 @@ const EXPIRED_ID: &str = "expired";
 /// The state of a response.
 struct Follower {
     events: Events,
-    limits: Limits,
+    stream_name: String,
+    route: Arc<Route>,
     /// For the rest of the page that `events` holds.
     buffered: Charge,
     identity: Identity,
@@ -93,7 +96,8 @@ async fn begin(mut target: ClusterRequest, start: Start) -> Result<Response, Api
     let follower = Follower {
         buffered: target.route.limits.bytes(events.buffered_bytes())?,
         events,
-        limits: target.route.limits.clone(),
+        stream_name: target.function.clone(),
+        route: Arc::clone(&target.route),
         identity: target.identity.clone(),
         claims: target.stream_claims(),
         ending: ending(&target, &stream),
@@ -107,41 +111,72 @@ async fn begin(mut target: ClusterRequest, start: Start) -> Result<Response, Api
 impl Follower {
     /// Returns the next chunk, and this state unless the response ends with it.
     async fn next(mut self) -> Option<(Bytes, Option<Self>)> {
-        let chunk = tokio::select! {
+        let arrived = tokio::select! {
             biased;
             () = &mut self.ending => return None,
-            chunk = next_chunk(&mut self.events) => chunk,
+            arrived = self.events.wait_for_page() => arrived,
         };
         // The client reconnects, and then has the claims that the stream's new rule names.
-        let is_forbidden = matches!(chunk, Err(EventsError::Refused(StreamRefusal::Forbidden(_))));
+        let is_forbidden = matches!(arrived, Err(EventsError::Refused(StreamRefusal::Forbidden(_))));
         if is_forbidden && self.claims.are_outdated(&self.identity).await {
             return None;
         }
 
-        self.buffered.clear();
-        let charge = |chunk: Bytes| {
-            self.buffered = self.limits.bytes(self.events.buffered_bytes())?;
-            self.limits.bytes(chunk.len()).map(|charge| charged(chunk, charge))
+        let chunk = async {
+            arrived?;
+            self.next_chunk().await
         };
-        Some(match chunk.map_err(ApiError::from).and_then(charge) {
+        Some(match chunk.await {
             Ok(chunk) => (chunk, Some(self)),
             Err(error) => (problem_event(&error, None), None),
         })
     }
+
+    /// Renders entries that have arrived, or else a progress mark.
+    async fn next_chunk(&mut self) -> Result<Bytes, ApiError> {
+        self.buffered.clear();
+        let chunk = match next_large_entry(&self.events) {
+            Some(cursor) => {
+                let mut before = self.events.skip_entry();
+                let limits = self.route.limits.clone();
+                let render = move || charge(render_next(&mut before)?, &limits);
+                self.route.large_entries.text(&self.stream_name, cursor, render).await?
+            }
+            None => charge(render_small_entries(&mut self.events)?, &self.route.limits)?,
+        };
+        self.buffered = self.route.limits.bytes(self.events.buffered_bytes())?;
+        Ok(chunk)
+    }
 }
 
-/// Waits for entries or a progress mark.
-async fn next_chunk(events: &mut Events) -> Result<Bytes, EventsError> {
-    let Some(first) = events.next_or_progress().await? else { return Ok(progress(events.cursor()).into()) };
+/// The cursor of the next entry, if that fills a chunk by itself.
+fn next_large_entry(events: &Events) -> Option<Cursor> {
+    let (cursor, size_bytes) = events.peek()?;
+    (size_bytes >= FULL_CHUNK_BYTES).then_some(cursor)
+}
+
+fn charge(chunk: Vec<u8>, limits: &Limits) -> Result<Bytes, ApiError> {
+    limits.bytes(chunk.len()).map(|charge| charged(chunk.into(), charge))
+}
+
+/// Renders one entry, or else a progress mark.
+fn render_next(events: &mut Events) -> Result<Vec<u8>, EventsError> {
+    let Some(entry) = events.try_next()? else { return Ok(progress(events.cursor()).into()) };
     let mut chunk = Vec::new();
-    write_entry(&mut chunk, &first);
+    write_entry(&mut chunk, &entry);
+    Ok(chunk)
+}
+
+fn render_small_entries(events: &mut Events) -> Result<Vec<u8>, EventsError> {
+    let mut chunk = render_next(events)?;
     // An entry that cannot be read is still the next one, and ends the response after this chunk.
     while chunk.len() < FULL_CHUNK_BYTES
+        && next_large_entry(events).is_none()
         && let Ok(Some(entry)) = events.try_next()
     {
         write_entry(&mut chunk, &entry);
     }
-    Ok(chunk.into())
+    Ok(chunk)
 }
 
 fn progress(cursor: Cursor) -> String {
