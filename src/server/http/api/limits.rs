@@ -93,7 +93,11 @@ impl Limits {
     /// Counts bytes that are kept without a request, such as the arguments of a socket's live query.
     pub(super) fn bytes(&self, bytes: usize) -> Result<Charge, ApiError> {
         let mut charge = self.bytes.charge();
-        if charge.add(bytes) { Ok(charge) } else { Err(too_much("too many bytes in requests and live queries")) }
+        if charge.add(bytes) {
+            Ok(charge)
+        } else {
+            Err(too_much("too many bytes in requests, live queries and unread events"))
+        }
     }
 
     /// Waits until a live query of a backend may fetch its next answer.
@@ -112,7 +116,11 @@ impl Limits {
 impl RequestPermit {
     /// Counts more bytes.
     pub(super) fn hold(&mut self, bytes: usize) -> Result<(), ApiError> {
-        if self.bytes.add(bytes) { Ok(()) } else { Err(too_much("too many bytes in requests and unread answers")) }
+        if self.bytes.add(bytes) {
+            Ok(())
+        } else {
+            Err(too_much("too many bytes in requests and unread answers or events"))
+        }
     }
 
     /// Releases the bytes of a body that has been dropped.
