@@ -80,6 +80,7 @@ impl Replica {
         match piggyback {
             Piggyback::Directive(directive) if self.raft.leader() == Some(from) && !self.raft.is_leader() => {
                 self.apply_control.directive = Some((term, directive));
+                self.health.note_leader_applied(term, directive.apply_limit);
                 if let Some((at, chain)) = directive.diverged {
                     self.on_diverged(at, chain);
                 }

@@ -168,9 +168,9 @@ impl Replica {
         if self.raft.is_leader() {
             return self.reported_machines()?.values().map(|machine| machine.applied.min(self.raft.commit())).max();
         }
-        let (_, directive) = self.apply_control.directive?;
+        let (_, applied) = self.health.leader_applied?;
         // Without a leader, the rest of the log will not arrive.
-        let reachable = if self.raft.leader().is_some() { directive.apply_limit } else { self.raft.commit() };
-        Some(directive.apply_limit.min(reachable))
+        let reachable = if self.raft.leader().is_some() { applied } else { self.raft.commit() };
+        Some(applied.min(reachable))
     }
 }

@@ -3,6 +3,7 @@
 use crate::raft::Health;
 use crate::replica::health::handover::Handover;
 use crate::replica::health::lag::Lag;
+use crate::types::{Index, Term};
 
 /// What is wrong with a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,6 +56,8 @@ pub(in crate::replica) struct HealthState {
     pub(super) is_stopping: bool,
     pub(super) disks: DiskTroubles,
     pub(super) lag: Lag,
+    /// The last entry that the latest leader is known to have applied, with that leader's term.
+    pub(super) leader_applied: Option<(Term, Index)>,
     pub(super) handover: Handover,
 }
 
@@ -65,7 +68,13 @@ impl HealthState {
             is_stopping: false,
             disks: DiskTroubles::default(),
             lag: Lag::new(election_ticks),
+            leader_applied: None,
             handover: Handover::new(election_ticks),
         }
+    }
+
+    /// Keeps the highest index of a term. On a slow link heartbeats overtake appends, whose old index would hide the lag.
+    pub(in crate::replica) fn note_leader_applied(&mut self, term: Term, applied: Index) {
+        self.leader_applied = self.leader_applied.max(Some((term, applied)));
     }
 }

@@ -126,6 +126,25 @@ fn a_stale_follower_sends_readers_to_its_leader_until_it_has_caught_up() {
 }
 
 #[test]
+fn delayed_appends_do_not_hide_the_lag_that_heartbeats_show() {
+    let mut follower = Harness::follower();
+    follower.follow_without_applying(0);
+    let ahead = Directive { apply_limit: Index(1_000), verdict: Index::ZERO, retry: None, diverged: None };
+    let last = 7 * u64::from(ELECTION_TICKS);
+    for prev in 3..last {
+        let heartbeat = Message::Heartbeat { commit: Index(prev), round: 1 };
+        follower.receive_with(TWO, 2, heartbeat, Some(Piggyback::Directive(ahead)));
+        follower.receive_entries(TWO, 2, (2, prev), vec![entry(2, prev + 1, Payload::Noop)], prev + 1);
+        follower.run_jobs();
+        follower.tick();
+    }
+    assert_eq!(follower.replica.stale_by(), Some(1_000 - last));
+
+    follower.receive(THREE, 3, Message::Heartbeat { commit: Index(last), round: 1 });
+    assert_eq!(follower.replica.stale_by(), None, "a new leader might have applied less");
+}
+
+#[test]
 fn entries_go_to_the_healthy_follower_first() {
     for (followers, first) in [([(Healthy, 2), (Degraded, 2)], TWO), ([(Degraded, 2), (Healthy, 2)], THREE)] {
         let mut leader = Harness::new(3, settings(), ConfigValues { is_quorum_first: true, ..values() });
