@@ -56,7 +56,8 @@ pub(super) struct ValidToken {
 pub(super) enum Refusal {
     #[error(
         "this node accepts no tokens: set `http_token_keys` to the public key of their issuer, or name an identity \
-         provider in `http_issuers`; `zraft cert token-key` makes a key"
+         provider in `http_issuers`; `zraft cert token-key` makes a key. Both settings need `http_addr`, since \
+         `--local-http` ignores them"
     )]
     NoIssuers,
     #[error(transparent)]
