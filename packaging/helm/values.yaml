@@ -88,7 +88,7 @@ clusterDomain: cluster.local
 # Replaces the name of the StatefulSet and the Services. It cannot change after the installation either.
 fullnameOverride: ""
 
-# Whether each pod accepts tunnels on TCP port 7400 of its loopback interface, so that commands work through
+# Whether each pod accepts tunnels on TCP port 7410 of its loopback interface, so that commands work through
 # `kubectl port-forward`. See docs/operating/tunnels.md.
 tunnel:
   enabled: false

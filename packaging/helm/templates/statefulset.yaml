@@ -61,8 +61,8 @@ spec:
             - { name: ZRAFT_CERT_HOSTS, value: {{ include "zraft.certHosts" . | quote }} }
             - { name: ZRAFT_CONFIG, value: /etc/zraft/zraft.toml }
             {{- if (.Values.tunnel | default dict).enabled }}
-            # `kubectl port-forward` connects from inside the pod.
-            - { name: ZRAFT_TUNNEL_LISTEN, value: "127.0.0.1:7400" }
+            # `kubectl port-forward` connects from inside the pod. It refuses the number of a UDP port above.
+            - { name: ZRAFT_TUNNEL_LISTEN, value: "127.0.0.1:7410" }
             {{- end }}
             # For commands that run through `kubectl exec`.
             - { name: ZRAFT_NODES, value: $(ZRAFT_NODE) }
