@@ -49,9 +49,10 @@ RUST = {
     "pub mod X_b { pub struct X; } «¦pub use X_b::X;»": None,
     "pub enum «X¦X_new» { A } «¦#[doc(hidden)] #[deprecated] pub type X = X_new;»": None,
     "#[doc(hidden)] pub mod X { pub enum «A¦B» {} }": None,
-    "«¦#[doc(hidden)]» pub struct X; impl X { «¦#[doc(hidden)]» pub fn a() {} }": None,
+    "pub struct X; impl X { «¦#[doc(hidden)]» pub fn a() {} }": None,
     "«¦#[doc(hidden)]» pub mod X { pub fn a() {} }": None,
     "«¦#[doc(hidden)]» pub fn X(a: «u8¦u16») {}": CHANGED,
+    "mod X_a { pub struct X; } «¦#[doc(hidden)]» pub use X_a::X;": None,
     "mod X_a { pub enum X { A, «¦B» } } «¦#[doc(hidden)]» pub use X_a::X;": FROZEN,
 }
 PYTHON = {
