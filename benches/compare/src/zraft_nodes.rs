@@ -34,10 +34,11 @@ pub struct Zraft {
 /// Builds the binary with the profile that releases use, and returns its path.
 pub fn build() -> PathBuf {
     let project = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let built =
-        Command::new("cargo").args(["build", "--profile", "dist", "--bin", "zraft"]).current_dir(&project).status();
+    // `cargo build` would add the features that only tests need.
+    let arguments = ["install", "--locked", "--profile=dist", "--path=.", "--root=target/installed", "--force"];
+    let built = Command::new("cargo").args(arguments).current_dir(&project).status();
     assert!(built.is_ok_and(|status| status.success()), "zraft cannot be built");
-    project.join("target/dist/zraft")
+    project.join("target/installed/bin/zraft")
 }
 
 impl Zraft {
