@@ -47,7 +47,11 @@ impl BusyPoll {
             return;
         }
         loop {
-            // This also polls the sockets.
+            // The first turn polls the sockets. The tasks that they wake run in the second, before the CPU is given away.
+            tokio::task::yield_now().await;
+            if has_event() {
+                break;
+            }
             tokio::task::yield_now().await;
             if has_event() || started_at.elapsed() >= WINDOW {
                 break;
