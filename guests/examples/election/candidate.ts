@@ -7,8 +7,8 @@ const nodes = ["http://127.0.0.1:7400", "http://127.0.0.1:7401", "http://127.0.0
 const zraft = new Zraft({ nodes, token: process.env.TOKEN, WebSocket });
 const me = process.argv[2] ?? "anonymous";
 
-/** Does one step of the leader's job. Send `term` with every write to another system. */
-async function work(term: bigint) {
+/** Does one step of the leader's job. Send the term with every write to another system. */
+async function work(_term: bigint) {
   await sleep(200);
 }
 
