@@ -120,17 +120,14 @@ impl Coordinator {
 
         let staying = plan.intact_voters().filter(|(_, peer)| new.contains(peer));
         let staying = staying.map(|(incarnation, peer)| (*incarnation, peer.clone()));
-        let change = MembershipChange {
-            leader: plan.leader,
-            term: plan.term,
-            before: plan.before.clone(),
-            voters: staying.chain(joining.peers.iter().cloned()).collect(),
-            timeout_ms: time_left(deadline).as_millis().try_into().unwrap_or(u64::MAX),
-        };
-        let change = Box::new(change);
-        let result = self.ask_loop(|reply| Event::ChangeMembership { change, reply }).await;
-        // If the event loop has ended, the outcome of the change is unknown.
-        let result = result.unwrap_or(Err(RequestError::NotChanged(ChangeRefusal::Unfinished)));
+        let voters = staying.chain(joining.peers.iter().cloned()).collect();
+        let mut result = self.change_voters(plan, &voters, deadline).await;
+        if matches!(result, Err(RequestError::NotChanged(ChangeRefusal::Diverged))) {
+            // Just after an upgrade, followers have yet to report that they have applied it.
+            tokio::time::sleep(CONTACT_WAIT.min(time_left(deadline) / 2)).await;
+            result = self.change_voters(plan, &voters, deadline).await;
+        }
+
         let will_not_begin = matches!(&result, Err(RequestError::NotChanged(refusal)) if !refusal.has_begun());
         if will_not_begin {
             self.discard_soon(joining).await;
@@ -140,6 +137,25 @@ impl Coordinator {
             self.discard_soon(joining_spec(plan, plan.withdrawn.clone())).await;
         }
         result
+    }
+
+    /// Asks the leader to begin the change, and waits until it is complete.
+    async fn change_voters(
+        &self,
+        plan: &MembershipPlan,
+        voters: &BTreeMap<Incarnation, PeerId>,
+        deadline: Instant,
+    ) -> Result<(), RequestError> {
+        let change = Box::new(MembershipChange {
+            leader: plan.leader,
+            term: plan.term,
+            before: plan.before.clone(),
+            voters: voters.clone(),
+            timeout_ms: time_left(deadline).as_millis().try_into().unwrap_or(u64::MAX),
+        });
+        let result = self.ask_loop(|reply| Event::ChangeMembership { change, reply }).await;
+        // If the event loop has ended, the outcome of the change is unknown.
+        result.unwrap_or(Err(RequestError::NotChanged(ChangeRefusal::Unfinished)))
     }
 
     /// Prepares a single-node cluster for its first peers on other nodes. Those nodes must be able to distinguish an
