@@ -2,8 +2,17 @@
 
 import schemathesis
 
-# A timeout is not a failure, since the request's deadline can be as short as a millisecond.
+UNAVAILABLE = 503
 LATE = 504
+
+
+def has_timed_out(case, response):
+    """A timeout is not a failure, since the request's deadline can be as short as a millisecond."""
+    # The status is 503 if the node knows that nothing was applied before the deadline.
+    if response.status_code == UNAVAILABLE:
+        has_deadline = "Zraft-Timeout-Ms" in (case.headers or {})
+        return has_deadline and "no peer could serve the request within" in response.text
+    return response.status_code == LATE
 
 
 @schemathesis.hook
@@ -11,7 +20,7 @@ def filter_failure(context, failure, case, response):
     """Returns whether the reported failure is a real one."""
     match type(failure).__name__:
         case "ServerError":
-            return response.status_code != LATE
+            return not has_timed_out(case, response)
         case "RejectedPositiveData":
             # The function refused the values, or it writes and was called as a query.
             return response.status_code != 422 and "a query cannot write" not in response.text
