@@ -42,7 +42,7 @@
 //!
 //! [dependencies]
 //! serde = { version = "1", features = ["derive"] }
-//! zraft-backend = "0.3"
+//! zraft-backend = "0.4"
 //!
 //! [profile.release]
 //! lto = true
