@@ -21,7 +21,7 @@ pub(super) struct Target {
     #[arg(required = true, value_delimiter = ',')]
     peers: Vec<PeerOrName>,
     /// The number of peers of a cluster that is given by its name, or as name@host:port with any node. [default: 3, or
-    /// one on each node without a fleet]
+    /// one on each of at least 3 nodes without a fleet]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=MAX_PEERS as i64))]
     replicas: Option<u8>,
     #[command(flatten)]
