@@ -35,6 +35,7 @@
 //! log_dir/head                                         the number of the newest batch, to detect that it was lost
 //! log_dir/openings, openings-alone, openings-seen      see `rollback_detection`
 //! log_dir/hints                                        where the clusters of former peers are
+//! log_dir/fleet, chains, deletions                     other notes in the same format: see `hints`
 //! log_dir/components/<digest>.wasm
 //! snapshot_dir/node                                    the address of the node that owns the directory
 //! snapshot_dir/<incarnation>/<index>-<term>.snap
