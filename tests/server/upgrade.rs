@@ -250,6 +250,22 @@ fn an_upgrade_holds_only_for_the_component_that_it_was_planned_for() {
     });
 }
 
+/// Followers report that they have applied an upgrade only with their next reply to the leader.
+#[test]
+fn the_members_can_change_just_after_an_upgrade() {
+    let nodes = Nodes::start(3);
+    let build = |note| [wat::parse_str(MINIMAL).unwrap(), vec![0, 3, 1, b'n', note]].concat();
+    nodes.create("app", &write_component(&nodes, "1.wasm", &build(1)), &[]);
+    let peers = nodes.peers("app");
+
+    runtime().block_on(async {
+        let admin = nodes.client().admin(peers.clone());
+        assert!(admin.upgrade(build(2).into(), None, MAX_WORK).await.unwrap().is_some());
+        admin.set_new_conf(&peers[..2], &peers, MAX_WORK).await.unwrap();
+        assert_eq!(admin.get_conf(MAX_WORK).await.unwrap().peers.len(), 2);
+    });
+}
+
 #[test]
 fn the_plan_names_what_breaks_clients_and_a_flag_refuses_it() {
     let nodes = Nodes::start(1);
