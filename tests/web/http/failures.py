@@ -4,6 +4,7 @@ import schemathesis
 
 UNAVAILABLE = 503
 LATE = 504
+TIMEOUT_DETAILS = ("no peer could serve the request within", "did not answer within")
 
 
 def has_timed_out(case, response):
@@ -11,7 +12,7 @@ def has_timed_out(case, response):
     # The status is 503 if the node knows that nothing was applied before the deadline.
     if response.status_code == UNAVAILABLE:
         has_deadline = "Zraft-Timeout-Ms" in (case.headers or {})
-        return has_deadline and "no peer could serve the request within" in response.text
+        return has_deadline and any(detail in response.text for detail in TIMEOUT_DETAILS)
     return response.status_code == LATE
 
 
