@@ -100,10 +100,10 @@ fn count(history: &History, workload: Workload) -> (usize, usize) {
     history.of(workload).fold((0, 0), |(all, ok), operation| (all + 1, ok + usize::from(is_ok(&operation.outcome))))
 }
 
-fn kill_all(nodes: &mut Nodes, start: Start<'_>) {
+fn kill_all_after_snapshot(nodes: &mut Nodes, start: Start<'_>, cluster: &str) {
     // On a busy machine, the nodes would otherwise only replay their logs.
     let has_snapshot = |peer| nodes.status(&peer).is_some_and(|status| status["snapshot"].as_u64() > Some(0));
-    until("all peers have a snapshot", || nodes.peers("kv").into_iter().all(has_snapshot));
+    until("all peers have a snapshot", || nodes.peers(cluster).into_iter().all(has_snapshot));
 
     (0..3).for_each(|number| nodes.kill(number));
     (0..3).for_each(|number| start(nodes, number));
@@ -144,7 +144,7 @@ fn depose_leader(nodes: &mut Nodes, start: Start<'_>) {
 }
 
 const DEPOSE_LEADER: Disturbance = ("leader deposed", depose_leader);
-const KILL_ALL: Disturbance = ("all killed", kill_all);
+const KILL_ALL: Disturbance = ("all killed", |nodes, start| kill_all_after_snapshot(nodes, start, "kv"));
 const KILL_LEADER: Disturbance = ("leader killed", kill_leader);
 const STOP_LEADER: Disturbance = ("leader stopped", stop_leader);
 
@@ -189,6 +189,8 @@ mod planted {
     /// A bug shows only if a disturbance hits the right moment, so there are several runs of several disturbances.
     const MAX_RUNS: usize = 8;
     const DISTURBANCES: usize = 2;
+    /// Longer than the pause between two changes of watched keys.
+    const WITHOUT_MAJORITY: Duration = Duration::from_millis(500);
 
     fn is_found(bug: &str, workload: Workload, disturbance: Disturbance) {
         let variable = format!("ZRAFT_PLANTED={bug}");
@@ -203,18 +205,33 @@ mod planted {
         panic!("{bug} is not seen by {} in {MAX_RUNS} runs", workload.name());
     }
 
+    /// Leaves writes in the followers' sockets, which the next leader commits before any session has resumed. After a
+    /// plain kill, the sessions are usually back before the next change.
+    fn kill_leader_before_commit(nodes: &mut Nodes, start: Start<'_>) {
+        let leader = nodes.leader("kv");
+        let others = [(leader + 1) % 3, (leader + 2) % 3];
+        others.iter().for_each(|other| nodes.pause(*other));
+        std::thread::sleep(WITHOUT_MAJORITY);
+
+        nodes.kill(leader);
+        others.iter().for_each(|other| nodes.resume(*other));
+        start(nodes, leader);
+    }
+
     #[test]
     fn reading_without_read_index_is_found() {
         is_found("read-without-read-index", Workload::Register, DEPOSE_LEADER);
     }
 
+    /// Only a service's clients see this bug. In a backend, the nodes' own audit finds it, and they keep the log.
     #[test]
     fn sessions_that_are_not_in_the_snapshot_are_found() {
-        is_found("sessions-not-in-snapshot", Workload::Ephemeral, KILL_ALL);
+        let kill_all: Disturbance = ("all killed", |nodes, start| kill_all_after_snapshot(nodes, start, "seats"));
+        is_found("sessions-not-in-snapshot", Workload::Presence, kill_all);
     }
 
     #[test]
     fn a_trigger_lost_at_a_leader_change_is_found() {
-        is_found("trigger-lost-at-leader-change", Workload::Trigger, KILL_LEADER);
+        is_found("trigger-lost-at-leader-change", Workload::Trigger, ("leader killed", kill_leader_before_commit));
     }
 }
