@@ -72,7 +72,11 @@ impl Large {
 
     pub async fn status(&self, number: usize) -> PeerStatus {
         let peer = &self.peers[number];
-        let status = self.client.status(peer.node()).await.unwrap();
+        let status = match self.client.status(peer.node()).await {
+            Ok(status) => status,
+            // After a restart, the first call can still use the connection to the killed process.
+            Err(_) => self.client.status(peer.node()).await.unwrap(),
+        };
         status.peers.into_iter().find(|status| status.peer == *peer).unwrap()
     }
 
