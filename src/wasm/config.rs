@@ -5,7 +5,7 @@ use wasmtime::{Config, Engine, WasmFeatures};
 use super::error::WasmError;
 
 /// The engine and its version. They determine the fuel that a call takes, and how deep a guest can recurse.
-pub const ENGINE: &str = "wasmtime 48.0.8";
+pub const ENGINE: &str = "wasmtime 48.0.12";
 
 /// The size of a guest's native stack, in bytes. Exceeding it is a
 /// [`StackOverflow`](crate::machine::GuestFault::StackOverflow).

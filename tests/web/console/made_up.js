@@ -20,7 +20,7 @@ export function changes(count, text = "") {
       problems: at === 1 ? [`${text}its certificate expires in 12 days: make another with \`zraft cert node\``] : [],
       answered_ms: null,
       version: "0.1.0",
-      engine: "wasmtime 48.0.8",
+      engine: "wasmtime 48.0.12",
       certificate_expires_ms: now + (at === 1 ? 12 : 300) * 86_400_000,
       peers: count,
       leaders: Math.ceil(count / 3),
