@@ -70,7 +70,8 @@ pub(crate) enum ExtensionRequest {
         timeout_ms: u64,
     },
     /// Like [`SessionRequest::Ping`](super::SessionRequest::Ping), but out of band. The answer is [`Reply::Answered`],
-    /// with the number of triggers that have fired on the session's stream, as a `u64`.
+    /// with the number of triggers that have fired on the session's stream, as a `u64`. A session without a stream gets an
+    /// error, but its expiry is postponed too.
     Ping {
         ping: SessionPing,
         /// The identity of the client for which a node or an administrator holds the session.
@@ -97,7 +98,7 @@ pub(crate) enum ExtensionRequest {
     ReviewArchives(ArchiveReview),
 }
 
-/// Names a session that a stream serves, and proves that the sender owns it.
+/// Names a session, and proves that the sender owns it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SessionPing {
     pub(crate) peer: String,

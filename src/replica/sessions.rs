@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::access::{self, ANONYMOUS, AccessControl, SharedClaims};
+use crate::access::{self, ANONYMOUS, Access, AccessControl, SharedClaims};
 use crate::machine::{BackendAnswer, Command, Key, Outcome, SessionTerms};
 use crate::protocol::{
     CommandReply, MAX_SESSION_TIMEOUT_MS, MAX_TRIGGERS, MAX_WATCHED_BYTES, MIN_SESSION_TIMEOUT_MS, RequestError,
@@ -63,15 +63,10 @@ impl Replica {
                 self.streams.opening(stream, claims);
                 self.propose(stream, Waiter::Opening(stream), &Command::OpenSession(terms));
             }
-            SessionStart::Resume { session, secret } => {
-                self.streams.resuming(
-                    stream,
-                    claims,
-                    Resuming { identity: identity.to_owned(), session, secret, epoch: None },
-                );
-            }
-            SessionStart::ResumeInEpoch { session, secret, epoch } => {
-                let resuming = Resuming { identity: identity.to_owned(), session, secret, epoch: Some(epoch) };
+            SessionStart::Resume { session, secret } | SessionStart::ResumeInEpoch { session, secret, .. } => {
+                let epoch = if let SessionStart::ResumeInEpoch { epoch, .. } = start { Some(epoch) } else { None };
+                self.renew_session(session, identity, secret, now);
+                let resuming = Resuming { identity: identity.to_owned(), session, secret, epoch };
                 self.streams.resuming(stream, claims, resuming);
             }
         }
@@ -113,10 +108,22 @@ impl Replica {
         }
     }
 
-    /// The stream that serves a session, if the session belongs to this client.
-    #[must_use]
-    pub fn stream_of(&self, session: SessionId, identity: &str, secret: SessionSecret) -> Option<SessionStreamId> {
-        self.streams.stream_of(session, identity, secret)
+    /// Postpones the expiry of a session whose owner has called, whether or not a stream serves it. That confirms nothing,
+    /// since its expiry might already be in the log. Returns its stream, if it has one and this client may use it.
+    pub fn renew_session(
+        &mut self,
+        session: SessionId,
+        identity: &str,
+        secret: SessionSecret,
+        now: Now,
+    ) -> Option<SessionStreamId> {
+        self.access.list.check_identity(identity, Access::Read).ok()?;
+        self.streams.renew(session, identity, secret, now.monotonic_ms)
+    }
+
+    /// Postpones the expiry of a stream's session, because the client's data keeps arriving, and its pings are behind that.
+    pub fn renew_stream(&mut self, stream: SessionStreamId, now: Now) {
+        self.streams.heard(stream, now.monotonic_ms);
     }
 
     /// Reports that a client closed a stream. Its session stays open until it times out.
@@ -347,15 +354,22 @@ impl Replica {
         self.streams.events.answer(stream, index, SessionEvent::Answered { id, index, result, watched }, fired);
     }
 
-    /// Answers the pings and attachments whose index the machine has reached.
+    /// Answers the pings and attachments for which a majority has confirmed this leader.
+    ///
+    /// Like reads, they wait for the machine only until it has applied an entry of this term. The leader then knows all
+    /// expiries in its log, and has fired the triggers of every change that a client can have seen.
     pub(super) fn serve_checks(&mut self) {
-        for stream in self.streams.serve(self.applied, &self.access.list, self.clock.now_ms) {
+        if self.visible_index().is_none() || self.divergence.is_suspect() {
+            return;
+        }
+        self.streams.begin_serving(self.clock.now_ms);
+        for stream in self.streams.serve(&self.access.list, self.clock.now_ms) {
             self.forget_stream(stream);
         }
     }
 
     pub(super) fn update_session_leadership(&mut self) {
-        if self.streams.update_leadership(&self.raft, self.clock.now_ms) {
+        if self.streams.update_leadership(&self.raft) {
             self.triggers.forget_all();
             self.reads.forget(|query| matches!(query.requester, Requester::Session { .. }));
         }

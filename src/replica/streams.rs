@@ -1,10 +1,12 @@
 //! The sessions of a cluster as its leader serves them, and the streams on which clients use them.
 //!
 //! The machine knows which sessions exist, and this module has a copy, as of the last entry applied. Only the leader
-//! knows when it last heard from each client. The log does not record that, so idle clients cost no entries. A new
-//! leader, and a leader that has stalled for an election timeout, restart the timeouts of all sessions. Leaders count a
-//! timeout from hearing a request and clients from sending it, so a client stops relying on its session before the
+//! knows when it last heard from each client. The log does not record that, so idle clients cost no entries. Leaders count
+//! a timeout from hearing a request and clients from sending it, so a client stops relying on its session before the
 //! leader expires it.
+//!
+//! Only its owner's silence expires a session. A request postpones the expiry when it arrives, even if it must wait for its
+//! answer. The timeouts begin anew once a new leader can serve sessions, and after it has stalled for an election timeout.
 //!
 //! Thousands of clients can take longer than their timeout to reach a new leader, since each needs a handshake. So the
 //! leader expires none that it still awaits while others keep arriving.
@@ -38,8 +40,8 @@ pub(super) struct SessionStreams {
     /// No session expires before this time. Checking thousands of sessions at each tick would evict other data from the
     /// CPU caches.
     next_expiry_ms: u64,
-    /// When leadership last changed.
-    changed_at_ms: u64,
+    /// Since when this leader can serve sessions. No session expires before it can.
+    serves_since_ms: Option<u64>,
     /// When an awaited session last came back, within [`Self::MAX_RETURN_MS`].
     returned_at_ms: u64,
     pub(super) events: EventOrder,
@@ -121,7 +123,7 @@ impl SessionStreams {
     /// Clients count as still arriving until there is a pause of this long, or of a session's timeout if that is shorter.
     pub(super) const RETURN_PAUSE_MS: u64 = 5_000;
 
-    /// For how long after an election their arrivals postpone the expiry of others.
+    /// For how long at a new leader their arrivals postpone the expiry of others.
     pub(super) const MAX_RETURN_MS: u64 = 300_000;
 
     pub(super) fn notify(&mut self, stream: SessionStreamId, event: SessionEvent) {
@@ -191,14 +193,17 @@ impl SessionStreams {
         self.streams.get(stream)?.session()
     }
 
-    /// The stream that serves a session, if the session belongs to this client.
-    pub(super) fn stream_of(
-        &self,
+    /// Restarts the timeout of a session, if it belongs to this client. Returns the stream that serves it in that case.
+    pub(super) fn renew(
+        &mut self,
         session: SessionId,
         identity: &str,
         secret: SessionSecret,
+        now_ms: u64,
     ) -> Option<SessionStreamId> {
-        self.open.get(&session).filter(|open| open.terms.is_owner(identity, secret))?.stream
+        let open = self.open.get_mut(&session).filter(|open| open.terms.is_owner(identity, secret))?;
+        open.heard_at_ms = now_ms;
+        open.stream
     }
 
     /// Counts a request that has arrived. Returns false if the stream has too many unanswered ones.
@@ -273,11 +278,10 @@ impl SessionStreams {
         self.checks.confirmed(reads);
     }
 
-    /// Answers the pings and attachments that waited for the machine to reach `applied`. Returns the streams whose
-    /// sessions were resumed on another.
-    pub(super) fn serve(&mut self, applied: Index, access: &AccessList, now_ms: u64) -> Vec<SessionStreamId> {
+    /// Answers the confirmed pings and attachments. Returns the streams whose sessions were resumed on another.
+    pub(super) fn serve(&mut self, access: &AccessList, now_ms: u64) -> Vec<SessionStreamId> {
         let mut superseded = Vec::new();
-        for Check { stream, ping } in self.checks.take(applied) {
+        for Check { stream, ping } in self.checks.take(Index(u64::MAX)) {
             match (ping, self.session_of(stream)) {
                 (Some(number), Some(session)) => {
                     self.answered(stream, RequestKind::Ping);
@@ -335,7 +339,8 @@ impl SessionStreams {
         of_stream.state = StreamState::Attached(session);
         of_stream.origin = Origin::new(access::client_of(&open.terms.identity), stream.0);
         open.stream = Some(stream);
-        if std::mem::take(&mut open.is_awaited) && now_ms <= self.changed_at_ms.saturating_add(Self::MAX_RETURN_MS) {
+        let is_new_leader = self.serves_since_ms.is_none_or(|at| now_ms <= at.saturating_add(Self::MAX_RETURN_MS));
+        if std::mem::take(&mut open.is_awaited) && is_new_leader {
             self.returned_at_ms = now_ms;
         }
         if !open.is_expiring {
@@ -403,9 +408,9 @@ impl SessionStreams {
         self.next_expiry_ms = 0;
     }
 
-    /// Follows changes of leadership: a change ends all streams and restarts the timeouts of all sessions. Returns
+    /// Follows changes of leadership: a change ends all streams and stops the timeouts of all sessions. Returns
     /// whether there was one.
-    pub(super) fn update_leadership(&mut self, raft: &Raft, now_ms: u64) -> bool {
+    pub(super) fn update_leadership(&mut self, raft: &Raft) -> bool {
         let leads = raft.is_leader().then(|| raft.term());
         if leads == self.leads {
             return false;
@@ -415,10 +420,8 @@ impl SessionStreams {
 
         // Expiries that a previous leader has proposed are applied before this one serves any request.
         self.open.values_mut().for_each(|open| open.is_expiring = false);
-        self.next_expiry_ms = 0;
-        self.renew_all(now_ms);
+        self.serves_since_ms = None;
 
-        self.changed_at_ms = now_ms;
         self.open.values_mut().for_each(|open| (open.stream, open.is_awaited) = (None, true));
         let ended = std::mem::take(&mut self.streams).into_ids();
         let leader = raft.leader().and_then(|leader| raft.address(leader)).cloned();
@@ -428,6 +431,15 @@ impl SessionStreams {
         true
     }
 
+    /// Starts the timeouts of all sessions, unless they already run in this term.
+    pub(super) fn begin_serving(&mut self, now_ms: u64) {
+        if self.leads.is_some() && self.serves_since_ms.is_none() {
+            self.serves_since_ms = Some(now_ms);
+            self.next_expiry_ms = 0;
+            self.renew_all(now_ms);
+        }
+    }
+
     /// Restarts the timeouts of all sessions.
     pub(super) fn renew_all(&mut self, now_ms: u64) {
         self.open.values_mut().for_each(|open| open.heard_at_ms = now_ms);
@@ -435,7 +447,7 @@ impl SessionStreams {
 
     /// The sessions whose clients were silent for their timeout. They count as expiring from now on.
     pub(super) fn expire(&mut self, now_ms: u64) -> Vec<SessionId> {
-        if self.leads.is_none() || now_ms <= self.next_expiry_ms {
+        if self.serves_since_ms.is_none() || now_ms <= self.next_expiry_ms {
             return Vec::new();
         }
 

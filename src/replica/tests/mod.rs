@@ -3,6 +3,7 @@
 mod access;
 mod admission;
 mod apply_control;
+mod busy_leaders;
 mod deadlines;
 mod feature_levels;
 mod health;

@@ -8,7 +8,7 @@ use crate::types::HashChain;
 const TIMEOUT_MS: u64 = 300;
 
 /// A leader of three that has applied all its entries, with a session on stream 1.
-fn leader_with_session(timeout_ms: u64) -> (Harness, SessionId) {
+pub(super) fn leader_with_session(timeout_ms: u64) -> (Harness, SessionId) {
     let mut harness = Harness::leader();
     harness.replicate();
     harness.run_jobs();
@@ -22,25 +22,25 @@ fn leader_with_session(timeout_ms: u64) -> (Harness, SessionId) {
 
 impl Harness {
     /// `TWO` answers the latest heartbeat, which confirms the leader.
-    fn confirm(&mut self) {
+    pub(super) fn confirm(&mut self) {
         if let Some(round) = self.heartbeat_rounds().pop() {
             self.receive(TWO, self.term(), Message::HeartbeatReply { round });
         }
     }
 
-    fn advance_as_leader(&mut self, ms: u64) {
+    pub(super) fn advance_as_leader(&mut self, ms: u64) {
         for _ in 0..ms / TICK_MS {
             self.tick();
             self.confirm();
         }
     }
 
-    fn step_down(&mut self) {
+    pub(super) fn step_down(&mut self) {
         self.receive(TWO, self.term() + 1, Message::Heartbeat { commit: Index(1), round: 1 });
         assert!(!self.replica.raft().is_leader());
     }
 
-    fn is_attached(&mut self, stream: u64, session: SessionId) -> bool {
+    pub(super) fn is_attached(&mut self, stream: u64, session: SessionId) -> bool {
         self.events_on(stream).contains(&SessionEvent::Attached { session })
     }
 }
@@ -61,7 +61,7 @@ fn expiries(entries: &[Entry]) -> Vec<SessionId> {
 }
 
 /// The sessions that are expired by entries sent to `TWO`.
-fn expiries_sent(harness: &Harness) -> Vec<SessionId> {
+pub(super) fn expiries_sent(harness: &Harness) -> Vec<SessionId> {
     let sent = |envelope: &Envelope| match &envelope.message {
         Message::Append { entries, .. } if envelope.to == TWO => expiries(entries),
         _ => vec![],
@@ -188,14 +188,16 @@ fn resuming_an_unknown_session_reports_its_end() {
 }
 
 #[test]
-fn a_session_is_resumed_from_the_current_state() {
+fn a_new_leader_resumes_a_session_from_the_current_state() {
     let (mut harness, _) = leader_with_session(TIMEOUT_MS);
     harness.attach(2, open(TIMEOUT_MS));
-    harness.replicate();
-    // The entry is committed but not applied.
+    // Another leader might have applied this entry.
     let session = SessionId(harness.last().0);
+    harness.step_down();
+    harness.win_election();
+    harness.replicate();
+
     harness.attach(3, resume(session));
-    harness.replica.detach(SessionStreamId(2));
     assert_eq!(harness.events_on(3), [], "not confirmed by a majority");
     harness.confirm();
     assert_eq!(harness.events_on(3), [], "the entry that opens it is not applied");
@@ -364,14 +366,12 @@ fn an_expiry_lost_with_an_earlier_term_does_not_hide_the_new_one() {
     harness.win_election();
     harness.replicate();
 
-    let jobs = std::mem::take(&mut harness.jobs);
+    harness.run_jobs();
     harness.advance_as_leader(TIMEOUT_MS + 2 * TICK_MS);
     assert_eq!(expiries_sent(&harness), [session], "anew");
 
     harness.attach(2, resume(session));
     harness.confirm();
-    harness.jobs = jobs;
-    harness.run_jobs();
     assert_eq!(harness.events_on(2), [], "the session is about to end");
 
     harness.replicate();

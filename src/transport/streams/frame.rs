@@ -169,6 +169,12 @@ impl FrameReader {
         self.waiting_since
     }
 
+    /// Whether bytes were received after the last frame that was returned.
+    #[cfg(feature = "server")]
+    pub(super) fn has_buffered(&self) -> bool {
+        !self.buffer.is_empty()
+    }
+
     /// Returns the next frame, if the buffer holds all of it.
     fn take(&mut self) -> Result<Option<Bytes>, FrameError> {
         let Some(header) = self.buffer.first_chunk::<HEADER_BYTES>() else { return Ok(None) };

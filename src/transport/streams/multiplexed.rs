@@ -236,6 +236,12 @@ impl MultiplexedReader {
         Ok(None)
     }
 
+    /// Whether the bytes so far end within a frame, so that the sender has more on the way.
+    #[cfg(feature = "server")]
+    pub(crate) fn is_within_frame(&self) -> bool {
+        !self.incomplete.is_empty() || self.frames.has_buffered()
+    }
+
     /// Adds a frame of the stream, which may be a fragment. Returns the numbered frame if it is complete.
     fn take(&mut self, mut frame: Bytes) -> Result<Option<(u64, Bytes)>, FrameError> {
         let header = frame.try_get_u64_le().map_err(|_| {

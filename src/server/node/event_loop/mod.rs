@@ -289,6 +289,7 @@ impl EventLoop {
             }
             Event::SessionRequest { stream, request, trace } => self.session_request(stream, request, trace),
             Event::PingSession { ping, identity, reply } => self.ping_session(&ping, &identity, reply),
+            Event::RenewSessions { streams } => self.renew_sessions(streams),
             Event::EndSessionStream { stream, error } => self.end_session_stream(stream, error),
             Event::DetachSession { stream } => self.detach_session(stream),
             Event::Admissions { reply } => drop(reply.send(self.admissions.clone())),

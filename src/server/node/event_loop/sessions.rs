@@ -89,13 +89,28 @@ impl EventLoop {
         }
     }
 
-    /// Handles a ping that has bypassed its session's stream. It gets no answer unless this node serves the session.
+    /// Handles a ping that has bypassed its session's stream. It postpones the expiry of any open session, and is answered
+    /// if this node serves that.
     pub(super) fn ping_session(&mut self, ping: &SessionPing, identity: &str, reply: oneshot::Sender<u64>) {
-        let Ok((_, peer)) = self.peer_named(&ping.peer) else { return };
-        let Some(stream) = peer.replica.stream_of(ping.session, identity, ping.secret) else { return };
+        let Some(incarnation) = self.incarnation_named(&ping.peer) else { return };
+        let now = self.now_of(incarnation);
+        let Some(peer) = self.running_peer(incarnation) else { return };
+        let Some(stream) = peer.replica.renew_session(ping.session, identity, ping.secret, now) else { return };
+
         let Some(served) = self.session_streams.get_mut(&stream) else { return };
         let request = served.out_of_band.ping(reply);
         self.session_request(stream, request, None);
+    }
+
+    /// Postpones the expiry of sessions whose pings wait behind their client's data.
+    pub(super) fn renew_sessions(&mut self, streams: Vec<SessionStreamId>) {
+        for stream in streams {
+            let Some(&ServedSession { peer, .. }) = self.session_streams.get(&stream) else { continue };
+            let now = self.now_of(peer);
+            if let Some(peer) = self.running_peer(peer) {
+                peer.replica.renew_stream(stream, now);
+            }
+        }
     }
 
     /// Ends a session stream with an error. The session stays open.

@@ -137,6 +137,8 @@ pub(in crate::server::node) enum Event {
     SessionRequest { stream: SessionStreamId, request: SessionRequest, trace: Option<Box<RequestTrace>> },
     /// A client's ping that bypasses its session stream. Returns how many triggers have fired on that stream.
     PingSession { ping: Box<SessionPing>, identity: String, reply: oneshot::Sender<u64> },
+    /// The client of these session streams is sending a backlog, so it is alive although their pings do not arrive.
+    RenewSessions { streams: Vec<SessionStreamId> },
     /// Ends a session stream because its client sent an invalid request.
     EndSessionStream { stream: SessionStreamId, error: RequestError },
     /// A session stream has ended.

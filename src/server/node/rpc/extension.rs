@@ -69,6 +69,8 @@ impl Listener {
         );
         let _drain_guard = (!is_retryable).then(|| self.drain.request());
         let answer = tokio::select! {
+            // A ping counts even if its client no longer waits for the answer.
+            biased;
             answer = self.answer_extension((&identity, &quota), claims, request, &mut reader) => answer,
             () = writer.abandoned(), if is_retryable => return Ok(()),
         };

@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tokio::sync::mpsc;
@@ -36,6 +37,9 @@ const MAX_OUTGOING_AT_ONCE: usize = 256;
 /// While more bytes than this are queued for the client, the node accepts neither replies nor requests.
 const MAX_QUEUED_BYTES: usize = 1 << 20;
 
+/// How often the sessions of a stream are renewed while its client sends without a pause.
+const BACKLOG_RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
+
 /// A multiplexed stream.
 pub(super) struct MultiplexedServer<'a> {
     listener: &'a Listener,
@@ -52,6 +56,8 @@ pub(super) struct MultiplexedServer<'a> {
     open_requests: usize,
     /// The attached sessions, by their numbers.
     sessions: BTreeMap<u64, SessionStreamId>,
+    /// Since when each read has ended within a frame, or since when the sessions were last renewed for that.
+    backlog_since: Option<Instant>,
     permits: RequestPermits,
     /// The bytes of open requests and of unwritten replies.
     charge: Charge,
@@ -83,6 +89,7 @@ impl<'a> MultiplexedServer<'a> {
             events: Vec::new(),
             open_requests: 0,
             sessions: BTreeMap::new(),
+            backlog_since: None,
             permits: quota.permits(),
             charge: quota.bytes().charge(),
             unwritten_bytes: 0,
@@ -124,6 +131,7 @@ impl<'a> MultiplexedServer<'a> {
                         {
                             self.receive(number, &frame)?;
                         }
+                        self.note_backlog(reader.is_within_frame());
                         self.send_events().await;
                     }
                     None => is_finished = true,
@@ -175,6 +183,23 @@ impl<'a> MultiplexedServer<'a> {
             Err(error) => self.queue_reply(number, Reply::Failed(error))?,
         }
         Ok(())
+    }
+
+    /// Renews the sessions while the client's data arrives without a pause. On a thin link, their pings can be a minute
+    /// behind, and older clients stop pinging out of band. A client that dies stops sending, and one that drops a session
+    /// detaches it.
+    fn note_backlog(&mut self, has_backlog: bool) {
+        if !has_backlog || self.sessions.is_empty() {
+            self.backlog_since = None;
+            return;
+        }
+
+        let now = Instant::now();
+        let since = self.backlog_since.get_or_insert(now);
+        if now - *since >= BACKLOG_RENEWAL_INTERVAL {
+            *since = now;
+            self.events.push(Event::RenewSessions { streams: self.sessions.values().copied().collect() });
+        }
     }
 
     /// Sends the collected events to the event loop in one batch.
