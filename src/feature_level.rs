@@ -91,8 +91,10 @@ impl FeatureLevel {
     pub const SKIPPED_EVENTS: Self = Self(8);
     /// Dropping the timer of a webhook forgets its ID, so that the provider can send it again.
     pub const DROPPED_WEBHOOKS: Self = Self(8);
+    /// A leader can drop a session's write that would miss its deadline.
+    pub const DROPPED_WRITES: Self = Self(9);
     /// The newest level that this version supports.
-    pub const NEWEST: Self = Self(8);
+    pub const NEWEST: Self = Self(9);
 
     /// Whether this version supports the level.
     #[must_use]

@@ -56,6 +56,7 @@
 
 mod admin;
 mod connection;
+mod deadline;
 mod first_polls;
 pub(crate) mod front;
 pub mod kv_api;
@@ -96,4 +97,4 @@ pub use kv_api::{KvCommand, KvEntry, KvExpected, KvQuery, KvReply};
 #[cfg(feature = "server")]
 pub(crate) use admin::status_poll;
 #[cfg(feature = "server")]
-pub(crate) use {connection::local, connection::upstream, routing::survey, session::light::deadline::with_deadline};
+pub(crate) use {connection::local, connection::upstream, deadline::with_deadline, routing::survey};

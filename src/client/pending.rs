@@ -47,6 +47,7 @@ mod tests {
     use crate::client::{CallError, Client, Cursor, LightSession, Session, SessionError, Start};
     use crate::codec;
     use crate::protocol::extension::EventsRequest;
+    use crate::protocol::session_deadlines::WireSessionRequest;
     use crate::protocol::{
         Page, Record, Reply, Request, RequestError, SessionEvent, SessionRequest, SessionStart, StreamRefusal,
         TriggerReason,
@@ -94,7 +95,7 @@ mod tests {
             &self,
             _: String,
             _: SessionStart,
-            mut requests: mpsc::Receiver<SessionRequest>,
+            mut requests: mpsc::Receiver<WireSessionRequest>,
             on_frame: Box<dyn Fn(Bytes) + Send + Sync>,
         ) {
             let send = move |event: SessionEvent| on_frame(codec::encode(&event).into());
@@ -102,6 +103,7 @@ mod tests {
                 send(SessionEvent::Attached { session: SessionId(1) });
                 let mut index = Index::ZERO;
                 while let Some(request) = requests.recv().await {
+                    let request = request.as_public().unwrap().clone();
                     if let SessionRequest::Ping { number } = request {
                         send(SessionEvent::Pong { number });
                     } else if let SessionRequest::Query { id, request, .. } = request {

@@ -78,6 +78,7 @@ impl Invocation {
             },
             Command::WriteData { write: DataWrite::Prepare(_), .. }
             | Command::OpenSession(_)
+            | Command::DroppedWrite { .. }
             | Command::RaiseLevel { .. }
             | Command::SetSeed { .. }
             | Command::WithClaims { .. } => return None,
@@ -112,6 +113,7 @@ pub(crate) fn call_of(command: &mut Command) -> Option<&mut Bytes> {
         | Command::SessionWrite { data, .. } => Some(data),
         Command::WithClaims { write, .. } => call_of(write),
         Command::OpenSession(_)
+        | Command::DroppedWrite { .. }
         | Command::CloseSession { .. }
         | Command::ExpireSession { .. }
         | Command::SetAccess { .. }

@@ -201,8 +201,8 @@ impl Machine {
             Step::DenyInSession { session, seq, denied } => {
                 self.answer_in_session(entry, cursor, session, seq, Err(CommandError::Denied(denied)))
             }
-            Step::RefuseEphemeral { session, seq } => {
-                self.answer_in_session(entry, cursor, session, seq, refused(HostRefusal::NoEphemeralCalls))
+            Step::RefuseInSession { session, seq, refusal } => {
+                self.answer_in_session(entry, cursor, session, seq, refused(refusal))
             }
             Step::Duplicate { session, seq } => {
                 let (index, reply) = self.sessions.reply(session, seq);
@@ -310,14 +310,12 @@ impl Machine {
         Ok(outcomes)
     }
 
-    /// Keeps a backend's refusal from being mistaken for the host's. Entries below [`FeatureLevel::ESCAPED_REFUSALS`]
-    /// are exempt, so that they replay as they ran.
+    /// Keeps a backend's refusal from being mistaken for the host's.
     pub(super) fn escape_refusal(&self, reply: &mut BackendReply) {
         if let Err(reason) = reply
             && self.kind() == Kind::Backend
-            && self.level >= FeatureLevel::ESCAPED_REFUSALS
         {
-            HostRefusal::escape(reason);
+            HostRefusal::escape(reason, self.level);
         }
     }
 }

@@ -141,6 +141,17 @@ pub enum Command {
         /// What to do.
         command: Box<OutsideCommand>,
     },
+    /// Stands in for a session's write that would have missed its deadline. It uses up the write's number, so that later
+    /// writes can run and this one never does. If an earlier attempt has run, it gets that reply, like any retry. Needs
+    /// [`FeatureLevel::DROPPED_WRITES`].
+    DroppedWrite {
+        /// The session.
+        session: SessionId,
+        /// The write's number in the session.
+        seq: u64,
+        /// The client has the replies of all commands up to this number.
+        acked_up_to: u64,
+    },
 }
 
 /// The contents of [`Command::Outside`]. Only add variants at the end.
@@ -222,7 +233,7 @@ impl Command {
     /// The session of a session write.
     pub(super) fn writer(&self) -> Option<SessionId> {
         match self {
-            Self::SessionWrite { session, .. } => Some(*session),
+            Self::SessionWrite { session, .. } | Self::DroppedWrite { session, .. } => Some(*session),
             Self::WithClaims { write, .. } => write.writer(),
             _ => None,
         }

@@ -18,7 +18,7 @@ use crate::machine::request_ids::{Lookup, Retention};
 use crate::machine::session::{Admission, Admitted, SessionCursor};
 use crate::machine::step::{PerEntry, Step};
 use crate::machine::{BackendCommand, Caller, Command, Fault, Machine, Moment, Ruling, Seed, SessionTerms};
-use crate::protocol::{BackendFault, SessionEnd, SessionRefusal, UpgradeRefusal};
+use crate::protocol::{BackendFault, HostRefusal, SessionEnd, SessionRefusal, UpgradeRefusal};
 use crate::raft::{Entry, Payload, Upgrade};
 use crate::types::{Index, SessionId};
 
@@ -76,6 +76,9 @@ impl Machine {
                 let write = SessionWrite { session, seq, acked_up_to, is_ephemeral, data };
                 return Ok(self.decide_session_write(at, write, skipped(), commands));
             }
+            Command::DroppedWrite { session, seq, acked_up_to } => {
+                return Ok(self.decide_dropped_write(session, seq, acked_up_to));
+            }
             Command::CloseSession { session } => self.decide_end(session, SessionEnd::Closed, skipped()),
             Command::ExpireSession { session } => self.decide_end(session, SessionEnd::Expired, skipped()),
 
@@ -124,7 +127,9 @@ impl Machine {
         let step = match admission {
             Ok(Admission::Run) => match (check_access(), skipped) {
                 (Err(denied), _) => Step::DenyInSession { session, seq, denied },
-                (Ok(()), _) if is_ephemeral && !self.extended.ephemeral_calls => Step::RefuseEphemeral { session, seq },
+                (Ok(()), _) if is_ephemeral && !self.extended.ephemeral_calls => {
+                    Step::RefuseInSession { session, seq, refusal: HostRefusal::NoEphemeralCalls }
+                }
                 (Ok(()), Some(fault)) => Step::SkipInSession { session, seq, fault },
                 (Ok(()), None) => {
                     let caller = caller(reads_caller, Some(session), || access::client_of(&terms.identity));
@@ -133,6 +138,26 @@ impl Machine {
                     Step::RunInSession { session, seq }
                 }
             },
+            Ok(Admission::Duplicate) => Step::Duplicate { session, seq },
+            Err(refusal) => Step::Refuse(refusal),
+        };
+        (step, Some(cursor))
+    }
+
+    /// Uses up the number of a session's command, unless an earlier attempt has.
+    fn decide_dropped_write(
+        &mut self,
+        session: SessionId,
+        seq: u64,
+        acked_up_to: u64,
+    ) -> (Step, Option<SessionCursor>) {
+        let admitted = self.sessions.admit(session, seq, acked_up_to, self.genesis.settings.max_unacknowledged);
+        let Some(Admitted { admission, cursor, .. }) = admitted else {
+            return (Step::Refuse(SessionRefusal::Expired), None);
+        };
+
+        let step = match admission {
+            Ok(Admission::Run) => Step::RefuseInSession { session, seq, refusal: HostRefusal::WriteDropped },
             Ok(Admission::Duplicate) => Step::Duplicate { session, seq },
             Err(refusal) => Step::Refuse(refusal),
         };

@@ -56,8 +56,8 @@ pub(super) enum Step {
     /// Deny a write in a session, and remember the denial as the reply: clients pipeline commands, so later ones need
     /// this number to be consumed.
     DenyInSession { session: SessionId, seq: u64, denied: AccessDenied },
-    /// Refuse an ephemeral command because the cluster allows none, and remember the refusal as the reply.
-    RefuseEphemeral { session: SessionId, seq: u64 },
+    /// Do not call the backend, and remember the refusal as the reply.
+    RefuseInSession { session: SessionId, seq: u64, refusal: HostRefusal<'static> },
     /// Return the remembered reply.
     Duplicate { session: SessionId, seq: u64 },
     /// Run the batch's next command, unless a ruling skips it with this fault, and remember the reply under the request

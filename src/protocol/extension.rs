@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 use crate::access::Claims;
 use crate::codec::{self, DecodeError};
@@ -172,11 +172,26 @@ impl From<ExtensionRequest> for WireRequest {
     }
 }
 
+impl<P: Serialize, E: Serialize> Serialize for Wire<P, E> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::Public(message) => message.serialize(serializer),
+            Self::Extension(message) => (TAG, message).serialize(serializer),
+        }
+    }
+}
+
 impl<P: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> Wire<P, E> {
     pub(crate) fn encode(&self) -> Vec<u8> {
-        match self {
-            Self::Public(message) => codec::encode(message),
-            Self::Extension(message) => codec::encode(&(TAG, message)),
+        codec::encode(self)
+    }
+
+    /// Like [`decode`](Self::decode). Byte strings share the memory of `bytes`.
+    #[cfg(feature = "server")]
+    pub(crate) fn decode_shared(bytes: &Bytes) -> Result<Self, DecodeError> {
+        match bytes.first() {
+            Some(&TAG) => codec::decode_shared(bytes).map(|(_, message): (u8, E)| Self::Extension(message)),
+            _ => codec::decode_shared(bytes).map(Self::Public),
         }
     }
 

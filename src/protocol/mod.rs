@@ -40,6 +40,8 @@ mod pushes;
 mod refusal;
 pub(crate) mod resources;
 mod session;
+#[cfg(feature = "client")]
+pub(crate) mod session_deadlines;
 mod status;
 #[cfg(test)]
 mod tests;

@@ -13,6 +13,7 @@
 //! reasons of a node that have no code on the wire (`NodeRefusal`). They are not variants of [`HostRefusal`], because
 //! the replicated machine acts on those.
 
+use crate::feature_level::FeatureLevel;
 #[cfg(feature = "client")]
 use crate::protocol::fault::{BackendFault, GuestFault};
 
@@ -42,6 +43,8 @@ const UNAUTHENTICATED: &str = "this function takes no anonymous calls: send a to
 const FORBIDDEN: &str = "this function is only for ";
 /// The refusal of an ephemeral call of a function that does not take them.
 const NOT_EPHEMERAL: &str = "this function takes no ephemeral calls: make an ordinary call";
+/// The reply to a session's write that was dropped.
+const WRITE_DROPPED: &str = "the cluster could not have answered the write in time (overloaded); it was not applied";
 /// Precedes the index in [`HostRefusal::Duplicate`].
 const DUPLICATE: &str = "another row has the same key in the unique index ";
 /// Precedes the quota in [`HostRefusal::StateFull`].
@@ -80,6 +83,8 @@ pub(crate) enum HostRefusal<'a> {
     NotEphemeral,
     /// The call would give two rows the same key in a unique index.
     Duplicate { index: &'a str },
+    /// A session's write would have missed its deadline, and never runs.
+    WriteDropped,
 }
 
 impl<'a> HostRefusal<'a> {
@@ -101,6 +106,7 @@ impl<'a> HostRefusal<'a> {
             Self::Forbidden { callers } => format!("{FORBIDDEN}{callers}"),
             Self::NotEphemeral => NOT_EPHEMERAL.to_owned(),
             Self::Duplicate { index } => format!("{DUPLICATE}{index}"),
+            Self::WriteDropped => WRITE_DROPPED.to_owned(),
         }
     }
 
@@ -152,13 +158,20 @@ impl<'a> HostRefusal<'a> {
             REQUEST_ID_REUSED => Some(Self::RequestIdReused),
             REQUEST_IDS_FULL => Some(Self::RequestIdsFull),
             NO_EPHEMERAL_CALLS => Some(Self::NoEphemeralCalls),
+            WRITE_DROPPED => Some(Self::WriteDropped),
             _ => None,
         }
     }
 
-    /// Prefixes a backend's refusal if it would decode as the host's. Any other refusal is left unchanged.
-    pub(crate) fn escape(reason: &mut String) {
-        if HostRefusal::decode(reason).is_some() {
+    /// Prefixes a backend's refusal if it would decode as the host's. Any other refusal is left unchanged, and so are those
+    /// that were not escaped at this level, so that entries replay as they ran.
+    pub(crate) fn escape(reason: &mut String, level: FeatureLevel) {
+        let escaped_from = match HostRefusal::decode(reason) {
+            None => return,
+            Some(HostRefusal::WriteDropped) => FeatureLevel::DROPPED_WRITES,
+            Some(_) => FeatureLevel::ESCAPED_REFUSALS,
+        };
+        if level >= escaped_from {
             reason.insert_str(0, ESCAPE);
         }
     }
@@ -286,7 +299,11 @@ mod tests {
     use super::*;
 
     /// Every variant with the text that clients, nodes and logs already have.
-    const ENCODINGS: [(HostRefusal<'static>, &str); 13] = [
+    const ENCODINGS: [(HostRefusal<'static>, &str); 14] = [
+        (
+            HostRefusal::WriteDropped,
+            "the cluster could not have answered the write in time (overloaded); it was not applied",
+        ),
         (
             HostRefusal::Unauthenticated,
             "this function takes no anonymous calls: send a token, or use a client certificate",
@@ -330,7 +347,7 @@ mod tests {
     fn a_component_cannot_imitate_the_host() {
         for (_, text) in ENCODINGS {
             let mut of_backend = text.to_owned();
-            HostRefusal::escape(&mut of_backend);
+            HostRefusal::escape(&mut of_backend, FeatureLevel::NEWEST);
             assert!(of_backend.ends_with(text));
             assert_eq!(HostRefusal::decode(&of_backend), None);
         }
@@ -387,10 +404,17 @@ mod tests {
     }
 
     #[test]
+    fn a_refusal_is_not_escaped_below_the_level_that_introduced_it() {
+        let mut reason = WRITE_DROPPED.to_owned();
+        HostRefusal::escape(&mut reason, FeatureLevel(8));
+        assert_eq!(reason, WRITE_DROPPED);
+    }
+
+    #[test]
     fn other_refusals_are_not_escaped() {
         for text in ["", "no such key", STATE_FULL, "the state is full: try later", NO_SUCH_FUNCTION, NOT_A_CALL] {
             let mut reason = text.to_owned();
-            HostRefusal::escape(&mut reason);
+            HostRefusal::escape(&mut reason, FeatureLevel::NEWEST);
             assert_eq!(reason, text);
         }
     }

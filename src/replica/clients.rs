@@ -165,12 +165,18 @@ impl Replica {
     pub fn abandoned(&mut self, queries: Vec<Query>) {
         for query in queries {
             self.reads.abandoned(&query);
-            match query.requester {
-                Requester::Client(ticket) => {
-                    self.answers.push(Answer { ticket, result: Err(RequestError::Overloaded) })
-                }
-                Requester::Session { stream, .. } => self.streams.events.query_returned(stream),
+            if let Some(stream) = query.stream() {
+                self.streams.events.query_returned(stream);
             }
+            self.refuse_query(query.requester, RequestError::Overloaded);
+        }
+    }
+
+    /// Fails a query that has not run.
+    pub(super) fn refuse_query(&mut self, requester: Requester, error: RequestError) {
+        match requester {
+            Requester::Client(ticket) => self.refuse(ticket, error),
+            Requester::Session { stream, id, .. } => self.streams.refuse_query(stream, id, error),
         }
     }
 
@@ -249,7 +255,11 @@ impl Replica {
 
                     self.answers.push(Answer { ticket, result });
                 }
-                Waiter::Opening(_) | Waiter::Session(..) | Waiter::Closing(_) | Waiter::Expiring(_) => {
+                Waiter::Opening(_)
+                | Waiter::Session(..)
+                | Waiter::Dropped(..)
+                | Waiter::Closing(_)
+                | Waiter::Expiring(_) => {
                     self.session_settled(waiter, result);
                 }
             }

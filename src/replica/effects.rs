@@ -10,6 +10,7 @@ impl Replica {
     pub fn has_effects(&self) -> bool {
         !self.answers.is_empty()
             || self.streams.events.has_events()
+            || self.writes.has_dropped()
             || self.raft.has_ready()
             || self.reads.has_newly_outdated()
     }
@@ -22,7 +23,7 @@ impl Replica {
         // A service gets its next batch only after finishing the last one, and another deadline might be due.
         let is_due = self.deadlines.is_due(self.apply_queue.reported_time_ms()) || self.awaits_present_time();
         let has_more = has_more || is_due || self.snapshots.is_service() && self.apply_queue.first().is_some();
-        let has_more = has_more || self.writes.waiting() > 0;
+        let has_more = has_more || self.writes.waiting() > 0 || self.writes.has_dropped();
         (!has_more).then(|| std::mem::take(&mut self.answers))
     }
 
@@ -102,6 +103,7 @@ impl Replica {
             jobs,
             component: self.upgrades.take_wanted(),
             answers: std::mem::take(&mut self.answers),
+            dropped_writes: self.writes.take_dropped(),
             events: self.streams.events.take(),
             status: ready.status,
             stop: self.apply_control.take_stop(),

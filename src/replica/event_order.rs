@@ -71,6 +71,11 @@ impl EventOrder {
         }
     }
 
+    /// Adds an event that says nothing about the state, and so need not wait.
+    pub(super) fn push_unordered(&mut self, stream: SessionStreamId, event: SessionEvent) {
+        self.released.push((stream, event));
+    }
+
     /// Records that one of the stream's queries was handed to the machine.
     pub(super) fn query_given(&mut self, stream: SessionStreamId) {
         if !self.allows_late_answers {

@@ -78,7 +78,9 @@ pub use archive::SettledLog;
 pub use erasure::TrimObstacle;
 pub use health::{DiskTrouble, DiskTroubles, Impairment};
 pub use piggyback::{Directive, PeerMessage, Piggyback, Report};
-pub use work::{Answer, Effects, Job, Now, Query, QueryAnswer, QueryTime, Requester, SessionStreamId, Ticket, Wanted};
+pub use work::{
+    Answer, DroppedWrite, Effects, Job, Now, Query, QueryAnswer, QueryTime, Requester, SessionStreamId, Ticket, Wanted,
+};
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `Requester`")]
@@ -220,14 +222,12 @@ impl Replica {
         self.writes.expire(now.monotonic_ms, &mut settled);
         // By the next tick, these clients might have given up without learning that nothing was applied.
         let next_tick_ms = now.monotonic_ms + self.clock.tick_ms;
+        self.writes.drop_late(next_tick_ms);
         let is_useless = |write: &NewWrite| write.deadline_ms <= next_tick_ms || self.streams.has_ended(write.waiter);
         self.writes.shed(is_useless, &mut settled);
         self.settle(settled);
         for (query, error) in self.reads.expired(now.monotonic_ms) {
-            // Queries of sessions have no deadline: their clients notice when the stream ends.
-            if let Requester::Client(ticket) = query.requester {
-                self.answers.push(Answer { ticket, result: Err(error) });
-            }
+            self.refuse_query(query.requester, error);
         }
 
         self.tick_sessions(stalled_ms);

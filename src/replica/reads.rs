@@ -152,7 +152,7 @@ impl Reads {
     }
 
     /// Removes the reads whose deadline has passed, and returns them with the reason why they were not answered.
-    pub(super) fn expired(&mut self, monotonic_ms: u64) -> impl Iterator<Item = (Query, RequestError)> {
+    pub(super) fn expired(&mut self, monotonic_ms: u64) -> impl Iterator<Item = (Query, RequestError)> + use<> {
         let Extracted { unconfirmed, confirmed } = self.extract(|query| query.deadline_ms <= monotonic_ms);
         let leaderless = unconfirmed.into_iter().map(|query| (query, RequestError::NoLeader));
         leaderless.chain(confirmed.into_iter().map(|query| (query, RequestError::Overloaded)))

@@ -3,19 +3,17 @@
 use bytes::Bytes;
 
 use crate::access::{self, ANONYMOUS, Access, AccessControl, SharedClaims};
+use crate::feature_level::FeatureLevel;
 use crate::machine::{BackendAnswer, Command, Key, Outcome, SessionTerms};
 use crate::protocol::{
     CommandReply, MAX_SESSION_TIMEOUT_MS, MAX_TRIGGERS, MAX_WATCHED_BYTES, MIN_SESSION_TIMEOUT_MS, RequestError,
     SessionEvent, SessionRefusal, SessionRequest, SessionSecret, SessionStart, TriggerId, TriggerReason,
 };
 use crate::replica::streams::{RequestKind, Resuming};
-use crate::replica::writes::{NewWrite, Waiter};
+use crate::replica::writes::{NO_DEADLINE_MS, NewWrite, Waiter};
 use crate::replica::{Now, Query, QueryTime, Replica, Requester, SessionStreamId, Wanted};
 use crate::types::{Index, SessionId};
 use crate::util::fault_injection::{self, Bug};
-
-/// Requests on a session stream wait for as long as the stream exists.
-const NO_DEADLINE_MS: u64 = u64::MAX;
 
 impl Replica {
     /// Opens or resumes a session on a new stream. `identity` is the identity in the client's certificate.
@@ -61,7 +59,7 @@ impl Replica {
 
                 let terms = SessionTerms { identity: identity.to_owned(), secret: secret.digest(), timeout_ms };
                 self.streams.opening(stream, claims);
-                self.propose(stream, Waiter::Opening(stream), &Command::OpenSession(terms));
+                self.propose(stream, Waiter::Opening(stream), &Command::OpenSession(terms), NO_DEADLINE_MS);
             }
             SessionStart::Resume { session, secret } | SessionStart::ResumeInEpoch { session, secret, .. } => {
                 let epoch = if let SessionStart::ResumeInEpoch { epoch, .. } = start { Some(epoch) } else { None };
@@ -74,22 +72,28 @@ impl Replica {
 
     /// Processes a client's request on its session stream. A request before [`SessionEvent::Attached`] ends the stream.
     pub fn ask(&mut self, stream: SessionStreamId, request: SessionRequest, now: Now) {
-        self.clock.now_ms = now.monotonic_ms;
-        let Some(session) = self.streams.heard(stream, now.monotonic_ms) else {
-            let reason = "a session takes no requests before it is attached".to_owned();
-            return self.end_stream(stream, RequestError::Invalid { reason });
-        };
+        self.ask_within(stream, request, None, now);
+    }
+
+    /// Like [`ask`](Self::ask). With a timeout, a write is dropped if it cannot be answered in that time, and a query is
+    /// refused if it has not started in half of it. Below [`FeatureLevel::DROPPED_WRITES`], all writes wait.
+    pub fn ask_within(&mut self, stream: SessionStreamId, request: SessionRequest, timeout_ms: Option<u64>, now: Now) {
+        let Some(session) = self.hear(stream, now) else { return };
+        let deadline_after = |ms: Option<u64>| ms.map_or(NO_DEADLINE_MS, |ms| now.monotonic_ms.saturating_add(ms));
 
         match request {
             SessionRequest::Write { seq, acked_up_to, is_ephemeral, data } => {
-                if !self.streams.admit(stream, RequestKind::Write, self.settings.base.max_unacknowledged) {
-                    return self.end_stream(stream, RequestError::TooMuch);
+                let timeout_ms = if self.can_drop_writes() { timeout_ms } else { None };
+                if timeout_ms == Some(0) {
+                    return self.drop_write(stream, seq, acked_up_to, now);
                 }
                 let command = Command::SessionWrite { session, seq, acked_up_to, is_ephemeral, data };
                 let command = command.with_claims(&self.streams.claims_of(stream));
-                self.propose(stream, Waiter::Session(stream, seq), &command);
+                self.session_write(stream, Waiter::Session(stream, seq), &command, deadline_after(timeout_ms));
             }
-            SessionRequest::Query { id, request, watch } => self.session_query(stream, id, request, watch),
+            SessionRequest::Query { id, request, watch } => {
+                self.session_query(stream, id, request, watch, deadline_after(timeout_ms.map(|ms| ms / 2)));
+            }
             SessionRequest::Rearm { id, keys, .. } if !self.make_room((stream, id), &keys) => {
                 self.end_stream(stream, RequestError::TooMuch);
             }
@@ -103,9 +107,20 @@ impl Replica {
             SessionRequest::Disarm { id } => self.disarm((stream, id)),
             SessionRequest::Ping { number } => self.session_ping(stream, number),
             SessionRequest::Close => {
-                self.propose(stream, Waiter::Closing(stream), &Command::CloseSession { session });
+                self.propose(stream, Waiter::Closing(stream), &Command::CloseSession { session }, NO_DEADLINE_MS);
             }
         }
+    }
+
+    /// Uses up the number of a write that its client will not send again, because an attempt of it was dropped.
+    pub fn drop_write(&mut self, stream: SessionStreamId, seq: u64, acked_up_to: u64, now: Now) {
+        let Some(session) = self.hear(stream, now) else { return };
+        if !self.can_drop_writes() {
+            let reason = format!("dropping a write needs feature level {}", FeatureLevel::DROPPED_WRITES);
+            return self.end_stream(stream, RequestError::Invalid { reason });
+        }
+        let command = Command::DroppedWrite { session, seq, acked_up_to };
+        self.session_write(stream, Waiter::Dropped(stream, seq), &command, NO_DEADLINE_MS);
     }
 
     /// Postpones the expiry of a session whose owner has called, whether or not a stream serves it. That confirms nothing,
@@ -138,7 +153,30 @@ impl Replica {
         self.streams.len()
     }
 
-    fn session_query(&mut self, stream: SessionStreamId, id: TriggerId, request: Bytes, watch: bool) {
+    /// Records that a request has arrived, and returns its session. Ends a stream that has none yet.
+    fn hear(&mut self, stream: SessionStreamId, now: Now) -> Option<SessionId> {
+        self.clock.now_ms = now.monotonic_ms;
+        let session = self.streams.heard(stream, now.monotonic_ms);
+        if session.is_none() {
+            let reason = "a session takes no requests before it is attached".to_owned();
+            self.end_stream(stream, RequestError::Invalid { reason });
+        }
+        session
+    }
+
+    fn can_drop_writes(&self) -> bool {
+        self.feature_level() >= FeatureLevel::DROPPED_WRITES
+    }
+
+    fn session_write(&mut self, stream: SessionStreamId, waiter: Waiter, command: &Command, deadline_ms: u64) {
+        if self.streams.admit(stream, RequestKind::Write, self.settings.base.max_unacknowledged) {
+            self.propose(stream, waiter, command, deadline_ms);
+        } else {
+            self.end_stream(stream, RequestError::TooMuch);
+        }
+    }
+
+    fn session_query(&mut self, stream: SessionStreamId, id: TriggerId, request: Bytes, watch: bool, deadline_ms: u64) {
         if self.reads.len() >= Self::MAX_WAITING {
             self.end_stream(stream, RequestError::Overloaded);
         } else if self.streams.admit(stream, RequestKind::Query, self.settings.base.max_unacknowledged) {
@@ -153,7 +191,7 @@ impl Replica {
                 claims: self.streams.claims_of(stream),
                 session,
                 wanted,
-                deadline_ms: NO_DEADLINE_MS,
+                deadline_ms,
                 time: QueryTime::Recent,
             });
         } else {
@@ -172,10 +210,10 @@ impl Replica {
     }
 
     /// Queues a command of a stream, to be proposed.
-    fn propose(&mut self, stream: SessionStreamId, waiter: Waiter, command: &Command) {
+    fn propose(&mut self, stream: SessionStreamId, waiter: Waiter, command: &Command, deadline_ms: u64) {
         // Opening a session does not call the component. Closing it must not overtake its writes.
         let origin = if matches!(waiter, Waiter::Opening(_)) { None } else { Some(self.streams.origin_of(stream)) };
-        let write = NewWrite { waiter, origin, data: command.encode(), deadline_ms: NO_DEADLINE_MS };
+        let write = NewWrite { waiter, origin, data: command.encode(), deadline_ms };
         if let Err(error) = self.writes.add(write) {
             self.end_stream(stream, error);
         }
@@ -197,6 +235,7 @@ impl Replica {
     /// Handles the result of a write that belongs to a session.
     pub(super) fn session_settled(&mut self, waiter: Waiter, result: Result<(Index, Outcome), RequestError>) {
         match (waiter, result) {
+            (Waiter::Dropped(stream, seq), result) => self.session_settled(Waiter::Session(stream, seq), result),
             (Waiter::Opening(stream), Ok((index, Outcome::Opened(_)))) => {
                 self.streams.opened_by(stream, SessionId(index.0), self.clock.now_ms);
             }

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 use crate::access::{self, Access, AccessDenied, AccessList, SharedClaims};
 use crate::machine::SessionTerms;
-use crate::protocol::{MAX_TRIGGERS, RequestError, SessionEnd, SessionEvent, SessionSecret};
+use crate::protocol::{MAX_TRIGGERS, RequestError, SessionEnd, SessionEvent, SessionSecret, TriggerId};
 use crate::raft::{Raft, ReadId, ReadReady};
 use crate::replica::SessionStreamId;
 use crate::replica::admission::Origin;
@@ -136,6 +136,14 @@ impl SessionStreams {
     pub(super) fn written(&mut self, stream: SessionStreamId, reply: SessionEvent) {
         if self.answered(stream, RequestKind::Write).is_some() {
             self.events.push(stream, reply);
+        }
+    }
+
+    /// Fails a query that has not run, if its stream still exists.
+    pub(super) fn refuse_query(&mut self, stream: SessionStreamId, id: TriggerId, error: RequestError) {
+        if self.answered(stream, RequestKind::Query).is_some() {
+            let refusal = SessionEvent::Answered { id, index: Index::ZERO, result: Err(error), watched: Vec::new() };
+            self.events.push_unordered(stream, refusal);
         }
     }
 

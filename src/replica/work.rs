@@ -61,7 +61,7 @@ pub struct Query {
     pub session: Option<SessionId>,
     /// What to read.
     pub wanted: Wanted,
-    /// The time at which the client gets an error instead, by [`Now::monotonic_ms`].
+    /// The time at which the client gets an error instead, unless the query has started, by [`Now::monotonic_ms`].
     pub deadline_ms: u64,
     /// Whether the machine's time is recent enough for this query.
     pub time: QueryTime,
@@ -220,6 +220,16 @@ pub struct Answer {
     pub result: Result<(Index, BackendReply), RequestError>,
 }
 
+/// An attempt of a session's write that would have missed its deadline, and will never reach the log. Its client can learn
+/// that long before its [`SessionEvent::Written`], which says whether an earlier attempt has run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DroppedWrite {
+    /// The stream on which the attempt came.
+    pub stream: SessionStreamId,
+    /// The write's number.
+    pub seq: u64,
+}
+
 /// The effects that a replica asks its driver to carry out. Those that come from [`raft::Ready`](crate::raft::Ready)
 /// must be ordered as described there.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -237,6 +247,8 @@ pub struct Effects {
     pub jobs: Vec<Job>,
     /// Answers for clients.
     pub answers: Vec<Answer>,
+    /// Notices for session streams, to send before `events`. Some of the streams might have ended.
+    pub dropped_writes: Vec<DroppedWrite>,
     /// Events for session streams, in this order. [`SessionEvent::Ended`] and [`SessionEvent::Detached`] end a stream.
     pub events: Vec<(SessionStreamId, SessionEvent)>,
     /// A component that the machine needs to continue. The driver then calls

@@ -1,16 +1,22 @@
 //! Pending writes: client commands, and the entries that open, use and end sessions. Each waits first to be proposed,
 //! then to be applied. Those of clients also need admission.
+//!
+//! A write that would miss its deadline is refused. That of a session is *dropped* instead: a [`Command::DroppedWrite`]
+//! takes its place, because the session's later writes need its number to be used up.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::machine::Outcome;
+use crate::machine::{Command, Outcome};
 use crate::protocol::RequestError;
 use crate::raft::{Entry, Raft};
 use crate::replica::admission::{FairQueue, Origin, Window};
-use crate::replica::{Now, SessionStreamId, Ticket};
+use crate::replica::{DroppedWrite, Now, SessionStreamId, Ticket};
 use crate::types::{Index, LogPosition, PeerId, SessionId, Term};
+
+/// The deadline of what waits for as long as it takes.
+pub(super) const NO_DEADLINE_MS: u64 = u64::MAX;
 
 /// Maximum number of pending writes.
 pub(super) const MAX_WAITING: usize = 1 << 16;
@@ -31,6 +37,8 @@ pub(super) enum Waiter {
     Opening(SessionStreamId),
     /// The client on a stream, for its command with this number.
     Session(SessionStreamId, u64),
+    /// The client on a stream, for the entry that stands in for its command with this number.
+    Dropped(SessionStreamId, u64),
     /// The client on a stream, whose session is being closed.
     Closing(SessionStreamId),
     /// This replica, which expires a session.
@@ -41,7 +49,9 @@ impl Waiter {
     /// The session stream that waits, if any.
     pub(super) fn stream(self) -> Option<SessionStreamId> {
         match self {
-            Self::Opening(stream) | Self::Session(stream, _) | Self::Closing(stream) => Some(stream),
+            Self::Opening(stream) | Self::Session(stream, _) | Self::Dropped(stream, _) | Self::Closing(stream) => {
+                Some(stream)
+            }
             Self::Client(_) | Self::Expiring(_) => None,
         }
     }
@@ -78,6 +88,8 @@ pub(super) struct Writes {
     waiting_bytes: usize,
     window: Window,
     proposed: BTreeMap<(Index, Term), ProposedWrite>,
+    /// The writes that were dropped since the last effects.
+    dropped: Vec<DroppedWrite>,
 }
 
 /// A write that is not in the log.
@@ -217,12 +229,20 @@ impl Writes {
             && self.window.is_open()
             && batch.has_room_for(&next.write)
         {
-            if has_gone(next.write.waiter) || self.would_be_late(origin, next, now_ms) {
-                let dropped = self.queue.discard().expect("it was just seen");
-                self.refuse(dropped.write, RequestError::Overloaded, settled);
-            } else {
+            let waiter = next.write.waiter;
+            let is_wanted = !has_gone(waiter);
+            if is_wanted && !matches!(waiter, Waiter::Dropped(..)) && !self.would_be_late(origin, next, now_ms) {
                 let admitted = self.queue.pop(self.window.cost_ns(origin)).expect("it was just seen");
                 self.append(admitted.write, batch);
+                continue;
+            }
+
+            let mut write = self.queue.discard().expect("it was just seen").write;
+            if is_wanted && matches!(waiter, Waiter::Session(..) | Waiter::Dropped(..)) {
+                self.waiting_bytes -= write.drop_command(&mut self.dropped);
+                self.append(write, batch);
+            } else {
+                self.refuse(write, RequestError::Overloaded, settled);
             }
         }
     }
@@ -238,10 +258,15 @@ impl Writes {
         batch.last = batch.last.next();
         batch.data.push(write.data);
 
-        if let Some(origin) = write.origin {
-            self.window.admit(batch.last, origin);
+        match (write.waiter, write.origin) {
+            (Waiter::Dropped(..), _) => self.window.note_dropped(batch.last),
+            (_, Some(origin)) => self.window.admit(batch.last, origin),
+            (_, None) => {}
         }
-        self.wait_at(write.waiter, (batch.last, batch.term), write.deadline_ms);
+
+        // A session needs the answer to each of its numbers, however late.
+        let deadline_ms = if write.waiter.stream().is_some() { NO_DEADLINE_MS } else { write.deadline_ms };
+        self.wait_at(write.waiter, (batch.last, batch.term), deadline_ms);
     }
 
     fn refuse(&mut self, write: NewWrite, error: RequestError, settled: &mut Vec<SettledWrite>) {
@@ -253,6 +278,22 @@ impl Writes {
     pub(super) fn wait_at(&mut self, waiter: Waiter, at: (Index, Term), deadline_ms: u64) {
         let replaced = self.proposed.insert(at, ProposedWrite { waiter, deadline_ms });
         assert!(replaced.is_none(), "a position in the log has one write");
+    }
+
+    /// Drops the writes of sessions that are not in the log, and whose deadline is at most `by_ms`.
+    pub(super) fn drop_late(&mut self, by_ms: u64) {
+        let waiting = self.queue.iter_mut().map(|queued| &mut queued.write).chain(&mut self.new);
+        for write in waiting.filter(|write| write.deadline_ms <= by_ms) {
+            self.waiting_bytes -= write.drop_command(&mut self.dropped);
+        }
+    }
+
+    pub(super) fn has_dropped(&self) -> bool {
+        !self.dropped.is_empty()
+    }
+
+    pub(super) fn take_dropped(&mut self) -> Vec<DroppedWrite> {
+        std::mem::take(&mut self.dropped)
     }
 
     /// Refuses the matching writes that are not in the log.
@@ -328,5 +369,22 @@ impl Writes {
 impl NewWrite {
     fn entry_bytes(&self) -> usize {
         Entry::OVERHEAD_BYTES + self.data.len()
+    }
+
+    /// Replaces a session's command with its stand-in, and adds it to `dropped`. Returns how many bytes that saves. Any
+    /// other write stays as it is.
+    fn drop_command(&mut self, dropped: &mut Vec<DroppedWrite>) -> usize {
+        let Waiter::Session(stream, seq) = self.waiter else { return 0 };
+        let command = Command::decode(&self.data).map(Command::without_claims);
+        let Ok(Command::SessionWrite { session, acked_up_to, .. }) = command else {
+            unreachable!("this replica has encoded the write of a session")
+        };
+
+        let former_bytes = self.data.len();
+        self.data = Command::DroppedWrite { session, seq, acked_up_to }.encode();
+        self.waiter = Waiter::Dropped(stream, seq);
+        self.deadline_ms = NO_DEADLINE_MS;
+        dropped.push(DroppedWrite { stream, seq });
+        former_bytes - self.data.len()
     }
 }

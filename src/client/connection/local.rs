@@ -9,7 +9,8 @@ use tokio::sync::mpsc;
 
 use crate::client::CallError;
 use crate::protocol::extension::EventsRequest;
-use crate::protocol::{Reply, Request, RequestError, SessionRequest, SessionStart};
+use crate::protocol::session_deadlines::WireSessionRequest;
+use crate::protocol::{Reply, Request, RequestError, SessionStart};
 use crate::types::NodeAddr;
 
 pub(crate) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -43,7 +44,7 @@ pub(crate) trait LocalNode: Send + Sync {
         &self,
         peer: String,
         start: SessionStart,
-        requests: mpsc::Receiver<SessionRequest>,
+        requests: mpsc::Receiver<WireSessionRequest>,
         on_frame: Box<dyn Fn(Bytes) + Send + Sync>,
     );
 }

@@ -14,6 +14,8 @@ use crate::client::connection::drain::MIN_SILENCE_TIMEOUT;
 use crate::client::connection::multiplexed::{HandlerRef, OnSilence, StreamHandler};
 use crate::client::{LightSession, SessionError, SessionOptions};
 use crate::codec;
+use crate::protocol::extension::Wire;
+use crate::protocol::session_deadlines::WireMultiplexedRequest;
 use crate::protocol::{
     MAX_FRAME_BYTES, MAX_MULTIPLEXED_REQUESTS, Membership, MultiplexedRequest, Reply, Request, RequestError,
     SessionRequest,
@@ -73,7 +75,8 @@ async fn answer_multiplexed(connection: &Connection, reader: FrameReader, writer
         if frame.is_empty() {
             continue;
         }
-        let request = match codec::decode(&frame).unwrap() {
+        let Wire::Public(request) = WireMultiplexedRequest::decode(&frame).unwrap() else { continue };
+        let request = match request {
             MultiplexedRequest::<Request>::Request(Request::Query { request, .. }) => request,
             // Sessions in these tests begin with a query in place of `Request::Session`.
             MultiplexedRequest::Session(_) | MultiplexedRequest::Detach => continue,
@@ -298,7 +301,7 @@ async fn a_session_hears_that_its_node_is_silent_but_not_that_it_is_slow() {
     let session = Arc::new(SilenceRecorder::default());
     let handler: Weak<SilenceRecorder> = Arc::downgrade(&session);
     let stream = stream.multiplexed().attach(&query("never"), HandlerRef { handler, stream: 1 }).unwrap();
-    let ping = |number| stream.send(&SessionRequest::Ping { number }, Instant::now());
+    let ping = |number| stream.send(Wire::Public(SessionRequest::Ping { number }), Instant::now());
     ping(1);
     let unanswered = client.call(&node, &query("never"), 4 * MIN_SILENCE_TIMEOUT).await;
     assert!(matches!(unanswered, Err(CallError::Timeout { .. })), "{unanswered:?}");

@@ -29,6 +29,11 @@ use crate::types::PeerId;
 ///
 /// Up to 256 writes are in flight, and further ones wait. Concurrent writes run in any order. Dropping the future of a
 /// write does not withdraw it.
+///
+/// # Overload
+///
+/// Each call has one [deadline](super::Zraft::with_timeout). A call that cannot meet it is dropped before it runs, and fails
+/// with [`ErrorKind::Unavailable`].
 pub struct Cluster<A> {
     pub(super) target: Arc<Target>,
     pub(super) implicit: Arc<ImplicitSession>,
@@ -64,8 +69,9 @@ impl<A: Api> Cluster<A> {
     /// Applies a command exactly once, even through a failover, and returns the backend's reply.
     ///
     /// # Errors
-    /// [`ErrorKind::Refused`] if the backend refuses the command. [`ErrorKind::Unknown`] if no answer comes in time, or
-    /// the session expires first. Retry only if the error [cannot have been applied](Error::may_be_applied).
+    /// [`ErrorKind::Refused`] if the backend refuses the command. [`ErrorKind::Unavailable`] if the write was dropped,
+    /// or could not be sent in time. [`ErrorKind::Unknown`] if it was sent and no answer comes in time, or the session expires
+    /// first. Retry only if the error [cannot have been applied](Error::may_be_applied).
     pub async fn write(&self, command: &A::Command) -> Result<A::Reply> {
         Ok(self.write_indexed(command).await?.value)
     }

@@ -7,7 +7,7 @@ use std::str::FromStr;
 
 use futures_util::future::select_ok;
 
-use super::target::retry_for;
+use super::target::retry_until;
 use super::{Error, ErrorKind, Result, Zraft};
 use crate::client::fleet::Nodes;
 use crate::client::{Client, SessionOptions};
@@ -103,6 +103,6 @@ async fn reach_any_node(zraft: Zraft) -> Result<Zraft> {
         let first = select_ok(zraft.nodes().as_slice().iter().map(dial));
         first.await.map(drop).map_err(Error::of_read)
     };
-    retry_for(SessionOptions::default().request_timeout, attempt).await?;
+    retry_until(tokio::time::Instant::now() + SessionOptions::default().request_timeout, attempt).await?;
     Ok(zraft)
 }

@@ -29,7 +29,7 @@ impl Cluster<LockApi> {
 
     /// Acquires the lock if it is free.
     pub async fn try_acquire(&self, name: &str, ttl: Duration) -> Result<Option<Lease>> {
-        Ok(self.locks(ttl).try_acquire(name).await?)
+        Ok(self.target.in_time(self.locks(ttl).try_acquire(name)).await?)
     }
 
     fn locks(&self, ttl: Duration) -> Locks {

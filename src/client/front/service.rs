@@ -43,13 +43,14 @@ impl Cluster<ServiceApi> {
         arguments: impl Serialize,
     ) -> Result<R> {
         let arguments = Arguments::of_rust(&arguments)?;
-        let (call, written) = self.service().run_command(function, &arguments, Some(request_id)).await?;
+        let (call, written) =
+            self.target.in_time(self.service().run_command(function, &arguments, Some(request_id))).await?;
         Ok(call.read_as(&written.reply)?)
     }
 
     /// Calls a function as a query. The answer reflects every command that was acknowledged before the call.
     pub async fn query<R: DeserializeOwned>(&self, function: &str, arguments: impl Serialize) -> Result<R> {
-        self.service().query_as(function, arguments).await.map_err(Error::of_read)
+        self.target.in_time(self.service().query_as(function, arguments)).await.map_err(Error::of_read)
     }
 
     /// Follows a query: its current answer, and then each that differs. A slow reader gets only the newest one.
@@ -94,7 +95,8 @@ impl ClusterSession<ServiceApi> {
         is_ephemeral: bool,
     ) -> Result<R> {
         let service = self.service.as_ref().expect("it was opened as a service");
-        let (call, written) = service.run_in(self.raw(), function, &arguments, is_ephemeral).await??;
+        let (call, written) =
+            self.target.in_time(service.run_in(self.raw(), function, &arguments, is_ephemeral)).await??;
         Ok(call.read_as(&written.reply)?)
     }
 }

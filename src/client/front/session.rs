@@ -37,7 +37,7 @@ use crate::types::SessionId;
 /// Clones are cheap, and share the session. Dropping the last one closes it in the background, so a program that is
 /// about to exit should call [`close`](Self::close).
 pub struct ClusterSession<A> {
-    target: Arc<Target>,
+    pub(super) target: Arc<Target>,
     session: Arc<ScopedSession>,
     /// Set exactly if `A` is `ServiceApi`.
     pub(super) service: Option<Service>,
@@ -59,7 +59,8 @@ pub enum SessionState {
 
 /// The calls of a backend.
 impl<A: Api> ClusterSession<A> {
-    /// Applies a command exactly once, like [`Cluster::write`](super::Cluster::write), unless the session has ended.
+    /// Applies a command exactly once, unless the session has ended. Unlike that of [`Cluster::write`](super::Cluster::write),
+    /// a write that times out stays queued, so that none is left out.
     pub async fn write(&self, command: &A::Command) -> Result<A::Reply> {
         decode_written::<A>(&self.session.write(encode::<A>(command)?).await?.reply)
     }
@@ -93,7 +94,7 @@ impl<A: Api> ClusterSession<A> {
 /// The calls of every session.
 impl<A> ClusterSession<A> {
     pub(super) async fn open(target: Arc<Target>, service: Option<Service>, timeout: Duration) -> Result<Self> {
-        let session = Arc::new(target.open_session(timeout).await?);
+        let session = Arc::new(target.open_session(timeout, target.deadline()).await?);
         Ok(Self { target, session, service, api: PhantomData })
     }
 

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::{Error, ErrorKind, Result};
 use crate::client::admin::cluster_admin::no_such_peer;
+use crate::client::deadline::{self, with_deadline};
 use crate::client::fleet::{FleetAdmin, FleetError, Nodes};
 use crate::client::routing::attempts::{pause_after, with_jitter};
 use crate::client::session::{ScopedSession, SessionStatus};
@@ -46,15 +47,25 @@ impl Target {
         LightSession::with_options(self.client.clone(), self.peers.clone(), self.options)
     }
 
+    /// The deadline of a call that begins now.
+    pub(super) fn deadline(&self) -> Instant {
+        Instant::now() + self.options.request_timeout
+    }
+
+    /// Gives all steps of a call one deadline.
+    pub(super) fn in_time<F: Future>(&self, call: F) -> impl Future<Output = F::Output> + use<F> {
+        with_deadline(self.deadline(), call)
+    }
+
     /// Opens a session whose notices are discarded. Like a read, this waits for nodes that are restarting.
-    pub(super) async fn open_session(self: &Arc<Self>, timeout: Duration) -> Result<ScopedSession> {
+    pub(super) async fn open_session(self: &Arc<Self>, timeout: Duration, deadline: Instant) -> Result<ScopedSession> {
         let attempt = || async {
             match Session::connect_with(self.client.clone(), self.peers.clone(), timeout, self.options).await {
                 Ok((session, _)) => Ok(ScopedSession::new(session)),
                 Err(failure) => Err(self.diagnose(Error::of_read(failure)).await),
             }
         };
-        let session = retry_for(self.options.request_timeout, attempt).await?;
+        let session = with_deadline(deadline, retry_until(deadline, attempt)).await?;
         tokio::spawn(Arc::clone(self).end_with_cluster(session.handle()));
         Ok(session)
     }
@@ -110,7 +121,8 @@ impl Target {
         if error.kind() != ErrorKind::Unavailable {
             return error;
         }
-        let Ok(Err(cause)) = timeout(DIAGNOSIS_TIMEOUT, self.fleet.resolve(&self.name)).await else { return error };
+        let time = deadline::limit(DIAGNOSIS_TIMEOUT, Instant::now());
+        let Ok(Err(cause)) = timeout(time, self.fleet.resolve(&self.name)).await else { return error };
         let cause = Error::of_read(cause);
         // A node can have the wrong certificate for a while, as when it has taken over the IP address of another.
         if matches!(cause.kind(), ErrorKind::Unavailable | ErrorKind::Config) { error } else { cause }
@@ -130,17 +142,19 @@ impl Backoff {
     }
 }
 
-/// Retries a request that is safe to repeat while it finds the nodes unavailable, until the time is up.
-pub(super) async fn retry_for<T, F>(time: Duration, attempt: impl Fn() -> F) -> Result<T>
+/// Retries a request that is safe to repeat while it finds the nodes unavailable, until the deadline.
+pub(super) async fn retry_until<T, F>(deadline: Instant, attempt: impl Fn() -> F) -> Result<T>
 where
     F: Future<Output = Result<T>>,
 {
-    let started = Instant::now();
     let mut backoff = Backoff::default();
     loop {
-        match attempt().await {
-            Err(error) if error.kind() == ErrorKind::Unavailable && started.elapsed() < time => backoff.pause().await,
+        let error = match attempt().await {
+            Err(error) if error.kind() == ErrorKind::Unavailable => error,
             result => return result,
+        };
+        if timeout_at(deadline, backoff.pause()).await.is_err() {
+            return Err(error);
         }
     }
 }

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use tokio::sync::{mpsc, watch};
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::connect::from_variables;
 use super::implicit_session::MAX_SESSIONS_PER_CALL;
@@ -16,13 +16,17 @@ use super::{Cluster, ErrorKind, JsonApi, Zraft};
 use crate::client::CallError;
 use crate::client::connection::local::{BoxFuture, LocalAnswers, LocalNode};
 use crate::client::routing::tests::Network;
-use crate::codec;
-use crate::protocol::extension::EventsRequest;
+use crate::client::session::MAX_UNANSWERED_WRITES;
+use crate::protocol::extension::{EventsRequest, Wire};
+use crate::protocol::session_deadlines::{DeadlineEvent, DeadlineRequest, WireSessionEvent, WireSessionRequest};
 use crate::protocol::{Reply, Request, RequestError, SessionEnd, SessionEvent, SessionRequest, SessionStart};
 use crate::types::{Index, NodeAddr, SessionId};
 
 /// Longer than any timeout of a call. The clock is paused.
 const LONG: Duration = Duration::from_secs(100);
+
+/// The default timeout of a call.
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A command says how the node treats it. Its reply is the number of its session.
 type Scripted = JsonApi<&'static str, (), u64>;
@@ -32,6 +36,8 @@ struct Counts {
     opened: u64,
     closed: u64,
     applied: u64,
+    /// That of the last write or query.
+    timeout_ms: Option<u64>,
 }
 
 /// A node on which a session expires as soon as it loses its stream.
@@ -40,6 +46,8 @@ struct ScriptedNode {
     /// Lookups of the name bypass a local node, and stay unanswered here.
     _socket: UdpSocket,
     counts: watch::Sender<Counts>,
+    /// How long it takes to open a session, or to find that one has expired.
+    delay: Duration,
 }
 
 impl LocalNode for ScriptedNode {
@@ -67,12 +75,14 @@ impl LocalNode for ScriptedNode {
         &self,
         _: String,
         start: SessionStart,
-        mut requests: mpsc::Receiver<SessionRequest>,
+        mut requests: mpsc::Receiver<WireSessionRequest>,
         on_frame: Box<dyn Fn(Bytes) + Send + Sync>,
     ) {
-        let send = move |event: SessionEvent| on_frame(codec::encode(&event).into());
         let counts = self.counts.clone();
+        let delay = self.delay;
         tokio::spawn(async move {
+            let send = |event| on_frame(WireSessionEvent::Public(event).encode().into());
+            sleep(delay).await;
             if !matches!(start, SessionStart::Open { .. }) {
                 return send(SessionEvent::Ended(SessionEnd::Expired));
             }
@@ -81,7 +91,19 @@ impl LocalNode for ScriptedNode {
             send(SessionEvent::Attached { session: SessionId(session) });
 
             while let Some(request) = requests.recv().await {
-                if let Some(event) = answer(request, session, &counts) {
+                let (request, timeout_ms) = match request {
+                    Wire::Extension(DeadlineRequest::Timed { request, timeout_ms }) => (request, Some(timeout_ms)),
+                    other => (other.as_public().unwrap().clone(), None),
+                };
+                if matches!(request, SessionRequest::Write { .. } | SessionRequest::Query { .. }) {
+                    counts.send_modify(|counts| counts.timeout_ms = timeout_ms);
+                }
+
+                if let SessionRequest::Write { seq, data, .. } = &request
+                    && data == r#""drop""#
+                {
+                    on_frame(WireSessionEvent::Extension(DeadlineEvent::WriteDropped { seq: *seq }).encode().into());
+                } else if let Some(event) = answer(request, session, &counts) {
                     send(event);
                 }
             }
@@ -121,11 +143,15 @@ fn write(command: &str, seq: u64, session: u64, counts: &watch::Sender<Counts>) 
 }
 
 async fn cluster() -> (Cluster<Scripted>, watch::Receiver<Counts>) {
+    slow_cluster(Duration::ZERO, TIMEOUT).await
+}
+
+async fn slow_cluster(delay: Duration, timeout: Duration) -> (Cluster<Scripted>, watch::Receiver<Counts>) {
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     let address: NodeAddr = socket.local_addr().unwrap().to_string().parse().unwrap();
     let (sender, counts) = watch::channel(Counts::default());
-    let node = ScriptedNode { address: address.clone(), _socket: socket, counts: sender };
-    let zraft = Zraft::new(Network::new().client.with_local(Arc::new(node)), address.into());
+    let node = ScriptedNode { address: address.clone(), _socket: socket, counts: sender, delay };
+    let zraft = Zraft::new(Network::new().client.with_local(Arc::new(node)), address.into()).with_timeout(timeout);
     (Cluster::open(zraft.target("scripted").unwrap()).await.unwrap(), counts)
 }
 
@@ -186,6 +212,42 @@ async fn a_followed_query_continues_in_the_next_session_and_repeats_no_answer() 
     timeout(LONG, applied.next()).await.expect_err("nothing has changed");
     cluster.write(&"lose the stream").await.unwrap_err();
     assert_eq!(timeout(LONG, applied.next()).await.unwrap().unwrap().unwrap(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_leader_learns_the_time_left_except_for_the_writes_of_explicit_sessions() {
+    let (cluster, counts) = slow_cluster(Duration::from_secs(1), TIMEOUT).await;
+    cluster.write(&"apply").await.unwrap();
+    assert_eq!(counts.borrow().timeout_ms, Some(8_100), "nine tenths of what the opening has left");
+
+    let session = cluster.session(LONG).await.unwrap();
+    session.write(&"apply").await.unwrap();
+    assert_eq!(counts.borrow().timeout_ms, None);
+    cluster.follow(&()).next().await.unwrap().unwrap();
+    assert_eq!(counts.borrow().timeout_ms, Some(9_000));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_has_one_deadline_for_all_its_sessions() {
+    let timeout = Duration::from_millis(1_500);
+    for (command, kind) in [("expire always", ErrorKind::Unavailable), ("never answer", ErrorKind::Unknown)] {
+        let (cluster, _) = slow_cluster(Duration::from_secs(1), timeout).await;
+        let began = Instant::now();
+        let error = cluster.write(&command).await.unwrap_err();
+        assert_eq!((error.kind(), began.elapsed()), (kind, timeout), "{error}");
+        assert!(!error.to_string().contains("will run"), "{error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn writes_that_are_dropped_or_find_no_room_are_not_applied_and_say_so_early() {
+    let (cluster, _) = cluster().await;
+    let began = Instant::now();
+    for result in join_all((0..=MAX_UNANSWERED_WRITES).map(|_| cluster.write(&"drop"))).await {
+        let error = result.unwrap_err();
+        assert_eq!((error.kind(), error.may_be_applied()), (ErrorKind::Unavailable, false), "{error}");
+    }
+    assert_eq!(began.elapsed(), TIMEOUT * 3 / 4);
 }
 
 #[test]

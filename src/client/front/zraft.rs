@@ -3,8 +3,11 @@
 use std::fmt;
 use std::time::Duration;
 
-use super::target::{Target, retry_for};
+use tokio::time::{Instant, timeout_at};
+
+use super::target::{Target, retry_until};
 use super::{Cluster, ClusterApi, Error, ErrorKind, Result};
+use crate::client::deadline::with_deadline;
 use crate::client::fleet::{FleetAdmin, Nodes};
 use crate::client::{Client, SessionOptions};
 use crate::protocol::MAX_SESSION_TIMEOUT_MS;
@@ -32,8 +35,8 @@ impl Zraft {
         Self { client, nodes, options: SessionOptions::default(), replicas: None }
     }
 
-    /// Sets how long each request is retried, for the clusters that are opened through the returned handle. The default
-    /// is ten seconds, and the maximum is a day.
+    /// Sets how long each call may take with all its retries, for the clusters that are opened through the returned handle.
+    /// The default is ten seconds, and the maximum is a day.
     #[must_use]
     pub fn with_timeout(mut self, timeout: Duration) -> Self {
         self.options.request_timeout = timeout.min(MAX_TIMEOUT);
@@ -53,9 +56,10 @@ impl Zraft {
     /// if it runs a service where `A` is a backend, or the reverse.
     pub async fn cluster<A: ClusterApi>(&self, name: &str) -> Result<Cluster<A>> {
         let target = self.target(name)?;
+        let deadline = target.deadline();
         let members = self.resolve(name).await?;
         self.client.forget_outdated_list(&target.peers, &members);
-        Cluster::open(target).await
+        with_deadline(deadline, Cluster::open(target)).await
     }
 
     /// Deletes a cluster with all its data. That needs an admin certificate, or admin access to the cluster.
@@ -90,14 +94,15 @@ impl Zraft {
 
     async fn resolve(&self, name: &str) -> Result<Vec<PeerId>> {
         let timeout = self.options.request_timeout;
+        let deadline = Instant::now() + timeout;
         let attempt = || async {
-            let Ok(resolved) = tokio::time::timeout(timeout, self.fleet().resolve(name)).await else {
+            let Ok(resolved) = timeout_at(deadline, self.fleet().resolve(name)).await else {
                 let message = format!("the nodes did not find '{name}' within {} ms", timeout.as_millis());
                 return Err(Error::new(ErrorKind::Unavailable, message));
             };
             resolved.map_err(Error::of_read)
         };
-        retry_for(timeout, attempt).await
+        retry_until(deadline, attempt).await
     }
 }
 

@@ -97,8 +97,7 @@ async fn answer_multiplexed(reader: FrameReader, writer: FrameWriter, script: &S
     let mut reader = MultiplexedReader::over(reader, MAX_FRAME_BYTES);
     let mut writer = MultiplexedWriter::over(writer, MAX_FRAME_BYTES);
     while let Ok(Some((number, request))) = reader.next().await {
-        let request: MultiplexedRequest<Request> = codec::decode(&request).unwrap();
-        if matches!(request, MultiplexedRequest::Request(_)) {
+        if matches!(codec::decode::<MultiplexedRequest>(&request), Ok(MultiplexedRequest::Request(_))) {
             writer.queue(number, &next_answer(script)[0]).unwrap();
             writer.flush().await.unwrap();
         }

@@ -3,22 +3,16 @@
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep};
 
-use super::shared::{PendingCall, SharedSession};
-use super::{Session, SessionFailure, Watched, check_size};
+use super::shared::SharedSession;
+use super::{Session, SessionFailure, Watched};
 use crate::client::Indexed;
 use crate::client::pending::Pending;
-use crate::client::routing::retry::{CallKind, Cause, is_transient};
 use crate::protocol::{TriggerId, TriggerReason};
 use crate::types::Digest;
-
-/// The pause before a refused query is retried.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The answers to a query of a backend: the current one, and then each that differs from the one before.
 ///
@@ -72,7 +66,13 @@ impl Session {
 
     /// Runs a query whose trigger is a future instead of a notice.
     pub(in crate::client) async fn ask_and_arm(&self, request: Bytes) -> Result<Answer, SessionFailure> {
-        ask_patiently(self.handle(), request).await
+        let send = |request, caller| {
+            let (waker, fired) = oneshot::channel();
+            let id = self.shared.follow(request, caller, waker)?;
+            Ok(ArmedTrigger { shared: Arc::clone(&self.shared), id, fired })
+        };
+        let (watched, trigger) = self.ask_with(request, send).await?;
+        Ok(Answer { watched, trigger })
     }
 }
 
@@ -108,7 +108,12 @@ impl<T, E: From<SessionFailure>> Follow<T, E> {
     /// next call continues the query.
     pub(crate) async fn refresh(&mut self) -> Result<Option<Indexed<T>>, E> {
         assert!(self.trigger.is_none(), "only an outdated answer is refreshed");
-        let answer = self.pending.finish(|| ask_patiently(self.session.handle(), self.request.clone())).await;
+        let ask = || {
+            let session = self.session.handle();
+            let request = self.request.clone();
+            async move { session.ask_and_arm(request).await }
+        };
+        let answer = self.pending.finish(ask).await;
         let Answer { watched: Watched { index, reply, .. }, trigger } =
             match answer.unwrap_or(Err(SessionFailure::Dropped)) {
                 Ok(answer) => answer,
@@ -125,32 +130,6 @@ impl<T, E: From<SessionFailure>> Follow<T, E> {
         }
         Ok(Some(Indexed { index, value: (self.decode)(reply)? }))
     }
-}
-
-/// Asks until the leader has time to answer, or the session's timeout for requests has passed.
-async fn ask_patiently(session: Session, request: Bytes) -> Result<Answer, SessionFailure> {
-    check_size(&request)?;
-    let deadline = session.deadline();
-    loop {
-        match ask(&session, request.clone(), deadline).await {
-            Err(SessionFailure::Failed(error))
-                if is_transient(CallKind::Query, Cause::Refused(&error)) && Instant::now() < deadline =>
-            {
-                sleep(RETRY_PAUSE).await;
-            }
-            answer => return answer,
-        }
-    }
-}
-
-async fn ask(session: &Session, request: Bytes, deadline: Instant) -> Result<Answer, SessionFailure> {
-    let permit = session.acquire(&session.query_permits, 1, deadline).await?;
-
-    let (sender, answer) = oneshot::channel();
-    let (waker, fired) = oneshot::channel();
-    let id = session.shared.follow(request, PendingCall::new(sender, Some(deadline), permit), waker)?;
-    let trigger = ArmedTrigger { shared: Arc::clone(&session.shared), id, fired };
-    Ok(Answer { watched: answer.await.unwrap_or(Err(SessionFailure::Dropped))?, trigger })
 }
 
 impl Future for ArmedTrigger {

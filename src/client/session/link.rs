@@ -13,7 +13,8 @@ use crate::client::connection::node_connection::StreamHandle;
 use crate::client::{CallError, Client};
 use crate::codec;
 use crate::protocol::extension::{ExtensionRequest, SessionPing, WireRequest};
-use crate::protocol::{Reply, Request, SessionRequest, SessionSecret, SessionStart};
+use crate::protocol::session_deadlines::WireSessionRequest;
+use crate::protocol::{Reply, Request, SessionSecret, SessionStart};
 use crate::types::{PeerId, SessionId};
 
 /// Maximum number of requests that wait for the node in this process. They share their data with the session.
@@ -38,7 +39,7 @@ pub(super) enum Link {
         /// Keeps the connection and its stream open while the session uses them.
         _handle: StreamHandle,
     },
-    Local(mpsc::Sender<SessionRequest>),
+    Local(mpsc::Sender<WireSessionRequest>),
 }
 
 impl Connected {
@@ -109,9 +110,9 @@ impl Link {
     }
 
     /// Queues a request. Call it only if the queue [has room](Self::has_room).
-    pub(super) fn send(&self, request: SessionRequest, now: Instant) {
+    pub(super) fn send(&self, request: WireSessionRequest, now: Instant) {
         match self {
-            Self::Remote { stream, .. } => stream.send(&request, now),
+            Self::Remote { stream, .. } => stream.send(request, now),
             // An error means that the node has stopped serving the session, which it reports in a frame.
             Self::Local(sender) => drop(sender.try_send(request)),
         }

@@ -42,7 +42,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 pub use failure::{Ending, SessionFailure};
 pub use follow::Follow;
@@ -52,11 +52,19 @@ pub use notice::{Notice, Watched};
 pub(crate) use scoped::ScopedSession;
 pub(in crate::client) use shared::SessionStatus;
 
-use crate::client::{Client, SessionOptions, Written};
+use crate::client::routing::retry::{CallKind, Cause, is_transient};
+use crate::client::{Client, SessionOptions, Written, deadline};
 use crate::protocol::{MAX_DATA_BYTES, SessionSecret, TriggerId};
 use crate::types::{PeerId, SessionId};
 use shared::{PendingCall, SharedSession};
 use task::{SessionConfig, Task};
+
+/// The pause before a refused query is retried.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// A call that the leader may drop stops waiting for room in the queue when this part of its time is left. Otherwise an
+/// overloaded session would send each call just before its deadline, and get no answer in time.
+const LAST_PART_OF_TIMEOUT: u32 = 4;
 
 /// A session with a cluster: writes that run exactly once, ephemeral data, and triggers.
 ///
@@ -260,6 +268,11 @@ impl Session {
         }
     }
 
+    /// Gives up the promise that no write is left out: one that would miss its timeout fails as not applied.
+    pub(in crate::client) fn drop_late_writes(&self) {
+        self.shared.lock().drops_late_writes = true;
+    }
+
     /// Returns the session's ID.
     #[must_use]
     pub fn id(&self) -> SessionId {
@@ -388,7 +401,8 @@ impl Session {
     ) -> Result<PendingWrite, SessionFailure> {
         check_size(&data)?;
         let size = data.len().max(MAX_UNANSWERED_BYTES / MAX_UNANSWERED_WRITES);
-        let permit = self.acquire(&self.write_permits, size, deadline).await?;
+        let is_droppable = || self.shared.lock().drops_late_writes;
+        let permit = self.acquire(&self.write_permits, size, deadline, is_droppable).await?;
         let (sender, answer) = oneshot::channel();
         self.shared.write(data, is_ephemeral, PendingCall::new(sender, answer_deadline, permit))?;
         Ok(PendingWrite { answer })
@@ -412,12 +426,34 @@ impl Session {
     }
 
     async fn ask(&self, request: Bytes, watch: bool) -> Result<Watched, SessionFailure> {
+        let (watched, ()) = self.ask_with(request, |request, caller| self.shared.query(request, watch, caller)).await?;
+        Ok(watched)
+    }
+
+    /// Sends a query with `send` until the leader has time to answer, or the time is up. Also returns the last result of
+    /// `send`.
+    async fn ask_with<T>(
+        &self,
+        request: Bytes,
+        send: impl Fn(Bytes, PendingCall<Watched>) -> Result<T, SessionFailure>,
+    ) -> Result<(Watched, T), SessionFailure> {
         check_size(&request)?;
         let deadline = self.deadline();
-        let permit = self.acquire(&self.query_permits, 1, deadline).await?;
-        let (sender, answer) = oneshot::channel();
-        self.shared.query(request, watch, PendingCall::new(sender, Some(deadline), permit))?;
-        answer.await.unwrap_or(Err(SessionFailure::Dropped))
+        loop {
+            let permit = self.acquire(&self.query_permits, 1, deadline, || true).await?;
+            let (sender, answer) = oneshot::channel();
+            let sent = send(request.clone(), PendingCall::new(sender, Some(deadline), permit))?;
+            let refusal = match answer.await.unwrap_or(Err(SessionFailure::Dropped)) {
+                Err(SessionFailure::Failed(error)) if is_transient(CallKind::Query, Cause::Refused(&error)) => error,
+                answer => return Ok((answer?, sent)),
+            };
+
+            if Instant::now() + RETRY_PAUSE >= deadline {
+                return Err(self.timeout_before(deadline, refusal.to_string()));
+            }
+            // Boxed because it is rare and large.
+            Box::pin(sleep(RETRY_PAUSE)).await;
+        }
     }
 
     /// Disarms a trigger and removes its unread notice. A notice that is just being delivered may still arrive.
@@ -447,37 +483,43 @@ impl Session {
         }
     }
 
-    /// Acquires this many permits, or fails at the deadline.
+    /// Acquires this many permits for a call with this deadline.
     async fn acquire(
         &self,
         permits: &Arc<Semaphore>,
         count: usize,
         deadline: Instant,
+        is_droppable: impl FnOnce() -> bool,
     ) -> Result<OwnedSemaphorePermit, SessionFailure> {
         let count = u32::try_from(count).unwrap_or(u32::MAX);
         if let Ok(permit) = Arc::clone(permits).try_acquire_many_owned(count) {
             return Ok(permit);
         }
+
+        let reserve = if is_droppable() { self.request_timeout / LAST_PART_OF_TIMEOUT } else { Duration::ZERO };
         // Boxed because few calls wait here, and the others' futures stay small.
-        let wait = async { Ok(Arc::clone(permits).acquire_many_owned(count).await.expect("it is never closed")) };
-        Box::pin(self.in_time(deadline, wait)).await
+        match Box::pin(timeout_at(deadline - reserve, Arc::clone(permits).acquire_many_owned(count))).await {
+            Ok(permit) => Ok(permit.expect("it is never closed")),
+            Err(_) => {
+                let overload = || "the call was not sent, because too many others are waiting".to_owned();
+                Err(self.timeout_before(deadline, self.trouble().unwrap_or_else(overload)))
+            }
+        }
+    }
+
+    /// The failure of a call that gives up now, which can be before its deadline.
+    fn timeout_before(&self, deadline: Instant, trouble: String) -> SessionFailure {
+        let after = self.request_timeout.saturating_sub(deadline.saturating_duration_since(Instant::now()));
+        SessionFailure::Timeout { after, trouble: Some(trouble) }
     }
 
     fn deadline(&self) -> Instant {
-        Instant::now() + self.request_timeout
+        let now = Instant::now();
+        now + deadline::limit(self.request_timeout, now)
     }
 
     fn trouble(&self) -> Option<String> {
         self.status.borrow().trouble.clone()
-    }
-
-    async fn in_time<T>(
-        &self,
-        deadline: Instant,
-        work: impl Future<Output = Result<T, SessionFailure>>,
-    ) -> Result<T, SessionFailure> {
-        let timeout = |_| Err(SessionFailure::Timeout { after: self.request_timeout, trouble: self.trouble() });
-        timeout_at(deadline, work).await.unwrap_or_else(timeout)
     }
 
     /// Waits until the session's status meets a condition, or fails if the session does.
@@ -491,7 +533,8 @@ impl Session {
                 Err(_) => Err(SessionFailure::Dropped),
             }
         };
-        self.in_time(self.deadline(), wait).await
+        let timeout = |_| Err(SessionFailure::Timeout { after: self.request_timeout, trouble: self.trouble() });
+        timeout_at(self.deadline(), wait).await.unwrap_or_else(timeout)
     }
 }
 

@@ -91,6 +91,14 @@ impl<T> Outstanding<T> {
         Some(item)
     }
 
+    /// Removes an item as if it had never been added: the later ones move up by one number. None of them may be completed.
+    pub(super) fn withdraw(&mut self, number: u64) -> Option<T> {
+        if number == self.first_number {
+            return std::mem::replace(&mut self.first, self.later.pop_front().flatten());
+        }
+        self.later.remove(self.later_position(number)?)?
+    }
+
     /// The uncompleted items, in order.
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut T> {
         self.first.iter_mut().chain(self.later.iter_mut().flatten())
@@ -120,5 +128,13 @@ mod tests {
         items.iter_mut().for_each(|item| *item = "e");
         assert_eq!(items.take().collect::<Vec<_>>(), [(3, "e")]);
         assert_eq!((items.is_empty(), items.first(), items.push("f")), (true, 5, 5));
+    }
+
+    #[test]
+    fn a_withdrawn_item_leaves_no_gap() {
+        let mut items = Outstanding::after(4);
+        assert_eq!(["a", "b", "c", "d"].map(|item| items.push(item)), [5, 6, 7, 8]);
+        assert_eq!([items.withdraw(7), items.withdraw(5), items.withdraw(7)], [Some("c"), Some("a"), None]);
+        assert_eq!(items.take().collect::<Vec<_>>(), [(5, "b"), (6, "d")]);
     }
 }

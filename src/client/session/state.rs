@@ -9,9 +9,11 @@ use bytes::Bytes;
 
 use crate::client::session::keepalive::{Keepalive, LivenessChange};
 use crate::client::session::watches::Watches;
-use crate::client::session::writes::Writes;
+use crate::client::session::writes::{Writes, with_time_left};
 use crate::client::session::{Ending, Notice, SessionFailure};
 use crate::client::{Watched, Written};
+use crate::protocol::extension::Wire;
+use crate::protocol::session_deadlines::WireSessionRequest;
 use crate::protocol::{
     CommandError, CommandReply, MAX_TRIGGERS, RequestError, SessionEvent, SessionRefusal, SessionRequest, TriggerId,
     TriggerReason,
@@ -21,7 +23,7 @@ use crate::types::{Index, SessionId};
 /// The client's state of a session.
 ///
 /// - Every accepted call completes once, by its answer or by the end of the session, unless it is
-///   [forgotten](Self::forget_query).
+///   [forgotten](Self::forget_query) or [withdrawn](Self::withdraw_write).
 /// - At most [`MAX_TRIGGERS`] triggers are requested, armed, or fired with an unread notice. That bounds the notices.
 /// - Nothing is sent after the end.
 #[derive(Debug)]
@@ -52,6 +54,7 @@ struct Reads {
 struct Query {
     request: Bytes,
     watch: bool,
+    deadline_ms: Option<u64>,
 }
 
 /// A pending request to close the session.
@@ -124,14 +127,34 @@ impl SessionState {
         self.keepalive.is_suspended()
     }
 
-    /// Accepts a write. Returns its number.
-    pub(super) fn write(&mut self, data: Bytes, is_ephemeral: bool) -> Result<u64, SessionFailure> {
+    /// Accepts a write. Returns its number. One with a deadline is left out if it would be late.
+    pub(super) fn write(
+        &mut self,
+        data: Bytes,
+        is_ephemeral: bool,
+        deadline_ms: Option<u64>,
+    ) -> Result<u64, SessionFailure> {
         self.check_open()?;
-        Ok(self.writes.add(data, is_ephemeral))
+        Ok(self.writes.add(data, is_ephemeral, deadline_ms))
+    }
+
+    /// See [`Writes::withdraw`].
+    pub(super) fn withdraw_write(&mut self, seq: u64) -> bool {
+        self.writes.withdraw(seq)
+    }
+
+    /// See [`Writes::dropped`].
+    pub(super) fn write_dropped(&mut self, seq: u64) -> bool {
+        self.writes.dropped(seq)
     }
 
     /// Accepts a query. Returns its number, which is also the ID of its trigger if `watch` is set.
-    pub(super) fn query(&mut self, request: Bytes, watch: bool) -> Result<TriggerId, SessionFailure> {
+    pub(super) fn query(
+        &mut self,
+        request: Bytes,
+        watch: bool,
+        deadline_ms: Option<u64>,
+    ) -> Result<TriggerId, SessionFailure> {
         self.check_open()?;
         let reads = self.reads.get_or_insert_default();
         if watch && reads.triggers() >= MAX_TRIGGERS {
@@ -139,7 +162,7 @@ impl SessionState {
         }
         reads.last_id += 1;
         let id = TriggerId(reads.last_id);
-        reads.queries.insert(id, Query { request, watch });
+        reads.queries.insert(id, Query { request, watch, deadline_ms });
         reads.unsent.insert(id);
         Ok(id)
     }
@@ -375,20 +398,21 @@ impl SessionState {
     }
 
     /// Returns the next frame to send.
-    pub(super) fn send(&mut self, now_ms: u64) -> Option<SessionRequest> {
+    pub(super) fn send(&mut self, now_ms: u64) -> Option<WireSessionRequest> {
         match self.next_to_send(now_ms)? {
-            NextFrame::Trigger => self.reads.as_mut()?.watches.send(),
-            NextFrame::Ping => Some(SessionRequest::Ping { number: self.keepalive.ping(now_ms) }),
+            NextFrame::Trigger => self.reads.as_mut()?.watches.send().map(Wire::Public),
+            NextFrame::Ping => Some(Wire::Public(SessionRequest::Ping { number: self.keepalive.ping(now_ms) })),
             NextFrame::Write(seq) => self.writes.send(seq, now_ms),
             NextFrame::Query(id) => {
                 let reads = self.reads.as_mut()?;
                 reads.unsent.remove(&id);
-                let Query { request, watch } = reads.queries.get(&id)?;
-                Some(SessionRequest::Query { id, request: request.clone(), watch: *watch })
+                let Query { request, watch, deadline_ms } = reads.queries.get(&id)?;
+                let query = SessionRequest::Query { id, request: request.clone(), watch: *watch };
+                Some(with_time_left(query, *deadline_ms, now_ms))
             }
             NextFrame::Close => {
                 self.close = Some(Close { is_sent: true });
-                Some(SessionRequest::Close)
+                Some(Wire::Public(SessionRequest::Close))
             }
         }
     }

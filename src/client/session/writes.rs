@@ -1,15 +1,23 @@
 //! The unanswered writes of a session: numbered once, sent in order, and sent again on the next stream.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 
+use crate::client::connection::timeout::node_timeout_ms;
 use crate::client::session::outstanding::Outstanding;
 use crate::client::session::{Ending, MAX_UNANSWERED_WRITES, SessionFailure};
 use crate::protocol::SessionRequest;
+use crate::protocol::extension::Wire;
+use crate::protocol::session_deadlines::{DeadlineRequest, WireSessionRequest};
 
 /// Unanswered writes.
 ///
 /// - A write keeps its number however often it is sent. The cluster runs each number once.
-/// - A write is never dropped, even if its caller gives up, because the later numbers depend on it.
+/// - A number that was sent stays here until it is answered, even if its caller gives up, because the later numbers depend
+///   on it.
+/// - Only a write with a deadline is left out: withdrawn before it is sent, or dropped by a leader. Its data is then never
+///   sent again.
 /// - Writes before the first unanswered one are acknowledged, so the cluster never discards a reply that is still
 ///   needed.
 /// - At most `window` writes are sent beyond the last acknowledged one.
@@ -18,6 +26,8 @@ pub(super) struct Writes {
     unanswered: Outstanding<Write>,
     /// All writes before this number were sent on this stream.
     next_to_send: u64,
+    /// The highest number that was sent on any stream.
+    last_sent: u64,
     window: u64,
     backoff_until_ms: u64,
     /// Replies after this number must be kept, because another program might still need them. `None` if there is no
@@ -27,8 +37,10 @@ pub(super) struct Writes {
 
 #[derive(Debug)]
 struct Write {
-    data: Bytes,
+    /// `None` once a leader has dropped it.
+    data: Option<Bytes>,
     is_ephemeral: bool,
+    deadline_ms: Option<u64>,
     /// When it was last sent on this stream. `None` if it must be sent.
     sent_at_ms: Option<u64>,
     /// Whether it was sent on an earlier stream, which may have lost the answer.
@@ -49,7 +61,14 @@ impl Writes {
     pub(super) fn after(number: u64) -> Self {
         let unanswered = Outstanding::after(number);
         let window = MAX_UNANSWERED_WRITES as u64;
-        Self { next_to_send: unanswered.first(), unanswered, window, backoff_until_ms: 0, needed_after: None }
+        Self {
+            next_to_send: unanswered.first(),
+            last_sent: number,
+            unanswered,
+            window,
+            backoff_until_ms: 0,
+            needed_after: None,
+        }
     }
 
     /// Keeps the replies after this number, until this is called with a higher one.
@@ -58,8 +77,30 @@ impl Writes {
     }
 
     /// Queues a write. Returns its number.
-    pub(super) fn add(&mut self, data: Bytes, is_ephemeral: bool) -> u64 {
-        self.unanswered.push(Write { data, is_ephemeral, sent_at_ms: None, may_have_run: false })
+    pub(super) fn add(&mut self, data: Bytes, is_ephemeral: bool, deadline_ms: Option<u64>) -> u64 {
+        self.unanswered.push(Write {
+            data: Some(data),
+            is_ephemeral,
+            deadline_ms,
+            sent_at_ms: None,
+            may_have_run: false,
+        })
+    }
+
+    /// Removes a write that has a deadline and was never sent. Returns whether it did. The later ones move up by one number.
+    pub(super) fn withdraw(&mut self, seq: u64) -> bool {
+        let may_withdraw = seq > self.last_sent && self.unanswered.get(seq).is_some_and(|it| it.deadline_ms.is_some());
+        if may_withdraw {
+            self.unanswered.withdraw(seq);
+        }
+        may_withdraw
+    }
+
+    /// Records that the leader has dropped the last attempt of a write. Returns whether no attempt can have run.
+    pub(super) fn dropped(&mut self, seq: u64) -> bool {
+        let Some(write) = self.unanswered.get_mut(seq) else { return false };
+        write.data = None;
+        !write.may_have_run
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -101,17 +142,26 @@ impl Writes {
     }
 
     /// Records that the [next write](Self::next_to_send) is sent, and returns its frame.
-    pub(super) fn send(&mut self, seq: u64, now_ms: u64) -> Option<SessionRequest> {
+    pub(super) fn send(&mut self, seq: u64, now_ms: u64) -> Option<WireSessionRequest> {
         let acked_up_to = self.acked_up_to();
         let write = self.unanswered.get_mut(seq)?;
         write.sent_at_ms = Some(now_ms);
         self.next_to_send = seq + 1;
-        Some(SessionRequest::Write { seq, acked_up_to, is_ephemeral: write.is_ephemeral, data: write.data.clone() })
+        self.last_sent = self.last_sent.max(seq);
+
+        let Some(data) = write.data.clone() else {
+            return Some(Wire::Extension(DeadlineRequest::DropWrite { seq, acked_up_to }));
+        };
+        let request = SessionRequest::Write { seq, acked_up_to, is_ephemeral: write.is_ephemeral, data };
+        Some(with_time_left(request, write.deadline_ms, now_ms))
     }
 
     /// Removes a write that has its final answer. Returns when it was sent on this stream, or `None` if it was answered
-    /// before.
+    /// before, or never sent.
     pub(super) fn answered(&mut self, seq: u64) -> Option<u64> {
+        if seq > self.last_sent {
+            return None;
+        }
         Some(self.unanswered.remove(seq)?.sent_at_ms.unwrap_or_default())
     }
 
@@ -151,20 +201,29 @@ impl Writes {
     }
 }
 
+/// Adds the time until its deadline to a request, if it has one.
+pub(super) fn with_time_left(request: SessionRequest, deadline_ms: Option<u64>, now_ms: u64) -> WireSessionRequest {
+    let Some(deadline_ms) = deadline_ms else { return Wire::Public(request) };
+    let timeout_ms = node_timeout_ms(Duration::from_millis(deadline_ms.saturating_sub(now_ms)));
+    Wire::Extension(DeadlineRequest::Timed { request, timeout_ms })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn with(count: u64) -> Writes {
         let mut writes = Writes::default();
-        (1..=count).for_each(|seq| assert_eq!(writes.add(Bytes::new(), false), seq));
+        (1..=count).for_each(|seq| assert_eq!(writes.add(Bytes::new(), false, None), seq));
         writes
     }
 
     fn send_all(writes: &mut Writes) -> Vec<(u64, u64)> {
         let mut sent = Vec::new();
         while let Some(next) = writes.next_to_send(0) {
-            let Some(SessionRequest::Write { seq, acked_up_to, .. }) = writes.send(next, 0) else { panic!() };
+            let Some(Wire::Public(SessionRequest::Write { seq, acked_up_to, .. })) = writes.send(next, 0) else {
+                panic!()
+            };
             sent.push((seq, acked_up_to));
         }
         sent
@@ -173,6 +232,7 @@ mod tests {
     #[test]
     fn writes_before_the_first_unanswered_one_are_acknowledged() {
         let mut writes = with(4);
+        send_all(&mut writes);
         assert_eq!(writes.acked_up_to(), 0);
         writes.answered(2);
         assert_eq!(writes.acked_up_to(), 0, "the first write has no reply yet");
@@ -187,10 +247,10 @@ mod tests {
     fn replies_that_another_program_needs_are_not_acknowledged() {
         let mut writes = Writes::after(4);
         writes.keep_replies_after(4);
-        assert_eq!(writes.add(Bytes::new(), false), 5);
+        assert_eq!(writes.add(Bytes::new(), false, None), 5);
         assert_eq!(send_all(&mut writes), [(5, 4)]);
         writes.answered(5);
-        writes.add(Bytes::new(), false);
+        writes.add(Bytes::new(), false, None);
         assert_eq!(send_all(&mut writes), [(6, 4)]);
         writes.answered(6);
         writes.keep_replies_after(5);
@@ -214,7 +274,7 @@ mod tests {
     fn refused_writes_are_sent_again_before_later_ones() {
         let mut writes = with(3);
         assert_eq!(send_all(&mut writes).len(), 3);
-        writes.add(Bytes::new(), false);
+        writes.add(Bytes::new(), false, None);
         writes.send_again(3);
         writes.send_again(2);
         writes.send_again(9);
@@ -237,7 +297,7 @@ mod tests {
         let mut writes = with(1);
         send_all(&mut writes);
         writes.detached();
-        writes.add(Bytes::new(), false);
+        writes.add(Bytes::new(), false, None);
         send_all(&mut writes);
         let failures: Vec<_> = writes.end(&Ending::Expired).collect();
         let expected = [(1, SessionFailure::Unknown(Ending::Expired)), (2, SessionFailure::Ended(Ending::Expired))];

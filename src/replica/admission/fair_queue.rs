@@ -101,6 +101,11 @@ impl<T> FairQueue<T> {
         Some(item)
     }
 
+    /// All items, which keep their places.
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut T> {
+        self.identities.members.values_mut().flat_map(|connections| connections.members.values_mut()).flatten()
+    }
+
     /// Removes and returns the matching items.
     pub(crate) fn extract(&mut self, mut is_wanted: impl FnMut(&T) -> bool) -> Vec<T> {
         let mut extracted = Vec::new();

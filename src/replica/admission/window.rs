@@ -8,7 +8,7 @@ use crate::types::Index;
 
 const NS_PER_MS: u64 = 1_000_000;
 
-/// How much committed work the machine should have in front of it. Pings and expiries wait this long.
+/// How much committed work the machine should have in front of it. Expiries wait this long.
 const TARGET_BACKLOG_MS: u64 = 100;
 
 /// While a write has been uncommitted for longer than this, the disks or links have enough to do.
@@ -28,6 +28,8 @@ pub(in crate::replica) struct Window {
     /// The sum of their costs.
     backlog_ns: u64,
     costs: Costs,
+    /// The entries of dropped writes, in the order of the log. They cost nothing, and must not dilute the estimates.
+    dropped: VecDeque<Index>,
 
     /// Maximum length of `admitted`.
     limit: usize,
@@ -61,6 +63,7 @@ impl Default for Window {
             admitted: VecDeque::new(),
             backlog_ns: 0,
             costs: Costs::default(),
+            dropped: VecDeque::new(),
             limit: INITIAL_LIMIT,
             peak: 0,
             peak_since_ms: 0,
@@ -130,6 +133,10 @@ impl Window {
         self.timed.get_or_insert(TimedWrite { index, since_ms: self.now_ms });
     }
 
+    pub(in crate::replica) fn note_dropped(&mut self, index: Index) {
+        self.dropped.push_back(index);
+    }
+
     /// Where a batch of the entries from `first` to `last` must end, so that its time is charged to the right origin.
     pub(in crate::replica) fn batch_end(&self, first: Index, last: Index) -> Index {
         if self.costs.are_all_cheap() {
@@ -139,17 +146,25 @@ impl Window {
             let place = self.admitted.binary_search_by_key(&index, |write| write.index).ok()?;
             Some(self.admitted[place].origin)
         };
-        let is_end = |index: &Index| {
-            let [this, next] = [*index, index.next()].map(origin_at);
+        let is_end = |(this, next): &(Index, Index)| {
+            let [this, next] = [*this, *next].map(origin_at);
             this != next && (self.costs.is_expensive(this) || self.costs.is_expensive(next))
         };
-        (first.0..last.0).map(Index).find(is_end).unwrap_or(last)
+        let charged = (first.0..=last.0).map(Index).filter(|index| self.dropped.binary_search(index).is_err());
+        charged.clone().zip(charged.skip(1)).find(is_end).map_or(last, |(_, next)| next.prev())
     }
 
     /// Records that the machine has applied a batch of `count` entries, up to `last`.
     pub(in crate::replica) fn applied(&mut self, last: Index, count: usize, took_ns: u64) {
         self.working_since_ms = None;
+        let dropped = self.dropped.partition_point(|index| *index <= last);
+        self.dropped.drain(..dropped);
+        let count = count.saturating_sub(dropped);
+
         let writes = self.admitted.partition_point(|write| write.index <= last);
+        if count == 0 && writes == 0 {
+            return;
+        }
         let grown = (self.limit + (GROWTH - 1) * writes).min(GROWTH * self.admitted.len());
         self.limit = self.limit.max(grown);
 

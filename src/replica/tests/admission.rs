@@ -98,7 +98,43 @@ impl Loaded {
 
 fn cost_us(entry: &Entry) -> u64 {
     let Payload::Data(data) = &entry.payload else { return 0 };
-    str::from_utf8(data).unwrap().parse().unwrap()
+    let command = match Command::decode(data) {
+        Ok(Command::SessionWrite { data, .. }) => data,
+        Ok(_) => return 0,
+        Err(_) => data.clone(),
+    };
+    str::from_utf8(&command).unwrap().parse().unwrap()
+}
+
+#[test]
+fn an_overloaded_session_with_timeouts_keeps_getting_answers_in_time() {
+    const DURATION_MS: u64 = 6_000;
+    for (cost_ms, times) in [(10, 2), (10, 5), (100, 2), (100, 10)] {
+        let mut leader = Loaded::new(2);
+        leader.harness.replica.levels.cluster = FeatureLevel::DROPPED_WRITES;
+        leader.harness.attach(1, open(10 * DURATION_MS));
+        leader.run(TICK_MS, |_, _| {});
+
+        let mut deadlines_ms = Vec::new();
+        let mut in_time = 0;
+        leader.run(DURATION_MS + TIMEOUT_MS, |Loaded { harness, .. }, ms| {
+            if ms < DURATION_MS && ms % (cost_ms / times) == 0 {
+                deadlines_ms.push(harness.now_ms + TIMEOUT_MS);
+                let write = command(deadlines_ms.len() as u64, &(1_000 * cost_ms).to_string());
+                harness.replica.ask_within(SessionStreamId(1), write, Some(TIMEOUT_MS), harness.now());
+            }
+            for event in harness.events_on(1) {
+                let SessionEvent::Written { seq, result: Ok((_, Ok(reply))) } = event else { continue };
+                in_time += u64::from(reply != "dropped" && harness.now_ms <= deadlines_ms[seq as usize - 1]);
+            }
+        });
+
+        let failed = deadlines_ms.len() as u64 - in_time;
+        let dropped = leader.harness.dropped.len() as u64;
+        let case = format!("{cost_ms} ms, {times} times: {in_time} in time, {dropped} of the other {failed} dropped");
+        assert!(in_time * cost_ms >= DURATION_MS * 9 / 10 && dropped >= failed * 9 / 10, "{case}");
+        assert_eq!(leader.harness.replica.machine().0, leader.harness.last(), "a backlog remains: {case}");
+    }
 }
 
 #[test]

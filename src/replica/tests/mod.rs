@@ -7,6 +7,7 @@ mod busy_leaders;
 mod deadlines;
 mod feature_levels;
 mod health;
+mod late_requests;
 mod quarantine;
 mod reads;
 mod services;
@@ -88,6 +89,8 @@ struct Harness {
     snapshot_requests: Vec<SnapshotMeta>,
     answers: BTreeMap<Ticket, WriteResult>,
     events: Vec<(SessionStreamId, SessionEvent)>,
+    /// The numbers of the writes that were dropped.
+    dropped: Vec<u64>,
     /// The components that the replica has requested.
     components: Vec<Digest>,
 }
@@ -112,6 +115,7 @@ impl Harness {
             snapshot_requests: vec![],
             answers: BTreeMap::new(),
             events: vec![],
+            dropped: vec![],
             components: vec![],
         }
     }
@@ -195,6 +199,7 @@ impl Harness {
             for Answer { ticket, result } in effects.answers {
                 assert!(self.answers.insert(ticket, result).is_none(), "{ticket:?} is answered twice");
             }
+            self.dropped.extend(effects.dropped_writes.iter().map(|write| write.seq));
             self.events.extend(effects.events);
             self.components.extend(effects.component);
         }
@@ -363,6 +368,9 @@ fn outcome(entry: &Entry) -> (Outcome, Vec<Key>) {
         Ok(Command::OpenSession(terms)) => (Outcome::Opened(terms), vec![]),
         Ok(Command::SessionWrite { session, seq, data, .. }) => {
             (Outcome::Answered { session, seq, index: entry.index, reply: Ok(data.clone()) }, vec![data])
+        }
+        Ok(Command::DroppedWrite { session, seq, .. }) => {
+            (Outcome::Answered { session, seq, index: entry.index, reply: Ok("dropped".into()) }, vec![])
         }
         Ok(Command::CloseSession { session }) => ended(session, SessionEnd::Closed),
         Ok(Command::ExpireSession { session }) => ended(session, SessionEnd::Expired),

@@ -90,6 +90,7 @@ impl History {
             Some(Command::AdvanceTime) => "time".to_owned(),
             Some(
                 Command::OpenSession(_)
+                | Command::DroppedWrite { .. }
                 | Command::SetAccess { .. }
                 | Command::RaiseLevel { .. }
                 | Command::SetSeed { .. }

@@ -8,3 +8,11 @@ mod model;
 mod property;
 mod replica;
 mod script;
+
+use zraft::protocol::{CommandError, CommandReply};
+
+/// The reply to a session's write that was dropped.
+pub fn dropped_reply() -> CommandReply {
+    let reason = "the cluster could not have answered the write in time (overloaded); it was not applied";
+    Err(CommandError::Refused(reason.to_owned()))
+}

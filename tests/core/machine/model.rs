@@ -11,6 +11,7 @@ use zraft::raft::{Entry, Payload};
 use zraft::settings::Settings;
 use zraft::types::{Index, SessionId};
 
+use super::dropped_reply;
 use super::replica::{Row, Table};
 
 /// A session, open or ended.
@@ -183,6 +184,17 @@ impl Model {
                         };
                         self.find(session).expect("it is open").replies.push((index, reply.clone()));
                         (Outcome::Answered { session, seq, index, reply }, changed)
+                    }
+                }
+            }
+            Command::DroppedWrite { session, seq, acked_up_to } => {
+                self.acknowledge(session, acked_up_to);
+                match self.check_seq(session, seq) {
+                    Err(refusal) => (Outcome::Refused(refusal), vec![]),
+                    Ok(Some((index, reply))) => (Outcome::Answered { session, seq, index, reply }, vec![]),
+                    Ok(None) => {
+                        self.find(session).expect("it is open").replies.push((index, dropped_reply()));
+                        (Outcome::Answered { session, seq, index, reply: dropped_reply() }, vec![])
                     }
                 }
             }

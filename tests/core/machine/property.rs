@@ -48,6 +48,7 @@ enum Step {
     RaiseLevel(FeatureLevel),
     AdvanceTime,
     Send { pick: usize, seq: Near, acked: Near, is_ephemeral: bool, verb: Verb, key: u8 },
+    Drop { pick: usize, seq: Near, acked: Near },
     End { pick: usize, end: SessionEnd },
 }
 
@@ -100,6 +101,7 @@ fn step() -> impl Strategy<Value = Step> {
         3 => Just(Step::Open),
         2 => (verb(), key()).prop_map(|(verb, key)| Step::Write { verb, key }),
         20 => send,
+        6 => (any::<usize>(), -1i64..=1, near()).prop_map(|(pick, seq, acked)| Step::Drop { pick, seq: Near::Off(seq), acked }),
         1 => (any::<usize>(), end).prop_map(|(pick, end)| Step::End { pick, end }),
     ]
 }
@@ -189,6 +191,10 @@ impl Builder {
                     is_ephemeral: *is_ephemeral,
                     data,
                 }
+            }
+            Step::Drop { pick, seq, acked } => {
+                let (session, have_run) = self.session(*pick);
+                Command::DroppedWrite { session, seq: seq.of(have_run + 1), acked_up_to: acked.of(have_run) }
             }
             Step::End { pick, end: SessionEnd::Closed } => Command::CloseSession { session: self.session(*pick).0 },
             Step::End { pick, end: SessionEnd::Expired } => Command::ExpireSession { session: self.session(*pick).0 },

@@ -12,6 +12,7 @@ use zraft::settings::{ClusterSettings, Setting, Settings};
 use zraft::types::{Index, SessionId};
 
 use super::backend::{self, words};
+use crate::machine::dropped_reply;
 
 /// The sessions in the history, and the responses that their clients received.
 pub struct SessionPromises {
@@ -91,6 +92,14 @@ impl SessionPromises {
             Command::SessionWrite { session, seq, acked_up_to, is_ephemeral, data } => {
                 let expected = self.expected(*session, *seq, *acked_up_to);
                 return self.check_command((*session, *seq), index, expected, outcome, is_ephemeral.then_some(data));
+            }
+            Command::DroppedWrite { session, seq, acked_up_to } => {
+                assert!(self.level >= FeatureLevel::DROPPED_WRITES, "entry {index} is one that not all peers know");
+                assert!(changed.is_empty(), "a dropped write changes something at {index}");
+                let expected = self.expected(*session, *seq, *acked_up_to);
+                if self.check_command((*session, *seq), index, expected, outcome, None) {
+                    assert_eq!(self.runs[&(*session, *seq)].1, dropped_reply());
+                }
             }
             Command::CloseSession { session } => self.end(*session, SessionEnd::Closed, index, outcome, now_ms),
             Command::ExpireSession { session } => self.end(*session, SessionEnd::Expired, index, outcome, now_ms),

@@ -11,6 +11,7 @@ use super::Sim;
 use super::backend::{KeyState, words};
 use super::clients::incarnation;
 use super::sessions::{SessionClient, Trigger};
+use crate::machine::dropped_reply;
 
 /// Maximum number of unanswered pings that a replica accepts on a stream.
 const MAX_PINGS: usize = 64;
@@ -37,6 +38,12 @@ impl Sim {
                 self.resume_session(number, stream_id);
             }
             SessionEvent::Written { seq, result } => self.on_written(number, seq, result),
+            SessionEvent::Answered { id, result: Err(RequestError::NoLeader | RequestError::Overloaded), .. } => {
+                assert!(self.sessions[number].has_deadlines(), "a query without a timeout is refused");
+                let query = self.sessions[number].queries.remove(&id).expect("a query is answered once");
+                query.operations.into_iter().flatten().for_each(|operation| self.history.nothing(operation));
+                self.count("deadline: query refused");
+            }
             SessionEvent::Answered { id, index, result, watched } => {
                 let reply = result.expect("no query fails here").expect("the backend refuses no query");
                 self.on_answered(number, id, index, &reply, watched);
@@ -56,6 +63,17 @@ impl Sim {
                 self.streams.remove(&stream_id);
                 self.on_detached(number, error);
             }
+        }
+    }
+
+    pub(super) fn on_dropped(&mut self, number: usize, seq: u64) {
+        assert!(self.stream(number).in_flight.contains(&seq), "the notice for {seq} follows its answer");
+        let is_first_sent_here = seq >= self.stream(number).first_own_seq;
+        let Some(pending) = self.sessions[number].pending.get_mut(&seq) else { return };
+        pending.is_dropped = true;
+        if is_first_sent_here {
+            self.oracle.never(pending.number);
+            self.count("deadline: the only attempt is dropped");
         }
     }
 
@@ -143,7 +161,16 @@ impl Sim {
         assert!(stream.written < index, "{seq} has run at {index}, and one before it at {}", stream.written);
         stream.written = index;
         let is_first_sent_here = seq >= stream.first_own_seq;
-        self.oracle.session_acknowledged(pending.number, index);
+        if reply == dropped_reply() {
+            assert!(client.has_deadlines(), "a write without a timeout is dropped");
+            self.oracle.never(pending.number);
+            *self.counts.entry("deadline: number used up").or_default() += 1;
+        } else {
+            self.oracle.session_acknowledged(pending.number, index);
+            if pending.is_dropped {
+                *self.counts.entry("deadline: an earlier attempt has run").or_default() += 1;
+            }
+        }
         match (pending.operation, &reply) {
             (Some(operation), Ok(reply)) => self.history.returned(operation, KeyState::of(&words(reply))),
             (Some(operation), Err(_)) => self.history.nothing(operation),

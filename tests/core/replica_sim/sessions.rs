@@ -68,6 +68,8 @@ pub struct PendingCommand {
     pub number: u64,
     pub is_ephemeral: bool,
     pub operation: Option<OperationId>,
+    /// Whether an attempt was dropped, so that the command is not sent again.
+    pub is_dropped: bool,
 }
 
 pub struct PendingQuery {
@@ -117,6 +119,11 @@ impl SessionClient {
             triggers: BTreeMap::new(),
             last_id: 0,
         }
+    }
+
+    /// Returns whether its requests have timeouts, like those of a cluster's handle.
+    pub fn has_deadlines(&self) -> bool {
+        self.secret.0.is_multiple_of(2)
     }
 
     pub fn next_id(&mut self) -> u64 {
@@ -321,7 +328,7 @@ impl Sim {
         let client = &mut self.sessions[number];
         let seq = client.next_seq;
         client.next_seq += 1;
-        client.pending.insert(seq, PendingCommand { number: written, is_ephemeral, operation });
+        client.pending.insert(seq, PendingCommand { number: written, is_ephemeral, operation, is_dropped: false });
         // A client does not have to acknowledge all its replies immediately.
         let acked_up_to = self.rng.random_range(self.sessions[number].sent_acked..=self.sessions[number].acked_up_to());
         let data = self.plan.command(written, is_ephemeral);
@@ -339,6 +346,10 @@ impl Sim {
     ) {
         self.sessions[number].sent_acked = acked_up_to.max(self.sessions[number].sent_acked);
         self.stream(number).in_flight.push_back(seq);
+        if self.sessions[number].pending.get(&seq).is_some_and(|command| command.is_dropped) {
+            self.count("deadline: a drop is sent again");
+            return self.send_drop(stream_id, seq, acked_up_to);
+        }
         self.send(stream_id, SessionRequest::Write { seq, acked_up_to, is_ephemeral, data });
     }
 

@@ -8,7 +8,7 @@ use zraft::access::SharedClaims;
 use zraft::protocol::{
     RequestError, SessionEvent, SessionRequest, SessionSecret, SessionStart, TriggerId, TriggerReason,
 };
-use zraft::replica::SessionStreamId;
+use zraft::replica::{DroppedWrite, SessionStreamId};
 use zraft::types::{Incarnation, SessionId};
 
 use super::Sim;
@@ -16,6 +16,9 @@ use super::seats::claims;
 
 /// The number of steps after which an impostor abandons its stream.
 const IMPOSTOR_STEPS: u64 = 200;
+
+/// The times that the requests of a client with deadlines have left.
+const TIMEOUTS_MS: [u64; 7] = [0, 1, 1, 10, 50, 200, 1_000];
 
 pub struct Stream {
     /// `None` for an impostor, which tries to use another client's session.
@@ -39,12 +42,18 @@ pub struct Stream {
 
 enum ToNode {
     Start(String, SessionStart),
-    Ask(SessionRequest),
+    /// A request, and its timeout in milliseconds.
+    Ask(SessionRequest, Option<u64>),
+    DropWrite {
+        seq: u64,
+        acked_up_to: u64,
+    },
     Gone,
 }
 
 enum ToClient {
     Event(SessionEvent),
+    Dropped(u64),
     Lost,
 }
 
@@ -100,7 +109,17 @@ impl Sim {
             let now_ms = self.now_ms();
             self.streams.get_mut(&stream_id).expect("a stream").pings.insert(number, now_ms);
         }
-        self.send_frame(stream_id, ToNode::Ask(request), 0);
+        let client = self.streams[&stream_id].client.expect("impostors send no requests");
+        let timeout_ms = self.sessions[client].has_deadlines().then(|| self.any_timeout_ms());
+        self.send_frame(stream_id, ToNode::Ask(request, timeout_ms), 0);
+    }
+
+    pub(super) fn send_drop(&mut self, stream_id: SessionStreamId, seq: u64, acked_up_to: u64) {
+        self.send_frame(stream_id, ToNode::DropWrite { seq, acked_up_to }, 0);
+    }
+
+    fn any_timeout_ms(&self) -> u64 {
+        TIMEOUTS_MS[(self.now + self.tickets) as usize % TIMEOUTS_MS.len()]
     }
 
     fn send_frame(&mut self, stream_id: SessionStreamId, frame: ToNode, delay: u64) {
@@ -173,6 +192,7 @@ impl Sim {
                 let client = self.streams[&stream_id].client.expect("impostors get no events");
                 match frame {
                     ToClient::Event(event) => self.on_event(client, stream_id, event),
+                    ToClient::Dropped(seq) => self.on_dropped(client, seq),
                     ToClient::Lost => self.on_stream_lost(client, stream_id),
                 }
             }
@@ -206,13 +226,16 @@ impl Sim {
                 let claims = if self.takes_claims(node) { claims(stream_id.0).into() } else { SharedClaims::default() };
                 self.replica(node).attach_with_claims(stream_id, (&identity, claims), start, clocks);
             }
-            ToNode::Ask(request) => {
+            ToNode::Ask(request, timeout_ms) => {
                 if let SessionRequest::Rearm { id, since, .. } = request
                     && since < self.nodes[&node].knows_changes_after
                 {
                     self.streams.get_mut(&stream_id).expect("a stream").in_doubt.insert(id);
                 }
-                self.replica(node).ask(stream_id, request, clocks);
+                self.replica(node).ask_within(stream_id, request, timeout_ms, clocks);
+            }
+            ToNode::DropWrite { seq, acked_up_to } => {
+                self.replica(node).drop_write(stream_id, seq, acked_up_to, clocks)
             }
             ToNode::Gone => {
                 self.replica(node).detach(stream_id);
@@ -222,6 +245,12 @@ impl Sim {
         if self.rng.random_bool(self.settle_probability) {
             self.settle(node);
         }
+    }
+
+    pub(super) fn send_dropped(&mut self, DroppedWrite { stream, seq }: DroppedWrite) {
+        let Some(stream) = self.streams.get_mut(&stream).filter(|stream| !stream.is_over) else { return };
+        let due = stream.to_client.back().map_or(self.now, |(last, _)| *last);
+        stream.to_client.push_back((due, ToClient::Dropped(seq)));
     }
 
     /// Sends an event from a replica. It must agree with the history whether or not the client ever receives it.

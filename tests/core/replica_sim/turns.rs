@@ -171,6 +171,9 @@ impl Sim {
         for answer in effects.answers {
             self.on_answer(id, answer.ticket, answer.result);
         }
+        for dropped in effects.dropped_writes {
+            self.send_dropped(dropped);
+        }
         for (stream_id, event) in effects.events {
             self.send_event(stream_id, event);
         }

@@ -98,6 +98,9 @@ fn command_as_text(command: &Command) -> String {
             let kind = if *is_ephemeral { "ephemeral " } else { "" };
             format!("session {session} {kind}write {seq} acked {acked_up_to} {}", data_as_text(data))
         }
+        Command::DroppedWrite { session, seq, acked_up_to } => {
+            format!("session {session} dropped write {seq} acked {acked_up_to}")
+        }
         Command::CloseSession { session } => format!("close session {session}"),
         Command::ExpireSession { session } => format!("expire session {session}"),
         Command::WriteBy { client, data } => format!("write of {client} {}", data_as_text(data)),
@@ -159,6 +162,11 @@ fn command_as_json(command: &Command, json: &mut Value) {
             json["ephemeral"] = json!(is_ephemeral);
             json["data"] = bytes_as_json(data);
             ("session_write", Some(session))
+        }
+        Command::DroppedWrite { session, seq, acked_up_to } => {
+            json["seq"] = json!(seq);
+            json["acked_up_to"] = json!(acked_up_to);
+            ("dropped_write", Some(session))
         }
         Command::RaiseLevel { level } => {
             json["level"] = json!(level.0);

@@ -33,9 +33,10 @@ use crate::client::connection::path::Path;
 use crate::client::connection::principal::Principal;
 use crate::client::connection::timeout::{Timeout, node_timeout_ms};
 use crate::codec::{self, DecodeError};
+use crate::protocol::extension::Wire;
+use crate::protocol::session_deadlines::WireSessionRequest;
 use crate::protocol::{
     MAX_FRAME_BYTES, MAX_MULTIPLEXED_REQUESTS, MultiplexedRequest, Reply, Request, RequestError, SessionEvent,
-    SessionRequest,
 };
 use crate::transport::{
     Connection, ConnectionLost, FrameError, FrameReader, FrameWriter, MultiplexedReader, MultiplexedWriter,
@@ -257,7 +258,7 @@ impl MultiplexedStream {
         handler: HandlerRef,
     ) -> Result<SessionStream, ReplyError> {
         let mut state = self.shared.state();
-        let number = state.begin(request)?;
+        let number = state.begin_session(request)?;
         state.sessions.insert(number, handler);
         drop(state);
         Ok(SessionStream { shared: Arc::clone(&self.shared), number })
@@ -350,12 +351,12 @@ impl SessionStream {
     }
 
     /// Queues a request. Call it only if the queue [has room](Self::has_room).
-    pub(in crate::client) fn send(&self, request: &SessionRequest, now: Instant) {
+    pub(in crate::client) fn send(&self, request: WireSessionRequest, now: Instant) {
         let mut state = self.shared.state();
         if state.failure.is_none() {
             state.note_send(SendStamp { at: now, received: self.shared.connection.received_datagrams() });
             // A frame cannot be too large here: the session has checked the size of the data.
-            let _ = state.queue(self.number, &MultiplexedRequest::Session(request));
+            let _ = state.queue_in_session(self.number, request);
             self.shared.asked.notify_one();
         }
     }
@@ -365,7 +366,7 @@ impl Drop for SessionStream {
     fn drop(&mut self) {
         let mut state = self.shared.state();
         if state.sessions.remove(&self.number).is_some() && state.failure.is_none() {
-            let _ = state.queue(self.number, &MultiplexedRequest::Detach);
+            let _ = state.queue(self.number, Wire::Public(MultiplexedRequest::Detach));
         }
     }
 }

@@ -14,7 +14,11 @@ use crate::client::connection::multiplexed::congestion::Congestion;
 use crate::client::connection::multiplexed::{HandlerRef, OnSilence, ReplyError, StreamEnd, StreamHandler};
 use crate::client::connection::timeout::Timeout;
 use crate::codec;
-use crate::protocol::{MultiplexedRequest, Reply, Request, SessionRequest};
+use crate::protocol::extension::Wire;
+use crate::protocol::session_deadlines::{
+    DeadlineRequest, MultiplexedExtension, WireMultiplexedRequest, WireSessionRequest,
+};
+use crate::protocol::{MultiplexedRequest, Reply, Request};
 use crate::transport::{FrameError, MultiplexedWriter};
 
 pub(super) struct StreamState {
@@ -32,12 +36,22 @@ pub(super) struct StreamState {
     /// When the last frame or fragment arrived.
     pub(super) progress_at: Option<Instant>,
     pub(super) congestion: Congestion,
+    deadline_support: DeadlineSupport,
     /// The next request's number.
     pub(super) next: u64,
     /// Tells the stream's task to end the stream.
     pub(super) abort_reason: Option<FrameError>,
     /// Why the stream has ended, if it has.
     pub(super) failure: Option<StreamEnd>,
+}
+
+/// Whether the node takes deadlines for the requests of sessions.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum DeadlineSupport {
+    Unasked,
+    /// The question has this number. It stays that way if the node refuses it.
+    Asked(u64),
+    Confirmed,
 }
 
 /// An unanswered request.
@@ -78,6 +92,7 @@ impl StreamState {
             next_timeout: None,
             progress_at: None,
             congestion: Congestion::default(),
+            deadline_support: DeadlineSupport::Unasked,
             next: 0,
             abort_reason: None,
             failure: None,
@@ -91,8 +106,31 @@ impl StreamState {
         }
         let number = self.next;
         self.next += 1;
-        self.queue(number, &MultiplexedRequest::Request(request))?;
+        self.queue(number, Wire::Public(MultiplexedRequest::Request(request)))?;
         Ok(number)
+    }
+
+    /// Queues the request for a session. The stream's first one follows the question whether the node takes deadlines.
+    pub(super) fn begin_session(&mut self, request: &Request) -> Result<u64, StreamEnd> {
+        if self.deadline_support == DeadlineSupport::Unasked {
+            self.deadline_support = DeadlineSupport::Asked(self.next);
+            self.queue(self.next, Wire::Extension(MultiplexedExtension::Hello))?;
+            self.next += 1;
+        }
+        self.begin(request)
+    }
+
+    /// Queues a session's request, for an older node without its timeout.
+    pub(super) fn queue_in_session(&mut self, number: u64, request: WireSessionRequest) -> Result<(), FrameError> {
+        let is_old = self.deadline_support != DeadlineSupport::Confirmed;
+        let frame = match request {
+            Wire::Public(request) => Wire::Public(MultiplexedRequest::Session(request)),
+            Wire::Extension(DeadlineRequest::Timed { request, .. }) if is_old => {
+                Wire::Public(MultiplexedRequest::Session(request))
+            }
+            Wire::Extension(request) => Wire::Extension(MultiplexedExtension::Session(request)),
+        };
+        self.queue(number, frame)
     }
 
     /// Queues a request that expects an answer.
@@ -111,7 +149,7 @@ impl StreamState {
     pub(super) fn queue_probe(&mut self) -> Result<(), FrameError> {
         let number = self.next;
         self.next += 1;
-        self.queue(number, &MultiplexedRequest::Detach)
+        self.queue(number, Wire::Public(MultiplexedRequest::Detach))
     }
 
     /// Records that a frame or a fragment has arrived, and asks for a receipt if it is time to measure the congestion.
@@ -201,12 +239,8 @@ impl StreamState {
         failed.into_values().collect()
     }
 
-    pub(super) fn queue(
-        &mut self,
-        number: u64,
-        request: &MultiplexedRequest<&Request, &SessionRequest>,
-    ) -> Result<(), FrameError> {
-        codec::with_encoded(request, |frame| self.writer.queue_copy(number, frame))?;
+    pub(super) fn queue(&mut self, number: u64, request: WireMultiplexedRequest<&Request>) -> Result<(), FrameError> {
+        codec::with_encoded(&request, |frame| self.writer.queue_copy(number, frame))?;
         self.wake_driver();
         Ok(())
     }
@@ -231,6 +265,9 @@ impl StreamState {
             return None;
         }
         let Some(HandlerRef { handler, stream }) = self.sessions.get(&number) else {
+            if self.deadline_support == DeadlineSupport::Asked(number) && frame.is_empty() {
+                self.deadline_support = DeadlineSupport::Confirmed;
+            }
             self.congestion.received(number, Instant::now());
             return None;
         };

@@ -230,7 +230,9 @@ fn kind_of_host_refusal(refusal: HostRefusal<'_>) -> ErrorKind {
             ErrorKind::WrongApi
         }
         HostRefusal::Unauthenticated | HostRefusal::Forbidden { .. } => ErrorKind::Denied,
-        HostRefusal::RequestIdsFull | HostRefusal::TooManyLiveQueries { .. } => ErrorKind::Unavailable,
+        HostRefusal::RequestIdsFull | HostRefusal::TooManyLiveQueries { .. } | HostRefusal::WriteDropped => {
+            ErrorKind::Unavailable
+        }
         HostRefusal::QueryWrites | HostRefusal::RequestIdReused => ErrorKind::InvalidInput,
         HostRefusal::StateFull { .. }
         | HostRefusal::NoEphemeralCalls

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
 
-use crate::client::{CallRefusal, ServiceError};
+use crate::client::{CallRefusal, ServiceError, SessionFailure};
 
 /// The result of a call.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -129,6 +129,16 @@ impl Error {
     /// say what was sent.
     pub(super) fn of_read(error: impl Into<Self>) -> Self {
         Self { may_be_applied: false, ..error.into() }
+    }
+
+    /// Rewords a session's promise that an unanswered write will run, which does not hold for one with a deadline.
+    pub(super) fn of_droppable_write(self) -> Self {
+        let Some(SessionFailure::Unanswered { after, trouble }) = self.source.as_ref().and_then(|it| it.downcast_ref())
+        else {
+            return self;
+        };
+        let timeout = SessionFailure::Timeout { after: *after, trouble: trouble.clone() };
+        Self { message: format!("{timeout}; the write may have been applied, or may still be, at most once"), ..self }
     }
 
     fn service_error(&self) -> Option<&ServiceError> {

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::{LightSession, SessionError, SessionOptions, deadline};
-use crate::client::CallError;
+use super::{LightSession, SessionError, SessionOptions};
 use crate::client::connection::multiplexed::OnSilence;
 use crate::client::connection::timeout::{Timeout, node_timeout_ms};
 use crate::client::routing::attempts::{Attempt, Reasons, is_too_late, pause_after, reason_of, with_jitter};
 use crate::client::routing::peers::{PeerSelector, Retry};
 use crate::client::routing::retry::{CallKind, Cause, Outcome, Step, is_transient, next_step};
+use crate::client::{CallError, deadline};
 use crate::protocol::{Reply, Request, RequestError};
 use crate::types::PeerId;
 

@@ -4,7 +4,6 @@
 //! silent, since it might be frozen. Other writes are retried only if they were certainly not applied.
 
 mod attempts;
-pub(in crate::client) mod deadline;
 mod error;
 mod events;
 mod forced;

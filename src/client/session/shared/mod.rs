@@ -31,7 +31,9 @@ use crate::client::session::state::{Completion, SessionState};
 use crate::client::session::{Ending, SessionFailure};
 use crate::client::{CallError, Watched, Written};
 use crate::codec;
-use crate::protocol::{Reply, SessionEvent, SessionStart, TriggerId, TriggerReason};
+use crate::protocol::extension::Wire;
+use crate::protocol::session_deadlines::{DeadlineEvent, WireSessionEvent};
+use crate::protocol::{HostRefusal, Reply, SessionEvent, SessionStart, TriggerId, TriggerReason};
 use crate::sys::suspend::time_asleep;
 use crate::transport::FrameError;
 use crate::types::{NodeAddr, PeerId, SessionId};
@@ -97,6 +99,8 @@ pub(super) struct SessionInner {
     abandoned: Option<Box<Ending>>,
     /// Whether another program may resume the session, in which case this one gives it up.
     pub(super) may_move: bool,
+    /// Whether writes that would miss their callers' deadlines are left out.
+    pub(super) drops_late_writes: bool,
     /// Whether the session's task has ended.
     is_closed: bool,
 }
@@ -144,6 +148,7 @@ impl SharedSession {
             is_dropped: false,
             abandoned: None,
             may_move: false,
+            drops_late_writes: false,
             is_closed: false,
         };
         Self { inner: Mutex::new(inner), woken: Notify::new() }
@@ -181,7 +186,8 @@ impl SharedSession {
         caller: PendingCall<Written>,
     ) -> Result<(), SessionFailure> {
         self.call(|inner| {
-            let seq = inner.state.write(data, is_ephemeral)?;
+            let deadline = if inner.drops_late_writes { caller.deadline } else { None };
+            let seq = inner.state.write(data, is_ephemeral, deadline.map(|at| inner.ms(at)))?;
             inner.note_call_deadline(caller.deadline);
             assert_eq!(inner.pending_writes.push(caller), seq, "each write has a caller");
             Ok(())
@@ -395,7 +401,7 @@ impl SessionInner {
         watch: bool,
         caller: PendingCall<Watched>,
     ) -> Result<TriggerId, SessionFailure> {
-        let id = self.state.query(request, watch)?;
+        let id = self.state.query(request, watch, caller.deadline.map(|at| self.ms(at)))?;
         self.note_call_deadline(caller.deadline);
         self.pending_queries.insert(id, caller);
         Ok(id)
@@ -418,9 +424,10 @@ impl SessionInner {
             return;
         }
 
-        match frame.map(|frame| codec::decode(&frame)) {
-            Ok(Ok(SessionEvent::Detached(error))) => self.detach(DetachReason::Refused(error), now),
-            Ok(Ok(event)) => {
+        match frame.map(|frame| WireSessionEvent::decode(&frame)) {
+            Ok(Ok(Wire::Public(SessionEvent::Detached(error)))) => self.detach(DetachReason::Refused(error), now),
+            Ok(Ok(Wire::Extension(DeadlineEvent::WriteDropped { seq }))) => self.write_dropped(seq),
+            Ok(Ok(Wire::Public(event))) => {
                 attachment.fired += u64::from(matches!(event, SessionEvent::Fired { .. }));
                 attachment.has_served = true;
 
@@ -458,6 +465,15 @@ impl SessionInner {
             let _ = waker.send(reason);
             // That removes its notice.
             self.state.disarm(trigger);
+        }
+    }
+
+    /// Fails a dropped write at once if it had no other attempt. Otherwise only the log can tell.
+    fn write_dropped(&mut self, seq: u64) {
+        if self.state.write_dropped(seq)
+            && let Some(caller) = self.pending_writes.get_mut(seq)
+        {
+            caller.fail(|| SessionFailure::Refused(HostRefusal::WriteDropped.encode()));
         }
     }
 
@@ -558,7 +574,7 @@ impl SessionInner {
         self.next_call_deadline = self.next_call_deadline.into_iter().chain(deadline).min();
     }
 
-    /// Fails the calls whose deadline has passed. The writes stay queued.
+    /// Fails the calls whose deadline has passed. The writes stay queued, unless they can be withdrawn.
     fn time_out_calls(&mut self, now: Instant) {
         if self.next_call_deadline.is_none_or(|at| at > now) {
             return;
@@ -567,6 +583,15 @@ impl SessionInner {
         let status = self.status.borrow();
         let unanswered = || SessionFailure::Unanswered { after, trouble: status.trouble.clone() };
         let timeout = || SessionFailure::Timeout { after, trouble: status.trouble.clone() };
+
+        // Backwards, because a withdrawal changes the later numbers.
+        for seq in (self.pending_writes.first()..self.pending_writes.next()).rev() {
+            let is_late = self.pending_writes.get(seq).and_then(|caller| caller.deadline).is_some_and(|at| at <= now);
+            if is_late && self.state.withdraw_write(seq) {
+                self.pending_writes.withdraw(seq).expect("each write has a caller").fail(timeout);
+            }
+        }
+
         let of_writes = self.pending_writes.iter_mut().filter_map(|caller| caller.time_out(now, unanswered)).min();
         let of_queries = self.pending_queries.values_mut().filter_map(|caller| caller.time_out(now, timeout)).min();
         self.next_call_deadline = of_writes.into_iter().chain(of_queries).min();

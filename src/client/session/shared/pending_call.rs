@@ -7,7 +7,7 @@ use crate::client::session::SessionFailure;
 
 /// A call that waits for its answer, and the queue space that it occupies until then.
 pub(in crate::client::session) struct PendingCall<T> {
-    /// `None` once the call has timed out.
+    /// `None` once the call has failed ahead of its answer.
     answer: Option<oneshot::Sender<Result<T, SessionFailure>>>,
     /// When the call times out, if ever. The session's task watches all deadlines: a timer for each call would take a
     /// large part of the call's cost.
@@ -39,10 +39,15 @@ impl<T> PendingCall<T> {
         if deadline > now {
             return self.answer.as_ref().map(|_| deadline);
         }
+        self.fail(failure);
+        None
+    }
+
+    /// Fails the call, unless it has failed before. It keeps its space in the queue.
+    pub(super) fn fail(&mut self, failure: impl Fn() -> SessionFailure) {
         if let Some(answer) = self.answer.take() {
             // The caller may have given up.
             let _ = answer.send(Err(failure()));
         }
-        None
     }
 }

@@ -1,6 +1,7 @@
 use tokio::sync::{Semaphore, mpsc};
 
 use super::*;
+use crate::protocol::session_deadlines::{DeadlineRequest, WireSessionRequest};
 use crate::protocol::{SessionRequest, TriggerReason};
 use crate::types::Index;
 
@@ -13,7 +14,7 @@ fn attached_session() -> (SharedSession, watch::Receiver<SessionStatus>) {
 }
 
 /// Gives the session a new stream with the number 1, and returns the node's end.
-fn add_stream(shared: &SharedSession) -> mpsc::Receiver<SessionRequest> {
+fn add_stream(shared: &SharedSession) -> mpsc::Receiver<WireSessionRequest> {
     let (sender, requests) = mpsc::channel(8);
     shared.lock().attachment = Some(Attachment {
         number: 1,
@@ -110,6 +111,8 @@ async fn calls_time_out_at_their_deadline_and_the_others_keep_waiting() {
     assert_eq!(shared.lock().next_call_deadline, Some(later));
     shared.lock().drop_cancelled_queries();
     assert!(shared.lock().pending_queries.is_empty(), "the query has no caller any more");
+    let _requests = add_stream(&shared);
+    shared.refresh_status();
     let written = |seq| SessionEvent::Written { seq, result: Ok((Index(seq), Ok(Bytes::new()))) };
     shared.update(|inner, _| (1..=3).for_each(|seq| inner.received(written(seq), 0)));
     for (mut answer, index) in [(without_deadline, Index(2)), (in_time, Index(3))] {
@@ -133,4 +136,24 @@ async fn the_last_trouble_is_kept_while_a_write_is_stuck() {
     assert!(is_kept_after(&fired));
     assert!(!is_kept_after(&SessionEvent::Written { seq: 1, result: Ok((Index(1), Ok(Bytes::new()))) }));
     assert!(!is_kept_after(&fired));
+}
+
+#[tokio::test]
+async fn a_late_write_that_was_never_sent_gives_its_number_to_the_next() {
+    let (shared, _status) = attached_session();
+    shared.lock().drops_late_writes = true;
+    let now = Instant::now();
+    let [(first, mut late), (second, mut in_time)] = [now, now + Duration::from_secs(60)].map(Some).map(call);
+    shared.write("late".into(), false, first).unwrap();
+    shared.write("in time".into(), false, second).unwrap();
+    shared.next_wakeup(false).unwrap();
+    assert!(matches!(late.try_recv().unwrap(), Err(SessionFailure::Timeout { .. })));
+
+    let mut requests = add_stream(&shared);
+    shared.refresh_status();
+    let Ok(Wire::Extension(DeadlineRequest::Timed { request, .. })) = requests.try_recv() else { panic!("timed") };
+    assert_eq!(request, SessionRequest::Write { seq: 1, acked_up_to: 0, is_ephemeral: false, data: "in time".into() });
+    let written = SessionEvent::Written { seq: 1, result: Ok((Index(7), Ok(Bytes::new()))) };
+    shared.on_frame(1, Ok(codec::encode(&written).into()));
+    assert_eq!(in_time.try_recv().unwrap().unwrap().index, Index(7));
 }

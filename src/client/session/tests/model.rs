@@ -2,7 +2,8 @@
 //!
 //! The model runs a session's commands like `machine::session`, fires triggers like `replica::triggers`, and expires
 //! the session by its own clock. The test checks the documented guarantees: each write runs once and in order, each
-//! call gets one correct answer, each trigger fires once, and the client never considers an expired session alive.
+//! call gets one correct answer, each trigger fires once, and the client never considers an expired session alive. Only
+//! writes with a deadline are left out, and none runs that was reported as not applied.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,6 +12,8 @@ use proptest::prelude::*;
 
 use crate::client::session::state::{Completion, SessionState};
 use crate::client::session::{Ending, Notice, SessionFailure};
+use crate::protocol::extension::Wire;
+use crate::protocol::session_deadlines::{DeadlineEvent, DeadlineRequest, WireSessionEvent, WireSessionRequest};
 use crate::protocol::{
     CommandReply, SessionEnd, SessionEvent, SessionRefusal, SessionRequest, TriggerId, TriggerReason,
 };
@@ -18,10 +21,22 @@ use crate::types::{Index, SessionId};
 
 const TIMEOUT_MS: u64 = 1000;
 const KEYS: u8 = 3;
+/// Stands for the data and the reply of a dropped write.
+const DROPPED: &str = "dropped";
+/// The data of a write with a deadline begins with this.
+const TIMED: &str = "timed ";
 
 #[derive(Clone, Debug)]
 enum Step {
-    Write,
+    Write {
+        has_deadline: bool,
+    },
+    /// The caller of one of the latest writes times out.
+    TimeOut {
+        from_end: usize,
+    },
+    /// The leader begins or ceases to drop writes.
+    ToggleOverload,
     Query {
         key: u8,
         watch: bool,
@@ -57,7 +72,9 @@ enum Step {
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
     let step = prop_oneof![
-        8 => Just(Step::Write),
+        8 => any::<bool>().prop_map(|has_deadline| Step::Write { has_deadline }),
+        3 => (0..4usize).prop_map(|from_end| Step::TimeOut { from_end }),
+        3 => Just(Step::ToggleOverload),
         4 => (0..KEYS, any::<bool>()).prop_map(|(key, watch)| Step::Query { key, watch }),
         1 => any::<usize>().prop_map(|which| Step::Disarm { which }),
         2 => (0..KEYS).prop_map(|key| Step::Change { key }),
@@ -84,6 +101,7 @@ struct Cluster {
     changes_known_after: Index,
     heard_at_ms: u64,
     is_over: bool,
+    is_overloaded: bool,
     armed: BTreeMap<TriggerId, (Vec<Bytes>, Index)>,
 }
 
@@ -168,8 +186,10 @@ struct World {
     client: SessionState,
     cluster: Cluster,
     /// The requests and events in transit.
-    stream: Option<(VecDeque<SessionRequest>, VecDeque<SessionEvent>)>,
+    stream: Option<(VecDeque<WireSessionRequest>, VecDeque<WireSessionEvent>)>,
     written: Vec<Bytes>,
+    /// The writes whose callers were told ahead of the log that they do not run.
+    not_applied: Vec<Bytes>,
     answers: BTreeMap<u64, Result<Bytes, SessionFailure>>,
     /// The unanswered queries, and whether they arm a trigger.
     queries: BTreeMap<TriggerId, bool>,
@@ -190,6 +210,7 @@ impl World {
             changes_known_after: Index::ZERO,
             heard_at_ms: 0,
             is_over: false,
+            is_overloaded: false,
             armed: BTreeMap::new(),
         };
         Self {
@@ -198,6 +219,7 @@ impl World {
             cluster,
             stream: None,
             written: Vec::new(),
+            not_applied: Vec::new(),
             answers: BTreeMap::new(),
             queries: BTreeMap::new(),
             watching: BTreeMap::new(),
@@ -208,15 +230,23 @@ impl World {
 
     fn step(&mut self, step: Step) {
         match step {
-            Step::Write => {
-                let data = Bytes::from(self.written.len().to_string());
-                if let Ok(seq) = self.client.write(data.clone(), false) {
+            Step::Write { has_deadline } => {
+                let prefix = if has_deadline { TIMED } else { "" };
+                let data = Bytes::from(format!("{prefix}{}", self.written.len() + self.not_applied.len()));
+                if let Ok(seq) = self.client.write(data.clone(), false, has_deadline.then_some(self.now_ms)) {
                     self.written.push(data);
                     assert_eq!(seq, self.written.len() as u64);
                 }
             }
+            Step::TimeOut { from_end } => {
+                let seq = self.written.len().saturating_sub(from_end);
+                if self.client.withdraw_write(seq as u64) {
+                    self.not_applied.push(self.written.remove(seq - 1));
+                }
+            }
+            Step::ToggleOverload => self.cluster.is_overloaded ^= true,
             Step::Query { key, watch } => {
-                if let Ok(id) = self.client.query(Bytes::from(vec![key]), watch) {
+                if let Ok(id) = self.client.query(Bytes::from(vec![key]), watch, None) {
                     assert_eq!(self.queries.insert(id, watch), None);
                 }
             }
@@ -271,7 +301,7 @@ impl World {
             let is_closed = self
                 .stream
                 .as_ref()
-                .is_some_and(|(_, events)| events.contains(&SessionEvent::Ended(SessionEnd::Closed)));
+                .is_some_and(|(_, events)| events.contains(&Wire::Public(SessionEvent::Ended(SessionEnd::Closed))));
             assert!(!self.cluster.is_over || is_closed, "the client considers an expired session alive");
         }
     }
@@ -295,20 +325,42 @@ impl World {
 
     fn send_events(&mut self, new: Vec<SessionEvent>) {
         if let Some((_, events)) = &mut self.stream {
-            events.extend(new);
+            events.extend(new.into_iter().map(Wire::Public));
         }
     }
 
     fn deliver_request(&mut self) {
-        let Some((requests, _)) = &mut self.stream else { return };
-        let Some(request) = requests.pop_front() else { return };
+        let Some((requests, events)) = &mut self.stream else { return };
+        let stand_in =
+            |seq, acked_up_to| SessionRequest::Write { seq, acked_up_to, is_ephemeral: false, data: DROPPED.into() };
+        let request = match requests.pop_front() {
+            None => return,
+            Some(Wire::Public(request)) => request,
+            Some(Wire::Extension(DeadlineRequest::DropWrite { seq, acked_up_to })) => stand_in(seq, acked_up_to),
+            Some(Wire::Extension(DeadlineRequest::Timed { request, .. })) => match request {
+                SessionRequest::Write { seq, acked_up_to, .. } if self.cluster.is_overloaded => {
+                    events.push_back(Wire::Extension(DeadlineEvent::WriteDropped { seq }));
+                    stand_in(seq, acked_up_to)
+                }
+                request => request,
+            },
+        };
         let events = self.cluster.handle(request, self.now_ms);
         self.send_events(events);
     }
 
     fn deliver_event(&mut self) {
         let Some((_, events)) = &mut self.stream else { return };
-        let Some(event) = events.pop_front() else { return };
+        let event = match events.pop_front() {
+            None => return,
+            Some(Wire::Public(event)) => event,
+            Some(Wire::Extension(DeadlineEvent::WriteDropped { seq })) => {
+                if self.client.write_dropped(seq) {
+                    self.not_applied.push(self.written[seq as usize - 1].clone());
+                }
+                return;
+            }
+        };
         if let Some(completion) = self.client.received(event, self.now_ms) {
             self.complete(completion);
         }
@@ -355,12 +407,19 @@ impl World {
 
     fn check_writes(&self) {
         let ran: Vec<_> = self.cluster.ran.iter().map(|(_, data)| data).collect();
-        assert_eq!(ran, self.written.iter().take(ran.len()).collect::<Vec<_>>(), "each write runs once, and in order");
+        let is_timed = |data: &Bytes| data.starts_with(TIMED.as_bytes());
+        for (place, data) in ran.iter().enumerate() {
+            let written = &self.written[place];
+            assert!(*data == written || *data == DROPPED && is_timed(written), "each write runs once, and in order");
+        }
+        for data in &self.not_applied {
+            assert!(is_timed(data) && !ran.contains(&data), "{data:?} was reported as not applied");
+        }
         assert_eq!(self.answers.len(), self.written.len(), "each write is answered");
         for (seq, result) in &self.answers {
             let has_run = *seq <= ran.len() as u64;
             match result {
-                Ok(reply) => assert!(has_run && *reply == self.written[*seq as usize - 1]),
+                Ok(reply) => assert!(has_run && reply == ran[*seq as usize - 1]),
                 Err(SessionFailure::Ended(_)) => assert!(!has_run, "write {seq} has run"),
                 Err(SessionFailure::Unknown(_)) => assert!(self.cluster.is_over),
                 Err(failure) => panic!("write {seq}: {failure}"),

@@ -13,6 +13,8 @@ use tokio::sync::{Mutex, mpsc};
 use crate::client::connection::tests::proxy;
 use crate::client::{Client, Ending, Notice, Notices, Session, SessionFailure, SessionOptions};
 use crate::codec;
+use crate::protocol::extension::Wire;
+use crate::protocol::session_deadlines::WireMultiplexedRequest;
 use crate::protocol::{
     MAX_DATA_BYTES, MAX_FRAME_BYTES, MultiplexedRequest, Request, RequestError, SessionEnd, SessionEvent,
     SessionRefusal, SessionRequest, SessionStart, TriggerReason,
@@ -58,7 +60,9 @@ async fn accept(endpoint: Endpoint, streams: mpsc::UnboundedSender<Stream>) {
         tokio::spawn(async move {
             let mut sessions = BTreeMap::new();
             while let Ok(Some((number, frame))) = reader.next().await {
-                match codec::decode(&frame).unwrap() {
+                // These nodes know no deadlines.
+                let Wire::Public(request) = WireMultiplexedRequest::decode(&frame).unwrap() else { continue };
+                match request {
                     MultiplexedRequest::<Request>::Request(Request::Session { peer, start }) => {
                         assert_eq!(peer, "kv");
                         let (sender, requests) = mpsc::unbounded_channel();

@@ -103,6 +103,7 @@ mod tests {
     use crate::client::{CallError, KvReply};
     use crate::codec;
     use crate::protocol::extension::EventsRequest;
+    use crate::protocol::session_deadlines::WireSessionRequest;
     use crate::protocol::{Reply, Request, RequestError, SessionEvent, SessionRequest, SessionStart};
     use crate::types::{Index, NodeAddr, SessionId};
 
@@ -130,14 +131,14 @@ mod tests {
             &self,
             _: String,
             _: SessionStart,
-            mut requests: mpsc::Receiver<SessionRequest>,
+            mut requests: mpsc::Receiver<WireSessionRequest>,
             on_frame: Box<dyn Fn(Bytes) + Send + Sync>,
         ) {
             let send = move |event: SessionEvent| on_frame(codec::encode(&event).into());
             tokio::spawn(async move {
                 send(SessionEvent::Attached { session: SessionId(1) });
                 while let Some(request) = requests.recv().await {
-                    match request {
+                    match *request.as_public().unwrap() {
                         SessionRequest::Ping { number } => send(SessionEvent::Pong { number }),
                         SessionRequest::Write { seq, .. } => {
                             let reply = codec::encode(&KvReply::Written { index: 7 }).into();

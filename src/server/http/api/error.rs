@@ -121,7 +121,10 @@ fn status_of(refusal: HostRefusal<'_>) -> Option<(StatusCode, ProblemType)> {
         HostRefusal::Forbidden { .. } => (StatusCode::FORBIDDEN, ProblemType::FunctionForbidden),
         HostRefusal::NotEphemeral => (StatusCode::FORBIDDEN, ProblemType::NotEphemeral),
         HostRefusal::Duplicate { .. } => (StatusCode::CONFLICT, ProblemType::Duplicate),
-        HostRefusal::NoSuchFunction { .. } | HostRefusal::NotACall { .. } | HostRefusal::TooManyLiveQueries { .. } => {
+        HostRefusal::NoSuchFunction { .. }
+        | HostRefusal::NotACall { .. }
+        | HostRefusal::TooManyLiveQueries { .. }
+        | HostRefusal::WriteDropped => {
             return None;
         }
     })

@@ -28,7 +28,19 @@ impl EventLoop {
         let has_more = peer.replica.has_effects();
         peer.live_clients.make_visible(peer.replica.machine().0);
         let is_disk_full = self.full_disks.contains(&self.parts.node);
-        let Effects { write, messages, log_reads, snapshots, jobs, component, answers, events, status, stop } = effects;
+        let Effects {
+            write,
+            messages,
+            log_reads,
+            snapshots,
+            jobs,
+            component,
+            answers,
+            dropped_writes,
+            events,
+            status,
+            stop,
+        } = effects;
         time_commits(peer, write.as_ref(), self.round_us, &self.parts.latencies);
         if let Some(write) = write {
             if let Some(snapshot) = &write.snapshot {
@@ -66,6 +78,9 @@ impl EventLoop {
         }
         for answer in answers {
             self.answer_client(answer);
+        }
+        for dropped in dropped_writes {
+            self.report_dropped_write(dropped);
         }
         for (stream, event) in events {
             self.send_session_event(stream, event);

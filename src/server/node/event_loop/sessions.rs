@@ -6,9 +6,10 @@ use tokio::sync::oneshot;
 
 use crate::access;
 use crate::access::{Access, SharedClaims};
-use crate::protocol::extension::SessionPing;
+use crate::protocol::extension::{SessionPing, Wire};
+use crate::protocol::session_deadlines::{DeadlineRequest, WireSessionRequest};
 use crate::protocol::{RequestError, SessionEvent, SessionRequest, SessionStart};
-use crate::replica::SessionStreamId;
+use crate::replica::{DroppedWrite, SessionStreamId};
 use crate::server::node::event_loop::state::{EventLoop, ServedSession};
 use crate::server::node::messages::out_of_band::OutOfBandPings;
 use crate::server::node::messages::session_events::SessionSender;
@@ -58,13 +59,14 @@ impl EventLoop {
     pub(super) fn session_request(
         &mut self,
         stream: SessionStreamId,
-        request: SessionRequest,
+        request: WireSessionRequest,
         trace: Option<Box<RequestTrace>>,
     ) {
         let Some(ServedSession { peer, .. }) = self.session_streams.get(&stream) else { return };
         let (peer, now, now_us) = (*peer, self.now_of(*peer), self.round_us);
-        let counted = match &request {
-            SessionRequest::Write { seq, .. } => {
+        let counted = match (&request, request.as_public()) {
+            (Wire::Extension(DeadlineRequest::DropWrite { seq, .. }), _)
+            | (_, Some(SessionRequest::Write { seq, .. })) => {
                 // Only this error makes released clients keep their session and retry its writes after a pause.
                 let memory_full = || self.lacks_memory_for_writes(peer).then(|| vec![self.parts.node.clone()]);
                 if let Some(nodes) = self.nodes_blocking_writes_of(peer).or_else(memory_full) {
@@ -73,7 +75,7 @@ impl EventLoop {
                 self.traces.add(peer, TraceKey::Session(stream, *seq), trace);
                 Some((Counted::Write, *seq))
             }
-            SessionRequest::Query { id, .. } => Some((Counted::Query, id.0)),
+            (_, Some(SessionRequest::Query { id, .. })) => Some((Counted::Query, id.0)),
             _ => None,
         };
         if let (Some((kind, number)), Some(session)) = (counted, self.session_streams.get_mut(&stream)) {
@@ -85,7 +87,15 @@ impl EventLoop {
                 Some((Counted::Query, _)) => peer.usage.queries += 1,
                 None => {}
             }
-            peer.replica.ask(stream, request, now);
+            match request {
+                Wire::Public(request) => peer.replica.ask(stream, request, now),
+                Wire::Extension(DeadlineRequest::Timed { request, timeout_ms }) => {
+                    peer.replica.ask_within(stream, request, Some(timeout_ms), now);
+                }
+                Wire::Extension(DeadlineRequest::DropWrite { seq, acked_up_to }) => {
+                    peer.replica.drop_write(stream, seq, acked_up_to, now);
+                }
+            }
         }
     }
 
@@ -99,7 +109,7 @@ impl EventLoop {
 
         let Some(served) = self.session_streams.get_mut(&stream) else { return };
         let request = served.out_of_band.ping(reply);
-        self.session_request(stream, request, None);
+        self.session_request(stream, Wire::Public(request), None);
     }
 
     /// Postpones the expiry of sessions whose pings wait behind their client's data.
@@ -152,13 +162,41 @@ impl EventLoop {
             self.parts.latencies.ended(kind, self.round_us.saturating_sub(since_us), result);
         }
         let is_last = matches!(event, SessionEvent::Ended(_) | SessionEvent::Detached(_));
+        let is_shed = matches!(event, SessionEvent::Answered { result: Err(RequestError::Overloaded), .. });
+        let peer = client.peer;
         let is_sent = client.sender.send(event);
+        if is_shed {
+            self.count_shed_request(peer);
+        }
         if is_last {
             self.session_streams.remove(&stream);
             self.traces.forget_stream(stream);
         } else if !is_sent {
             tracing::debug!(link = stream.0, "closed a session stream: its client is gone, or does not read");
             self.detach_session(stream);
+        }
+    }
+
+    /// Tells a client that its write was dropped, which ends it for traces and metrics.
+    pub(super) fn report_dropped_write(&mut self, DroppedWrite { stream, seq }: DroppedWrite) {
+        let Some(client) = self.session_streams.get_mut(&stream) else { return };
+        let peer = client.peer;
+        let result = Err(&RequestError::Overloaded);
+        self.traces.end(peer, TraceKey::Session(stream, seq), result);
+        if let Some(since_us) = client.open.end(Counted::Write, seq) {
+            self.parts.latencies.ended(Counted::Write, self.round_us.saturating_sub(since_us), result);
+        }
+
+        if !client.sender.send_dropped(seq) {
+            self.detach_session(stream);
+        }
+        self.count_shed_request(peer);
+    }
+
+    fn count_shed_request(&mut self, peer: Incarnation) {
+        let now_ms = self.now().monotonic_ms;
+        if let Some(peer) = self.peers.get_mut(&peer) {
+            peer.usage.request_shed(now_ms);
         }
     }
 

@@ -15,7 +15,9 @@ impl EventLoop {
                 let is_late = |arrival_ms| now_ms >= latest_start_ms(query, arrival_ms);
                 clients.has_gone(ticket) || clients.arrival_ms(ticket).is_some_and(is_late)
             }
-            Requester::Session { stream, .. } => !self.session_streams.contains_key(&stream),
+            Requester::Session { stream, .. } => {
+                now_ms >= query.deadline_ms || !self.session_streams.contains_key(&stream)
+            }
         };
 
         for incarnation in &self.quiescence.active {
@@ -29,7 +31,7 @@ impl EventLoop {
 }
 
 /// The component gets half of a query's time. Otherwise an overloaded peer would start each query just before its deadline,
-/// and answer none in time.
+/// and answer none in time. The replica has already halved the time of a session's query.
 fn latest_start_ms(query: &Query, arrival_ms: u64) -> u64 {
     match query.wanted {
         Wanted::Answer(_) => arrival_ms.midpoint(query.deadline_ms),

@@ -16,9 +16,10 @@ use crate::protocol::archive::{ArchiveAnswer, ArchiveRequest};
 use crate::protocol::deletion::ArchiveReview;
 use crate::protocol::extension::SessionPing;
 use crate::protocol::location::{Location, Survey, SurveyAnswer};
+use crate::protocol::session_deadlines::WireSessionRequest;
 use crate::protocol::{
-    ChangeMembers, MAX_REQUEST_TIMEOUT_MS, Membership, NodeReport, NodeStatus, PeerFailure, RequestError,
-    SessionRequest, SessionStart, TimerPage,
+    ChangeMembers, MAX_REQUEST_TIMEOUT_MS, Membership, NodeReport, NodeStatus, PeerFailure, RequestError, SessionStart,
+    TimerPage,
 };
 use crate::raft::{Entry, Envelope, LogRead};
 use crate::replica::{DiskTroubles, SessionStreamId};
@@ -134,7 +135,7 @@ pub(in crate::server::node) enum Event {
         sender: SessionSender,
     },
     /// A client's request on its session stream.
-    SessionRequest { stream: SessionStreamId, request: SessionRequest, trace: Option<Box<RequestTrace>> },
+    SessionRequest { stream: SessionStreamId, request: WireSessionRequest, trace: Option<Box<RequestTrace>> },
     /// A client's ping that bypasses its session stream. Returns how many triggers have fired on that stream.
     PingSession { ping: Box<SessionPing>, identity: String, reply: oneshot::Sender<u64> },
     /// The client of these session streams is sending a backlog, so it is alive although their pings do not arrive.

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use crate::codec;
+use crate::protocol::session_deadlines::{DeadlineEvent, WireSessionEvent};
 use crate::protocol::{CommandError, MAX_FRAME_BYTES, MAX_TRIGGERS, NodeRefusal, RequestError, SessionEvent};
 use crate::server::node::messages::replies::Outgoing;
 use crate::transport::MemoryBudget;
@@ -46,7 +47,15 @@ impl SessionSender {
     /// Sends an event. Returns false, and ends the session stream, if the client has disconnected or its queue is full.
     pub(in crate::server::node) fn send(&mut self, event: SessionEvent) -> bool {
         let is_last = matches!(event, SessionEvent::Ended(_) | SessionEvent::Detached(_));
-        let bytes = encode(event);
+        self.send_frame(encode(event), is_last)
+    }
+
+    /// Like [`send`](Self::send), for the notice of a dropped write.
+    pub(in crate::server::node) fn send_dropped(&mut self, seq: u64) -> bool {
+        self.send_frame(WireSessionEvent::Extension(DeadlineEvent::WriteDropped { seq }).encode().into(), false)
+    }
+
+    fn send_frame(&mut self, bytes: Bytes, is_last: bool) -> bool {
         let Some(queued) = QueuedBytes::take(&self.usage, bytes.len()) else {
             self.send_last(RequestError::TooMuch);
             return false;

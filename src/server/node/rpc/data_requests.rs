@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use crate::access::SharedClaims;
+use crate::protocol::session_deadlines::WireSessionRequest;
 use crate::protocol::{Request, RequestError, SessionRequest};
 use crate::replica::SessionStreamId;
 use crate::server::node::messages::event::Event;
@@ -52,9 +53,10 @@ impl DataRequest {
     }
 }
 
-pub(super) fn session_event((stream, identity): (SessionStreamId, &Role), request: SessionRequest) -> Event {
-    match check(&request) {
-        Ok(()) => Event::SessionRequest { stream, trace: begin_trace(identity, stream, &request), request },
+pub(super) fn session_event((stream, identity): (SessionStreamId, &Role), request: WireSessionRequest) -> Event {
+    let Some(public) = request.as_public() else { return Event::SessionRequest { stream, request, trace: None } };
+    match check(public) {
+        Ok(()) => Event::SessionRequest { stream, trace: begin_trace(identity, stream, public), request },
         Err(error) => Event::EndSessionStream { stream, error },
     }
 }

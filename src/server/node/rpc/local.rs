@@ -12,7 +12,8 @@ use crate::access::SharedClaims;
 use crate::client::CallError;
 use crate::client::local::{BoxFuture, LocalAnswers, LocalNode, SharedJson};
 use crate::protocol::extension::EventsRequest;
-use crate::protocol::{Reply, Request, RequestError, SessionRequest, SessionStart};
+use crate::protocol::session_deadlines::WireSessionRequest;
+use crate::protocol::{Reply, Request, RequestError, SessionStart};
 use crate::server::node::messages::event::Event;
 use crate::server::node::messages::replies::{Outgoing, ReplyTo, over_budget};
 use crate::server::node::messages::session_events::SessionSender;
@@ -99,7 +100,7 @@ impl LocalCaller {
     async fn serve_session(
         self,
         (peer, start): (String, SessionStart),
-        mut requests: mpsc::Receiver<SessionRequest>,
+        mut requests: mpsc::Receiver<WireSessionRequest>,
         on_frame: Box<dyn Fn(Bytes) + Send + Sync>,
     ) {
         let (queue, mut outgoing) = mpsc::unbounded_channel();
@@ -176,7 +177,7 @@ impl LocalNode for LocalCaller {
         &self,
         peer: String,
         start: SessionStart,
-        requests: mpsc::Receiver<SessionRequest>,
+        requests: mpsc::Receiver<WireSessionRequest>,
         on_frame: Box<dyn Fn(Bytes) + Send + Sync>,
     ) {
         tokio::spawn(self.clone().serve_session((peer, start), requests, on_frame));

@@ -15,6 +15,8 @@ use tokio::sync::mpsc;
 
 use crate::access::SharedClaims;
 use crate::codec;
+use crate::protocol::extension::Wire;
+use crate::protocol::session_deadlines::{MultiplexedExtension, WireMultiplexedRequest};
 use crate::protocol::{
     MAX_FRAME_BYTES, MAX_MULTIPLEXED_REQUESTS, MultiplexedRequest, Reply, Request, RequestError, SessionStart,
 };
@@ -154,28 +156,31 @@ impl<'a> MultiplexedServer<'a> {
             return self.writer.queue_copy(number, &[]);
         }
 
-        let event = match (codec::decode_shared(frame), session) {
-            (Ok(MultiplexedRequest::Request(Request::Session { .. })), Some(_)) => {
+        let identity = self.identity;
+        // Without a session, that has ended, and the client did not know it yet.
+        let in_session = |request| Ok(session.map(|stream| session_event((stream, identity), request)));
+        let event = match WireMultiplexedRequest::decode_shared(frame) {
+            Ok(Wire::Public(MultiplexedRequest::Request(Request::Session { .. }))) if session.is_some() => {
                 let reason = format!("the client has given the number {number} to two sessions");
                 return Err(FrameError::Violation { reason });
             }
-            (Ok(MultiplexedRequest::Request(Request::Session { peer, start })), None) => {
+            Ok(Wire::Public(MultiplexedRequest::Request(Request::Session { peer, start }))) => {
                 Ok(self.attach_session(number, peer, start))
             }
-            (Ok(MultiplexedRequest::Request(request)), _) => {
+            Ok(Wire::Public(MultiplexedRequest::Request(request))) => {
                 self.request_event(OpenRequest { number, bytes: frame.len() }, request).map(Some)
             }
-            (Ok(MultiplexedRequest::Session(request)), Some(stream)) => {
-                Ok(Some(session_event((stream, self.identity), request)))
-            }
-            (Ok(MultiplexedRequest::Detach), Some(stream)) => {
+            Ok(Wire::Public(MultiplexedRequest::Session(request))) => in_session(Wire::Public(request)),
+            Ok(Wire::Extension(MultiplexedExtension::Session(request))) => in_session(Wire::Extension(request)),
+            Ok(Wire::Extension(MultiplexedExtension::Hello)) => return self.writer.queue_copy(number, &[]),
+            Ok(Wire::Public(MultiplexedRequest::Detach)) => {
                 self.forget_session(number);
-                Ok(Some(Event::DetachSession { stream }))
+                Ok(session.map(|stream| Event::DetachSession { stream }))
             }
-            // The session has ended, and the client did not know that yet.
-            (Ok(MultiplexedRequest::Session(_) | MultiplexedRequest::Detach), None) => Ok(None),
-            (Err(error), Some(stream)) => Ok(Some(Event::EndSessionStream { stream, error: undecodable(&error) })),
-            (Err(error), None) => Err(undecodable(&error)),
+            Err(error) => match session {
+                Some(stream) => Ok(Some(Event::EndSessionStream { stream, error: undecodable(&error) })),
+                None => Err(undecodable(&error)),
+            },
         };
         match event {
             Ok(Some(event)) => self.events.push(event),

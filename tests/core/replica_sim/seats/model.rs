@@ -248,6 +248,7 @@ impl Model {
                     assert_eq!(reply.is_ok(), is_accepted, "at {}: {reply:?}", entry.index);
                 }
             }
+            Command::DroppedWrite { .. } => {}
             call => {
                 let (sender, data) = sender_of(call);
                 match (self.run(entry, &sender, &data), reply) {

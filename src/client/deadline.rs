@@ -1,5 +1,5 @@
-//! Lets the HTTP listener pass a caller's timeout through sessions that many callers share. The leader needs it to refuse a
-//! request that it cannot answer in time.
+//! One deadline for all steps of a call, although they go through sessions that many callers share. The leader needs it to
+//! refuse a request that it cannot answer in time.
 
 use std::time::Duration;
 
@@ -9,8 +9,7 @@ tokio::task_local! {
     static DEADLINE: Instant;
 }
 
-/// Runs `work`, in which the calls of light sessions end by `deadline` at the latest.
-#[cfg(feature = "server")]
+/// Runs `work`, in which the calls of sessions and light sessions end by `deadline` at the latest.
 pub(crate) fn with_deadline<F: Future>(deadline: Instant, work: F) -> impl Future<Output = F::Output> {
     DEADLINE.scope(deadline, work)
 }
