@@ -208,7 +208,8 @@ impl SessionState {
     /// The stream has ended, with an error if the node gave one. Unanswered requests are sent again on the next stream.
     pub(super) fn detached(&mut self, error: Option<&RequestError>, now_ms: u64) {
         match error {
-            Some(RequestError::TooMuch) => self.writes.shrink_window(),
+            // A node also says this about unread answers to queries.
+            Some(RequestError::TooMuch) if !self.writes.is_empty() => self.writes.shrink_window(now_ms),
             Some(RequestError::DiskFull { .. }) => self.writes.back_off(now_ms),
             _ => {}
         }
@@ -229,7 +230,7 @@ impl SessionState {
     pub(super) fn received(&mut self, event: SessionEvent, now_ms: u64) -> Option<Completion> {
         let mut completion = None;
         match event {
-            SessionEvent::Written { seq, result } => completion = self.written(seq, result),
+            SessionEvent::Written { seq, result } => completion = self.written(seq, result, now_ms),
             SessionEvent::Answered { id, index, result, watched } => {
                 completion = self.reads.as_mut().and_then(|reads| reads.answered(id, index, result, watched));
             }
@@ -250,7 +251,12 @@ impl SessionState {
         completion
     }
 
-    fn written(&mut self, seq: u64, result: Result<(Index, CommandReply), SessionRefusal>) -> Option<Completion> {
+    fn written(
+        &mut self,
+        seq: u64,
+        result: Result<(Index, CommandReply), SessionRefusal>,
+        now_ms: u64,
+    ) -> Option<Completion> {
         let result = match result {
             Ok((index, Ok(reply))) => Ok(Written { index, reply }),
             Ok((_, Err(CommandError::Refused(reason)))) => Err(SessionFailure::Refused(reason)),
@@ -262,7 +268,7 @@ impl SessionState {
                 return None;
             }
             Err(SessionRefusal::TooManyUnacknowledged) => {
-                self.writes.shrink_window();
+                self.writes.shrink_window(now_ms);
                 self.writes.send_again(seq);
                 return None;
             }
@@ -281,6 +287,7 @@ impl SessionState {
         let sent_at_ms = self.writes.answered(seq)?;
         if has_run {
             self.keepalive.confirmed(sent_at_ms);
+            self.writes.grow_window(now_ms);
         }
         Some(Completion::Write { seq, result })
     }

@@ -29,6 +29,7 @@ pub(super) struct Writes {
     /// The highest number that was sent on any stream.
     last_sent: u64,
     window: u64,
+    window_changed_at_ms: u64,
     backoff_until_ms: u64,
     /// Replies after this number must be kept, because another program might still need them. `None` if there is no
     /// such program.
@@ -57,6 +58,9 @@ impl Writes {
     /// How long no write is sent after a node has reported a full disk.
     const BACKOFF_MS: u64 = 1000;
 
+    /// A window that has shrunk doubles in this time. If the cluster's limit was the cause, each try costs a new stream.
+    const DOUBLING_MS: u64 = 1000;
+
     /// Creates the queue for a session in which another program has sent the writes up to this number.
     pub(super) fn after(number: u64) -> Self {
         let unanswered = Outstanding::after(number);
@@ -66,6 +70,7 @@ impl Writes {
             last_sent: number,
             unanswered,
             window,
+            window_changed_at_ms: 0,
             backoff_until_ms: 0,
             needed_after: None,
         }
@@ -173,9 +178,19 @@ impl Writes {
         }
     }
 
-    /// Halves the window: the cluster accepts fewer writes at a time than were sent.
-    pub(super) fn shrink_window(&mut self) {
+    /// Halves the window: the cluster might accept fewer writes at a time than were sent.
+    pub(super) fn shrink_window(&mut self, now_ms: u64) {
         self.window = (self.window / 2).max(1);
+        self.window_changed_at_ms = now_ms;
+    }
+
+    /// Lets the window grow back, since its cause may have been another limit, or the cluster's may have been raised.
+    pub(super) fn grow_window(&mut self, now_ms: u64) {
+        let max_window = MAX_UNANSWERED_WRITES as u64;
+        while self.window < max_window && self.window_changed_at_ms + Self::DOUBLING_MS <= now_ms {
+            self.window = max_window.min(2 * self.window);
+            self.window_changed_at_ms += Self::DOUBLING_MS;
+        }
     }
 
     /// Pauses sending, because one of the cluster's disks is full, or the leader's memory.
@@ -264,7 +279,7 @@ mod tests {
     #[test]
     fn a_smaller_window_holds_back_later_writes() {
         let mut writes = with(4);
-        (0..8).for_each(|_| writes.shrink_window());
+        (0..8).for_each(|_| writes.shrink_window(0));
         assert_eq!(send_all(&mut writes), [(1, 0)], "the window is at least 1");
         writes.answered(1);
         assert_eq!(send_all(&mut writes), [(2, 1)]);

@@ -1,0 +1,57 @@
+//! Stories of a session's state.
+
+use bytes::Bytes;
+
+use crate::client::session::MAX_UNANSWERED_WRITES;
+use crate::client::session::state::SessionState;
+use crate::protocol::extension::Wire;
+use crate::protocol::{RequestError, SessionEvent, SessionRequest};
+use crate::types::{Index, SessionId};
+
+const TIMEOUT_MS: u64 = 10_000;
+const SESSION: SessionId = SessionId(1);
+
+fn attached() -> SessionState {
+    let mut state = SessionState::new(TIMEOUT_MS);
+    state.attached(SESSION, 0, 0);
+    state
+}
+
+fn sent(state: &mut SessionState, now_ms: u64) -> Vec<SessionRequest> {
+    let public = |frame| match frame {
+        Wire::Public(request) => request,
+        Wire::Extension(request) => panic!("{request:?}"),
+    };
+    std::iter::from_fn(|| state.send(now_ms)).map(public).collect()
+}
+
+/// Adds more writes than any window takes, answers those that are sent, and returns their number.
+fn window(state: &mut SessionState, now_ms: u64) -> usize {
+    for _ in 0..=MAX_UNANSWERED_WRITES {
+        state.write(Bytes::new(), false, None).unwrap();
+    }
+    let mut count = 0;
+    for request in sent(state, now_ms) {
+        let SessionRequest::Write { seq, .. } = request else { continue };
+        state.received(SessionEvent::Written { seq, result: Ok((Index(seq), Ok(Bytes::new()))) }, now_ms).unwrap();
+        count += 1;
+    }
+    count
+}
+
+#[test]
+fn the_window_of_writes_recovers_from_streams_that_ended_with_too_much() {
+    let overwhelm = |state: &mut SessionState| {
+        for _ in 0..10 {
+            state.detached(Some(&RequestError::TooMuch), 0);
+            state.attached(SESSION, 0, 0);
+        }
+    };
+    let mut state = attached();
+    overwhelm(&mut state);
+    assert_eq!(window(&mut state, 0), MAX_UNANSWERED_WRITES, "writes cannot have been the cause");
+
+    overwhelm(&mut state);
+    let windows = [0, 1_000, 1_000, 10_000, 10_000].map(|now_ms| window(&mut state, now_ms));
+    assert_eq!(windows, [1, 1, 2, 2, MAX_UNANSWERED_WRITES]);
+}
