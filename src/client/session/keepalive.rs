@@ -12,7 +12,8 @@ use tokio::time::Instant;
 /// session alive, it is.
 ///
 /// Only what a majority has confirmed counts: a pong, an attached stream, the reply to a write. The answer to a query
-/// does not: the entry that expires the session may already be in the log, after the index that was read.
+/// does not: the entry that expires the session may already be in the log, after the index that was read. A
+/// trigger can revoke a lease, so while triggers are being armed on a new stream, only an answer behind theirs counts.
 ///
 /// On a slow link, a ping or its pong can wait behind data. The stream has not stalled while anything arrives on it,
 /// but only the leader's answer confirms the session. So after half of the timeout, a ping is sent *out of band*.
@@ -22,6 +23,8 @@ pub(super) struct Keepalive {
     /// When the latest confirmed message was sent.
     confirmed_at_ms: Option<u64>,
     is_suspended: bool,
+    /// Whether triggers were sent on this stream, and no pong has shown yet that they are armed.
+    is_rearming: bool,
     /// The unanswered pings on this stream: number and send time, oldest first.
     pings: VecDeque<(u64, u64)>,
     last_number: u64,
@@ -73,6 +76,7 @@ impl Keepalive {
             timeout_ms,
             confirmed_at_ms: None,
             is_suspended: false,
+            is_rearming: false,
             pings: VecDeque::new(),
             last_number: 0,
             pinged_at_ms: 0,
@@ -90,6 +94,19 @@ impl Keepalive {
         self.confirmed_at_ms = self.confirmed_at_ms.max(Some(sent_at_ms));
     }
 
+    /// A node serves the session on a stream that was requested at this time.
+    pub(super) fn attached(&mut self, requested_at_ms: u64, has_triggers: bool) {
+        self.is_rearming = has_triggers;
+        self.confirmed_out_of_band(requested_at_ms);
+    }
+
+    /// Like [`confirmed`](Self::confirmed), for a message that might have arrived before the stream's requests.
+    pub(super) fn confirmed_out_of_band(&mut self, sent_at_ms: u64) {
+        if !self.is_rearming {
+            self.confirmed(sent_at_ms);
+        }
+    }
+
     /// Forgets the pings of a stream that has ended.
     pub(super) fn detached(&mut self) {
         self.pings.clear();
@@ -98,6 +115,9 @@ impl Keepalive {
     }
 
     fn next_ping_ms(&self, is_busy: bool) -> Option<u64> {
+        if self.is_rearming && self.pings.is_empty() {
+            return Some(0);
+        }
         let last = self.confirmed_at_ms?.max(self.pinged_at_ms);
         let max_interval_ms = if is_busy { Self::MAX_BUSY_INTERVAL_MS } else { u64::MAX };
         let interval_ms = self.interval_ms().min(max_interval_ms);
@@ -125,6 +145,7 @@ impl Keepalive {
         let Some(at) = self.pings.iter().position(|(ping, _)| *ping == number) else { return };
         let sent_at_ms = self.pings[at].1;
         self.pings.drain(..=at);
+        self.is_rearming = false;
         self.confirmed(sent_at_ms);
     }
 

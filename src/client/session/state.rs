@@ -201,7 +201,8 @@ impl SessionState {
     pub(super) fn attached(&mut self, session: SessionId, requested_at_ms: u64, now_ms: u64) {
         self.session = Some(session);
         self.is_attached = true;
-        self.keepalive.confirmed(requested_at_ms);
+        let has_triggers = self.reads.as_ref().is_some_and(|reads| reads.watches.has_to_send());
+        self.keepalive.attached(requested_at_ms, has_triggers);
         self.tick(now_ms);
     }
 
@@ -364,7 +365,7 @@ impl SessionState {
 
     /// Records the leader's answer to the ping that was sent out of band at this time.
     pub(super) fn pong_out_of_band(&mut self, sent_at_ms: u64) {
-        self.keepalive.confirmed(sent_at_ms);
+        self.keepalive.confirmed_out_of_band(sent_at_ms);
     }
 
     /// Whether nothing has been confirmed since a ping was sent out of band at this time.

@@ -55,3 +55,27 @@ fn the_window_of_writes_recovers_from_streams_that_ended_with_too_much() {
     let windows = [0, 1_000, 1_000, 10_000, 10_000].map(|now_ms| window(&mut state, now_ms));
     assert_eq!(windows, [1, 1, 2, 2, MAX_UNANSWERED_WRITES]);
 }
+
+#[test]
+fn a_session_with_triggers_is_confirmed_on_a_new_stream_only_once_they_are_armed() {
+    let mut state = attached();
+    let id = state.query("office".into(), true, None).unwrap();
+    let answer =
+        SessionEvent::Answered { id, index: Index(1), result: Ok(Ok("me".into())), watched: vec!["office".into()] };
+    state.received(answer, 0).unwrap();
+
+    state.detached(None, 1);
+    state.attached(SESSION, 2, 2);
+    let [SessionRequest::Rearm { .. }, SessionRequest::Ping { number }] = sent(&mut state, 2)[..] else {
+        panic!("a ping follows the triggers at once")
+    };
+    state.pong_out_of_band(TIMEOUT_MS / 2);
+    state.tick(TIMEOUT_MS);
+    assert!(state.is_suspended(), "the key might have been deleted a whole timeout ago");
+
+    assert_eq!(state.received(SessionEvent::Pong { number }, TIMEOUT_MS), None);
+    assert!(!state.is_suspended());
+    state.pong_out_of_band(TIMEOUT_MS);
+    state.tick(2 * TIMEOUT_MS - 1);
+    assert!(!state.is_suspended());
+}
