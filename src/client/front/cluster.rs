@@ -8,10 +8,9 @@ use std::time::Duration;
 use super::api::{decode, decode_written, encode};
 use super::implicit_session::ImplicitSession;
 use super::target::Target;
-use super::updates::Source;
 use super::watch::{Answers, FollowIn};
 use super::{ClusterApi, ClusterSession, Error, ErrorKind, Result, Trigger, Updates};
-use crate::client::{Api, ClusterAdmin, EventEntry, Events, Indexed, LightSession, Service, SessionError, Start};
+use crate::client::{Api, ClusterAdmin, EventEntry, Indexed, LightSession, Service, SessionError, Start};
 use crate::protocol::RequestError;
 use crate::types::PeerId;
 
@@ -139,15 +138,15 @@ impl<A> Cluster<A> {
         ClusterSession::open(Arc::clone(&self.target), self.service.clone(), timeout).await
     }
 
-    /// Follows a stream of events. Each entry arrives once and in order. To continue after a restart, store the last
-    /// entry's cursor, and pass it in [`Start::After`].
+    /// Follows a stream of events. Each entry arrives once and in order. To continue after a restart, store the
+    /// [cursor](Updates::cursor), and pass it in [`Start::After`].
     ///
     /// # Errors
     /// [`ErrorKind::NotFound`] if there is no such stream. [`ErrorKind::CursorExpired`], here or as the last item, if
     /// events would be missed.
     pub async fn events(&self, stream: &str, start: Start) -> Result<Updates<EventEntry>> {
         match self.light.events(stream, start).await {
-            Ok(events) => Ok(Updates::following(&self.target, events)),
+            Ok(events) => Ok(Updates::of_events(&self.target, events)),
             Err(error) => Err(Error::from(error).with_context(&format!("cannot follow the stream '{stream}'"))),
         }
     }
@@ -169,14 +168,6 @@ impl<A> Cluster<A> {
     #[must_use]
     pub fn peers(&self) -> &[PeerId] {
         &self.target.peers
-    }
-}
-
-impl Source for Events {
-    type Item = EventEntry;
-
-    async fn next(&mut self) -> Result<EventEntry> {
-        Ok(Events::next(self).await?)
     }
 }
 

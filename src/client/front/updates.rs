@@ -6,9 +6,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures_util::stream::{self, BoxStream, Stream, StreamExt};
+use tokio::sync::watch;
 
 use super::target::{Backoff, Target};
 use super::{Error, ErrorKind, Result};
+use crate::client::{Cursor, EventEntry, Events};
 
 /// A [`Stream`] of answers, events or states. Dropping it unsubscribes.
 ///
@@ -26,7 +28,11 @@ use super::{Error, ErrorKind, Result};
 /// [`ErrorKind::Refused`] and [`ErrorKind::Crashed`] it continues, because the query may succeed once the state has
 /// changed. Any other error is its last item.
 #[must_use = "streams do nothing unless they are polled"]
-pub struct Updates<T>(BoxStream<'static, Result<T>>);
+pub struct Updates<T> {
+    items: BoxStream<'static, Result<T>>,
+    /// Set for a stream of events.
+    cursor: Option<watch::Receiver<Cursor>>,
+}
 
 /// Something that can be followed. After an error, `next` continues where it was.
 pub(super) trait Source: Send + 'static {
@@ -38,11 +44,11 @@ pub(super) trait Source: Send + 'static {
 impl<T> Updates<T> {
     /// Waits for the next item. Cancel safe: no item is lost if another branch of a `select!` completes first.
     pub async fn next(&mut self) -> Option<Result<T>> {
-        self.0.next().await
+        self.items.next().await
     }
 
     pub(super) fn new(items: impl Stream<Item = Result<T>> + Send + 'static) -> Self {
-        Self(items.fuse().boxed())
+        Self { items: items.fuse().boxed(), cursor: None }
     }
 }
 
@@ -50,6 +56,40 @@ impl<T: Send + 'static> Updates<T> {
     pub(super) fn following(target: &Arc<Target>, source: impl Source<Item = T>) -> Self {
         let target = Arc::clone(target);
         Self::new(stream::unfold(Some(source), move |source| advance(Arc::clone(&target), source)))
+    }
+}
+
+impl Updates<EventEntry> {
+    /// Returns the position after all entries that were returned. A consumer that begins at
+    /// [`Start::Now`](crate::Start::Now) should store it at once, so that a restart before its first entry misses nothing.
+    #[must_use]
+    pub fn cursor(&self) -> Cursor {
+        *self.cursor.as_ref().expect("only a stream of events has entries").borrow()
+    }
+
+    pub(super) fn of_events(target: &Arc<Target>, events: Events) -> Self {
+        let (cursor, receiver) = watch::channel(events.cursor());
+        Self { cursor: Some(receiver), ..Self::following(target, TrackedEvents { events, cursor }) }
+    }
+}
+
+/// Events whose cursor can be read while they are awaited.
+struct TrackedEvents {
+    events: Events,
+    cursor: watch::Sender<Cursor>,
+}
+
+impl Source for TrackedEvents {
+    type Item = EventEntry;
+
+    async fn next(&mut self) -> Result<EventEntry> {
+        loop {
+            let entry = self.events.next_or_progress().await?;
+            self.cursor.send_replace(self.events.cursor());
+            if let Some(entry) = entry {
+                return Ok(entry);
+            }
+        }
     }
 }
 
@@ -75,7 +115,7 @@ impl<T> Stream for Updates<T> {
     type Item = Result<T>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.0.poll_next_unpin(context)
+        self.items.poll_next_unpin(context)
     }
 }
 
