@@ -76,7 +76,8 @@
 //! You can also remove a field, make it optional, or widen its integer type. None of these changes needs a new
 //! [`VERSION`](Backend::VERSION). `zraft component check new.wasm --from old.wasm` tests that the new component can
 //! read the state of the old one. For larger changes, change `VERSION`, override [`accept`](Backend::accept) to accept
-//! both versions, and convert the old type with `#[serde(from = "…")]` or an untagged enum.
+//! both versions, and read the state with `#[serde(from = "…")]` from an untagged enum of the new format and the old
+//! one. With only the old format there, the build could not restore its own snapshots.
 //!
 //! The records of a [`RecordWriter`] and messages in [`Bincode`] do not contain names: wrap them in [`Described`], or
 //! use only plain structs and enums, whose fields never change and are never skipped.
