@@ -7,10 +7,11 @@ pub(crate) type Reply = Result<Vec<u8>, String>;
 
 /// Applies a command, and returns its reply.
 pub(crate) fn apply<B: Backend>(backend: &mut B, command: Vec<u8>, at: &mut Apply) -> Reply {
-    B::Codec::decode(command)
-        .map_err(|error| format!("malformed command: {error}"))
-        .and_then(|command| backend.apply(command, at))
-        .and_then(|reply| B::Codec::encode(&reply))
+    let command = B::Codec::decode(command).map_err(|error| format!("malformed command: {error}"))?;
+    let reply = backend.apply(command, at)?;
+
+    // The state has changed, so a refusal would be untrue. After a panic, all replicas undo the command.
+    Ok(B::Codec::encode(&reply).unwrap_or_else(|error| panic!("the reply to a command cannot be encoded: {error}")))
 }
 
 /// Runs a query. Returns the reply and the keys that it depends on.

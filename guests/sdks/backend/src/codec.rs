@@ -19,7 +19,8 @@ pub trait Encode<T> {
     /// Encodes a message.
     ///
     /// # Errors
-    /// Returns an error if the value cannot be encoded. The client receives it.
+    /// Returns an error if the value cannot be encoded. A query is then refused. A command has already changed the
+    /// state, so the SDK panics, and the cluster skips the command.
     fn encode(value: &T) -> Result<Vec<u8>, String>;
 }
 
