@@ -4,6 +4,7 @@
 //! library twice, and the simulations would get the engine. A feature of `zraft` cannot switch parts of this crate on
 //! either: `cargo install` fails if a feature names a dev-dependency.
 
+pub mod accounts;
 pub mod chaos;
 pub mod components;
 pub mod http;

@@ -144,6 +144,11 @@ impl<P: Product> Nodes<P> {
         &self.addresses[number]
     }
 
+    /// Returns all addresses, as `zraft::connect` takes them.
+    pub fn address_list(&self) -> String {
+        self.addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
+    }
+
     /// Returns the ID of the peer called `name` on each node.
     pub fn peers(&self, name: &str) -> Vec<P::PeerId> {
         self.addresses.iter().map(|node| format!("{name}@{node}").parse().unwrap()).collect()
