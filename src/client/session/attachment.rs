@@ -1,5 +1,7 @@
 //! A session's stream to one node.
 
+use std::time::Duration;
+
 use tokio::sync::oneshot;
 
 use crate::client::CallError;
@@ -33,11 +35,14 @@ pub(super) struct AttachTarget {
 
 /// A ping that is sent out of band.
 pub(super) struct OutOfBandPing {
-    /// The number of the stream that it bypasses.
-    pub(super) stream: u64,
+    /// The number of the stream that it bypasses. `None` if no stream serves the session, so that the answer confirms
+    /// nothing.
+    pub(super) stream: Option<u64>,
     pub(super) sent_at_ms: u64,
+    pub(super) timeout: Duration,
     pub(super) session: SessionId,
-    pub(super) peer: PeerId,
+    /// The peer that serves the session, or has been asked to.
+    pub(super) peer: Option<PeerId>,
 }
 
 /// The leader's answer to such a ping.

@@ -16,7 +16,8 @@ use tokio::time::Instant;
 /// trigger can revoke a lease, so while triggers are being armed on a new stream, only an answer behind theirs counts.
 ///
 /// On a slow link, a ping or its pong can wait behind data. The stream has not stalled while anything arrives on it,
-/// but only the leader's answer confirms the session. So after half of the timeout, a ping is sent *out of band*.
+/// but only the leader's answer confirms the session. So after half of the timeout, a ping is sent *out of band*. A
+/// request to resume can wait behind data too, so those pings continue without a stream. They then only postpone the expiry.
 #[derive(Debug)]
 pub(super) struct Keepalive {
     timeout_ms: u64,
@@ -34,6 +35,8 @@ pub(super) struct Keepalive {
     out_of_band_at_ms: u64,
     /// When anything last arrived on the stream, as far as that was reported.
     progress_at_ms: u64,
+    /// How long the loss of a packet can hold up the stream.
+    repair_ms: u64,
 }
 
 /// Whether the client has lost or regained the certainty that its session is alive.
@@ -50,7 +53,7 @@ impl Keepalive {
     const MAX_INTERVAL_MS: u64 = 5000;
     /// Maximum interval between pings while a call is waiting for an answer, so that a hung node is noticed soon.
     const MAX_BUSY_INTERVAL_MS: u64 = 500;
-    /// How long a ping may stay unanswered, without progress, before the stream counts as stalled.
+    /// How long a ping may stay unanswered, without progress, before the stream counts as stalled, unless the link is slow.
     const MAX_SILENCE_MS: u64 = 2000;
     /// Maximum number of unanswered pings.
     const MAX_PINGS: usize = 4;
@@ -82,6 +85,7 @@ impl Keepalive {
             pinged_at_ms: 0,
             out_of_band_at_ms: 0,
             progress_at_ms: 0,
+            repair_ms: 0,
         }
     }
 
@@ -97,6 +101,7 @@ impl Keepalive {
     /// A node serves the session on a stream that was requested at this time.
     pub(super) fn attached(&mut self, requested_at_ms: u64, has_triggers: bool) {
         self.is_rearming = has_triggers;
+        self.out_of_band_at_ms = 0;
         self.confirmed_out_of_band(requested_at_ms);
     }
 
@@ -111,7 +116,6 @@ impl Keepalive {
     pub(super) fn detached(&mut self) {
         self.pings.clear();
         self.pinged_at_ms = 0;
-        self.out_of_band_at_ms = 0;
     }
 
     fn next_ping_ms(&self, is_busy: bool) -> Option<u64> {
@@ -163,14 +167,22 @@ impl Keepalive {
         is_due
     }
 
+    /// How long a ping out of band may stay unanswered. Half of the timeout has passed, and some must be left to find
+    /// another node.
+    pub(super) fn out_of_band_timeout(&self) -> Duration {
+        Duration::from_millis(self.repair_ms.min(self.timeout_ms / 5 * 2).max(self.timeout_ms / 4))
+    }
+
     /// Whether nothing has been confirmed since a ping was sent out of band at this time.
     pub(super) fn is_unconfirmed_since(&self, sent_at_ms: u64) -> bool {
         self.confirmed_at_ms.is_some_and(|at| at + self.timeout_ms / 2 <= sent_at_ms)
     }
 
-    /// Records that something has arrived on the stream at this time, for any of its users.
-    pub(super) fn progressed(&mut self, at_ms: u64) {
+    /// Records that something has arrived on the stream at this time, for any of its users, and how long a loss can hold
+    /// up what follows.
+    pub(super) fn progressed(&mut self, at_ms: u64, repair_ms: u64) {
         self.progress_at_ms = at_ms;
+        self.repair_ms = repair_ms;
     }
 
     /// Whether a ping is unanswered.
@@ -179,7 +191,7 @@ impl Keepalive {
     }
 
     fn stalls_at_ms(&self) -> Option<u64> {
-        let silence_ms = Self::MAX_SILENCE_MS.min(2 * self.interval_ms());
+        let silence_ms = Self::MAX_SILENCE_MS.max(self.repair_ms).min(2 * self.interval_ms());
         self.pings.front().map(|(_, sent_at_ms)| self.progress_at_ms.max(*sent_at_ms) + silence_ms)
     }
 
@@ -207,13 +219,8 @@ impl Keepalive {
     /// When the next ping, stall or suspension is due. `is_attached`: there is a stream for pings.
     pub(super) fn deadline_ms(&self, is_attached: bool, is_busy: bool) -> Option<u64> {
         let of_session = if self.is_suspended { None } else { self.alive_until_ms() };
-        if !is_attached {
-            return of_session;
-        }
-        [of_session, self.next_ping_ms(is_busy), self.next_out_of_band_ms(), self.stalls_at_ms()]
-            .into_iter()
-            .flatten()
-            .min()
+        let next_ping_ms = if is_attached { self.next_ping_ms(is_busy) } else { None };
+        [of_session, next_ping_ms, self.next_out_of_band_ms(), self.stalls_at_ms()].into_iter().flatten().min()
     }
 }
 
@@ -263,9 +270,19 @@ mod tests {
         let mut keepalive = Keepalive::new(1000);
         keepalive.confirmed(0);
         keepalive.ping(250);
-        keepalive.progressed(900);
+        keepalive.progressed(900, 0);
         assert!(!keepalive.is_stalled(1399) && keepalive.is_stalled(1400));
         assert_eq!(keepalive.liveness_change(1000), Some(LivenessChange::Suspended));
+    }
+
+    #[test]
+    fn a_slow_link_gets_the_time_to_repair_a_loss_up_to_half_of_the_timeout() {
+        for (repair_ms, stalls_at_ms) in [(100, 2000), (4000, 4000), (9000, 5000)] {
+            let mut keepalive = Keepalive::new(10_000);
+            keepalive.ping(0);
+            keepalive.progressed(0, repair_ms);
+            assert_eq!(keepalive.stalls_at_ms(), Some(stalls_at_ms));
+        }
     }
 
     #[test]

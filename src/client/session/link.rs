@@ -20,6 +20,9 @@ use crate::types::{PeerId, SessionId};
 /// Maximum number of requests that wait for the node in this process. They share their data with the session.
 const MAX_QUEUED_LOCAL_REQUESTS: usize = 64;
 
+/// Noticing the loss of a packet, repairing it and getting the answer can take this many round trips.
+const REPAIR_ROUND_TRIPS: u32 = 4;
+
 /// A node that can be asked to serve a session without waiting.
 pub(super) struct Connected {
     /// The peer's name in the request.
@@ -95,6 +98,14 @@ impl Link {
         match self {
             Self::Remote { stream, .. } => stream.progress_at(),
             Self::Local(_) => None,
+        }
+    }
+
+    /// How long the loss of a packet can hold up a stream.
+    pub(super) fn repair_time(&self) -> Duration {
+        match self {
+            Self::Remote { stream, .. } => REPAIR_ROUND_TRIPS * stream.round_trip(),
+            Self::Local(_) => Duration::ZERO,
         }
     }
 

@@ -4,6 +4,7 @@
 //! deliver are results. So a session's guarantees are tested without a network, in `tests/model.rs`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -353,14 +354,15 @@ impl SessionState {
         self.is_attached && self.keepalive.is_stalled(now_ms)
     }
 
-    /// Records that something has arrived on the stream at this time, for any of its users.
-    pub(super) fn progressed(&mut self, at_ms: u64) {
-        self.keepalive.progressed(at_ms);
+    /// See [`Keepalive::progressed`].
+    pub(super) fn progressed(&mut self, at_ms: u64, repair_ms: u64) {
+        self.keepalive.progressed(at_ms, repair_ms);
     }
 
-    /// Returns whether a ping is due out of band, and records it as sent.
-    pub(super) fn ping_out_of_band(&mut self, now_ms: u64) -> bool {
-        self.is_attached && self.keepalive.ping_out_of_band(now_ms)
+    /// If a ping is due out of band, records it as sent, and returns how long to wait for its answer.
+    pub(super) fn ping_out_of_band(&mut self, now_ms: u64) -> Option<Duration> {
+        let is_due = self.ending.is_none() && self.keepalive.ping_out_of_band(now_ms);
+        is_due.then(|| self.keepalive.out_of_band_timeout())
     }
 
     /// Records the leader's answer to the ping that was sent out of band at this time.

@@ -5,7 +5,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join;
 use tokio::sync::mpsc;
+use tokio::time::timeout;
 
 use crate::client::connection::local::BoxFuture;
 use crate::client::connection::node_activity::MAX_WAIT_FOR_TURN;
@@ -53,6 +55,8 @@ pub(super) struct Task {
     dialing: Option<Pin<Box<dyn Future<Output = Dialed> + Send>>>,
     /// The latest ping out of band, until it is answered.
     pinging: Option<BoxFuture<'static, ()>>,
+    /// The peer that has last served the session.
+    last_leader: Option<PeerId>,
     notices: mpsc::Sender<Notice>,
     /// The peers that have failed, with the reason, while the session is being opened.
     failed: Vec<(PeerId, String)>,
@@ -88,6 +92,7 @@ impl Task {
             shared,
             dialing: None,
             pinging: None,
+            last_leader: None,
             notices,
             failed: Vec::new(),
             attempts: 0,
@@ -125,12 +130,14 @@ impl Task {
         let client = self.config.client.clone();
         let secret = self.config.secret;
         let shared = Arc::clone(&self.shared);
-        // Half of the session's timeout has passed, and the last quarter is for finding another node.
-        let timeout = Duration::from_millis(self.config.timeout_ms) / 4;
+        // A session without a stream does not know whether its leader has changed.
+        let last_leader = self.last_leader.clone().filter(|it| ping.stream.is_none() && ping.peer.as_ref() != Some(it));
         self.pinging = Some(Box::pin(async move {
-            match tokio::time::timeout(timeout, ping_out_of_band(&client, &ping.peer, ping.session, secret)).await {
-                Ok(Some(fired)) => shared.pong_out_of_band(&ping, fired),
-                Ok(None) => {}
+            let session = ping.session;
+            let send = |peer: Option<PeerId>| async { ping_out_of_band(&client, &peer?, session, secret).await };
+            match timeout(ping.timeout, join(send(ping.peer.clone()), send(last_leader))).await {
+                Ok((Some(fired), _)) => shared.pong_out_of_band(&ping, fired),
+                Ok((None, _)) => {}
                 Err(_) => shared.time_out_ping(&ping),
             }
         }));
@@ -140,6 +147,7 @@ impl Task {
         self.dialing = None;
         let Err(error) = attached else {
             self.peers.succeeded(&attempt.peer, true);
+            self.last_leader = Some(attempt.peer);
             return self.failed.clear();
         };
 

@@ -160,6 +160,10 @@ impl Cluster {
         self.members.iter().map(|node| self.peers[*node].clone()).collect()
     }
 
+    pub(super) fn session_count(&self) -> usize {
+        self.sessions.len()
+    }
+
     /// The fencing token of the lock's holder.
     pub(super) fn lock_token(&self) -> Option<u64> {
         self.lock_queue.first().map(|holder| holder.token)

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use futures_util::future::try_join_all;
-use tokio::time::sleep;
+use futures_util::future::{join_all, try_join_all};
+use tokio::time::{sleep, timeout};
 
 use super::cluster::{number_in, payload, query};
 use super::network::Link;
@@ -109,6 +109,42 @@ fn sessions_outlast_a_short_cut_of_a_link_with_a_backlog() {
         sleep(Duration::from_secs(3)).await;
         testbed.client_socket.set_connected(true);
     });
+}
+
+/// The stand-in nodes do not count a backlog as a sign of life, so this depends on the client's pings alone.
+#[test]
+fn no_session_expires_behind_the_transfers_of_its_client_on_a_thin_link() {
+    for (size_bytes, is_reading) in [(100_000, false), (100_000, true), (LARGE_BYTES, false), (LARGE_BYTES, true)] {
+        for first_link in [Link::THIN, Link::FAST] {
+            simulate(first_link, 0, async |testbed| {
+                let mut sessions = Vec::new();
+                for _ in 0..25 {
+                    sessions.push(testbed.session(SESSION_TIMEOUT).await.unwrap().0);
+                    sleep(Duration::from_millis(100)).await;
+                }
+
+                testbed.network.set_link(Link::THIN);
+                let transfers = join_all(sessions[..20].iter().map(async |session| {
+                    while !session.has_ended() {
+                        if is_reading {
+                            drop(session.query(query(1, size_bytes)).await);
+                        } else {
+                            drop(session.write(payload(1, size_bytes)).await);
+                        }
+                    }
+                }));
+                let cut = async {
+                    sleep(3 * SESSION_TIMEOUT).await;
+                    // That ends all streams, so the sessions must resume behind their own data.
+                    testbed.cluster.update(|cluster| cluster.elect(Some(0)));
+                };
+                drop(tokio::join!(timeout(8 * SESSION_TIMEOUT, transfers), cut));
+
+                let case = format!("{size_bytes} bytes, reading: {is_reading}, at first {first_link:?}");
+                assert_eq!(testbed.cluster.get().session_count(), sessions.len(), "{case}");
+            });
+        }
+    }
 }
 
 #[test]

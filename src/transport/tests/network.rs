@@ -38,6 +38,8 @@ impl Link {
     };
     pub(crate) const NARROW: Self =
         Self { bits_per_second: 2_000_000, round_trip: Duration::from_millis(30), ..Self::FAST };
+    pub(crate) const THIN: Self =
+        Self { bits_per_second: 256_000, max_queue_delay: Duration::from_secs(1), ..Self::NARROW };
     pub(crate) const DISTANT: Self = Self { round_trip: Duration::from_millis(140), ..Self::FAST };
     pub(crate) const LOSSY: Self = Self { loss_interval: Some(100), ..Self::DISTANT };
 }

@@ -350,6 +350,10 @@ impl SessionStream {
         self.shared.state().progress_at
     }
 
+    pub(in crate::client) fn round_trip(&self) -> Duration {
+        self.shared.connection.rtt()
+    }
+
     /// Queues a request. Call it only if the queue [has room](Self::has_room).
     pub(in crate::client) fn send(&self, request: WireSessionRequest, now: Instant) {
         let mut state = self.shared.state();

@@ -322,19 +322,18 @@ impl SharedSession {
     pub(super) fn ping_out_of_band(&self) -> Option<OutOfBandPing> {
         let mut inner = self.lock();
         let sent_at_ms = inner.ms(Instant::now());
-        if !inner.state.ping_out_of_band(sent_at_ms) {
-            return None;
-        }
-        let attachment = inner.attachment.as_ref()?;
-        let peer = attachment.target.peer.clone();
-        Some(OutOfBandPing { stream: attachment.number, sent_at_ms, session: inner.state.session()?, peer })
+        let timeout = inner.state.ping_out_of_band(sent_at_ms)?;
+        let attachment = inner.attachment.as_ref();
+        let stream = attachment.filter(|it| it.attaching.is_none()).map(|it| it.number);
+        let peer = attachment.map(|it| it.target.peer.clone());
+        Some(OutOfBandPing { stream, sent_at_ms, timeout, session: inner.state.session()?, peer })
     }
 
     /// Handles the answer to such a ping. It waits for the triggers that have `fired` before it, since one of them
     /// might revoke a lease.
     pub(super) fn pong_out_of_band(&self, ping: &OutOfBandPing, fired: u64) {
         self.update(|inner, _| {
-            if let Some(attachment) = inner.attachment.as_mut().filter(|it| it.number == ping.stream) {
+            if let Some(attachment) = inner.attachment.as_mut().filter(|it| Some(it.number) == ping.stream) {
                 attachment.early_pong = Some(Box::new(OutOfBandPong { sent_at_ms: ping.sent_at_ms, fired }));
                 inner.release_early_pong();
             }
@@ -345,7 +344,7 @@ impl SharedSession {
     /// whose event loop hangs still sends receipts.
     pub(super) fn time_out_ping(&self, ping: &OutOfBandPing) {
         self.update(|inner, now| {
-            let is_current = inner.attachment.as_ref().is_some_and(|it| it.number == ping.stream);
+            let is_current = inner.attachment.as_ref().is_some_and(|it| Some(it.number) == ping.stream);
             if is_current && inner.state.is_unconfirmed_since(ping.sent_at_ms) {
                 inner.detach(DetachReason::Stalled, now);
             }
@@ -501,8 +500,10 @@ impl SessionInner {
 
     /// Ends the stream if its pings stay unanswered, and nothing else arrives either.
     fn check_stall(&mut self, now: Instant) {
-        if let Some(at) = self.progress_at() {
-            self.state.progressed(self.ms(at));
+        if let Some(Attachment { stream, .. }) = &self.attachment
+            && let Some(at) = stream.progress_at()
+        {
+            self.state.progressed(self.ms(at), stream.repair_time().as_millis().try_into().unwrap_or(u64::MAX));
         }
         if self.state.is_stalled(self.ms(now)) {
             self.detach(DetachReason::Stalled, now);
