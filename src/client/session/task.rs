@@ -7,11 +7,10 @@ use std::time::Duration;
 
 use futures_util::future::join;
 use tokio::sync::mpsc;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use crate::client::connection::local::BoxFuture;
 use crate::client::connection::node_activity::MAX_WAIT_FOR_TURN;
-use crate::client::connection::timeout::Timeout;
 use crate::client::routing::attempts::{Attempt, pause_after, reason_of, with_jitter};
 use crate::client::routing::peers::{PeerSelector, Retry};
 use crate::client::routing::retry::{CallKind, Cause, Step, next_step};
@@ -121,7 +120,7 @@ impl Task {
                     let _ = self.shared.lock().state.next_notice().map(|notice| self.notices.try_send(notice));
                 }
                 () = maybe(waits.room) => {}
-                () = maybe(waits.until.map(tokio::time::sleep_until)) => {}
+                () = maybe(waits.until.map(sleep_until)) => {}
             }
         }
     }
@@ -271,8 +270,11 @@ impl Task {
                 let is_busy = shared.lock().state.is_busy();
                 let node = Connected::to(&client, peer, is_busy).await.map_err(AttachError::Call)?;
 
-                let timeout = Timeout { idle: after, total: Duration::MAX };
-                let attached = timeout.run(|| shared.progress_at(), shared.attach(node, peer.clone(), start)).await;
+                let attached = tokio::select! {
+                    biased;
+                    attached = shared.attach(node, peer.clone(), start) => Some(attached),
+                    () = no_sign_of_leader(&client, peer, &shared, after) => None,
+                };
                 attached.ok_or_else(|| AttachError::Call(CallError::Timeout { node: peer.node().clone(), after }))?
             }
             .await;
@@ -284,6 +286,30 @@ impl Task {
 impl Drop for Task {
     fn drop(&mut self) {
         self.shared.lock().shut_down();
+    }
+}
+
+/// Waits until nothing has arrived on the session's stream for `idle`, and the peer has not said that it leads either. A
+/// leader with slow disks or a busy machine can take much longer to open a session, and no other peer would be quicker.
+async fn no_sign_of_leader(client: &Client, peer: &PeerId, shared: &SharedSession, idle: Duration) {
+    let mut heard_at = Instant::now();
+    loop {
+        let progress = move || shared.progress_at().filter(|at| *at > heard_at);
+        sleep_until(heard_at + idle / 2).await;
+
+        if progress().is_none() {
+            // Boxed because it is rare and large.
+            if let Ok(Ok(Some(location))) = timeout_at(heard_at + idle, Box::pin(client.locate(peer))).await
+                && location.leader == Some(location.peer)
+            {
+                heard_at = Instant::now();
+                continue;
+            }
+            sleep_until(heard_at + idle).await;
+        }
+
+        let Some(progress_at) = progress() else { return };
+        heard_at = progress_at;
     }
 }
 

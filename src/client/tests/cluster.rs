@@ -60,6 +60,8 @@ pub(super) struct Cluster {
     pub(super) term: Term,
     /// The nodes whose peers handle no requests.
     pub(super) hung: BTreeSet<usize>,
+    /// How long a request for a session waits for the disks or the machine.
+    pub(super) attach_delay: Duration,
     /// The applied writes, from index 1.
     pub(super) log: Vec<Bytes>,
     request_ids: BTreeMap<String, Index>,
@@ -201,7 +203,7 @@ impl Cluster {
             incarnations: None,
             index: self.index(),
             term: self.term,
-            leader: None,
+            leader: self.leader.filter(|leader| *leader == node).map(|leader| self.peers[leader].clone()),
         }
     }
 

@@ -97,3 +97,23 @@ fn uploads_to_a_hung_node_do_not_keep_a_session_there_until_it_expires() {
         });
     });
 }
+
+#[test]
+fn a_session_waits_for_a_leader_that_is_slow_to_open_it_but_not_for_one_that_hangs() {
+    const DELAY: Duration = Duration::from_secs(7);
+    simulate(Link::FAST, 0, async |testbed| {
+        testbed.cluster.update(|cluster| cluster.attach_delay = DELAY);
+        let _first = testbed.session(GENEROUS_TIMEOUT).await.unwrap();
+        assert_eq!(testbed.cluster.get().session_count(), 1);
+
+        let began = Instant::now();
+        let hang = async {
+            sleep(DELAY / 2).await;
+            testbed.fail(0, NodeFault::Hang);
+            testbed.cluster.update(|cluster| cluster.attach_delay = Duration::ZERO);
+            testbed.cluster.update(|cluster| cluster.elect(Some(1)));
+        };
+        tokio::join!(testbed.session(GENEROUS_TIMEOUT), hang).0.unwrap();
+        assert!(began.elapsed() < DELAY);
+    });
+}

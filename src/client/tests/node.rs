@@ -255,6 +255,10 @@ impl Peer {
             Ok(stream) => stream,
             Err(last) => return responder.send(&last),
         };
+        let delay = self.cluster.get().attach_delay;
+        if !delay.is_zero() {
+            sleep(delay).await;
+        }
         responder.send(&SessionEvent::Attached { session: stream.session });
 
         loop {
