@@ -107,12 +107,18 @@ mod tests {
     use crate::protocol::{Reply, Request, RequestError, SessionEvent, SessionRequest, SessionStart};
     use crate::types::{Index, NodeAddr, SessionId};
 
-    /// Grants each office and answers pings, but no query: as if those waited behind data.
-    struct CongestedNode(NodeAddr);
+    const TIMEOUT: Duration = Duration::from_secs(25);
+
+    /// Grants each office, and answers pings.
+    struct CongestedNode {
+        address: NodeAddr,
+        /// If set, it loses the stream whenever it has a trigger. Otherwise queries get no answer, as behind data.
+        loses_triggers: bool,
+    }
 
     impl LocalNode for CongestedNode {
         fn address(&self) -> &NodeAddr {
-            &self.0
+            &self.address
         }
 
         fn call(&self, _: Request, _: Duration) -> BoxFuture<'_, Result<Reply, CallError>> {
@@ -135,6 +141,7 @@ mod tests {
             on_frame: Box<dyn Fn(Bytes) + Send + Sync>,
         ) {
             let send = move |event: SessionEvent| on_frame(codec::encode(&event).into());
+            let loses_triggers = self.loses_triggers;
             tokio::spawn(async move {
                 send(SessionEvent::Attached { session: SessionId(1) });
                 while let Some(request) = requests.recv().await {
@@ -144,6 +151,19 @@ mod tests {
                             let reply = codec::encode(&KvReply::Written { index: 7 }).into();
                             send(SessionEvent::Written { seq, result: Ok((Index(7), Ok(reply))) });
                         }
+                        SessionRequest::Query { id, .. } if loses_triggers => {
+                            let entry =
+                                KvEntry { key: "office".into(), value: "me".into(), index: 7, session: Some(1) };
+                            let result = Ok(Ok(codec::encode(&KvReply::Entry(Some(entry))).into()));
+                            send(SessionEvent::Answered {
+                                id,
+                                index: Index(7),
+                                result,
+                                watched: vec!["office".into()],
+                            });
+                            return send(SessionEvent::Detached(RequestError::Overloaded));
+                        }
+                        SessionRequest::Rearm { .. } => return send(SessionEvent::Detached(RequestError::Overloaded)),
                         _ => {}
                     }
                 }
@@ -151,15 +171,24 @@ mod tests {
         }
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn an_office_that_cannot_be_confirmed_ends_after_the_timeout_although_its_session_lives() {
-        const TIMEOUT: Duration = Duration::from_secs(25);
+    async fn time_in_office(loses_triggers: bool) -> Duration {
         let peer: PeerId = "kv@127.0.0.1:1".parse().unwrap();
-        let client = Network::new().client.with_local(Arc::new(CongestedNode(peer.node().clone())));
+        let node = CongestedNode { address: peer.node().clone(), loses_triggers };
+        let client = Network::new().client.with_local(Arc::new(node));
         let lease = Election::new(client, vec![peer], "office").with_timeout(TIMEOUT).campaign("me").await.unwrap();
 
         let elected_at = Instant::now();
         timeout(2 * TIMEOUT, lease.lost()).await.expect("the leader stays in office");
-        assert!(elected_at.elapsed() >= TIMEOUT, "the shorter timeout of a query has ended it");
+        elected_at.elapsed()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_office_that_cannot_be_confirmed_ends_after_the_timeout_although_its_session_lives() {
+        assert!(time_in_office(false).await >= TIMEOUT, "the shorter timeout of a query has ended it");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_office_whose_deletion_would_go_unnoticed_ends_after_the_timeout_although_its_session_resumes() {
+        assert_eq!(time_in_office(true).await.as_secs_f64().round(), TIMEOUT.as_secs_f64());
     }
 }
