@@ -61,8 +61,8 @@ const MAX_UNI_STREAMS: u32 = 64;
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 
 /// Receive window of a client's connection, in bytes. It is unbounded by default, which would let each client make the
-/// node hold gigabytes.
-const CLIENT_WINDOW_BYTES: u32 = 4 << 20;
+/// node hold gigabytes. A client's three multiplexed streams must not fill it, or pings out of band would wait for them.
+const CLIENT_WINDOW_BYTES: u32 = 4 * STREAM_WINDOW_BYTES;
 
 /// Receive window of a node's connection, in bytes. Nodes are few, and this lets both streams of a peer link fill up.
 const NODE_WINDOW_BYTES: u32 = 16 << 20;
