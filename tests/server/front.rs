@@ -200,13 +200,14 @@ fn campaigns_and_streams_outlast_an_outage_that_fails_other_calls() {
 
         nodes.stop(0).await;
         let outage = async {
-            assert_eq!(kv.put("late", "").await.unwrap_err().kind(), ErrorKind::Unknown);
             assert_eq!(kind(kv.get("late").await), ErrorKind::Unavailable);
+            assert_eq!(kind(kv.put("late", "").await), ErrorKind::Unavailable);
             nodes.restart(0).await
         };
         let (lease, leader, ()) = tokio::try_join!(kv.campaign("office", "me", MAX_WAIT), next(&mut leaders), outage)?;
         assert_eq!(leader.unwrap().value, b"me");
         assert_eq!(patient.get("office").await?.unwrap().index, lease.token());
+        assert_eq!(patient.get("late").await?, None);
         Ok(())
     });
 }
@@ -256,7 +257,12 @@ fn events_continue_after_a_restart() {
         let mut ticks = ticker.events("ticks", Start::Now).await?;
         let writer = ticker.light_session().with_request_ids();
 
-        assert_eq!(writer.write(EMIT).await?.index, next(&mut ticks).await?.index);
+        let before = ticks.cursor();
+        let first = writer.write(EMIT).await?.index;
+        assert_eq!(next(&mut ticks).await?.index, first);
+        assert!(ticks.cursor().index() >= first);
+        assert_eq!(next(&mut ticker.events("ticks", Start::After(before)).await?).await?.index, first);
+
         nodes.restart(0).await?;
         assert_eq!(writer.write(EMIT).await?.index, next(&mut ticks).await?.index);
         Ok(())
