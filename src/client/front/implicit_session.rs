@@ -18,7 +18,7 @@ use crate::client::session::ScopedSession;
 /// The session's shortest timeout. Nobody waits for its expiry, so it can outlast most network outages.
 const MIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// An attempt with the deadline of its caller gets this much time to say why it has failed.
+/// An attempt that began with its caller gets this much time to say why it has failed.
 const GRACE: Duration = Duration::from_millis(20);
 
 /// Maximum number of sessions that one call tries.
@@ -30,7 +30,7 @@ type Opening = watch::Receiver<Option<Result<Arc<ScopedSession>>>>;
 /// A session that is opened when it is needed, and closed when this is dropped.
 ///
 /// - At most one attempt to open it runs at a time, and all callers share its result.
-/// - That attempt runs on a task, so it does not depend on the caller that has started it.
+/// - That attempt runs on a task, with a whole timeout, so it does not depend on the caller that has started it.
 /// - A call moves to another session only if it has certainly not run.
 pub(super) struct ImplicitSession {
     target: Arc<Target>,
@@ -67,7 +67,7 @@ impl ImplicitSession {
             let opening = {
                 let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
                 latest.take_if(|opening| is_over(opening));
-                let opening = latest.get_or_insert_with(|| self.start_opening(deadline));
+                let opening = latest.get_or_insert_with(|| self.start_opening());
                 if let Some(Ok(session)) = &*opening.borrow() {
                     return Ok(Arc::clone(session));
                 }
@@ -76,16 +76,17 @@ impl ImplicitSession {
 
             // Boxed because it is rare and large.
             match Box::pin(result_by(opening, deadline)).await? {
-                // The attempt had the deadline of an earlier call.
+                // The attempt began before this call.
                 Err(error) if error.kind() == ErrorKind::Unavailable && Instant::now() < deadline => {}
                 opened => return opened,
             }
         }
     }
 
-    fn start_opening(&self, deadline: Instant) -> Opening {
+    fn start_opening(&self) -> Opening {
         let (sender, opening) = watch::channel(None);
         let target = Arc::clone(&self.target);
+        let deadline = target.deadline();
         tokio::spawn(async move {
             let opened = target.open_session(target.options.request_timeout.max(MIN_TIMEOUT), deadline).await;
             if let Ok(session) = &opened {

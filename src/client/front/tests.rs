@@ -234,9 +234,18 @@ async fn a_call_has_one_deadline_for_all_its_sessions() {
         let (cluster, _) = slow_cluster(Duration::from_secs(1), timeout).await;
         let began = Instant::now();
         let error = cluster.write(&command).await.unwrap_err();
-        assert_eq!((error.kind(), began.elapsed()), (kind, timeout), "{error}");
+        assert_eq!(error.kind(), kind, "{error}");
+        assert!((timeout..timeout * 21 / 20).contains(&began.elapsed()), "{:?}", began.elapsed());
         assert!(!error.to_string().contains("will run"), "{error}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_opening_outlasts_the_call_that_began_it_with_little_time_left() {
+    let (cluster, counts) = slow_cluster(Duration::from_secs(1), Duration::from_millis(1_500)).await;
+    cluster.write(&"expire once").await.unwrap_err();
+    assert_eq!(cluster.write(&"apply").await.unwrap(), 2);
+    assert_eq!(counts.borrow().opened, 2);
 }
 
 #[tokio::test(start_paused = true)]
