@@ -85,7 +85,7 @@ impl Window {
             self.working_since_ms = None;
         }
         if let Some(timed) = self.timed.take_if(|timed| timed.index <= committed) {
-            self.commit_ms = (now_ms - timed.since_ms).min(MAX_COMMIT_MS);
+            self.commit_ms = now_ms - timed.since_ms;
         }
 
         let peak_age_ms = now_ms - self.peak_since_ms;
@@ -105,7 +105,7 @@ impl Window {
     /// Whether another write may be proposed.
     pub(in crate::replica) fn is_open(&self) -> bool {
         // The machine must not run dry while the next writes are being committed.
-        let size_ms = TARGET_BACKLOG_MS + self.commit_ms;
+        let size_ms = TARGET_BACKLOG_MS + self.commit_ms.min(MAX_COMMIT_MS);
         let is_machine_late = self.worked_ms() > size_ms;
         let is_commit_late = self.timed.as_ref().is_some_and(|timed| self.now_ms - timed.since_ms > MAX_COMMIT_MS);
         self.admitted.len() < self.limit && self.backlog_ms() < size_ms && !is_machine_late && !is_commit_late

@@ -107,6 +107,18 @@ fn cost_us(entry: &Entry) -> u64 {
 }
 
 #[test]
+fn an_overloaded_leader_with_slow_commits_admits_no_write_that_they_would_make_late() {
+    let mut leader = Loaded::new(3_000);
+    leader.run(25_000, |leader, ms| {
+        if ms % 50 == 0 {
+            leader.write("heavy", 100_000, 9_000);
+        }
+    });
+    let tally = leader.tally("heavy");
+    assert!(tally.refused > 0 && tally.unknown <= tally.applied / 2, "{tally:?}");
+}
+
+#[test]
 fn an_overloaded_session_with_timeouts_keeps_getting_answers_in_time() {
     const DURATION_MS: u64 = 6_000;
     for (cost_ms, times) in [(10, 2), (10, 5), (100, 2), (100, 10)] {
