@@ -22,8 +22,8 @@ fn numbered(number: u64, request: &MultiplexedRequest) -> Vec<u8> {
     frame(&[&(number << 1).to_le_bytes(), &codec::encode(request)])
 }
 
-/// Sends other frames in pieces for `duration`, and returns whether the session's end arrives meanwhile.
-async fn expires_beside_traffic(nodes: &Nodes, splits_frames: bool, duration: Duration) -> bool {
+/// Sends `head`, and then `packet` again and again for `duration`, and returns whether the session's end arrives meanwhile.
+async fn expires_beside_traffic(nodes: &Nodes, head: &[u8], packet: &[u8], duration: Duration) -> bool {
     let endpoint = Endpoint::client(Credentials::load(&TlsFiles::in_folder(&nodes.certs(), "admin")).unwrap()).unwrap();
     let connection = endpoint.connect(nodes.address(0), Protocol::Client).await.unwrap();
     let (mut send, recv) = connection.open_bi().await.unwrap();
@@ -35,15 +35,12 @@ async fn expires_beside_traffic(nodes: &Nodes, splits_frames: bool, duration: Du
     send.write_all(&[frame(&[&codec::encode(&Request::Numbered)]), open].concat()).await.unwrap();
     assert!(matches!(next_event().await, SessionEvent::Attached { .. }));
 
-    // With a backlog, packets are full, and end within a frame.
-    let ignored = numbered(2, &MultiplexedRequest::Detach);
-    let (head, tail) = ignored.split_at(usize::from(splits_frames));
     let traffic = async {
         send.write_all(head).await.unwrap();
         let mut pace = interval(Duration::from_millis(100));
         loop {
             pace.tick().await;
-            send.write_all(&[tail, head].concat()).await.unwrap();
+            send.write_all(packet).await.unwrap();
         }
     };
     tokio::select! {
@@ -56,8 +53,20 @@ async fn expires_beside_traffic(nodes: &Nodes, splits_frames: bool, duration: Du
 fn a_backlog_keeps_a_session_open_and_other_traffic_does_not() {
     let nodes = Nodes::start(1);
     nodes.create("kv", "kv", &[]);
-    runtime().block_on(async {
-        let with_backlog = expires_beside_traffic(&nodes, true, Duration::from_millis(2 * TIMEOUT_MS));
-        assert_eq!(tokio::join!(with_backlog, expires_beside_traffic(&nodes, false, MAX_WAIT)), (false, true));
+
+    let ignored = numbered(2, &MultiplexedRequest::Detach);
+    // With a backlog, packets are full, and end within a frame.
+    let (head, tail) = ignored.split_at(1);
+    let straddling = [tail, head].concat();
+    let fragment = frame(&[&(2_u64 << 1 | 1).to_le_bytes(), b"of a long frame"]);
+
+    let long = Duration::from_millis(2 * TIMEOUT_MS);
+    let have_expired = runtime().block_on(async {
+        tokio::join!(
+            expires_beside_traffic(&nodes, head, &straddling, long),
+            expires_beside_traffic(&nodes, &[], &fragment, long),
+            expires_beside_traffic(&nodes, &[], &ignored, MAX_WAIT),
+        )
     });
+    assert_eq!(have_expired, (false, false, true));
 }

@@ -214,7 +214,7 @@ impl MultiplexedReader {
         }
     }
 
-    /// Like [`next`](Self::next), but also returns after a fragment, with `None`. The stream must stay open.
+    /// Like [`next`](Self::next), but also returns after a fragment, with `None`. The stream's end is an error.
     pub(crate) async fn next_fragment(&mut self) -> Result<Option<(u64, Bytes)>, FrameError> {
         match self.frames.next().await? {
             Some(fragment) => self.take(fragment),

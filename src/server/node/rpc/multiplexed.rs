@@ -125,9 +125,11 @@ impl<'a> MultiplexedServer<'a> {
                     written?;
                     self.charge.give_back(std::mem::take(&mut self.unwritten_bytes));
                 }
-                frame = reader.next(), if may_read => match frame? {
-                    Some((number, frame)) => {
-                        self.receive(number, &frame)?;
+                read = reader.next_fragment(), if may_read => match read {
+                    Ok(completed) => {
+                        if let Some((number, frame)) = completed {
+                            self.receive(number, &frame)?;
+                        }
                         while self.events.len() < MAX_MULTIPLEXED_REQUESTS
                             && let Some((number, frame)) = reader.arrived()?
                         {
@@ -136,7 +138,8 @@ impl<'a> MultiplexedServer<'a> {
                         self.note_backlog(reader.is_within_frame());
                         self.send_events().await;
                     }
-                    None => is_finished = true,
+                    Err(FrameError::Finished) => is_finished = true,
+                    Err(error) => return Err(error),
                 }
             }
             if self.open_requests == 0 && self.sessions.is_empty() && self.writer.is_flushed() {
