@@ -67,7 +67,8 @@ fn overload_with_writes(settings: &str) -> usize {
     nodes.start_node_with(0, settings);
     let applied = runtime().block_on(async {
         let accounts = open(&nodes, MAX_WORK).await;
-        applied(async |query| accounts.read(&query).await).await.unwrap()
+        let accounts = &accounts;
+        applied(|query| async move { accounts.read(&query).await }).await.unwrap()
     });
 
     for (id, result) in (0..).zip(&results) {

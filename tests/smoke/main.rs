@@ -6,6 +6,7 @@ mod crashes;
 mod demo;
 mod history;
 mod outside;
+mod own_backend;
 mod reads;
 mod security;
 mod service_commands;

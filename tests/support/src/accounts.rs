@@ -19,7 +19,10 @@ pub const ACCOUNTS_UNKNOWN: &[u8] = include_bytes!("../../components/accounts-un
 const PAGE_IDS: u32 = 10_000;
 
 /// Returns how often each ID has been applied. `read` runs a query.
-pub async fn applied<E>(read: impl AsyncFn(Query) -> Result<Reply, E>) -> Result<BTreeMap<u64, u32>, E> {
+pub async fn applied<E, F>(read: impl Fn(Query) -> F) -> Result<BTreeMap<u64, u32>, E>
+where
+    F: Future<Output = Result<Reply, E>>,
+{
     let mut all = BTreeMap::new();
     loop {
         let from = all.last_key_value().map_or(0, |(id, _)| id + 1);
