@@ -46,9 +46,13 @@ fn factory(service: &WasmService, meter: &Arc<Meter>) -> ServiceFactory {
 
 impl Replica {
     pub fn new(service: &WasmService) -> Self {
+        Self::at_level(service, FeatureLevel::NEWEST)
+    }
+
+    pub fn at_level(service: &WasmService, level: FeatureLevel) -> Self {
         let meter = Arc::default();
         let mut service = factory(service, &meter).start(Bytes::new(), State::default());
-        service.set_level(FeatureLevel::NEWEST);
+        service.set_level(level);
         // The keys of requests are derived from it.
         service.set_seed(Some(Seed::FIXED));
         Self { service, at: Moment { index: 1, time_ms: 1_780_000_000_000 }, meter }
