@@ -13,7 +13,7 @@ plan() {
     gate format "the format of all Rust code, and the lints of this runner"
     gate checksums "the committed components are those of their sources"
     gate demo "the README's first command"
-    gate test "its second: unit tests, golden scripts, a few seeds, tidy, smoke tests"
+    gate test "its second: unit tests, golden scripts, a few seeds, tidy, exact fuel, smoke tests"
     gate examples "the programs in examples/"
     gate nodes "the other tests of real nodes"
     gate sdks "the SDKs of all languages give the same answers and bytes on the real host"
@@ -70,6 +70,7 @@ plan() {
     all components "every component is rebuilt and tested"
     all feature-sets "clippy, for the library without features and with only the store"
     all platforms "the binary compiles for macOS, and the client for Windows"
+    all wasmtime "the pinned wasmtime has the latest patch of its release"
     all rolling "a rolling upgrade from the last release, which it builds"
     all packages "each package is installed and run on a clean machine"
     all planted "the chaos harness finds each planted bug"
@@ -381,6 +382,18 @@ step_platforms() {
     needs_component clippy
     needs_python
     tests/platforms/check
+}
+
+# Wasmtime issues patches only for security and correctness, and the exact pin keeps users from taking them.
+step_wasmtime() {
+    local pinned latest
+    pinned=$(sed -n 's/^wasmtime = { version = "=\([^"]*\)".*/\1/p' Cargo.toml)
+    [[ -n $pinned ]] || fail "Cargo.toml does not pin wasmtime"
+
+    # Within the repository, cargo would answer with the locked version.
+    latest=$(cd / && cargo info "wasmtime@${pinned%%.*}" | awk '$1 == "version:" { print $2 }') ||
+        skip "the registry does not answer"
+    [[ $pinned == "$latest" ]] || fail "update wasmtime from $pinned to $latest, as docs/internals/releasing.md describes"
 }
 
 step_rolling() {
