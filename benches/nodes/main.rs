@@ -25,7 +25,8 @@ use std::process::ExitCode;
 
 use tempfile::TempDir;
 
-const USAGE: &str = "usage: cargo bench --bench nodes -- failover [ROUNDS] | new-client | overload | idle | large [MB] \
+const USAGE: &str = "usage: cargo bench --bench nodes -- failover [ROUNDS] | new-client | idle | large [MB] \
+                     | overload [light,write,watch [MS]] \
                      | service [GB] | rows [COUNT] | history [ENTRIES]";
 
 fn main() -> ExitCode {
@@ -36,7 +37,9 @@ fn main() -> ExitCode {
         ["failover"] => failover::measure(data_dir().path(), failover::ROUNDS),
         ["failover", rounds] => failover::measure(data_dir().path(), rounds.parse().expect(USAGE)),
         ["new-client"] => new_client::measure(data_dir().path()),
-        ["overload"] => overload::measure(data_dir().path()),
+        ["overload"] => overload::measure(data_dir().path(), &overload::Call::ALL, &overload::COSTS_MS),
+        ["overload", names] => overload::measure(data_dir().path(), &calls(names), &overload::COSTS_MS),
+        ["overload", names, ms] => overload::measure(data_dir().path(), &calls(names), &[ms.parse().expect(USAGE)]),
         ["idle"] => idle::measure(data_dir().path()),
         ["large"] => large::measure(data_dir().path(), large::FULL_MEGABYTES),
         ["large", megabytes] => large::measure(data_dir().path(), megabytes.parse().expect(USAGE)),
@@ -54,6 +57,10 @@ fn main() -> ExitCode {
         _ => panic!("{USAGE}, not {arguments:?}"),
     };
     if held { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+fn calls(names: &str) -> Vec<overload::Call> {
+    names.split(',').map(|name| overload::Call::named(name).expect(USAGE)).collect()
 }
 
 fn data_dir() -> TempDir {
