@@ -68,6 +68,9 @@ pub struct Options {
     /// ports of `guests/bundled/seats`, such as the examples of the SDKs.
     #[arg(long, value_name = "FILE", value_delimiter = ',')]
     seats: Vec<PathBuf>,
+    /// The average pause between two bursts of writes that overload the cluster `accounts`.
+    #[arg(long, value_name = "MS", default_value_t = work::accounts::BURST_PAUSE_MS)]
+    burst_pause_ms: u64,
     /// Enables this planted bug on all nodes. The binary must be built with the `planted` feature.
     #[arg(long)]
     planted: Option<String>,

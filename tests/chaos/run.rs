@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
 use zraft_test_support::chaos::check::{self, Outcome, Verdict};
-use zraft_test_support::chaos::history::{History, Recorder};
+use zraft_test_support::chaos::history::{History, Recorder, Workload};
 use zraft_test_support::chaos::plan::{Kind, Plan};
 use zraft_test_support::chaos::report::{self, RunInfo};
 use zraft_test_support::shell;
@@ -100,6 +100,7 @@ pub async fn run(options: &Options, seed: u64) -> Result<bool, String> {
         token: nodes.token()?,
         seats: options.seats.clone(),
         mock,
+        burst_pause: Duration::from_millis(options.burst_pause_ms),
     };
     work::clusters(&target)?.iter().for_each(|cluster| nodes.precompile(&cluster.backend));
     let poisoned = poison::create(&admin, &target).await?;
@@ -156,6 +157,10 @@ pub async fn run(options: &Options, seed: u64) -> Result<bool, String> {
     failures.extend(verdict::without_success(&history.successes_since(calm_since)));
     let verdicts = check::check(&history);
     failures.extend(verdict::without_operations(&verdicts));
+    if let Ok(counts) = check::accounts::check(&Vec::from_iter(history.of(Workload::Accounts))) {
+        println!("accounts: {counts}");
+        facts.push(("accounts".to_owned(), counts.to_string()));
+    }
     let info = RunInfo { seed, nodes: options.nodes.into(), took: start.elapsed(), facts, failures };
     let is_pass = info.is_pass(&verdicts);
     world.nodes.kill_all();

@@ -5,6 +5,7 @@
 //! | `worker` | one client: its connections, its pace, and what it records |
 //! | `outcome` | classifies errors of the client library as definite or indefinite |
 //! | `register`, `list`, `counter`, `bank`, `ephemeral`, `trigger` | the requests of each kind of client |
+//! | `accounts` | a client that uses `zraft::connect`, and overloads its backend |
 //! | `seats`, `live`, `presence` | the requests of a service's clients |
 //! | `expiry` | a service with rows that expire and timers that fail, and its client |
 //! | `journal`, `socket`, `http` | a service with lists, and its clients over HTTP |
@@ -12,6 +13,7 @@
 //! | `courier`, `ticker` | clients that make a service and a backend emit events, and the service send requests |
 //! | `consumer`, `mock` | the consumers of those events, and the endpoints of those requests |
 
+pub mod accounts;
 mod bank;
 #[path = "../../guests/bank/src/api.rs"]
 mod bank_api;
@@ -81,6 +83,8 @@ pub struct Target {
     pub seats: Vec<PathBuf>,
     /// The endpoints that the nodes are configured with.
     pub mock: Mock,
+    /// The average pause between two bursts of writes to `accounts`.
+    pub burst_pause: Duration,
 }
 
 /// A cluster that clients use.
@@ -158,6 +162,7 @@ impl Workloads {
             followers.spawn(consumer::run(shared.worker(Workload::Courier)?, courier::NOTES, route));
         }
         followers.spawn(consumer::run(shared.worker(Workload::Ticker)?, ticker::TICKS, Route::RustClient));
+        clients.spawn(accounts::run(shared.worker(Workload::Accounts)?));
         Ok(Self { shared, clusters, clients, followers, _mock: mock, stage })
     }
 
@@ -191,6 +196,7 @@ impl Workloads {
                 Workload::Ephemeral => ephemeral::list_until_gone(worker).await,
                 Workload::Seats => seats::read_all(worker).await,
                 Workload::Journal => journal::read_all(worker).await,
+                Workload::Accounts => accounts::read_all(worker).await,
                 // A new consumer reads what the peers have stored, where the others mostly got recent events.
                 Workload::Courier => consumer::run(worker, courier::NOTES, Route::RustClient).await,
                 Workload::Ticker => consumer::run(worker, ticker::TICKS, Route::RustClient).await,
@@ -227,6 +233,11 @@ pub fn clusters(target: &Target) -> Result<Vec<ClusterInfo>, String> {
         // `courier-2` raises the version of a table, so no upgrade leads back from it.
         cluster(courier::CLUSTER, read("tests/components/courier.wasm")?, vec![]),
         cluster(ticker::CLUSTER, read("tests/components/ticker.wasm")?, vec![]),
+        cluster(
+            accounts::CLUSTER,
+            read("tests/components/accounts.wasm")?,
+            vec![read("tests/components/accounts-unknown.wasm")?],
+        ),
     ])
 }
 
@@ -236,6 +247,12 @@ impl Target {
     pub fn cluster(&self, name: &str, backend: Bytes, other_backends: Vec<Bytes>) -> ClusterInfo {
         let peers = self.peers(name).into_iter().take(MEMBERS).collect();
         ClusterInfo { name: name.to_owned(), peers, backend, other_backends }
+    }
+
+    /// Connects as an application does.
+    async fn connect(&self) -> zraft::Result<zraft::Zraft> {
+        let addresses: Vec<_> = self.addresses.iter().map(NodeAddr::as_str).collect();
+        zraft::connect(addresses.join(","), Credentials::load(&self.tls)?).await
     }
 
     /// Returns the ID of the peer called `name` on each node.

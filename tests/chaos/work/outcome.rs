@@ -22,6 +22,12 @@ pub trait WriteError: std::fmt::Display {
     fn is_definite(&self) -> bool;
 }
 
+impl WriteError for zraft::Error {
+    fn is_definite(&self) -> bool {
+        !self.may_be_applied()
+    }
+}
+
 impl WriteError for SessionError {
     fn is_definite(&self) -> bool {
         !matches!(self, Self::Unknown(_))

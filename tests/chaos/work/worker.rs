@@ -151,6 +151,10 @@ impl Worker {
         self.shared.recorder.now_ns()
     }
 
+    pub fn target(&self) -> &Target {
+        &self.shared.target
+    }
+
     /// Returns the number of nodes.
     pub fn nodes(&self) -> usize {
         self.shared.target.addresses.len()

@@ -16,7 +16,7 @@ use zraft_test_support::chaos::report::{self, RunInfo};
 use zraft_test_support::chaos::timeline::FaultRecord;
 
 use super::work::mock::Mock;
-use super::work::{Target, Workloads, clusters};
+use super::work::{Target, Workloads, accounts, clusters};
 use crate::harness::{Nodes, runtime, until, until_some};
 
 const SEED: u64 = 7;
@@ -58,6 +58,7 @@ fn work(name: &str, disturbances: &[Disturbance], program: &[&str]) -> (History,
         admin: TlsFiles::in_folder(&nodes.certs(), "admin"),
         token: nodes.run_ok(&["token", "alice"]),
         mock,
+        burst_pause: Duration::from_millis(accounts::BURST_PAUSE_MS),
     };
     clusters(&target).unwrap().iter().for_each(|cluster| nodes.provide_compiled(&cluster.backend));
     let (started, has_started) = mpsc::channel();
@@ -163,9 +164,9 @@ mod sound {
         let (history, verdicts) = work("quiet", &[], &[]);
         for workload in Workload::ALL {
             let (all, ok) = count(&history, workload);
-            // The journal's clients deliberately send some malformed calls.
+            // The journal's clients deliberately send some malformed calls, and the client of the accounts too many.
             assert!(
-                ok == all || workload == Workload::Journal,
+                ok == all || matches!(workload, Workload::Journal | Workload::Accounts),
                 "{}: {ok} of {all} operations succeeded",
                 workload.name()
             );

@@ -2,7 +2,7 @@
 //!
 //! Times are in nanoseconds since the start of the run. An operation with an unknown outcome stays open forever: it can
 //! take effect once, at any time after its call, or never. Its process number is retired, so the operations of one
-//! process never overlap, except for calls on a WebSocket.
+//! process never overlap, except for calls on a WebSocket and bursts of writes.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-/// Maximum number of events in a history. Longer histories are truncated. A one-hour run produces about 60% as many.
+/// Maximum number of events in a history. Longer histories are truncated. A one-hour run produces about 70% as many.
 pub const MAX_EVENTS: usize = 1 << 20;
 
 /// The kinds of clients.
@@ -44,10 +44,12 @@ pub enum Workload {
     Courier,
     /// `ticker`, a backend: consumers of its stream.
     Ticker,
+    /// `accounts`, through `zraft::connect`: transfers, with bursts that exceed the capacity.
+    Accounts,
 }
 
 impl Workload {
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::Register,
         Self::List,
         Self::Counter,
@@ -60,6 +62,7 @@ impl Workload {
         Self::Journal,
         Self::Courier,
         Self::Ticker,
+        Self::Accounts,
     ];
 
     #[must_use]
@@ -77,6 +80,7 @@ impl Workload {
             Self::Journal => "journal",
             Self::Courier => "courier",
             Self::Ticker => "ticker",
+            Self::Accounts => "accounts",
         }
     }
 }
@@ -117,6 +121,8 @@ pub enum Call {
     ReadBalances,
     /// Reads the IDs of all transfers, at the end of a run.
     ReadLedger,
+    /// Writes through the handle that was overloaded, at the end of a run.
+    WriteAfterBursts,
     /// Puts an ephemeral entry in a session.
     PutEphemeral {
         session: u64,

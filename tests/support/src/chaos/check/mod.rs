@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `register`, `linearizable` | put, get and compare-and-set, by searching for a linearization |
 //! | `list`, `counter`, `bank`, `order` | operations whose answers reveal their order, so no search is needed |
+//! | `accounts` | that the outcomes of writes under overload agree with the final state |
 //! | `ephemeral` | entries that live as long as their session |
 //! | `trigger` | change notifications |
 //! | `seats`, `live` | that a service sells each seat once, and that live queries report seats correctly |
@@ -16,6 +17,7 @@
 //!
 //! A checker reports a violation only if no correct cluster could have given the same answers.
 
+pub mod accounts;
 pub mod bank;
 pub mod counter;
 pub mod ephemeral;
@@ -78,6 +80,7 @@ fn outcome(history: &History, workload: Workload) -> Outcome {
         Workload::Journal => journal::check(&operations),
         Workload::Courier => check_courier(&operations).err().unwrap_or(valid),
         Workload::Ticker => streams::check(&operations).err().unwrap_or(valid),
+        Workload::Accounts => accounts::check(&operations).err().unwrap_or(valid),
     };
     match found {
         Outcome::Valid { .. } if history.is_cut => Outcome::Unknown("the history is incomplete".to_owned()),
