@@ -164,6 +164,8 @@ impl DiskRecord {
         let contradicts = if self.trouble.is_some() { latency < SLOW_SYNC / 2 } else { latency >= SLOW_SYNC };
         self.streak = if contradicts { self.streak.saturating_add(intervals) } else { 0 };
         match self.trouble {
+            // If every sync takes that long, equal disks would otherwise seem better than each other in turn.
+            Some(DiskTrouble::Hung) if intervals >= HUNG_INTERVALS => {}
             Some(DiskTrouble::Hung) => self.conclude(Some(DiskTrouble::Slow)),
             Some(_) if self.streak >= GOOD_INTERVALS => self.conclude(None),
             None if self.streak >= SLOW_INTERVALS => self.conclude(Some(DiskTrouble::Slow)),
@@ -209,7 +211,8 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_hangs_until_it_answers() {
-        assert_eq!(verdicts("---------sffff"), ".......HHSSSS.");
+    fn a_disk_hangs_until_it_answers_in_time() {
+        assert_eq!(verdicts("---------sfffff"), ".......HHHSSSS.");
+        assert_eq!(verdicts("--------s--------ssffff"), ".......HHHHHHHHHHHSSSS.");
     }
 }
