@@ -14,9 +14,11 @@ const PRE_VOTE_REPEATS: u32 = 5;
 
 impl Raft {
     pub(super) fn tick_candidate(&mut self) {
-        let (Role::PreCandidate(candidacy) | Role::Candidate(candidacy)) = &mut self.role else {
-            panic!("only a candidate does this")
-        };
+        if self.is_election_waiting() {
+            return self.tick_waiting_election();
+        }
+
+        let candidacy = self.role.expect_candidacy_mut();
         candidacy.elapsed_ticks += 1;
         let may_resend = candidacy.has_lost_leader && candidacy.elapsed_ticks <= PRE_VOTE_REPEATS;
         if candidacy.elapsed_ticks >= candidacy.timeout_ticks {
@@ -43,8 +45,8 @@ impl Raft {
     }
 
     /// Starts a pre-vote: asks the voters whether they would vote for this peer. No term changes, so a peer that was
-    /// cut off does not depose a healthy leader when it reconnects. A peer that may not campaign, whose disk is
-    /// stalled, or that leaves the election to others, only forgets its leader.
+    /// cut off does not depose a healthy leader when it reconnects. A peer that may not campaign, that waits for
+    /// a disk, or that leaves the election to others, only forgets its leader.
     pub(super) fn pre_campaign(&mut self) {
         assert!(!self.is_leader(), "a leader does not campaign");
         if self.waits_for_other_leaders() {
@@ -52,7 +54,7 @@ impl Raft {
         }
 
         let is_inactive = self.is_rolled_back() || self.is_excluded();
-        let is_unable = self.is_disk_stalled() || self.is_quarantined || is_inactive;
+        let is_unable = self.waits_for_disks() || self.is_quarantined || is_inactive;
         if self.is_quarantined && !is_inactive {
             self.wake_voters();
         }
@@ -61,7 +63,12 @@ impl Raft {
         }
 
         let has_lost_leader = self.leader().is_some();
-        let mut candidacy = Candidacy { has_lost_leader, ..self.candidacy() };
+        let open_election = match &mut self.role {
+            Role::Candidate(election) => Some(std::mem::take(&mut election.granted)),
+            Role::PreCandidate(pre_vote) => pre_vote.open_election.take(),
+            Role::Follower(_) | Role::Leader(_) => None,
+        };
+        let mut candidacy = Candidacy { has_lost_leader, open_election, ..self.candidacy() };
         candidacy.record_vote(self.id, true);
         self.change_role(Role::PreCandidate(candidacy));
 
@@ -127,6 +134,11 @@ impl Raft {
     }
 
     pub(super) fn on_pre_vote(&mut self, from: Incarnation, term: Term, last: LogPosition) {
+        // See `slow_disks`. A refusal would make the sender give up the votes that it still waits for.
+        if self.waits_for_disks() {
+            return;
+        }
+
         let may_vote = term > self.term() || self.may_vote_for(from);
         let has_log = last >= self.log.last_position() && !self.lacks_committed(last);
         let granted = may_vote && has_log;
@@ -167,6 +179,15 @@ impl Raft {
     }
 
     pub(super) fn on_vote_reply(&mut self, from: Incarnation, granted: bool) {
+        // A late vote resumes the election. A pre-vote has changed neither the term nor the log.
+        if granted
+            && let Role::PreCandidate(pre_vote) = &mut self.role
+            && let Some(votes) = pre_vote.open_election.take_if(|votes| !votes.contains(&from))
+        {
+            let candidacy = Candidacy { granted: votes, ..self.candidacy() };
+            self.change_role(Role::Candidate(candidacy));
+        }
+
         if let Role::Candidate(candidacy) = &mut self.role {
             candidacy.record_vote(from, granted);
             self.count_votes();
@@ -181,6 +202,8 @@ impl Raft {
         match (tally, &self.role) {
             (Tally::Won, Role::PreCandidate(_)) => self.campaign(false),
             (Tally::Won, _) => self.become_leader(),
+            // The winner might still wait for its voters.
+            (Tally::Lost, _) if self.is_election_waiting() => {}
             (Tally::Lost, _) => self.become_follower(self.term(), None),
             (Tally::Open, _) => {}
         }

@@ -4,6 +4,7 @@
 use crate::raft::inflights::Inflights;
 use crate::raft::progress::Progress;
 use crate::raft::quorum::{self, Tally};
+use crate::raft::quorum_latency::QuorumLatency;
 use crate::raft::read_queues::ReadRounds;
 use crate::raft::role::{Leader, Quiescence, Role};
 use crate::raft::{Entry, Envelope, Message, Payload, Raft};
@@ -38,6 +39,7 @@ impl Raft {
             term_start,
             heartbeat_ticks: 0,
             quorum_ticks: 0,
+            quorum_latency: QuorumLatency::default(),
             transfer: None,
             quiescence: Quiescence::default(),
             flush: true,
@@ -106,8 +108,9 @@ impl Raft {
     }
 
     pub(super) fn tick_leader(&mut self) {
-        if self.is_disk_stalled() {
-            tracing::warn!(me = %self.id, "stepped down: the disk has not answered for an election timeout");
+        self.tick_quorum_latency();
+        if self.is_disk_holding_up_others() {
+            tracing::warn!(me = %self.id, "stepped down: the disk hangs, or is much slower than those of the other peers");
             return self.become_follower(self.term(), None);
         }
 

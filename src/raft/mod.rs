@@ -32,6 +32,7 @@
 //! - `quorum_first`: a leader sends entries to a bare quorum first. `subscription`: followers that cannot wait.
 //! - `leader_timeout`: followers adapt their timeout to the leader's heartbeats (`longest_silence`), and campaign in
 //!   turn.
+//! - `slow_disks`: elections wait for slow disks, and a leader steps down only for faster ones (`quorum_latency`).
 //!
 //! `node` defines [`Raft`] and its main public methods, `config` the tunable parameters, and `status` the state that
 //! operators see.
@@ -65,6 +66,7 @@ mod quarantine;
 mod quiesce;
 mod quorum;
 mod quorum_first;
+mod quorum_latency;
 mod read_index;
 mod read_queues;
 mod ready;
@@ -72,6 +74,7 @@ mod recovery;
 mod replication;
 mod role;
 mod rollback;
+mod slow_disks;
 mod status;
 mod storage;
 mod subscription;

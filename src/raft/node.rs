@@ -81,7 +81,7 @@ pub struct Raft {
     pub(super) clock_ms: u64,
     pub(super) next_read: u64,
     /// Ticks since the last finished write, or since the first pending one. Zero while no write is pending.
-    disk_silent_ticks: u32,
+    pub(super) disk_silent_ticks: u32,
     /// Ticks since this peer last heard from any leader, or since it started.
     pub(super) leader_silent_ticks: u32,
     pub(super) longest_silence: LongestSilence,
@@ -451,12 +451,6 @@ impl Raft {
     #[must_use]
     pub fn configuration_at(&self, index: Index) -> Configuration {
         self.log.configuration_at(index).clone()
-    }
-
-    /// Whether a write has been pending for an election timeout. A leader with such a disk could still commit through
-    /// its followers' disks, but would apply nothing: its clients would hang while its heartbeats prevent an election.
-    pub(super) fn is_disk_stalled(&self) -> bool {
-        self.disk_silent_ticks >= self.config.election_ticks
     }
 
     /// The number of received messages that no correct peer sends.

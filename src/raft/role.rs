@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::raft::inflights::Inflights;
 use crate::raft::progress::Progress;
+use crate::raft::quorum_latency::QuorumLatency;
 use crate::raft::read_queues::{ForwardedReads, ReadRounds};
 use crate::raft::{ReadId, RoleName};
 use crate::types::{Incarnation, Index};
@@ -50,8 +51,12 @@ pub(super) struct Candidacy {
     pub(super) elapsed_ticks: u32,
     /// A new election starts after this time.
     pub(super) timeout_ticks: u32,
+    /// How much longer a candidate waits for the disks of its voters before that time begins: see `slow_disks`.
+    pub(super) voter_wait_ticks: u32,
     /// Whether this peer has just lost its leader: see `candidate::PRE_VOTE_REPEATS`.
     pub(super) has_lost_leader: bool,
+    /// Set for a pre-candidate whose election in this term has timed out undecided: the votes that it got.
+    pub(super) open_election: Option<BTreeSet<Incarnation>>,
 }
 
 impl Candidacy {
@@ -81,6 +86,7 @@ pub(super) struct Leader {
     pub(super) term_start: Index,
     pub(super) heartbeat_ticks: u32,
     pub(super) quorum_ticks: u32,
+    pub(super) quorum_latency: QuorumLatency,
     pub(super) transfer: Option<Transfer>,
     pub(super) quiescence: Quiescence,
     /// Set when a change might require appends, heartbeats or read replies: see `Raft::flush`.
@@ -147,6 +153,15 @@ impl Role {
     pub(super) fn expect_follower_mut(&mut self) -> &mut Follower {
         let Self::Follower(follower) = self else { panic!("only a follower does this") };
         follower
+    }
+
+    /// The state of a candidate or a pre-candidate, for code that only they run.
+    #[track_caller]
+    pub(super) fn expect_candidacy_mut(&mut self) -> &mut Candidacy {
+        let (Self::PreCandidate(candidacy) | Self::Candidate(candidacy)) = self else {
+            panic!("only a candidate does this")
+        };
+        candidacy
     }
 
     /// This peer's own reads, which are lost when the role ends.

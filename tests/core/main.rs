@@ -20,6 +20,7 @@ mod rollback;
 mod sample;
 mod script;
 mod sim;
+mod slow_disks;
 mod snapshots;
 #[cfg(feature = "store")]
 mod states;

@@ -33,6 +33,8 @@ const THRESHOLDS: [&str; 3] = ["silent_ticks", "elapsed_ticks", "disk_silent_tic
 pub fn of(peer: &Peer) -> (Digest, bool) {
     let text = format!("{:?} {:?} {:?} {:?}", peer.raft, peer.disk, peer.writes, peer.machine);
     let text = replace_between(&text, "rng: ChaCha8Rng", ", log: Log", |_| String::new());
+    let text =
+        if peer.raft.is_leader() { replace_between(&text, "QuorumLatency {", "}", |_| String::new()) } else { text };
     let text = replace_between(&text, "held: [", "], clock_ms", held_set);
     let (text, is_within_timeout) = without_time(&text);
     (Digest::of(without_token_base(&text).as_bytes()), is_within_timeout)

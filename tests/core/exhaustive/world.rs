@@ -216,7 +216,7 @@ impl World {
     }
 
     /// Returns whether a message would change its receiver or, through its reply, another peer. This includes messages
-    /// that could do so once a leader has stepped down or a follower's log has grown.
+    /// that could do so once a leader has stepped down, a follower's log has grown, or a vote has become durable.
     fn would_have_effect(
         &self,
         table: &mut Table,
@@ -235,6 +235,12 @@ impl World {
             return true;
         }
         let late = (asks_for_vote && facts.trusts_leader).then_some(Input::DeliverLate(name));
+        if message.kind == Kind::PreVote
+            && let Some(stored) = table.outcome(receiver, Input::Persist, &self.new).filter(|it| it.next != receiver)
+            && self.would_have_effect(table, state, network, name, stored.next)
+        {
+            return true;
+        }
         [Some(Input::Deliver(name)), late].into_iter().flatten().any(|input| {
             let Some(outcome) = table.outcome(receiver, input, &self.new) else { return false };
             let matters = |answer: &MessageName| {

@@ -1,5 +1,7 @@
 //! Tests nodes whose disks are slow or hang.
 
+mod equal_disks;
+
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
@@ -13,18 +15,24 @@ use crate::http::{get, metric};
 const SLOW_MS: u64 = 300;
 const HUNG_MS: u64 = 3_600_000;
 
-/// Starts three nodes with a service, which the first one leads.
-fn start() -> Nodes {
-    let mut nodes = Nodes::prepare(3);
+/// Starts nodes whose syncs can be delayed.
+fn start_nodes(count: usize) -> Nodes {
+    let mut nodes = Nodes::prepare(count);
     let library = nodes.folder().join("delay.so").display().to_string();
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/server/slow_disks/delay.c");
     shell::run("cc", &["-shared", "-fPIC", "-o", &library, source]).unwrap();
-    for number in 0..3 {
+    for number in 0..count {
         let address = nodes.address(number);
         let states = state_dir(&nodes, number);
         let settings = format!("http_addr = '{address}'\nsnapshot_dir = {states:?}\nready_grace_ms = 0");
         nodes.start_node_under(&["env", &format!("LD_PRELOAD={library}")], number, &settings);
     }
+    nodes
+}
+
+/// Starts three nodes with a service, which the first one leads.
+fn start() -> Nodes {
+    let nodes = start_nodes(3);
     nodes.create("s", "seats", &[]);
     (0..3).for_each(|number| nodes.until_ready("s", number));
     lead(&nodes, 0);
@@ -130,4 +138,12 @@ fn deleting_a_cluster_does_not_block_a_node_whose_state_disk_hangs() {
 
     delay(&states, 0);
     until("the files are gone", || !has_state());
+}
+
+#[test]
+fn a_leader_whose_log_disk_hangs_is_replaced() {
+    let nodes = start();
+    delay(&nodes.data(0), HUNG_MS);
+    set_capacity(&nodes, "1");
+    assert_ne!(nodes.leader("s"), 0);
 }
