@@ -56,8 +56,11 @@ impl Replica {
             return None;
         }
 
-        // The snapshot must also be later than one that this replica is writing.
-        let needs_after = self.quarantine().map(|_| self.raft.snapshot_index().max(self.snapshots.latest_index));
+        // The snapshot must also be later than one that this replica is writing, and than an entry that it cannot replay.
+        let needs_after = self.quarantine().map(|_| {
+            let recorded = self.unconfirmed_record().unwrap_or_default();
+            self.raft.snapshot_index().max(self.snapshots.latest_index).max(recorded)
+        });
         let retry = self.apply_control.requested_retry(&self.raft).and_then(|on| Some((on, self.retry_result(on)?)));
         let [applied, mark] = self.divergence.reported_chains(self.health());
         Some(Piggyback::Report(Report { applied, mark, retry, needs_after, level: self.levels.own }))
@@ -218,7 +221,8 @@ impl Replica {
             return;
         }
         jobs.extend(self.snapshot_due());
-        if !self.snapshots.holds_entries() {
+        // No commit makes room before the recorded entry. The changes up to there were in memory before the restart too.
+        if !self.snapshots.holds_entries() || self.unconfirmed_record().is_some() {
             let next_snapshot = Some(self.snapshots.next_at(&self.settings.base)).filter(|next| *next > self.applied);
             let limit = limit.min(Index(self.applied.0 + MAX_SERVICE_BATCH_ENTRIES));
             self.schedule_batch(next_snapshot.map_or(limit, |next| next.min(limit)), jobs);
@@ -324,7 +328,12 @@ impl Replica {
 
         if let Some(fault) = skip {
             assert!(on > self.applied, "an applied entry is never skipped");
-            self.propose_ruling(on, &Ruling::Skip(fault), wall_ms);
+            if self.unconfirmed_record().is_some_and(|recorded| on <= recorded) {
+                // The entry was applied before the restart, and a verdict would undo it on every engine.
+                self.record_contradicted();
+            } else {
+                self.propose_ruling(on, &Ruling::Skip(fault), wall_ms);
+            }
         }
         on.prev()
     }

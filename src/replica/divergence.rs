@@ -29,6 +29,18 @@ pub(super) struct Divergence {
     pub(super) unable_at: Option<Index>,
     /// The snapshots that this leader is sending to replace the states of other replicas.
     pub(super) receiving_snapshot: BTreeMap<Incarnation, Index>,
+    /// The chain from before the restart, until it is confirmed: see `replay_check`.
+    pub(super) record: Option<RecordedChain>,
+    /// The chains that a service's replicas have reported in `term` for entries that this leader has yet to apply.
+    pub(super) chains_ahead: BTreeMap<Incarnation, (Index, HashChain)>,
+}
+
+/// The hash chain that a replay must have at an entry.
+#[derive(Clone, Copy)]
+pub(super) struct RecordedChain {
+    pub(super) index: Index,
+    pub(super) chain: HashChain,
+    pub(super) is_contradicted: bool,
 }
 
 /// The machine of another replica, as the leader knows it.
@@ -65,8 +77,14 @@ pub(super) enum Majority {
 impl Divergence {
     /// Records the hash chain at an applied entry.
     pub(super) fn applied(&mut self, index: Index, chain: HashChain) {
-        if !self.is_replacing {
-            self.chains.push(index, chain);
+        if self.is_replacing {
+            return;
+        }
+
+        self.chains.push(index, chain);
+        while let Some((&from, &(_, reported))) = self.chains_ahead.iter().find(|(_, (at, _))| *at == index) {
+            self.chains_ahead.remove(&from);
+            self.compare(from, index, reported, true);
         }
     }
 
@@ -75,6 +93,7 @@ impl Divergence {
     pub(super) fn restored(&mut self, index: Index, chain: HashChain) {
         self.is_replacing = false;
         self.is_suspect = self.quarantine.is_some() && self.missing_component.is_none();
+        self.record.take_if(|record| record.index <= index);
         self.chains.reset();
         self.chains.push(index, chain);
     }
@@ -91,10 +110,11 @@ impl Divergence {
 
     /// The fields `applied` and `mark` of a follower's [`Report`](super::Report).
     pub(super) fn reported_chains(&self, health: Health) -> [Option<(Index, HashChain)>; 2] {
-        match health {
-            Health::Healthy => [self.chains.last(), self.chains.last_mark()],
-            Health::Degraded => [None, self.chains.last()],
-            Health::Blocked => [None, None],
+        match (health, self.record) {
+            (Health::Blocked, _) => [None, None],
+            (_, Some(record)) => [None, Some((record.index, record.chain))],
+            (Health::Degraded, None) => [None, self.chains.last()],
+            (Health::Healthy, None) => [self.chains.last(), self.chains.last_mark()],
         }
     }
 

@@ -29,6 +29,9 @@ impl Replica {
     /// Reports the outcomes of entries to all clients that wait for them.
     pub(super) fn notify(&mut self, applied: Vec<Applied>) {
         let Some((last, chain)) = applied.last().map(|last| (last.position.index, last.chain)) else { return };
+        if !self.check_against_record(&applied) {
+            return;
+        }
 
         let mut settled = Vec::new();
         for Applied { position, outcome, changed, chain, .. } in applied {

@@ -17,6 +17,7 @@
 //! - `apply_control`: the leader decides how far machines may apply the log, and how to handle entries that crash a
 //!   component. `apply_queue` holds committed entries until they are applied.
 //! - `quarantine`: replicas compare their hash chains (`chains`), and one that differs from the majority is replaced.
+//! - `replay_check`: after a restart, a service must reach the hash chain that its node has recorded.
 //! - `health`: whether the peer can do its work, and when a leader hands over to one that is better off.
 //! - `upgrades`: an upgrade entry is not applied until this node has the new component.
 //! - `feature_levels`: what the log may contain while nodes run different versions.
@@ -52,6 +53,7 @@ mod present;
 mod quarantine;
 mod read_index_queue;
 mod reads;
+mod replay_check;
 mod sessions;
 mod snapshot_schedule;
 mod snapshots;

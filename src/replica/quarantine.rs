@@ -13,7 +13,8 @@
 //! Lossy snapshots can leave each replica with another state, and all would go into quarantine in turn. So for such a
 //! backend, a leader keeps its state once so many have asked for it that the rest could elect no other leader.
 //!
-//! A replica whose state is missing or damaged on its node goes into quarantine as well.
+//! A replica whose state is missing or damaged on its node goes into quarantine as well, and so does one that fails its
+//! `replay_check`.
 //!
 //! Quarantine is not stored. After a restart, the next comparison finds the difference again; until then, a replica
 //! that was restored from a wrong snapshot and leads can give wrong answers.
@@ -50,13 +51,19 @@ impl Replica {
         if self.divergence.term != self.raft.term() {
             self.divergence.term = self.raft.term();
             self.divergence.machines = BTreeMap::new();
+            self.divergence.chains_ahead = BTreeMap::new();
         }
 
+        self.divergence.chains_ahead.remove(&from);
         if let Some((at, chain)) = report.mark {
             self.divergence.compare(from, at, chain, false);
         }
         if let Some((at, chain)) = report.applied.or(report.mark) {
             self.divergence.compare(from, at, chain, true);
+            if at > self.applied && self.snapshots.is_service() {
+                // By the next report, a replay can be too far past that entry to know its chain.
+                self.divergence.chains_ahead.insert(from, (at, chain));
+            }
             let progress = self.divergence.machines.entry(from).or_default();
             progress.applied = at;
             // The replica is before the entry at which it differed, so an earlier state has replaced the wrong one.
@@ -176,6 +183,10 @@ impl Replica {
         }
         tracing::error!(me = %self.raft.id(), entry = %at,
             "in quarantine: the state differs from the majority's, and a snapshot from the leader will replace it");
+        self.quarantine_wrong_state(at);
+    }
+
+    pub(super) fn quarantine_wrong_state(&mut self, at: Index) {
         self.divergence.quarantine = Some(at);
         self.divergence.missing_component = None;
         self.divergence.is_suspect = true;
@@ -243,6 +254,10 @@ impl Replica {
         self.divergence.chains.reset();
         self.divergence.is_replacing = true;
         self.divergence.missing_component = None;
+        if let Some(record) = &mut self.divergence.record {
+            // If the snapshot precedes the recorded entry, the next replay is checked too.
+            record.is_contradicted = false;
+        }
         // The old state can have been reported as lost since Raft accepted the snapshot.
         self.raft.end_quarantine();
         if self.divergence.quarantine.take().is_some() {
@@ -262,6 +277,7 @@ impl Replica {
         let from = self.raft.id();
         let term = self.raft.term();
         let own = self.raft.snapshot();
+        let respects_records = self.snapshots.is_service() && self.majority() != Majority::Agrees;
         let mut wanted_after = None;
         for (to, progress) in &mut self.divergence.machines {
             let is_receiving = self.divergence.receiving_snapshot.contains_key(to);
@@ -270,6 +286,10 @@ impl Replica {
             };
             let needs_after = progress.needs_after.filter(|needs_after| !is_receiving && !has_received(*needs_after));
             let Some(needs_after) = needs_after else { continue };
+            if respects_records && progress.differs == Some(needs_after) {
+                // That is the entry of the replica's record, and its files might be the last that lead there.
+                continue;
+            }
 
             match own.filter(|meta| meta.position.index > needs_after) {
                 Some(meta) => {

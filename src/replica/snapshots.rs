@@ -133,7 +133,8 @@ impl Replica {
         let (position, time_ms) = self.apply_queue.position();
         // A service's batch can end early.
         let is_uncertain = self.snapshots.is_incremental && !self.apply_queue.is_idle();
-        if is_uncertain || !self.apply_control.has_no_retry() || self.quarantine().is_some() {
+        let may_be_wrong = self.quarantine().is_some() || self.unconfirmed_record().is_some();
+        if is_uncertain || may_be_wrong || !self.apply_control.has_no_retry() {
             return None;
         }
 

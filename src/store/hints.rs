@@ -1,4 +1,4 @@
-//! The files with what a node remembers about other nodes, their clusters and its own backends.
+//! The files with what a node remembers about other nodes, their clusters and its own peers.
 //! No promise of Raft depends on them.
 
 use std::path::{Path, PathBuf};
@@ -32,6 +32,11 @@ impl HintFile {
     /// The file with recent hash chains of the node's backends, in the same directory.
     pub(crate) fn of_chains(&self) -> Self {
         Self { name: "chains", ..self.clone() }
+    }
+
+    /// The file with recent hash chains of the node's services, in the same directory.
+    pub(crate) fn of_service_chains(&self) -> Self {
+        Self { name: "service-chains", ..self.clone() }
     }
 
     /// The file about deleted clusters, in the same directory.

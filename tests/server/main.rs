@@ -63,6 +63,7 @@ mod poison;
 mod probes;
 mod quiescence;
 mod replay;
+mod replay_check;
 mod request_trace;
 mod rolled_back;
 mod rollouts;

@@ -1,5 +1,6 @@
 //! `zraft store`: examines and saves the files of a stopped node, and changes them after a disaster.
 
+mod accept_replay;
 pub(in crate::cli) mod backup;
 mod check;
 mod dump;
@@ -24,6 +25,8 @@ pub(in crate::cli) enum Store {
     Recover(recover::Recover),
     /// Change the address of a stopped node, and the addresses of the other nodes in its files.
     Readdress(readdress::Readdress),
+    /// Let a stopped node's service continue although its replay contradicts the recorded hash chain.
+    AcceptReplay(accept_replay::AcceptReplay),
 }
 
 impl Store {
@@ -33,6 +36,7 @@ impl Store {
             Self::Dump(dump) => dump.run(output),
             Self::Recover(recover) => recover.run(output),
             Self::Readdress(readdress) => readdress.run(output),
+            Self::AcceptReplay(accept) => accept.run(output),
             Self::Backup(backup) => backup.run(output),
         }
     }

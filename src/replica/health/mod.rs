@@ -144,8 +144,8 @@ impl Replica {
             _ if impairment.health() == Health::Blocked => (Health::Degraded, Index::ZERO),
             // A follower that is as far behind as its leader cannot know it.
             Impairment::Behind => (Health::Healthy, self.applied.next()),
-            // Among peers with equally bad disks, one that is ahead is better off.
-            _ if self.is_behind() => (Health::Degraded, self.applied.next()),
+            // Among peers with equally bad disks, one that is ahead is better off. Those that replay report their records.
+            _ if self.is_behind() => (Health::Degraded, self.unconfirmed_record().unwrap_or(self.applied).next()),
             _ => (Health::Healthy, Index::ZERO),
         };
 

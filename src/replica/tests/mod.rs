@@ -10,6 +10,7 @@ mod health;
 mod late_requests;
 mod quarantine;
 mod reads;
+mod replay_check;
 mod services;
 mod sessions;
 mod snapshots;

@@ -1,5 +1,5 @@
 //! Reads and saves the files of hints: what `discovery` knows about former peers, the table of the `fleet`, the
-//! `deletions`, and recent hash chains of the backends.
+//! `deletions`, and recent hash chains of the peers.
 //!
 //! No promise of Raft depends on a hint. So a damaged file is replaced, and a failed write is retried in the background.
 
@@ -7,12 +7,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::server::deletions::{Deletions, SavedDeletions};
 use crate::server::discovery::hints::Hints;
 use crate::server::fleet::{Fleet, Saved};
+use crate::server::node::safety::replay::ServiceRecord;
 use crate::server::workers::backend::reproducibility::defect::{ChainRecord, Defect};
 use crate::store::HintFile;
 use crate::types::Incarnation;
@@ -87,36 +89,52 @@ struct DeletionSource {
     version: u64,
 }
 
-pub(super) type ChainRecords = BTreeMap<Incarnation, ChainRecord>;
+pub(super) type ChainRecords<R> = BTreeMap<Incarnation, R>;
 
-/// The file with a record for each backend.
-pub(super) struct ChainFile {
+/// A file with a record for each backend, or for each service. They are separate, since the format for backends is frozen.
+pub(super) struct ChainFile<R> {
     /// Each new value is saved.
-    pub(super) records: watch::Sender<ChainRecords>,
+    records: watch::Sender<ChainRecords<R>>,
     saving: JoinHandle<()>,
 }
 
-impl ChainFile {
+impl ChainFile<ChainRecord> {
+    pub(super) fn of_backends(hints: &HintFile) -> Self {
+        Self::open(hints.of_chains(), |record| record.defect = record.defect.map(Defect::after_restart))
+    }
+}
+
+impl ChainFile<ServiceRecord> {
+    pub(super) fn of_services(hints: &HintFile) -> Self {
+        Self::open(hints.of_service_chains(), |_| {})
+    }
+}
+
+impl<R: Clone + PartialEq + Serialize + DeserializeOwned + Send + Sync + 'static> ChainFile<R> {
     /// How long a stopping node waits for the last write.
     const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-    pub(super) fn open(file: HintFile) -> Self {
-        let mut records: ChainRecords = file.recover().map(Option::unwrap_or_default).unwrap_or_else(|_| {
-            tracing::warn!(
-                "the file `chains` cannot be read, and is replaced: the replays of backends are not checked"
-            );
+    fn open(file: HintFile, note_restart: fn(&mut R)) -> Self {
+        let mut records: ChainRecords<R> = file.recover().map(Option::unwrap_or_default).unwrap_or_else(|_| {
+            tracing::warn!("{} cannot be read, and is replaced: replays are not checked", file.path().display());
             ChainRecords::new()
         });
-        for record in records.values_mut() {
-            record.defect = record.defect.map(Defect::after_restart);
-        }
+        records.values_mut().for_each(note_restart);
 
         let (records, changes) = watch::channel(records);
         Self { records, saving: tokio::spawn(save(file, changes)) }
     }
 
-    pub(super) fn record_of(&self, peer: Incarnation) -> ChainRecord {
-        self.records.borrow().get(&peer).copied().unwrap_or_default()
+    pub(super) fn record_of(&self, peer: Incarnation) -> Option<R> {
+        self.records.borrow().get(&peer).cloned()
+    }
+
+    /// Replaces the records. If they have changed, they are saved in the background.
+    pub(super) fn update(&self, next: impl FnOnce(&ChainRecords<R>) -> ChainRecords<R>) {
+        self.records.send_if_modified(|records| {
+            let latest = next(records);
+            std::mem::replace(records, latest) != *records
+        });
     }
 
     pub(super) async fn close(mut self) {
@@ -160,16 +178,16 @@ impl HintSource for watch::Receiver<Hints> {
     }
 }
 
-impl HintSource for watch::Receiver<ChainRecords> {
-    type Content = ChainRecords;
-    const SUBJECT: &'static str = "the hash chains of backends";
+impl<R: Clone + Serialize + Send + Sync + 'static> HintSource for watch::Receiver<ChainRecords<R>> {
+    type Content = ChainRecords<R>;
+    const SUBJECT: &'static str = "the hash chains of the peers";
     const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
     async fn changed(&mut self) -> bool {
         watch::Receiver::changed(self).await.is_ok()
     }
 
-    fn latest(&mut self) -> ChainRecords {
+    fn latest(&mut self) -> ChainRecords<R> {
         self.borrow_and_update().clone()
     }
 }

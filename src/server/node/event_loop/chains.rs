@@ -1,12 +1,14 @@
-//! Records recent hash chains of the node's backends, and their defects, for `workers::backend::reproducibility`.
+//! Records recent hash chains of the node's peers, against which their replays are checked after a restart: those of
+//! backends in `workers::backend::reproducibility`, and those of services in `replica::replay_check`.
 
+use crate::raft::PersistentState;
 use crate::server::node::event_loop::state::EventLoop;
-use crate::server::node::hints::ChainRecords;
 use crate::server::node::peer::HostedPeer;
+use crate::server::node::safety::replay::ServiceRecord;
 use crate::server::node::timing::ELECTION_TICKS;
 use crate::server::telemetry::recent::Severity;
 use crate::server::workers::backend::reproducibility::defect::{ChainRecord, Defect};
-use crate::types::Incarnation;
+use crate::types::{Incarnation, Index, Term};
 
 /// The ticks between two records, for each thousand peers.
 const RECORD_TICKS: usize = 2 * ELECTION_TICKS as usize;
@@ -20,11 +22,26 @@ impl EventLoop {
     }
 
     pub(super) fn record_chains(&self) {
-        self.parts.chains.records.send_if_modified(|records| {
+        self.parts.chains.update(|records| {
             let backends = self.peers.iter().filter(|(_, peer)| peer.state_usage.get().is_none());
-            let latest: ChainRecords = backends.map(|(id, peer)| (*id, record_of(peer, records.get(id)))).collect();
-            std::mem::replace(records, latest) != *records
+            backends.map(|(id, peer)| (*id, backend_record(peer, records.get(id)))).collect()
         });
+        self.parts.service_chains.update(|records| {
+            self.peers.iter().filter_map(|(id, peer)| Some((*id, service_record(peer, records.get(id))?))).collect()
+        });
+    }
+
+    /// Reports a service whose replay has just contradicted its record, or ends that report.
+    pub(super) fn replay_check_changed(&mut self, incarnation: Incarnation) {
+        let Some(peer) = self.peers.get_mut(&incarnation) else { return };
+        let name = peer.record.peer.name();
+        let record = self.parts.service_chains.record_of(incarnation).filter(|_| peer.replica.contradicts_record());
+        peer.wrong_replay = record.map(|record| record.contradiction(name));
+
+        if let Some(text) = &peer.wrong_replay {
+            tracing::error!(peer = %peer.record.peer, "{text}");
+            self.parts.recent.add(Severity::Error, Some(name), text.clone());
+        }
     }
 
     pub(super) fn defect_changed(&mut self, incarnation: Incarnation, defect: Option<Defect>) {
@@ -40,7 +57,25 @@ impl EventLoop {
     }
 }
 
-fn record_of(peer: &HostedPeer, earlier: Option<&ChainRecord>) -> ChainRecord {
+/// The first entry of a log that neither its snapshot nor the record covers, if it might have been applied before.
+pub(super) fn first_unrecorded(restored: &PersistentState, record: Option<&ServiceRecord>) -> Option<Index> {
+    let snapshot = restored.snapshot.as_ref().map(|meta| meta.position.index);
+    let covered = snapshot.max(record.map(|record| record.position.index)).unwrap_or_default();
+    let has_had_leader = restored.last_position().term > Term(1);
+    (has_had_leader && covered < restored.last).then(|| covered.next())
+}
+
+fn service_record(peer: &HostedPeer, earlier: Option<&ServiceRecord>) -> Option<ServiceRecord> {
+    if peer.replica.unconfirmed_record().is_some() {
+        return earlier.cloned();
+    }
+
+    let runs_service = peer.state_usage.get().is_some();
+    let (position, chain) = peer.replica.trusted_chain().filter(|_| runs_service)?;
+    Some(ServiceRecord::new(position, chain))
+}
+
+fn backend_record(peer: &HostedPeer, earlier: Option<&ChainRecord>) -> ChainRecord {
     let chain = match earlier.and_then(|record| record.chain) {
         // The replay has yet to get there.
         Some((position, chain)) if position.index > peer.replica.machine().0 => Some((position, chain)),

@@ -102,7 +102,13 @@ impl EventLoop {
             MachineEvent::Endpoints(names) => peer.endpoints = names,
             MachineEvent::Webhooks(names) => peer.webhooks = names,
             MachineEvent::Reloaded => peer.has_machine = true,
-            MachineEvent::RunsService => peer.replica.runs_service(),
+            MachineEvent::RunsService => {
+                peer.replica.runs_service();
+                if let Some(from) = peer.first_unrecorded.take() {
+                    tracing::info!(peer = %peer.record.peer, %from,
+                        "no recorded hash chain covers the last entries: only other peers can check their replay");
+                }
+            }
             MachineEvent::SnapshotWanted => peer.replica.want_snapshot(),
             MachineEvent::LiveSnapshotWanted => peer.replica.want_live_snapshot(),
             MachineEvent::Defect(defect) => {

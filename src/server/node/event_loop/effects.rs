@@ -64,6 +64,7 @@ impl EventLoop {
             self.parts.workers.make_first_query_machine(incarnation, first);
         }
         let has_deferred = peer.replica.raft().has_deferred();
+        let has_replay_check_changed = peer.replica.contradicts_record() != peer.wrong_replay.is_some();
         for message in messages {
             Self::send_message(&mut self.parts.network, peer, message, is_disk_full);
         }
@@ -90,6 +91,9 @@ impl EventLoop {
         }
         if let Some(reason) = stop {
             self.stop_peer(incarnation, &reason);
+        }
+        if has_replay_check_changed {
+            self.replay_check_changed(incarnation);
         }
         if has_deferred {
             self.send_deferred_soon(incarnation);

@@ -14,6 +14,7 @@ use crate::protocol::fleet::NodeState;
 use crate::protocol::location::{Location, Presence};
 use crate::raft::{PersistentState, WriteToken};
 use crate::replica::{DiskTrouble, Replica};
+use crate::server::node::event_loop::chains::first_unrecorded;
 use crate::server::node::event_loop::state::EventLoop;
 use crate::server::node::event_loop::state::creations::{CreatedPeer, NameUse, NewPeer, Restrictions, StartReply};
 use crate::server::node::messages::event::Event;
@@ -27,6 +28,7 @@ use crate::server::node::peer::log_holds::LogHolds;
 use crate::server::node::peer::membership_change::MembershipChangeState;
 use crate::server::node::peer::outside::PeerOutside;
 use crate::server::node::peer::usage::PeerUsage;
+use crate::server::node::safety::replay::ServiceRecord;
 use crate::server::node::timing::ELECTION_TICKS;
 use crate::server::workers::host::MachineHost;
 use crate::server::workers::job::MachineJob;
@@ -55,16 +57,23 @@ impl EventLoop {
         let snapshot = restored.snapshot.clone();
         let settings = record.genesis.settings;
         let tick_ms = to_ms(self.parts.tick);
+        // A copy of a running node's directory can have a record that is newer than its log.
+        let is_of_log = |record: &ServiceRecord| restored.term_at(record.position.index) == Some(record.position.term);
+        let service_record = self.parts.service_chains.record_of(incarnation).filter(is_of_log);
+        let first_unrecorded = first_unrecorded(&restored, service_record.as_ref());
         let mut replica = Replica::new(incarnation, self.parts.raft.clone(), settings, restored, tick_ms, seed)
             .with_feature_level(self.parts.feature_level)
             .with_seed(generate_seed());
+        if let Some(ServiceRecord { position, chain, .. }) = service_record {
+            replica.check_replay(position.index, chain);
+        }
         replica.set_disk_troubles(self.disk_troubles());
         if self.parts.store_histories.is_outdated(incarnation) {
             replica.mark_rolled_back();
         }
         let (registry, store) = (Arc::clone(&self.parts.registry), self.parts.store.clone());
         let (isolation, capture_budget) = (self.parts.isolation, self.parts.capture_budget.clone());
-        let chain_record = self.parts.chains.record_of(incarnation);
+        let chain_record = self.parts.chains.record_of(incarnation).unwrap_or_default();
         let host = MachineHost::new(incarnation, record.genesis.clone(), registry, store, isolation, capture_budget)
             .with_memory(self.parts.memory.clone())
             .with_record(chain_record);
@@ -91,6 +100,8 @@ impl EventLoop {
             stopped: None,
             missing_component: None,
             lost_state: None,
+            wrong_replay: None,
+            first_unrecorded,
             lacks_space: None,
             lacks_memory: None,
             snapshot_write: None,

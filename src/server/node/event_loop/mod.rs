@@ -175,10 +175,10 @@ impl EventLoop {
         for (_, stream) in self.session_streams {
             stream.sender.end(RequestError::Stopping);
         }
-        let Parts { worker_threads, store, network, registry, chains, .. } = self.parts;
+        let Parts { worker_threads, store, network, registry, chains, service_chains, .. } = self.parts;
         registry.stop();
         network.close().await;
-        chains.close().await;
+        tokio::join!(chains.close(), service_chains.close());
         let snapshots = store.snapshots();
         let workers = tokio::task::spawn_blocking(move || {
             snapshots.cancel_waiting_commits();

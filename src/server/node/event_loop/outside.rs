@@ -73,7 +73,9 @@ impl EventLoop {
 
         let visible = peer.replica.machine().0;
         peer.outside.make_visible(visible);
-        let duty = (!peer.endpoints.is_empty() && raft.is_leader()).then(|| raft.term());
+        // A wrong replay can have requests and events that never existed.
+        let may_send = raft.is_leader() && peer.replica.unconfirmed_record().is_none();
+        let duty = (!peer.endpoints.is_empty() && may_send).then(|| raft.term());
         if peer.outside.sender.as_ref().map(|sender| sender.0) == duty {
             if let Some((_, sender)) = peer.outside.sender.as_deref_mut() {
                 sender.set_lacks_space(lacks_space);

@@ -49,6 +49,7 @@ use crate::server::node::network::Network;
 use crate::server::node::peer::{HostedPeer, RestoredPeer};
 use crate::server::node::safety::disk_latency::DiskWatch;
 use crate::server::node::safety::disk_space::FullDisks;
+use crate::server::node::safety::replay::ServiceRecord;
 use crate::server::node::snapshot_transfer::SnapshotTransfers;
 use crate::server::outbound::{Endpoints, SecretWatch};
 use crate::server::store_histories::StoreHistories;
@@ -59,6 +60,7 @@ use crate::server::telemetry::refusals::RefusalLog;
 use crate::server::telemetry::request_trace::RequestTraces;
 use crate::server::telemetry::threads::Threads;
 use crate::server::workers::backend::capture::CaptureBudget;
+use crate::server::workers::backend::reproducibility::defect::ChainRecord;
 use crate::server::workers::components::ComponentRegistry;
 use crate::server::workers::job::MachineJob;
 use crate::server::workers::pool::{WorkerPool, WorkerThreads};
@@ -94,7 +96,8 @@ pub(in crate::server::node) struct Parts {
     pub(in crate::server::node) is_deploying: Arc<AtomicBool>,
     /// Each new value is saved.
     pub(in crate::server::node) hints: watch::Sender<Hints>,
-    pub(in crate::server::node) chains: ChainFile,
+    pub(in crate::server::node) chains: ChainFile<ChainRecord>,
+    pub(in crate::server::node) service_chains: ChainFile<ServiceRecord>,
     pub(in crate::server::node) store_histories: StoreHistories,
     pub(in crate::server::node) snapshot_transfers: SnapshotTransfers,
     pub(in crate::server::node) coordinator: Coordinator,

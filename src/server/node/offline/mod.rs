@@ -5,6 +5,7 @@ pub(super) mod backup;
 pub(super) mod inspect;
 mod readdress;
 mod recover;
+mod replay;
 mod timeline;
 
 use std::path::Path;

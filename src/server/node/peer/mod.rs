@@ -72,6 +72,10 @@ pub(in crate::server::node) struct HostedPeer {
     /// Describes the problem while the peer's state is missing or damaged on this node. The peer still
     /// stores entries and votes while it waits for the leader to send the state.
     pub(in crate::server::node) lost_state: Option<String>,
+    /// Describes the problem while the replay of the peer's service contradicts the recorded hash chain.
+    pub(in crate::server::node) wrong_replay: Option<String>,
+    /// The first entry whose replay no recorded chain checks. It is logged once the peer turns out to run a service.
+    pub(in crate::server::node) first_unrecorded: Option<Index>,
     /// Set while the peer has no machine because the disk is full. It still stores entries and votes.
     pub(in crate::server::node) lacks_space: Option<String>,
     /// Set while the peer has no machine because that does not fit into memory. It still stores entries and votes.

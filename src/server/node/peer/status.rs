@@ -216,6 +216,7 @@ impl HostedPeer {
             .or_else(|| raft.contradiction().map(|contradiction| keeps_lost_entries(&contradiction)))
             .or_else(|| self.missing_component.as_ref().map(ToString::to_string))
             .or_else(|| self.describe_lost_state())
+            .or_else(|| self.wrong_replay.clone())
             .or_else(|| self.lacks_space.clone())
             .or_else(|| self.lacks_memory.clone())
     }

@@ -165,7 +165,8 @@ fn start_parts(
     let rollback_detector = RollbackDetector::open(&config.log_dir, !peers.is_empty(), seeds()?)?;
     let store_histories = StoreHistories::new(config.node.clone(), rollback_detector);
     let fleet_file = HintFile::in_dir(&config.log_dir).of_fleet();
-    let chains = hints::ChainFile::open(HintFile::in_dir(&config.log_dir).of_chains());
+    let chains = hints::ChainFile::of_backends(&HintFile::in_dir(&config.log_dir));
+    let service_chains = hints::ChainFile::of_services(&HintFile::in_dir(&config.log_dir));
     let has_peer = |incarnation| peers.iter().any(|peer| peer.stored.incarnation == incarnation);
     let deletions = hints::open_deletions(HintFile::in_dir(&config.log_dir).of_deletions(), has_peer);
     let disk_watch = DiskWatch::new(config.log_dir.clone(), config.snapshot_dir.clone());
@@ -244,6 +245,7 @@ fn start_parts(
         is_deploying: Arc::clone(&options.is_deploying),
         hints,
         chains,
+        service_chains,
         store_histories,
         snapshot_transfers,
         coordinator,
