@@ -393,7 +393,7 @@ step_wasmtime() {
     # Within the repository, cargo would answer with the locked version.
     latest=$(cd / && cargo info "wasmtime@${pinned%%.*}" | awk '$1 == "version:" { print $2 }') ||
         skip "the registry does not answer"
-    [[ $pinned == "$latest" ]] || fail "update wasmtime from $pinned to $latest, as docs/internals/releasing.md describes"
+    [[ $pinned == "$latest" ]] || fail "update wasmtime from $pinned to $latest: see docs/internals/releasing.md"
 }
 
 step_rolling() {
