@@ -8,9 +8,11 @@
 //! a format version, connections negotiate one by ALPN.
 
 use std::cell::{Cell, RefCell};
+use std::fmt;
+use std::marker::PhantomData;
 
 use bytes::Bytes;
-use serde::de::{DeserializeOwned, Error as _};
+use serde::de::{DeserializeOwned, Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
 /// Why bytes do not decode to the expected type. The sender, or the disk, is to blame.
@@ -62,6 +64,42 @@ pub fn nested_once<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer:
     value
 }
 
+/// Decodes a list in a request, if its elements can be far larger than their encoding; use it with
+/// `#[serde(deserialize_with = …)]`. A vector that doubles leaves more than its own size with the allocator. This one
+/// grows in a few large steps, the last of which ends at the claimed length.
+pub(crate) fn long_list<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Vec<T>, D::Error> {
+    /// How many times the elements so far a step may reserve, since the claimed length can be false.
+    const GROWTH: usize = 8;
+
+    struct List<T>(PhantomData<T>);
+
+    impl<'de, T: Deserialize<'de>> Visitor<'de> for List<T> {
+        type Value = Vec<T>;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("a sequence")
+        }
+
+        fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<Vec<T>, A::Error> {
+            let claimed = elements.size_hint().unwrap_or(usize::MAX);
+            let mut list = Vec::new();
+            while let Some(element) = elements.next_element()? {
+                if list.len() == list.capacity() {
+                    let mut capacity = claimed;
+                    while capacity > GROWTH * list.len().max(1) {
+                        capacity = capacity.div_ceil(GROWTH);
+                    }
+                    list.reserve_exact(capacity.saturating_sub(list.len()));
+                }
+                list.push(element);
+            }
+            Ok(list)
+        }
+    }
+
+    deserializer.deserialize_seq(List(PhantomData))
+}
+
 /// Encodes a value.
 ///
 /// # Panics
@@ -83,6 +121,13 @@ pub(crate) fn build(write: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     let bytes = scratch.to_vec();
     put_back(scratch);
     bytes
+}
+
+/// Like [`build`], if `write` can fail.
+pub(crate) fn try_build<E>(write: impl FnOnce(&mut Vec<u8>) -> Result<(), E>) -> Result<Vec<u8>, E> {
+    let mut written = Ok(());
+    let bytes = build(|buffer| written = write(buffer));
+    written.map(|()| bytes)
 }
 
 /// Encodes a value into a reused buffer, and passes the bytes to `inspect`.

@@ -20,6 +20,8 @@
 //!
 //! Log entries contain this encoding, so it must never change.
 
+use std::iter::repeat_n;
+
 use bytes::Bytes;
 
 use super::{Function, MAX_TYPE_DEPTH, Type, Value, ValueError};
@@ -31,8 +33,8 @@ use crate::codec;
 /// is empty.
 pub const MAX_VALUES: usize = 4 << 20;
 
-/// Maximum number of list elements to allocate before decoding them.
-const MAX_RESERVED_ELEMENTS: usize = 1024;
+/// A longer encoding is checked before it is decoded, so that refusing it takes no memory.
+const MAX_UNCHECKED_BYTES: usize = 4 << 10;
 
 const NAN_32: u32 = 0x7fc0_0000;
 const NAN_64: u64 = 0x7ff8_0000_0000_0000;
@@ -103,7 +105,7 @@ fn put_inner(value: Option<&Value>, out: &mut Vec<u8>) {
     }
 }
 
-fn put_bytes(bytes: &[u8], out: &mut Vec<u8>) {
+pub(super) fn put_bytes(bytes: &[u8], out: &mut Vec<u8>) {
     put_varint(bytes.len() as u64, out);
     out.extend_from_slice(bytes);
 }
@@ -126,11 +128,14 @@ impl Function {
     /// # Errors
     /// [`ValueError`] if the bytes are not the encoding of values of the parameters' types.
     pub fn decode_arguments(&self, bytes: &[u8]) -> Result<Vec<Value>, ValueError> {
-        let mut decoder = Decoder::new(bytes);
-        let mut arguments = Vec::with_capacity(self.params.len());
-        for (name, ty) in &self.params {
-            arguments.push(decoder.value(ty, 1).map_err(|error| error.in_field(name))?);
+        if bytes.len() > MAX_UNCHECKED_BYTES {
+            let mut decoder = Decoder::new(bytes);
+            decoder.skip_fields(&self.params, 1)?;
+            decoder.end()?;
         }
+
+        let mut decoder = Decoder::new(bytes);
+        let arguments = decoder.fields(&self.params, 1)?;
         decoder.end()?;
         Ok(arguments)
     }
@@ -153,6 +158,12 @@ impl Type {
     /// # Errors
     /// [`ValueError`] if the bytes are not the encoding of such a value.
     pub fn decode(&self, bytes: &[u8]) -> Result<Value, ValueError> {
+        if bytes.len() > MAX_UNCHECKED_BYTES {
+            let mut decoder = Decoder::new(bytes);
+            decoder.skip(self, 1)?;
+            decoder.end()?;
+        }
+
         let mut decoder = Decoder::new(bytes);
         let value = decoder.value(self, 1)?;
         decoder.end()?;
@@ -160,16 +171,26 @@ impl Type {
     }
 }
 
-/// A decoder for untrusted bytes. It never panics, and does not allocate memory based on a claimed length.
+/// A decoder for untrusted bytes. It never panics.
 pub(super) struct Decoder<'a> {
     left: &'a [u8],
     /// How many more values may follow.
     allowed: usize,
+    max_depth: usize,
 }
 
 impl<'a> Decoder<'a> {
     pub(super) fn new(bytes: &'a [u8]) -> Self {
-        Self { left: bytes, allowed: MAX_VALUES }
+        Self { left: bytes, allowed: MAX_VALUES, max_depth: MAX_TYPE_DEPTH }
+    }
+
+    /// For bytes that this process has encoded.
+    pub(super) fn unlimited(bytes: &'a [u8]) -> Self {
+        Self { left: bytes, allowed: usize::MAX, max_depth: usize::MAX }
+    }
+
+    pub(super) fn rest(&self) -> &'a [u8] {
+        self.left
     }
 
     pub(super) fn end(self) -> Result<(), ValueError> {
@@ -179,13 +200,62 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    fn value(&mut self, ty: &Type, depth: usize) -> Result<Value, ValueError> {
-        if depth > MAX_TYPE_DEPTH {
+    /// Decodes a value. A list reserves the length that it claims, so check a long input with [`skip`](Self::skip) first.
+    pub(super) fn value(&mut self, ty: &Type, depth: usize) -> Result<Value, ValueError> {
+        self.count_value(depth)?;
+        self.contents(ty, depth)
+    }
+
+    /// Checks a value without building it. The errors are those of [`value`](Self::value): their text is replicated.
+    pub(super) fn skip(&mut self, ty: &Type, depth: usize) -> Result<(), ValueError> {
+        self.count_value(depth)?;
+        match ty {
+            Type::String => self.text().map(drop),
+            Type::List(element) if **element == Type::U8 => self.bytes().map(drop),
+            Type::List(element) => {
+                let count = self.list_length()?;
+                self.skip_elements(repeat_n(&**element, count), depth + 1)
+            }
+            Type::Option(inner) => {
+                if self.bit()? {
+                    self.skip(inner, depth + 1)
+                } else {
+                    Ok(())
+                }
+            }
+            Type::Result { ok, err } => {
+                let ty = if self.bit()? { err } else { ok };
+                ty.as_ref().map_or(Ok(()), |ty| self.skip(ty, depth + 1))
+            }
+            Type::Tuple(items) if !items.is_empty() => self.skip_elements(items.iter(), depth + 1),
+            Type::Record { fields, .. } if !fields.is_empty() => self.skip_fields(fields, depth + 1),
+            Type::Variant { cases, .. } => {
+                let (name, ty) = &cases[self.case(cases.len())? as usize];
+                ty.as_ref().map_or(Ok(()), |ty| self.skip(ty, depth + 1)).map_err(|error| error.in_field(name))
+            }
+            leaf => self.contents(leaf, depth).map(drop),
+        }
+    }
+
+    fn skip_elements<'t>(&mut self, types: impl Iterator<Item = &'t Type>, depth: usize) -> Result<(), ValueError> {
+        types.enumerate().try_for_each(|(at, ty)| self.skip(ty, depth).map_err(|error| error.in_element(at)))
+    }
+
+    fn skip_fields(&mut self, fields: &[(String, Type)], depth: usize) -> Result<(), ValueError> {
+        fields.iter().try_for_each(|(name, ty)| self.skip(ty, depth).map_err(|error| error.in_field(name)))
+    }
+
+    fn count_value(&mut self, depth: usize) -> Result<(), ValueError> {
+        if depth > self.max_depth {
             return Err(ValueError::new(format!("the type is nested deeper than {MAX_TYPE_DEPTH} levels")));
         }
         self.allowed = self.allowed.checked_sub(1).ok_or_else(|| {
             ValueError::new(format!("there are more than {MAX_VALUES} values; split them over several calls"))
         })?;
+        Ok(())
+    }
+
+    fn contents(&mut self, ty: &Type, depth: usize) -> Result<Value, ValueError> {
         Ok(match ty {
             Type::Bool => Value::Bool(self.bit()?),
             Type::S8 => Value::S8(self.byte()?.cast_signed()),
@@ -210,12 +280,12 @@ impl<'a> Decoder<'a> {
                 let scalar = char::from_u32(self.unsigned()?);
                 Value::Char(scalar.ok_or_else(|| malformed("a character that does not exist"))?)
             }
-            Type::String => {
-                let text = std::str::from_utf8(self.bytes()?).map_err(|_| malformed("text that is not UTF-8"))?;
-                Value::String(text.to_owned())
-            }
+            Type::String => Value::String(self.text()?.to_owned()),
             Type::List(element) if **element == Type::U8 => Value::Bytes(self.bytes()?.to_vec()),
-            Type::List(element) => Value::List(self.elements(element, depth)?),
+            Type::List(element) => {
+                let count = self.list_length()?;
+                Value::List(self.elements(repeat_n(&**element, count), depth + 1)?)
+            }
             Type::Option(inner) => Value::Option(match self.bit()? {
                 true => Some(Box::new(self.value(inner, depth + 1)?)),
                 false => None,
@@ -226,25 +296,18 @@ impl<'a> Decoder<'a> {
             }),
             Type::Tuple(items) => {
                 self.nothing(items.is_empty())?;
-                let item = |(at, item)| self.value(item, depth + 1).map_err(|error| error.in_element(at));
-                Value::Tuple(items.iter().enumerate().map(item).collect::<Result<_, _>>()?)
+                Value::Tuple(self.elements(items.iter(), depth + 1)?)
             }
             Type::Record { fields, .. } => {
                 self.nothing(fields.is_empty())?;
-                let field =
-                    |(name, ty): &(String, Type)| self.value(ty, depth + 1).map_err(|error| error.in_field(name));
-                Value::Tuple(fields.iter().map(field).collect::<Result<_, _>>()?)
+                Value::Tuple(self.fields(fields, depth + 1)?)
             }
             Type::Variant { cases, .. } => {
-                let position: u32 = self.unsigned()?;
-                let (name, ty) = cases.get(position as usize).ok_or_else(|| malformed("an unknown case"))?;
+                let position = self.case(cases.len())?;
+                let (name, ty) = &cases[position as usize];
                 Value::Case(position, self.inner(ty.as_ref(), depth).map_err(|error| error.in_field(name))?)
             }
-            Type::Enum { cases, .. } => {
-                let position: u32 = self.unsigned()?;
-                check((position as usize) < cases.len(), "an unknown case")?;
-                Value::Case(position, None)
-            }
+            Type::Enum { cases, .. } => Value::Case(self.case(cases.len())?, None),
             Type::Flags { flags, .. } => {
                 let bytes = self.take(flags.len().div_ceil(8).max(1) as u64)?;
                 let is_set = |at: usize| bytes[at / 8] >> (at % 8) & 1 == 1;
@@ -258,15 +321,42 @@ impl<'a> Decoder<'a> {
         ty.map(|ty| self.value(ty, depth + 1).map(Box::new)).transpose()
     }
 
-    fn elements(&mut self, ty: &Type, depth: usize) -> Result<Vec<Value>, ValueError> {
-        let count: u64 = self.unsigned()?;
+    fn elements<'t>(
+        &mut self,
+        types: impl ExactSizeIterator<Item = &'t Type>,
+        depth: usize,
+    ) -> Result<Vec<Value>, ValueError> {
+        let mut values = Vec::with_capacity(types.len());
+        for (at, ty) in types.enumerate() {
+            values.push(self.value(ty, depth).map_err(|error| error.in_element(at))?);
+        }
+        Ok(values)
+    }
+
+    pub(super) fn fields(&mut self, fields: &[(String, Type)], depth: usize) -> Result<Vec<Value>, ValueError> {
+        let mut values = Vec::with_capacity(fields.len());
+        for (name, ty) in fields {
+            values.push(self.value(ty, depth).map_err(|error| error.in_field(name))?);
+        }
+        Ok(values)
+    }
+
+    fn list_length(&mut self) -> Result<usize, ValueError> {
+        let count = self.varint()?;
         // Each value takes at least one byte.
         check(count <= self.left.len() as u64, "a list that is longer than the bytes that follow")?;
-        let mut elements = Vec::with_capacity((count as usize).min(MAX_RESERVED_ELEMENTS));
-        for at in 0..count as usize {
-            elements.push(self.value(ty, depth + 1).map_err(|error| error.in_element(at))?);
-        }
-        Ok(elements)
+        Ok(count as usize)
+    }
+
+    /// Reads the position of one of `count` cases.
+    pub(super) fn case(&mut self, count: usize) -> Result<u32, ValueError> {
+        let position: u32 = self.unsigned()?;
+        check((position as usize) < count, "an unknown case")?;
+        Ok(position)
+    }
+
+    pub(super) fn text(&mut self) -> Result<&'a str, ValueError> {
+        str::from_utf8(self.bytes()?).map_err(|_| malformed("text that is not UTF-8"))
     }
 
     /// Consumes the placeholder byte of an empty tuple or record.
@@ -299,7 +389,7 @@ impl<'a> Decoder<'a> {
         self.array().map(|[byte]| byte)
     }
 
-    fn bit(&mut self) -> Result<bool, ValueError> {
+    pub(super) fn bit(&mut self) -> Result<bool, ValueError> {
         match self.byte()? {
             0 => Ok(false),
             1 => Ok(true),

@@ -18,18 +18,31 @@
 //!
 //! Names are spelled as in WIT.
 
+#[cfg(feature = "server")]
+mod answer;
+mod compact;
 #[cfg(feature = "client")]
 mod query_style;
 mod read;
+mod text;
 mod write;
 
+use bytes::Bytes;
 use serde_json::Value as Json;
 
+use super::encoding::Decoder;
 use super::{Function, Type, Value, ValueError};
+use crate::codec;
 
+#[cfg(feature = "server")]
+pub(crate) use answer::AnswerText;
+pub(crate) use compact::{CompactJson, JsonRef};
 #[cfg(feature = "client")]
 pub(crate) use query_style::QueryStyle;
 pub(crate) use read::{listed, quoted, summary};
+#[cfg(feature = "server")]
+pub(crate) use text::MAX_JSON_TEXT_BYTES;
+pub(crate) use text::{to_text, with_member};
 
 /// The largest integer that every JSON parser represents exactly.
 pub(crate) const MAX_EXACT_INTEGER: u64 = (1 << 53) - 1;
@@ -45,14 +58,21 @@ impl Function {
     /// # Errors
     /// [`ValueError`] if they do not fit the parameters.
     pub fn arguments_from_json(&self, arguments: &Json) -> Result<Vec<Value>, ValueError> {
-        match arguments {
-            Json::Array(values) => self.arguments_by_position(values),
-            Json::Object(values) => {
-                self.check_names(values.keys())?;
-                self.arguments_by_name(|name, ty| values.get(name).map(|value| ty.from_json(value)))
-            }
-            other => Err(ValueError::expected("an array or an object with the arguments", read::summary(other))),
-        }
+        Decoder::unlimited(&self.encode_json(arguments)?).fields(&self.params, 1)
+    }
+
+    /// Like [`arguments_from_json`](Self::arguments_from_json), but returns their encoding.
+    pub(crate) fn encode_json(&self, arguments: &Json) -> Result<Bytes, ValueError> {
+        let encoded = self.encode_within(&CompactJson::of(arguments)?, usize::MAX)?;
+        Ok(encoded.expect("there is no limit"))
+    }
+
+    /// Like [`encode_json`](Self::encode_json), but gives up and returns `None` once the encoding exceeds `max_bytes`.
+    /// Omitted fields can make it any number of times larger than the JSON.
+    pub(crate) fn encode_within(&self, arguments: &CompactJson, max_bytes: usize) -> Result<Option<Bytes>, ValueError> {
+        let bytes =
+            codec::try_build(|out| read::Encoder { out, max_bytes }.arguments(&self.params, &arguments.root()))?;
+        Ok((bytes.len() <= max_bytes).then(|| bytes.into()))
     }
 
     /// Converts the answer of a call to JSON, or to `null` if the function returns nothing. If the function returns a
@@ -71,43 +91,5 @@ impl Function {
             (Some(ty), Some(value)) => ty.to_json(&value).map(Ok),
             _ => Ok(Ok(Json::Null)),
         }
-    }
-
-    fn arguments_by_position(&self, values: &[Json]) -> Result<Vec<Value>, ValueError> {
-        if values.len() > self.params.len() {
-            let expected = match self.params.len() {
-                0 => "no arguments".to_owned(),
-                count => format!("at most {count} arguments ({})", read::listed(self.names())),
-            };
-            return Err(ValueError::expected(expected, values.len()));
-        }
-        let mut values = values.iter();
-        self.arguments_by_name(|_, ty| values.next().map(|value| ty.from_json(value)))
-    }
-
-    fn arguments_by_name(
-        &self,
-        mut find: impl FnMut(&str, &Type) -> Option<Result<Value, ValueError>>,
-    ) -> Result<Vec<Value>, ValueError> {
-        let argument = |(name, ty): &(String, Type)| {
-            let found = find(name, ty).unwrap_or_else(|| read::missing(ty, "argument"));
-            found.map_err(|error| error.in_field(name))
-        };
-        self.params.iter().map(argument).collect()
-    }
-
-    fn check_names<'a>(&self, mut names: impl Iterator<Item = &'a String>) -> Result<(), ValueError> {
-        match names.find(|name| !self.names().any(|known| known == *name)) {
-            None => Ok(()),
-            Some(_) if self.params.is_empty() => Err(ValueError::new("the function takes no arguments")),
-            Some(name) => {
-                let known = read::listed(self.names());
-                Err(ValueError::new(format!("there is no argument {}; there are {known}", read::quoted(name))))
-            }
-        }
-    }
-
-    fn names(&self) -> impl Iterator<Item = &str> {
-        self.params.iter().map(|(name, _)| name.as_str())
     }
 }

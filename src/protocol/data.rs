@@ -128,6 +128,7 @@ pub struct UpgradeTarget {
     /// Whether it exports `zraft:service/migration`.
     pub has_migration: bool,
     /// See [`UpgradeArgument::drop`](crate::description::UpgradeArgument::drop).
+    #[serde(deserialize_with = "crate::codec::long_list")]
     pub drop: Vec<String>,
 }
 
@@ -146,7 +147,7 @@ pub struct UpgradePlan {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DataWrite {
     /// Writes all of these items, or none.
-    Import(Vec<DataItem>),
+    Import(#[serde(deserialize_with = "crate::codec::long_list")] Vec<DataItem>),
     /// Fills the next piece of the new indexes of an upgrade, and checks those rows, while the old component serves.
     Prepare(UpgradeTarget),
 }

@@ -114,7 +114,12 @@ pub(crate) enum EventsRequest {
     /// Any peer answers with a [`Page`](super::Page), or a [`StreamRefusal`](super::StreamRefusal).
     Read(ReadEvents),
     /// The leader's node verifies a webhook, and answers with a `WebhookOutcome`. Open to all: the signature decides.
-    Webhook { kind: String, headers: Headers, body: Bytes },
+    Webhook {
+        kind: String,
+        #[serde(deserialize_with = "crate::codec::long_list")]
+        headers: Headers,
+        body: Bytes,
+    },
     /// The leader answers an administrator with an [`OutboundStatus`](super::OutboundStatus), which has the requests after
     /// this ID.
     Status { after: u64 },

@@ -125,6 +125,7 @@ pub enum SkipCause {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImportBatch {
     /// Of several items with the same key, only the last counts.
+    #[serde(deserialize_with = "crate::codec::long_list")]
     pub items: Vec<ImportItem>,
     /// The service's later IDs are above this one.
     pub last_id: u64,

@@ -111,6 +111,7 @@ pub enum SessionRequest {
         /// The trigger.
         id: TriggerId,
         /// The keys that it watches.
+        #[serde(deserialize_with = "crate::codec::long_list")]
         keys: Vec<Bytes>,
         /// The index of the answer that the client has.
         since: Index,

@@ -1,9 +1,14 @@
-//! Converts JSON to values.
+//! Converts JSON to the binary encoding, led by the type.
+
+use std::collections::BTreeSet;
 
 use data_encoding::BASE64;
 use serde_json::Value as Json;
 
-use super::{MAX_EXACT_INTEGER, MAX_F32};
+use super::compact::{Elements, Members};
+use super::{CompactJson, JsonRef, MAX_EXACT_INTEGER, MAX_F32};
+use crate::codec;
+use crate::interface::encoding::{Decoder, put_bytes, put_varint};
 use crate::interface::{Type, Value, ValueError};
 
 /// Maximum number of input characters that an error quotes.
@@ -17,119 +22,195 @@ impl Type {
     /// # Errors
     /// [`ValueError`] if the JSON is not a value of this type.
     pub fn from_json(&self, json: &Json) -> Result<Value, ValueError> {
-        self.read(json, false)
+        let json = CompactJson::of(json)?;
+        codec::with_buffer(|out| {
+            Encoder { out, max_bytes: usize::MAX }.value(self, &json.root())?;
+            Decoder::unlimited(out).value(self, 1)
+        })
+    }
+}
+
+/// Appends the encoding of JSON values to `out`.
+pub(super) struct Encoder<'a> {
+    pub(super) out: &'a mut Vec<u8>,
+    /// Once `out` exceeds this, further elements are left out, and it must be discarded.
+    pub(super) max_bytes: usize,
+}
+
+impl Encoder<'_> {
+    pub(super) fn arguments(&mut self, params: &[(String, Type)], json: &JsonRef<'_>) -> Result<(), ValueError> {
+        match json {
+            JsonRef::Array(values) => {
+                let count = values.clone().count();
+                if count > params.len() {
+                    let expected = match params.len() {
+                        0 => "no arguments".to_owned(),
+                        most => format!("at most {most} arguments ({})", names_of(params)),
+                    };
+                    return Err(ValueError::expected(expected, count));
+                }
+                self.fields(params, values.clone().map(Some), "argument")
+            }
+            JsonRef::Object(members) if params.is_empty() && members.clone().next().is_some() => {
+                Err(ValueError::new("the function takes no arguments"))
+            }
+            JsonRef::Object(members) => self.members(params, members.clone(), "argument"),
+            other => Err(ValueError::expected("an array or an object with the arguments", other.summary())),
+        }
     }
 
-    /// `is_optional` is set if the value is directly inside an option, where `null` is already taken.
-    fn read(&self, json: &Json, is_optional: bool) -> Result<Value, ValueError> {
-        let wrong = || ValueError::expected(description(self), summary(json));
-        let value = match (self, json) {
-            (Self::Bool, Json::Bool(value)) => Some(Value::Bool(*value)),
-            (Self::S8, _) => integer(json, false).map(Value::S8),
-            (Self::U8, _) => integer(json, false).map(Value::U8),
-            (Self::S16, _) => integer(json, false).map(Value::S16),
-            (Self::U16, _) => integer(json, false).map(Value::U16),
-            (Self::S32, _) => integer(json, false).map(Value::S32),
-            (Self::U32, _) => integer(json, false).map(Value::U32),
-            (Self::S64, _) => integer(json, true).map(Value::S64),
-            (Self::U64, _) => integer(json, true).map(Value::U64),
-            (Self::F32, _) => float(json)
-                .filter(|value| !value.is_finite() || value.abs() <= MAX_F32)
-                .map(|value| Value::F32(value as f32)),
-            (Self::F64, _) => float(json).map(Value::F64),
-            (Self::Char, Json::String(text)) => {
-                let mut chars = text.chars();
-                chars.next().filter(|_| chars.next().is_none()).map(Value::Char)
+    fn value(&mut self, ty: &Type, json: &JsonRef<'_>) -> Result<(), ValueError> {
+        let wrong = || mismatch(ty, json);
+        match (ty, json.clone()) {
+            (Type::String, JsonRef::String(text)) => put_bytes(text.as_bytes(), self.out),
+            (Type::List(element), JsonRef::Array(values)) if **element != Type::U8 => {
+                put_varint(values.clone().count() as u64, self.out);
+                self.elements(std::iter::repeat(&**element), values)?;
             }
-            (Self::String, Json::String(text)) => Some(Value::String(text.clone())),
-            (Self::List(element), Json::String(text)) if **element == Self::U8 => {
-                BASE64.decode(text.as_bytes()).ok().map(Value::Bytes)
-            }
-            (Self::List(element), Json::Array(values)) if **element != Self::U8 => {
-                Some(Value::List(each(values, |_| Some(&**element))?))
-            }
-            (Self::Option(inner), _) => {
-                let value = match (is_optional, json) {
-                    (false, Json::Null) => None,
-                    (false, value) => Some(value),
-                    (true, Json::Array(values)) if values.len() < 2 => values.first(),
-                    (true, _) => return Err(wrong()),
-                };
-                Some(Value::Option(value.map(|value| inner.read(value, true)).transpose()?.map(Box::new)))
-            }
-            (Self::Result { ok, err }, Json::Object(values)) if values.len() == 1 => match values.iter().next() {
-                Some((name, value)) if name == "ok" => Some(Value::Result(Ok(inner(ok.as_deref(), name, value)?))),
-                Some((name, value)) if name == "err" => Some(Value::Result(Err(inner(err.as_deref(), name, value)?))),
-                _ => None,
+            (Type::Option(_), JsonRef::Null) => self.out.push(0),
+            (Type::Option(inner), _) => self.some(inner, json)?,
+            (Type::Result { ok, err }, JsonRef::Object(members)) => match members.only() {
+                Some((name @ "ok", value)) => self.case(0, name, ok.as_deref(), &value)?,
+                Some((name @ "err", value)) => self.case(1, name, err.as_deref(), &value)?,
+                _ => return Err(wrong()),
             },
-            (Self::Tuple(items), Json::Array(values)) if items.len() == values.len() => {
-                Some(Value::Tuple(each(values, |at| items.get(at))?))
+            (Type::Tuple(items), JsonRef::Array(values)) if items.len() == values.clone().count() => {
+                self.out.extend(items.is_empty().then_some(0));
+                self.elements(items.iter(), values)?;
             }
-            (Self::Record { fields, .. }, Json::Object(values)) => Some(Value::Tuple(record(fields, values)?)),
-            (Self::Variant { cases, .. }, Json::String(name)) => {
-                let position = cases.iter().position(|(case, ty)| case == name && ty.is_none());
-                position.map(|position| Value::Case(position as u32, None))
+            (Type::Record { fields, .. }, JsonRef::Object(members)) => {
+                self.out.extend(fields.is_empty().then_some(0));
+                self.members(fields, members, "field")?;
             }
-            (Self::Variant { cases, .. }, Json::Object(values)) if values.len() == 1 => {
-                let (name, value) = values.iter().next().ok_or_else(wrong)?;
+            (Type::Variant { cases, .. }, JsonRef::Object(members)) => {
+                let (name, value) = members.only().ok_or_else(wrong)?;
                 let position = cases.iter().position(|(case, ty)| case == name && ty.is_some()).ok_or_else(wrong)?;
-                Some(Value::Case(position as u32, inner(cases[position].1.as_ref(), name, value)?))
+                self.case(position, name, cases[position].1.as_ref(), &value)?;
             }
-            (Self::Enum { cases, .. }, Json::String(name)) => {
-                cases.iter().position(|case| case == name).map(|position| Value::Case(position as u32, None))
+            (Type::Flags { flags, .. }, JsonRef::Array(names)) => {
+                Value::Flags(set_flags(flags, names)?).encode(self.out)
             }
-            (Self::Flags { flags, .. }, Json::Array(names)) => Some(Value::Flags(set_flags(flags, names)?)),
-            _ => None,
+            _ => scalar(ty, json).ok_or_else(wrong)?.encode(self.out),
+        }
+        Ok(())
+    }
+
+    /// Encodes an option that has a value. If that is an option too, it is an array, because `null` is already taken.
+    fn some(&mut self, ty: &Type, json: &JsonRef<'_>) -> Result<(), ValueError> {
+        self.out.push(1);
+        let Type::Option(inner) = ty else { return self.value(ty, json) };
+        match json {
+            JsonRef::Array(values) if let Some(value) = values.clone().only() => self.some(inner, &value)?,
+            JsonRef::Array(values) if values.clone().next().is_none() => self.out.push(0),
+            _ => return Err(mismatch(ty, json)),
+        }
+        Ok(())
+    }
+
+    fn elements<'t>(&mut self, types: impl Iterator<Item = &'t Type>, values: Elements<'_>) -> Result<(), ValueError> {
+        for (at, (ty, value)) in types.zip(values).enumerate() {
+            if self.out.len() > self.max_bytes {
+                break;
+            }
+            self.value(ty, &value).map_err(|error| error.in_element(at))?;
+        }
+        Ok(())
+    }
+
+    fn case(&mut self, position: usize, name: &str, ty: Option<&Type>, json: &JsonRef<'_>) -> Result<(), ValueError> {
+        put_varint(position as u64, self.out);
+        let written = match (ty, json) {
+            (Some(ty), json) => self.value(ty, json),
+            (None, JsonRef::Null) => Ok(()),
+            (None, json) => Err(ValueError::expected("null", json.summary())),
         };
-        value.ok_or_else(wrong)
+        written.map_err(|error| error.in_field(name))
+    }
+
+    /// Encodes fields or arguments that are given by name. `what` says which, for errors.
+    fn members(&mut self, fields: &[(String, Type)], members: Members<'_>, what: &str) -> Result<(), ValueError> {
+        let mut values = vec![None; fields.len()];
+        let mut unknown: Option<&str> = None;
+        for (name, value) in members {
+            match fields.iter().position(|(field, _)| field == name) {
+                Some(position) => values[position] = Some(value),
+                // The error does not depend on the order of the members.
+                None => unknown = Some(unknown.map_or(name, |other| other.min(name))),
+            }
+        }
+
+        if let Some(name) = unknown {
+            return Err(ValueError::new(format!(
+                "there is no {what} {}; there are {}",
+                quoted(name),
+                names_of(fields)
+            )));
+        }
+        self.fields(fields, values.into_iter(), what)
+    }
+
+    /// Encodes fields or arguments that are given in order. Optional ones can be omitted.
+    fn fields<'j>(
+        &mut self,
+        fields: &[(String, Type)],
+        mut values: impl Iterator<Item = Option<JsonRef<'j>>>,
+        what: &str,
+    ) -> Result<(), ValueError> {
+        for (name, ty) in fields {
+            match (values.next().flatten(), ty) {
+                (Some(value), _) => self.value(ty, &value).map_err(|error| error.in_field(name))?,
+                (None, Type::Option(_)) => self.out.push(0),
+                (None, _) => {
+                    let problem = format!("the {what} is missing; expected {}", description(ty));
+                    return Err(ValueError::new(problem).in_field(name));
+                }
+            }
+        }
+        Ok(())
     }
 }
 
-/// Returns the value of an omitted argument or field.
-pub(super) fn missing(ty: &Type, what: &str) -> Result<Value, ValueError> {
-    match ty {
-        Type::Option(_) => Ok(Value::Option(None)),
-        _ => Err(ValueError::new(format!("the {what} is missing; expected {}", description(ty)))),
+/// Reads a value that contains no others.
+fn scalar(ty: &Type, json: &JsonRef<'_>) -> Option<Value> {
+    match (ty, json) {
+        (Type::Bool, JsonRef::Bool(value)) => Some(Value::Bool(*value)),
+        (Type::S8, _) => integer(json, false).map(Value::S8),
+        (Type::U8, _) => integer(json, false).map(Value::U8),
+        (Type::S16, _) => integer(json, false).map(Value::S16),
+        (Type::U16, _) => integer(json, false).map(Value::U16),
+        (Type::S32, _) => integer(json, false).map(Value::S32),
+        (Type::U32, _) => integer(json, false).map(Value::U32),
+        (Type::S64, _) => integer(json, true).map(Value::S64),
+        (Type::U64, _) => integer(json, true).map(Value::U64),
+        (Type::F32, _) => float(json)
+            .filter(|value| !value.is_finite() || value.abs() <= MAX_F32)
+            .map(|value| Value::F32(value as f32)),
+        (Type::F64, _) => float(json).map(Value::F64),
+        (Type::Char, JsonRef::String(text)) => text.parse().ok().map(Value::Char),
+        (Type::List(element), JsonRef::String(text)) if **element == Type::U8 => {
+            BASE64.decode(text.as_bytes()).ok().map(Value::Bytes)
+        }
+        (Type::Variant { cases, .. }, JsonRef::String(name)) => {
+            let position = cases.iter().position(|(case, ty)| case == name && ty.is_none());
+            position.map(|position| Value::Case(position as u32, None))
+        }
+        (Type::Enum { cases, .. }, JsonRef::String(name)) => {
+            cases.iter().position(|case| case == name).map(|position| Value::Case(position as u32, None))
+        }
+        _ => None,
     }
 }
 
-fn each<'a>(values: &[Json], ty: impl Fn(usize) -> Option<&'a Type>) -> Result<Vec<Value>, ValueError> {
-    let typed = values.iter().enumerate().filter_map(|(at, value)| Some((at, ty(at)?, value)));
-    typed.map(|(at, ty, value)| ty.from_json(value).map_err(|error| error.in_element(at))).collect()
-}
-
-/// The value of a case.
-fn inner(ty: Option<&Type>, name: &str, json: &Json) -> Result<Option<Box<Value>>, ValueError> {
-    let value = match (ty, json) {
-        (Some(ty), json) => ty.from_json(json).map(|value| Some(Box::new(value))),
-        (None, Json::Null) => Ok(None),
-        (None, json) => Err(ValueError::expected("null", summary(json))),
-    };
-    value.map_err(|error| error.in_field(name))
-}
-
-fn record(fields: &[(String, Type)], values: &serde_json::Map<String, Json>) -> Result<Vec<Value>, ValueError> {
-    if let Some(name) = values.keys().find(|name| !fields.iter().any(|(field, _)| field == *name)) {
-        let known = listed(fields.iter().map(|(name, _)| name.as_str()));
-        return Err(ValueError::new(format!("there is no field {}; there are {known}", quoted(name))));
-    }
-    let field = |(name, ty): &(String, Type)| {
-        let value = values.get(name).map_or_else(|| missing(ty, "field"), |value| ty.from_json(value));
-        value.map_err(|error| error.in_field(name))
-    };
-    fields.iter().map(field).collect()
-}
-
-fn set_flags(flags: &[String], names: &[Json]) -> Result<Vec<bool>, ValueError> {
+fn set_flags(flags: &[String], names: Elements<'_>) -> Result<Vec<bool>, ValueError> {
     let mut is_set = vec![false; flags.len()];
-    for (at, name) in names.iter().enumerate() {
-        let position = flags.iter().position(|flag| name.as_str() == Some(flag));
+    for (at, name) in names.enumerate() {
+        let position = flags.iter().position(|flag| matches!(name, JsonRef::String(name) if name == flag));
         let Some(position) = position else {
             let known = listed(flags.iter().map(String::as_str));
-            return Err(ValueError::expected(format!("one of the flags {known}"), summary(name)).in_element(at));
+            return Err(ValueError::expected(format!("one of the flags {known}"), name.summary()).in_element(at));
         };
         if std::mem::replace(&mut is_set[position], true) {
-            return Err(ValueError::new(format!("the flag {} is there twice", summary(name))).in_element(at));
+            return Err(ValueError::new(format!("the flag {} is there twice", name.summary())).in_element(at));
         }
     }
     Ok(is_set)
@@ -137,23 +218,23 @@ fn set_flags(flags: &[String], names: &[Json]) -> Result<Vec<bool>, ValueError> 
 
 /// Parses an integer. Also accepts a number with a zero fraction or an exponent, provided that it cannot have been
 /// rounded.
-fn integer<T: TryFrom<i128>>(json: &Json, is_wide: bool) -> Option<T> {
+fn integer<T: TryFrom<i128>>(json: &JsonRef<'_>, is_wide: bool) -> Option<T> {
     let value = match json {
-        Json::Number(number) => {
+        JsonRef::Number(number) => {
             let exact = number.as_i64().map(i128::from).or_else(|| number.as_u64().map(i128::from));
             let is_whole = |value: &f64| value.fract() == 0.0 && value.abs() <= MAX_EXACT_INTEGER as f64;
             exact.or_else(|| number.as_f64().filter(is_whole).map(|value| value as i128))?
         }
-        Json::String(text) if is_wide => text.parse().ok().filter(|value: &i128| value.to_string() == *text)?,
+        JsonRef::String(text) if is_wide => text.parse().ok().filter(|value: &i128| value.to_string() == *text)?,
         _ => return None,
     };
     T::try_from(value).ok()
 }
 
-fn float(json: &Json) -> Option<f64> {
+fn float(json: &JsonRef<'_>) -> Option<f64> {
     match json {
-        Json::Number(number) => number.as_f64(),
-        Json::String(text) => match text.as_str() {
+        JsonRef::Number(number) => number.as_f64(),
+        JsonRef::String(text) => match *text {
             "NaN" => Some(f64::NAN),
             "Infinity" => Some(f64::INFINITY),
             "-Infinity" => Some(f64::NEG_INFINITY),
@@ -163,8 +244,16 @@ fn float(json: &Json) -> Option<f64> {
     }
 }
 
+fn mismatch(ty: &Type, json: &JsonRef<'_>) -> ValueError {
+    ValueError::expected(description(ty), json.summary())
+}
+
+fn names_of(fields: &[(String, Type)]) -> String {
+    listed(fields.iter().map(|(name, _)| name))
+}
+
 /// Describes the JSON that a type expects, for error messages.
-pub(super) fn description(ty: &Type) -> String {
+fn description(ty: &Type) -> String {
     let whole = |min: i128, max: i128| format!("a whole number from {min} to {max}");
     let names = |names: &[String]| listed(names.iter().map(String::as_str));
     match ty {
@@ -190,7 +279,7 @@ pub(super) fn description(ty: &Type) -> String {
         Type::Result { .. } => r#"{"ok": …} or {"err": …}"#.to_owned(),
         Type::Tuple(items) => format!("an array of {}", items.len()),
         Type::Record { fields, .. } => {
-            format!("an object with {}", listed(fields.iter().map(|(name, _)| name.as_str())))
+            format!("an object with {}", names_of(fields))
         }
         Type::Variant { cases, .. } => {
             let case = |(name, ty): &(String, Option<Type>)| match ty {
@@ -212,6 +301,30 @@ pub(crate) fn summary(json: &Json) -> String {
         Json::Object(values) if values.is_empty() => "an empty object".to_owned(),
         Json::Object(values) => format!("an object with {}", listed(values.keys().map(|name| quoted(name)))),
         scalar => scalar.to_string(),
+    }
+}
+
+impl JsonRef<'_> {
+    /// Like [`summary`].
+    fn summary(&self) -> String {
+        match self.clone() {
+            Self::Null => "null".to_owned(),
+            Self::Bool(value) => value.to_string(),
+            Self::Number(number) => number.to_string(),
+            Self::String(text) => quoted(text),
+            Self::Array(values) => format!("an array of {}", values.count()),
+            Self::Object(members) => {
+                // One more name than is listed shows that there are others.
+                let mut first = BTreeSet::new();
+                for (name, _) in members {
+                    first.insert(name);
+                    if first.len() > MAX_LISTED_NAMES + 1 {
+                        first.pop_last();
+                    }
+                }
+                summary(&first.into_iter().map(|name| (name, Json::Null)).collect())
+            }
+        }
     }
 }
 

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::random::{any_type, any_typed_value};
 use super::*;
-use crate::interface::encoding::put_varint;
+use crate::interface::encoding::{Decoder, put_varint};
 
 fn encoded(value: &Value) -> Vec<u8> {
     let mut bytes = Vec::new();
@@ -27,6 +27,21 @@ proptest! {
         longer.push(0);
         prop_assert!(ty.decode(&longer).is_err());
         prop_assert!(ty.decode(&bytes[..bytes.len() - 1]).is_err());
+    }
+
+    #[test]
+    fn skipping_has_the_outcome_of_decoding(
+        (ty, value) in any_typed_value(),
+        byte in prop_oneof![0..3u8, any::<u8>()],
+        depth in prop_oneof![Just(1), Just(MAX_TYPE_DEPTH - 1)],
+    ) {
+        let valid = encoded(&value);
+        for at in 0..valid.len() {
+            let bytes = [&valid[..at], &[byte], &valid[at + 1..]].concat();
+            let [mut skipping, mut decoding] = [Decoder::new(&bytes), Decoder::new(&bytes)];
+            prop_assert_eq!(skipping.skip(&ty, depth), decoding.value(&ty, depth).map(drop));
+            prop_assert_eq!(skipping.rest(), decoding.rest());
+        }
     }
 
     #[test]

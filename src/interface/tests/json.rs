@@ -5,12 +5,37 @@ use serde_json::{Value as Json, json};
 
 use super::random::{any_type, any_typed_value};
 use super::*;
+use crate::interface::json::CompactJson;
 
 proptest! {
     #[test]
     fn a_value_round_trips_through_json((ty, value) in any_typed_value()) {
         let text = ty.to_json(&value).unwrap().to_string();
         prop_assert_eq!(ty.from_json(&serde_json::from_str(&text).unwrap()), Ok(value), "{}", &text);
+    }
+
+    #[test]
+    fn text_has_the_encoding_and_the_errors_of_its_tree((ty, value) in any_typed_value(), other in any_json()) {
+        let valid = ty.to_json(&value).unwrap();
+        let function = function(&[("a", ty)], None);
+        for text in [format!(r#"{{"a":{other},"a":{valid}}}"#), format!("[{other}]"), other.to_string()] {
+            let values = function.arguments_from_json(&serde_json::from_str(&text).unwrap());
+            let encoded = function.encode_within(&serde_json::from_str(&text).unwrap(), usize::MAX);
+            prop_assert_eq!(encoded, values.map(|values| Some(encode_arguments(&values))));
+        }
+    }
+
+    #[cfg(feature = "server")]
+    #[test]
+    fn an_answer_has_the_text_and_the_errors_of_its_tree((ty, value) in any_typed_value(), other in any_type()) {
+        let unsorted = record("pair", &[("z", ty.clone()), ("a", ty.clone())]);
+        for (result, count) in [(Some(ty), 1), (Some(unsorted), 2), (Some(other), 1), (None, 0), (None, 1)] {
+            let function = function(&[], result);
+            let answer = encode_arguments(&vec![value.clone(); count]);
+            let text = |json: Json| json.to_string();
+            let expected = function.answer_to_json(&answer).map(|json| json.map(text).map_err(text));
+            prop_assert_eq!(function.answer_to_text(&answer, usize::MAX), expected);
+        }
     }
 
     #[test]
@@ -151,6 +176,31 @@ fn optional_arguments_may_be_left_out() {
     assert_eq!(find.arguments_from_json(&json!(["a"])), without);
     assert_eq!(find.arguments_from_json(&json!({ "name": "a" })), without);
     assert_eq!(find.arguments_from_json(&json!({ "name": "a", "limit": null })), without);
+}
+
+#[test]
+fn encoding_stops_at_the_limit() {
+    let contact = record("contact", &[("a", option(Type::U8)), ("b", option(Type::U8))]);
+    let add = function(&[("contacts", list(contact))], None);
+    let encode = |json, max_bytes| add.encode_within(&CompactJson::of(&json).unwrap(), max_bytes);
+    assert_eq!(encode(json!([[{}, {}]]), 5), Ok(Some(vec![2, 0, 0, 0, 0].into())));
+    assert_eq!(encode(json!([[{}, {}]]), 4), Ok(None));
+    assert_eq!(encode(json!([[{}, {}, "never read"]]), 4), Ok(None));
+}
+
+#[test]
+fn the_order_of_members_matters_only_if_a_name_is_repeated() {
+    let draw = function(&[("shape", shape()), ("count", Type::U8)], None);
+    let many: Vec<_> = (0..30).rev().map(|number| format!(r#""{number}":0"#)).collect();
+    for text in [
+        r#"{"count":1,"shape":{"square":"x","square":2}}"#,
+        r#"{"count":"x","shape":"x"}"#,
+        r#"{"count":"x","z":1,"a":1,"y":1}"#,
+        &format!("[{{{}}}]", many.join(",")),
+    ] {
+        let expected = draw.encode_json(&serde_json::from_str(text).unwrap()).map(Some);
+        assert_eq!(draw.encode_within(&serde_json::from_str(text).unwrap(), 100), expected, "{text}");
+    }
 }
 
 #[test]

@@ -61,10 +61,15 @@ impl From<RequestError> for Problem {
 
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
-        // Without this header, caches may store some errors, such as a 404 for a URL that contains a token.
-        let headers = [(header::CONTENT_TYPE, "application/problem+json"), (header::CACHE_CONTROL, "no-store")];
-        (self.status, headers, self.into_json().to_string()).into_response()
+        respond(self.status, self.into_json().to_string())
     }
+}
+
+/// Builds the response with a problem document.
+pub(super) fn respond(status: StatusCode, document: String) -> Response {
+    // Without this header, caches may store some errors, such as a 404 for a URL that contains a token.
+    let headers = [(header::CONTENT_TYPE, "application/problem+json"), (header::CACHE_CONTROL, "no-store")];
+    (status, headers, document).into_response()
 }
 
 /// Handles the methods that a route does not have. The router adds the `Allow` header.
@@ -74,7 +79,7 @@ pub(super) async fn method_not_allowed(method: Method, uri: Uri) -> Problem {
     Problem::new(StatusCode::METHOD_NOT_ALLOWED, detail)
 }
 
-/// Builds a JSON response.
-pub(crate) fn json(value: &Value) -> Response {
+/// Builds a response with a value that displays as JSON.
+pub(crate) fn json(value: &impl ToString) -> Response {
     ([(header::CONTENT_TYPE, "application/json")], value.to_string()).into_response()
 }

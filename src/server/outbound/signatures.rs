@@ -3,9 +3,9 @@
 use data_encoding::{BASE64, HEXLOWER, HEXLOWER_PERMISSIVE};
 use ring::{digest, hmac};
 use serde::Deserialize;
-use serde_json::Value;
 
 use super::secrets::SecretFormat;
+use crate::interface::json::{CompactJson, JsonRef};
 use crate::protocol::Headers;
 
 /// How far the time of a signature may be from the node's, in seconds. The providers' own libraries allow as much.
@@ -172,14 +172,22 @@ impl DeliveryId {
     fn read(&self, headers: &Headers, body: &[u8]) -> Result<String, String> {
         match self {
             Self::Header(name) => find_header(headers, name).map(str::to_owned),
-            Self::Field(name) => match serde_json::from_slice::<Value>(body).unwrap_or_default().get(name) {
-                Some(Value::String(id)) => Ok(id.clone()),
-                // Rounding could make two IDs equal.
-                Some(Value::Number(id)) if !id.is_f64() => Ok(id.to_string()),
-                _ => Err(format!("its body is not a JSON object with a string or an integer in the field {name}")),
-            },
+            Self::Field(name) => id_in_field(body, name).ok_or_else(|| {
+                format!("its body is not a JSON object with a string or an integer in the field {name}")
+            }),
             Self::Body => Ok(HEXLOWER.encode(digest::digest(&digest::SHA256, body).as_ref())),
         }
+    }
+}
+
+fn id_in_field(body: &[u8], name: &str) -> Option<String> {
+    let json: CompactJson = serde_json::from_slice(body).ok()?;
+    let JsonRef::Object(members) = json.root() else { return None };
+    match members.get(name)? {
+        JsonRef::String(id) => Some(id.to_owned()),
+        // Rounding could make two IDs equal.
+        JsonRef::Number(id) if !id.is_f64() => Some(id.to_string()),
+        _ => None,
     }
 }
 

@@ -55,6 +55,10 @@ impl From<SessionError> for ServiceError {
 impl ServiceError {
     /// Whether a retry with a request ID can get this error because an upgrade has changed its function.
     pub(super) fn depends_on_signature(&self) -> bool {
+        #[cfg(feature = "server")]
+        if self.is_too_large() {
+            return false;
+        }
         matches!(self, Self::NoSuchFunction { .. } | Self::Arguments(_) | Self::RequestIdReused)
     }
 

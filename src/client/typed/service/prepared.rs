@@ -10,7 +10,9 @@ use serde_json::Value;
 
 use crate::client::ServiceError;
 use crate::client::typed::service::rust_values;
-use crate::interface::{Call, Function, Interface, ValueError, encode_arguments};
+use crate::interface::{Call, Function, Interface, ValueError};
+#[cfg(feature = "server")]
+use crate::{interface::json::CompactJson, protocol::MAX_DATA_BYTES};
 
 /// An encoded call of a service.
 #[derive(Clone, Debug)]
@@ -27,6 +29,9 @@ pub(in crate::client) enum Arguments<'a> {
     Json(Cow<'a, Value>),
     /// Serialized from Rust types by serde.
     Rust(Value),
+    /// From a caller of the HTTP listener. Encoding them stops at the limit of a call.
+    #[cfg(feature = "server")]
+    Untrusted(CompactJson),
 }
 
 impl<'a> Arguments<'a> {
@@ -46,19 +51,28 @@ impl Prepared {
             name: name.to_owned(),
             functions: interface.functions.keys().cloned().collect(),
         })?;
-        let values = match arguments {
-            Arguments::Json(arguments) => function.arguments_from_json(arguments),
-            Arguments::Rust(arguments) => {
-                function.arguments_from_json(&rust_values::arguments(function, arguments.clone()))
+        let invalid = |error| ServiceError::Arguments(format!("{name}: {error}"));
+        let call = |arguments| Call { window: 1, function: name.to_owned(), digest: function.digest(), arguments };
+        let of_json = |arguments: &Value| function.encode_json(arguments).map(call).map_err(invalid);
+        let call = match arguments {
+            Arguments::Json(arguments) => of_json(arguments)?,
+            Arguments::Rust(arguments) => of_json(&rust_values::arguments(function, arguments.clone()))?,
+            #[cfg(feature = "server")]
+            Arguments::Untrusted(arguments) => {
+                let encoded = function.encode_within(arguments, MAX_DATA_BYTES).map_err(invalid)?;
+                call(encoded.ok_or_else(ServiceError::too_large)?)
             }
         };
-        let values = values.map_err(|error| ServiceError::Arguments(format!("{name}: {error}")))?;
-        let arguments = encode_arguments(&values);
-        let call = Call { window: 1, function: name.to_owned(), digest: function.digest(), arguments };
-        Ok(Self { data: call.encode(), interface, name: call.function })
+
+        let data = call.encode();
+        #[cfg(feature = "server")]
+        if matches!(arguments, Arguments::Untrusted(_)) && data.len() > MAX_DATA_BYTES {
+            return Err(ServiceError::too_large());
+        }
+        Ok(Self { data, interface, name: call.function })
     }
 
-    fn function(&self) -> &Function {
+    pub(super) fn function(&self) -> &Function {
         self.interface.find(&self.name).expect("the call was made of it")
     }
 

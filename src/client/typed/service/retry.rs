@@ -12,6 +12,7 @@ use crate::client::typed::service::prepared::{Arguments, malformed, read_reply};
 use crate::client::typed::service::{CallKind, Prepared, Service, ServiceError};
 use crate::interface::{Function, Interface};
 use crate::protocol::HostRefusal;
+use crate::types::Index;
 
 /// Maximum number of signatures that a retry tries. Each attempt appends an entry to the log.
 const MAX_ATTEMPTS: usize = 16;
@@ -61,12 +62,17 @@ impl Service {
     /// [`ServiceError::Returned`] if the function returned an error. After any other error the call was applied, unless
     /// the function returned an error that cannot be decoded.
     pub async fn read_earlier(&self, function: &str, written: &Written) -> Result<Value, ServiceError> {
+        read_reply(&self.function_at(function, written.index).await?, &written.reply)
+    }
+
+    /// The type that a function had at an entry.
+    pub(super) async fn function_at(&self, function: &str, index: Index) -> Result<Function, ServiceError> {
         let signatures = self.session().signatures(function).await?;
-        let then = signatures.iter().find(|signature| signature.until.is_none_or(|until| written.index < until));
+        let then = signatures.iter().find(|signature| signature.until.is_none_or(|until| index < until));
         if let Some(signature) = then {
-            return read_reply(&Function::from_signature(&signature.bytes).map_err(malformed)?, &written.reply);
+            return Function::from_signature(&signature.bytes).map_err(malformed);
         }
         let unknown = || ServiceError::Malformed(format!("the service has no function '{function}' any more"));
-        read_reply(self.interface().find(function).ok_or_else(unknown)?, &written.reply)
+        self.interface().find(function).cloned().ok_or_else(unknown)
     }
 }

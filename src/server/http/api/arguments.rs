@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
 
+use crate::interface::json::CompactJson;
 use crate::interface::{Function, QueryStyle, Type};
 use crate::server::http::api::error::ApiError;
 use axum::http::StatusCode;
@@ -13,16 +14,21 @@ pub(super) const ACCESS_TOKEN: &str = "access_token";
 
 /// Parses the body of a call: an array of all arguments, or an object with their names. An empty body means no
 /// arguments.
-pub(super) fn from_body(body: &[u8]) -> Result<Value, ApiError> {
+pub(super) fn from_body(body: &[u8]) -> Result<CompactJson, ApiError> {
     if body.is_empty() {
-        return Ok(Value::Array(Vec::new()));
+        return Ok(CompactJson::empty_array());
     }
     let invalid = |error| ApiError::new(StatusCode::BAD_REQUEST, format!("the body must be JSON: {error}"));
     serde_json::from_slice(body).map_err(invalid)
 }
 
 /// Reads the arguments of a function from a query string. Each is JSON, or has the [`QueryStyle`] of its type.
-pub(super) fn from_query(query: &str, function: &Function) -> Result<Value, ApiError> {
+pub(super) fn from_query(query: &str, function: &Function) -> Result<CompactJson, ApiError> {
+    Ok(CompactJson::of(&query_to_json(query, function)?).expect("a URL is short"))
+}
+
+/// The limit on a request's headers keeps this tree small.
+fn query_to_json(query: &str, function: &Function) -> Result<Value, ApiError> {
     let twice = |name: &str| ApiError::new(StatusCode::BAD_REQUEST, format!("the URL has '{name}' twice"));
     let mut given: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (name, text) in pairs(query).filter(|(name, _)| name != ACCESS_TOKEN) {
@@ -147,7 +153,7 @@ mod tests {
         ];
         let params = params.into_iter().map(|(name, param_type)| (name.to_owned(), param_type)).collect();
         let function = Function { params, ..Function::default() };
-        let read = |query: &str| from_query(query, &function).map_err(|error| error.status());
+        let read = |query: &str| query_to_json(query, &function).map_err(|error| error.status());
         assert_eq!(read("event=rust+conf%202&seats=2"), Ok(json!({ "event": "rust conf 2", "seats": 2 })));
         assert_eq!(read("event=%22a%22&note=null&access_token=x"), Ok(json!({ "event": "a", "note": null })));
         assert_eq!(read("event=17&note=true&data=1234"), Ok(json!({ "event": "17", "note": "true", "data": "1234" })));
@@ -168,7 +174,7 @@ mod tests {
             ("tags", Type::Option(Box::new(Type::List(Box::new(Type::String))))),
         ]);
         let function = Function { params, ..Function::default() };
-        let read = |query: &str| from_query(query, &function).unwrap();
+        let read = |query: &str| query_to_json(query, &function).unwrap();
         assert_eq!(read("ids=2&tags=7&ids=1&tags=%22a%22"), json!({ "ids": [2, 1], "tags": ["7", "\"a\""] }));
         assert_eq!(read("ids=1&tags=[a]"), json!({ "ids": [1], "tags": ["[a]"] }));
         assert_eq!(read("ids=[1,2]&tags=[%22a%22]"), json!({ "ids": [1, 2], "tags": ["a"] }));
@@ -184,7 +190,7 @@ mod tests {
             ("filter", Type::Record { name: None, fields: named([note]) }),
         ]);
         let function = Function { params, ..Function::default() };
-        let read = |query: &str| from_query(query, &function).map_err(|error| error.status());
+        let read = |query: &str| query_to_json(query, &function).map_err(|error| error.status());
         for query in ["item[count]=1", "item%5Bcount%5D=1", "count=1", "item={%22count%22:1}"] {
             assert_eq!(read(query), Ok(json!({ "item": { "count": 1 }, "filter": {} })), "{query}");
         }
@@ -199,8 +205,8 @@ mod tests {
 
     #[test]
     fn a_body_is_json_or_empty() {
-        assert_eq!(from_body(b""), Ok(json!([])));
-        assert_eq!(from_body(br#"["a", 2]"#), Ok(json!(["a", 2])));
+        assert_eq!(from_body(b""), Ok(CompactJson::of(&json!([])).unwrap()));
+        assert_eq!(from_body(br#"["a", 2]"#), Ok(CompactJson::of(&json!(["a", 2])).unwrap()));
         assert_eq!(from_body(b"a=2").unwrap_err().status(), StatusCode::BAD_REQUEST);
     }
 }

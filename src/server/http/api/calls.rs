@@ -5,16 +5,15 @@
 
 use std::pin::pin;
 
-use axum::body::Body;
 use axum::extract::Request;
 use axum::response::Response;
-use serde_json::Value;
+use bytes::Bytes;
 
-use crate::client::{ServiceError, SessionFailure};
+use crate::client::{Service, ServiceError};
+use crate::interface::json::CompactJson;
 use crate::interface::openapi_of_cluster;
 use crate::protocol::MAX_DATA_BYTES;
 use crate::server::http::api::error::ApiError;
-use crate::server::http::api::limits::RequestPermit;
 use crate::server::http::api::live;
 use crate::server::http::api::request::{ClusterRequest, answer, json};
 use crate::server::http::api::{accept, arguments, body};
@@ -24,13 +23,13 @@ const BYTES: &str = "application/octet-stream";
 /// Calls a function as a command.
 pub(super) async fn call(target: ClusterRequest, request: Request) -> Result<Response, ApiError> {
     let id = target.request_id(request.headers())?;
-    let (arguments, permit) = read_arguments(&target, request.into_body()).await?;
+    let (body, permit) = body::read(request.into_body(), body::MAX_JSON_BYTES, &target.route.limits).await?;
     let calling = pin!(async {
-        let service = target.route.service().await?;
-        service.call(&target.function, &arguments, id.as_deref()).await
+        let (service, arguments) = admit(&target, body).await?;
+        service.call_text(&target.function, arguments, id.as_deref()).await.map_err(ApiError::from)
     });
-    let called = target.in_time(true, calling).await?;
-    json(&called.result, Some(called.index), permit)
+    let (index, result) = target.in_time(true, calling).await?;
+    json(result.map_err(ApiError::returned)?, Some(index), permit)
 }
 
 /// Calls a function as a query, either once or whenever the answer changes.
@@ -59,20 +58,23 @@ async fn query_by_url(mut target: ClusterRequest, request: Request, is_live: boo
     let function = interface.functions.get(&target.function).ok_or_else(unknown)?;
     let arguments = arguments::from_query(request.uri().query().unwrap_or_default(), function)?;
     if let Some(stream) = stream {
-        return Box::pin(live::events(&target, &arguments, stream)).await;
+        return Box::pin(live::events(&target, arguments, stream)).await;
     }
     let permit = target.route.limits.request(0)?;
-    let result = target.in_time(false, pin!(service.query(&target.function, &arguments))).await?;
-    json(&result, None, permit)
+    let result = target.in_time(false, pin!(service.query_text(&target.function, arguments))).await?;
+    json(result.map_err(ApiError::returned)?, None, permit)
 }
 
 /// Calls a function as a query, with arguments that are too long for a URL.
 pub(super) async fn post_query(target: ClusterRequest, request: Request) -> Result<Response, ApiError> {
     accept::check_single_answer(request.headers(), "application/json")?;
-    let (arguments, permit) = read_arguments(&target, request.into_body()).await?;
-    let querying = pin!(async { target.route.service().await?.query(&target.function, &arguments).await });
+    let (body, permit) = body::read(request.into_body(), body::MAX_JSON_BYTES, &target.route.limits).await?;
+    let querying = pin!(async {
+        let (service, arguments) = admit(&target, body).await?;
+        service.query_text(&target.function, arguments).await.map_err(ApiError::from)
+    });
     let result = target.in_time(false, querying).await?;
-    json(&result, None, permit)
+    json(result.map_err(ApiError::returned)?, None, permit)
 }
 
 /// Sends a raw command to a backend.
@@ -102,20 +104,11 @@ pub(super) async fn raw_query(target: ClusterRequest, request: Request) -> Resul
 pub(super) async fn openapi(target: ClusterRequest) -> Result<Response, ApiError> {
     let permit = target.route.limits.request(0)?;
     let interface = target.in_time(false, target.route.fetch_interface()).await?;
-    json(&openapi_of_cluster(&interface, target.route.name()), None, permit)
+    json(openapi_of_cluster(&interface, target.route.name()).to_string(), None, permit)
 }
 
-/// Reads the arguments in the body of a request.
-async fn read_arguments(target: &ClusterRequest, body: Body) -> Result<(Value, RequestPermit), ApiError> {
-    let (body, permit) = body::read(body, body::MAX_JSON_BYTES, &target.route.limits).await?;
-    let arguments = arguments::from_body(&body)?;
-    if body.len() > MAX_DATA_BYTES {
-        // Only the encoded call shows whether such a body is too large. Running the call reports any other error.
-        let service = target.in_time(false, target.route.service()).await?;
-        let size_bytes = service.prepare(&target.function, &arguments).map_or(0, |call| call.data.len());
-        if size_bytes > MAX_DATA_BYTES {
-            return Err(SessionFailure::TooLarge { size_bytes }.into());
-        }
-    }
-    Ok((arguments, permit))
+/// Checks the caller's access to the service, and only then parses the arguments in its body.
+async fn admit(target: &ClusterRequest, body: Bytes) -> Result<(&Service, CompactJson), ApiError> {
+    let service = target.route.service().await?;
+    Ok((service, arguments::from_body(&body)?))
 }

@@ -2,12 +2,13 @@
 
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::access::{ANONYMOUS, AccessDenied};
 use crate::client::{ServiceError, SessionError, SessionFailure};
+use crate::interface::json::with_member;
 use crate::protocol::{HostRefusal, RequestError};
-use crate::server::http::problem::Problem;
+use crate::server::http::problem::{self, Problem};
 use crate::server::http::problem_type::ProblemType;
 
 /// The value of `Retry-After` for temporary errors, in seconds.
@@ -19,6 +20,8 @@ pub(super) struct ApiError {
     problem: Problem,
     /// Whether the command might have been applied, or might still be.
     may_be_applied: bool,
+    /// The JSON of the error that a function has returned.
+    returned: Option<String>,
 }
 
 impl ApiError {
@@ -49,6 +52,12 @@ impl ApiError {
         Self::new(StatusCode::UNAUTHORIZED, detail).with_type(ProblemType::InvalidToken)
     }
 
+    /// A function has returned the error with this JSON.
+    pub(super) fn returned(json: String) -> Self {
+        let detail = serde_json::from_str(&json).unwrap_or_else(|_| "the function has returned an error".to_owned());
+        Self { returned: Some(json), ..Self::new(StatusCode::UNPROCESSABLE_ENTITY, detail) }
+    }
+
     /// Gives the error a more specific type.
     pub(super) fn with_type(self, kind: ProblemType) -> Self {
         Self { problem: self.problem.with_type(kind), ..self }
@@ -74,14 +83,18 @@ impl ApiError {
     }
 
     /// The problem document.
-    pub(super) fn to_json(&self) -> Value {
-        self.clone().into_problem().into_json()
+    pub(super) fn to_text(&self) -> String {
+        let mut document = self.problem.clone().into_json();
+        document["applied"] = json!(if self.may_be_applied { "maybe" } else { "no" });
+        match &self.returned {
+            Some(error) => with_member(&document, "error", error),
+            None => document.to_string(),
+        }
     }
 
-    fn into_problem(self) -> Problem {
-        let Self { mut problem, may_be_applied } = self;
-        problem.members.insert("applied".to_owned(), json!(if may_be_applied { "maybe" } else { "no" }));
-        problem
+    #[cfg(test)]
+    pub(super) fn to_json(&self) -> serde_json::Value {
+        serde_json::from_str(&self.to_text()).unwrap()
     }
 
     /// The component has trapped or exceeded a limit.
@@ -132,7 +145,7 @@ fn status_of(refusal: HostRefusal<'_>) -> Option<(StatusCode, ProblemType)> {
 
 impl From<Problem> for ApiError {
     fn from(problem: Problem) -> Self {
-        Self { problem, may_be_applied: false }
+        Self { problem, may_be_applied: false, returned: None }
     }
 }
 
@@ -149,15 +162,8 @@ impl From<ServiceError> for ApiError {
     fn from(error: ServiceError) -> Self {
         let (status, kind) = match error {
             ServiceError::Session(error) => return error.into(),
-            ServiceError::Returned(value) => {
-                let detail = match &value {
-                    Value::String(text) => text.clone(),
-                    _ => "the function has returned an error".to_owned(),
-                };
-                let mut problem = Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail);
-                problem.members.insert("error".to_owned(), value);
-                return problem.into();
-            }
+            _ if error.is_too_large() => return Self::new(StatusCode::PAYLOAD_TOO_LARGE, error.to_string()),
+            ServiceError::Returned(value) => return Self::returned(value.to_string()),
             ServiceError::Refused(reason) => return Self::refused_call(reason),
             ServiceError::InterfaceChanged => (StatusCode::CONFLICT, ProblemType::InterfaceChanged),
             ServiceError::RequestIdReused => (StatusCode::CONFLICT, ProblemType::RequestIdReused),
@@ -227,7 +233,7 @@ impl From<SessionFailure> for ApiError {
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         let (status, kind) = (self.status(), self.problem.kind);
-        let mut response = self.into_problem().into_response();
+        let mut response = problem::respond(status, self.to_text());
         let headers = response.headers_mut();
         if matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {
             headers.insert(header::RETRY_AFTER, RETRY_AFTER_S.into());

@@ -11,7 +11,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use serde_json::Value;
 use tokio::sync::{OnceCell, watch};
 use tokio::time::Instant;
 
@@ -19,6 +18,7 @@ use crate::access::{SharedClaims, level_of_client};
 use crate::client::{Client, LightSession, Live, Service, ServiceError, SessionError, SessionOptions};
 use crate::feature_level::FeatureLevel;
 use crate::interface::Interface;
+use crate::interface::json::CompactJson;
 use crate::machine::Kind;
 use crate::protocol::{PeerStatus, RequestError};
 use crate::server::http::admissions::{Admission, Admissions};
@@ -437,8 +437,8 @@ impl Route {
     }
 
     /// Starts a live query that fails quickly if this node loses contact with the cluster.
-    pub(super) async fn live(&self, function: &str, arguments: &Value) -> Result<Live, ServiceError> {
-        let live = self.service().await?.live(function, arguments).await?;
+    pub(super) async fn live(&self, function: &str, arguments: CompactJson) -> Result<Live, ServiceError> {
+        let live = self.service().await?.live_text(function, arguments).await?;
         Ok(live.with_failover_timeout(LIVE_FAILOVER_TIMEOUT))
     }
 

@@ -15,9 +15,9 @@ use axum::http::{HeaderName, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, stream};
-use serde_json::Value;
 
 use crate::client::{Live, ServiceError};
+use crate::interface::json::CompactJson;
 use crate::protocol::HostRefusal;
 use crate::server::http::api::arguments::{ACCESS_TOKEN, query_value};
 use crate::server::http::api::body::charged;
@@ -44,8 +44,8 @@ const RETRY_AFTER_REFUSAL_MS: u32 = 1_000;
 /// The name of the event that carries an error instead of an answer. Browsers use `error` for lost connections.
 const PROBLEM: &str = "problem";
 
-/// The index of an answer and its JSON, or why there is none.
-type Answer = Result<(Index, Arc<str>), ServiceError>;
+/// The index of an answer and the JSON of its result or returned error, or why there is no answer.
+type Answer = Result<(Index, Result<Arc<str>, String>), ServiceError>;
 
 /// The state of an event stream.
 struct Answers {
@@ -61,7 +61,7 @@ struct Answers {
 /// Streams the answers to a query as events. If the query cannot start, the response has an error status.
 pub(super) async fn events(
     target: &ClusterRequest,
-    arguments: &Value,
+    arguments: CompactJson,
     stream: OpenStream,
 ) -> Result<Response, ApiError> {
     let permit = target.route.limits.stream()?;
@@ -131,7 +131,6 @@ pub(super) fn respond(events: impl Stream<Item = Bytes> + Send + 'static) -> Res
 /// that writes or is for other callers ends the query.
 pub(super) fn is_recoverable(error: &ServiceError) -> bool {
     match error {
-        ServiceError::Returned(_) => true,
         ServiceError::Refused(reason) => !HostRefusal::decode(reason)
             .is_some_and(|refusal| refusal == HostRefusal::QueryWrites || refusal.ends_live_query()),
         _ => false,
@@ -160,7 +159,8 @@ async fn next(mut answers: Answers) -> Option<(Bytes, Option<Answers>)> {
 /// Fails if the caller has too many unread bytes.
 fn answer_event(answer: Answer, retry_ms: Option<u32>, limits: &Limits) -> Result<Bytes, ApiError> {
     let event = match answer {
-        Ok((index, json)) => encode(("id", index.0), &json, retry_ms),
+        Ok((index, Ok(json))) => encode(("id", index.0), &json, retry_ms),
+        Ok((_, Err(json))) => problem_event(&ApiError::returned(json), retry_ms),
         Err(error) => problem_event(&error.into(), retry_ms),
     };
     let charge = limits.bytes(event.len())?;
@@ -168,7 +168,7 @@ fn answer_event(answer: Answer, retry_ms: Option<u32>, limits: &Limits) -> Resul
 }
 
 pub(super) fn problem_event(error: &ApiError, retry_ms: Option<u32>) -> Bytes {
-    encode(("event", PROBLEM), &error.to_json().to_string(), retry_ms)
+    encode(("event", PROBLEM), &error.to_text(), retry_ms)
 }
 
 /// Encodes an event. Compact JSON has no line breaks, so it needs only one field. axum's events are not used, because

@@ -8,7 +8,6 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use serde_json::Value;
 use tokio::time::Instant;
 
 use crate::client::{SessionOptions, with_deadline};
@@ -149,9 +148,8 @@ fn request_id(headers: &HeaderMap) -> Result<Option<String>, ApiError> {
 }
 
 /// Builds a JSON response.
-pub(super) fn json(value: &Value, index: Option<Index>, permit: RequestPermit) -> Result<Response, ApiError> {
-    let data = serde_json::to_vec(value).expect("the keys of a JSON value are strings");
-    answer("application/json", data.into(), index, permit)
+pub(super) fn json(text: String, index: Option<Index>, permit: RequestPermit) -> Result<Response, ApiError> {
+    answer("application/json", text.into(), index, permit)
 }
 
 /// Builds a response. `index` is the entry that ran the command, if the request was one.

@@ -80,16 +80,16 @@ impl Live {
     }
 
     /// Like [`next`](Self::next), but returns the answer as JSON text. It is encoded once for all who get it from the
-    /// node in this process.
+    /// node in this process. The inner error is the JSON of one that the function has returned.
     #[cfg(feature = "server")]
-    pub(crate) async fn next_json(&mut self) -> Result<(Index, Arc<str>), ServiceError> {
+    pub(crate) async fn next_json(&mut self) -> Result<(Index, Result<Arc<str>, String>), ServiceError> {
         let Answer { index, reply, call, json } = self.next_answer().await?;
         let json = json.unwrap_or_default();
         if let Some(text) = json.get() {
-            return Ok((index, Arc::clone(text)));
+            return Ok((index, Ok(Arc::clone(text))));
         }
-        let result = call.read(&reply.map_err(ServiceError::refused)?)?;
-        Ok((index, Arc::clone(json.get_or_init(|| result.to_string().into()))))
+        let answer = call.read_text(&reply.map_err(ServiceError::refused)?)?;
+        Ok((index, answer.map(|text| Arc::clone(json.get_or_init(|| text.into())))))
     }
 
     async fn next_answer(&mut self) -> Result<Answer, ServiceError> {

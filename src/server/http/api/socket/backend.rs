@@ -5,11 +5,11 @@ use std::sync::Arc;
 use axum::http::StatusCode;
 use bytes::Bytes;
 use data_encoding::BASE64;
-use serde_json::Value;
 use tokio::sync::{OnceCell, Semaphore};
 
 use crate::client::session::ScopedSession;
 use crate::client::{Follow, Indexed, Session, SessionError, SessionFailure};
+use crate::interface::json::{CompactJson, JsonRef};
 use crate::protocol::MAX_DATA_BYTES;
 use crate::server::http::api::error::ApiError;
 use crate::server::http::api::gateway::Route;
@@ -29,7 +29,7 @@ pub(super) const QUERY: &str = "query";
 const MAX_REFRESHES: usize = 4;
 
 /// Returns the bytes of a request, which must name the function `expected`.
-pub(super) fn data(expected: &str, function: &str, arguments: &Value) -> Result<Bytes, ApiError> {
+pub(super) fn data(expected: &str, function: &str, arguments: &CompactJson) -> Result<Bytes, ApiError> {
     if function != expected {
         let detail = format!(
             "the cluster runs a backend, which has no function '{function}' here: call '{WRITE}', or query '{QUERY}'"
@@ -37,8 +37,10 @@ pub(super) fn data(expected: &str, function: &str, arguments: &Value) -> Result<
         return Err(ApiError::new(StatusCode::NOT_FOUND, detail).with_type(ProblemType::NoSuchFunction));
     }
 
-    let data = match arguments.as_array().map(Vec::as_slice) {
-        Some([Value::String(text)]) => BASE64.decode(text.as_bytes()).ok(),
+    let data = match arguments.root() {
+        JsonRef::Array(values) if let Some(JsonRef::String(text)) = values.clone().only() => {
+            BASE64.decode(text.as_bytes()).ok()
+        }
         _ => None,
     };
     let data = data.ok_or_else(|| {
@@ -51,9 +53,9 @@ pub(super) fn data(expected: &str, function: &str, arguments: &Value) -> Result<
     Ok(data.into())
 }
 
-/// The result for a reply.
-pub(super) fn result(reply: &[u8]) -> Value {
-    BASE64.encode(reply).into()
+/// The JSON of the result for a reply.
+pub(super) fn result(reply: &[u8]) -> String {
+    ["\"", &BASE64.encode(reply), "\""].concat()
 }
 
 /// A backend's refusal is its normal answer, unlike that of a service.
@@ -98,7 +100,7 @@ impl Triggers {
 
 impl BackendLive {
     /// Waits for the next answer. Fails soon if this node loses the cluster, so that the client tries another.
-    pub(super) async fn next(&mut self) -> Result<(Index, Value), ApiError> {
+    pub(super) async fn next(&mut self) -> Result<(Index, String), ApiError> {
         let Self { follow, triggers, limits } = self;
         let changed = async {
             loop {
@@ -129,13 +131,15 @@ mod tests {
 
     #[test]
     fn a_request_has_one_argument_in_base64() {
-        let read = |function, arguments| data(WRITE, function, &arguments).map_err(|error| error.status().as_u16());
+        let read = |function, arguments| {
+            data(WRITE, function, &CompactJson::of(&arguments).unwrap()).map_err(|error| error.status().as_u16())
+        };
         assert_eq!(read("write", json!(["AP8="])), Ok(Bytes::from_static(&[0, 255])));
         assert_eq!(read("write", json!([""])), Ok(Bytes::new()));
         assert_eq!(read("query", json!([""])), Err(404));
         for wrong in [json!([]), json!(["a b"]), json!([5]), json!(["", ""]), json!("")] {
             assert_eq!(read("write", wrong), Err(400));
         }
-        assert_eq!(read("write", json!([result(&vec![0; MAX_DATA_BYTES + 1])])), Err(413));
+        assert_eq!(read("write", json!([BASE64.encode(&vec![0; MAX_DATA_BYTES + 1])])), Err(413));
     }
 }

@@ -13,14 +13,14 @@ use bytes::Bytes;
 use futures_util::future::OptionFuture;
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt as _, StreamExt as _};
-use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
 use crate::client::{Ending, Notice, PendingWrite, Prepared, SessionFailure};
+use crate::interface::json::CompactJson;
 use crate::machine::Kind;
-use crate::protocol::{MAX_DATA_BYTES, RequestError};
+use crate::protocol::RequestError;
 use crate::server::http::api::error::ApiError;
 use crate::server::http::api::gateway::Route;
 use crate::server::http::api::limits::RequestPermit;
@@ -50,7 +50,7 @@ pub(super) enum Request {
 pub(super) struct Call {
     pub(super) function: String,
     /// The arguments with their permit, or why the call is refused.
-    pub(super) admitted: Result<(Value, RequestPermit), ApiError>,
+    pub(super) admitted: Result<(CompactJson, RequestPermit), ApiError>,
     pub(super) is_ephemeral: bool,
     pub(super) answered: Option<u64>,
 }
@@ -211,7 +211,7 @@ impl Task {
     async fn call(&mut self, id: String, call: Call) -> Result<(), End> {
         let Call { function, admitted, is_ephemeral, answered } = call;
         let (prepared, permit) = match admitted {
-            Ok((arguments, permit)) => (self.prepare(&function, &arguments).await, Some(permit)),
+            Ok((arguments, permit)) => (self.prepare(&function, arguments).await, Some(permit)),
             Err(error) => (Err(error), None),
         };
         if let Err(error) = self.open_unless_refused(prepared.as_ref().err()).await {
@@ -308,17 +308,13 @@ impl Task {
     }
 
     /// Encodes a call. An upgrade might have changed the interface since it was last fetched.
-    async fn prepare(&mut self, function: &str, arguments: &Value) -> Result<Prepared, ApiError> {
+    async fn prepare(&mut self, function: &str, arguments: CompactJson) -> Result<Prepared, ApiError> {
         let service = self.route.service().await?;
         if self.interface_known_at.elapsed() >= MAX_INTERFACE_AGE {
             service.refresh().await?;
             self.interface_known_at = Instant::now();
         }
-        let prepared = service.prepare(function, arguments)?;
-        if prepared.data.len() > MAX_DATA_BYTES {
-            return Err(SessionFailure::TooLarge { size_bytes: prepared.data.len() }.into());
-        }
-        Ok(prepared)
+        Ok(service.prepare_text(function, arguments)?)
     }
 }
 

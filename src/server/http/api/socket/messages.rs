@@ -1,7 +1,5 @@
 //! The messages on a socket. `clients/WEBSOCKET.md` lists them.
 
-use std::fmt::Display;
-
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -10,6 +8,7 @@ use serde_json::{Value, json};
 
 use crate::client::SessionTicket;
 use crate::interface::MAX_FUNCTION_NAME_BYTES;
+use crate::interface::json::{CompactJson, JsonRef};
 use crate::server::http::api::error::ApiError;
 use crate::server::http::api::socket::session::parse_ticket;
 use crate::types::{Index, SessionId};
@@ -35,11 +34,11 @@ pub(super) enum ClientRequest {
     Call(Call),
     Query {
         function: String,
-        arguments: Value,
+        arguments: CompactJson,
     },
     Live {
         function: String,
-        arguments: Value,
+        arguments: CompactJson,
     },
     Cancel,
     Resume(Resumption),
@@ -56,7 +55,7 @@ pub(super) struct Call {
     /// Empty if it cannot be read.
     pub(super) function: String,
     /// The arguments, or why the message is invalid. The client has counted the call either way.
-    pub(super) arguments: Result<Value, String>,
+    pub(super) arguments: Result<CompactJson, String>,
     pub(super) is_ephemeral: bool,
     /// The number of the last call whose answer the client has received, if the client reports it.
     pub(super) answered: Option<u64>,
@@ -77,7 +76,7 @@ pub(super) struct Resumption {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Fields {
-    id: Value,
+    id: CompactJson,
     call: Option<String>,
     query: Option<String>,
     live: Option<String>,
@@ -85,8 +84,8 @@ struct Fields {
     cancel: bool,
     #[serde(default)]
     ping: bool,
-    #[serde(default = "none")]
-    arguments: Value,
+    #[serde(default = "CompactJson::empty_array")]
+    arguments: CompactJson,
     #[serde(default)]
     ephemeral: bool,
     resume: Option<String>,
@@ -95,10 +94,6 @@ struct Fields {
     calls: Option<u32>,
     answered: Option<u32>,
     epoch: Option<u32>,
-}
-
-fn none() -> Value {
-    json!([])
 }
 
 impl ClientMessage {
@@ -113,7 +108,7 @@ impl ClientMessage {
     fn salvage(text: &str, reason: String) -> Self {
         #[derive(Deserialize)]
         struct Id {
-            id: Value,
+            id: CompactJson,
         }
         #[derive(Deserialize)]
         struct Called<T> {
@@ -144,8 +139,12 @@ impl ClientMessage {
     }
 }
 
-fn id_text(id: &Value) -> Result<String, String> {
-    let text = Some(id).filter(|id| id.is_number() || id.is_string()).map(Value::to_string);
+fn id_text(id: &CompactJson) -> Result<String, String> {
+    let text = match id.root() {
+        JsonRef::Number(number) => Some(number.to_string()),
+        JsonRef::String(text) => Some(Value::from(text).to_string()),
+        _ => None,
+    };
     text.filter(|text| text.len() <= MAX_ID_BYTES)
         .ok_or_else(|| format!("'id' must be a number or a string of at most {MAX_ID_BYTES} bytes"))
 }
@@ -194,23 +193,23 @@ impl Fields {
 
 /// The answer to a request that has no result.
 pub(super) fn done(id: &str) -> String {
-    result(id, None, &Value::Null)
+    result(id, None, "null")
 }
 
-/// A function's result, which must display as JSON. `index` is the entry that ran the call, or the last entry that a
+/// A function's result, which must be JSON. `index` is the entry that ran the call, or the last entry that a
 /// query's answer reflects.
-pub(super) fn result(id: &str, index: Option<Index>, result: &impl Display) -> String {
+pub(super) fn result(id: &str, index: Option<Index>, result: &str) -> String {
     let index = index.map(|Index(index)| format!(r#""index":{index},"#)).unwrap_or_default();
-    format!(r#"{{"id":{id},{index}"result":{result}}}"#)
+    [r#"{"id":"#, id, ",", &index, r#""result":"#, result, "}"].concat()
 }
 
 pub(super) fn error(id: &str, error: &ApiError) -> String {
-    format!(r#"{{"id":{id},"error":{}}}"#, error.to_json())
+    format!(r#"{{"id":{id},"error":{}}}"#, error.to_text())
 }
 
 /// The last answer of a live query.
 pub(super) fn ended(id: &str, error: &ApiError) -> String {
-    format!(r#"{{"id":{id},"error":{},"ended":true}}"#, error.to_json())
+    format!(r#"{{"id":{id},"error":{},"ended":true}}"#, error.to_text())
 }
 
 /// The end of a live query that the client has cancelled.
@@ -245,14 +244,19 @@ mod tests {
     #[test]
     fn messages_are_read() {
         let function = || "free".to_owned();
-        let call = Call { function: function(), arguments: Ok(json!(["a"])), is_ephemeral: true, answered: Some(3) };
+        let call = Call {
+            function: function(),
+            arguments: Ok(CompactJson::of(&json!(["a"])).unwrap()),
+            is_ephemeral: true,
+            answered: Some(3),
+        };
         let text = r#"{"id":1,"call":"free","arguments":["a"],"ephemeral":true,"answered":3}"#;
         assert_eq!(parse(text), ("1".to_owned(), ClientRequest::Call(call)));
         let ticket = SessionTicket { session: SessionId(7), secret: SessionSecret(10) };
         let resume = |epoch| ClientRequest::Resume(Resumption { ticket, calls: 7, answered: 5, epoch });
         assert_eq!(parse(r#"{"id":1,"resume":"7.a","calls":7,"answered":5,"epoch":2}"#).1, resume(2));
         assert_eq!(parse(r#"{"id":1,"resume":"7.a","calls":7,"answered":5}"#).1, resume(13));
-        let live = ClientRequest::Live { function: function(), arguments: json!([]) };
+        let live = ClientRequest::Live { function: function(), arguments: CompactJson::empty_array() };
         assert_eq!(parse(r#"{"id":"a\"b","live":"free"}"#), (r#""a\"b""#.to_owned(), live));
         assert_eq!(parse(r#"{"id":1,"cancel":true}"#).1, ClientRequest::Cancel);
         assert_eq!(parse(r#"{"id":0,"ping":true}"#).1, ClientRequest::Ping);
@@ -308,8 +312,8 @@ mod tests {
     fn answers_are_json_with_the_id_of_the_request() {
         let read = |text: String| serde_json::from_str::<Value>(&text).unwrap();
         let id = json!("a\"b").to_string();
-        assert_eq!(read(result(&id, Some(Index(7)), &json!([1]))), json!({ "id": "a\"b", "index": 7, "result": [1] }));
-        assert_eq!(read(result("1", None, &Value::Null)), json!({ "id": 1, "result": null }));
+        assert_eq!(read(result(&id, Some(Index(7)), "[1]")), json!({ "id": "a\"b", "index": 7, "result": [1] }));
+        assert_eq!(read(result("1", None, "null")), json!({ "id": 1, "result": null }));
         assert_eq!(read(cancelled("1")), json!({ "id": 1, "cancelled": true }));
         let problem = read(error("1", &ApiError::new(StatusCode::NOT_FOUND, "no such function")));
         assert_eq!((&problem["error"]["status"], &problem["error"]["applied"]), (&json!(404), &json!("no")));

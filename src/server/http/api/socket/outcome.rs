@@ -7,7 +7,6 @@
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use serde_json::Value;
 
 use crate::client::{Ending, PendingWrite, Prepared, ServiceError, SessionFailure, Written};
 use crate::protocol::HostRefusal;
@@ -29,7 +28,8 @@ pub(super) struct NumberedCall {
     pub(super) is_retry: bool,
 }
 
-pub(super) type Answer = Result<(Index, Value), ApiError>;
+/// The index of a call and the JSON of its result, or its error.
+pub(super) type Answer = Result<(Index, String), ApiError>;
 
 /// Why a call gets no answer on this socket.
 #[derive(Debug, PartialEq)]
@@ -53,15 +53,16 @@ impl NumberedCall {
     async fn read(self, written: &Written) -> Result<Answer, Unanswered> {
         let result = match self.prepared {
             _ if self.is_retry => {
-                async { self.route.service().await?.read_earlier(&self.function, written).await }.await
+                async { self.route.service().await?.read_earlier_text(&self.function, written).await }.await
             }
-            Ok(prepared) => prepared.read(&written.reply),
+            Ok(prepared) => prepared.read_text(&written.reply),
             // The client had sent more calls than it reported when it resumed.
             Err(error) => return Ok(Err(error.and_may_be_applied())),
         };
         match result {
             Err(ServiceError::Session(error)) => Err(Unanswered::Unsettled(error.to_string())),
-            result => Ok(result.map(|result| (written.index, result)).map_err(ApiError::from)),
+            Err(error) => Ok(Err(error.into())),
+            Ok(answer) => Ok(answer.map(|result| (written.index, result)).map_err(ApiError::returned)),
         }
     }
 }

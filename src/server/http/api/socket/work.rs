@@ -8,10 +8,10 @@ use axum::http::StatusCode;
 use futures_util::StreamExt as _;
 use futures_util::future::OptionFuture;
 use futures_util::stream::FuturesUnordered;
-use serde_json::Value;
 use tokio::sync::oneshot;
 
 use crate::client::Live;
+use crate::interface::json::CompactJson;
 use crate::machine::Kind;
 use crate::server::http::api::error::ApiError;
 use crate::server::http::api::gateway::Route;
@@ -162,7 +162,7 @@ impl Work {
             .add(id.to_owned(), request);
     }
 
-    fn begin_live(&mut self, id: &str, bytes: usize, function: String, arguments: Value) -> Result<(), ApiError> {
+    fn begin_live(&mut self, id: &str, bytes: usize, function: String, arguments: CompactJson) -> Result<(), ApiError> {
         if self.live.contains_key(id) {
             return Err(ApiError::new(StatusCode::BAD_REQUEST, "another live query on this socket has this id"));
         }
@@ -185,8 +185,8 @@ impl Work {
                         return triggers.follow(&route, request).await.map(Following::Backend);
                     }
                     // Clients of this version do not fail over, so the query waits longer for the cluster.
-                    (Kind::Service, Version::First) => route.service().await?.live(&function, &arguments).await?,
-                    (Kind::Service, Version::Second) => route.live(&function, &arguments).await?,
+                    (Kind::Service, Version::First) => route.service().await?.live_text(&function, arguments).await?,
+                    (Kind::Service, Version::Second) => route.live(&function, arguments).await?,
                 };
                 Ok(Following::Service { live, identity })
             };
@@ -202,12 +202,20 @@ impl Work {
         Ok(())
     }
 
-    fn begin_query(&mut self, id: &str, bytes: usize, function: String, arguments: Value) -> Result<(), ApiError> {
+    fn begin_query(
+        &mut self,
+        id: &str,
+        bytes: usize,
+        function: String,
+        arguments: CompactJson,
+    ) -> Result<(), ApiError> {
         let route = Arc::clone(&self.route);
         let kind = self.kind;
         let answering = self.answer_once(id, bytes, async move {
             match kind {
-                Kind::Service => Ok(route.service().await?.query(&function, &arguments).await?),
+                Kind::Service => {
+                    route.service().await?.query_text(&function, arguments).await?.map_err(ApiError::returned)
+                }
                 Kind::Backend => {
                     let request = backend::data(backend::QUERY, &function, &arguments)?;
                     Ok(backend::result(&route.session().query(request).await?))
@@ -221,7 +229,7 @@ impl Work {
     fn begin_renewal(&mut self, id: &str, token: String) -> Result<(), ApiError> {
         let (identity, renewed) = (self.identity.clone(), self.identity.clone());
         let answering =
-            self.answer_once(id, token.len(), async move { identity.renew(&token).await.map(|()| Value::Null) })?;
+            self.answer_once(id, token.len(), async move { identity.renew(&token).await.map(|()| "null".to_owned()) })?;
         if self.route.claims.get().is_some() {
             self.claims = ClaimsState::InDoubt;
         }
@@ -232,7 +240,7 @@ impl Work {
     }
 
     /// Counts a request that has a single answer, and charges `bytes` for it. The future yields the answer.
-    fn answer_once<W: Future<Output = Result<Value, ApiError>>>(
+    fn answer_once<W: Future<Output = Result<String, ApiError>>>(
         &mut self,
         id: &str,
         bytes: usize,
@@ -326,7 +334,8 @@ impl Following {
         let failed = |error| Done::live_failed(id.to_owned(), error);
         match self {
             Self::Service { live, identity } => match live.next_json().await {
-                Ok((index, json)) => Ok(messages::result(id, Some(index), &json)),
+                Ok((index, Ok(json))) => Ok(messages::result(id, Some(index), &json)),
+                Ok((_, Err(json))) => Ok(messages::error(id, &ApiError::returned(json))),
                 Err(error) if is_recoverable(&error) => Ok(messages::error(id, &error.into())),
                 Err(error) if identity.outdated_claims_explain(&error).await => Err(Done::ClaimsOutdated),
                 Err(error) => Err(failed(error.into())),
