@@ -11,6 +11,10 @@ pub(super) const MAX_DEPTH: usize = 100;
 /// Maximum total size of the names in a value, in bytes. A reference of two bytes can repeat a long one.
 const MAX_NAME_BYTES: usize = 32 << 20;
 
+/// The sequences and maps of a longer value are counted before they are decoded. Their spare capacity could otherwise
+/// take several times the memory of their items.
+const MAX_UNCOUNTED_BYTES: usize = 64 << 10;
+
 /// A decoded value.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Datum<'a> {
@@ -34,7 +38,12 @@ pub(super) enum Datum<'a> {
 
 impl<'a> Datum<'a> {
     pub(super) fn decode(bytes: &'a [u8]) -> Result<Self, ValueError> {
-        let mut decoder = Decoder { rest: bytes, names: Vec::new(), name_bytes: 0 };
+        let mut counts = Vec::new();
+        if bytes.len() > MAX_UNCOUNTED_BYTES {
+            Decoder::new(bytes, Vec::new()).count(0, &mut counts)?;
+        }
+
+        let mut decoder = Decoder::new(bytes, counts);
         let datum = decoder.value(0)?;
         if decoder.rest.is_empty() { Ok(datum) } else { Err(malformed("more follows its end")) }
     }
@@ -101,9 +110,39 @@ struct Decoder<'a> {
     rest: &'a [u8],
     names: Vec<&'a str>,
     name_bytes: usize,
+    /// The number of items in each sequence and map that has yet to begin, if they were counted.
+    counts: std::vec::IntoIter<u32>,
 }
 
 impl<'a> Decoder<'a> {
+    fn new(bytes: &'a [u8], counts: Vec<u32>) -> Self {
+        Self { rest: bytes, names: Vec::new(), name_bytes: 0, counts: counts.into_iter() }
+    }
+
+    /// Skips a value, and appends the number of items in each of its sequences and maps. The errors are those of
+    /// [`value`](Self::value): their text is replicated.
+    fn count(&mut self, depth: usize, counts: &mut Vec<u32>) -> Result<(), ValueError> {
+        let tag = match self.rest.first() {
+            Some(&tag @ (tag::SOME | tag::SEQ | tag::MAP)) if depth <= MAX_DEPTH => tag,
+            _ => return self.value(depth).map(drop),
+        };
+        self.take(1)?;
+        if tag == tag::SOME {
+            return self.count(depth + 1, counts);
+        }
+
+        let position = counts.len();
+        counts.push(0);
+        while self.rest.first() != Some(&tag::END) {
+            self.count(depth + 1, counts)?;
+            if tag == tag::MAP {
+                self.count(depth + 1, counts)?;
+            }
+            counts[position] += 1;
+        }
+        self.take(1).map(drop)
+    }
+
     fn value(&mut self, depth: usize) -> Result<Datum<'a>, ValueError> {
         if depth > MAX_DEPTH {
             return Err(ValueError::new(format!("it is nested deeper than {MAX_DEPTH}")));
@@ -134,7 +173,7 @@ impl<'a> Decoder<'a> {
     }
 
     fn until_end<T>(&mut self, item: impl Fn(&mut Self) -> Result<T, ValueError>) -> Result<Vec<T>, ValueError> {
-        let mut items = Vec::new();
+        let mut items = Vec::with_capacity(self.counts.next().unwrap_or(0) as usize);
         while self.rest.first() != Some(&tag::END) {
             items.push(item(self)?);
         }
@@ -193,4 +232,39 @@ pub(super) fn signed(number: i128) -> Datum<'static> {
 
 fn malformed(reason: &str) -> ValueError {
     ValueError::new(format!("it is not in the encoding of rows: {reason}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn is_exact(datum: &Datum<'_>) -> bool {
+        match datum {
+            Datum::Some(inner) => is_exact(inner),
+            Datum::Seq(items) => items.len() == items.capacity() && items.iter().all(is_exact),
+            Datum::Map(entries) => {
+                entries.len() == entries.capacity()
+                    && entries.iter().all(|(key, value)| is_exact(key) && is_exact(value))
+            }
+            _ => true,
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn counting_changes_only_the_capacities(
+            bytes in prop::collection::vec(prop_oneof![0..4_u8, 0..1_u8, 18..22_u8, 0x80..0x82_u8], 0..40),
+            depth in prop_oneof![Just(0), Just(MAX_DEPTH - 1)],
+        ) {
+            for bytes in (0..bytes.len()).map(|start| &bytes[start..]) {
+                let mut counts = Vec::new();
+                let counted = Decoder::new(bytes, Vec::new()).count(depth, &mut counts);
+                let decoded = counted.map(|()| Decoder::new(bytes, counts).value(depth).unwrap());
+                prop_assert!(decoded.iter().all(is_exact));
+                prop_assert_eq!(decoded, Decoder::new(bytes, Vec::new()).value(depth));
+            }
+        }
+    }
 }

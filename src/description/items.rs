@@ -3,8 +3,10 @@
 use data_encoding::BASE64;
 use serde_json::{Map, Value as Json, json};
 
-use super::json::{self, base64};
+use super::datum::Datum;
+use super::json::{self, Typed, base64};
 use super::{DataType, Description, LineReader, Marks, Table, key, prefix_of, split_name};
+use crate::interface::json::{to_text, with_member};
 use crate::interface::{ValueError, listed, quoted, summary};
 use crate::protocol::{Condition, DataItem, Lifetime};
 
@@ -37,22 +39,7 @@ impl Description {
     /// `session`.
     #[must_use]
     pub fn item_to_json(&self, item: &DataItem) -> Json {
-        match item {
-            DataItem::Key { key, value, lifetime } => {
-                let row = self.table_of(key).and_then(|(table, key)| {
-                    let row = json::decode(value.strip_prefix(&[table.version])?, &table.row).ok()?;
-                    Some(json!({ "table": table.name, "key": key::to_json(key, &table.key).ok()?, "row": row }))
-                });
-                let raw = || json!({ "raw_key": BASE64.encode(key), "raw_value": BASE64.encode(value) });
-                with_lifetime(row.unwrap_or_else(raw), *lifetime)
-            }
-            DataItem::Timer { name, at_ms, data } => {
-                match self.timer_kind(name).and_then(|kind| json::decode(data, &kind.data).ok()) {
-                    Some(data) => json!({ "timer": name, "at_ms": at_ms, "data": data }),
-                    None => json!({ "timer": name, "at_ms": at_ms, "raw_data": BASE64.encode(data) }),
-                }
-            }
-        }
+        ItemJson::described(item, self).into_tree()
     }
 
     /// The inverse of [`item_to_json`](Self::item_to_json). It also reads a line of an export.
@@ -129,17 +116,84 @@ impl Description {
 /// That can be a wrong guess, so it cannot be imported.
 #[must_use]
 pub fn guess_json(item: &DataItem) -> Json {
-    let guess = || match item {
-        DataItem::Key { key, value, lifetime } => {
-            let (name, key) = split_name(key)?;
-            let (table, row) = (str::from_utf8(name).ok()?, json::decode(value.get(1..)?, &DataType::Any).ok()?);
-            Some(with_lifetime(json!({ "table": table, "key_base64": BASE64.encode(key), "row": row }), *lifetime))
+    ItemJson::guessed(item).into_tree()
+}
+
+/// The JSON of an item, before its row or data is converted. As a tree, that can take thousands of times its stored size.
+pub(crate) struct ItemJson<'a> {
+    /// The other members.
+    object: Json,
+    /// `None` if the item is shown as bytes.
+    contents: Option<Contents<'a>>,
+}
+
+struct Contents<'a> {
+    name: &'static str,
+    datum: Datum<'a>,
+    ty: &'a DataType,
+}
+
+impl<'a> ItemJson<'a> {
+    /// See [`Description::item_to_json`].
+    pub(crate) fn described(item: &'a DataItem, description: &'a Description) -> Self {
+        let typed = || match item {
+            DataItem::Key { key, value, lifetime } => {
+                let (table, key) = description.table_of(key)?;
+                let object = json!({ "table": table.name, "key": key::to_json(key, &table.key).ok()? });
+                Self::typed(with_lifetime(object, *lifetime), "row", value.strip_prefix(&[table.version])?, &table.row)
+            }
+            DataItem::Timer { name, at_ms, data } => {
+                Self::typed(json!({ "timer": name, "at_ms": at_ms }), "data", data, &description.timer_kind(name)?.data)
+            }
+        };
+        typed().unwrap_or_else(|| Self::raw(item))
+    }
+
+    /// See [`guess_json`].
+    pub(crate) fn guessed(item: &'a DataItem) -> Self {
+        let guess = || match item {
+            DataItem::Key { key, value, lifetime } => {
+                let (name, key) = split_name(key)?;
+                let object = json!({ "table": str::from_utf8(name).ok()?, "key_base64": BASE64.encode(key) });
+                Self::typed(with_lifetime(object, *lifetime), "row", value.get(1..)?, &DataType::Any)
+            }
+            DataItem::Timer { name, at_ms, data } => {
+                Self::typed(json!({ "timer": name, "at_ms": at_ms }), "data", data, &DataType::Any)
+            }
+        };
+        guess().unwrap_or_else(|| Self::raw(item))
+    }
+
+    /// Fails if the row or data exceeds `max_bytes` as JSON.
+    pub(crate) fn into_text(self, max_bytes: usize) -> Result<String, ValueError> {
+        let Some(Contents { name, datum, ty }) = self.contents else { return to_text(&self.object, max_bytes) };
+        let text = to_text(&Typed(&datum, ty), max_bytes)?;
+        drop(datum);
+        Ok(with_member(&self.object, name, &text))
+    }
+
+    fn into_tree(mut self) -> Json {
+        if let Some(Contents { name, datum, ty }) = self.contents {
+            self.object[name] = json!(Typed(&datum, ty));
         }
-        DataItem::Timer { name, at_ms, data } => {
-            Some(json!({ "timer": name, "at_ms": at_ms, "data": json::decode(data, &DataType::Any).ok()? }))
-        }
-    };
-    guess().unwrap_or_else(|| Description::default().item_to_json(item))
+        self.object
+    }
+
+    fn typed(object: Json, name: &'static str, bytes: &'a [u8], ty: &'a DataType) -> Option<Self> {
+        Some(Self { object, contents: Some(Contents { name, datum: Datum::decode(bytes).ok()?, ty }) })
+    }
+
+    fn raw(item: &DataItem) -> Self {
+        let object = match item {
+            DataItem::Key { key, value, lifetime } => {
+                with_lifetime(json!({ "raw_key": BASE64.encode(key), "raw_value": BASE64.encode(value) }), *lifetime)
+            }
+            DataItem::Timer { name, at_ms, data } => {
+                json!({ "timer": name, "at_ms": at_ms, "raw_data": BASE64.encode(data) })
+            }
+        };
+        Self { object, contents: None }
+    }
 }
 
 fn with_lifetime(mut json: Json, lifetime: Option<Lifetime>) -> Json {

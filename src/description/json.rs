@@ -1,6 +1,10 @@
 //! Converts rows to JSON and back, without loss.
 
+use std::collections::BTreeMap;
+
 use data_encoding::BASE64;
+use serde::ser::{Error as _, SerializeMap as _};
+use serde::{Serialize, Serializer};
 use serde_json::{Map, Value as Json, json};
 
 use super::conform::check_range;
@@ -13,75 +17,107 @@ use crate::interface::{MAX_EXACT_INTEGER, Type, Value, ValueError, listed, quote
 /// The only key of an object that holds a value of type `any` for which JSON has no equivalent.
 const ENCODED: &str = "$encoded";
 
-/// Converts an encoded value. A part that does not have its type is shown as if it had the type `any`.
+/// Converts an encoded value.
 pub(super) fn decode(bytes: &[u8], ty: &DataType) -> Result<Json, ValueError> {
-    Datum::decode(bytes).map(|datum| to_json(&datum, ty))
+    Datum::decode(bytes).map(|datum| json!(Typed(&datum, ty)))
 }
 
-fn to_json(datum: &Datum<'_>, ty: &DataType) -> Json {
-    typed(datum, ty).unwrap_or_else(|| untyped(datum))
+/// Serializes as the JSON of a value. A part that does not have its type is shown as if it had the type `any`.
+pub(super) struct Typed<'a>(pub(super) &'a Datum<'a>, pub(super) &'a DataType);
+
+impl Serialize for Typed<'_> {
+    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+        let Self(datum, ty) = *self;
+        let float = |ty: Type, value| ty.to_json(&value).map_err(S::Error::custom);
+        match (ty, datum) {
+            _ if ty.is_bytes() => match datum.bytes() {
+                Some(bytes) => out.serialize_str(&BASE64.encode(&bytes)),
+                None => untyped(datum, out),
+            },
+            (_, Datum::Unsigned(_) | Datum::Negative(_)) if ty.integer().is_some() => {
+                integer_to_json(datum).serialize(out)
+            }
+            (DataType::F32, Datum::F32(number)) => float(Type::F32, Value::F32(*number))?.serialize(out),
+            (DataType::F64, Datum::F32(number)) => float(Type::F64, Value::F64((*number).into()))?.serialize(out),
+            (DataType::F64, Datum::F64(number)) => float(Type::F64, Value::F64(*number))?.serialize(out),
+            (DataType::Char, Datum::Char(char)) => out.serialize_char(*char),
+            (DataType::Unit, Datum::Unit) => out.serialize_unit(),
+            (DataType::Option(inner), _) => match datum.optional() {
+                Some(value) if inner.is_nullable() => [Typed(value, inner)].serialize(out),
+                value => value.map(|value| Typed(value, inner)).serialize(out),
+            },
+            (DataType::List(ty), _) if let Some(items) = datum.items() => {
+                out.collect_seq(items.iter().map(|item| Typed(item, ty)))
+            }
+            (DataType::Tuple(types), _) if let Some(items) = datum.items().filter(|it| it.len() == types.len()) => {
+                out.collect_seq(items.iter().zip(types).map(|(item, ty)| Typed(item, ty)))
+            }
+            (DataType::Map(key_type, ty), Datum::Map(entries)) if **key_type != DataType::String => {
+                out.collect_seq(entries.iter().map(|(key, value)| [Typed(key, key_type), Typed(value, ty)]))
+            }
+            (DataType::Map(_, ty), Datum::Map(entries)) if let Some(members) = object(entries, ty) => {
+                members.serialize(out)
+            }
+            (DataType::Record(fields), Datum::Map(_)) => record(datum, fields, out),
+            (DataType::Variant(cases), _) if let Some(member) = case(datum, cases) => out.collect_map([member]),
+            _ => untyped(datum, out),
+        }
+    }
 }
 
-fn typed(datum: &Datum<'_>, ty: &DataType) -> Option<Json> {
-    Some(match (ty, datum) {
-        _ if ty.is_bytes() => json!(BASE64.encode(&datum.bytes()?)),
-        _ if ty.integer().is_some() => integer_to_json(datum)?,
-        (DataType::F32, Datum::F32(number)) => Type::F32.to_json(&Value::F32(*number)).ok()?,
-        (DataType::F64, Datum::F32(number)) => Type::F64.to_json(&Value::F64((*number).into())).ok()?,
-        (DataType::F64, Datum::F64(number)) => Type::F64.to_json(&Value::F64(*number)).ok()?,
-        (DataType::Char, Datum::Char(char)) => json!(char),
-        (DataType::Unit, Datum::Unit) => Json::Null,
-        (DataType::Option(inner), _) => datum.optional().map_or(Json::Null, |value| some(to_json(value, inner), inner)),
-        (DataType::List(ty), _) => datum.items()?.iter().map(|item| to_json(item, ty)).collect(),
-        (DataType::Tuple(types), _) => {
-            let items = datum.items().filter(|items| items.len() == types.len())?;
-            items.iter().zip(types).map(|(item, ty)| to_json(item, ty)).collect()
+fn untyped<S: Serializer>(datum: &Datum<'_>, out: S) -> Result<S::Ok, S::Error> {
+    match datum {
+        Datum::None => out.serialize_unit(),
+        Datum::Some(inner) if !matches!(**inner, Datum::None | Datum::Some(_) | Datum::Unit) => untyped(inner, out),
+        Datum::Bool(value) => out.serialize_bool(*value),
+        _ if let Some(Json::Number(number)) = integer_to_json(datum) => number.serialize(out),
+        Datum::F64(number) if number.is_finite() => out.serialize_f64(*number),
+        Datum::Text(text) => out.serialize_str(text),
+        Datum::Packed(bytes) => out.collect_seq(*bytes),
+        Datum::Seq(items) => out.collect_seq(items.iter().map(|item| Typed(item, &DataType::Any))),
+        Datum::Map(entries)
+            if datum.field(ENCODED).is_none()
+                && let Some(members) = object(entries, &DataType::Any) =>
+        {
+            members.serialize(out)
         }
-        (DataType::Map(key_type, ty), Datum::Map(entries)) if **key_type == DataType::String => {
-            object(entries, |value| to_json(value, ty))?
+        _ => {
+            let mut encoder = Encoder::default();
+            encoder.value(datum);
+            out.collect_map([(ENCODED, Encoded(encoder.bytes))])
         }
-        (DataType::Map(key_type, ty), Datum::Map(entries)) => {
-            entries.iter().map(|(key, value)| json!([to_json(key, key_type), to_json(value, ty)])).collect()
-        }
-        (DataType::Record(fields), Datum::Map(_)) => {
-            let value = |field: &Field| match datum.field(&field.name) {
-                Some(value) => Some(to_json(value, &field.ty)),
-                None => decode(field.fallback()?, &field.ty).ok(),
-            };
-            fields.iter().filter_map(|field| Some((field.name.clone(), value(field)?))).collect()
-        }
-        (DataType::Variant(cases), Datum::Map(_)) => {
-            let (name, value) = datum.case()?;
-            json!({ name: to_json(value?, cases.iter().find(|case| case.name == name)?.ty.as_ref()?) })
-        }
-        _ => return None,
-    })
-}
-
-fn untyped(datum: &Datum<'_>) -> Json {
-    let plain = match datum {
-        Datum::None => Some(Json::Null),
-        Datum::Some(inner) if !matches!(**inner, Datum::None | Datum::Some(_) | Datum::Unit) => Some(untyped(inner)),
-        Datum::Bool(value) => Some(json!(value)),
-        Datum::Unsigned(_) | Datum::Negative(_) => integer_to_json(datum).filter(Json::is_number),
-        Datum::F64(number) if number.is_finite() => Some(json!(number)),
-        Datum::Text(text) => Some(json!(text)),
-        Datum::Seq(_) | Datum::Packed(_) => datum.items().map(|items| items.iter().map(untyped).collect()),
-        Datum::Map(entries) if datum.field(ENCODED).is_none() => object(entries, untyped),
-        _ => None,
-    };
-    plain.unwrap_or_else(|| {
-        let mut encoder = Encoder::default();
-        encoder.value(datum);
-        json!({ ENCODED: Encoded(encoder.bytes) })
-    })
+    }
 }
 
 /// Returns `None` unless all keys are strings.
-fn object(entries: &[(Datum<'_>, Datum<'_>)], convert: impl Fn(&Datum<'_>) -> Json) -> Option<Json> {
-    let names = entries.iter().map(|(key, _)| if let Datum::Text(name) = key { Some(*name) } else { None });
-    let names: Vec<_> = names.collect::<Option<_>>()?;
-    Some(names.into_iter().zip(entries.iter().map(|(_, value)| convert(value))).collect())
+fn object<'a>(entries: &'a [(Datum<'a>, Datum<'a>)], ty: &'a DataType) -> Option<BTreeMap<&'a str, Typed<'a>>> {
+    let mut members = BTreeMap::new();
+    for (key, value) in entries {
+        let Datum::Text(name) = key else { return None };
+        members.insert(*name, Typed(value, ty));
+    }
+    Some(members)
+}
+
+fn record<S: Serializer>(datum: &Datum<'_>, fields: &[Field], out: S) -> Result<S::Ok, S::Error> {
+    let mut sorted: Vec<_> = fields.iter().collect();
+    sorted.sort_by_key(|field| &field.name);
+
+    let mut object = out.serialize_map(None)?;
+    for field in sorted {
+        if let Some(value) = datum.field(&field.name) {
+            object.serialize_entry(&field.name, &Typed(value, &field.ty))?;
+        } else if let Some(Ok(fallback)) = field.fallback().map(Datum::decode) {
+            object.serialize_entry(&field.name, &Typed(&fallback, &field.ty))?;
+        }
+    }
+    object.end()
+}
+
+/// Returns `None` unless it is one of the cases that have a value.
+fn case<'a>(datum: &'a Datum<'a>, cases: &'a [Case]) -> Option<(&'a str, Typed<'a>)> {
+    let (name, value) = datum.case()?;
+    Some((name, Typed(value?, cases.iter().find(|case| case.name == name)?.ty.as_ref()?)))
 }
 
 pub(super) fn integer_to_json(datum: &Datum<'_>) -> Option<Json> {

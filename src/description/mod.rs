@@ -45,6 +45,7 @@ pub use declarations::{
 };
 pub(crate) use declarations::{prefix_of, split_name};
 pub(crate) use index::{IndexLayout, StoredRow};
+pub(crate) use items::ItemJson;
 pub use items::guess_json;
 #[doc(hidden)]
 pub use lines::{LineReader, LineWriter, MAX_LINE_BYTES, Marks, check_complexity, table_name};

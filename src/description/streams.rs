@@ -8,10 +8,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
 use super::conform::check_encoded;
-use super::{Description, StreamDeclaration, Table, json, key};
+use super::datum::Datum;
+use super::json::Typed;
+use super::{Description, ItemJson, StreamDeclaration, Table, key};
 use crate::access::Callers;
 use crate::codec;
 use crate::interface::ValueError;
+use crate::interface::json::to_text;
 use crate::protocol::{DataItem, Lifetime};
 
 /// An event in the stream of a table.
@@ -66,21 +69,48 @@ impl EventFormat {
     }
 
     /// An event of a table looks like a line of an export, or has `deleted` instead of `row`.
-    pub(crate) fn to_json(&self, event: &[u8]) -> Result<Json, String> {
+    /// Fails if it exceeds about `max_bytes`.
+    pub(crate) fn to_text(&self, event: &[u8], max_bytes: usize) -> Result<String, String> {
         let converted = match self.0.streams.first() {
-            Some(stream) => json::decode(event, &stream.data).map_err(|error| error.to_string()),
-            None => codec::decode(event).map(|change| self.change_to_json(change)).map_err(|error| error.to_string()),
+            Some(stream) => Datum::decode(event).and_then(|datum| to_text(&Typed(&datum, &stream.data), max_bytes)),
+            None => self.change_to_text(event, max_bytes),
         };
-        converted.map_err(|reason| format!("an event cannot be read: {reason}"))
+        converted.map_err(unreadable)
     }
 
-    fn change_to_json(&self, RowChange { key, row }: RowChange) -> Json {
+    /// Like [`to_text`](Self::to_text), as a tree without a limit. That is for tools, and not for nodes.
+    #[cfg(any(test, feature = "server"))]
+    pub(crate) fn to_json(&self, event: &[u8]) -> Result<Json, String> {
+        let converted = match self.0.streams.first() {
+            Some(stream) => Datum::decode(event).map(|datum| json!(Typed(&datum, &stream.data))),
+            None => decode_change(event).map(|RowChange { key, row }| match row {
+                Some((value, lifetime)) => self.0.item_to_json(&DataItem::Key { key, value, lifetime }),
+                None => self.deletion_to_json(&key),
+            }),
+        };
+        converted.map_err(unreadable)
+    }
+
+    fn change_to_text(&self, event: &[u8], max_bytes: usize) -> Result<String, ValueError> {
+        let RowChange { key, row } = decode_change(event)?;
         if let Some((value, lifetime)) = row {
-            return self.0.item_to_json(&DataItem::Key { key, value, lifetime });
+            return ItemJson::described(&DataItem::Key { key, value, lifetime }, &self.0).into_text(max_bytes);
         }
-        let typed = self.0.table_of(&key).and_then(|(table, key)| {
+        to_text(&self.deletion_to_json(&key), max_bytes)
+    }
+
+    fn deletion_to_json(&self, key: &[u8]) -> Json {
+        let typed = self.0.table_of(key).and_then(|(table, key)| {
             Some(json!({ "table": table.name, "key": key::to_json(key, &table.key).ok()?, "deleted": true }))
         });
-        typed.unwrap_or_else(|| json!({ "raw_key": data_encoding::BASE64.encode(&key), "deleted": true }))
+        typed.unwrap_or_else(|| json!({ "raw_key": data_encoding::BASE64.encode(key), "deleted": true }))
     }
+}
+
+fn decode_change(event: &[u8]) -> Result<RowChange, ValueError> {
+    codec::decode(event).map_err(|error| ValueError::new(error.to_string()))
+}
+
+fn unreadable(reason: ValueError) -> String {
+    format!("an event cannot be read: {reason}")
 }

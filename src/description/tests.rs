@@ -82,6 +82,14 @@ fn rows_have_the_bytes_of_the_reference() {
 }
 
 #[test]
+fn the_text_of_a_row_has_sorted_names_and_defaults() {
+    let of = ty(json!({ "record": [{ "name": "z", "type": "any" }, { "name": "a", "type": "u8", "default": "87" }] }));
+    let entries = [("y", 1), ("x", 2), ("y", 3)].map(|(name, number)| (Datum::Text(name), Datum::Unsigned(number)));
+    let datum = Datum::Map(vec![(Datum::Text("z"), Datum::Map(entries.into()))]);
+    assert_eq!(serde_json::to_string(&row::Typed(&datum, &of)).unwrap(), r#"{"a":7,"z":{"x":2,"y":3}}"#);
+}
+
+#[test]
 fn a_row_cannot_exhaust_the_stack_or_the_memory() {
     assert!(Datum::decode(&[[3].repeat(MAX_DEPTH), vec![1]].concat()).is_ok());
     assert!(Datum::decode(&[3].repeat(1 << 20)).is_err());

@@ -163,6 +163,11 @@ impl Events {
     /// # Errors
     /// [`EventsError`] if it cannot be read.
     pub fn try_next(&mut self) -> Result<Option<EventEntry>, EventsError> {
+        self.try_next_within(usize::MAX)
+    }
+
+    /// Like [`try_next`](Self::try_next), but fails if the entry's events exceed `max_bytes` as JSON.
+    pub(crate) fn try_next_within(&mut self, mut max_bytes: usize) -> Result<Option<EventEntry>, EventsError> {
         if self.records.is_empty() {
             return Ok(None);
         }
@@ -171,7 +176,8 @@ impl Events {
         let Record { index, time_ms, mut events } = record.ok_or_else(|| unreadable("a page is damaged".to_owned()))?;
         if let Some(format) = &self.format {
             for event in &mut events {
-                *event = format.to_json(event).map_err(unreadable)?.to_string().into();
+                *event = format.to_text(event, max_bytes).map_err(unreadable)?.into();
+                max_bytes = max_bytes.saturating_sub(event.len());
             }
         }
 

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chrono::{DateTime, SecondsFormat};
 use data_encoding::{BASE64, HEXLOWER};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::codec;
 use crate::description::streams::EventFormat;
+use crate::interface::json::{MAX_JSON_TEXT_BYTES, with_member};
 use crate::machine::{EventPosition, Push};
 use crate::protocol::{BlockingEvent, HttpRequest, Record};
 use crate::types::Digest;
@@ -35,7 +36,7 @@ impl Message {
         format!("msg_{}", HEXLOWER.encode(&digest.0[..16]))
     }
 
-    /// Fails if the event does not have its format.
+    /// Fails if the event does not have its format, or is too large as JSON.
     pub(super) fn request(&self, cluster: &str, push: &Push) -> Result<HttpRequest, String> {
         let Record { index, time_ms, .. } = *self.record;
         let time = i64::try_from(time_ms).ok().and_then(DateTime::from_timestamp_millis).unwrap_or_default();
@@ -46,13 +47,13 @@ impl Message {
             "index": index.0,
             "position": self.position,
         });
-        body["data"] = self.data()?;
         if self.format.is_none() {
             body["base64"] = json!(true);
         }
+        let body = with_member(&body, "data", &self.data()?);
 
         let headers = vec![("content-type".to_owned(), "application/json".to_owned())];
-        Ok(HttpRequest { method: "POST".to_owned(), path: push.path.clone(), headers, body: body.to_string().into() })
+        Ok(HttpRequest { method: "POST".to_owned(), path: push.path.clone(), headers, body: body.into() })
     }
 
     pub(super) fn event_position(&self) -> EventPosition {
@@ -60,7 +61,7 @@ impl Message {
     }
 
     pub(super) fn describe(&self, name: &str, push: &Push) -> BlockingEvent {
-        let mut preview = self.data().map_or_else(|reason| reason, |data| data.to_string());
+        let mut preview = self.data().unwrap_or_else(|reason| reason);
         if preview.len() > MAX_PREVIEW_BYTES {
             preview = format!("{}…", shorten(&preview, MAX_PREVIEW_BYTES));
         }
@@ -68,10 +69,11 @@ impl Message {
         BlockingEvent { push: name.to_owned(), id: self.id(push), index, position, preview }
     }
 
-    fn data(&self) -> Result<Value, String> {
+    /// The event as JSON.
+    fn data(&self) -> Result<String, String> {
         match &self.format {
-            Some(format) => format.to_json(self.event()),
-            None => Ok(json!(BASE64.encode(self.event()))),
+            Some(format) => format.to_text(self.event(), MAX_JSON_TEXT_BYTES),
+            None => Ok(json!(BASE64.encode(self.event())).to_string()),
         }
     }
 

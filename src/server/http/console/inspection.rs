@@ -93,7 +93,7 @@ impl SharedClient {
 }
 
 /// A response that no cache may keep.
-pub(super) fn private_json(value: &Value) -> Response {
+pub(super) fn private_json(value: &impl ToString) -> Response {
     let mut response = problem::json(value);
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response

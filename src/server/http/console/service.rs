@@ -7,9 +7,11 @@ use axum::response::Response;
 use bytes::Bytes;
 use data_encoding::BASE64;
 use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, json};
 
 use crate::client::{LightSession, Service, SessionError};
+use crate::description::{Description, ItemJson};
+use crate::interface::json::{MAX_JSON_TEXT_BYTES, with_member};
 use crate::protocol::{DataItem, DataRead};
 use crate::server::http::console::inspection::{Everything, Inspection, private_json};
 use crate::server::http::problem::Problem;
@@ -61,10 +63,24 @@ pub(super) async fn rows(Inspection { client, peer, wanted }: Inspection<PageReq
             }
         }
         let next = items.last().filter(|_| has_more).map(cursor);
-        let items: Value = items.iter().map(|item| download.to_json(item)).collect();
-        Ok(json!({ "items": items, "index": download.index().0, "next": next }))
+        let page = json!({ "index": download.index().0, "next": next });
+        Ok(items_to_text(&items, download.description()).map(|items| with_member(&page, "items", &items)))
     });
-    Ok(private_json(&page.await?))
+    Ok(private_json(&page.await??))
+}
+
+/// Writes the items as a JSON array.
+fn items_to_text(items: &[DataItem], description: Option<&Description>) -> Result<String, Problem> {
+    let unreadable = |error| Problem::new(StatusCode::BAD_GATEWAY, format!("a row cannot be shown: {error}"));
+    let mut texts = Vec::new();
+    let mut left_bytes = MAX_JSON_TEXT_BYTES;
+    for item in items {
+        let json = description.map_or_else(|| ItemJson::guessed(item), |it| ItemJson::described(item, it));
+        let text = json.into_text(left_bytes).map_err(unreadable)?;
+        left_bytes = left_bytes.saturating_sub(text.len());
+        texts.push(text);
+    }
+    Ok(["[", &texts.join(","), "]"].concat())
 }
 
 impl PageRequest {

@@ -12,6 +12,7 @@ use data_encoding::BASE64;
 use futures_util::{StreamExt as _, stream};
 
 use crate::client::{Cursor, EventEntry, Events, EventsError, Start};
+use crate::interface::json::MAX_JSON_TEXT_BYTES;
 use crate::protocol::{ParseCursorError, StreamRefusal};
 use crate::server::http::api::arguments::query_value;
 use crate::server::http::api::body::charged;
@@ -30,6 +31,9 @@ use crate::transport::Charge;
 
 /// A chunk of the response takes no further message once it has this size.
 const FULL_CHUNK_BYTES: usize = 64 << 10;
+
+/// Maximum size of a message without its events.
+const MAX_ENVELOPE_BYTES: usize = 256;
 
 /// The ID of the event that reports an expired cursor to an `EventSource`. The browser reconnects with it, gets the
 /// status 410, and gives up.
@@ -161,7 +165,7 @@ fn charge(chunk: Vec<u8>, limits: &Limits) -> Result<Bytes, ApiError> {
 
 /// Renders one entry, or else a progress mark.
 fn render_next(events: &mut Events) -> Result<Vec<u8>, EventsError> {
-    let Some(entry) = events.try_next()? else { return Ok(progress(events.cursor()).into()) };
+    let Some(entry) = events.try_next_within(MAX_JSON_TEXT_BYTES)? else { return Ok(progress(events.cursor()).into()) };
     let mut chunk = Vec::new();
     write_entry(&mut chunk, &entry);
     Ok(chunk)
@@ -172,7 +176,7 @@ fn render_small_entries(events: &mut Events) -> Result<Vec<u8>, EventsError> {
     // An entry that cannot be read is still the next one, and ends the response after this chunk.
     while chunk.len() < FULL_CHUNK_BYTES
         && next_large_entry(events).is_none()
-        && let Ok(Some(entry)) = events.try_next()
+        && let Ok(Some(entry)) = events.try_next_within(MAX_JSON_TEXT_BYTES)
     {
         write_entry(&mut chunk, &entry);
     }
@@ -185,6 +189,8 @@ fn progress(cursor: Cursor) -> String {
 
 /// Compact JSON has no line breaks, so an entry needs only one field.
 fn write_entry(out: &mut Vec<u8>, EventEntry { index, time_ms, cursor, events, is_json }: &EventEntry) {
+    // Growing afterwards would copy a large entry.
+    out.reserve(MAX_ENVELOPE_BYTES + events.iter().map(|event| event.len() + 1).sum::<usize>());
     let head = write!(out, "id: {cursor}\ndata: {{\"cursor\":\"{cursor}\",\"index\":{index},\"time_ms\":{time_ms},");
     head.expect("a vector takes any write");
     out.extend_from_slice(if *is_json { b"\"events\":[" } else { b"\"base64\":true,\"events\":[" });
