@@ -64,6 +64,7 @@ mod probes;
 mod quiescence;
 mod replay;
 mod replay_check;
+mod request_memory;
 mod request_trace;
 mod rolled_back;
 mod rollouts;

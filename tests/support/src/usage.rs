@@ -19,6 +19,11 @@ impl Process {
         self.peak_memory_unless_ended().unwrap()
     }
 
+    /// Lowers the peak to the memory that is resident now.
+    pub fn reset_peak_memory(self) {
+        fs::write(self.path().join("clear_refs"), "5").unwrap();
+    }
+
     pub fn peak_memory_unless_ended(self) -> Option<u64> {
         self.status("VmHWM")
     }
