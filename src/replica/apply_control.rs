@@ -331,6 +331,9 @@ impl Replica {
             if self.unconfirmed_record().is_some_and(|recorded| on <= recorded) {
                 // The entry was applied before the restart, and a verdict would undo it on every engine.
                 self.record_contradicted();
+            } else if self.snapshots.is_service() && self.voter_that_applied(on).is_some() {
+                // Likewise, by the record of another replica.
+                self.enter_quarantine(on);
             } else {
                 self.propose_ruling(on, &Ruling::Skip(fault), wall_ms);
             }

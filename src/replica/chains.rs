@@ -10,6 +10,8 @@ use crate::types::{HashChain, Index};
 pub(super) struct Chains {
     recent: VecDeque<(Index, HashChain)>,
     marks: VecDeque<(Index, HashChain)>,
+    /// The end of a service's replay, where the records of other replicas can be: see `replay_check`.
+    replayed: VecDeque<(Index, HashChain)>,
 }
 
 impl Chains {
@@ -17,6 +19,8 @@ impl Chains {
     /// Entries whose index is a multiple of this are marks.
     const MARK_EVERY: u64 = 64;
     const MAX_MARKS: usize = 256;
+    /// About a second of entries at the highest rate, since a record is that old. They take 2 MiB.
+    const MAX_REPLAYED: usize = 1 << 16;
 
     /// Forgets all chains because the machine will be restored from a snapshot.
     pub(super) fn reset(&mut self) {
@@ -30,6 +34,11 @@ impl Chains {
         }
     }
 
+    /// Keeps a chain however many entries follow the replay.
+    pub(super) fn keep_replayed(&mut self, index: Index, chain: HashChain) {
+        push_bounded(&mut self.replayed, Self::MAX_REPLAYED, (index, chain));
+    }
+
     pub(super) fn last(&self) -> Option<(Index, HashChain)> {
         self.recent.back().copied()
     }
@@ -40,14 +49,14 @@ impl Chains {
 
     /// The chain at an entry, if it is still known.
     pub(super) fn at(&self, index: Index) -> Option<HashChain> {
-        // Neither list has gaps, so the position follows from the first index. A search would touch much more memory.
+        // No list has gaps, so the position follows from the first index. A search would touch much more memory.
         let find = |chains: &VecDeque<(Index, HashChain)>, step: u64| {
             let (first, _) = chains.front()?;
             let place = index.0.checked_sub(first.0)? / step;
             let (at, chain) = chains.get(usize::try_from(place).ok()?)?;
             (*at == index).then_some(*chain)
         };
-        find(&self.recent, 1).or_else(|| find(&self.marks, Self::MARK_EVERY))
+        find(&self.recent, 1).or_else(|| find(&self.marks, Self::MARK_EVERY)).or_else(|| find(&self.replayed, 1))
     }
 }
 

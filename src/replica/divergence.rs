@@ -1,6 +1,7 @@
 //! Tracks whether the local machine, or that of another replica, has diverged. `quarantine` acts on this state.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use crate::raft::Health;
 use crate::replica::chains::Chains;
@@ -31,6 +32,8 @@ pub(super) struct Divergence {
     pub(super) receiving_snapshot: BTreeMap<Incarnation, Index>,
     /// The chain from before the restart, until it is confirmed: see `replay_check`.
     pub(super) record: Option<RecordedChain>,
+    /// The entries that a service's log had when its machine started, and that no record of its own covers.
+    pub(super) unchecked_replay: Range<Index>,
     /// The chains that a service's replicas have reported in `term` for entries that this leader has yet to apply.
     pub(super) chains_ahead: BTreeMap<Incarnation, (Index, HashChain)>,
 }
@@ -82,6 +85,10 @@ impl Divergence {
         }
 
         self.chains.push(index, chain);
+        if self.unchecked_replay.contains(&index) {
+            self.chains.keep_replayed(index, chain);
+        }
+
         while let Some((&from, &(_, reported))) = self.chains_ahead.iter().find(|(_, (at, _))| *at == index) {
             self.chains_ahead.remove(&from);
             self.compare(from, index, reported, true);

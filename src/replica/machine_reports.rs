@@ -112,6 +112,10 @@ impl Replica {
     /// Reports that the machine runs a service. A service's snapshots are database commits, whose cost is proportional
     /// to the changes, and its queries do not delay the other events of their sessions.
     pub fn runs_service(&mut self) {
+        if !self.snapshots.is_service() {
+            let recorded = self.unconfirmed_record().unwrap_or_default();
+            self.divergence.unchecked_replay = recorded.next()..self.raft.last_index().next();
+        }
         self.snapshots.set_incremental();
         self.streams.events.allow_late_answers();
     }

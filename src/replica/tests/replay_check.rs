@@ -54,6 +54,15 @@ fn deliver(leader: &mut Harness, from: Incarnation, report: Report) {
     leader.settle();
 }
 
+/// The machine crashes in the replay, and again in the retry.
+fn crash_on_first_entry(leader: &mut Harness) {
+    for budget in [Budget::Repeated, Budget::Relaxed] {
+        let fault = BackendFault { kind: GuestFault::StackOverflow, message: String::new() };
+        leader.replica.apply_failed(ApplyFailure { on: Index(1), budget, fault });
+        leader.settle();
+    }
+}
+
 #[test]
 fn a_checkpoint_waits_for_the_check_and_entries_do_not_wait_for_that_checkpoint() {
     let mut harness = restarted(3, Some(chain_at(RECORDED)));
@@ -87,11 +96,7 @@ fn an_entry_that_crashes_only_in_the_replay_is_not_skipped() {
     let mut harness = restarted(1, Some(chain_at(RECORDED)));
     harness.tick_until(RoleName::Leader);
     let last = harness.last();
-    for budget in [Budget::Repeated, Budget::Relaxed] {
-        let fault = BackendFault { kind: GuestFault::StackOverflow, message: String::new() };
-        harness.replica.apply_failed(ApplyFailure { on: Index(1), budget, fault });
-        harness.settle();
-    }
+    crash_on_first_entry(&mut harness);
 
     assert!(harness.replica.contradicts_record());
     assert_eq!(harness.last(), last, "the log has no verdict");
@@ -120,6 +125,33 @@ fn the_records_of_followers_outvote_a_leader_that_has_none() {
     }
     leader.run_jobs();
     assert_eq!(leader.replica.quarantine(), Some(RECORDED));
+}
+
+#[test]
+fn records_outvote_a_leader_that_is_far_past_them_when_they_arrive() {
+    let mut leader = unchecked_leader();
+    for ticket in 0..100 {
+        leader.write(ticket, "call");
+        leader.settle();
+        leader.replicate();
+        leader.run_jobs();
+    }
+    assert!(leader.replica.applied > Index(100));
+
+    for follower in [TWO, THREE] {
+        deliver(&mut leader, follower, report_after(OTHER_CHAIN, 6));
+    }
+    assert_eq!(leader.replica.quarantine(), Some(RECORDED));
+}
+
+#[test]
+fn an_entry_within_the_record_of_a_follower_is_not_skipped() {
+    let mut leader = unchecked_leader();
+    let last = leader.last();
+    crash_on_first_entry(&mut leader);
+
+    deliver(&mut leader, TWO, Report { retry: Some((Index(1), false)), ..report_after(chain_at(RECORDED), 0) });
+    assert_eq!((leader.last(), leader.replica.quarantine()), (last, Some(Index(1))));
 }
 
 #[test]
