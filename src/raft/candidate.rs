@@ -136,7 +136,7 @@ impl Raft {
     pub(super) fn on_pre_vote(&mut self, from: Incarnation, term: Term, last: LogPosition) {
         // See `slow_disks`. A refusal would make the sender give up the votes that it still waits for.
         if self.waits_for_disks() {
-            return;
+            return self.repeat_vote_request(from);
         }
 
         let may_vote = term > self.term() || self.may_vote_for(from);

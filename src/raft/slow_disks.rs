@@ -5,14 +5,14 @@
 //! equal disks, a write takes one sync or two, depending on whether another sync is in progress.
 //!
 //! An election takes two syncs in a row, the candidate's and the voter's. Three rules keep the next election from
-//! interrupting it, and none of them delays one on fast disks:
+//! interrupting it, and none of them delays one whose syncs are fast:
 //! - A peer whose vote is not durable yet, or whose disk is stalled, takes no part in pre-votes.
 //! - Neither does a candidate until voters with disks like its own can have answered. Only then does its timeout begin.
 //! - Its voters' disks can be slower than that, so their votes still count during its next pre-vote.
 
 use crate::raft::role::Role;
 use crate::raft::{Message, Raft, quorum};
-use crate::types::Index;
+use crate::types::{Incarnation, Index};
 
 /// A leader steps down once its disk has taken this many times as long as a quorum of others.
 const MAX_SLOWDOWN: u32 = 4;
@@ -59,6 +59,14 @@ impl Raft {
         let max_ticks = self.max_disk_wait_ticks();
         let wait_ticks = &mut self.role.expect_candidacy_mut().voter_wait_ticks;
         *wait_ticks = if is_storing { wait_ticks.saturating_add(VOTER_SYNCS).min(max_ticks) } else { *wait_ticks - 1 };
+    }
+
+    /// Asks a voter again that has started a pre-vote. It does not wait for its disk, so a message was lost.
+    pub(super) fn repeat_vote_request(&mut self, voter: Incarnation) {
+        let is_unanswered = matches!(&self.role, Role::Candidate(candidacy) if candidacy.vote(voter).is_none());
+        if is_unanswered && !self.is_storing_vote() {
+            self.send_durable(voter, Message::Vote { last: self.log.last_position(), appointed: false });
+        }
     }
 
     /// Whether a write has been pending for an election timeout.

@@ -257,3 +257,19 @@ fn a_leader_whose_disk_hangs_is_replaced_by_a_slow_peer() {
         assert_ne!(cluster.elect_within(20 * sync_ticks), leader);
     });
 }
+
+#[test]
+fn a_candidate_whose_request_was_lost_does_not_wait_for_the_voters_disk() {
+    for_clusters_of(&[2], |mut cluster, sync_ticks| {
+        let [candidate, voter] = [1, 2].map(Incarnation);
+        cluster.has_shared_disks = false;
+        cluster.host(candidate).sync_ticks = 4 * sync_ticks;
+        cluster.host(candidate).peer.raft.campaign_if_leaderless();
+        cluster.deliver_all();
+
+        let unreachable = cluster.hosts.remove(&voter).unwrap();
+        (0..5 * sync_ticks).for_each(|_| cluster.tick());
+        cluster.hosts.insert(voter, unreachable);
+        cluster.elect_within(2 * ELECTION_TICKS);
+    });
+}
