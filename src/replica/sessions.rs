@@ -10,6 +10,7 @@ use crate::protocol::{
     SessionEvent, SessionRefusal, SessionRequest, SessionSecret, SessionStart, TriggerId, TriggerReason,
 };
 use crate::replica::streams::{RequestKind, Resuming};
+use crate::replica::triggers::watched_bytes;
 use crate::replica::writes::{NO_DEADLINE_MS, NewWrite, Waiter};
 use crate::replica::{Now, Query, QueryTime, Replica, Requester, SessionStreamId, Wanted};
 use crate::types::{Index, SessionId};
@@ -332,7 +333,7 @@ impl Replica {
     /// Makes room for a trigger. Returns false if its stream has too many triggers, or watches too many bytes.
     fn make_room(&mut self, name: (SessionStreamId, TriggerId), keys: &[Key]) -> bool {
         self.disarm(name);
-        let size_bytes = keys.iter().map(Key::len).sum();
+        let size_bytes = watched_bytes(keys);
         self.triggers.count(name.0) < MAX_TRIGGERS && self.streams.watch(name.0, size_bytes, MAX_WATCHED_BYTES)
     }
 
@@ -341,7 +342,7 @@ impl Replica {
     fn arm(&mut self, name: (SessionStreamId, TriggerId), keys: &[Key], since: Index) -> Option<TriggerReason> {
         debug_assert!(self.triggers.count(name.0) < MAX_TRIGGERS, "the stream has room for the trigger");
         let reason = self.triggers.arm(name, keys, since)?;
-        self.streams.unwatch(name.0, keys.iter().map(Key::len).sum());
+        self.streams.unwatch(name.0, watched_bytes(keys));
         Some(reason)
     }
 

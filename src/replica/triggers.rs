@@ -18,6 +18,14 @@ use crate::replica::SessionStreamId;
 use crate::types::Index;
 use crate::util::id_map::IdMap;
 
+/// A shorter key counts as this long, because the index takes about 250 bytes for any key.
+const MIN_WATCHED_KEY_BYTES: usize = 8;
+
+/// What a trigger's keys count against the limit of its stream.
+pub(super) fn watched_bytes(keys: &[Key]) -> usize {
+    keys.iter().map(|key| key.len().max(MIN_WATCHED_KEY_BYTES)).sum()
+}
+
 /// A trigger, identified by its stream and its ID.
 type StreamTrigger = (SessionStreamId, TriggerId);
 
@@ -33,7 +41,7 @@ pub(super) struct Triggers {
 
 struct Armed {
     keys: Vec<KeyHash>,
-    /// The size of the keys themselves.
+    /// See [`watched_bytes`].
     size_bytes: usize,
     /// Only changes after this entry fire it.
     since: Index,
@@ -52,7 +60,7 @@ impl Triggers {
     /// Arms a trigger, or returns why it fires immediately. It replaces an armed one of the same name.
     pub(super) fn arm(&mut self, name: StreamTrigger, keys: &[Key], since: Index) -> Option<TriggerReason> {
         self.disarm(name);
-        let size_bytes = keys.iter().map(Key::len).sum();
+        let size_bytes = watched_bytes(keys);
         let keys: Vec<_> = keys.iter().map(|key| self.hash(key)).collect();
         if let Some(reason) = self.recent.changed_since(&keys, since) {
             return Some(reason);

@@ -197,6 +197,14 @@ fn the_triggers_of_an_ended_stream_do_not_fire() {
 }
 
 #[test]
+fn empty_keys_count_against_the_limit() {
+    let (mut harness, _) = Harness::with_session(TIMEOUT_MS);
+    let keys = vec![bytes::Bytes::new(); MAX_WATCHED_BYTES / 4];
+    harness.ask(1, SessionRequest::Rearm { id: TriggerId(1), keys, since: harness.last() });
+    assert_eq!(harness.events_on(1), [SessionEvent::Detached(RequestError::TooMuch)]);
+}
+
+#[test]
 fn the_triggers_of_a_stream_are_bounded() {
     let too_much = [SessionEvent::Detached(RequestError::TooMuch)];
     let (mut harness, session) = Harness::with_session(TIMEOUT_MS);
