@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use tokio::sync::watch;
+
 use super::{Lease, LeaseError, Sessions};
 use crate::client::session::ScopedSession;
 use crate::client::{
-    Client, CompareAndSet, Follow, KvEntry, KvError, KvExpected, KvSession, SessionFailure, SessionOptions,
+    Client, CompareAndSet, Follow, KvEntry, KvError, KvExpected, KvSession, Session, SessionFailure, SessionOptions,
 };
 use crate::types::PeerId;
 
@@ -56,24 +58,60 @@ impl Election {
             let attempt = kv.compare_and_set_ephemeral(self.key.clone(), KvExpected::Absent, Some(value.to_vec()));
             let outcome = attempt.await?;
 
-            let mut leader = kv.follow(self.key.clone());
             if let CompareAndSet::Done(index) = outcome {
+                let timeout = self.sessions.timeout;
+                let office = Office { session: session.handle(), key: self.key.clone(), token: index.0, timeout };
                 let lease = Lease::confirm(session, index.0).await?;
-                return Ok(lease.until(deposed(leader, index.0, self.sessions.timeout)));
+                return Ok(lease.watched_by(|is_revoked| office.watch(is_revoked)));
             }
+
+            let mut leader = kv.follow(self.key.clone());
             while leader.next().await?.value.is_some() {}
         }
     }
 }
 
-/// Waits until the entry is no longer that of the leader with this token, or has been in doubt for `timeout`. On a slow
-/// link, the session can stay alive for longer than its queries take.
-async fn deposed(mut leader: Follow<Option<KvEntry>, KvError>, token: u64, timeout: Duration) {
-    loop {
-        leader.outdated().await;
-        if tokio::time::timeout(timeout, is_in_office(&mut leader, token)).await != Ok(true) {
-            return;
+/// The entry of an elected leader.
+struct Office {
+    session: Session,
+    key: Vec<u8>,
+    token: u64,
+    timeout: Duration,
+}
+
+impl Office {
+    /// Revokes the lease when the entry changes. After a suspension, only a new read of the entry restores the lease:
+    /// that the session has survived says nothing about that.
+    async fn watch(self, is_revoked: watch::Sender<bool>) {
+        let kv = KvSession::new(self.session.handle());
+        let mut leader = kv.follow(self.key.clone());
+        loop {
+            let is_deposed = tokio::select! {
+                () = self.deposed(&mut leader) => true,
+                () = self.session.suspended() => false,
+            };
+            is_revoked.send_replace(true);
+
+            leader = kv.follow(self.key.clone());
+            if is_deposed || self.session.confirmed().await.is_err() || !self.is_confirmed(&mut leader).await {
+                return;
+            }
+            is_revoked.send_replace(false);
         }
+    }
+
+    async fn deposed(&self, leader: &mut Follow<Option<KvEntry>, KvError>) {
+        loop {
+            leader.outdated().await;
+            if !self.is_confirmed(leader).await {
+                return;
+            }
+        }
+    }
+
+    /// Gives up after the timeout, because on a slow link the session can stay alive for longer than its queries take.
+    async fn is_confirmed(&self, leader: &mut Follow<Option<KvEntry>, KvError>) -> bool {
+        tokio::time::timeout(self.timeout, is_in_office(leader, self.token)).await == Ok(true)
     }
 }
 
@@ -112,8 +150,17 @@ mod tests {
     /// Grants each office, and answers pings.
     struct CongestedNode {
         address: NodeAddr,
-        /// If set, it loses the stream whenever it has a trigger. Otherwise queries get no answer, as behind data.
-        loses_triggers: bool,
+        trouble: Trouble,
+    }
+
+    #[derive(Clone, Copy)]
+    enum Trouble {
+        /// Queries get no answer, as behind data.
+        StuckQueries,
+        /// It loses the stream whenever it has a trigger.
+        LostTriggers,
+        /// Likewise, until then. Afterwards, its queries work or are stuck.
+        Outage { until: Instant, answers: bool },
     }
 
     impl LocalNode for CongestedNode {
@@ -141,17 +188,22 @@ mod tests {
             on_frame: Box<dyn Fn(Bytes) + Send + Sync>,
         ) {
             let send = move |event: SessionEvent| on_frame(codec::encode(&event).into());
-            let loses_triggers = self.loses_triggers;
+            let trouble = self.trouble;
             tokio::spawn(async move {
                 send(SessionEvent::Attached { session: SessionId(1) });
                 while let Some(request) = requests.recv().await {
+                    let (loses_triggers, answers) = match trouble {
+                        Trouble::StuckQueries => (false, false),
+                        Trouble::Outage { until, answers } if Instant::now() >= until => (false, answers),
+                        Trouble::LostTriggers | Trouble::Outage { .. } => (true, true),
+                    };
                     match *request.as_public().unwrap() {
                         SessionRequest::Ping { number } => send(SessionEvent::Pong { number }),
                         SessionRequest::Write { seq, .. } => {
                             let reply = codec::encode(&KvReply::Written { index: 7 }).into();
                             send(SessionEvent::Written { seq, result: Ok((Index(7), Ok(reply))) });
                         }
-                        SessionRequest::Query { id, .. } if loses_triggers => {
+                        SessionRequest::Query { id, .. } if answers => {
                             let entry =
                                 KvEntry { key: "office".into(), value: "me".into(), index: 7, session: Some(1) };
                             let result = Ok(Ok(codec::encode(&KvReply::Entry(Some(entry))).into()));
@@ -161,9 +213,13 @@ mod tests {
                                 result,
                                 watched: vec!["office".into()],
                             });
+                            if loses_triggers {
+                                return send(SessionEvent::Detached(RequestError::Overloaded));
+                            }
+                        }
+                        SessionRequest::Rearm { .. } if loses_triggers => {
                             return send(SessionEvent::Detached(RequestError::Overloaded));
                         }
-                        SessionRequest::Rearm { .. } => return send(SessionEvent::Detached(RequestError::Overloaded)),
                         _ => {}
                     }
                 }
@@ -171,12 +227,15 @@ mod tests {
         }
     }
 
-    async fn time_in_office(loses_triggers: bool) -> Duration {
+    async fn elect(trouble: Trouble) -> Lease {
         let peer: PeerId = "kv@127.0.0.1:1".parse().unwrap();
-        let node = CongestedNode { address: peer.node().clone(), loses_triggers };
+        let node = CongestedNode { address: peer.node().clone(), trouble };
         let client = Network::new().client.with_local(Arc::new(node));
-        let lease = Election::new(client, vec![peer], "office").with_timeout(TIMEOUT).campaign("me").await.unwrap();
+        Election::new(client, vec![peer], "office").with_timeout(TIMEOUT).campaign("me").await.unwrap()
+    }
 
+    async fn time_in_office(trouble: Trouble) -> Duration {
+        let lease = elect(trouble).await;
         let elected_at = Instant::now();
         timeout(2 * TIMEOUT, lease.lost()).await.expect("the leader stays in office");
         elected_at.elapsed()
@@ -184,11 +243,24 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_office_that_cannot_be_confirmed_ends_after_the_timeout_although_its_session_lives() {
-        assert!(time_in_office(false).await >= TIMEOUT, "the shorter timeout of a query has ended it");
+        assert!(time_in_office(Trouble::StuckQueries).await >= TIMEOUT, "the shorter timeout of a query has ended it");
     }
 
     #[tokio::test(start_paused = true)]
     async fn an_office_whose_deletion_would_go_unnoticed_ends_after_the_timeout_although_its_session_resumes() {
-        assert_eq!(time_in_office(true).await.as_secs_f64().round(), TIMEOUT.as_secs_f64());
+        assert_eq!(time_in_office(Trouble::LostTriggers).await.as_secs_f64().round(), TIMEOUT.as_secs_f64());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_suspended_office_is_held_again_only_once_its_entry_has_been_read() {
+        for answers in [false, true] {
+            // The outage ends with the suspension.
+            let until = Instant::now() + TIMEOUT;
+            let lease = elect(Trouble::Outage { until, answers }).await;
+            timeout(2 * TIMEOUT, lease.lost()).await.expect("the leader stays in office");
+
+            tokio::time::sleep(TIMEOUT / 2).await;
+            assert_eq!(lease.is_held(), answers);
+        }
     }
 }

@@ -17,7 +17,7 @@ use crate::client::session::ScopedSession;
 pub struct Lease {
     token: u64,
     session: ScopedSession,
-    /// Whether another client has taken it away.
+    /// Whether another client has taken it away, or may have done so unnoticed.
     is_revoked: watch::Sender<bool>,
     /// The task that finds that out, if it is possible.
     watcher: JoinSet<()>,
@@ -30,13 +30,12 @@ impl Lease {
         Ok(Self { token, session, is_revoked: watch::Sender::new(false), watcher: JoinSet::new() })
     }
 
-    /// Makes it count as lost once `revocation` completes.
-    pub(super) fn until(mut self, revocation: impl Future<Output = ()> + Send + 'static) -> Self {
-        let is_revoked = self.is_revoked.clone();
-        self.watcher.spawn(async move {
-            revocation.await;
-            is_revoked.send_replace(true);
-        });
+    /// Starts a task that reports whether it counts as revoked.
+    pub(super) fn watched_by<F>(mut self, watcher: impl FnOnce(watch::Sender<bool>) -> F) -> Self
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        self.watcher.spawn(watcher(self.is_revoked.clone()));
         self
     }
 
