@@ -97,9 +97,11 @@ fn a_single_peer_refuses_until_the_former_engine_is_back_or_its_replay_is_accept
     assert_eq!(sale.until_refusing(0).matches(zraft::wasm::ENGINE).count(), 2);
     sale.nodes.until_logged(0, CONTRADICTS);
     sale.assert_unanswered();
-    let health = sale.nodes.zraft(&["health", "--ready", "--timeout-ms", "30000", sale.nodes.address(0).as_str()]);
+    // The probe of a node this young would report first that it might lack peers.
+    let health = sale.nodes.zraft(&["health", "--ready", "--timeout-ms", "30000", &sale.nodes.list("seats", &[0])]);
     assert!(!health.status.success());
-    assert!(String::from_utf8_lossy(&[health.stdout, health.stderr].concat()).contains(CONTRADICTS));
+    let complaint = String::from_utf8_lossy(&health.stderr);
+    assert!(complaint.contains(CONTRADICTS), "{complaint}");
     assert!(sale.nodes.terminate(0));
 
     // The record outlasts a restart, and an override that was not confirmed.
