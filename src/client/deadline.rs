@@ -5,6 +5,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+/// A busy leader keeps 100 ms of work in its log, and admits a call only with twice that time and a commit to spare. The call
+/// also waits for its turn there.
+const MIN_LEADERS_SHARE: Duration = Duration::from_millis(500);
+
 tokio::task_local! {
     static DEADLINE: Instant;
 }
@@ -17,4 +21,12 @@ pub(crate) fn with_deadline<F: Future>(deadline: Instant, work: F) -> impl Futur
 /// Shortens the timeout of a call that has `started` then, if it runs with a deadline.
 pub(super) fn limit(timeout: Duration, started: Instant) -> Duration {
     DEADLINE.try_with(|deadline| timeout.min(deadline.saturating_duration_since(started))).unwrap_or(timeout)
+}
+
+/// The last part of a timeout, which a call that the leader may drop must not spend waiting for room in its session.
+///
+/// An overloaded session sends each call with just this much time left. With less, the leader would drop calls while its
+/// machine is idle.
+pub(super) fn leaders_share(timeout: Duration) -> Duration {
+    MIN_LEADERS_SHARE.clamp(timeout / 4, timeout / 2)
 }

@@ -250,13 +250,15 @@ async fn an_opening_outlasts_the_call_that_began_it_with_little_time_left() {
 
 #[tokio::test(start_paused = true)]
 async fn writes_that_are_dropped_or_find_no_room_are_not_applied_and_say_so_early() {
-    let (cluster, _) = cluster().await;
-    let began = Instant::now();
-    for result in join_all((0..=MAX_UNANSWERED_WRITES).map(|_| cluster.write(&"drop"))).await {
-        let error = result.unwrap_err();
-        assert_eq!((error.kind(), error.may_be_applied()), (ErrorKind::Unavailable, false), "{error}");
+    for (timeout_ms, waited_ms) in [(8_000, 6_000), (1_500, 1_000), (600, 300)] {
+        let (cluster, _) = slow_cluster(Duration::ZERO, Duration::from_millis(timeout_ms)).await;
+        let began = Instant::now();
+        for result in join_all((0..=MAX_UNANSWERED_WRITES).map(|_| cluster.write(&"drop"))).await {
+            let error = result.unwrap_err();
+            assert_eq!((error.kind(), error.may_be_applied()), (ErrorKind::Unavailable, false), "{error}");
+        }
+        assert_eq!(began.elapsed(), Duration::from_millis(waited_ms));
     }
-    assert_eq!(began.elapsed(), TIMEOUT * 3 / 4);
 }
 
 #[test]

@@ -62,10 +62,6 @@ use task::{SessionConfig, Task};
 /// The pause before a refused query is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// A call that the leader may drop stops waiting for room in the queue when this part of its time is left. Otherwise an
-/// overloaded session would send each call just before its deadline, and get no answer in time.
-const LAST_PART_OF_TIMEOUT: u32 = 4;
-
 /// A session with a cluster: writes that run exactly once, ephemeral data, and triggers.
 ///
 /// ```no_run
@@ -496,7 +492,7 @@ impl Session {
             return Ok(permit);
         }
 
-        let reserve = if is_droppable() { self.request_timeout / LAST_PART_OF_TIMEOUT } else { Duration::ZERO };
+        let reserve = if is_droppable() { deadline::leaders_share(self.request_timeout) } else { Duration::ZERO };
         // Boxed because few calls wait here, and the others' futures stay small.
         match Box::pin(timeout_at(deadline - reserve, Arc::clone(permits).acquire_many_owned(count))).await {
             Ok(permit) => Ok(permit.expect("it is never closed")),
