@@ -1,8 +1,10 @@
 use tokio::sync::{Semaphore, mpsc};
 
 use super::*;
+use crate::codec;
+use crate::protocol::extension::Wire;
 use crate::protocol::session_deadlines::{DeadlineRequest, WireSessionRequest};
-use crate::protocol::{SessionRequest, TriggerReason};
+use crate::protocol::{SessionEvent, SessionRequest, TriggerReason};
 use crate::types::Index;
 
 /// An attached session. Its last confirmation lies in the future, so that no ping is due during a test.

@@ -1,0 +1,346 @@
+//! What happens under the session's lock: frames are handled and sent, calls end, and the status is published.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::Instant;
+
+use super::{PendingCall, Published, SessionInner};
+use crate::client::session::SessionFailure;
+use crate::client::session::attachment::{AttachError, Attachment, DetachReason, DetachedStream};
+use crate::client::session::outstanding::Outstanding;
+use crate::client::session::state::Completion;
+use crate::client::{CallError, Watched};
+use crate::codec;
+use crate::protocol::extension::Wire;
+use crate::protocol::session_deadlines::{DeadlineEvent, WireSessionEvent};
+use crate::protocol::{HostRefusal, Reply, SessionEvent, TriggerId};
+use crate::transport::FrameError;
+use crate::types::{NodeAddr, SessionId};
+
+impl SessionInner {
+    pub(super) fn ms(&self, at: Instant) -> u64 {
+        at.saturating_duration_since(self.started).as_millis().try_into().unwrap_or(u64::MAX)
+    }
+
+    /// Advances the state's clock by the time that the machine has slept since the last call. Until then it is behind,
+    /// which only makes confirmations look older. So calls and answers need not read the system's clocks for this.
+    pub(super) fn note_sleep(&mut self, time_asleep: Duration) {
+        if let Some(slept) = time_asleep.checked_sub(self.time_asleep) {
+            self.started -= slept;
+            self.time_asleep = time_asleep;
+        }
+    }
+
+    pub(crate) fn has_ended(&self) -> bool {
+        self.is_closed || self.state.ending().is_some()
+    }
+
+    /// Continues after the writes up to this number, which another program has sent.
+    pub(crate) fn resume_after(&mut self, number: u64) {
+        self.state.resume_after(number);
+        self.pending_writes = Outstanding::after(number);
+        self.may_move = true;
+    }
+
+    pub(super) fn query(
+        &mut self,
+        request: Bytes,
+        watch: bool,
+        caller: PendingCall<Watched>,
+    ) -> Result<TriggerId, SessionFailure> {
+        let id = self.state.query(request, watch, caller.deadline.map(|at| self.ms(at)))?;
+        self.note_call_deadline(caller.deadline);
+        self.pending_queries.insert(id, caller);
+        Ok(id)
+    }
+
+    /// Handles a frame from a node, or the end of a stream.
+    pub(super) fn handle_frame(&mut self, number: u64, frame: Result<Bytes, FrameError>, now: Instant) {
+        let Some(attachment) = self.attachment.as_mut().filter(|attachment| attachment.number == number) else {
+            return;
+        };
+        if let Some(attaching) = attachment.attaching.take() {
+            let requested_at_ms = attachment.target.requested_at_ms;
+            let attached = decode_attached(attachment.target.peer.node().clone(), frame);
+            match &attached {
+                Ok(session) => self.state.attached(*session, requested_at_ms, self.ms(now)),
+                Err(_) => self.attachment = None,
+            }
+            // If the task has given up waiting, it ends the stream.
+            let _ = attaching.send(attached.map(drop));
+            return;
+        }
+
+        match frame.map(|frame| WireSessionEvent::decode(&frame)) {
+            Ok(Ok(Wire::Public(SessionEvent::Detached(error)))) => self.detach(DetachReason::Refused(error), now),
+            Ok(Ok(Wire::Extension(DeadlineEvent::WriteDropped { seq }))) => self.write_dropped(seq),
+            Ok(Ok(Wire::Public(event))) => {
+                attachment.fired += u64::from(matches!(event, SessionEvent::Fired { .. }));
+                attachment.has_served = true;
+
+                // A node with a full disk still answers pings and queries.
+                let has_recovered = matches!(event, SessionEvent::Written { .. }) || self.pending_writes.is_empty();
+                if self.has_trouble && has_recovered {
+                    self.set_trouble(None);
+                }
+                self.received(event, self.ms(now));
+                self.release_early_pong();
+            }
+            Ok(Err(error)) => {
+                self.detach(DetachReason::Lost(format!("a message of the node cannot be decoded ({error})")), now);
+            }
+            Err(error) => self.detach(DetachReason::Lost(error.to_string()), now),
+        }
+    }
+
+    pub(super) fn received(&mut self, event: SessionEvent, now_ms: u64) {
+        if let SessionEvent::Answered { id, result: Ok(Ok(_)), watched, .. } = &event
+            && watched.is_empty()
+            && self.followed.contains_key(id)
+        {
+            tracing::warn!("the backend watches no key for a query, so changes of its answer will not be reported");
+        }
+
+        let fired = if let SessionEvent::Fired { id, reason } = event { Some((id, reason)) } else { None };
+        if let Some(completion) = self.state.received(event, now_ms) {
+            self.complete(completion);
+        }
+        if let Some((trigger, reason)) = fired
+            && let Some(waker) = self.followed.remove(&trigger)
+        {
+            // The receiver may be about to disarm it.
+            let _ = waker.send(reason);
+            // That removes its notice.
+            self.state.disarm(trigger);
+        }
+    }
+
+    /// Fails a dropped write at once if it had no other attempt. Otherwise only the log can tell.
+    fn write_dropped(&mut self, seq: u64) {
+        if self.state.write_dropped(seq)
+            && let Some(caller) = self.pending_writes.get_mut(seq)
+        {
+            caller.fail(|| SessionFailure::Refused(HostRefusal::WriteDropped.encode()));
+        }
+    }
+
+    pub(super) fn release_early_pong(&mut self) {
+        let Some(Attachment { fired, early_pong, .. }) = &mut self.attachment else { return };
+        if let Some(pong) = early_pong.take_if(|pong| pong.fired <= *fired) {
+            self.state.pong_out_of_band(pong.sent_at_ms);
+        }
+    }
+
+    /// Leaves a silent node if an answer is due from it. An idle session stays.
+    pub(super) fn handle_silence(&mut self, number: u64, now: Instant) {
+        let is_attached = self
+            .attachment
+            .as_ref()
+            .is_some_and(|attachment| attachment.number == number && attachment.attaching.is_none());
+        if is_attached && self.state.is_waiting() {
+            self.detach(DetachReason::Lost("the node is silent".to_owned()), now);
+        }
+    }
+
+    pub(super) fn progress_at(&self) -> Option<Instant> {
+        self.attachment.as_ref()?.stream.progress_at()
+    }
+
+    /// Ends the stream if its pings stay unanswered, and nothing else arrives either.
+    pub(super) fn check_stall(&mut self, now: Instant) {
+        if let Some(Attachment { stream, .. }) = &self.attachment
+            && let Some(at) = stream.progress_at()
+        {
+            self.state.progressed(self.ms(at), stream.repair_time().as_millis().try_into().unwrap_or(u64::MAX));
+        }
+        if self.state.is_stalled(self.ms(now)) {
+            self.detach(DetachReason::Stalled, now);
+        }
+    }
+
+    /// Ends the stream and leaves it to the task to find another node.
+    pub(super) fn detach(&mut self, cause: DetachReason, now: Instant) {
+        let Some(Attachment { target, has_served, .. }) = self.attachment.take() else { return };
+        let error = match &cause {
+            DetachReason::Refused(error) => Some(error),
+            DetachReason::Stalled | DetachReason::Lost(_) => None,
+        };
+        self.state.detached(error, self.ms(now));
+        self.detached_stream = Some(Box::new(DetachedStream { peer: target.peer, has_served, cause }));
+    }
+
+    /// Ends a stream after the attempt to attach has failed or timed out.
+    pub(crate) fn abandon_attachment(&mut self) {
+        // The node may have accepted just after the timeout.
+        if self.attachment.take().is_some() {
+            let now_ms = self.ms(Instant::now());
+            self.state.detached(None, now_ms);
+        }
+        self.detached_stream = None;
+    }
+
+    /// Does the follow-up work after any change: completes calls, publishes the status and sends frames. Returns
+    /// whether to wake the task.
+    pub(super) fn settle(&mut self, now: Instant) -> bool {
+        let now_ms = self.ms(now);
+        self.state.tick(now_ms);
+        if self.state.ending().is_some() {
+            self.attachment = None;
+            std::mem::take(&mut self.followed).into_keys().for_each(|trigger| self.state.disarm(trigger));
+            self.state.take_unanswered().into_iter().for_each(|completion| self.complete(completion));
+        }
+        self.publish();
+        let is_full = self.send(now);
+        let is_early = self.due(now_ms).is_some_and(|due| self.next_wakeup_at.is_none_or(|at| due < at));
+        is_full
+            || is_early
+            || self.detached_stream.is_some()
+            || self.state.has_notice()
+            || self.state.ending().is_some()
+    }
+
+    /// Sends the frames that are due. Returns whether the write queue is full.
+    fn send(&mut self, now: Instant) -> bool {
+        let now_ms = self.ms(now);
+        let Some(attachment) = &mut self.attachment else { return false };
+        while self.state.has_to_send(now_ms) {
+            if !attachment.stream.has_room() {
+                return true;
+            }
+            let Some(request) = self.state.send(now_ms) else { return false };
+            attachment.stream.send(request, now);
+        }
+        false
+    }
+
+    /// When the next deadline of the state or of a call is due.
+    pub(super) fn due(&self, now_ms: u64) -> Option<Instant> {
+        let of_state = self.state.deadline_ms(now_ms).map(|at| self.started + Duration::from_millis(at));
+        of_state.into_iter().chain(self.next_call_deadline).min()
+    }
+
+    pub(super) fn note_call_deadline(&mut self, deadline: Option<Instant>) {
+        self.next_call_deadline = self.next_call_deadline.into_iter().chain(deadline).min();
+    }
+
+    /// Fails the calls whose deadline has passed. The writes stay queued, unless they can be withdrawn.
+    pub(super) fn time_out_calls(&mut self, now: Instant) {
+        if self.next_call_deadline.is_none_or(|at| at > now) {
+            return;
+        }
+        let after = self.request_timeout;
+        let status = self.status.borrow();
+        let unanswered = || SessionFailure::Unanswered { after, trouble: status.trouble.clone() };
+        let timeout = || SessionFailure::Timeout { after, trouble: status.trouble.clone() };
+
+        // Backwards, because a withdrawal changes the later numbers.
+        for seq in (self.pending_writes.first()..self.pending_writes.next()).rev() {
+            let is_late = self.pending_writes.get(seq).and_then(|caller| caller.deadline).is_some_and(|at| at <= now);
+            if is_late && self.state.withdraw_write(seq) {
+                self.pending_writes.withdraw(seq).expect("each write has a caller").fail(timeout);
+            }
+        }
+
+        let of_writes = self.pending_writes.iter_mut().filter_map(|caller| caller.time_out(now, unanswered)).min();
+        let of_queries = self.pending_queries.values_mut().filter_map(|caller| caller.time_out(now, timeout)).min();
+        self.next_call_deadline = of_writes.into_iter().chain(of_queries).min();
+    }
+
+    fn complete(&mut self, completion: Completion) {
+        match completion {
+            Completion::Write { seq, result } => {
+                // If the caller has given up, the reply is discarded. The write has run regardless.
+                if let Some(caller) = self.pending_writes.remove(seq) {
+                    caller.answer(result);
+                }
+            }
+            Completion::Query { id, result } => {
+                if let Some(caller) = self.pending_queries.remove(&id)
+                    && !caller.answer(result)
+                {
+                    self.state.disarm(id);
+                }
+            }
+        }
+    }
+
+    fn publish(&mut self) {
+        let ending = self.state.ending();
+        let current = Published {
+            session: self.state.session(),
+            is_suspended: self.state.is_suspended(),
+            is_attached: self.state.is_attached(),
+            has_ended: ending.is_some(),
+        };
+        if current == self.published {
+            return;
+        }
+
+        self.published = current;
+        self.status.send_modify(|status| {
+            status.session = current.session;
+            status.is_suspended = current.is_suspended;
+            status.is_attached = current.is_attached;
+            status.failure = status.failure.take().or_else(|| ending.cloned().map(SessionFailure::Ended));
+        });
+    }
+
+    /// Records that no session could be opened.
+    pub(crate) fn fail(&mut self, failure: SessionFailure) {
+        self.attachment = None;
+        self.status.send_modify(|status| status.failure = Some(failure));
+    }
+
+    /// Publishes why the cluster cannot be reached, or with `None` that it can.
+    pub(crate) fn set_trouble(&mut self, trouble: Option<String>) {
+        self.has_trouble = trouble.is_some();
+        self.status.send_if_modified(|status| {
+            let has_changed = status.trouble != trouble;
+            status.trouble = trouble;
+            has_changed
+        });
+    }
+
+    /// Drops the unsent queries of callers that have given up.
+    pub(crate) fn drop_cancelled_queries(&mut self) {
+        let state = &mut self.state;
+        self.pending_queries.retain(|id, caller| !(caller.is_cancelled() && state.forget_query(*id)));
+    }
+
+    /// Rejects further calls and fails the pending ones, because the session's task has ended.
+    pub(crate) fn shut_down(&mut self) {
+        if let Some(ending) = self.abandoned.take() {
+            // Without its stream, a write that was sent counts as one that may have run.
+            self.abandon_attachment();
+            self.state.end(*ending);
+            self.settle(Instant::now());
+        }
+
+        self.is_closed = true;
+        self.attachment = None;
+        self.pending_writes.take().for_each(drop);
+        self.pending_queries.clear();
+        self.followed.clear();
+        // Nothing keeps the session alive any more, and a holder of a lease must learn that.
+        self.status.send_modify(|status| status.failure = Some(status.final_failure()));
+    }
+}
+
+/// Decodes a node's answer to the request for a session.
+fn decode_attached(node: NodeAddr, frame: Result<Bytes, FrameError>) -> Result<SessionId, AttachError> {
+    let frame = match frame {
+        Ok(frame) => frame,
+        Err(source) => return Err(AttachError::Call(CallError::Lost { node, source })),
+    };
+
+    match codec::decode(&frame) {
+        Ok(SessionEvent::Attached { session }) => Ok(session),
+        Ok(SessionEvent::Ended(end)) => Err(AttachError::Ended(end)),
+        Ok(SessionEvent::Detached(error)) => Err(AttachError::Refused(error)),
+        Ok(_) => Err(AttachError::Call(CallError::Mismatched { node })),
+        // A node that cannot decode the request sends a plain reply.
+        Err(_) if let Ok(Reply::Failed(error)) = codec::decode(&frame) => Err(AttachError::Refused(error)),
+        Err(source) => Err(AttachError::Call(CallError::Malformed { node, source })),
+    }
+}
