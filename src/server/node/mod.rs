@@ -54,7 +54,7 @@
 //
 // # The life of a write
 //
-// 1. `rpc::multiplexed` decodes the request, and sends the event loop an `Event::Write` with a `ReplyTo`.
+// 1. `rpc::multiplexed` decodes the request, and sends the event loop a `ClientEvent::Write` with a `ReplyTo`.
 // 2. `event_loop::requests` registers the client under a ticket, and passes the write to the replica.
 // 3. `event_loop::effects` carries out the replica's effects: log writes, messages to followers, and machine jobs.
 // 4. `event_loop::completions` notifies the replica when the entry is durable, and when the machine has applied it.
@@ -101,8 +101,6 @@ mod timing;
 use std::path::Path;
 use std::thread::JoinHandle;
 
-use tokio::sync::mpsc;
-
 pub use crate::archive::Location as ArchiveLocation;
 pub use crate::server::config::options::NodeOptions;
 pub(crate) use crate::server::config::settings::extended::AllSettings;
@@ -120,7 +118,8 @@ pub use offline::inspect::{NodeCheck, NodeLog};
 pub use offline::{LostPeers, Readdressed, Recovery, RecoveryError, StoppedNode, WrongAddresses};
 
 use crate::server::node::io_threads::IoThreads;
-use crate::server::node::messages::event::{Event, MAX_EVENTS};
+use crate::server::node::messages::event::LocalEvent;
+use crate::server::node::messages::loop_handle::LoopHandle;
 use crate::server::node::startup::start::run;
 use crate::transport::Role;
 use crate::types::NodeAddr;
@@ -129,7 +128,7 @@ use crate::wasm::Compiler;
 /// A running node. Dropping this handle does not stop it.
 pub struct Node {
     address: NodeAddr,
-    events: mpsc::Sender<Event>,
+    events: LoopHandle,
     thread: JoinHandle<Result<(), NodeError>>,
 }
 
@@ -185,7 +184,7 @@ impl Node {
     pub fn start_with(config: Config, options: NodeOptions) -> Result<Self, NodeError> {
         check_identity(&config)?;
         let address = config.node.clone();
-        let (events, inbox) = mpsc::channel(MAX_EVENTS);
+        let (events, inbox) = LoopHandle::channel();
         let (ready, is_ready) = std::sync::mpsc::sync_channel(1);
         let sender = events.clone();
         let thread = std::thread::Builder::new().name("zraft-node".to_owned()).spawn(move || {
@@ -259,7 +258,7 @@ fn check_identity(config: &Config) -> Result<(), NodeError> {
 /// Stops a node.
 #[derive(Clone)]
 pub struct Stopper {
-    events: mpsc::Sender<Event>,
+    events: LoopHandle,
 }
 
 impl Stopper {
@@ -267,12 +266,12 @@ impl Stopper {
     /// requests, for up to five seconds. A second call stops it immediately. Must not be called from async code.
     pub fn stop(&self) {
         // Sending only fails if the node has already stopped.
-        let _ = self.events.blocking_send(Event::Stop);
+        let _ = self.events.blocking_send(LocalEvent::Stop);
     }
 
     /// Stops the node immediately. Acknowledged writes are already durable, but the other nodes have to detect its
     /// absence themselves. Must not be called from async code.
     pub fn stop_now(&self) {
-        let _ = self.events.blocking_send(Event::StopNow);
+        let _ = self.events.blocking_send(LocalEvent::StopNow);
     }
 }

@@ -12,11 +12,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::runtime::Handle;
-use tokio::sync::mpsc;
 
 use crate::codec;
 use crate::protocol::PeerFailure;
-use crate::server::node::messages::event::Event;
+use crate::server::node::messages::event::NodeEvent;
+use crate::server::node::messages::loop_handle::LoopHandle;
 use crate::server::node::messages::wire::{BulkReply, BulkRequest, NodeFrame};
 use crate::store::StoreError;
 use crate::transport::{
@@ -35,11 +35,11 @@ pub(super) struct Network {
     /// The history of this node's store, sent first on each link: see `crate::server::store_histories`.
     greeting: Bytes,
     links: HashMap<NodeAddr, PeerLink>,
-    events: mpsc::Sender<Event>,
+    events: LoopHandle,
 }
 
 impl Network {
-    pub(super) fn new(endpoint: Endpoint, runtime: Handle, greeting: Vec<u8>, events: mpsc::Sender<Event>) -> Self {
+    pub(super) fn new(endpoint: Endpoint, runtime: Handle, greeting: Vec<u8>, events: LoopHandle) -> Self {
         Self { endpoint, runtime, greeting: greeting.into(), links: HashMap::new(), events }
     }
 
@@ -74,7 +74,7 @@ impl Network {
         let begin = || {
             let (ended, events) = (node.clone(), self.events.clone());
             // If the queue is full, the election timeout still detects the loss.
-            let on_process_end = Box::new(move || drop(events.try_send(Event::ProcessEnded { node: ended.clone() })));
+            let on_process_end = Box::new(move || events.send_or_drop(NodeEvent::ProcessEnded { node: ended.clone() }));
             let _on_runtime = self.runtime.enter();
             PeerLink::with_greeting(self.endpoint.clone(), node.clone(), self.greeting.clone(), on_process_end)
         };

@@ -15,7 +15,7 @@ use crate::server::node::archiving::resumption::{ArchiveEnd, Resumption, resumpt
 use crate::server::node::archiving::retention::Retention;
 use crate::server::node::archiving::segments::{append, read};
 use crate::server::node::archiving::waiters::Waiters;
-use crate::server::node::messages::event::Event;
+use crate::server::node::messages::event::{ClientEvent, HostRead};
 use crate::server::node::messages::plan::{ArchivePlan, ArchiveProgress};
 use crate::types::Index;
 
@@ -227,7 +227,13 @@ impl<'a> Archiver<'a> {
         if self.inherited > plan.log.last.index {
             // Another peer might lead by now. If not, the log has all that was committed when the archive was read.
             let (peer, timeout_ms) = (self.context.peer.name().to_owned(), BARRIER_TIMEOUT_MS);
-            let reply = self.context.ask(|reply| Event::ReadBarrier { peer, timeout_ms, reply: reply.into() });
+            let reply = self.context.ask(|reply| ClientEvent::Read {
+                peer,
+                client: None,
+                read: HostRead::Barrier,
+                timeout_ms,
+                reply: reply.into(),
+            });
             if let Reply::Failed(error) = reply.await {
                 return Err(format!("the peer cannot confirm that it leads: {error}"));
             }

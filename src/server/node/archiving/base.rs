@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::archive::{BaseName, FailedBase, Place, SealedBase};
 use crate::server::node::archiving::context::{Context, in_background};
 use crate::server::node::backup::PeerBackup;
-use crate::server::node::messages::event::{BackupEvent, Event};
+use crate::server::node::messages::event::CoordinatorEvent;
 
 /// Uploads a backup of the peer's current state. Dropping the future ends the upload at its next chunk.
 pub(super) async fn upload(context: Context, timeline: u64) -> Result<SealedBase, FailedBase> {
@@ -13,7 +13,7 @@ pub(super) async fn upload(context: Context, timeline: u64) -> Result<SealedBase
     let slots = Arc::clone(&context.shared()?.background_slots);
     let slot = slots.acquire_owned().await.expect("the semaphore is never closed");
     let peer = context.peer.name().to_owned();
-    let plan = context.ask(|reply| Event::Backup(BackupEvent::Begin { peer, reply })).await;
+    let plan = context.ask(|reply| CoordinatorEvent::BeginBackup { peer, reply }).await;
     let mut plan = plan.map_err(|error| format!("no base can be taken: {error}"))?;
     let state =
         (&mut plan.state).await.map_err(|_| "no base can be taken while the machine is being restored".to_owned())?;

@@ -5,11 +5,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use crate::archive::{Archive, Location, Target};
 use crate::server::config::settings::TargetLocations;
-use crate::server::node::messages::event::{ArchiveEvent, Event};
+use crate::server::node::messages::event::{ArchiveEvent, CoordinatorEvent, Event};
+use crate::server::node::messages::loop_handle::LoopHandle;
 use crate::server::node::messages::plan::{ArchivePlan, ArchiveProgress};
 use crate::server::workers::priority::lower_priority;
 use crate::settings::TargetName;
@@ -36,7 +37,7 @@ pub(in crate::server::node) struct Archiving {
     pub(super) min_free_bytes: u64,
     /// The free space of the log's disk above `min_free_bytes`.
     disk_room_bytes: AtomicU64,
-    events: mpsc::Sender<Event>,
+    events: LoopHandle,
 }
 
 pub(super) struct SharedTarget {
@@ -65,7 +66,7 @@ impl Archiving {
         targets: TargetLocations,
         store: Store,
         min_free_bytes: u64,
-        events: mpsc::Sender<Event>,
+        events: LoopHandle,
     ) -> Arc<Self> {
         let shared = |location| SharedTarget {
             location,
@@ -126,10 +127,8 @@ impl Context {
     }
 
     /// Sends the event loop a request, and waits for the reply. If there is none, this archiver is about to be stopped.
-    pub(super) async fn ask<T>(&self, event: impl FnOnce(oneshot::Sender<T>) -> Event) -> T {
-        let (reply, answer) = oneshot::channel();
-        let _ = self.node.events.send(event(reply)).await;
-        match answer.await {
+    pub(super) async fn ask<T, E: Into<Event>>(&self, request: impl FnOnce(oneshot::Sender<T>) -> E) -> T {
+        match self.node.events.ask(request).await {
             Ok(answer) => answer,
             Err(_) => std::future::pending().await,
         }
@@ -137,13 +136,13 @@ impl Context {
 
     pub(super) async fn plan(&self) -> Result<ArchivePlan, String> {
         let (peer, term) = (self.incarnation, self.term);
-        self.ask(|reply| Event::Archive(Box::new(ArchiveEvent::Plan { peer, term, reply }))).await
+        self.ask(|reply| CoordinatorEvent::Archive(Box::new(ArchiveEvent::Plan { peer, term, reply }))).await
     }
 
     pub(super) async fn report(&self, progress: Result<ArchiveProgress, String>) {
         let event = ArchiveEvent::Progress { peer: self.incarnation, term: self.term, progress };
         // Sending only fails if the event loop has ended.
-        let _ = self.node.events.send(Event::Archive(Box::new(event))).await;
+        let _ = self.node.events.send(CoordinatorEvent::Archive(Box::new(event))).await;
     }
 }
 

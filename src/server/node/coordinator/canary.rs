@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use crate::machine::Genesis;
 use crate::protocol::{CanaryEnd, CanaryReport, MAX_CANARY_MS, RequestError, RunCanary, UpgradeRefusal};
 use crate::server::node::coordinator::{Coordinator, check_digest, failure};
-use crate::server::node::messages::event::{CanaryEvent, Event};
+use crate::server::node::messages::event::{CanaryEvent, CoordinatorEvent};
 use crate::server::node::messages::plan::CanaryPlan;
 use crate::server::node::network::NodeCallError;
 use crate::server::workers::canary::CanaryOrder;
@@ -22,8 +22,8 @@ impl Coordinator {
     /// Asks the event loop whether a canary may run alongside a peer.
     pub(in crate::server::node) async fn plan_canary(&self, peer: &str) -> Result<CanaryPlan, RequestError> {
         let peer = peer.to_owned();
-        let planned = self.ask(|reply| Event::Canary(CanaryEvent::Plan { peer, reply })).await;
-        planned.map_err(|_| RequestError::Stopping)?
+        let planned = self.events.ask(|reply| CoordinatorEvent::Canary(CanaryEvent::Plan { peer, reply })).await;
+        planned?
     }
 
     /// Runs a canary to completion. Dropping this future cancels the canary.
@@ -58,7 +58,7 @@ impl Coordinator {
             slot,
         };
         let begin = CanaryEvent::Begin { peer: peer.name().to_owned(), order };
-        self.events.send(Event::Canary(begin)).await.map_err(|_| RequestError::Stopping)?;
+        self.events.send(CoordinatorEvent::Canary(begin)).await?;
         Ok(report.await.unwrap_or_else(|_| {
             let reason = "the peer's node could not run the canary; its log has the reason";
             CanaryReport::without_commands(applied, CanaryEnd::Interrupted(reason.to_owned()))

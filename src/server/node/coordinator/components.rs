@@ -11,7 +11,7 @@ use bytes::Bytes;
 use crate::interface::Interface;
 use crate::machine::Genesis;
 use crate::server::node::coordinator::Coordinator;
-use crate::server::node::messages::event::{Event, UpgradeEvent};
+use crate::server::node::messages::event::{CoordinatorEvent, UpgradeEvent};
 use crate::server::node::messages::wire::BulkRequest;
 use crate::server::node::network::{NodeCallError, call};
 use crate::settings::Budgets;
@@ -62,7 +62,8 @@ impl Coordinator {
     /// Receives a component that a cluster already runs or is about to be upgraded to.
     pub(super) async fn receive_component(&self, genesis: Genesis, bytes: Bytes) -> Result<(), NodeCallError> {
         let component = genesis.component;
-        self.ask(|reply| Event::Upgrade(UpgradeEvent::Keep { component, reply }.into())).await?;
+        let kept = self.events.ask(|reply| CoordinatorEvent::Upgrade(UpgradeEvent::Keep { component, reply }.into()));
+        kept.await.map_err(super::stopping)?;
         self.prepare_backend(genesis, bytes).await.map_err(NodeCallError::Refused)?;
         self.notify_event_loop(UpgradeEvent::Ready { component }).await;
         Ok(())
@@ -93,7 +94,7 @@ impl Coordinator {
     /// Sends the event loop an event that needs no reply.
     pub(in crate::server::node) async fn notify_event_loop(&self, event: UpgradeEvent) {
         // The event is irrelevant once the event loop has ended.
-        let _ = self.events.send(Event::Upgrade(event.into())).await;
+        let _ = self.events.send(CoordinatorEvent::Upgrade(event.into())).await;
     }
 
     /// Loads a component from this node's files, and compiles it if the compiled form is missing.

@@ -10,7 +10,7 @@ use crate::protocol::{CreateCluster, MAX_CONFIG_BYTES, NodeRefusal, RequestError
 use crate::server::node::coordinator::members::check_peers;
 use crate::server::node::coordinator::upgrade::FEATURE_LEVEL_TIMEOUT;
 use crate::server::node::coordinator::{Coordinator, assign_incarnations, check_digest, random_cluster};
-use crate::server::node::messages::event::Event;
+use crate::server::node::messages::event::{ClientEvent, CoordinatorEvent};
 use crate::server::node::messages::wire::{BulkRequest, ClusterSpec};
 use crate::types::{ClusterId, Digest, Incarnation, PeerId};
 
@@ -27,7 +27,7 @@ impl Coordinator {
         request: CreateCluster,
         component: Bytes,
     ) -> Result<ClusterId, RequestError> {
-        let time_ms = self.ask(|reply| Event::Time { reply }).await.map_err(|_| RequestError::Stopping)?;
+        let time_ms = self.events.ask(|reply| ClientEvent::Time { reply }).await?;
         let spec = self.cluster_spec(request, time_ms)?;
         check_digest(&component, spec.component)?;
         let failures = self.prepare_peers(&spec, component).await;
@@ -59,9 +59,11 @@ impl Coordinator {
     /// would otherwise leave the cluster without the features of higher levels.
     async fn start_serving(&self, first: Incarnation, component: Digest) {
         // If the event loop has ended, the node is stopping and need not lead.
-        let _ = self.events.send(Event::Campaign { peers: vec![first] }).await;
+        let _ = self.events.send(CoordinatorEvent::Campaign { peers: vec![first] }).await;
         let has_level = async {
-            while let Ok(false) = self.ask(|reply| Event::ReachCommonLevel { peer: first, reply }).await {
+            while let Ok(false) =
+                self.events.ask(|reply| CoordinatorEvent::ReachCommonLevel { peer: first, reply }).await
+            {
                 tokio::time::sleep(LEVEL_CHECK_INTERVAL).await;
             }
         };

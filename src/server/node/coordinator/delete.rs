@@ -26,7 +26,7 @@ use crate::protocol::{PeerFailure, RequestError};
 use crate::raft::Raft;
 use crate::server::fleet::Fleet;
 use crate::server::node::coordinator::Coordinator;
-use crate::server::node::messages::event::{ArchiveEvent, Event};
+use crate::server::node::messages::event::{ArchiveEvent, CoordinatorEvent};
 use crate::server::node::messages::wire::{BulkRequest, ClusterSpec};
 use crate::types::{ClusterId, Incarnation, NodeAddr, PeerId};
 
@@ -43,7 +43,7 @@ impl Coordinator {
             }
             hosted => hosted?,
         };
-        let mut spec = self.ask_loop(|reply| Event::PlanDeletion { peer, is_forced, reply }).await??;
+        let mut spec = self.events.ask(|reply| CoordinatorEvent::PlanDeletion { peer, is_forced, reply }).await??;
         let mut failures = Vec::new();
         let mut survivor = None;
         let mut is_final = true;
@@ -85,7 +85,7 @@ impl Coordinator {
         if let Some(survivor) = survivor {
             let location = Location { peer: own.peer, presence: Presence::Left, ..survivor };
             // Sending only fails if the event loop has ended.
-            let _ = self.events.send(Event::ClusterContinues(Box::new(location))).await;
+            let _ = self.events.send(CoordinatorEvent::ClusterContinues(Box::new(location))).await;
         }
         let Some(last) = failures.last_mut() else {
             tracing::info!(cluster = %spec.cluster, peers = spec.peers.len(), "deleted the peers of a cluster");
@@ -117,12 +117,12 @@ impl Coordinator {
         // A peer can have found its cluster alive meanwhile.
         let leftovers = self.leftovers(name).await?;
         let peers: Vec<_> = leftovers.iter().filter_map(Location::incarnation).collect();
-        self.ask_loop(|reply| Event::DiscardPeers { peers, reply }).await?;
+        self.events.ask(|reply| CoordinatorEvent::DiscardPeers { peers, reply }).await?;
         Ok(leftovers.iter().map(|leftover| leftover.cluster).collect())
     }
 
     async fn leftovers(&self, name: &str) -> Result<Vec<Location>, RequestError> {
-        self.ask_loop(|reply| Event::Leftovers { peer: name.to_owned(), reply }).await
+        self.events.ask(|reply| CoordinatorEvent::Leftovers { peer: name.to_owned(), reply }).await
     }
 
     /// Announces a deletion if it misses any members, or other nodes that the fleet still lists for the cluster.
@@ -197,7 +197,8 @@ impl Coordinator {
     /// Returns the problems with this node's targets, and logs them.
     pub(in crate::server::node) async fn review_archives(&self, review: ArchiveReview) -> Vec<String> {
         let cluster = review.cluster;
-        let reviewing = self.ask_loop(|reply| Event::Archive(Box::new(ArchiveEvent::Deleted { review, reply })));
+        let reviewing =
+            self.events.ask(|reply| CoordinatorEvent::Archive(Box::new(ArchiveEvent::Deleted { review, reply })));
         let problems = match tokio::time::timeout(LAST_UPLOAD_TIMEOUT, reviewing).await {
             Ok(Ok(problems)) => problems,
             Ok(Err(error)) => vec![error.to_string()],
@@ -213,7 +214,7 @@ impl Coordinator {
     async fn flush_archive(&self, peer: &PeerId) {
         let event =
             |reply| ArchiveEvent::Request { peer: peer.name().to_owned(), request: ArchiveRequest::Flush, reply };
-        let flushing = self.ask_loop(|reply| Event::Archive(Box::new(event(reply))));
+        let flushing = self.events.ask(|reply| CoordinatorEvent::Archive(Box::new(event(reply))));
         let answer = tokio::time::timeout(LAST_UPLOAD_TIMEOUT, flushing).await;
         if !matches!(answer, Ok(Ok(Ok(ArchiveAnswer::Done | ArchiveAnswer::Off)))) {
             tracing::warn!(%peer, "the peer is deleted, although its archive might lack the last entries");

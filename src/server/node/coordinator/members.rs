@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -22,7 +22,7 @@ use crate::access::AccessList;
 use crate::machine::Genesis;
 use crate::protocol::{ChangeMembers, ChangeRefusal, MAX_PEERS, PeerFailure, RequestError};
 use crate::server::node::coordinator::{Coordinator, assign_incarnations};
-use crate::server::node::messages::event::{Event, HistoryEvent};
+use crate::server::node::messages::event::{CoordinatorEvent, HistoryEvent, NodeEvent};
 use crate::server::node::messages::plan::{MembershipChange, MembershipPlan};
 use crate::server::node::messages::wire::{BulkRequest, ClusterSpec, Introduction};
 use crate::sys::clock::wall_clock_ms;
@@ -87,7 +87,7 @@ impl Coordinator {
     ) -> Result<MembershipPlan, RequestError> {
         let plan = || {
             let (peer, change) = (peer.to_owned(), change.clone());
-            self.ask_loop(|reply| Event::PlanMembership { peer, change, reply })
+            self.events.ask(|reply| CoordinatorEvent::PlanMembership { peer, change, reply })
         };
         let first = plan().await??;
         if !first.is_done {
@@ -95,7 +95,7 @@ impl Coordinator {
         }
         loop {
             tokio::time::sleep(CONTACT_WAIT.min(time_left(deadline))).await;
-            let members = self.ask_loop(|reply| Event::Members { peer: peer.to_owned(), reply }).await??;
+            let members = self.events.ask(|reply| CoordinatorEvent::Members { peer: peer.to_owned(), reply }).await??;
             // The leader might already be replacing a lost peer. Setting the current peers now would cancel that.
             if members.is_stable() {
                 return plan().await?;
@@ -153,7 +153,7 @@ impl Coordinator {
             voters: voters.clone(),
             timeout_ms: time_left(deadline).as_millis().try_into().unwrap_or(u64::MAX),
         });
-        let result = self.ask_loop(|reply| Event::ChangeMembership { change, reply }).await;
+        let result = self.events.ask(|reply| CoordinatorEvent::ChangeMembership { change, reply }).await;
         // If the event loop has ended, the outcome of the change is unknown.
         result.unwrap_or(Err(RequestError::NotChanged(ChangeRefusal::Unfinished)))
     }
@@ -167,7 +167,8 @@ impl Coordinator {
             return Ok(());
         }
         let leader = plan.leader;
-        let prepared = self.ask_loop(|reply| Event::History(HistoryEvent::BeforeGrowth { leader, reply })).await?;
+        let prepared =
+            self.events.ask(|reply| NodeEvent::History(HistoryEvent::BeforeGrowth { leader, reply })).await?;
         let reason = |error| format!("the leader's node cannot record that the cluster gets peers elsewhere: {error}");
         prepared.map_err(|error| RequestError::Invalid { reason: reason(error) })
     }
@@ -229,10 +230,6 @@ impl Coordinator {
         let read = tokio::task::spawn_blocking(move || registry.bytes(digest)).await;
         let reason = |error| format!("the leader's node cannot read the cluster's component: {error}");
         read.map_err(|_| RequestError::Stopping)?.map_err(|error| RequestError::Invalid { reason: reason(error) })
-    }
-
-    pub(super) async fn ask_loop<T>(&self, event: impl FnOnce(oneshot::Sender<T>) -> Event) -> Result<T, RequestError> {
-        self.ask(event).await.map_err(|_| RequestError::Stopping)
     }
 }
 

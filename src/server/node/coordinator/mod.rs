@@ -20,7 +20,7 @@ pub(super) mod upgrade;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinSet;
 
 use crate::client::Client;
@@ -30,7 +30,8 @@ use crate::protocol::{PeerFailure, RequestError};
 use crate::server::deletions::Deletions;
 use crate::server::fleet::Fleet;
 use crate::server::memory::MemoryGauge;
-use crate::server::node::messages::event::Event;
+use crate::server::node::messages::event::CoordinatorEvent;
+use crate::server::node::messages::loop_handle::LoopHandle;
 use crate::server::node::messages::wire::{BulkRequest, ClusterSpec, shorten_reason};
 use crate::server::node::network::{NodeCallError, call};
 use crate::server::workers::components::ComponentRegistry;
@@ -53,9 +54,6 @@ const MAX_COMPONENT_SEARCHES: usize = 4;
 /// component, and a node with an empty disk might need thousands.
 const MAX_REPLACEMENTS: usize = 4;
 
-/// The error of calls that arrive after the event loop has ended.
-const STOPPING: &str = "the node is stopping";
-
 /// Coordinates cluster operations, and takes part in those that other nodes coordinate. Cheap to clone.
 #[derive(Clone)]
 pub(in crate::server::node) struct Coordinator {
@@ -63,7 +61,7 @@ pub(in crate::server::node) struct Coordinator {
     pub(in crate::server::node) endpoint: Endpoint,
     /// Asks other nodes what any client may ask.
     pub(in crate::server::node) client: Client,
-    pub(in crate::server::node) events: mpsc::Sender<Event>,
+    pub(in crate::server::node) events: LoopHandle,
     registry: Arc<ComponentRegistry>,
     /// Only one component is compiled and test-started at a time.
     prepare_slot: Arc<Semaphore>,
@@ -88,7 +86,7 @@ impl Coordinator {
     pub(in crate::server::node) fn new(
         node: NodeAddr,
         endpoint: Endpoint,
-        events: mpsc::Sender<Event>,
+        events: LoopHandle,
         registry: Arc<ComponentRegistry>,
         snapshots: Snapshots,
         min_free_bytes: u64,
@@ -142,10 +140,13 @@ impl Coordinator {
         match request {
             BulkRequest::Prepare(spec) => self.prepare(*spec, body).await,
             BulkRequest::Start(id) => {
-                let started = self.ask(|reply| Event::StartPeers { id, reply }).await?;
+                let started =
+                    self.events.ask(|reply| CoordinatorEvent::StartPeers { id, reply }).await.map_err(stopping)?;
                 started.map_err(NodeCallError::Refused)
             }
-            BulkRequest::Discard(peers) => self.ask(|reply| Event::DiscardPeers { peers, reply }).await,
+            BulkRequest::Discard(peers) => {
+                self.events.ask(|reply| CoordinatorEvent::DiscardPeers { peers, reply }).await.map_err(stopping)
+            }
             BulkRequest::Component(genesis) => self.receive_component(genesis, body).await,
             BulkRequest::WhereSnapshots | BulkRequest::WantComponent(_) => {
                 Err(NodeCallError::Refused("the coordinator does not serve this request".to_owned()))
@@ -203,7 +204,11 @@ impl Coordinator {
         let (genesis, node) = (spec.genesis(), self.node.clone());
         self.check_names_are_free(&spec).await?;
         let to_reserve = spec.clone();
-        let failures = self.ask(|reply| Event::ReservePeers { spec: to_reserve.into(), reply }).await?;
+        let failures = self
+            .events
+            .ask(|reply| CoordinatorEvent::ReservePeers { spec: to_reserve.into(), reply })
+            .await
+            .map_err(stopping)?;
         if !failures.is_empty() {
             return Err(NodeCallError::Peers(failures));
         }
@@ -213,7 +218,7 @@ impl Coordinator {
         };
         if let Err(reason) = prepared.await {
             let peers = spec.incarnations();
-            self.ask(|reply| Event::DiscardPeers { peers, reply }).await?;
+            self.events.ask(|reply| CoordinatorEvent::DiscardPeers { peers, reply }).await.map_err(stopping)?;
             return Err(NodeCallError::Peers(spec.failures_on(&node, &reason)));
         }
         Ok(())
@@ -256,14 +261,11 @@ impl Coordinator {
             result.await.map_err(|_| "preparing the component panicked: this is a bug in zraft".to_owned())?;
         prepared.map_err(|error| error.to_string())
     }
+}
 
-    /// Sends the event loop a request and waits for the reply.
-    async fn ask<T>(&self, event: impl FnOnce(oneshot::Sender<T>) -> Event) -> Result<T, NodeCallError> {
-        let (reply, answer) = oneshot::channel();
-        let stopping = || NodeCallError::Refused(STOPPING.to_owned());
-        self.events.send(event(reply)).await.map_err(|_| stopping())?;
-        answer.await.map_err(|_| stopping())
-    }
+/// What another node is told when this one's event loop has ended.
+fn stopping(_: RequestError) -> NodeCallError {
+    NodeCallError::Refused("the node is stopping".to_owned())
 }
 
 /// Checks that a component is the one that the client announced.

@@ -17,7 +17,7 @@ use crate::raft::Configuration;
 use crate::server::memory::Ceiling;
 use crate::server::memory::policy::SMALL_BACKEND_BYTES;
 use crate::server::node::coordinator::{Coordinator, assign_incarnations, random_cluster, random_u64};
-use crate::server::node::messages::event::Event;
+use crate::server::node::messages::event::{ClientEvent, CoordinatorEvent};
 use crate::server::node::messages::wire::{BulkRequest, ClusterSpec, Introduction};
 use crate::server::workers::restoration::{Restoration, RestoredCluster, RestoredId};
 use crate::settings::{Setting, Settings};
@@ -47,7 +47,7 @@ impl Coordinator {
             config: Bytes::new(),
             settings: Settings::default(),
             access: AccessList::default(),
-            time_ms: self.ask(|reply| Event::Time { reply }).await.map_err(|_| RequestError::Stopping)?,
+            time_ms: self.events.ask(|reply| ClientEvent::Time { reply }).await?,
             introduction: None,
             base: None,
         };
@@ -61,7 +61,7 @@ impl Coordinator {
         }
         let created = self.create_from(&spec, changes, upload).await;
         // Deletes the components that only the backup's log needed.
-        let _ = self.ask(|reply| Event::DiscardPeers { peers: Vec::new(), reply }).await;
+        let _ = self.events.ask(|reply| CoordinatorEvent::DiscardPeers { peers: Vec::new(), reply }).await;
         created
     }
 

@@ -7,7 +7,7 @@ use crate::client::survey::{Findings, Reach};
 use crate::protocol::RequestError;
 use crate::protocol::location::{Location, Survey};
 use crate::server::node::coordinator::Coordinator;
-use crate::server::node::messages::event::Event;
+use crate::server::node::messages::event::ClientEvent;
 use crate::types::{ClusterId, NodeAddr, PeerId};
 
 /// How long each node may take to connect and answer.
@@ -21,7 +21,7 @@ impl Coordinator {
         nodes: BTreeSet<NodeAddr>,
         reach: Reach,
     ) -> Result<Findings, RequestError> {
-        let own = self.ask_loop(|reply| Event::Survey { survey: Box::new(survey.clone()), reply }).await?;
+        let own = self.events.ask(|reply| ClientEvent::Survey { survey: Box::new(survey.clone()), reply }).await?;
         Ok(self.client.survey(survey, Some(own), nodes, reach, NODE_TIMEOUT).await)
     }
 
@@ -45,6 +45,6 @@ impl Coordinator {
     }
 
     async fn locate_here(&self, name: &str) -> Result<Option<Location>, RequestError> {
-        Ok(self.ask_loop(|reply| Event::Locate { peer: name.to_owned(), reply }).await?.0)
+        Ok(self.events.ask(|reply| ClientEvent::Locate { peer: name.to_owned(), reply }).await?.0)
     }
 }

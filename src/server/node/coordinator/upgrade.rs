@@ -16,7 +16,7 @@ use crate::machine::Genesis;
 use crate::protocol::{PeerFailure, Reply, RequestError, UpgradeCluster, UpgradeRefusal};
 use crate::raft::Upgrade;
 use crate::server::node::coordinator::{Coordinator, check_digest, failure};
-use crate::server::node::messages::event::{Event, UpgradeEvent};
+use crate::server::node::messages::event::{CoordinatorEvent, HostRead, UpgradeEvent};
 use crate::server::node::messages::plan::{BeginUpgrade, UpgradePlan};
 use crate::server::node::network::NodeCallError;
 use crate::types::{Digest, Incarnation};
@@ -38,8 +38,9 @@ impl Coordinator {
         let (start, timeout) = (Instant::now(), Duration::from_millis(timeout_ms));
         loop {
             let peer = peer.to_owned();
-            let planned = self.ask(|reply| Event::Upgrade(UpgradeEvent::Plan { peer, reply }.into())).await;
-            let planned = planned.map_err(|_| RequestError::Stopping)?;
+            let planned =
+                self.events.ask(|reply| CoordinatorEvent::Upgrade(UpgradeEvent::Plan { peer, reply }.into())).await;
+            let planned = planned?;
             let max_wait = match &planned {
                 Err(RequestError::NotUpgraded(UpgradeRefusal::NotYet { .. })) => FEATURE_LEVEL_TIMEOUT.min(timeout),
                 Err(RequestError::Overloaded) => timeout,
@@ -69,7 +70,10 @@ impl Coordinator {
         let (ready, failures) = self.distribute(&plan, to.component, component).await?;
         let upgrade = Upgrade { from, to: to.component, migration: to.migration };
         let begin = BeginUpgrade { peer, upgrade, ready, failures, timeout_ms };
-        let reply = self.ask(|reply| Event::Upgrade(UpgradeEvent::Begin { begin, reply: reply.into() }.into())).await;
+        let reply = self
+            .events
+            .ask(|reply| CoordinatorEvent::Upgrade(UpgradeEvent::Begin { begin, reply: reply.into() }.into()))
+            .await;
         // If the event loop has ended, the outcome of the upgrade is unknown.
         Ok(match reply.unwrap_or(Reply::Failed(RequestError::Unknown)) {
             // Another client, or an earlier attempt by this one, has already upgraded the cluster to this component.
@@ -82,8 +86,8 @@ impl Coordinator {
 
     /// Waits for a quorum to confirm that the peer was still leader at the time of the call, so its plan was not stale.
     async fn confirm_leadership(&self, peer: String, timeout_ms: u64) -> Result<(), RequestError> {
-        let reply = self.ask(|reply| Event::Access { peer, client: None, timeout_ms, reply: reply.into() }).await;
-        match reply.map_err(|_| RequestError::Stopping)? {
+        let reply = self.events.read(peer, None, HostRead::Access, timeout_ms).await;
+        match reply? {
             Reply::Failed(error) => Err(error),
             _ => Ok(()),
         }

@@ -11,9 +11,17 @@ use crate::server::node::messages::event::ArchiveEvent;
 use crate::server::node::messages::plan::ArchivePlan;
 use crate::server::node::messages::wire::NodeFrame;
 use crate::server::node::peer::HostedPeer;
-use crate::types::{Incarnation, Term};
+use crate::types::{Incarnation, Index, NodeAddr, Term};
 
 impl EventLoop {
+    /// Tells a follower how far its leader has archived the log.
+    pub(super) fn leader_archived(&mut self, from: &NodeAddr, to: Incarnation, index: Index) {
+        let is_led = |peer: &&mut HostedPeer| peer.replica.leader().is_some_and(|it| it.node() == from);
+        if let Some(peer) = self.running_peer(to).filter(is_led) {
+            peer.archived_elsewhere(index);
+        }
+    }
+
     pub(super) fn handle_archive_event(&mut self, event: ArchiveEvent) {
         match event {
             ArchiveEvent::Plan { peer, term, reply } => {
@@ -41,12 +49,6 @@ impl EventLoop {
                 if hosted.replica.archived() != before {
                     self.touched.insert(peer);
                     self.announce_archived(peer);
-                }
-            }
-            ArchiveEvent::Archived { from, to, index } => {
-                let is_led = |peer: &&mut HostedPeer| peer.replica.leader().is_some_and(|it| *it.node() == from);
-                if let Some(peer) = self.running_peer(to).filter(is_led) {
-                    peer.archived_elsewhere(index);
                 }
             }
             ArchiveEvent::Deleted { review, mut reply } => {

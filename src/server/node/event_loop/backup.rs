@@ -1,4 +1,4 @@
-//! Starts backups: authorizes the client, and makes the peer retain the log entries that the backup needs.
+//! Starts backups: makes the peer retain the log entries that the backup needs.
 //! `node::backup` writes the backup. Reads of a service's data begin alike, but need only a view.
 
 use std::sync::Arc;
@@ -7,27 +7,11 @@ use tokio::sync::oneshot;
 
 use crate::machine::MachineView;
 use crate::protocol::RequestError;
-use crate::replica::Wanted;
 use crate::server::node::event_loop::state::EventLoop;
-use crate::server::node::event_loop::state::waiting_clients::RequestKind;
-use crate::server::node::messages::event::BackupEvent;
 use crate::server::node::messages::plan::BackupPlan;
 use crate::server::workers::job::MachineJob;
 
 impl EventLoop {
-    pub(super) fn handle_backup_event(&mut self, event: BackupEvent) {
-        match event {
-            // The reply is sent once the machine has applied every write that was acknowledged earlier.
-            BackupEvent::Authorize { peer, client, timeout_ms, reply } => {
-                let deadline_ms = self.now().monotonic_ms + timeout_ms;
-                if let Some((ticket, peer)) = self.register_client(&peer, RequestKind::Access, reply) {
-                    peer.replica.query(ticket, client, Wanted::Access, deadline_ms);
-                }
-            }
-            BackupEvent::Begin { peer, reply } => drop(reply.send(self.begin_backup(&peer))),
-        }
-    }
-
     /// Asks a peer's machine for a view.
     pub(super) fn send_view(&mut self, name: &str, reply: oneshot::Sender<Option<MachineView>>) {
         if let Ok((incarnation, _)) = self.peer_named(name) {
@@ -36,7 +20,7 @@ impl EventLoop {
     }
 
     /// Places a hold on the peer's log, and asks its machine for the state.
-    fn begin_backup(&mut self, name: &str) -> Result<BackupPlan, RequestError> {
+    pub(super) fn begin_backup(&mut self, name: &str) -> Result<BackupPlan, RequestError> {
         let store = self.parts.store.clone();
         let (incarnation, peer) = self.peer_named(name)?;
         let (reply, state) = oneshot::channel();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::raft::{Envelope, LogRead, Message, Write};
 use crate::replica::{Effects, PeerMessage};
 use crate::server::node::event_loop::state::{EventLoop, Parts};
-use crate::server::node::messages::event::Event;
+use crate::server::node::messages::event::LocalEvent;
 use crate::server::node::messages::wire::{NodeFrame, PeerFrame};
 use crate::server::node::network::Network;
 use crate::server::node::peer::HostedPeer;
@@ -126,7 +126,7 @@ impl EventLoop {
         tokio::task::spawn_blocking(move || {
             let entries = store.read(incarnation, &read);
             // Sending only fails if the event loop has ended.
-            let _ = events.blocking_send(Event::LogRead { incarnation, read, entries });
+            let _ = events.blocking_send(LocalEvent::LogRead { incarnation, read, entries });
         });
     }
 
@@ -139,7 +139,7 @@ impl EventLoop {
             tokio::spawn(async move {
                 tokio::time::sleep(DEFER_FOR).await;
                 // Sending only fails if the event loop has ended.
-                let _ = events.send(Event::SendDeferred).await;
+                let _ = events.send(LocalEvent::SendDeferred).await;
             });
         }
     }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::server::node::event_loop::state::EventLoop;
-use crate::server::node::messages::event::Event;
+use crate::server::node::messages::event::CoordinatorEvent;
 use crate::types::{Incarnation, NodeAddr};
 
 /// Time for all other nodes to notice the exit. A candidate that campaigns earlier gets no votes.
@@ -39,7 +39,7 @@ impl EventLoop {
             tokio::spawn(async move {
                 tokio::time::sleep(DETECTION_DELAY + TURN * turn).await;
                 // If the event loop has ended, the node is stopping.
-                let _ = events.send(Event::Campaign { peers }).await;
+                let _ = events.send(CoordinatorEvent::Campaign { peers }).await;
             });
         }
     }

@@ -17,7 +17,7 @@ use crate::replica::{DiskTrouble, Replica};
 use crate::server::node::event_loop::chains::first_unrecorded;
 use crate::server::node::event_loop::state::EventLoop;
 use crate::server::node::event_loop::state::creations::{CreatedPeer, NameUse, NewPeer, Restrictions, StartReply};
-use crate::server::node::messages::event::Event;
+use crate::server::node::messages::event::LocalEvent;
 use crate::server::node::messages::wire::{ClusterSpec, PeerRecord};
 use crate::server::node::peer::HostedPeer;
 use crate::server::node::peer::archive::PeerArchive;
@@ -264,7 +264,7 @@ impl EventLoop {
         tokio::spawn(async move {
             // Without its log, no restart brings the peer back, so a disk that hangs need not hold up the reply.
             let _ = tokio::time::timeout(FILE_REMOVAL_WAIT, removal).await;
-            let _ = events.send(Event::FilesRemoved(incarnation)).await;
+            let _ = events.send(LocalEvent::FilesRemoved(incarnation)).await;
         });
     }
 

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::future::join_all;
 
 use crate::server::node::event_loop::state::EventLoop;
-use crate::server::node::messages::event::Event;
+use crate::server::node::messages::event::CoordinatorEvent;
 use crate::server::node::peer::HostedPeer;
 use crate::server::node::peer::archive::PeerArchive;
 use crate::server::node::peer::directory::Standing;
@@ -42,7 +42,7 @@ impl EventLoop {
             let exchanges = nodes.iter().map(|node| coordinator.deletions.exchange(&client, node));
             drop(tokio::time::timeout(limit, join_all(exchanges)).await);
             // Sending only fails if the event loop has ended.
-            let _ = coordinator.events.send(Event::DeletionsLearned).await;
+            let _ = coordinator.events.send(CoordinatorEvent::DeletionsLearned).await;
         });
     }
 

@@ -6,7 +6,7 @@
 //! without delaying a single request. Between rounds the loop can poll briefly instead of sleeping (`busy_poll`).
 //!
 //! The event loop never waits for the disk, a component or the network. These have their own threads, tasks and queues,
-//! and report back with an [`Event`].
+//! and report back with an [`Event`], which `dispatch` passes to its handler.
 //!
 //! `state` defines the state, and the types that decide on creations, readiness, the spreading of leaders and shutdown.
 //! Most other files add methods to it:
@@ -34,6 +34,7 @@ pub(super) mod components;
 pub(super) mod deletion;
 mod disk_health;
 pub(super) mod disk_space;
+mod dispatch;
 pub(super) mod effects;
 mod erasure;
 pub(super) mod failover;
@@ -71,12 +72,9 @@ use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
-use crate::access::Access;
 use crate::protocol::RequestError;
-use crate::replica::{Job, Now, Wanted};
+use crate::replica::{Job, Now};
 use crate::server::node::event_loop::busy_poll::BusyPoll;
-use crate::server::node::event_loop::requests::ClientWrite;
-use crate::server::node::event_loop::state::waiting_clients::RequestKind;
 use crate::server::node::event_loop::state::{EventLoop, Parts};
 use crate::server::node::messages::event::Event;
 use crate::server::workers::job::MachineJob;
@@ -227,146 +225,5 @@ impl EventLoop {
             self.delete_unused_components();
             self.publish_catalog();
         }
-    }
-
-    /// Dispatches an event to its handler. Returns why the loop must end, if it must.
-    fn handle(&mut self, event: Event) -> Option<Ended> {
-        match event {
-            // From clients.
-            Event::Write { peer, client, command, has_id, needs_callers, timeout_ms, trace, reply } => {
-                let needed = client.map(|client| (client, Access::Write));
-                let kind = if has_id { RequestKind::WriteOnce } else { RequestKind::Write };
-                self.write(&peer, ClientWrite { kind, needed, needs_callers, command, trace }, timeout_ms, reply);
-            }
-            Event::Query { peer, client, claims, request, timeout_ms, reply } => {
-                self.query_component(&peer, (client, claims), RequestKind::Query, request, timeout_ms, reply);
-            }
-            Event::FirstLive { peer, client, claims, request, timeout_ms, reply } => {
-                self.query_component(&peer, (client, claims), RequestKind::Live, request, timeout_ms, reply);
-            }
-            Event::Component { peer, client, reply } => {
-                drop(reply.send(self.component_of(&peer, client.as_deref())));
-            }
-            Event::View { peer, reply } => self.send_view(&peer, reply),
-            Event::Feed { peer, reader, usage, reply } => {
-                drop(reply.send(self.feed_of(&peer, reader.as_deref(), usage)))
-            }
-            Event::Meter { peer, client, reply } => drop(reply.send(self.meter_of(&peer, client.as_deref()))),
-            Event::WatchLive { peer, caller, client, request, known, updates } => {
-                self.watch_live(&peer, caller, client, request, known, updates);
-            }
-            Event::Access { peer, client, timeout_ms, reply } => {
-                self.access_was_read(&peer);
-                self.read_from_leader(&peer, client, RequestKind::Access, Wanted::Access, timeout_ms, reply);
-            }
-            Event::Settings { peer, client, timeout_ms, reply } => {
-                self.read_from_leader(&peer, client, RequestKind::Settings, Wanted::Access, timeout_ms, reply);
-            }
-            Event::Timers { peer, client, page, timeout_ms, reply } => {
-                self.read_from_leader(&peer, client, RequestKind::Timers, Wanted::Timers(page), timeout_ms, reply);
-            }
-            Event::ReadBarrier { peer, timeout_ms, reply } => {
-                self.query(&peer, None, RequestKind::Access, Wanted::Access, timeout_ms, reply);
-            }
-            Event::Signatures { peer, client, function, timeout_ms, reply } => {
-                let wanted = Wanted::Signatures(function);
-                self.read_from_leader(&peer, client, RequestKind::Query, wanted, timeout_ms, reply);
-            }
-            Event::AdminWrite { peer, kind, command, timeout_ms, reply } => {
-                let write = ClientWrite {
-                    kind: RequestKind::AdminWrite(kind),
-                    needed: None,
-                    needs_callers: false,
-                    command,
-                    trace: None,
-                };
-                self.write(&peer, write, timeout_ms, reply);
-            }
-            Event::SetAccess { peer, set, timeout_ms, reply } => self.set_access(&peer, set, timeout_ms, reply),
-            Event::Requests(events) => return events.into_iter().find_map(|event| self.handle(event)),
-            Event::AttachSession { stream, peer, identity, claims, start, sender } => {
-                self.attach_session(stream, &peer, (&identity, claims), start, sender);
-            }
-            Event::SessionRequest { stream, request, trace } => self.session_request(stream, request, trace),
-            Event::PingSession { ping, identity, reply } => self.ping_session(&ping, &identity, reply),
-            Event::RenewSessions { streams } => self.renew_sessions(streams),
-            Event::EndSessionStream { stream, error } => self.end_session_stream(stream, error),
-            Event::DetachSession { stream } => self.detach_session(stream),
-            Event::Admissions { reply } => drop(reply.send(self.admissions.clone())),
-            Event::Status { reply } => {
-                self.status_was_read();
-                drop(reply.send(self.status()));
-            }
-            Event::Report { reply } => drop(reply.send(self.report())),
-            Event::Metrics { reply } => drop(reply.send(self.metrics())),
-            Event::Locate { peer, reply } => drop(reply.send(self.locate(&peer))),
-            Event::Survey { survey, reply } => drop(reply.send(self.answer_survey(&survey))),
-            Event::Time { reply } => drop(reply.send(self.now().wall_ms)),
-
-            // From other nodes.
-            Event::PeerMessage { from, frame } => self.handle_peer_message(from, *frame),
-            Event::RemovalCheck { from, frame } => self.handle_removal_check(&from, frame),
-            Event::NodeAlive { from, process, is_disk_full } => self.node_alive(&from, process, is_disk_full),
-            Event::Clock { node, wall_ms } => self.clocks.compared.received(&node, wall_ms, self.now().monotonic_ms),
-            Event::ProcessEnded { node } => self.process_ended(&node),
-            Event::Architecture { node, name } => self.architectures.received(&node, &name),
-            Event::Connected { node } => {
-                self.parts.network.node_connected(&node);
-                self.send_time(&node);
-                self.node_reconnected(&node);
-                self.notify_of_deletions(&node);
-            }
-            Event::History(event) => self.handle_history_event(event),
-            Event::AuthorizeSnapshot { from, cluster, envelope, reply } => {
-                let _ = reply.send(self.receiver_of(&from, cluster, &envelope).map(drop));
-            }
-
-            // From the coordinator.
-            Event::ReservePeers { spec, reply } => drop(reply.send(self.reserve_peers(*spec))),
-            Event::StartPeers { id, reply } => self.start_peers(id, reply),
-            Event::DiscardPeers { peers, reply } => self.discard_peers(&peers, reply),
-            Event::ClusterContinues(location) => self.record_departure(*location),
-            Event::Surveyed(surveyed) => self.survey_ended(*surveyed),
-            Event::Campaign { peers } => self.campaign(&peers),
-            Event::ReachCommonLevel { peer, reply } => drop(reply.send(self.reach_common_level(peer))),
-            Event::Members { peer, reply } => drop(reply.send(self.membership(&peer))),
-            Event::PlanMembership { peer, change, reply } => drop(reply.send(self.plan_membership(&peer, &change))),
-            Event::ChangeMembership { change, reply } => self.change_membership(*change, reply),
-            Event::Leftovers { peer, reply } => {
-                drop(reply.send(self.leftovers_named(&peer).map(|peer| peer.location()).collect()));
-            }
-            Event::DeletionsLearned => self.deletions_learned(),
-            Event::PlanDeletion { peer, is_forced, reply } => drop(reply.send(self.plan_deletion(&peer, is_forced))),
-            Event::TransferLeadership { peer, to, timeout_ms, reply } => {
-                self.transfer_leadership(&peer, to, timeout_ms, reply);
-            }
-            Event::PinLeader { peer, reply } => drop(reply.send(self.pin_leader(&peer))),
-            Event::Upgrade(event) => self.handle_upgrade_event(*event),
-            Event::Canary(event) => self.handle_canary_event(event),
-            Event::Backup(event) => self.handle_backup_event(event),
-            Event::Archive(event) => self.handle_archive_event(*event),
-            Event::Erasure(event) => self.handle_erasure_event(*event),
-
-            // From this node's other threads.
-            Event::Durable(completions) => {
-                completions.into_iter().for_each(|completion| self.store_completed(completion));
-            }
-            Event::FilesRemoved(incarnation) => self.creations.files_removed(incarnation),
-            Event::StoreFailed(error) => return Some(Ended::StoreFailed(error)),
-            Event::DiskFull(is_full) => self.disk_full_changed(is_full),
-            Event::DiskLatency(troubles) => self.disk_latency_changed(troubles),
-            Event::CertificateWarning(warning) => self.certificate_warning = warning,
-            Event::LogRead { incarnation, read, entries } => self.entries_read(incarnation, read, entries),
-            Event::Machine { incarnation, event } => self.handle_machine_event(incarnation, *event),
-            Event::SnapshotSent { from, to, ok } => {
-                if let Some(peer) = self.running_peer(from) {
-                    peer.replica.snapshot_sent(to, ok);
-                }
-            }
-            Event::SendDeferred => self.send_deferred(),
-            Event::Stop if !self.begin_shutdown() => {}
-            Event::Stop | Event::StopNow => return Some(Ended::Stopped),
-        }
-        None
     }
 }

@@ -2,14 +2,12 @@
 
 use std::sync::Arc;
 
-use tokio::sync::oneshot;
-
 use crate::access::Access;
 use crate::client::local::BoxFuture;
 use crate::protocol::fleet::qualify;
 use crate::protocol::{Reply, RequestError};
 use crate::server::node::event_loop::state::EventLoop;
-use crate::server::node::messages::event::{AdminChange, Event, FeedUse, PeerFeed};
+use crate::server::node::messages::event::{AdminChange, ClientEvent, FeedUse, HostRead, PeerFeed};
 use crate::server::node::peer::outside::PeerOutside;
 use crate::server::outbound::{Leader, Sender};
 use crate::sys::clock::to_ms;
@@ -88,20 +86,26 @@ impl EventLoop {
             let read_barrier = {
                 let (qualified, events) = (qualified.clone(), events.clone());
                 move |timeout| -> BoxFuture<'static, bool> {
-                    let (peer, events, (reply, answer)) = (qualified.clone(), events.clone(), oneshot::channel());
-                    let timeout_ms = to_ms(timeout);
+                    let peer = qualified.clone();
+                    let events = events.clone();
                     Box::pin(async move {
-                        drop(events.send(Event::ReadBarrier { peer, timeout_ms, reply: reply.into() }).await);
-                        !matches!(answer.await, Err(_) | Ok(Reply::Failed(_)))
+                        let reply = events.read(peer, None, HostRead::Barrier, to_ms(timeout)).await;
+                        !matches!(reply, Err(_) | Ok(Reply::Failed(_)))
                     })
                 }
             };
             let propose = move |command| -> BoxFuture<'static, bool> {
-                let (peer, events, (reply, answer)) = (qualified.clone(), events.clone(), oneshot::channel());
-                let (kind, timeout_ms) = (AdminChange::Outside, PROPOSAL_TIMEOUT_MS);
+                let peer = qualified.clone();
+                let events = events.clone();
                 Box::pin(async move {
-                    drop(events.send(Event::AdminWrite { peer, kind, command, timeout_ms, reply: reply.into() }).await);
-                    matches!(answer.await, Ok(Reply::Written { .. }))
+                    let written = events.ask(|reply| ClientEvent::AdminWrite {
+                        peer,
+                        kind: AdminChange::Outside,
+                        command,
+                        timeout_ms: PROPOSAL_TIMEOUT_MS,
+                        reply: reply.into(),
+                    });
+                    matches!(written.await, Ok(Reply::Written { .. }))
                 })
             };
             let feed = peer.outside.feed(incarnation, visible, &self.parts.workers);

@@ -8,7 +8,7 @@
 
 use crate::raft::{Entry, LogOutline, LogRead, LogReadPurpose, Payload};
 use crate::server::node::event_loop::state::EventLoop;
-use crate::server::node::messages::event::Event;
+use crate::server::node::messages::event::NodeEvent;
 use crate::server::node::messages::wire::{NodeFrame, RemovalCheck, RemovalCheckFrame};
 use crate::store::{Store, StoreError};
 use crate::types::{ClusterId, Incarnation, Index, NodeAddr, Term};
@@ -58,7 +58,7 @@ impl EventLoop {
             if let Ok(false) = has_commands(&store, this, from, last) {
                 let frame = RemovalCheckFrame { cluster, from: other, to: this, content: RemovalCheck::Left { term } };
                 // Sending only fails if the event loop has ended.
-                let _ = events.blocking_send(Event::RemovalCheck { from: node, frame });
+                let _ = events.blocking_send(NodeEvent::RemovalCheck { from: node, frame });
             }
         });
     }

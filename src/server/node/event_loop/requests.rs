@@ -12,7 +12,7 @@ use crate::protocol::{Reply, RequestError};
 use crate::replica::{Answer, Origin, Ticket, Wanted};
 use crate::server::node::event_loop::state::EventLoop;
 use crate::server::node::event_loop::state::waiting_clients::{RequestKind, WaitingClient};
-use crate::server::node::messages::event::{AdminChange, SetAccess};
+use crate::server::node::messages::event::{AdminChange, HostRead, SetAccess};
 use crate::server::node::messages::replies::ReplyTo;
 use crate::server::node::peer::HostedPeer;
 use crate::server::telemetry::latencies::Latencies;
@@ -103,17 +103,21 @@ impl EventLoop {
         }
     }
 
-    /// Reads data that the host maintains. Only a leader replies, after confirming that it still leads.
-    pub(super) fn read_from_leader(
-        &mut self,
-        name: &str,
-        client: Option<String>,
-        kind: RequestKind,
-        wanted: Wanted,
-        timeout_ms: u64,
-        reply: ReplyTo,
-    ) {
-        if let Err(error) = self.leader_named(name) {
+    /// Reads data that the host maintains.
+    pub(super) fn read(&mut self, name: &str, client: Option<String>, read: HostRead, timeout_ms: u64, reply: ReplyTo) {
+        let needs_leader = !matches!(read, HostRead::Barrier);
+        let (kind, wanted) = match read {
+            HostRead::Access => {
+                self.access_was_read(name);
+                (RequestKind::Access, Wanted::Access)
+            }
+            HostRead::Barrier => (RequestKind::Access, Wanted::Access),
+            HostRead::Settings => (RequestKind::Settings, Wanted::Access),
+            HostRead::Timers(page) => (RequestKind::Timers, Wanted::Timers(page)),
+            HostRead::Signatures(function) => (RequestKind::Query, Wanted::Signatures(function)),
+        };
+
+        if needs_leader && let Err(error) = self.leader_named(name) {
             reply.send(Reply::Failed(error));
             return;
         }

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 
 use crate::feature_level::FeatureLevel;
 use crate::protocol::RequestError;
@@ -42,7 +42,7 @@ use crate::server::node::event_loop::state::shutdown::Shutdown;
 use crate::server::node::event_loop::state::waiting_clients::WaitingClients;
 use crate::server::node::hints::ChainFile;
 use crate::server::node::messages::drain::ConnectionDrain;
-use crate::server::node::messages::event::Event;
+use crate::server::node::messages::loop_handle::LoopHandle;
 use crate::server::node::messages::out_of_band::OutOfBandPings;
 use crate::server::node::messages::session_events::SessionSender;
 use crate::server::node::network::Network;
@@ -109,7 +109,7 @@ pub(in crate::server::node) struct Parts {
     pub(in crate::server::node) refusal_log: RefusalLog,
     pub(in crate::server::node) latencies: Latencies,
     pub(in crate::server::node) recent: Recent,
-    pub(in crate::server::node) events: mpsc::Sender<Event>,
+    pub(in crate::server::node) events: LoopHandle,
 }
 
 /// The event loop: the one task that owns all replicas of a node.
@@ -132,7 +132,7 @@ pub(in crate::server::node) struct EventLoop {
 
     /// Peers that received input in this round, and so might have effects to carry out.
     pub(super) touched: BTreeSet<Incarnation>,
-    /// Leaders that have sent entries only to a quorum. While this is not empty, an [`Event::SendDeferred`] is
+    /// Leaders that have sent entries only to a quorum. While this is not empty, a `LocalEvent::SendDeferred` is
     /// scheduled.
     pub(super) leaders_with_deferred: BTreeSet<Incarnation>,
     /// Store writes, submitted at the end of the round.

@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 
 use crate::server::node::error::NodeError;
 use crate::server::node::event_loop::state::EventLoop;
-use crate::server::node::messages::event::{Event, HistoryEvent};
+use crate::server::node::messages::event::{HistoryEvent, NodeEvent};
 use crate::server::node::messages::wire::NodeFrame;
 use crate::server::store_histories::seeds;
 use crate::store::{RollbackDetector, SeenOpening};
@@ -89,7 +89,7 @@ impl EventLoop {
             let begun = if is_needed { begin_anew(&rollback_detector, &outdated, &alone) } else { Ok(()) };
             match begun {
                 // Sending only fails if the event loop has ended.
-                Ok(()) => drop(events.blocking_send(Event::History(HistoryEvent::Changed))),
+                Ok(()) => drop(events.blocking_send(NodeEvent::History(HistoryEvent::Changed))),
                 Err(error) => {
                     tracing::error!(%error, "cannot store which peers are to be replaced; another node will ask again")
                 }
@@ -106,7 +106,7 @@ impl EventLoop {
             let added = add_opening(&rollback_detector, leader).map_err(|error| error.to_string());
             if added.is_ok() {
                 // Sending only fails if the event loop has ended.
-                let _ = events.blocking_send(Event::History(HistoryEvent::Changed));
+                let _ = events.blocking_send(NodeEvent::History(HistoryEvent::Changed));
             }
             let _ = reply.send(added);
         });

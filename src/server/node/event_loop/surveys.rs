@@ -5,7 +5,7 @@ use crate::server::discovery::leaderless::{ClusterOutcome, later_view};
 use crate::server::discovery::{LeaderlessPeer, NameHolder, SurveyAction};
 use crate::server::fleet::Fleet;
 use crate::server::node::event_loop::state::EventLoop;
-use crate::server::node::messages::event::{Event, Surveyed};
+use crate::server::node::messages::event::{CoordinatorEvent, Surveyed};
 use crate::server::node::timing::LEADERLESS_TICKS;
 
 /// A peer that has had no leader for longer than this gets only routine surveys, which cost every node some work.
@@ -28,7 +28,10 @@ impl EventLoop {
                 tokio::spawn(async move {
                     // Both only fail if the event loop has ended.
                     let Ok(findings) = coordinator.survey(survey.clone(), nodes, reach).await else { return };
-                    let _ = coordinator.events.send(Event::Surveyed(Box::new(Surveyed { survey, findings }))).await;
+                    let _ = coordinator
+                        .events
+                        .send(CoordinatorEvent::Surveyed(Box::new(Surveyed { survey, findings })))
+                        .await;
                 });
             }
             Some(SurveyAction::Disconnect) => coordinator.client.disconnect(),

@@ -2,6 +2,7 @@
 
 pub(super) mod drain;
 pub(super) mod event;
+pub(super) mod loop_handle;
 pub(super) mod out_of_band;
 pub(super) mod plan;
 pub(super) mod replies;

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use crate::codec;
 use crate::protocol::{MAX_REQUEST_TIMEOUT_MS, Reply, RequestError};
 use crate::server::node::backup::PeerBackup;
-use crate::server::node::messages::event::{BackupEvent, Event};
+use crate::server::node::messages::event::{CoordinatorEvent, HostRead};
 use crate::server::node::messages::plan::BackupPlan;
 use crate::server::node::rpc::limits::invalid;
 use crate::server::node::rpc::{Listener, MAX_BACKUPS};
@@ -94,15 +94,14 @@ impl Listener {
         }
         let (client, timeout_ms) = (identity.client(), timeout_ms.min(MAX_REQUEST_TIMEOUT_MS));
         let name = peer.clone();
-        let authorized = self
-            .ask(|reply| Event::Backup(BackupEvent::Authorize { peer: name, client, timeout_ms, reply: reply.into() }));
+        let authorized = self.events.read(name, client, HostRead::Barrier, timeout_ms);
         if let Reply::Failed(error) = authorized.await? {
             return Err(error);
         }
         let slot = Arc::clone(&self.backup_slots).try_acquire_owned().map_err(|_| {
             invalid(format!("this node sends {MAX_BACKUPS} backups already: ask another one, or try again later"))
         })?;
-        let mut plan = self.ask(|reply| Event::Backup(BackupEvent::Begin { peer, reply })).await??;
+        let mut plan = self.events.ask(|reply| CoordinatorEvent::BeginBackup { peer, reply }).await??;
         // The machine has stopped since, or was replaced.
         let state = (&mut plan.state).await.map_err(|_| RequestError::Overloaded)?;
         let state = state.map_err(|error| invalid(error.to_string()))?;

@@ -3,10 +3,11 @@
 use bytes::Bytes;
 
 use crate::access::SharedClaims;
+use crate::machine::Command;
 use crate::protocol::session_deadlines::WireSessionRequest;
-use crate::protocol::{Request, RequestError, SessionRequest};
+use crate::protocol::{MAX_REQUEST_TIMEOUT_MS, Request, RequestError, SessionRequest};
 use crate::replica::SessionStreamId;
-use crate::server::node::messages::event::Event;
+use crate::server::node::messages::event::ClientEvent;
 use crate::server::node::messages::replies::ReplyTo;
 use crate::server::node::rpc::limits::{check_request_id, check_size, invalid};
 use crate::server::telemetry::request_trace::RequestTrace;
@@ -44,20 +45,33 @@ impl DataRequest {
         self.data.len()
     }
 
-    pub(super) fn into_event(self, caller: (&Role, &SharedClaims), reply_to: ReplyTo) -> Event {
-        let request = (self.peer, self.data, self.timeout_ms);
-        match self.kind {
-            Kind::Write { id } => Event::write(caller, id, request, reply_to),
-            Kind::Query => Event::query(caller, request, reply_to),
-        }
+    pub(super) fn into_event(self, identity: &Role, claims: &SharedClaims, reply: ReplyTo) -> ClientEvent {
+        let Self { kind, peer, data, timeout_ms } = self;
+        let client = identity.client();
+        let timeout_ms = timeout_ms.min(MAX_REQUEST_TIMEOUT_MS);
+        let Kind::Write { id } = kind else {
+            let claims = claims.clone();
+            return ClientEvent::Query { peer, client, claims, request: data, is_live: false, timeout_ms, reply };
+        };
+
+        let trace = RequestTrace::begin(identity, &peer, &data);
+        let has_id = id.is_some();
+        let command = match (id, client.clone()) {
+            (Some(id), _) => Command::WriteOnce { identity: identity.to_string(), id, data },
+            (None, Some(client)) => Command::WriteBy { client, data },
+            (None, None) => Command::Write { data },
+        };
+        let command = command.with_claims(claims).encode();
+        let needs_callers = claims.get().is_some() || identity.is_anonymous();
+        ClientEvent::Write { peer, client, command, has_id, needs_callers, timeout_ms, trace, reply }
     }
 }
 
-pub(super) fn session_event((stream, identity): (SessionStreamId, &Role), request: WireSessionRequest) -> Event {
-    let Some(public) = request.as_public() else { return Event::SessionRequest { stream, request, trace: None } };
+pub(super) fn session_event((stream, identity): (SessionStreamId, &Role), request: WireSessionRequest) -> ClientEvent {
+    let Some(public) = request.as_public() else { return ClientEvent::SessionRequest { stream, request, trace: None } };
     match check(public) {
-        Ok(()) => Event::SessionRequest { stream, trace: begin_trace(identity, stream, public), request },
-        Err(error) => Event::EndSessionStream { stream, error },
+        Ok(()) => ClientEvent::SessionRequest { stream, trace: begin_trace(identity, stream, public), request },
+        Err(error) => ClientEvent::EndSessionStream { stream, error },
     }
 }
 

@@ -15,7 +15,7 @@ use crate::protocol::extension::{EventsRequest, ExtensionReply, ExtensionRequest
 use crate::protocol::fleet::FleetRequest;
 use crate::protocol::location::Location;
 use crate::protocol::{MAX_REQUEST_TIMEOUT_MS, Reply, RequestError};
-use crate::server::node::messages::event::Event;
+use crate::server::node::messages::event::ClientEvent;
 use crate::server::node::rpc::Listener;
 use crate::server::node::rpc::clients::{client_behind, refuse};
 use crate::server::node::rpc::quota::Quota;
@@ -134,7 +134,8 @@ impl Listener {
             }
             ExtensionRequest::Survey(survey) => {
                 let _permit = quota.permit().ok_or(RequestError::Overloaded)?;
-                self.ask(|reply| Event::Survey { survey: Box::new(survey), reply })
+                self.events
+                    .ask(|reply| ClientEvent::Survey { survey: Box::new(survey), reply })
                     .await
                     .map(ExtensionReply::Survey)
                     .map(WireReply::Extension)
@@ -145,8 +146,9 @@ impl Listener {
             }
             ExtensionRequest::Ping { ping, .. } => {
                 // Like pings on the session's stream, it needs no permit: at most one for each session waits.
-                let event = |reply| Event::PingSession { ping: Box::new(ping), identity: identity.to_string(), reply };
-                let fired = self.ask(event).await.map_err(|_| RequestError::NotYourSession)?;
+                let event =
+                    |reply| ClientEvent::PingSession { ping: Box::new(ping), identity: identity.to_string(), reply };
+                let fired = self.events.ask(event).await.map_err(|_| RequestError::NotYourSession)?;
                 Ok(WireReply::Public(Reply::Answered { reply: Ok(codec::encode(&fired).into()) }))
             }
             ExtensionRequest::Import { .. } if identity.is_node() => denied(),
@@ -205,7 +207,8 @@ impl Listener {
     ) -> Result<Option<Location>, RequestError> {
         let deadline = tokio::time::Instant::now() + wait;
         loop {
-            let (location, changes) = self.ask(|reply| Event::Locate { peer: peer.to_owned(), reply }).await?;
+            let (location, changes) =
+                self.events.ask(|reply| ClientEvent::Locate { peer: peer.to_owned(), reply }).await?;
             let is_known = location.as_ref().zip(known.as_ref()).is_some_and(|(now, known)| now.is_equivalent(known));
             let Some(mut changes) = changes.filter(|_| is_known) else { return Ok(location) };
 

@@ -8,7 +8,7 @@ use crate::protocol::{NodeReport, NodeStatus, ProbeResult, Reply, Request};
 use crate::server::fleet::Fleet;
 use crate::server::http::admissions::Admissions;
 use crate::server::http::node::{Answer, NodeHandle};
-use crate::server::node::messages::event::Event;
+use crate::server::node::messages::event::ClientEvent;
 use crate::server::node::rpc::Listener;
 use crate::server::node::rpc::local::LocalCaller;
 use crate::server::telemetry::metrics::NodeMetrics;
@@ -30,15 +30,15 @@ impl NodeHandle for Listener {
     }
 
     fn status(&self) -> Answer<'_, NodeStatus> {
-        Box::pin(self.ask(|reply| Event::Status { reply }))
+        Box::pin(self.events.ask(|reply| ClientEvent::Status { reply }))
     }
 
     fn report(&self) -> Answer<'_, NodeReport> {
-        Box::pin(self.ask(|reply| Event::Report { reply }))
+        Box::pin(self.events.ask(|reply| ClientEvent::Report { reply }))
     }
 
     fn metrics(&self) -> Answer<'_, NodeMetrics> {
-        Box::pin(self.ask(|reply| Event::Metrics { reply }))
+        Box::pin(self.events.ask(|reply| ClientEvent::Metrics { reply }))
     }
 
     fn may_stop(&self) -> Answer<'_, ProbeResult> {
@@ -50,7 +50,7 @@ impl NodeHandle for Listener {
     }
 
     fn admissions(&self) -> Answer<'_, Admissions> {
-        Box::pin(self.ask(|reply| Event::Admissions { reply }))
+        Box::pin(self.events.ask(|reply| ClientEvent::Admissions { reply }))
     }
 
     fn rules(&self, component: Digest) -> Answer<'_, Rules> {

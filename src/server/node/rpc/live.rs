@@ -14,7 +14,7 @@ use crate::codec;
 use crate::machine::Caller;
 use crate::protocol::{HostRefusal, MAX_REQUEST_TIMEOUT_MS, Reply, RequestError};
 use crate::server::node::messages::drain::{ConnectionDrain, DrainGuard};
-use crate::server::node::messages::event::{Event, LiveUpdate};
+use crate::server::node::messages::event::{ClientEvent, LiveUpdate};
 use crate::server::node::rpc::Listener;
 use crate::server::node::rpc::limits::{check_size, encode_reply, invalid};
 use crate::server::node::rpc::quota::Quota;
@@ -102,11 +102,12 @@ impl Listener {
         check_size(&request)?;
         let timeout_ms = timeout_ms.min(MAX_REQUEST_TIMEOUT_MS);
         let (name, client, data) = (peer.clone(), identity.client(), request.clone());
-        let answer = self.ask(|reply| Event::FirstLive {
+        let answer = self.events.ask(|reply| ClientEvent::Query {
             peer: name,
             client,
             claims: claims.clone(),
             request: data,
+            is_live: true,
             timeout_ms,
             reply: reply.into(),
         });
@@ -120,8 +121,8 @@ impl Listener {
         let (sender, updates) = mpsc::channel(MAX_WAITING_ANSWERS);
         let client = identity.client();
         let caller = Caller { client: client.clone(), claims: claims.to_claims(), ..Caller::default() };
-        let watch = Event::WatchLive { peer, caller, client, request, known, updates: sender };
-        self.events.send(watch).await.map_err(|_| RequestError::Stopping)?;
+        let watch = ClientEvent::WatchLive { peer, caller, client, request, known, updates: sender };
+        self.events.send(watch).await?;
         Ok(LiveAnswers { first: Some(first), updates, drain: self.drain.clone() })
     }
 }

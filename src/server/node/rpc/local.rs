@@ -14,7 +14,8 @@ use crate::client::local::{BoxFuture, LocalAnswers, LocalNode, SharedJson};
 use crate::protocol::extension::EventsRequest;
 use crate::protocol::session_deadlines::WireSessionRequest;
 use crate::protocol::{Reply, Request, RequestError, SessionStart};
-use crate::server::node::messages::event::Event;
+use crate::server::node::messages::event::ClientEvent;
+use crate::server::node::messages::loop_handle::LoopHandle;
 use crate::server::node::messages::replies::{Outgoing, ReplyTo, over_budget};
 use crate::server::node::messages::session_events::SessionSender;
 use crate::server::node::rpc::Listener;
@@ -71,7 +72,7 @@ impl LocalCaller {
         let queue = self.listener.local_requests.get_or_init(|| start_batching(self.listener.events.clone()));
         let slot = queue.reserve().await.map_err(|_| RequestError::Stopping)?;
         let (reply_to, reply) = oneshot::channel();
-        slot.send(request.into_event((&self.identity, &self.claims), ReplyTo::local(reply_to, held)));
+        slot.send(request.into_event(&self.identity, &self.claims, ReplyTo::local(reply_to, held)));
 
         // An event loop that drops a write might have proposed it.
         let reply = reply.await.map_err(|_| if is_query { RequestError::Stopping } else { RequestError::Unknown })?;
@@ -113,7 +114,7 @@ impl LocalCaller {
             // If the event loop has stopped, dropping the event ends the stream with that reason.
             _ => {
                 let (identity, claims) = (self.identity.to_string(), self.claims.clone());
-                drop(events.send(Event::AttachSession { stream, peer, identity, claims, start, sender }).await);
+                drop(events.send(ClientEvent::AttachSession { stream, peer, identity, claims, start, sender }).await);
             }
         }
         loop {
@@ -133,7 +134,7 @@ impl LocalCaller {
                 }
             }
         }
-        drop(events.send(Event::DetachSession { stream }).await);
+        drop(events.send(ClientEvent::DetachSession { stream }).await);
     }
 }
 
@@ -198,7 +199,7 @@ impl LocalAnswers for LocalLive {
 ///
 /// The event loop is faster than HTTP. If it got each request at once, it would wake up, write the log and send messages
 /// for every few of them.
-fn start_batching(events: mpsc::Sender<Event>) -> mpsc::Sender<Event> {
+fn start_batching(events: LoopHandle) -> mpsc::Sender<ClientEvent> {
     let (queue, mut requests) = mpsc::channel(MAX_QUEUED_REQUESTS);
     tokio::spawn(async move {
         while let Some(first) = requests.recv().await {
@@ -212,7 +213,7 @@ fn start_batching(events: mpsc::Sender<Event>) -> mpsc::Sender<Event> {
             batch.push(first);
             requests.recv_many(&mut batch, count - 1).await;
             match events.reserve().await {
-                Ok(slot) => slot.send(Event::Requests(batch)),
+                Ok(slot) => slot.send(ClientEvent::Requests(batch).into()),
                 Err(_) => batch.into_iter().for_each(refuse_as_stopping),
             }
         }
@@ -221,8 +222,8 @@ fn start_batching(events: mpsc::Sender<Event>) -> mpsc::Sender<Event> {
 }
 
 /// Refuses a request that never reached the event loop. Dropping a write would leave its outcome unknown.
-fn refuse_as_stopping(request: Event) {
-    if let Event::Write { reply, .. } | Event::Query { reply, .. } = request {
+fn refuse_as_stopping(request: ClientEvent) {
+    if let ClientEvent::Write { reply, .. } | ClientEvent::Query { reply, .. } = request {
         reply.send(Reply::Failed(RequestError::Stopping));
     }
 }
@@ -230,31 +231,35 @@ fn refuse_as_stopping(request: Event) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::server::node::messages::event;
 
-    async fn write(queue: mpsc::Sender<Event>) -> Option<Reply> {
+    async fn write(queue: mpsc::Sender<ClientEvent>) -> Option<Reply> {
         let (reply_to, reply) = oneshot::channel::<Reply>();
-        let request = ("kv".to_owned(), Bytes::new(), 1_000);
-        let event = Event::write((&Role::anonymous(), &SharedClaims::default()), None, request, reply_to.into());
+        let request = Request::Write { peer: "kv".to_owned(), data: Bytes::new(), timeout_ms: 1_000 };
+        let request = DataRequest::check(request).unwrap();
+        let event = request.into_event(&Role::anonymous(), &SharedClaims::default(), reply_to.into());
         queue.send(event).await.ok()?;
         reply.await.ok()
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn the_requests_of_ready_tasks_share_a_batch() {
-        let (events, mut event_loop) = mpsc::channel(1);
+        let (events, mut event_loop) = LoopHandle::channel();
         let queue = start_batching(events);
         for count in [1, 8] {
             let writes: Vec<_> = (0..count).map(|_| write(queue.clone())).collect();
             // On the worker, so that all of them are ready before the first runs.
             tokio::spawn(async { writes.into_iter().for_each(|write| drop(tokio::spawn(write))) });
-            let Some(Event::Requests(batch)) = event_loop.recv().await else { panic!("no batch") };
+            let Some(event::Event::Client(ClientEvent::Requests(batch))) = event_loop.recv().await else {
+                panic!("no batch")
+            };
             assert_eq!(batch.len(), count);
         }
     }
 
     #[tokio::test]
     async fn a_write_that_misses_the_event_loop_is_known_not_to_be_applied() {
-        let (events, _) = mpsc::channel(1);
+        let (events, _) = LoopHandle::channel();
         assert_eq!(write(start_batching(events)).await, Some(Reply::Failed(RequestError::Stopping)));
     }
 }

@@ -33,13 +33,14 @@ mod transfers;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc};
 
 use crate::protocol::{ProbeResult, RequestError};
 use crate::replica::SessionStreamId;
 use crate::server::node::coordinator::Coordinator;
 use crate::server::node::messages::drain::ConnectionDrain;
-use crate::server::node::messages::event::Event;
+use crate::server::node::messages::event::ClientEvent;
+use crate::server::node::messages::loop_handle::LoopHandle;
 use crate::server::node::rpc::quota::Quotas;
 use crate::server::outbound::Endpoints;
 use crate::server::store_histories::StoreHistories;
@@ -60,7 +61,7 @@ const MAX_BACKUPS: usize = 2;
 /// Accepts connections, and holds what their tasks need. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Listener {
-    events: mpsc::Sender<Event>,
+    events: LoopHandle,
     coordinator: Coordinator,
     /// Where this node receives snapshots.
     snapshot_address: NodeAddr,
@@ -85,7 +86,7 @@ pub(super) struct Listener {
     /// For the live queries of this node's HTTP listener.
     local_live_slots: Arc<Semaphore>,
     /// The queue of that listener's writes and queries. Its first caller starts it, on the listener's runtime.
-    local_requests: Arc<OnceLock<mpsc::Sender<Event>>>,
+    local_requests: Arc<OnceLock<mpsc::Sender<ClientEvent>>>,
 }
 
 impl Listener {
@@ -123,7 +124,7 @@ impl Listener {
 
     /// Asks the other nodes whether this one may stop.
     pub(super) async fn may_stop(&self) -> Result<ProbeResult, RequestError> {
-        let status = self.ask(|reply| Event::Status { reply }).await?;
+        let status = self.events.ask(|reply| ClientEvent::Status { reply }).await?;
         Ok(self.coordinator.client.may_stop_with(&status).await)
     }
 
@@ -151,12 +152,5 @@ impl Listener {
     /// Returns an ID that no other session stream of this node has.
     fn new_session_stream(&self) -> SessionStreamId {
         SessionStreamId(self.next_session_stream.fetch_add(1, Ordering::Relaxed))
-    }
-
-    /// Sends a request to the event loop, and waits for the answer.
-    async fn ask<T>(&self, event: impl FnOnce(oneshot::Sender<T>) -> Event) -> Result<T, RequestError> {
-        let (reply, answer) = oneshot::channel();
-        self.events.send(event(reply)).await.map_err(|_| RequestError::Stopping)?;
-        answer.await.map_err(|_| RequestError::Stopping)
     }
 }

@@ -22,7 +22,7 @@ use crate::protocol::{
 };
 use crate::replica::SessionStreamId;
 use crate::server::node::messages::drain::DrainGuard;
-use crate::server::node::messages::event::Event;
+use crate::server::node::messages::event::ClientEvent;
 use crate::server::node::messages::replies::{
     MAX_COPIED_BYTES, OpenRequest, Outgoing, ReplyQueue, ReplyTo, over_budget,
 };
@@ -53,7 +53,7 @@ pub(super) struct MultiplexedServer<'a> {
     reply_queue: Arc<ReplyQueue>,
     outgoing: mpsc::UnboundedReceiver<Outgoing>,
     /// Events from the frames that were read last, for the event loop.
-    events: Vec<Event>,
+    events: Vec<ClientEvent>,
     /// The number of unanswered requests.
     open_requests: usize,
     /// The attached sessions, by their numbers.
@@ -104,7 +104,7 @@ impl<'a> MultiplexedServer<'a> {
         let result = self.run(reader).await;
         for stream in self.sessions.into_values() {
             // An error means that the event loop has stopped, which has detached its sessions.
-            let _ = self.listener.events.send(Event::DetachSession { stream }).await;
+            let _ = self.listener.events.send(ClientEvent::DetachSession { stream }).await;
         }
         result
     }
@@ -178,10 +178,10 @@ impl<'a> MultiplexedServer<'a> {
             Ok(Wire::Extension(MultiplexedExtension::Hello)) => return self.writer.queue_copy(number, &[]),
             Ok(Wire::Public(MultiplexedRequest::Detach)) => {
                 self.forget_session(number);
-                Ok(session.map(|stream| Event::DetachSession { stream }))
+                Ok(session.map(|stream| ClientEvent::DetachSession { stream }))
             }
             Err(error) => match session {
-                Some(stream) => Ok(Some(Event::EndSessionStream { stream, error: undecodable(&error) })),
+                Some(stream) => Ok(Some(ClientEvent::EndSessionStream { stream, error: undecodable(&error) })),
                 None => Err(undecodable(&error)),
             },
         };
@@ -206,7 +206,7 @@ impl<'a> MultiplexedServer<'a> {
         let since = self.backlog_since.get_or_insert(now);
         if now - *since >= BACKLOG_RENEWAL_INTERVAL {
             *since = now;
-            self.events.push(Event::RenewSessions { streams: self.sessions.values().copied().collect() });
+            self.events.push(ClientEvent::RenewSessions { streams: self.sessions.values().copied().collect() });
         }
     }
 
@@ -216,12 +216,12 @@ impl<'a> MultiplexedServer<'a> {
             let next = Vec::with_capacity(self.events.len());
             let events = std::mem::replace(&mut self.events, next);
             // If the event loop has stopped, dropping the events replies that the node is stopping.
-            drop(self.listener.events.send(Event::Requests(events)).await);
+            drop(self.listener.events.send(ClientEvent::Requests(events)).await);
         }
     }
 
     /// Counts a request as open, unless it is too large or the client's quota is used up.
-    fn request_event(&mut self, pending: OpenRequest, request: Request) -> Result<Event, RequestError> {
+    fn request_event(&mut self, pending: OpenRequest, request: Request) -> Result<ClientEvent, RequestError> {
         let request = DataRequest::check(request)?;
         let has_permit = self.permits.acquire();
         if !has_permit || !self.charge.add(pending.bytes) {
@@ -229,11 +229,14 @@ impl<'a> MultiplexedServer<'a> {
             return Err(RequestError::Overloaded);
         }
         self.open_requests += 1;
-        Ok(request
-            .into_event((self.identity, &self.claims), ReplyTo::multiplexed(pending, Arc::clone(&self.reply_queue))))
+        Ok(request.into_event(
+            self.identity,
+            &self.claims,
+            ReplyTo::multiplexed(pending, Arc::clone(&self.reply_queue)),
+        ))
     }
 
-    fn attach_session(&mut self, number: u64, peer: String, start: SessionStart) -> Option<Event> {
+    fn attach_session(&mut self, number: u64, peer: String, start: SessionStart) -> Option<ClientEvent> {
         let sender = SessionSender::new(number, self.reply_queue.sender.clone(), &self.reply_queue.budget);
         let stream = self.listener.new_session_stream();
         self.sessions.insert(number, stream);
@@ -242,7 +245,7 @@ impl<'a> MultiplexedServer<'a> {
             sender.end(RequestError::Overloaded);
             return None;
         }
-        Some(Event::AttachSession {
+        Some(ClientEvent::AttachSession {
             stream,
             peer,
             identity: self.identity.to_string(),

@@ -1,7 +1,7 @@
 //! Serves the connections on which other nodes send Raft messages and the other frames of [`NodeFrame`].
 
 use crate::codec;
-use crate::server::node::messages::event::{ArchiveEvent, Event, HistoryEvent};
+use crate::server::node::messages::event::{HistoryEvent, NodeEvent};
 use crate::server::node::messages::wire::NodeFrame;
 use crate::server::node::rpc::Listener;
 use crate::server::store_histories::Declined;
@@ -12,7 +12,7 @@ use crate::types::NodeAddr;
 impl Listener {
     pub(super) async fn serve_peer(self, from: NodeAddr, connection: Connection) {
         let Ok(mut receiver) = PeerReceiver::accept(connection.clone()).await else { return };
-        if self.events.send(Event::Connected { node: from.clone() }).await.is_err() {
+        if self.events.send(NodeEvent::Connected { node: from.clone() }).await.is_err() {
             return;
         }
         // Ignore messages from a node whose files were rolled back or copied.
@@ -22,7 +22,7 @@ impl Listener {
         };
         if admission.as_ref().is_some_and(|admission| admission.has_begun_anew) {
             // An error means that the event loop has stopped, which sending the next event detects.
-            let _ = self.events.send(Event::History(HistoryEvent::OtherBeganAnew { node: from.clone() })).await;
+            let _ = self.events.send(NodeEvent::History(HistoryEvent::OtherBeganAnew { node: from.clone() })).await;
         }
         while let Ok(frame) = receiver.recv().await {
             let from_node = from.clone();
@@ -35,17 +35,15 @@ impl Listener {
                     connection.close(CloseCode::VIOLATION, "a snapshot message without the file");
                     return;
                 }
-                Ok(NodeFrame::Peer(frame)) => Event::PeerMessage { from: from_node, frame: Box::new(frame) },
-                Ok(NodeFrame::RemovalCheck(frame)) => Event::RemovalCheck { from: from_node, frame },
+                Ok(NodeFrame::Peer(frame)) => NodeEvent::PeerMessage { from: from_node, frame: Box::new(frame) },
+                Ok(NodeFrame::RemovalCheck(frame)) => NodeEvent::RemovalCheck { from: from_node, frame },
                 Ok(NodeFrame::Alive { life, is_disk_full }) => {
-                    Event::NodeAlive { from: from_node, process: life, is_disk_full }
+                    NodeEvent::NodeAlive { from: from_node, process: life, is_disk_full }
                 }
-                Ok(NodeFrame::Clock { wall_ms }) => Event::Clock { node: from_node, wall_ms },
-                Ok(NodeFrame::Architecture(name)) => Event::Architecture { node: from_node, name },
-                Ok(NodeFrame::Archived { to, index }) => {
-                    Event::Archive(Box::new(ArchiveEvent::Archived { from: from_node, to, index }))
-                }
-                Ok(NodeFrame::Outdated(seen)) => Event::History(HistoryEvent::Outdated { by: from_node, seen }),
+                Ok(NodeFrame::Clock { wall_ms }) => NodeEvent::Clock { node: from_node, wall_ms },
+                Ok(NodeFrame::Architecture(name)) => NodeEvent::Architecture { node: from_node, name },
+                Ok(NodeFrame::Archived { to, index }) => NodeEvent::Archived { from: from_node, to, index },
+                Ok(NodeFrame::Outdated(seen)) => NodeEvent::History(HistoryEvent::Outdated { by: from_node, seen }),
                 Err(error) => {
                     if let Some(unlogged) = self.refusal_log.admit(&from, Refused::Malformed) {
                         tracing::warn!(node = %from, %error, unlogged,
@@ -71,7 +69,7 @@ impl Listener {
         }
         if let Declined::Outdated(seen) = declined {
             // An error means that the event loop has stopped because the node is shutting down.
-            let _ = self.events.send(Event::History(HistoryEvent::Tell { node: from, seen })).await;
+            let _ = self.events.send(NodeEvent::History(HistoryEvent::Tell { node: from, seen })).await;
         }
     }
 }

@@ -14,7 +14,7 @@ use crate::protocol::{
     CreateCluster, MAX_COMPONENT_BYTES, MAX_MIGRATION_BYTES, MAX_REQUEST_TIMEOUT_MS, PeerStatus, Reply, Request,
     RequestError, RunCanary, UpgradeCluster, UpgradeStatus,
 };
-use crate::server::node::messages::event::{Event, SetAccess};
+use crate::server::node::messages::event::{ClientEvent, CoordinatorEvent, HostRead, SetAccess};
 use crate::server::node::rpc::Listener;
 use crate::server::node::rpc::limits::invalid;
 use crate::transport::{FrameError, FrameReader, Role};
@@ -64,14 +64,14 @@ impl Listener {
         let client = identity.client();
         match request {
             Request::Status => {
-                let mut status = self.ask(|reply| Event::Status { reply }).await?;
+                let mut status = self.events.ask(|reply| ClientEvent::Status { reply }).await?;
                 if client.is_some() {
                     status.peers.iter_mut().for_each(withhold_secrets);
                 }
                 Ok(Reply::Status(status))
             }
             Request::Report => {
-                let mut report = self.ask(|reply| Event::Report { reply }).await?;
+                let mut report = self.events.ask(|reply| ClientEvent::Report { reply }).await?;
                 if !identity.is_admin() {
                     // A tenant must not learn the endpoints of others.
                     report.resources = None;
@@ -93,12 +93,12 @@ impl Listener {
             }
             request if let Err(error) = self.authorize(identity, &request).await => Err(error),
             Request::Members { peer } => {
-                let members = self.ask(|reply| Event::Members { peer, reply }).await;
+                let members = self.events.ask(|reply| CoordinatorEvent::Members { peer, reply }).await;
                 members.and_then(|members| members).map(Reply::Members)
             }
             Request::Access { peer, timeout_ms } => {
                 let timeout_ms = timeout_ms.min(MAX_REQUEST_TIMEOUT_MS);
-                self.ask(|reply| Event::Access { peer, client, timeout_ms, reply: reply.into() }).await
+                self.events.read(peer, client, HostRead::Access, timeout_ms).await
             }
             Request::SetAccess { peer, expected, list, timeout_ms } => match list.check() {
                 // The machine would refuse the list too, but only after it was appended to the log.
@@ -106,7 +106,7 @@ impl Listener {
                 Ok(()) => {
                     let timeout_ms = timeout_ms.min(MAX_REQUEST_TIMEOUT_MS);
                     let set = SetAccess { by: client, expected, list };
-                    self.ask(|reply| Event::SetAccess { peer, set, timeout_ms, reply: reply.into() }).await
+                    self.events.ask(|reply| ClientEvent::SetAccess { peer, set, timeout_ms, reply: reply.into() }).await
                 }
             },
             Request::Settings { peer, changes, timeout_ms } => self.settings(peer, client, changes, timeout_ms).await,
@@ -131,7 +131,8 @@ impl Listener {
             }
             Request::Transfer { peer, to, timeout_ms } => {
                 let timeout_ms = timeout_ms.min(MAX_REQUEST_TIMEOUT_MS);
-                let transferred = self.ask(|reply| Event::TransferLeadership { peer, to, timeout_ms, reply }).await;
+                let transferred =
+                    self.events.ask(|reply| CoordinatorEvent::TransferLeadership { peer, to, timeout_ms, reply }).await;
                 let leader = transferred??;
                 self.pin_leader(&leader).await;
                 Ok(Reply::Transferred { leader })
@@ -193,7 +194,7 @@ impl Listener {
             Role::Node(_) => denied(),
             Role::Client(client) => {
                 let client = Some(client.clone());
-                match self.ask(|reply| Event::Access { peer, client, timeout_ms, reply: reply.into() }).await? {
+                match self.events.read(peer, client, HostRead::Access, timeout_ms).await? {
                     Reply::Failed(error) => Err(error),
                     _ => Ok(()),
                 }

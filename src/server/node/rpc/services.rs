@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::access::Rules;
 use crate::interface::MAX_FUNCTION_NAME_BYTES;
 use crate::protocol::{MAX_REQUEST_TIMEOUT_MS, Reply, RequestError};
-use crate::server::node::messages::event::Event;
+use crate::server::node::messages::event::{ClientEvent, HostRead};
 use crate::server::node::rpc::Listener;
 use crate::server::node::rpc::limits::invalid;
 use crate::transport::Role;
@@ -27,7 +27,7 @@ impl Listener {
             return Err(invalid(format!("the name of a function may have {MAX_FUNCTION_NAME_BYTES} bytes")));
         }
         let (client, timeout_ms) = (identity.client(), timeout_ms.min(MAX_REQUEST_TIMEOUT_MS));
-        self.ask(|reply| Event::Signatures { peer, client, function, timeout_ms, reply: reply.into() }).await
+        self.events.read(peer, client, HostRead::Signatures(function), timeout_ms).await
     }
 
     /// The rules of a component, with the claims that it uses.
@@ -42,9 +42,9 @@ impl Listener {
         // A follower may not have applied an upgrade that the client knows of. Without a leader, its last interface is
         // better than none, so a failure is ignored. The timer covers a peer that has no machine to answer with.
         let timeout_ms = INTERFACE_BARRIER_TIMEOUT_MS;
-        let barrier = self.ask(|reply| Event::ReadBarrier { peer: peer.clone(), timeout_ms, reply: reply.into() });
+        let barrier = self.events.read(peer.clone(), None, HostRead::Barrier, timeout_ms);
         drop(tokio::time::timeout(Duration::from_millis(timeout_ms), barrier).await);
-        let component = self.ask(|reply| Event::Component { peer, client, reply }).await??;
+        let component = self.events.ask(|reply| ClientEvent::Component { peer, client, reply }).await??;
         match self.coordinator.interface(component).await {
             Ok(Some(interface)) => match serde_json::to_string(&*interface) {
                 Ok(json) => Ok(Reply::Interface(json)),

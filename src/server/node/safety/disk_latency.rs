@@ -14,7 +14,8 @@ use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 
 use crate::replica::{DiskTrouble, DiskTroubles};
-use crate::server::node::messages::event::Event;
+use crate::server::node::messages::event::LocalEvent;
+use crate::server::node::messages::loop_handle::LoopHandle;
 
 /// The time between two looks at the probes.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -53,7 +54,7 @@ impl DiskWatch {
     }
 
     /// Starts the threads. The future notifies the event loop of each change, and the threads end with it.
-    pub(in crate::server::node) fn start(self, events: mpsc::Sender<Event>) -> io::Result<impl Future<Output = ()>> {
+    pub(in crate::server::node) fn start(self, events: LoopHandle) -> io::Result<impl Future<Output = ()>> {
         let mut log = Prober::start(self.log_dir)?;
         let mut state = Prober::start(self.snapshot_dir)?;
         Ok(async move {
@@ -63,7 +64,7 @@ impl DiskWatch {
                 let is_in_use = self.has_written.swap(false, Ordering::Relaxed);
                 let troubles = DiskTroubles { log: log.poll(is_in_use), state: state.poll(is_in_use) };
                 self.hangs.store([troubles.log, troubles.state].contains(&Some(DiskTrouble::Hung)), Ordering::Relaxed);
-                if troubles != reported && events.send(Event::DiskLatency(troubles)).await.is_err() {
+                if troubles != reported && events.send(LocalEvent::DiskLatency(troubles)).await.is_err() {
                     return;
                 }
                 reported = troubles;

@@ -13,10 +13,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tokio::sync::mpsc;
-
 use crate::raft::Configuration;
-use crate::server::node::messages::event::Event;
+use crate::server::node::messages::event::LocalEvent;
+use crate::server::node::messages::loop_handle::LoopHandle;
 use crate::store::{DiskSpace, Store, StoreError};
 use crate::types::{NodeAddr, PeerId};
 
@@ -31,7 +30,7 @@ pub(in crate::server::node) async fn watch(
     store: Store,
     min_free_bytes: u64,
     set_room: impl Fn(u64),
-    events: mpsc::Sender<Event>,
+    events: LoopHandle,
 ) {
     let mut checks = tokio::time::interval(CHECK_INTERVAL);
     let (mut was_full, mut has_warned) = (false, false);
@@ -50,7 +49,7 @@ pub(in crate::server::node) async fn watch(
             }
             // Writes to open files would still succeed, and be gone after the next restart.
             Ok(Err(error)) if is_missing(&error) => {
-                let _ = events.send(Event::StoreFailed(error)).await;
+                let _ = events.send(LocalEvent::StoreFailed(error)).await;
                 return;
             }
             Ok(Err(error)) => {
@@ -61,7 +60,7 @@ pub(in crate::server::node) async fn watch(
             }
             Err(_) => return,
         };
-        if is_full != was_full && events.send(Event::DiskFull(is_full)).await.is_err() {
+        if is_full != was_full && events.send(LocalEvent::DiskFull(is_full)).await.is_err() {
             return;
         }
         was_full = is_full;

@@ -1,8 +1,9 @@
 //! What all snapshot transfers of a node share.
 
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::Semaphore;
 
-use crate::server::node::messages::event::Event;
+use crate::server::node::messages::event::LocalEvent;
+use crate::server::node::messages::loop_handle::LoopHandle;
 use crate::server::node::messages::wire::PeerFrame;
 use crate::server::node::snapshot_transfer::blocked_ports::BlockedPorts;
 use crate::server::node::snapshot_transfer::exclusive::ReceiveLocks;
@@ -19,7 +20,7 @@ pub(super) struct Context {
     /// Disk space that received snapshots must leave free, in bytes.
     pub(super) min_free_bytes: u64,
     pub(super) refusal_log: RefusalLog,
-    pub(super) events: mpsc::Sender<Event>,
+    pub(super) events: LoopHandle,
     pub(super) progress: ProgressTable,
     pub(super) blocked_ports: BlockedPorts,
     pub(super) rate_limiter: RateLimiter,
@@ -35,9 +36,9 @@ pub(super) struct OutgoingSnapshot {
 }
 
 impl OutgoingSnapshot {
-    /// Returns the event that reports that the snapshot was not sent.
-    pub(super) fn failed(&self) -> Event {
+    /// Returns the event that reports whether the snapshot was sent.
+    pub(super) fn outcome(&self, ok: bool) -> LocalEvent {
         let envelope = &self.frame.message.envelope;
-        Event::SnapshotSent { from: envelope.from, to: envelope.to, ok: false }
+        LocalEvent::SnapshotSent { from: envelope.from, to: envelope.to, ok }
     }
 }

@@ -26,7 +26,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use crate::protocol::SnapshotProgress;
 use crate::server::config::Listen;
 use crate::server::node::error::NodeError;
-use crate::server::node::messages::event::Event;
+use crate::server::node::messages::loop_handle::LoopHandle;
 use crate::server::node::messages::wire::PeerFrame;
 use crate::server::node::snapshot_transfer::blocked_ports::BlockedPorts;
 use crate::server::node::snapshot_transfer::context::{Context, OutgoingSnapshot};
@@ -56,7 +56,7 @@ pub(super) struct SnapshotTransferParts {
     pub(super) credentials: Credentials,
     pub(super) snapshots: Snapshots,
     pub(super) refusal_log: RefusalLog,
-    pub(super) events: mpsc::Sender<Event>,
+    pub(super) events: LoopHandle,
     /// Disk space that received snapshots must leave free, in bytes. Other nodes must not be able to fill the disk.
     pub(super) min_free_bytes: u64,
     /// The rate limit for all snapshots that this node sends together. 0 means no limit.
@@ -67,7 +67,7 @@ pub(super) struct SnapshotTransferParts {
 #[derive(Clone)]
 pub(super) struct SnapshotTransfers {
     queue: mpsc::Sender<OutgoingSnapshot>,
-    events: mpsc::Sender<Event>,
+    events: LoopHandle,
     progress: ProgressTable,
     blocked_ports: BlockedPorts,
 }
@@ -139,14 +139,14 @@ impl SnapshotTransfers {
         Ok((transfers, SnapshotTransferThread { endpoint, address, stop, ended }))
     }
 
-    /// Sends a snapshot together with its Raft message. [`Event::SnapshotSent`] reports the result.
+    /// Sends a snapshot together with its Raft message. `LocalEvent::SnapshotSent` reports the result.
     pub(super) fn send(&self, to: NodeAddr, frame: PeerFrame) {
         let Err(error) = self.queue.try_send(OutgoingSnapshot { to, frame }) else { return };
         let (mpsc::error::TrySendError::Full(snapshot) | mpsc::error::TrySendError::Closed(snapshot)) = error;
         tracing::warn!(node = %snapshot.to, "did not send a snapshot: the send queue is full");
         let events = self.events.clone();
         // An error means that the event loop has ended.
-        tokio::spawn(async move { drop(events.send(snapshot.failed()).await) });
+        tokio::spawn(async move { drop(events.send(snapshot.outcome(false)).await) });
     }
 
     /// Returns the progress of the snapshot that a peer of this node receives.

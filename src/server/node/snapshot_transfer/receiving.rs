@@ -7,14 +7,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use tokio::sync::{SemaphorePermit, mpsc, oneshot};
+use tokio::sync::{SemaphorePermit, mpsc};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use crate::codec;
 use crate::protocol::SnapshotProgress;
 use crate::raft::Message;
-use crate::server::node::messages::event::Event;
+use crate::server::node::messages::event::NodeEvent;
 use crate::server::node::messages::wire::{BulkReply, SnapshotOffer};
 use crate::server::node::snapshot_transfer::context::Context;
 use crate::server::node::snapshot_transfer::exclusive::ReceiveLock;
@@ -115,10 +115,9 @@ async fn prepare<'a>(
         return Err(ReceiveError::Refused("the message does not name the offered snapshot"));
     }
     let (peer, term) = (envelope.to, envelope.term);
-    let (reply, answer) = oneshot::channel();
-    let question = Event::AuthorizeSnapshot { from: from.clone(), cluster, envelope: envelope.clone().into(), reply };
-    context.events.send(question).await.map_err(|_| STOPPING)?;
-    answer.await.map_err(|_| STOPPING)??;
+    let request =
+        |reply| NodeEvent::AuthorizeSnapshot { from: from.clone(), cluster, envelope: envelope.clone().into(), reply };
+    context.events.ask(request).await.map_err(|_| STOPPING)??;
     let slot = timeout(SLOT_TIMEOUT, context.receive_slots.acquire()).await;
     let too_many = || ReceiveError::Refused("too many snapshots are being received here: offer it again later");
     let slot = slot.map_err(|_| too_many())?.expect("the semaphore is never closed");
@@ -174,7 +173,7 @@ impl IncomingSnapshot<'_> {
         let mb_per_second = (size_bytes - began_at_bytes) as f64 / 1e6 / seconds;
         tracing::info!(node = %from, %snapshot, size_bytes, from = began_at_bytes, seconds, mb_per_second,
             "a snapshot was received");
-        let event = Event::PeerMessage { from: from.clone(), frame: Box::new(self.offer.frame.clone()) };
+        let event = NodeEvent::PeerMessage { from: from.clone(), frame: Box::new(self.offer.frame.clone()) };
         context.events.send(event).await.map_err(|_| STOPPING)
     }
 }

@@ -12,7 +12,6 @@ use tokio::time::sleep;
 use crate::codec;
 use crate::protocol::SnapshotProgress;
 use crate::raft::Message;
-use crate::server::node::messages::event::Event;
 use crate::server::node::messages::wire::{BulkReply, BulkRequest, SnapshotOffer};
 use crate::server::node::network::{NodeCallError, ask};
 use crate::server::node::snapshot_transfer::blocked_ports;
@@ -44,14 +43,13 @@ const RATE_LIMITED_BYTES: usize = 64 << 10;
 
 /// Sends a snapshot, and reports the result to the event loop.
 pub(super) async fn send(context: Arc<Context>, snapshot: OutgoingSnapshot) {
-    let Event::SnapshotSent { from, to, .. } = snapshot.failed() else { return };
     let result = transfer(&context, &snapshot).await;
     remove_export(&context, &snapshot);
     if let Err(error) = &result {
         tracing::warn!(node = %snapshot.to, %error, "could not send a snapshot");
     }
     // An error means that the event loop has ended.
-    let _ = context.events.send(Event::SnapshotSent { from, to, ok: result.is_ok() }).await;
+    let _ = context.events.send(snapshot.outcome(result.is_ok())).await;
 }
 
 /// Opens the snapshot's file and sends it, retrying if the transfer is interrupted.

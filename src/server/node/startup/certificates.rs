@@ -2,10 +2,9 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
-use tokio::sync::mpsc;
-
 use crate::server::http::listener::server::HttpControl;
-use crate::server::node::messages::event::Event;
+use crate::server::node::messages::event::LocalEvent;
+use crate::server::node::messages::loop_handle::LoopHandle;
 use crate::transport::{Credentials, Endpoint, TransportError};
 
 /// How often the files are read.
@@ -23,7 +22,7 @@ pub(in crate::server::node) async fn watch(
     endpoints: [Endpoint; 2],
     http: Option<HttpControl>,
     mut credentials: Credentials,
-    events: mpsc::Sender<Event>,
+    events: LoopHandle,
 ) {
     let mut checks = tokio::time::interval(CHECK_INTERVAL);
     let (mut last_failure, mut warned) = (None, None);
@@ -53,7 +52,7 @@ pub(in crate::server::node) async fn watch(
         if failure != last_failure {
             let warning = failure.as_ref().map(|reason| format!("{REJECTED}: {reason}"));
             // Sending only fails if the event loop has ended.
-            let _ = events.send(Event::CertificateWarning(warning)).await;
+            let _ = events.send(LocalEvent::CertificateWarning(warning)).await;
         }
         last_failure = failure;
     }

@@ -30,7 +30,8 @@ use crate::server::node::event_loop::Ended;
 use crate::server::node::event_loop::state::{EventLoop, Parts};
 use crate::server::node::hints;
 use crate::server::node::messages::drain::ConnectionDrain;
-use crate::server::node::messages::event::Event;
+use crate::server::node::messages::event::{Event, LocalEvent};
+use crate::server::node::messages::loop_handle::LoopHandle;
 use crate::server::node::messages::wire::PeerRecord;
 use crate::server::node::network::Network;
 use crate::server::node::peer::RestoredPeer;
@@ -66,7 +67,7 @@ pub(in crate::server::node) async fn run(
     mut config: Config,
     options: NodeOptions,
     runtimes: Runtimes,
-    events: mpsc::Sender<Event>,
+    events: LoopHandle,
     inbox: mpsc::Receiver<Event>,
     ready: SyncSender<()>,
 ) -> Result<(), NodeError> {
@@ -158,7 +159,7 @@ fn start_parts(
     archiving: Arc<Archiving>,
     hints: watch::Sender<Hints>,
     threads: Threads,
-    events: mpsc::Sender<Event>,
+    events: LoopHandle,
 ) -> Result<(Parts, Endpoint, SnapshotTransferThread), NodeError> {
     let wasm = open_wasm(&config, &config.log_dir.join(COMPILED_FOLDER), options.instance_cache_bytes)?;
     let wasm = wasm.with_shared_code(options.shared_code);
@@ -260,10 +261,10 @@ fn start_parts(
     Ok((parts, endpoint, transfer_thread))
 }
 
-fn start_workers(threads: usize, events: mpsc::Sender<Event>) -> std::io::Result<(WorkerPool, WorkerThreads)> {
+fn start_workers(threads: usize, events: LoopHandle) -> std::io::Result<(WorkerPool, WorkerThreads)> {
     let sink = move |incarnation, event| {
         // Sending only fails if the event loop has ended.
-        drop(events.blocking_send(Event::Machine { incarnation, event: Box::new(event) }));
+        drop(events.blocking_send(LocalEvent::Machine { incarnation, event: Box::new(event) }));
     };
     WorkerPool::start(threads, Box::new(sink))
 }

@@ -2,9 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use tokio::sync::mpsc;
-
-use crate::server::node::messages::event::Event;
+use crate::server::node::messages::event::LocalEvent;
+use crate::server::node::messages::loop_handle::LoopHandle;
 use crate::server::telemetry::threads::BusyTime;
 use crate::store::{Completion, DurableSink, StoreError};
 use crate::sys::clock::thread_cpu_time;
@@ -15,13 +14,13 @@ const MEASURE_INTERVAL: Duration = Duration::from_millis(100);
 /// Called on the store's writer thread.
 #[derive(Clone)]
 pub(super) struct StoreEvents {
-    events: mpsc::Sender<Event>,
+    events: LoopHandle,
     busy_time: BusyTime,
     measure_at: Instant,
 }
 
 impl StoreEvents {
-    pub(super) fn new(events: mpsc::Sender<Event>, busy_time: BusyTime) -> Self {
+    pub(super) fn new(events: LoopHandle, busy_time: BusyTime) -> Self {
         Self { events, busy_time, measure_at: Instant::now() }
     }
 }
@@ -29,7 +28,7 @@ impl StoreEvents {
 impl DurableSink for StoreEvents {
     fn durable(&mut self, completions: Vec<Completion>) {
         // The event loop takes events until the store is closed; later reports are not needed.
-        let _ = self.events.blocking_send(Event::Durable(completions));
+        let _ = self.events.blocking_send(LocalEvent::Durable(completions));
 
         let now = Instant::now();
         if now >= self.measure_at {
@@ -39,6 +38,6 @@ impl DurableSink for StoreEvents {
     }
 
     fn failed(&mut self, error: StoreError) {
-        let _ = self.events.blocking_send(Event::StoreFailed(error));
+        let _ = self.events.blocking_send(LocalEvent::StoreFailed(error));
     }
 }

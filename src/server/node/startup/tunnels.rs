@@ -6,11 +6,11 @@ use std::net::SocketAddr;
 use futures_util::future::BoxFuture;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, oneshot};
 
 use crate::protocol::location::Survey;
 use crate::server::fleet::Fleet;
-use crate::server::node::messages::event::Event;
+use crate::server::node::messages::event::ClientEvent;
+use crate::server::node::messages::loop_handle::LoopHandle;
 use crate::transport::{KnownNodes, TransportError};
 use crate::types::NodeAddr;
 
@@ -29,7 +29,7 @@ pub(super) fn bind(address: SocketAddr, runtime: &Handle) -> Result<TcpListener,
 pub(super) struct Neighbors {
     pub(super) seeds: BTreeSet<NodeAddr>,
     pub(super) fleet: Option<Fleet>,
-    pub(super) events: mpsc::Sender<Event>,
+    pub(super) events: LoopHandle,
 }
 
 impl KnownNodes for Neighbors {
@@ -44,9 +44,7 @@ impl KnownNodes for Neighbors {
 impl Neighbors {
     async fn shares_cluster_with(&self, node: &NodeAddr) -> bool {
         let survey = Box::new(Survey { member_on: Some(node.clone()), ..Survey::default() });
-        let (reply, answer) = oneshot::channel();
-        // If the event loop has ended, there is no answer.
-        let _ = self.events.send(Event::Survey { survey, reply }).await;
+        let answer = self.events.ask(|reply| ClientEvent::Survey { survey, reply });
         answer.await.is_ok_and(|answer| !answer.locations.is_empty() || answer.known_nodes.contains(node))
     }
 }

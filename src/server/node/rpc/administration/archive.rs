@@ -2,7 +2,7 @@
 
 use crate::protocol::archive::{ArchiveAnswer, ArchiveRequest};
 use crate::protocol::{Reply, RequestError};
-use crate::server::node::messages::event::{ArchiveEvent, BackupEvent, Event};
+use crate::server::node::messages::event::{ArchiveEvent, CoordinatorEvent, HostRead};
 use crate::server::node::rpc::Listener;
 use crate::transport::Role;
 
@@ -20,17 +20,12 @@ impl Listener {
         if identity.is_node() {
             return Err(RequestError::PermissionDenied { identity: identity.to_string() });
         }
-        let authorized = self.ask(|reply| {
-            Event::Backup(BackupEvent::Authorize {
-                peer: peer.clone(),
-                client: identity.client(),
-                timeout_ms: BARRIER_TIMEOUT_MS,
-                reply: reply.into(),
-            })
-        });
+        let authorized = self.events.read(peer.clone(), identity.client(), HostRead::Barrier, BARRIER_TIMEOUT_MS);
         if let Reply::Failed(error) = authorized.await? {
             return Err(error);
         }
-        self.ask(|reply| Event::Archive(Box::new(ArchiveEvent::Request { peer, request, reply }))).await?
+        self.events
+            .ask(|reply| CoordinatorEvent::Archive(Box::new(ArchiveEvent::Request { peer, request, reply })))
+            .await?
     }
 }

@@ -12,7 +12,7 @@ use crate::protocol::erasure::{ErasurePoint, TrimProgress};
 use crate::protocol::fleet::qualify;
 use crate::protocol::{MAX_REQUEST_TIMEOUT_MS, Reply, RequestError};
 use crate::raft::{LogRead, LogReadPurpose};
-use crate::server::node::messages::event::{AdminChange, ErasureEvent, Event};
+use crate::server::node::messages::event::{AdminChange, CoordinatorEvent, ErasureEvent};
 use crate::server::node::messages::plan::TrimPlan;
 use crate::server::node::rpc::Listener;
 use crate::server::node::rpc::limits::invalid;
@@ -68,10 +68,10 @@ impl Listener {
                 let point = ErasurePoint { cluster: machine.cluster(), index: machine.applied().index, retained };
                 let _ = reply.send(Inspected { point, began_ms });
             });
-            Event::Erasure(Box::new(ErasureEvent::Inspect { peer, inspection }))
+            CoordinatorEvent::Erasure(Box::new(ErasureEvent::Inspect { peer, inspection }))
         };
         // The machine has stopped since, or was replaced.
-        self.ask(event).await.map_err(|_| RequestError::Overloaded)
+        self.events.ask(event).await.map_err(|_| RequestError::Overloaded)
     }
 
     /// Has a peer trim its log, and returns how far that has come.
@@ -83,8 +83,8 @@ impl Listener {
         index: Index,
     ) -> Result<TrimProgress, RequestError> {
         let peer = qualify(name, cluster);
-        let event = |reply| Event::Erasure(Box::new(ErasureEvent::Trim { peer, client, index, reply }));
-        let TrimPlan { incarnation, store, unfinished } = self.ask(event).await??;
+        let event = |reply| CoordinatorEvent::Erasure(Box::new(ErasureEvent::Trim { peer, client, index, reply }));
+        let TrimPlan { incarnation, store, unfinished } = self.events.ask(event).await??;
         if let Some(progress) = unfinished {
             return Ok(progress);
         }

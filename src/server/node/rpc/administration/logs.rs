@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use crate::protocol::{LogCursor, LogPage, LogScope, MAX_REQUEST_TIMEOUT_MS, Reply, RequestError};
-use crate::server::node::messages::event::Event;
+use crate::server::node::messages::event::{ClientEvent, HostRead};
 use crate::server::node::rpc::Listener;
 use crate::server::telemetry::functions::MeteredPeer;
 
@@ -26,11 +26,11 @@ impl Listener {
             // A follower may not have applied a command or an access list that the client knows of. The logs matter
             // most when the cluster is down, so a failure is ignored.
             let timeout_ms = LOGS_BARRIER_TIMEOUT_MS;
-            let barrier = self.ask(|reply| Event::ReadBarrier { peer: peer.clone(), timeout_ms, reply: reply.into() });
+            let barrier = self.events.read(peer.clone(), None, HostRead::Barrier, timeout_ms);
             drop(tokio::time::timeout(Duration::from_millis(timeout_ms), barrier).await);
         }
         let MeteredPeer { meter, members, is_current } =
-            self.ask(|reply| Event::Meter { peer, client, reply }).await??;
+            self.events.ask(|reply| ClientEvent::Meter { peer, client, reply }).await??;
         let log = meter.log(scope);
         if let Some(cursor) = after {
             tokio::select! {

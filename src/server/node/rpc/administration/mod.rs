@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::machine::Command;
 use crate::protocol::{MAX_REQUEST_TIMEOUT_MS, Reply, RequestError, TimerAction, TimerPage, UpgradeRefusal};
 use crate::server::node::coordinator::upgrade::FEATURE_LEVEL_TIMEOUT;
-use crate::server::node::messages::event::{AdminChange, Event};
+use crate::server::node::messages::event::{AdminChange, ClientEvent, HostRead};
 use crate::server::node::rpc::Listener;
 use crate::server::node::rpc::limits::invalid;
 use crate::service::limits::MAX_TIMER_NAME_BYTES;
@@ -37,7 +37,7 @@ impl Listener {
     ) -> Result<Reply, RequestError> {
         if changes.is_empty() {
             let timeout_ms = timeout_ms.min(MAX_REQUEST_TIMEOUT_MS);
-            return self.ask(|reply| Event::Settings { peer, client, timeout_ms, reply: reply.into() }).await;
+            return self.events.read(peer, client, HostRead::Settings, timeout_ms).await;
         }
         let not_changed = |reason: String| invalid(format!("the settings were not changed: {reason}"));
         // The machine would refuse the change too, but only after it was appended to the log.
@@ -61,7 +61,7 @@ impl Listener {
         }
         page.after.as_deref().map_or(Ok(()), check_timer_name)?;
         let (page, timeout_ms) = (Box::new(page), timeout_ms.min(MAX_REQUEST_TIMEOUT_MS));
-        self.ask(|reply| Event::Timers { peer, client, page, timeout_ms, reply: reply.into() }).await
+        self.events.read(peer, client, HostRead::Timers(page), timeout_ms).await
     }
 
     /// Runs or drops a timer of a service.
@@ -95,14 +95,14 @@ impl Listener {
         let AdminWrite { peer, client, command, kind, timeout_ms } = write;
         let (start, timeout_ms) = (Instant::now(), timeout_ms.min(MAX_REQUEST_TIMEOUT_MS));
         // This keeps unauthorized commands out of the log. It also ensures that a new leader knows the cluster's level.
-        let access = self.ask(|reply| Event::Access { peer: peer.clone(), client, timeout_ms, reply: reply.into() });
+        let access = self.events.read(peer.clone(), client, HostRead::Access, timeout_ms);
         if let Reply::Failed(error) = access.await? {
             return Err(error);
         }
         loop {
             let left_ms = timeout_ms.saturating_sub(to_ms(start.elapsed()));
             let (peer, command) = (peer.clone(), command.encode());
-            let event = |reply: oneshot::Sender<Reply>| Event::AdminWrite {
+            let event = |reply: oneshot::Sender<Reply>| ClientEvent::AdminWrite {
                 peer,
                 command,
                 kind,
@@ -110,7 +110,7 @@ impl Listener {
                 reply: reply.into(),
             };
             // If the event loop has stopped, the outcome of the command is unknown.
-            match self.ask(event).await.unwrap_or(Reply::Failed(RequestError::Unknown)) {
+            match self.events.ask(event).await.unwrap_or(Reply::Failed(RequestError::Unknown)) {
                 // A cluster that was just created or restored might be about to reach the level.
                 Reply::Failed(RequestError::NotUpgraded(refusal @ UpgradeRefusal::NotYet { .. })) => {
                     if start.elapsed() >= FEATURE_LEVEL_TIMEOUT.min(Duration::from_millis(timeout_ms / 2)) {

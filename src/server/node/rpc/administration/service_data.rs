@@ -15,7 +15,7 @@ use crate::protocol::{
     DataPart, DataRead, DataWrite, ImportBatch, MAX_DATA_WRITE_BYTES, MAX_REQUEST_TIMEOUT_MS, Reply, RequestError,
     UpgradeTarget,
 };
-use crate::server::node::messages::event::{AdminChange, BackupEvent, Event};
+use crate::server::node::messages::event::{AdminChange, ClientEvent, HostRead};
 use crate::server::node::rpc::Listener;
 use crate::server::node::rpc::administration::AdminWrite;
 use crate::server::node::rpc::limits::invalid;
@@ -105,13 +105,13 @@ impl Listener {
             return Err(RequestError::PermissionDenied { identity: identity.to_string() });
         }
         let (name, client, timeout_ms) = (peer.clone(), identity.client(), timeout_ms.min(MAX_REQUEST_TIMEOUT_MS));
-        let authorized = self
-            .ask(|reply| Event::Backup(BackupEvent::Authorize { peer: name, client, timeout_ms, reply: reply.into() }));
+        let authorized = self.events.read(name, client, HostRead::Barrier, timeout_ms);
         if let Reply::Failed(error) = authorized.await? {
             return Err(error);
         }
         // The sender is dropped if the machine has stopped since, or was replaced.
-        let view = self.ask(|reply| Event::View { peer, reply }).await.map_err(|_| RequestError::Overloaded)?;
+        let view =
+            self.events.ask(|reply| ClientEvent::View { peer, reply }).await.map_err(|_| RequestError::Overloaded)?;
         let backend = "the cluster runs a backend, which keeps its own data: only a service has tables";
         view.ok_or_else(|| invalid(backend.to_owned()))
     }

@@ -14,7 +14,7 @@ use crate::protocol::{
     Expiry, MAX_PLAIN_NAME_BYTES, MAX_REQUEST_TIMEOUT_MS, ReadEvents, Reply, RequestError, Start, StreamRefusal,
 };
 use crate::server::feed::{Feed, PageResult};
-use crate::server::node::messages::event::{AdminChange, Event, FeedUse, PeerFeed};
+use crate::server::node::messages::event::{AdminChange, ClientEvent, FeedUse, HostRead, PeerFeed};
 use crate::server::node::rpc::Listener;
 use crate::server::outbound::{Webhook, read_status};
 use crate::sys::clock::wall_clock_ms;
@@ -139,7 +139,11 @@ impl Listener {
 
         let command = Command::Outside { by: None, command: Box::new(OutsideCommand::Webhook(delivery)) }.encode();
         let kind = AdminChange::Webhook;
-        match self.ask(|reply| Event::AdminWrite { peer, kind, command, timeout_ms, reply: reply.into() }).await? {
+        match self
+            .events
+            .ask(|reply| ClientEvent::AdminWrite { peer, kind, command, timeout_ms, reply: reply.into() })
+            .await?
+        {
             Reply::Written { reply, .. } => {
                 Ok(reply.map_or_else(WebhookOutcome::Refused, |_| WebhookOutcome::Accepted))
             }
@@ -152,7 +156,7 @@ impl Listener {
 
     /// Returns a feed that has all acknowledged writes.
     async fn current_feed(&self, caller: &Caller, peer: String, timeout_ms: u64) -> Result<PeerFeed, RequestError> {
-        let barrier = self.ask(|reply| Event::ReadBarrier { peer: peer.clone(), timeout_ms, reply: reply.into() });
+        let barrier = self.events.read(peer.clone(), None, HostRead::Barrier, timeout_ms);
         match barrier.await? {
             Reply::Failed(error) => Err(error),
             _ => self.feed(peer, caller.client.clone(), FeedUse::Read).await.inspect(|it| it.feed.confirm()),
@@ -166,14 +170,14 @@ impl Listener {
         peer: String,
         timeout_ms: u64,
     ) -> Result<PeerFeed, RequestError> {
-        match self.ask(|reply| Event::Access { peer: peer.clone(), client, timeout_ms, reply: reply.into() }).await? {
+        match self.events.read(peer.clone(), client, HostRead::Access, timeout_ms).await? {
             Reply::Failed(error) => Err(error),
             _ => self.feed(peer, None, FeedUse::Leader).await,
         }
     }
 
     async fn feed(&self, peer: String, reader: Option<String>, usage: FeedUse) -> Result<PeerFeed, RequestError> {
-        self.ask(|reply| Event::Feed { peer, reader, usage, reply }).await?
+        self.events.ask(|reply| ClientEvent::Feed { peer, reader, usage, reply }).await?
     }
 }
 

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use crate::feature_level::FeatureLevel;
 use crate::machine::Command;
 use crate::protocol::{MAX_REQUEST_TIMEOUT_MS, Reply, RequestError};
-use crate::server::node::messages::event::{AdminChange, Event};
+use crate::server::node::messages::event::{AdminChange, ClientEvent};
 use crate::server::node::rpc::Listener;
 use crate::server::node::rpc::limits::{check_request_id, check_size};
 use crate::transport::Role;
@@ -28,7 +28,7 @@ impl Listener {
             }
             None => (Command::Write { data }, FeatureLevel::FIRST),
         };
-        let written = self.ask(|reply| Event::AdminWrite {
+        let written = self.events.ask(|reply| ClientEvent::AdminWrite {
             peer,
             kind: AdminChange::Data(level),
             command: command.encode(),

@@ -9,7 +9,7 @@ use crate::protocol::extension::{ExtensionReply, WireReply};
 use crate::protocol::fleet::{FleetReply, FleetRequest, Lookup, RemoteAdmission};
 use crate::protocol::location::{Location, Presence};
 use crate::protocol::{MAX_REQUEST_TIMEOUT_MS, Reply, RequestError};
-use crate::server::node::messages::event::Event;
+use crate::server::node::messages::event::{ClientEvent, CoordinatorEvent};
 use crate::server::node::rpc::Listener;
 use crate::server::node::rpc::limits::invalid;
 use crate::transport::{FrameError, FrameReader, Role};
@@ -45,7 +45,7 @@ impl Listener {
                 self.watch_admission(&peer, cluster, known).await?
             }
             (FleetRequest::PinLeader { peer }, Role::Node(_)) => {
-                self.ask(|reply| Event::PinLeader { peer, reply }).await?;
+                self.events.ask(|reply| CoordinatorEvent::PinLeader { peer, reply }).await?;
                 FleetReply::Done
             }
             (FleetRequest::Mark { node, state }, Role::Admin(_)) => {
@@ -57,8 +57,10 @@ impl Listener {
             }
             (FleetRequest::StepDown { peer, timeout_ms }, Role::Admin(_)) => {
                 let timeout_ms = timeout_ms.min(MAX_REQUEST_TIMEOUT_MS);
-                let leader =
-                    self.ask(|reply| Event::TransferLeadership { peer, to: None, timeout_ms, reply }).await??;
+                let leader = self
+                    .events
+                    .ask(|reply| CoordinatorEvent::TransferLeadership { peer, to: None, timeout_ms, reply })
+                    .await??;
                 return Ok(WireReply::Public(Reply::Transferred { leader }));
             }
             (FleetRequest::CreateSkippingSilent(create), Role::Admin(_)) => {
@@ -107,7 +109,7 @@ impl Listener {
         let (Some(fleet), peer) = (&self.coordinator.fleet, leader.name().to_owned()) else { return };
         // The transfer has succeeded, even if this fails.
         if *leader.node() == self.coordinator.node {
-            drop(self.ask(|reply| Event::PinLeader { peer, reply }).await);
+            drop(self.events.ask(|reply| CoordinatorEvent::PinLeader { peer, reply }).await);
         } else {
             drop(fleet.client().ask_fleet(leader.node(), FleetRequest::PinLeader { peer }, PIN_TIMEOUT).await);
         }
@@ -120,7 +122,7 @@ impl Listener {
         cluster: ClusterId,
         known: Option<RemoteAdmission>,
     ) -> Result<FleetReply, RequestError> {
-        let admissions = self.ask(|reply| Event::Admissions { reply }).await?;
+        let admissions = self.events.ask(|reply| ClientEvent::Admissions { reply }).await?;
         let Some(mut admission) = admissions.of(peer) else { return Ok(FleetReply::Admission(None)) };
         let changing = admission.wait_for(|now| known.is_none() || now.for_other_nodes(cluster) != known);
         let is_removed = tokio::time::timeout(ADMISSION_WAIT, async { changing.await.is_err() }).await == Ok(true);
