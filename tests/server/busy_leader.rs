@@ -138,6 +138,8 @@ fn only_the_session_of_a_dead_owner_ends_while_the_machine_is_a_minute_behind() 
             () = live.suspended() => panic!("the session of a live client is suspended"),
         }
 
-        assert_eq!(live.read(&Query::new(View::Online)).await.unwrap(), Reply::Online(["live".to_owned()].into()));
+        // A first query would wait for a replay of all slow commands.
+        nodes.until_logged(0, r#"signed out: {"dead"}"#);
+        live.write(&Command::new(Action::Nothing)).await.unwrap();
     });
 }
