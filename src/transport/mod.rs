@@ -22,6 +22,7 @@
 //
 // An endpoint runs on the tokio runtime that opens it. That of a node spreads its work over several.
 
+mod backoff;
 mod close_code;
 mod error;
 mod pki;
@@ -39,6 +40,7 @@ pub mod token {
 #[cfg(all(test, feature = "server"))]
 pub(crate) mod tests;
 
+pub(crate) use backoff::Backoff;
 pub use close_code::CloseCode;
 pub use error::{ConnectError, ConnectionLost, TransportError};
 #[cfg(feature = "server")]

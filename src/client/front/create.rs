@@ -7,9 +7,9 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
-use super::target::Backoff;
+use super::target::BACKOFF;
 use super::{Cluster, ClusterApi, Error, ErrorKind, Result, Zraft};
 use crate::access::AccessList;
 use crate::client::NewCluster;
@@ -89,7 +89,7 @@ impl<A: ClusterApi> Create<A> {
     /// Concurrent creations can all lose, each on another node. So a loser both looks for the winner and tries again.
     async fn open_or_create(&self) -> Result<Cluster<A>> {
         let deadline = Instant::now() + RACE_TIMEOUT;
-        let mut backoff = Backoff::default();
+        let mut backoff = BACKOFF;
         loop {
             // A name that is only reserved is unavailable. The nodes refuse to create it twice.
             let not_opened = match self.open_existing().await {
@@ -104,7 +104,7 @@ impl<A: ClusterApi> Create<A> {
             if Instant::now() >= deadline {
                 return Err(if not_opened.kind() == ErrorKind::Unavailable { not_opened } else { taken });
             }
-            backoff.pause().await;
+            sleep(backoff.next_pause()).await;
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::target::{Backoff, Target};
+use super::target::{BACKOFF, Target};
 use super::{Cluster, KvApi, LockApi, Result};
 use crate::client::{Election, Lease, LeaseError, Locks};
 
@@ -71,7 +71,7 @@ async fn contend<F>(target: &Target, attempt: impl Fn() -> F) -> Result<Lease>
 where
     F: Future<Output = Result<Lease, LeaseError>>,
 {
-    let mut backoff = Backoff::default();
+    let mut backoff = BACKOFF;
     loop {
         let result = tokio::select! {
             result = attempt() => result,

@@ -9,14 +9,13 @@ use super::{Error, ErrorKind, Result};
 use crate::client::admin::cluster_admin::no_such_peer;
 use crate::client::deadline::{self, with_deadline};
 use crate::client::fleet::{FleetAdmin, FleetError, Nodes};
-use crate::client::routing::attempts::{pause_after, with_jitter};
 use crate::client::session::{ScopedSession, SessionStatus};
 use crate::client::{Client, Ending, LightSession, Session, SessionOptions};
+use crate::transport::Backoff;
 use crate::types::PeerId;
 
-/// The bounds of the pause between two attempts.
-const MIN_PAUSE: Duration = Duration::from_millis(50);
-const MAX_PAUSE: Duration = Duration::from_secs(1);
+/// The pauses between the attempts of all calls that wait for a cluster.
+pub(super) const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 
 /// How long the nodes may take to say why a cluster is unavailable.
 const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(3);
@@ -108,10 +107,10 @@ impl Target {
             return Err(error);
         }
 
-        if backoff.pauses == 0 {
+        if !backoff.has_paused() {
             tracing::warn!(cluster = self.name, %error, "waiting for a cluster that is unavailable");
         }
-        backoff.pause().await;
+        sleep(backoff.next_pause()).await;
         Ok(())
     }
 
@@ -129,31 +128,18 @@ impl Target {
     }
 }
 
-/// Exponential backoff with jitter.
-#[derive(Default)]
-pub(super) struct Backoff {
-    pauses: u32,
-}
-
-impl Backoff {
-    pub(super) async fn pause(&mut self) {
-        sleep(with_jitter(pause_after(self.pauses, MIN_PAUSE, MAX_PAUSE))).await;
-        self.pauses = self.pauses.saturating_add(1);
-    }
-}
-
 /// Retries a request that is safe to repeat while it finds the nodes unavailable, until the deadline.
 pub(super) async fn retry_until<T, F>(deadline: Instant, attempt: impl Fn() -> F) -> Result<T>
 where
     F: Future<Output = Result<T>>,
 {
-    let mut backoff = Backoff::default();
+    let mut backoff = BACKOFF;
     loop {
         let error = match attempt().await {
             Err(error) if error.kind() == ErrorKind::Unavailable => error,
             result => return result,
         };
-        if timeout_at(deadline, backoff.pause()).await.is_err() {
+        if timeout_at(deadline, sleep(backoff.next_pause())).await.is_err() {
             return Err(error);
         }
     }

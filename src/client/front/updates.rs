@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 use tokio::sync::watch;
 
-use super::target::{Backoff, Target};
+use super::target::{BACKOFF, Target};
 use super::{Error, ErrorKind, Result};
 use crate::client::{Cursor, EventEntry, Events};
 
@@ -96,7 +96,7 @@ impl Source for TrackedEvents {
 /// Returns the next item, and the source unless that item is its last.
 async fn advance<S: Source>(target: Arc<Target>, source: Option<S>) -> Option<(Result<S::Item>, Option<S>)> {
     let mut source = source?;
-    let mut backoff = Backoff::default();
+    let mut backoff = BACKOFF;
     loop {
         let error = match source.next().await {
             Ok(item) => return Some((Ok(item), Some(source))),

@@ -6,14 +6,16 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use tokio::time::sleep;
 
 use super::implicit_session::ImplicitSession;
-use super::target::{Backoff, OUTAGE_AFTER};
+use super::target::{BACKOFF, OUTAGE_AFTER};
 use super::updates::Source;
 use super::{Error, ErrorKind, Result};
 use crate::client::session::{Answer, ArmedTrigger, ScopedSession};
 use crate::client::{Follow, Session};
 use crate::protocol::TriggerReason;
+use crate::transport::Backoff;
 use crate::types::Digest;
 
 /// A future that completes when the answer to a query has changed, or may have changed. Dropping it disarms it.
@@ -103,7 +105,7 @@ impl<T> Answers<T> {
             }
             (ErrorKind::Refused | ErrorKind::Crashed, _) => {
                 self.last = None;
-                self.polling.get_or_insert_default();
+                self.polling.get_or_insert(BACKOFF);
                 error
             }
             _ => error,
@@ -116,7 +118,7 @@ impl<T: Send + 'static> Source for Answers<T> {
 
     async fn next(&mut self) -> Result<T> {
         if let Some(backoff) = &mut self.polling {
-            backoff.pause().await;
+            sleep(backoff.next_pause()).await;
         }
         loop {
             let reply = self.next_reply().await.map_err(|error| self.handle_failure(error))?;

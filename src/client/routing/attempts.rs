@@ -34,17 +34,6 @@ pub(in crate::client) fn is_too_late(deadline: Instant, timeout: Duration) -> bo
     deadline.saturating_duration_since(Instant::now()) <= MIN_ATTEMPT.min(timeout / 10)
 }
 
-/// The backoff before the next attempt. It doubles with each round through all peers.
-pub(in crate::client) fn pause_after(rounds: u32, shortest: Duration, longest: Duration) -> Duration {
-    shortest.saturating_mul(1 << rounds.min(10)).min(longest)
-}
-
-/// Shortens a pause by up to half, so that clients that were refused together do not return together.
-pub(in crate::client) fn with_jitter(pause: Duration) -> Duration {
-    let random = getrandom::u32().expect("TLS has already needed the system's randomness");
-    pause - (pause / 2).mul_f64(f64::from(random) / f64::from(u32::MAX))
-}
-
 /// Why the attempts of a call have failed: the last reason of each peer that was asked.
 #[derive(Default)]
 pub(in crate::client) struct Reasons(Vec<(PeerId, String)>);

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use crate::client::connection::local::BoxFuture;
 use crate::client::connection::node_activity::MAX_WAIT_FOR_TURN;
-use crate::client::routing::attempts::{Attempt, pause_after, reason_of, with_jitter};
+use crate::client::routing::attempts::{Attempt, reason_of};
 use crate::client::routing::peers::{PeerSelector, Retry};
 use crate::client::routing::retry::{CallKind, Cause, Step, next_step};
 use crate::client::session::attachment::{AttachError, DetachReason, DetachedStream, OutOfBandPing};
@@ -20,6 +20,7 @@ use crate::client::session::shared::SharedSession;
 use crate::client::session::{Ending, Notice, SessionFailure};
 use crate::client::{CallError, Client, SessionOptions};
 use crate::protocol::{RequestError, SessionSecret, SessionStart};
+use crate::transport::Backoff;
 use crate::types::{PeerId, SessionId};
 
 /// How to open a session.
@@ -215,7 +216,7 @@ impl Task {
         }
         self.attempts = self.attempts.saturating_add(1);
         let must_pause = retry == Retry::Later || self.peers.completes_round(self.attempts);
-        self.dial(if must_pause { with_jitter(self.pause()) } else { Duration::ZERO });
+        self.dial(if must_pause { self.pause() } else { Duration::ZERO });
     }
 
     fn give_up(&mut self, error: RequestError) {
@@ -231,7 +232,7 @@ impl Task {
     fn pause(&self) -> Duration {
         let rounds = self.peers.rounds(self.attempts);
         let max_pause = Self::MAX_PAUSE.min(Duration::from_millis(self.config.timeout_ms) / 4);
-        pause_after(rounds.saturating_sub(Self::QUICK_ROUNDS), self.config.options.retry_pause, max_pause)
+        Backoff::new(self.config.options.retry_pause, max_pause).pause_after(rounds.saturating_sub(Self::QUICK_ROUNDS))
     }
 
     fn dial(&mut self, pause: Duration) {

@@ -24,7 +24,7 @@ use super::process_watch::ProcessWatch;
 use crate::transport::error::{ConnectError, ConnectionLost};
 use crate::transport::pki::identity::Role;
 use crate::transport::streams::frame::{FrameError, FrameReader, FrameWriter};
-use crate::transport::{CloseCode, Protocol};
+use crate::transport::{Backoff, CloseCode, Protocol};
 use crate::types::NodeAddr;
 
 /// Maximum size of a frame between nodes, in bytes.
@@ -44,7 +44,7 @@ const MAX_GREETING_BYTES: usize = 4 << 10;
 /// state is known quickly. On a high-latency link, the handshake itself can take longer.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The backoff between attempts doubles from the minimum to the maximum. Half of it is jitter.
+/// The bounds of the backoff between attempts.
 const MIN_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
@@ -228,7 +228,7 @@ async fn run(
     greeting: Bytes,
     on_process_end: Box<dyn Fn() + Send + Sync>,
 ) {
-    let mut wait = MIN_BACKOFF;
+    let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
     loop {
         let outcome = tokio::select! {
             biased;
@@ -239,19 +239,19 @@ async fn run(
         let closed = matches!(outcome, Err(OpenError::Connect(ConnectError::EndpointClosed { .. })));
         let error = match outcome {
             Ok(streams) => {
-                wait = MIN_BACKOFF;
+                backoff.reset();
                 shared.up(streams.connection.clone());
                 let error = streams.send_until_lost(&shared, &on_process_end).await;
                 if matches!(error, FrameError::Lost(ConnectionLost::ClosedByPeer { code: CloseCode::OUTDATED, .. })) {
                     // The node will refuse this one for some time.
-                    wait = MAX_BACKOFF;
+                    backoff.saturate();
                 }
                 error.to_string()
             }
             Err(error) => {
                 if matches!(error, OpenError::Connect(ConnectError::Timeout { .. })) {
                     // The attempt already took longer than any backoff, and the node could be back at any moment.
-                    wait = MIN_BACKOFF;
+                    backoff.reset();
                 }
                 error.to_string()
             }
@@ -264,16 +264,10 @@ async fn run(
             tracing::warn!(node = %shared.node, %error, "not connected; retrying");
         }
         tokio::select! {
-            () = sleep(with_jitter(wait)) => wait = MAX_BACKOFF.min(wait * 2),
-            () = shared.dialed_by_node.notified() => wait = MIN_BACKOFF,
+            () = sleep(backoff.next_pause()) => {}
+            () = shared.dialed_by_node.notified() => backoff.reset(),
         }
     }
-}
-
-/// A random duration between half of `wait` and `wait`, so that many links to one node do not dial at the same time.
-fn with_jitter(wait: Duration) -> Duration {
-    let random = getrandom::u32().unwrap_or(u32::MAX);
-    wait / 2 + (wait / 2).mul_f64(f64::from(random) / f64::from(u32::MAX))
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -541,13 +535,5 @@ mod tests {
         assert!(!push(Bytes::new()));
         queue.open();
         assert!(push(frame));
-    }
-
-    #[test]
-    fn jitter_keeps_at_least_half_of_the_backoff() {
-        for _ in 0..100 {
-            let wait = with_jitter(MAX_BACKOFF);
-            assert!(wait >= MAX_BACKOFF / 2 && wait <= MAX_BACKOFF);
-        }
     }
 }

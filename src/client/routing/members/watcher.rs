@@ -11,13 +11,13 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::client::connection::node_activity::MAX_WAIT_FOR_TURN;
-use crate::client::routing::attempts::pause_after;
 use crate::client::routing::leader_hint::LeaderHint;
 use crate::client::routing::members::view::{ClusterView, MAX_KNOWN_PEERS};
 use crate::client::routing::members::{Directory, Members};
 use crate::client::routing::polled_status::STATUS_INTERVAL;
 use crate::client::{CallError, Client};
 use crate::protocol::location::Location;
+use crate::transport::Backoff;
 use crate::types::PeerId;
 
 /// How long a node holds a request while nothing changes.
@@ -26,7 +26,7 @@ const WAIT: Duration = Duration::from_secs(30);
 /// How often a cluster is polled if its changes are not pushed, and the longest pause between two searches.
 const POLL_INTERVAL: Duration = STATUS_INTERVAL;
 
-/// The shortest pause between two searches.
+/// The shortest pause between two searches, before jitter.
 const MIN_PAUSE: Duration = Duration::from_millis(50);
 
 /// The node is probed if nothing has arrived for this long. Keepalives are more frequent, so a live node never is.
@@ -105,7 +105,7 @@ impl Watcher {
             } else {
                 failures = failures.saturating_add(1);
             }
-            sleep(pause_after(failures, MIN_PAUSE, POLL_INTERVAL)).await;
+            sleep(Backoff::new(MIN_PAUSE, POLL_INTERVAL).pause_after(failures)).await;
             if let Some(leader) = self.leader() {
                 self.preferred = leader;
             }

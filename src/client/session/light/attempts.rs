@@ -7,11 +7,12 @@ use tokio::time::{Instant, sleep};
 use super::{LightSession, SessionError, SessionOptions};
 use crate::client::connection::multiplexed::OnSilence;
 use crate::client::connection::timeout::{Timeout, node_timeout_ms};
-use crate::client::routing::attempts::{Attempt, Reasons, is_too_late, pause_after, reason_of, with_jitter};
+use crate::client::routing::attempts::{Attempt, Reasons, is_too_late, reason_of};
 use crate::client::routing::peers::{PeerSelector, Retry};
 use crate::client::routing::retry::{CallKind, Cause, Outcome, Step, is_transient, next_step};
 use crate::client::{CallError, deadline};
 use crate::protocol::{Reply, Request, RequestError};
+use crate::transport::Backoff;
 use crate::types::PeerId;
 
 /// Maximum number of times that the timeout of an attempt is doubled.
@@ -150,7 +151,7 @@ impl<'a> Attempts<'a> {
         let deadline = self.started + request_timeout;
         let mut attempt = Attempt { peer, began: self.started };
         let mut count = 0;
-        let mut overloads = 0;
+        let mut overload_backoff = Backoff::new(retry_pause, retry_pause.saturating_mul(MAX_BACKOFF));
         loop {
             // Double the timeout after each round in which all peers were too slow: a node that has lost its leader
             // might have to load a large state first.
@@ -180,8 +181,7 @@ impl<'a> Attempts<'a> {
             assert!(self.kind.is_idempotent() || !self.may_have_run, "a plain write is sent at most once");
 
             if is_overloaded {
-                let pause = with_jitter(pause_after(overloads, retry_pause, retry_pause.saturating_mul(MAX_BACKOFF)));
-                overloads += 1;
+                let pause = overload_backoff.next_pause();
                 // With less time than it has just waited, a write would only add to the load. A query can try another peer.
                 let needed = if self.kind == CallKind::Query { Duration::ZERO } else { attempt.began.elapsed() };
                 let is_late = Instant::now() + pause + needed >= deadline;

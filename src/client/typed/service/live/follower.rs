@@ -11,7 +11,7 @@ use crate::client::connection::calls::explained;
 use crate::client::connection::exchange::Exchange;
 use crate::client::connection::local::{LocalNode, SharedJson};
 use crate::client::connection::timeout::{Timeout, node_timeout_ms};
-use crate::client::routing::attempts::{Attempt, Reasons, is_too_late, pause_after, reason_of};
+use crate::client::routing::attempts::{Attempt, Reasons, is_too_late, reason_of};
 use crate::client::routing::peers::PeerSelector;
 use crate::client::routing::retry::{CallKind, Cause, next_step};
 use crate::client::session::light::interface::NO_SERVICES;
@@ -20,7 +20,7 @@ use crate::client::typed::service::live::LiveQuery;
 use crate::client::typed::service::live::mailbox::{Answer, Mailbox};
 use crate::client::{CallError, Client, LightSession, ServiceError, SessionError, SessionOptions};
 use crate::protocol::{HostRefusal, Reply, Request, RequestError};
-use crate::transport::FrameError;
+use crate::transport::{Backoff, FrameError};
 use crate::types::PeerId;
 
 /// The node is probed if nothing has arrived from it for this long.
@@ -119,7 +119,8 @@ impl Follower {
             if self.peers.completes_round(self.attempts) {
                 // The pause leaves time for another attempt.
                 let left = timeout.saturating_sub(self.failing_since.elapsed());
-                sleep(pause_after(self.peers.rounds(self.attempts), retry_pause, MAX_PAUSE).min(left / 2)).await;
+                let pause = Backoff::new(retry_pause, MAX_PAUSE).pause_after(self.peers.rounds(self.attempts));
+                sleep(pause.min(left / 2)).await;
             }
             if self.failing_since.checked_add(timeout).is_some_and(|deadline| is_too_late(deadline, timeout)) {
                 let after = self.failing_since.elapsed();
