@@ -48,7 +48,7 @@ impl ClusterAdmin {
     /// refuses to take a backup.
     pub async fn backup(&self, timeout: Duration) -> Result<BackupDownload, SessionError> {
         let request = |peer: &PeerId, timeout_ms| Request::Backup { peer: peer.name().to_owned(), timeout_ms };
-        let Download { exchange, first, .. } = self.begin_download(request, timeout, NO_BACKUPS).await?;
+        let Download { exchange, first, .. } = self.begin_download(&request, timeout, NO_BACKUPS).await?;
         match first {
             Reply::BackupFollows => Ok(BackupDownload { exchange, is_aborted: false }),
             _ => Err(SessionError::Call(CallError::Mismatched { node: exchange.node })),

@@ -96,7 +96,7 @@ impl ClusterAdmin {
             read: read.clone(),
             timeout_ms,
         };
-        self.begin_download(request, timeout, NO_DATA).await
+        self.begin_download(&request, timeout, NO_DATA).await
     }
 
     /// Returns the tables of a service, and counts up to `max_rows` rows of each.
@@ -343,7 +343,7 @@ impl DataWriter {
     /// Sends a change until its outcome is known. `lack` explains the refusal of a node that predates the request.
     async fn send<R: Into<WireRequest>, T: DeserializeOwned>(
         &mut self,
-        request: impl Fn(&PeerId, u64) -> R,
+        request: impl Fn(&PeerId, u64) -> R + Sync,
         lack: &str,
         timeout: Duration,
     ) -> Result<T, MembershipError> {

@@ -187,7 +187,7 @@ impl ClusterAdmin {
             let is_only_choice = self.given == [view.peer.clone()];
             view.is_current() && (is_only_choice || view.leader.as_ref() != Some(&view.peer))
         };
-        let (peer, _) = self.locate_preferring(is_suitable).await?;
+        let (peer, _) = self.locate_preferring(&is_suitable).await?;
         let report = self.client.canary(&peer, component, migration, max_commands, max_time).await?;
         Ok((peer, report))
     }

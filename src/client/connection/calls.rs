@@ -4,12 +4,13 @@
 //! those that are answered by many frames ([exchanges](super::exchange)).
 
 use std::fmt;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};
 
 use crate::client::connection::drain::silence_timeout;
@@ -63,13 +64,25 @@ impl Client {
     /// [`CallError`] if there is no answer. A refusal by the node is an answer: [`Reply::Failed`].
     #[doc(hidden)]
     pub async fn call(&self, node: &NodeAddr, request: &Request, timeout: Duration) -> Result<Reply, CallError> {
-        if let Some(local) = self.local(node) {
-            local.call(request.clone(), timeout).await
-        } else if request.may_be_multiplexed() {
-            self.ask(node, request, timeout.into(), OnSilence::Wait).await?.await
-        } else {
-            self.call_with_body(node, request, &Bytes::new(), timeout).await
-        }
+        self.call_boxed(node, request, timeout).await
+    }
+
+    #[inline(never)]
+    fn call_boxed<'a>(
+        &'a self,
+        node: &'a NodeAddr,
+        request: &'a Request,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Result<Reply, CallError>> {
+        Box::pin(async move {
+            if let Some(local) = self.local(node) {
+                local.call(request.clone(), timeout).await
+            } else if request.may_be_multiplexed() {
+                self.ask(node, request, timeout.into(), OnSilence::Wait).await?.await
+            } else {
+                self.call_with_body(node, request, &Bytes::new(), timeout).await
+            }
+        })
     }
 
     /// Sends a request on the multiplexed stream. Await the returned future for the answer. The timeout begins once
@@ -169,26 +182,29 @@ impl Client {
         }
     }
 
-    async fn call_encoded(
-        &self,
-        node: &NodeAddr,
-        request: &[u8],
-        body: &Bytes,
+    #[inline(never)]
+    fn call_encoded<'a>(
+        &'a self,
+        node: &'a NodeAddr,
+        request: &'a [u8],
+        body: &'a Bytes,
         timeout: Duration,
-    ) -> Result<Reply, CallError> {
-        let node_connection = self.node_connection(node, timeout).await?;
-        let deadline = Instant::now() + timeout;
-        let mut exchange = Box::pin(self.exchange(&node_connection.connection, request, body));
-        let before = node_connection.connection.received_datagrams();
-        let silent_at = deadline.min(Instant::now() + silence_timeout(&node_connection.connection));
-        let mut exchanged = timeout_at(silent_at, &mut exchange).await;
-        if exchanged.is_err() && silent_at < deadline {
-            if node_connection.connection.received_datagrams() == before {
-                node_connection.drain.suspend(before);
+    ) -> BoxFuture<'a, Result<Reply, CallError>> {
+        Box::pin(async move {
+            let node_connection = self.node_connection(node, timeout).await?;
+            let deadline = Instant::now() + timeout;
+            let mut exchange = pin!(self.exchange(&node_connection.connection, request, body));
+            let before = node_connection.connection.received_datagrams();
+            let silent_at = deadline.min(Instant::now() + silence_timeout(&node_connection.connection));
+            let mut exchanged = timeout_at(silent_at, &mut exchange).await;
+            if exchanged.is_err() && silent_at < deadline {
+                if node_connection.connection.received_datagrams() == before {
+                    node_connection.drain.suspend(before);
+                }
+                exchanged = timeout_at(deadline, exchange).await;
             }
-            exchanged = timeout_at(deadline, exchange).await;
-        }
-        exchanged.unwrap_or(Err(ReplyError::Timeout)).map_err(|error| error.into_call_error(node, timeout))
+            exchanged.unwrap_or(Err(ReplyError::Timeout)).map_err(|error| error.into_call_error(node, timeout))
+        })
     }
 
     async fn exchange(&self, path: &Path, request: &[u8], body: &Bytes) -> Result<Reply, ReplyError> {

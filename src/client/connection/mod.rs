@@ -16,10 +16,12 @@ pub(super) mod timeout;
 #[cfg(feature = "server")]
 pub(crate) mod upstream;
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 
@@ -273,12 +275,22 @@ impl Client {
         if let Some(connection) = self.inner.pool.available(node) {
             return Ok(connection);
         }
+        self.wait_for_connection(node, timeout).await
+    }
 
-        let mut opened = Box::pin(self.inner.pool.connect(node));
-        Ok(match Box::pin(tokio::time::timeout(timeout, &mut opened)).await {
-            Ok(opened) => opened?,
-            Err(_) if timeout >= Self::SILENCE_TIMEOUT && !NodeActivity::of(node).is_crowded() => opened.await?,
-            Err(_) => return Err(self.inner.pool.endpoint().silence_error(node, timeout).into()),
+    #[inline(never)]
+    fn wait_for_connection<'a>(
+        &'a self,
+        node: &'a NodeAddr,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Result<Arc<NodeConnection>, CallError>> {
+        Box::pin(async move {
+            let mut opened = pin!(self.inner.pool.connect(node));
+            Ok(match tokio::time::timeout(timeout, &mut opened).await {
+                Ok(opened) => opened?,
+                Err(_) if timeout >= Self::SILENCE_TIMEOUT && !NodeActivity::of(node).is_crowded() => opened.await?,
+                Err(_) => return Err(self.inner.pool.endpoint().silence_error(node, timeout).into()),
+            })
         })
     }
 

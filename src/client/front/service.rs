@@ -44,7 +44,7 @@ impl Cluster<ServiceApi> {
     ) -> Result<R> {
         let arguments = Arguments::of_rust(&arguments)?;
         let (call, written) =
-            self.target.in_time(self.service().run_command(function, &arguments, Some(request_id))).await?;
+            self.target.in_time(self.service().command_boxed(function, &arguments, Some(request_id))).await?;
         Ok(call.read_as(&written.reply)?)
     }
 

@@ -15,6 +15,9 @@ use crate::types::PeerId;
 /// A retry starts only if this much time, or a tenth of the call's timeout, is left.
 const MIN_ATTEMPT: Duration = Duration::from_millis(100);
 
+/// Builds the request of an attempt, from its peer and the node's timeout in milliseconds.
+pub(crate) type MakeRequest<'a, R> = dyn Fn(&PeerId, u64) -> R + Sync + 'a;
+
 /// One request to one peer.
 #[derive(Clone)]
 pub(in crate::client) struct Attempt {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::task::JoinSet;
 
 use crate::client::connection::exchange::Exchange;
@@ -55,30 +56,33 @@ impl Client {
 
     /// Like [`locate`](Self::locate), but the node may wait for up to `wait` while `known` is still true. A caller that
     /// passes no `wait` must have paused for [`STATUS_INTERVAL`], or the answer can be older than `known`.
-    pub(in crate::client) async fn locate_after(
-        &self,
-        peer: &PeerId,
+    #[inline(never)]
+    pub(in crate::client) fn locate_after<'a>(
+        &'a self,
+        peer: &'a PeerId,
         known: Option<Location>,
         wait: Duration,
-    ) -> Result<Option<Location>, CallError> {
-        let name = peer.name().to_owned();
-        let wait_ms = wait.as_millis().try_into().unwrap_or(u64::MAX);
-        let is_poll = known.is_some();
-        let request = ExtensionRequest::Locate { peer: name.clone(), known: known.map(Box::new), wait_ms };
-        match self.call_extension(peer.node(), request, wait + TIMEOUT).await? {
-            Some(ExtensionReply::Location(location)) => Ok(location),
-            Some(_) => Err(CallError::Mismatched { node: peer.node().clone() }),
-            None if is_poll => {
-                tokio::time::sleep(wait.min(STATUS_INTERVAL)).await;
-                let shared = self.node_connection(peer.node(), TIMEOUT).await?.polled_status.current();
-                let status = shared.get_or_try_init(|| self.status(peer.node())).await?;
-                Ok(status.peers.iter().rfind(|status| status.peer.name() == name).cloned().map(Location::from))
+    ) -> BoxFuture<'a, Result<Option<Location>, CallError>> {
+        Box::pin(async move {
+            let name = peer.name().to_owned();
+            let wait_ms = wait.as_millis().try_into().unwrap_or(u64::MAX);
+            let is_poll = known.is_some();
+            let request = ExtensionRequest::Locate { peer: name.clone(), known: known.map(Box::new), wait_ms };
+            match self.call_extension(peer.node(), request, wait + TIMEOUT).await? {
+                Some(ExtensionReply::Location(location)) => Ok(location),
+                Some(_) => Err(CallError::Mismatched { node: peer.node().clone() }),
+                None if is_poll => {
+                    tokio::time::sleep(wait.min(STATUS_INTERVAL)).await;
+                    let shared = self.node_connection(peer.node(), TIMEOUT).await?.polled_status.current();
+                    let status = shared.get_or_try_init(|| self.status(peer.node())).await?;
+                    Ok(status.peers.iter().rfind(|status| status.peer.name() == name).cloned().map(Location::from))
+                }
+                None => {
+                    let survey = Survey { names: [name].into(), ..Survey::default() };
+                    Ok(self.survey_by_status(peer.node(), &survey).await?.locations.pop())
+                }
             }
-            None => {
-                let survey = Survey { names: [name].into(), ..Survey::default() };
-                Ok(self.survey_by_status(peer.node(), &survey).await?.locations.pop())
-            }
-        }
+        })
     }
 
     /// Returns what a node knows about the selected clusters.
@@ -118,36 +122,39 @@ impl Client {
     }
 
     /// Returns `None` if the node's version lacks the request.
-    pub(in crate::client) async fn call_extension(
-        &self,
-        node: &NodeAddr,
+    #[inline(never)]
+    pub(in crate::client) fn call_extension<'a>(
+        &'a self,
+        node: &'a NodeAddr,
         request: ExtensionRequest,
         timeout: Duration,
-    ) -> Result<Option<ExtensionReply>, CallError> {
-        let connection = self.node_connection(node, timeout).await?;
-        let received = connection.connection.received_datagrams();
-        let exchanging = async {
-            let mut exchange = Exchange::on(connection.clone(), &WireRequest::Extension(request).encode()).await?;
-            exchange.writer.finish();
-            exchange.frame().await?.ok_or_else(|| exchange.lost(FrameError::Finished))
-        };
-        let Ok(frame) = tokio::time::timeout(timeout, exchanging).await else {
-            if connection.connection.received_datagrams() == received {
-                connection.drain.suspend(received);
+    ) -> BoxFuture<'a, Result<Option<ExtensionReply>, CallError>> {
+        Box::pin(async move {
+            let connection = self.node_connection(node, timeout).await?;
+            let received = connection.connection.received_datagrams();
+            let exchanging = async {
+                let mut exchange = Exchange::on(connection.clone(), &WireRequest::Extension(request).encode()).await?;
+                exchange.writer.finish();
+                exchange.frame().await?.ok_or_else(|| exchange.lost(FrameError::Finished))
+            };
+            let Ok(frame) = tokio::time::timeout(timeout, exchanging).await else {
+                if connection.connection.received_datagrams() == received {
+                    connection.drain.suspend(received);
+                }
+                return Err(CallError::Timeout { node: node.clone(), after: timeout });
+            };
+
+            // The next call must not get this connection before its tasks have noticed.
+            if connection.connection.is_closed() {
+                connection.drain.start();
             }
-            return Err(CallError::Timeout { node: node.clone(), after: timeout });
-        };
 
-        // The next call must not get this connection before its tasks have noticed.
-        if connection.connection.is_closed() {
-            connection.drain.start();
-        }
-
-        match WireReply::decode(&frame?).map_err(|source| CallError::Malformed { node: node.clone(), source })? {
-            Wire::Extension(reply) => Ok(Some(reply)),
-            Wire::Public(Reply::Failed(RequestError::Invalid { .. })) => Ok(None),
-            Wire::Public(Reply::Failed(error)) => Err(CallError::Absent(error)),
-            Wire::Public(_) => Err(CallError::Mismatched { node: node.clone() }),
-        }
+            match WireReply::decode(&frame?).map_err(|source| CallError::Malformed { node: node.clone(), source })? {
+                Wire::Extension(reply) => Ok(Some(reply)),
+                Wire::Public(Reply::Failed(RequestError::Invalid { .. })) => Ok(None),
+                Wire::Public(Reply::Failed(error)) => Err(CallError::Absent(error)),
+                Wire::Public(_) => Err(CallError::Mismatched { node: node.clone() }),
+            }
+        })
     }
 }

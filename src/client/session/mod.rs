@@ -41,6 +41,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -230,26 +231,32 @@ impl Session {
         Self::start(config, Some(answered)).await
     }
 
-    async fn start(config: SessionConfig, answered: Option<u64>) -> Result<(Self, Notices), SessionFailure> {
-        let SessionConfig { options, timeout_ms, secret, .. } = config;
-        let (notifier, receiver) = mpsc::channel(1);
-        let (publisher, status) = watch::channel(SessionStatus::default());
-        let shared = Arc::new(SharedSession::new(timeout_ms, options.request_timeout, publisher));
-        if let Some(answered) = answered {
-            shared.lock().resume_after(answered);
-        }
-        tokio::spawn(Task::new(config, Arc::clone(&shared), notifier).run());
-        let session = Self {
-            shared,
-            status,
-            write_permits: Arc::new(Semaphore::new(MAX_UNANSWERED_BYTES)),
-            query_permits: Arc::new(Semaphore::new(MAX_UNANSWERED_QUERIES)),
-            request_timeout: options.request_timeout,
-            secret,
-            is_owner: true,
-        };
-        session.wait_until(|status| status.session.is_some()).await?;
-        Ok((session, Notices { receiver }))
+    #[inline(never)]
+    fn start(
+        config: SessionConfig,
+        answered: Option<u64>,
+    ) -> BoxFuture<'static, Result<(Self, Notices), SessionFailure>> {
+        Box::pin(async move {
+            let SessionConfig { options, timeout_ms, secret, .. } = config;
+            let (notifier, receiver) = mpsc::channel(1);
+            let (publisher, status) = watch::channel(SessionStatus::default());
+            let shared = Arc::new(SharedSession::new(timeout_ms, options.request_timeout, publisher));
+            if let Some(answered) = answered {
+                shared.lock().resume_after(answered);
+            }
+            tokio::spawn(Task::new(config, Arc::clone(&shared), notifier).run());
+            let session = Self {
+                shared,
+                status,
+                write_permits: Arc::new(Semaphore::new(MAX_UNANSWERED_BYTES)),
+                query_permits: Arc::new(Semaphore::new(MAX_UNANSWERED_QUERIES)),
+                request_timeout: options.request_timeout,
+                secret,
+                is_owner: true,
+            };
+            session.wait_until(|status| status.session.is_some()).await?;
+            Ok((session, Notices { receiver }))
+        })
     }
 
     /// Returns a further handle to the session. Its calls fail once the owner has dropped the session.

@@ -5,6 +5,7 @@ use std::sync::PoisonError;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 
 use super::{ClusterAdmin, MembershipError};
@@ -12,7 +13,7 @@ use crate::client::connection::calls::explained;
 use crate::client::connection::drain::MIN_SILENCE_TIMEOUT;
 use crate::client::connection::exchange::Exchange;
 use crate::client::connection::timeout::node_timeout_ms;
-use crate::client::routing::attempts::{Attempt, Reasons, is_too_late, reason_of};
+use crate::client::routing::attempts::{Attempt, MakeRequest, Reasons, is_too_late, reason_of};
 use crate::client::routing::peers::{PeerSelector, Retry};
 use crate::client::routing::retry::{CallKind, Step};
 use crate::client::{CallError, SessionError, SessionOptions};
@@ -55,7 +56,7 @@ impl ClusterAdmin {
     /// Sends a request to the leader, and returns it with its reply.
     pub(in crate::client) async fn ask_leader<R: Into<WireRequest>>(
         &self,
-        request: impl Fn(&PeerId, u64) -> R,
+        request: impl Fn(&PeerId, u64) -> R + Sync,
         timeout: Duration,
         is_change: bool,
     ) -> Result<(PeerId, Reply), MembershipError> {
@@ -66,57 +67,75 @@ impl ClusterAdmin {
     /// Like [`ask_leader`](Self::ask_leader), for any kind of call, and with a body after the request.
     pub(in crate::client) async fn ask_leader_with<R: Into<WireRequest>>(
         &self,
-        request: impl Fn(&PeerId, u64) -> R,
+        request: impl Fn(&PeerId, u64) -> R + Sync,
         body: &Bytes,
         timeout: Duration,
         kind: CallKind,
     ) -> Result<(PeerId, Reply), MembershipError> {
-        let mut attempts = Attempts::new(self, kind, timeout);
-        let leader = self.leader.lock().unwrap_or_else(PoisonError::into_inner).take();
-        if let Some(leader) = leader.filter(|leader| self.members.borrow().contains(leader)) {
-            attempts.peers.succeeded(&leader, true);
-        }
-
         let request = |peer: &PeerId, timeout_ms| request(peer, timeout_ms).into();
-        loop {
-            let mut attempt = attempts.next_attempt()?;
-            let answer = match kind {
-                CallKind::AdminRead | CallKind::Probe => attempts.read(&mut attempt.peer, request).await,
-                _ => attempts.change(&mut attempt.peer, request, body).await,
-            };
-            match answer {
-                Ok(reply) => {
-                    *self.leader.lock().unwrap_or_else(PoisonError::into_inner) = Some(attempt.peer.clone());
-                    return Ok((attempt.peer, reply));
-                }
-                Err(error) => attempts.prepare_retry(&attempt, error).await?,
+        self.ask_leader_boxed(&request, body, timeout, kind).await
+    }
+
+    #[inline(never)]
+    fn ask_leader_boxed<'a>(
+        &'a self,
+        request: &'a MakeRequest<'_, WireRequest>,
+        body: &'a Bytes,
+        timeout: Duration,
+        kind: CallKind,
+    ) -> BoxFuture<'a, Result<(PeerId, Reply), MembershipError>> {
+        Box::pin(async move {
+            let mut attempts = Attempts::new(self, kind, timeout);
+            let leader = self.leader.lock().unwrap_or_else(PoisonError::into_inner).take();
+            if let Some(leader) = leader.filter(|leader| self.members.borrow().contains(leader)) {
+                attempts.peers.succeeded(&leader, true);
             }
-        }
+
+            loop {
+                let mut attempt = attempts.next_attempt()?;
+                let answer = match kind {
+                    CallKind::AdminRead | CallKind::Probe => attempts.read(&mut attempt.peer, request).await,
+                    _ => attempts.change(&mut attempt.peer, request, body).await,
+                };
+                match answer {
+                    Ok(reply) => {
+                        *self.leader.lock().unwrap_or_else(PoisonError::into_inner) = Some(attempt.peer.clone());
+                        return Ok((attempt.peer, reply));
+                    }
+                    Err(error) => attempts.prepare_retry(&attempt, error).await?,
+                }
+            }
+        })
     }
 
     /// Sends a read that any voter answers with many frames. It follows the cluster until the first frame has arrived.
     /// `lack` explains the refusal of a node that predates the request.
-    pub(in crate::client) async fn begin_download(
-        &self,
-        request: impl Fn(&PeerId, u64) -> Request,
+    #[inline(never)]
+    pub(in crate::client) fn begin_download<'a>(
+        &'a self,
+        request: &'a MakeRequest<'_, Request>,
         timeout: Duration,
-        lack: &str,
-    ) -> Result<Download, SessionError> {
-        let (peer, location) = self.locate().await?;
-        let mut attempts = Attempts::new(self, CallKind::AdminRead, timeout);
-        attempts.peers.learn(location.members.iter().cloned());
-        attempts.reached.insert(peer.clone());
+        lack: &'a str,
+    ) -> BoxFuture<'a, Result<Download, SessionError>> {
+        Box::pin(async move {
+            let (peer, location) = self.locate().await?;
+            let mut attempts = Attempts::new(self, CallKind::AdminRead, timeout);
+            attempts.peers.learn(location.members.iter().cloned());
+            attempts.reached.insert(peer.clone());
 
-        let mut attempt = Attempt::at(peer);
-        loop {
-            let error = match attempts.download(&mut attempt.peer, &request).await {
-                Ok((_, Reply::Failed(error))) => MembershipError::Failed(explained(error, attempt.peer.node(), lack)),
-                Ok((exchange, first)) => return Ok(Download { exchange, first, location }),
-                Err(error) => MembershipError::Call(error),
-            };
-            attempts.prepare_retry(&attempt, error).await.map_err(of_download)?;
-            attempt = attempts.next_attempt().map_err(of_download)?;
-        }
+            let mut attempt = Attempt::at(peer);
+            loop {
+                let error = match attempts.download(&mut attempt.peer, request).await {
+                    Ok((_, Reply::Failed(error))) => {
+                        MembershipError::Failed(explained(error, attempt.peer.node(), lack))
+                    }
+                    Ok((exchange, first)) => return Ok(Download { exchange, first, location }),
+                    Err(error) => MembershipError::Call(error),
+                };
+                attempts.prepare_retry(&attempt, error).await.map_err(of_download)?;
+                attempt = attempts.next_attempt().map_err(of_download)?;
+            }
+        })
     }
 }
 
@@ -146,7 +165,7 @@ impl<'a> Attempts<'a> {
     async fn read(
         &mut self,
         peer: &mut PeerId,
-        request: impl Fn(&PeerId, u64) -> WireRequest,
+        request: &MakeRequest<'_, WireRequest>,
     ) -> Result<Reply, MembershipError> {
         let client = &self.admin.client;
         let limit = self.time_left().min(SessionOptions::default().attempt_timeout);
@@ -168,10 +187,10 @@ impl<'a> Attempts<'a> {
     async fn change(
         &mut self,
         peer: &mut PeerId,
-        request: impl Fn(&PeerId, u64) -> WireRequest,
+        request: &MakeRequest<'_, WireRequest>,
         body: &Bytes,
     ) -> Result<Reply, MembershipError> {
-        let probed = self.read(peer, |peer, _| Request::Members { peer: peer.name().to_owned() }.into()).await;
+        let probed = self.read(peer, &|peer, _| Request::Members { peer: peer.name().to_owned() }.into()).await;
         let mut limit = self.time_left();
         if self.kind.is_idempotent() {
             limit = limit.min(IDEMPOTENT_ATTEMPT_TIMEOUT);
@@ -194,7 +213,7 @@ impl<'a> Attempts<'a> {
     async fn download(
         &mut self,
         peer: &mut PeerId,
-        request: impl Fn(&PeerId, u64) -> Request,
+        request: &MakeRequest<'_, Request>,
     ) -> Result<(Exchange, Reply), CallError> {
         self.connect(peer, self.time_left().min(SessionOptions::default().attempt_timeout)).await?;
         let limit = self.time_left();

@@ -5,6 +5,7 @@ pub(super) mod attempts;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
 use crate::client::routing::members::Members;
@@ -98,41 +99,44 @@ impl ClusterAdmin {
 
     /// Returns a running peer, and its view. Prefers those that are in contact with a leader, in the given order.
     pub(crate) async fn locate(&self) -> Result<(PeerId, Location), SessionError> {
-        self.locate_preferring(Location::is_current).await
+        self.locate_preferring(&Location::is_current).await
     }
 
     /// Returns the first running peer whose view is preferred, or else any running peer.
-    pub(in crate::client) async fn locate_preferring(
-        &self,
-        is_preferred: impl Fn(&Location) -> bool,
-    ) -> Result<(PeerId, Location), SessionError> {
-        let mut candidates = self.members.borrow().clone();
-        let mut asked = Vec::new();
-        let mut cluster = None;
-        let mut fallback = None;
-        let mut unreachable = None;
-        while asked.len() < MAX_ASKED
-            && let Some((first, others)) = candidates.split_first()
-        {
-            let mut peer = first.clone();
-            match self.ask_location(&mut peer, others.to_vec()).await {
-                Ok(Some(Location { presence: Presence::Deleted, .. }) | None) => {}
-                // An outdated view has led to a peer of another cluster.
-                Ok(Some(location)) if *cluster.get_or_insert(location.cluster) != location.cluster => {}
-                Ok(Some(location)) if is_preferred(&location) => return Ok((peer, location)),
-                Ok(Some(location)) => {
-                    candidates.extend(location.members.iter().cloned());
-                    fallback = fallback.or(location.incarnation().map(|_| (peer.clone(), location)));
+    #[inline(never)]
+    pub(in crate::client) fn locate_preferring<'a>(
+        &'a self,
+        is_preferred: &'a (dyn Fn(&Location) -> bool + Sync),
+    ) -> BoxFuture<'a, Result<(PeerId, Location), SessionError>> {
+        Box::pin(async move {
+            let mut candidates = self.members.borrow().clone();
+            let mut asked = Vec::new();
+            let mut cluster = None;
+            let mut fallback = None;
+            let mut unreachable = None;
+            while asked.len() < MAX_ASKED
+                && let Some((first, others)) = candidates.split_first()
+            {
+                let mut peer = first.clone();
+                match self.ask_location(&mut peer, others.to_vec()).await {
+                    Ok(Some(Location { presence: Presence::Deleted, .. }) | None) => {}
+                    // An outdated view has led to a peer of another cluster.
+                    Ok(Some(location)) if *cluster.get_or_insert(location.cluster) != location.cluster => {}
+                    Ok(Some(location)) if is_preferred(&location) => return Ok((peer, location)),
+                    Ok(Some(location)) => {
+                        candidates.extend(location.members.iter().cloned());
+                        fallback = fallback.or(location.incarnation().map(|_| (peer.clone(), location)));
+                    }
+                    Err(error) => unreachable = unreachable.or(Some(SessionError::Call(error))),
                 }
-                Err(error) => unreachable = unreachable.or(Some(SessionError::Call(error))),
+                asked.push(peer);
+                candidates.retain(|candidate| !asked.contains(candidate));
             }
-            asked.push(peer);
-            candidates.retain(|candidate| !asked.contains(candidate));
-        }
 
-        let absent =
-            || self.given.first().map_or(SessionError::NoPeers, |peer| SessionError::Failed(no_such_peer(peer)));
-        fallback.ok_or_else(|| unreachable.unwrap_or_else(absent))
+            let absent =
+                || self.given.first().map_or(SessionError::NoPeers, |peer| SessionError::Failed(no_such_peer(peer)));
+            fallback.ok_or_else(|| unreachable.unwrap_or_else(absent))
+        })
     }
 
     /// Asks a peer where its cluster is. If it is slow to connect, one of the others takes its place.

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use futures_util::future::try_join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::time::timeout;
@@ -34,35 +35,38 @@ enum Finding {
 
 impl FleetAdmin {
     /// Like [`find`](Self::find), but also on nodes that are no fleet.
-    pub(crate) async fn resolve(&self, name: &str) -> Result<Vec<PeerId>, FleetError> {
-        let peers = self.nodes.peers(name)?;
-        let mut findings: FuturesUnordered<_> = peers.into_iter().map(|peer| self.look_up(peer)).collect();
-        let mut errors = Vec::new();
-        let mut latest = loop {
-            match findings.next().await {
-                Some(Ok(Finding::OfFleet(verdict))) => return verdict,
-                Some(Ok(Finding::Running(location))) => break location,
-                Some(Ok(Finding::Absent)) => {}
-                Some(Err(error)) => errors.push(error),
-                None => return Err(self.not_found(name, errors)),
-            }
-        };
+    #[inline(never)]
+    pub(crate) fn resolve<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Vec<PeerId>, FleetError>> {
+        Box::pin(async move {
+            let peers = self.nodes.peers(name)?;
+            let mut findings: FuturesUnordered<_> = peers.into_iter().map(|peer| self.look_up(peer)).collect();
+            let mut errors = Vec::new();
+            let mut latest = loop {
+                match findings.next().await {
+                    Some(Ok(Finding::OfFleet(verdict))) => return verdict,
+                    Some(Ok(Finding::Running(location))) => break location,
+                    Some(Ok(Finding::Absent)) => {}
+                    Some(Err(error)) => errors.push(error),
+                    None => return Err(self.not_found(name, errors)),
+                }
+            };
 
-        while let Ok(Some(finding)) = timeout(NAMESAKE_TIMEOUT, findings.next()).await {
-            let Ok(Finding::Running(other)) = finding else { continue };
-            if other.cluster != latest.cluster {
-                return Err(FleetError::Ambiguous(format!(
-                    "the name '{name}' is ambiguous: {} and {} belong to different clusters",
-                    latest.peer, other.peer
-                )));
+            while let Ok(Some(finding)) = timeout(NAMESAKE_TIMEOUT, findings.next()).await {
+                let Ok(Finding::Running(other)) = finding else { continue };
+                if other.cluster != latest.cluster {
+                    return Err(FleetError::Ambiguous(format!(
+                        "the name '{name}' is ambiguous: {} and {} belong to different clusters",
+                        latest.peer, other.peer
+                    )));
+                }
+                if other.index > latest.index {
+                    latest = other;
+                }
             }
-            if other.index > latest.index {
-                latest = other;
-            }
-        }
 
-        // A peer that is joining may know no members yet.
-        Ok(if latest.members.is_empty() { vec![latest.peer] } else { latest.members.into_iter().collect() })
+            // A peer that is joining may know no members yet.
+            Ok(if latest.members.is_empty() { vec![latest.peer] } else { latest.members.into_iter().collect() })
+        })
     }
 
     /// Like [`place_using`](Self::place_using), but also on nodes that are no fleet. There, the default is a replica on
@@ -107,7 +111,7 @@ impl FleetAdmin {
         }
 
         let is_running = |view: &Location| view.incarnation().is_some() && view.peer.name() == peer.name();
-        match self.client.admin(vec![peer.clone()]).locate_preferring(is_running).await {
+        match self.client.admin(vec![peer.clone()]).locate_preferring(&is_running).await {
             Ok((_, location)) if is_running(&location) => Ok(Finding::Running(Box::new(location))),
             Err(SessionError::Call(error)) => Err(error.into()),
             _ => Ok(Finding::Absent),

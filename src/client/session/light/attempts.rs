@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 
 use super::{LightSession, SessionError, SessionOptions};
 use crate::client::connection::multiplexed::OnSilence;
 use crate::client::connection::timeout::{Timeout, node_timeout_ms};
-use crate::client::routing::attempts::{Attempt, Reasons, is_too_late, reason_of};
+use crate::client::routing::attempts::{Attempt, MakeRequest, Reasons, is_too_late, reason_of};
 use crate::client::routing::peers::{PeerSelector, Retry};
 use crate::client::routing::retry::{CallKind, Cause, Outcome, Step, is_transient, next_step};
 use crate::client::{CallError, deadline};
@@ -45,7 +46,7 @@ impl LightSession {
     /// Runs a call. The first attempt allocates nothing, and takes no notes unless it fails.
     pub(super) async fn run(
         &self,
-        request: impl Fn(&PeerId, u64) -> Request,
+        request: impl Fn(&PeerId, u64) -> Request + Sync,
         kind: CallKind,
     ) -> Result<Reply, SessionError> {
         let peer = self.choose_first(kind)?;
@@ -74,13 +75,24 @@ impl LightSession {
             failed => failed,
         };
 
-        // Boxed, so that the futures of calls that succeed immediately stay small: hundreds of them share the CPU
-        // cache.
+        self.retry(&request, kind, started, peer, result).await
+    }
+
+    /// Continues a call after its first attempt. Boxed, so that the futures of calls that succeed immediately stay small:
+    /// hundreds of them share the CPU cache.
+    #[inline(never)]
+    fn retry<'a>(
+        &'a self,
+        request: &'a MakeRequest<'_, Request>,
+        kind: CallKind,
+        started: Instant,
+        peer: PeerId,
+        first: Option<Result<Reply, CallError>>,
+    ) -> BoxFuture<'a, Result<Reply, SessionError>> {
         Box::pin(async move {
-            let send = |peer, timeout| self.send(peer, &request, kind, timeout);
-            Attempts::new(self, kind, started).run(peer, result, send).await
+            let send = |peer, timeout| self.send(peer, request, kind, timeout);
+            Attempts::new(self, kind, started).run(peer, first, send).await
         })
-        .await
     }
 
     /// The peer at which a call begins.
@@ -99,7 +111,7 @@ impl LightSession {
     async fn send(
         &self,
         peer: PeerId,
-        request: impl Fn(&PeerId, u64) -> Request,
+        request: &MakeRequest<'_, Request>,
         kind: CallKind,
         mut timeout: Timeout,
     ) -> Result<Reply, CallError> {
@@ -117,8 +129,7 @@ impl LightSession {
         if is_remote && request.may_be_multiplexed() {
             self.client.ask(peer.node(), request, timeout, on_silence(kind)).await?.await
         } else {
-            // Boxed because it is rare and large.
-            Box::pin(self.client.call(peer.node(), request, timeout.idle)).await
+            self.client.call(peer.node(), request, timeout.idle).await
         }
     }
 }

@@ -1,5 +1,7 @@
 //! Fetches the functions of a service, and the signatures that they have had.
 
+use futures_util::future::BoxFuture;
+
 use super::LightSession;
 use super::error::{SessionError, invalid};
 use crate::client::connection::calls::explained;
@@ -14,9 +16,12 @@ pub(in crate::client) const NO_SERVICES: &str = "knows no services";
 
 impl LightSession {
     /// Asks for the functions of a service.
-    pub(in crate::client) async fn interface(&self) -> Result<Interface, SessionError> {
-        let request = |peer: &PeerId, _| Request::Interface { peer: self.client.name_of(peer) };
-        read_interface(self.run(request, CallKind::Query).await)
+    #[inline(never)]
+    pub(in crate::client) fn interface(&self) -> BoxFuture<'_, Result<Interface, SessionError>> {
+        Box::pin(async move {
+            let request = |peer: &PeerId, _| Request::Interface { peer: self.client.name_of(peer) };
+            read_interface(self.run(request, CallKind::Query).await)
+        })
     }
 
     /// Fetches the signatures that a function has had. The list is empty if the cluster's version does not keep them.

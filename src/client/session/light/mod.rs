@@ -14,6 +14,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 
 pub use error::SessionError;
 pub use options::SessionOptions;
@@ -130,12 +131,11 @@ impl LightSession {
     pub async fn write(&self, data: impl Into<Bytes>) -> Result<Written, SessionError> {
         let data = data.into();
         if self.adds_request_ids {
-            // Boxed, so that the futures of plain writes stay small.
-            return Box::pin(self.write_with_new_id(data)).await;
+            return self.write_with_new_id(data).await;
         }
         check_size(&data)?;
         if self.forces_writes {
-            return written(Box::pin(self.force_write(None, &data)).await?);
+            return written(self.force_write(None, &data).await?);
         }
         let request = |peer: &PeerId, timeout_ms| Request::Write {
             peer: self.client.name_of(peer),
@@ -156,7 +156,7 @@ impl LightSession {
         let data = data.into();
         check_size(&data)?;
         if self.forces_writes {
-            return written(Box::pin(self.force_write(Some(id), &data)).await?);
+            return written(self.force_write(Some(id), &data).await?);
         }
         let request = |peer: &PeerId, timeout_ms| Request::WriteOnce {
             peer: self.client.name_of(peer),
@@ -168,15 +168,18 @@ impl LightSession {
     }
 
     /// Applies a command exactly once, under a random request ID.
-    pub(in crate::client) async fn write_with_new_id(&self, data: Bytes) -> Result<Written, SessionError> {
-        let mut id = [0; 16];
-        getrandom::fill(&mut id).expect("TLS has already needed the system's randomness");
-        let id = data_encoding::BASE64URL_NOPAD.encode(&id);
+    #[inline(never)]
+    pub(in crate::client) fn write_with_new_id(&self, data: Bytes) -> BoxFuture<'_, Result<Written, SessionError>> {
+        Box::pin(async move {
+            let mut id = [0; 16];
+            getrandom::fill(&mut id).expect("TLS has already needed the system's randomness");
+            let id = data_encoding::BASE64URL_NOPAD.encode(&id);
 
-        let written = tokio::time::timeout(MAX_AUTOMATIC_RETRY_TIME, self.write_once(&id, data)).await;
-        written.unwrap_or_else(|_| {
-            let seconds = MAX_AUTOMATIC_RETRY_TIME.as_secs();
-            Err(SessionError::Unknown(format!("there was no answer within {seconds} s")))
+            let written = tokio::time::timeout(MAX_AUTOMATIC_RETRY_TIME, self.write_once(&id, data)).await;
+            written.unwrap_or_else(|_| {
+                let seconds = MAX_AUTOMATIC_RETRY_TIME.as_secs();
+                Err(SessionError::Unknown(format!("there was no answer within {seconds} s")))
+            })
         })
     }
 

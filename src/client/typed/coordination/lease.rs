@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -58,11 +59,18 @@ impl Lease {
     /// After the machine has slept, this can take up to five seconds to notice. [`is_held`](Self::is_held) knows at
     /// once.
     pub async fn lost(&self) {
-        let mut is_revoked = self.is_revoked.subscribe();
-        tokio::select! {
-            () = self.session.suspended() => {}
-            _ = is_revoked.wait_for(|is_revoked| *is_revoked) => {}
-        }
+        self.lost_boxed().await
+    }
+
+    #[inline(never)]
+    fn lost_boxed(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let mut is_revoked = self.is_revoked.subscribe();
+            tokio::select! {
+                () = self.session.suspended() => {}
+                _ = is_revoked.wait_for(|is_revoked| *is_revoked) => {}
+            }
+        })
     }
 
     /// Releases the lease, and waits until the cluster has passed it on.
@@ -70,7 +78,16 @@ impl Lease {
     /// # Errors
     /// [`SessionFailure`]. The lease then expires.
     pub async fn release(self) -> Result<(), SessionFailure> {
-        self.session.close().await
+        self.release_boxed().await
+    }
+
+    #[inline(never)]
+    fn release_boxed(self) -> BoxFuture<'static, Result<(), SessionFailure>> {
+        Box::pin(async move {
+            // The whole lease lives until its session is closed.
+            let lease = self;
+            lease.session.close().await
+        })
     }
 }
 

@@ -83,8 +83,10 @@ impl<T: FromJson + 'static, E: FromJson + 'static> IntoFuture for Command<T, E> 
             let (call, written) = match (&caller.session, &request_id) {
                 (None, _) if is_ephemeral => return misused("an ephemeral call needs a session"),
                 (Some(_), Some(_)) => return misused("a call in a session takes no request ID"),
-                (None, id) => caller.service.run_command(function, &arguments, id.as_deref()).await?,
-                (Some(session), None) => caller.service.run_in(session, function, &arguments, is_ephemeral).await??,
+                (None, id) => caller.service.command_boxed(function, &arguments, id.as_deref()).await?,
+                (Some(session), None) => {
+                    caller.service.run_in_boxed(session, function, &arguments, is_ephemeral).await??
+                }
             };
             Ok(Indexed { index: written.index, value: decode(&call.read(&written.reply)?)? })
         })

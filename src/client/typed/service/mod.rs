@@ -14,6 +14,7 @@ use std::borrow::Cow;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -50,6 +51,9 @@ struct CachedInterface {
     interface: Arc<Interface>,
     fetched_at: Instant,
 }
+
+/// A call as it was sent, and its encoded reply.
+type CallResult = Result<(Prepared, Written), ServiceError>;
 
 /// How a call is sent.
 #[derive(Clone, Copy)]
@@ -96,8 +100,7 @@ impl Service {
     /// # Errors
     /// [`ServiceError::Session`]
     pub async fn refresh(&self) -> Result<Arc<Interface>, ServiceError> {
-        // Boxed, so that the futures of calls stay small.
-        let interface = Box::pin(self.session().interface()).await?;
+        let interface = self.session().interface().await?;
         Ok(self.learn(interface))
     }
 
@@ -120,20 +123,25 @@ impl Service {
         arguments: &Value,
         request_id: Option<&str>,
     ) -> Result<Called, ServiceError> {
-        let (call, written) = self.run_command(function, &Arguments::of_json(arguments), request_id).await?;
+        let (call, written) = self.command_boxed(function, &Arguments::of_json(arguments), request_id).await?;
         Ok(Called { index: written.index, result: call.read(&written.reply)? })
     }
 
     /// Like [`call`](Self::call), but leaves it to the caller to decode the reply.
-    pub(in crate::client) async fn run_command(
-        &self,
-        function: &str,
-        arguments: &Arguments<'_>,
-        request_id: Option<&str>,
-    ) -> Result<(Prepared, Written), ServiceError> {
+    #[inline(never)]
+    pub(in crate::client) fn command_boxed<'a>(
+        &'a self,
+        function: &'a str,
+        arguments: &'a Arguments<'a>,
+        request_id: Option<&'a str>,
+    ) -> BoxFuture<'a, CallResult> {
+        Box::pin(self.run_command(function, arguments, request_id))
+    }
+
+    async fn run_command(&self, function: &str, arguments: &Arguments<'_>, request_id: Option<&str>) -> CallResult {
         match (self.run(function, arguments, CallKind::Command { request_id }).await, request_id) {
             (Err(error), Some(id)) if error.depends_on_signature() => {
-                Box::pin(self.retry_with_former_signatures(function, arguments, id)).await?.ok_or(error)
+                self.retry_with_former_signatures(function, arguments, id).await?.ok_or(error)
             }
             (result, _) => result,
         }
@@ -165,8 +173,7 @@ impl Service {
         function: &str,
         arguments: impl Serialize,
     ) -> Result<R, ServiceError> {
-        let kind = CallKind::Command { request_id: None };
-        let (call, written) = self.run(function, &Arguments::of_rust(&arguments)?, kind).await?;
+        let (call, written) = self.command_boxed(function, &Arguments::of_rust(&arguments)?, None).await?;
         call.read_as(&written.reply)
     }
 
@@ -175,7 +182,7 @@ impl Service {
     /// # Errors
     /// [`ServiceError`]
     pub async fn query(&self, function: &str, arguments: &Value) -> Result<Value, ServiceError> {
-        let (call, answer) = self.run(function, &Arguments::of_json(arguments), CallKind::Query).await?;
+        let (call, answer) = self.query_boxed(function, &Arguments::of_json(arguments)).await?;
         call.read(&answer.reply)
     }
 
@@ -188,8 +195,13 @@ impl Service {
         function: &str,
         arguments: impl Serialize,
     ) -> Result<R, ServiceError> {
-        let (call, answer) = self.run(function, &Arguments::of_rust(&arguments)?, CallKind::Query).await?;
+        let (call, answer) = self.query_boxed(function, &Arguments::of_rust(&arguments)?).await?;
         call.read_as(&answer.reply)
+    }
+
+    #[inline(never)]
+    fn query_boxed<'a>(&'a self, function: &'a str, arguments: &'a Arguments<'a>) -> BoxFuture<'a, CallResult> {
+        Box::pin(self.run(function, arguments, CallKind::Query))
     }
 
     /// Subscribes to a query, which is answered immediately and whenever the answer changes.
@@ -200,13 +212,16 @@ impl Service {
         self.live_with(function, Arguments::Json(Cow::Owned(arguments.clone()))).await
     }
 
-    pub(in crate::client) async fn live_with(
-        &self,
-        function: &str,
+    #[inline(never)]
+    pub(in crate::client) fn live_with<'a>(
+        &'a self,
+        function: &'a str,
         arguments: Arguments<'static>,
-    ) -> Result<Live, ServiceError> {
-        let call = self.prepare_with_refresh(function, &arguments).await?;
-        Ok(Live::new(self.clone(), function, arguments, call))
+    ) -> BoxFuture<'a, Result<Live, ServiceError>> {
+        Box::pin(async move {
+            let call = self.prepare_with_refresh(function, &arguments).await?;
+            Ok(Live::new(self.clone(), function, arguments, call))
+        })
     }
 
     /// Encodes a call with the cached interface, for use in a [`Session`]: as a write or a query, with ephemeral data
@@ -231,6 +246,18 @@ impl Service {
         Prepared::new(self.interface(), function, &Arguments::of_json(arguments))
     }
 
+    /// Like [`run_in`](Self::run_in), for generic callers.
+    #[inline(never)]
+    pub(in crate::client) fn run_in_boxed<'a>(
+        &'a self,
+        session: &'a Session,
+        function: &'a str,
+        arguments: &'a Arguments<'a>,
+        is_ephemeral: bool,
+    ) -> BoxFuture<'a, Result<CallResult, SessionFailure>> {
+        Box::pin(self.run_in(session, function, arguments, is_ephemeral))
+    }
+
     /// Calls a function as a command of a session. Like [`run`](Self::run), it is retried once after an upgrade.
     pub(in crate::client) async fn run_in(
         &self,
@@ -238,7 +265,7 @@ impl Service {
         function: &str,
         arguments: &Arguments<'_>,
         is_ephemeral: bool,
-    ) -> Result<Result<(Prepared, Written), ServiceError>, SessionFailure> {
+    ) -> Result<CallResult, SessionFailure> {
         let mut prepared = self.prepare_with_refresh(function, arguments).await;
         let mut may_retry = true;
         loop {
@@ -262,12 +289,7 @@ impl Service {
 
     /// Sends a call. If an upgrade has changed the function, the call had no effect, and is retried once with the new
     /// interface.
-    async fn run(
-        &self,
-        function: &str,
-        arguments: &Arguments<'_>,
-        kind: CallKind<'_>,
-    ) -> Result<(Prepared, Written), ServiceError> {
+    async fn run(&self, function: &str, arguments: &Arguments<'_>, kind: CallKind<'_>) -> CallResult {
         let call = self.prepare_with_refresh(function, arguments).await?;
         match self.send(&call, kind).await {
             Err(ServiceError::InterfaceChanged) => {

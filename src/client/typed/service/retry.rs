@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use serde_json::Value;
 
 use crate::client::Written;
@@ -21,37 +22,41 @@ impl Service {
     /// Looks for the first answer to a call that was encoded with another signature of its function. A call with a
     /// former signature can no longer run: either its request ID is known, or it is refused. The current signature is
     /// tried too, since this client might have missed an upgrade.
-    pub(super) async fn retry_with_former_signatures(
-        &self,
-        function: &str,
-        arguments: &Arguments<'_>,
-        id: &str,
-    ) -> Result<Option<(Prepared, Written)>, ServiceError> {
-        let signatures = self.session().signatures(function).await?;
-        let mut former = Vec::new();
-        for signature in signatures.into_iter().rev() {
-            if former.len() < MAX_ATTEMPTS && !former.contains(&signature.bytes) {
-                former.push(signature.bytes);
-            }
-        }
-        for signature in former {
-            let functions = [(function.to_owned(), Function::from_signature(&signature).map_err(malformed)?)].into();
-            let interface = Arc::new(Interface { package: String::new(), functions, rules: None });
-            let Ok(call) = Prepared::new(interface, function, arguments) else { continue };
-            match self.send(&call, CallKind::Command { request_id: Some(id) }).await {
-                Ok(written) => return Ok(Some((call, written))),
-                Err(ServiceError::RequestIdReused) => {}
-                // The ID is unknown.
-                Err(ServiceError::InterfaceChanged) => break,
-                Err(ServiceError::Refused(reason))
-                    if let Some(HostRefusal::NoSuchFunction { .. }) = HostRefusal::decode(&reason) =>
-                {
-                    break;
+    #[inline(never)]
+    pub(super) fn retry_with_former_signatures<'a>(
+        &'a self,
+        function: &'a str,
+        arguments: &'a Arguments<'a>,
+        id: &'a str,
+    ) -> BoxFuture<'a, Result<Option<(Prepared, Written)>, ServiceError>> {
+        Box::pin(async move {
+            let signatures = self.session().signatures(function).await?;
+            let mut former = Vec::new();
+            for signature in signatures.into_iter().rev() {
+                if former.len() < MAX_ATTEMPTS && !former.contains(&signature.bytes) {
+                    former.push(signature.bytes);
                 }
-                Err(error) => return Err(error),
             }
-        }
-        Ok(None)
+            for signature in former {
+                let functions =
+                    [(function.to_owned(), Function::from_signature(&signature).map_err(malformed)?)].into();
+                let interface = Arc::new(Interface { package: String::new(), functions, rules: None });
+                let Ok(call) = Prepared::new(interface, function, arguments) else { continue };
+                match self.send(&call, CallKind::Command { request_id: Some(id) }).await {
+                    Ok(written) => return Ok(Some((call, written))),
+                    Err(ServiceError::RequestIdReused) => {}
+                    // The ID is unknown.
+                    Err(ServiceError::InterfaceChanged) => break,
+                    Err(ServiceError::Refused(reason))
+                        if let Some(HostRefusal::NoSuchFunction { .. }) = HostRefusal::decode(&reason) =>
+                    {
+                        break;
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+            Ok(None)
+        })
     }
 
     /// Decodes the reply to a call with the signature that its function had when the call ran. Use it for a call that

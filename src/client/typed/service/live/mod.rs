@@ -9,6 +9,7 @@ mod mailbox;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::task::JoinSet;
@@ -69,13 +70,13 @@ impl Live {
     /// next call waits for another answer. After any other error it subscribes again, and also if the function is
     /// [not for this caller](ServiceError::refusal).
     pub async fn next(&mut self) -> Result<LiveAnswer, ServiceError> {
-        let Answer { index, reply, call, .. } = self.next_answer().await?;
+        let Answer { index, reply, call, .. } = self.next_answer_boxed().await?;
         Ok(LiveAnswer { index, result: call.read(&reply.map_err(ServiceError::refused)?)? })
     }
 
     /// Like [`next`](Self::next), as a Rust type.
     pub(in crate::client) async fn next_as<R: DeserializeOwned>(&mut self) -> Result<R, ServiceError> {
-        let Answer { reply, call, .. } = self.next_answer().await?;
+        let Answer { reply, call, .. } = self.next_answer_boxed().await?;
         call.read_as(&reply.map_err(ServiceError::refused)?)
     }
 
@@ -90,6 +91,11 @@ impl Live {
         }
         let answer = call.read_text(&reply.map_err(ServiceError::refused)?)?;
         Ok((index, answer.map(|text| Arc::clone(json.get_or_init(|| text.into())))))
+    }
+
+    #[inline(never)]
+    fn next_answer_boxed(&mut self) -> BoxFuture<'_, Result<Answer, ServiceError>> {
+        Box::pin(self.next_answer())
     }
 
     async fn next_answer(&mut self) -> Result<Answer, ServiceError> {
