@@ -6,12 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::api::{decode, decode_written, encode};
-use super::implicit_session::ImplicitSession;
-use super::target::Target;
-use super::watch::{Answers, FollowIn};
-use super::{ClusterApi, ClusterSession, Error, ErrorKind, Result, Trigger, Updates};
-use crate::client::{Api, ClusterAdmin, EventEntry, Indexed, LightSession, Service, SessionError, Start};
-use crate::protocol::RequestError;
+use super::untyped::UntypedCluster;
+use super::{ClusterSession, Result, Trigger, Updates};
+#[cfg(doc)]
+use super::{Error, ErrorKind};
+use crate::client::{Api, ClusterAdmin, EventEntry, Indexed, LightSession, Start};
 use crate::types::PeerId;
 
 /// A cluster that runs a component with the API `A`. It finds the leader, and follows the cluster when that moves.
@@ -34,33 +33,8 @@ use crate::types::PeerId;
 /// Each call has one [deadline](super::Zraft::with_timeout). A call that cannot meet it is dropped before it runs, and fails
 /// with [`ErrorKind::Unavailable`].
 pub struct Cluster<A> {
-    pub(super) target: Arc<Target>,
-    pub(super) implicit: Arc<ImplicitSession>,
-    light: Arc<LightSession>,
-    /// Set exactly if `A` is `ServiceApi`.
-    pub(super) service: Option<Service>,
+    pub(super) untyped: Arc<UntypedCluster>,
     api: PhantomData<fn() -> A>,
-}
-
-impl<A: ClusterApi> Cluster<A> {
-    /// Checks the kind of the cluster's component. The messages of a backend are only known to the backend.
-    pub(super) async fn open(target: Target) -> Result<Self> {
-        let wrong_api = |problem| Err(Error::new(ErrorKind::WrongApi, format!("'{}' {problem}", target.name)));
-        let light = target.light_session();
-        let service = match light.interface().await {
-            Ok(interface) if A::IS_SERVICE => Some(Service::with_interface(target.light_session(), interface.into())),
-            Ok(_) => return wrong_api("runs a service, and not a backend: open it with `ServiceApi`".to_owned()),
-            Err(SessionError::Failed(RequestError::Invalid { reason })) if A::IS_SERVICE => {
-                return wrong_api(format!("cannot be opened with `ServiceApi`: {reason}"));
-            }
-            Err(SessionError::Failed(RequestError::Invalid { .. })) => None,
-            Err(error) => return Err(Error::of_read(error)),
-        };
-
-        let target = Arc::new(target);
-        let implicit = Arc::new(ImplicitSession::new(Arc::clone(&target)));
-        Ok(Self { target, implicit, light: Arc::new(light), service, api: PhantomData })
-    }
 }
 
 /// The calls of a backend.
@@ -77,21 +51,20 @@ impl<A: Api> Cluster<A> {
 
     /// Like [`write`](Self::write), and also returns the command's log index, which can serve as a fencing token.
     pub async fn write_indexed(&self, command: &A::Command) -> Result<Indexed<A::Reply>> {
-        let data = &encode::<A>(command)?;
-        let written = self.implicit.run(|session| async move { Ok(session.write(data.clone()).await?) }).await?;
+        let written = self.untyped.write(encode::<A>(command)?).await?;
         Ok(Indexed { index: written.index, value: decode_written::<A>(&written.reply)? })
     }
 
     /// Like [`write`](Self::write), with your own idempotency key. You can retry with the same `request_id` and command
     /// after any error, and after a crash of your program. See [`LightSession::write_once`] for how long.
     pub async fn write_once(&self, request_id: &str, command: &A::Command) -> Result<A::Reply> {
-        let written = self.light.write_once(request_id, encode::<A>(command)?).await?;
+        let written = self.untyped.write_once(request_id, encode::<A>(command)?).await?;
         decode_written::<A>(&written.reply)
     }
 
     /// Runs a query. The answer reflects every write that was acknowledged before the call.
     pub async fn read(&self, query: &A::Query) -> Result<A::Reply> {
-        decode::<A>(&self.light.query(encode::<A>(query)?).await.map_err(Error::of_read)?)
+        decode::<A>(&self.untyped.read(encode::<A>(query)?).await?)
     }
 
     /// Runs a query, and arms a trigger on the keys that the backend watches for it.
@@ -99,12 +72,7 @@ impl<A: Api> Cluster<A> {
     /// # Errors
     /// [`ErrorKind::InvalidInput`] if this handle and its clones already have 1,024 triggers and followed queries.
     pub async fn watch(&self, query: &A::Query) -> Result<(A::Reply, Trigger)> {
-        let request = &encode::<A>(query)?;
-        let armed = self.implicit.run(|session| async move {
-            let (reply, trigger) = Trigger::arm(&session, request.clone()).await?;
-            Ok((reply, trigger.keeping_open(session)))
-        });
-        let (reply, trigger) = armed.await?;
+        let (reply, trigger) = self.untyped.watch(encode::<A>(query)?).await?;
         Ok((decode::<A>(&reply)?, trigger))
     }
 
@@ -115,27 +83,26 @@ impl<A: Api> Cluster<A> {
     where
         A::Reply: Send + 'static,
     {
-        self.follow_as(query, decode::<A>)
-    }
-
-    pub(super) fn follow_as<T: Send + 'static>(&self, query: &A::Query, decode: fn(&[u8]) -> Result<T>) -> Updates<T> {
-        let session = FollowIn::Implicit(Arc::clone(&self.implicit));
-        Updates::following(&self.target, Answers::new(session, encode::<A>(query), decode))
+        self.untyped.follow(encode::<A>(query)).decoded(decode::<A>)
     }
 }
 
 /// The calls of every cluster.
 impl<A> Cluster<A> {
+    pub(super) fn new(untyped: Arc<UntypedCluster>) -> Self {
+        Self { untyped, api: PhantomData }
+    }
+
     /// Returns the cluster's name.
     #[must_use]
     pub fn name(&self) -> &str {
-        &self.target.name
+        &self.untyped.target.name
     }
 
     /// Opens a session of your own, for ephemeral data. It expires if the cluster does not hear from this program for
     /// `timeout`.
     pub async fn session(&self, timeout: Duration) -> Result<ClusterSession<A>> {
-        ClusterSession::open(Arc::clone(&self.target), self.service.clone(), timeout).await
+        self.untyped.session(timeout).await.map(ClusterSession::new)
     }
 
     /// Follows a stream of events. Each entry arrives once and in order. To continue after a restart, store the
@@ -145,41 +112,32 @@ impl<A> Cluster<A> {
     /// [`ErrorKind::NotFound`] if there is no such stream. [`ErrorKind::CursorExpired`], here or as the last item, if
     /// events would be missed.
     pub async fn events(&self, stream: &str, start: Start) -> Result<Updates<EventEntry>> {
-        match self.light.events(stream, start).await {
-            Ok(events) => Ok(Updates::of_events(&self.target, events)),
-            Err(error) => Err(Error::from(error).with_context(&format!("cannot follow the stream '{stream}'"))),
-        }
+        self.untyped.events(stream, start).await
     }
 
     /// Returns the administrative calls, such as upgrades and backups.
     #[must_use]
     pub fn admin(&self) -> ClusterAdmin {
-        self.target.client.admin(self.target.peers.clone())
+        self.untyped.target.admin()
     }
 
     /// Returns a lower-level handle, as the clients from `zraft generate rust` take it.
     #[must_use]
     pub fn light_session(&self) -> LightSession {
-        self.target.light_session()
+        self.untyped.target.light_session()
     }
 
     /// Returns the list that stands for this cluster in the lower-level [`client`](crate::client): its name on each
     /// given node. [`ClusterAdmin::members`] returns its members.
     #[must_use]
     pub fn peers(&self) -> &[PeerId] {
-        &self.target.peers
+        &self.untyped.target.peers
     }
 }
 
 impl<A> Clone for Cluster<A> {
     fn clone(&self) -> Self {
-        Self {
-            target: Arc::clone(&self.target),
-            implicit: Arc::clone(&self.implicit),
-            light: Arc::clone(&self.light),
-            service: self.service.clone(),
-            api: PhantomData,
-        }
+        Self::new(Arc::clone(&self.untyped))
     }
 }
 

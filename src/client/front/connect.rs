@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use futures_util::future::select_ok;
+use futures_util::future::{BoxFuture, select_ok};
 
 use super::target::retry_until;
 use super::{Error, ErrorKind, Result, Zraft};
@@ -29,7 +29,7 @@ pub(crate) const DEFAULT_IDENTITY: &str = "admin";
 /// # Errors
 /// [`ErrorKind::Config`] if a variable or a certificate is missing or wrong, and the errors of [`connect`].
 pub async fn connect_from_env() -> Result<Zraft> {
-    reach_any_node(from_variables(|name| std::env::var_os(name))?).await
+    reach_any_node(from_env()?).await
 }
 
 /// Connects to nodes, which are written `host:port` and separated by commas. In a fleet, any node leads to all
@@ -49,8 +49,16 @@ pub async fn connect_from_env() -> Result<Zraft> {
 /// [`ErrorKind::Unavailable`] if no node answers within about ten seconds. [`ErrorKind::Config`] or
 /// [`ErrorKind::Denied`] if either side refuses the other's certificate.
 pub async fn connect(nodes: impl AsRef<str>, credentials: Credentials) -> Result<Zraft> {
-    let nodes = parse("the list of nodes", nodes.as_ref())?;
-    reach_any_node(Zraft::new(Client::new(credentials)?, nodes)).await
+    reach_any_node(from_list(nodes.as_ref(), credentials)?).await
+}
+
+fn from_list(nodes: &str, credentials: Credentials) -> Result<Zraft> {
+    let nodes = parse("the list of nodes", nodes)?;
+    Ok(Zraft::new(Client::new(credentials)?, nodes))
+}
+
+fn from_env() -> Result<Zraft> {
+    from_variables(|name| std::env::var_os(name))
 }
 
 pub(super) fn from_variables(lookup: impl Fn(&str) -> Option<OsString>) -> Result<Zraft> {
@@ -97,12 +105,15 @@ fn parse<T: FromStr<Err: Display>>(origin: &str, value: &str) -> Result<T> {
     value.parse().map_err(|error| Error::new(ErrorKind::Config, format!("in {origin}, {error}")))
 }
 
-async fn reach_any_node(zraft: Zraft) -> Result<Zraft> {
-    let attempt = || async {
-        let dial = |node| Box::pin(zraft.client().node_connection(node, Client::SILENCE_TIMEOUT));
-        let first = select_ok(zraft.nodes().as_slice().iter().map(dial));
-        first.await.map(drop).map_err(Error::of_read)
-    };
-    retry_until(tokio::time::Instant::now() + SessionOptions::default().request_timeout, attempt).await?;
-    Ok(zraft)
+#[inline(never)]
+fn reach_any_node(zraft: Zraft) -> BoxFuture<'static, Result<Zraft>> {
+    Box::pin(async move {
+        let attempt = || async {
+            let dial = |node| Box::pin(zraft.client().node_connection(node, Client::SILENCE_TIMEOUT));
+            let first = select_ok(zraft.nodes().as_slice().iter().map(dial));
+            first.await.map(drop).map_err(Error::of_read)
+        };
+        retry_until(tokio::time::Instant::now() + SessionOptions::default().request_timeout, attempt).await?;
+        Ok(zraft)
+    })
 }

@@ -4,12 +4,15 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::marker::PhantomData;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 
 use super::target::BACKOFF;
+use super::untyped::UntypedCluster;
 use super::{Cluster, ClusterApi, Error, ErrorKind, Result, Zraft};
 use crate::access::AccessList;
 use crate::client::NewCluster;
@@ -27,12 +30,17 @@ const WASM_MAGIC: &[u8] = b"\0asm";
 /// A cluster to be created, from [`Zraft::create`]. Await it to get the [`Cluster`].
 #[must_use = "the cluster is created only when this is awaited"]
 pub struct Create<A> {
+    untyped: UntypedCreate,
+    api: PhantomData<fn() -> A>,
+}
+
+struct UntypedCreate {
     zraft: Zraft,
     name: String,
     /// Its peers are chosen for each attempt.
     new: NewCluster,
     may_exist: bool,
-    api: PhantomData<fn() -> A>,
+    is_service: bool,
 }
 
 impl Zraft {
@@ -50,44 +58,73 @@ impl Zraft {
     /// [`ErrorKind::AlreadyExists`] if the name is taken. After an error that [may be applied](Error::may_be_applied),
     /// the cluster may exist.
     pub fn create<A: ClusterApi>(&self, name: &str, component: impl Into<Bytes>) -> Create<A> {
-        let new = NewCluster::new(Vec::new(), component.into());
-        Create { zraft: self.clone(), name: name.to_owned(), new, may_exist: false, api: PhantomData }
+        Create { untyped: UntypedCreate::new(self, name, component.into(), A::IS_SERVICE), api: PhantomData }
     }
 }
 
 impl<A: ClusterApi> Create<A> {
     /// Opens the cluster if it exists, so that all instances of a program can run this when they start. An existing
     /// cluster stays as it is. If it runs another component, that is logged as a warning.
-    pub fn if_absent(self) -> Self {
-        Self { may_exist: true, ..self }
+    pub fn if_absent(mut self) -> Self {
+        self.untyped.may_exist = true;
+        self
     }
 
     /// Sets the configuration that the component's `init` gets. It is empty by default.
     pub fn config(mut self, config: impl Into<Bytes>) -> Self {
-        self.new.config = config.into();
+        self.untyped.new.config = config.into();
         self
     }
 
     /// Sets the number of replicas. In a fleet, the default is three. On other nodes, it is one on each given node, of
     /// which there must then be at least three.
-    pub fn replicas(self, replicas: usize) -> Self {
-        Self { zraft: self.zraft.with_replicas(replicas), ..self }
+    pub fn replicas(mut self, replicas: usize) -> Self {
+        self.untyped.zraft.replicas = Some(replicas);
+        self
     }
 
     /// Sets the cluster's settings.
     pub fn settings(mut self, settings: Settings) -> Self {
-        self.new.settings = settings;
+        self.untyped.new.settings = settings;
         self
     }
 
     /// Sets the access list. By default, every client with a certificate may read and write.
     pub fn access(mut self, access: AccessList) -> Self {
-        self.new.access = access;
+        self.untyped.new.access = access;
         self
+    }
+}
+
+impl<A: ClusterApi + 'static> IntoFuture for Create<A> {
+    type Output = Result<Cluster<A>>;
+    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        let creating = self.untyped.run();
+        Box::pin(async move { creating.await.map(Cluster::new) })
+    }
+}
+
+impl<A> fmt::Debug for Create<A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Create").field("name", &self.untyped.name).finish_non_exhaustive()
+    }
+}
+
+impl UntypedCreate {
+    fn new(zraft: &Zraft, name: &str, component: Bytes, is_service: bool) -> Self {
+        let new = NewCluster::new(Vec::new(), component);
+        Self { zraft: zraft.clone(), name: name.to_owned(), new, may_exist: false, is_service }
+    }
+
+    #[inline(never)]
+    fn run(self) -> BoxFuture<'static, Result<Arc<UntypedCluster>>> {
+        Box::pin(async move { if self.may_exist { self.open_or_create().await } else { self.create().await } })
     }
 
     /// Concurrent creations can all lose, each on another node. So a loser both looks for the winner and tries again.
-    async fn open_or_create(&self) -> Result<Cluster<A>> {
+    async fn open_or_create(&self) -> Result<Arc<UntypedCluster>> {
         let deadline = Instant::now() + RACE_TIMEOUT;
         let mut backoff = BACKOFF;
         loop {
@@ -108,9 +145,9 @@ impl<A: ClusterApi> Create<A> {
         }
     }
 
-    async fn open_existing(&self) -> Result<Cluster<A>> {
-        let cluster = self.zraft.cluster(&self.name).await?;
-        if let Ok((peer, _)) = cluster.admin().locate().await {
+    async fn open_existing(&self) -> Result<Arc<UntypedCluster>> {
+        let cluster = self.zraft.open(&self.name, self.is_service).await?;
+        if let Ok((peer, _)) = cluster.target.admin().locate().await {
             self.warn_of_other_component(&peer).await;
         }
         Ok(cluster)
@@ -124,7 +161,7 @@ impl<A: ClusterApi> Create<A> {
         }
     }
 
-    async fn create(&self) -> Result<Cluster<A>> {
+    async fn create(&self) -> Result<Arc<UntypedCluster>> {
         let Self { zraft, name, .. } = self;
         if zraft.replicas.is_some_and(|replicas| !(1..=MAX_PEERS).contains(&replicas)) {
             return Err(Error::new(ErrorKind::InvalidInput, format!("a cluster has 1 to {MAX_PEERS} replicas")));
@@ -141,21 +178,6 @@ impl<A: ClusterApi> Create<A> {
 
         // The name may have stood for an earlier cluster on other nodes.
         zraft.client().forget_lists_with(&target.peers);
-        Cluster::open(target).await.map_err(|error| error.after("the cluster was created"))
-    }
-}
-
-impl<A: ClusterApi + 'static> IntoFuture for Create<A> {
-    type Output = Result<Cluster<A>>;
-    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
-
-    fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async move { if self.may_exist { self.open_or_create().await } else { self.create().await } })
-    }
-}
-
-impl<A> fmt::Debug for Create<A> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Create").field("name", &self.name).finish_non_exhaustive()
+        UntypedCluster::open(target, self.is_service).await.map_err(|error| error.after("the cluster was created"))
     }
 }

@@ -1,6 +1,6 @@
 //! The calls of the bundled key-value store.
 
-use super::api::decode;
+use super::api::{decode, encode};
 use super::{Cluster, ClusterSession, Error, ErrorKind, KvApi, Result, Updates};
 use crate::client::{CompareAndSet, KvCommand, KvEntry, KvExpected, KvPage, KvQuery, KvReply};
 use crate::types::Index;
@@ -48,12 +48,16 @@ impl Cluster<KvApi> {
 
     /// Follows an entry, even if it does not exist yet.
     pub fn follow_key(&self, key: impl Into<Vec<u8>>) -> Updates<Option<KvEntry>> {
-        self.follow_as(&KvQuery::Get { key: key.into() }, |reply| into_entry(decode::<KvApi>(reply)?))
+        self.untyped
+            .follow(encode::<KvApi>(&KvQuery::Get { key: key.into() }))
+            .decoded(|reply| into_entry(decode::<KvApi>(reply)?))
     }
 
     /// Follows the first [page](Self::page) of the entries whose keys begin with `prefix`.
     pub fn follow_prefix(&self, prefix: impl Into<Vec<u8>>, limit: usize) -> Updates<KvPage> {
-        self.follow_as(&KvPage::query(&prefix.into(), None, limit), |reply| into_page(decode::<KvApi>(reply)?))
+        self.untyped
+            .follow(encode::<KvApi>(&KvPage::query(&prefix.into(), None, limit)))
+            .decoded(|reply| into_page(decode::<KvApi>(reply)?))
     }
 }
 

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
+
 use super::target::{BACKOFF, Target};
 use super::{Cluster, KvApi, LockApi, Result};
 use crate::client::{Election, Lease, LeaseError, Locks};
@@ -23,17 +25,29 @@ impl Cluster<LockApi> {
     /// # }
     /// ```
     pub async fn acquire(&self, name: &str, ttl: Duration) -> Result<Lease> {
-        let locks = self.locks(ttl);
-        contend(&self.target, || locks.acquire(name)).await
+        self.acquire_boxed(name, ttl).await
+    }
+
+    #[inline(never)]
+    fn acquire_boxed<'a>(&'a self, name: &'a str, ttl: Duration) -> BoxFuture<'a, Result<Lease>> {
+        Box::pin(async move {
+            let locks = self.locks(ttl);
+            contend(&self.untyped.target, || locks.acquire(name)).await
+        })
     }
 
     /// Acquires the lock if it is free.
     pub async fn try_acquire(&self, name: &str, ttl: Duration) -> Result<Option<Lease>> {
-        Ok(self.target.in_time(self.locks(ttl).try_acquire(name)).await?)
+        self.try_acquire_boxed(name, ttl).await
+    }
+
+    #[inline(never)]
+    fn try_acquire_boxed<'a>(&'a self, name: &'a str, ttl: Duration) -> BoxFuture<'a, Result<Option<Lease>>> {
+        Box::pin(async move { Ok(self.untyped.target.in_time(self.locks(ttl).try_acquire(name)).await?) })
     }
 
     fn locks(&self, ttl: Duration) -> Locks {
-        let Target { client, peers, options, .. } = &*self.target;
+        let Target { client, peers, options, .. } = &*self.untyped.target;
         Locks::new(client.clone(), peers.clone()).with_timeout(ttl).with_options(*options)
     }
 }
@@ -59,10 +73,16 @@ impl Cluster<KvApi> {
     /// # }
     /// ```
     pub async fn campaign(&self, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>, ttl: Duration) -> Result<Lease> {
-        let Target { client, peers, options, .. } = &*self.target;
-        let election = Election::new(client.clone(), peers.clone(), key).with_timeout(ttl).with_options(*options);
-        let value = value.into();
-        contend(&self.target, || election.campaign(value.clone())).await
+        self.campaign_boxed(key.into(), value.into(), ttl).await
+    }
+
+    #[inline(never)]
+    fn campaign_boxed(&self, key: Vec<u8>, value: Vec<u8>, ttl: Duration) -> BoxFuture<'_, Result<Lease>> {
+        Box::pin(async move {
+            let Target { client, peers, options, .. } = &*self.untyped.target;
+            let election = Election::new(client.clone(), peers.clone(), key).with_timeout(ttl).with_options(*options);
+            contend(&self.untyped.target, || election.campaign(value.clone())).await
+        })
     }
 }
 

@@ -5,6 +5,7 @@
 //! | `connect`, `zraft`, `create` | from the environment to the handle of a cluster |
 //! | `cluster`, `session` | the handles, and their calls for any backend |
 //! | `kv`, `leases`, `service` | their calls for the other [kinds of component](api) |
+//! | `untyped` | the handles without their type parameter, which a user's crate does not compile again |
 //! | `target` | how to reach one cluster, and how to wait for it |
 //! | `implicit_session` | the session that makes writes run exactly once |
 //! | `updates`, `watch` | streams and triggers |
@@ -23,6 +24,7 @@ mod session;
 mod target;
 #[cfg(all(test, feature = "server"))]
 mod tests;
+mod untyped;
 mod updates;
 mod watch;
 mod zraft;

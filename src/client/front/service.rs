@@ -2,6 +2,7 @@
 
 use std::marker::PhantomData;
 
+use futures_util::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -9,7 +10,7 @@ use super::updates::Source;
 use super::{Cluster, ClusterSession, Error, Result, ServiceApi, Updates};
 use crate::client::generated::{FromJson, LiveQuery, Query, ToJson};
 use crate::client::typed::service::Arguments;
-use crate::client::{Live, Service};
+use crate::client::{Live, Prepared, Service, Written};
 
 /// The calls of a service.
 ///
@@ -27,12 +28,22 @@ impl Cluster<ServiceApi> {
     /// # }
     /// ```
     pub async fn call<R: DeserializeOwned>(&self, function: &str, arguments: impl Serialize) -> Result<R> {
-        let arguments = &Arguments::of_rust(&arguments)?;
-        let running = self
-            .implicit
-            .run(|session| async move { Ok(self.service().run_in(&session, function, arguments, false).await??) });
-        let (call, written) = running.await?;
+        let arguments = Arguments::of_rust(&arguments)?;
+        let (call, written) = self.call_boxed(function, &arguments).await?;
         Ok(call.read_as(&written.reply)?)
+    }
+
+    #[inline(never)]
+    fn call_boxed<'a>(
+        &'a self,
+        function: &'a str,
+        arguments: &'a Arguments<'a>,
+    ) -> BoxFuture<'a, Result<(Prepared, Written)>> {
+        let service = self.service();
+        Box::pin(self.untyped.implicit.run(move |session| async move {
+            let result = service.run_in(&session, function, arguments, false).await?;
+            Ok(result?)
+        }))
     }
 
     /// Like [`call`](Self::call), with your own idempotency key, as for [`write_once`](Cluster::write_once).
@@ -44,13 +55,13 @@ impl Cluster<ServiceApi> {
     ) -> Result<R> {
         let arguments = Arguments::of_rust(&arguments)?;
         let (call, written) =
-            self.target.in_time(self.service().command_boxed(function, &arguments, Some(request_id))).await?;
+            self.untyped.target.in_time(self.service().command_boxed(function, &arguments, Some(request_id))).await?;
         Ok(call.read_as(&written.reply)?)
     }
 
     /// Calls a function as a query. The answer reflects every command that was acknowledged before the call.
     pub async fn query<R: DeserializeOwned>(&self, function: &str, arguments: impl Serialize) -> Result<R> {
-        self.target.in_time(self.service().query_as(function, arguments)).await.map_err(Error::of_read)
+        self.untyped.target.in_time(self.service().query_as(function, arguments)).await.map_err(Error::of_read)
     }
 
     /// Follows a query: its current answer, and then each that differs. A slow reader gets only the newest one.
@@ -59,7 +70,7 @@ impl Cluster<ServiceApi> {
         R: DeserializeOwned + Send + 'static,
     {
         let live = self.service().live_with(function, Arguments::of_rust(&arguments)?).await?;
-        Ok(Updates::following(&self.target, TypedLive { live, answer: PhantomData }))
+        Ok(Updates::following(&self.untyped.target, TypedLive { live, answer: PhantomData }))
     }
 
     /// Like [`live`](Self::live), for a query of this cluster's client from `zraft generate rust`.
@@ -68,11 +79,11 @@ impl Cluster<ServiceApi> {
         T: FromJson + Send + 'static,
         E: FromJson + ToJson + 'static,
     {
-        Ok(Updates::following(&self.target, query.live().await?))
+        Ok(Updates::following(&self.untyped.target, query.live().await?))
     }
 
     fn service(&self) -> &Service {
-        self.service.as_ref().expect("it was opened as a service")
+        self.untyped.service.as_ref().expect("it was opened as a service")
     }
 }
 
@@ -94,9 +105,9 @@ impl ClusterSession<ServiceApi> {
         arguments: Arguments<'_>,
         is_ephemeral: bool,
     ) -> Result<R> {
-        let service = self.service.as_ref().expect("it was opened as a service");
+        let service = self.untyped.service.as_ref().expect("it was opened as a service");
         let (call, written) =
-            self.target.in_time(service.run_in(self.raw(), function, &arguments, is_ephemeral)).await??;
+            self.untyped.target.in_time(service.run_in_boxed(self.raw(), function, &arguments, is_ephemeral)).await??;
         Ok(call.read_as(&written.reply)?)
     }
 }

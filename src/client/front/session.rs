@@ -3,16 +3,16 @@
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::stream;
 
+#[cfg(doc)]
+use super::ErrorKind;
 use super::api::{decode, decode_written, encode};
-use super::target::Target;
-use super::watch::{Answers, FollowIn};
-use super::{Error, ErrorKind, Result, Trigger, Updates};
-use crate::client::session::{ScopedSession, SessionStatus};
-use crate::client::{Api, Service, Session, SessionFailure};
+use super::untyped::UntypedSession;
+use super::{Result, Trigger, Updates};
+use crate::client::session::SessionStatus;
+use crate::client::{Api, Session};
 use crate::types::SessionId;
 
 /// A session with a cluster, from [`Cluster::session`](super::Cluster::session). Its ephemeral data is removed when it
@@ -37,10 +37,7 @@ use crate::types::SessionId;
 /// Clones are cheap, and share the session. Dropping the last one closes it in the background, so a program that is
 /// about to exit should call [`close`](Self::close).
 pub struct ClusterSession<A> {
-    pub(super) target: Arc<Target>,
-    session: Arc<ScopedSession>,
-    /// Set exactly if `A` is `ServiceApi`.
-    pub(super) service: Option<Service>,
+    pub(super) untyped: Arc<UntypedSession>,
     api: PhantomData<fn() -> A>,
 }
 
@@ -62,22 +59,22 @@ impl<A: Api> ClusterSession<A> {
     /// Applies a command exactly once, unless the session has ended. Unlike that of [`Cluster::write`](super::Cluster::write),
     /// a write that times out stays queued, so that none is left out.
     pub async fn write(&self, command: &A::Command) -> Result<A::Reply> {
-        decode_written::<A>(&self.session.write(encode::<A>(command)?).await?.reply)
+        decode_written::<A>(&self.untyped.write(encode::<A>(command)?).await?.reply)
     }
 
     /// Like [`write`](Self::write), but the backend removes what the command writes when the session ends.
     pub async fn write_ephemeral(&self, command: &A::Command) -> Result<A::Reply> {
-        decode_written::<A>(&self.session.write_ephemeral(encode::<A>(command)?).await?.reply)
+        decode_written::<A>(&self.untyped.write_ephemeral(encode::<A>(command)?).await?.reply)
     }
 
     /// Runs a query. The answer reflects every write that was acknowledged before the call.
     pub async fn read(&self, query: &A::Query) -> Result<A::Reply> {
-        decode::<A>(&self.session.query(encode::<A>(query)?).await.map_err(Error::of_read)?)
+        decode::<A>(&self.untyped.read(encode::<A>(query)?).await?)
     }
 
     /// Runs a query, and arms a trigger on the keys that the backend watches for it.
     pub async fn watch(&self, query: &A::Query) -> Result<(A::Reply, Trigger)> {
-        let (reply, trigger) = Trigger::arm(&self.session, encode::<A>(query)?).await?;
+        let (reply, trigger) = self.untyped.watch(encode::<A>(query)?).await?;
         Ok((decode::<A>(&reply)?, trigger))
     }
 
@@ -86,46 +83,37 @@ impl<A: Api> ClusterSession<A> {
     where
         A::Reply: Send + 'static,
     {
-        let session = FollowIn::Explicit(self.session.handle());
-        Updates::following(&self.target, Answers::new(session, encode::<A>(query), decode::<A>))
+        self.untyped.follow(encode::<A>(query)).decoded(decode::<A>)
     }
 }
 
 /// The calls of every session.
 impl<A> ClusterSession<A> {
-    pub(super) async fn open(target: Arc<Target>, service: Option<Service>, timeout: Duration) -> Result<Self> {
-        let session = Arc::new(target.open_session(timeout, target.deadline()).await?);
-        Ok(Self { target, session, service, api: PhantomData })
+    pub(super) fn new(untyped: Arc<UntypedSession>) -> Self {
+        Self { untyped, api: PhantomData }
     }
 
     /// Returns the ID that the component sees with ephemeral commands.
     #[must_use]
     pub fn id(&self) -> SessionId {
-        self.session.id()
+        self.untyped.session.id()
     }
 
     /// Returns whether the session may have expired, or has ended.
     #[must_use]
     pub fn is_suspended(&self) -> bool {
-        self.session.is_suspended()
+        self.untyped.session.is_suspended()
     }
 
     /// Waits until the session may have expired, or has ended. If this program cannot reach the cluster, that is before
     /// the cluster removes its ephemeral data. Cancel safe.
     pub async fn suspended(&self) {
-        self.session.suspended().await;
+        self.untyped.suspended().await;
     }
 
     /// Follows the session's state: the current one, and then each change, up to [`SessionState::Ended`].
     pub fn states(&self) -> Updates<SessionState> {
-        Updates::new(stream::unfold((self.session.status(), None), |(mut status, last)| async move {
-            if last == Some(SessionState::Ended) {
-                return None;
-            }
-            let has_changed = |status: &SessionStatus| Some(SessionState::of(status)) != last;
-            let state = status.wait_for(has_changed).await.map_or(SessionState::Ended, |it| SessionState::of(&it));
-            Some((Ok(state), (status, Some(state))))
-        }))
+        SessionState::follow(self.raw())
     }
 
     /// Closes the session once its writes are answered, which removes its ephemeral data.
@@ -133,21 +121,29 @@ impl<A> ClusterSession<A> {
     /// # Errors
     /// [`ErrorKind::Unknown`] if the cluster does not confirm that in time. The session then closes later, or expires.
     pub async fn close(&self) -> Result<()> {
-        self.session.close().await.map_err(|failure| match failure {
-            SessionFailure::Timeout { .. } => Error::caused_by(ErrorKind::Unknown, failure),
-            failure => failure.into(),
-        })
+        self.untyped.close().await
     }
 
     /// Returns the lower-level session, for a generated client's `in_session`, or to [pipeline](Session::submit) writes
     /// in order. Its [notices](crate::client::Notices) are discarded.
     #[must_use]
     pub fn raw(&self) -> &Session {
-        &self.session
+        &self.untyped.session
     }
 }
 
 impl SessionState {
+    fn follow(session: &Session) -> Updates<Self> {
+        Updates::new(stream::unfold((session.status(), None), |(mut status, last)| async move {
+            if last == Some(Self::Ended) {
+                return None;
+            }
+            let has_changed = |status: &SessionStatus| Some(Self::of(status)) != last;
+            let state = status.wait_for(has_changed).await.map_or(Self::Ended, |it| Self::of(&it));
+            Some((Ok(state), (status, Some(state))))
+        }))
+    }
+
     fn of(status: &SessionStatus) -> Self {
         if status.has_ended() {
             Self::Ended
@@ -161,17 +157,12 @@ impl SessionState {
 
 impl<A> Clone for ClusterSession<A> {
     fn clone(&self) -> Self {
-        Self {
-            target: Arc::clone(&self.target),
-            session: Arc::clone(&self.session),
-            service: self.service.clone(),
-            api: PhantomData,
-        }
+        Self::new(Arc::clone(&self.untyped))
     }
 }
 
 impl<A> fmt::Debug for ClusterSession<A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ClusterSession").field("cluster", &self.target.name).field("id", &self.id()).finish()
+        f.debug_struct("ClusterSession").field("cluster", &self.untyped.target.name).field("id", &self.id()).finish()
     }
 }

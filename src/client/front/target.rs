@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::{Error, ErrorKind, Result};
@@ -10,7 +11,7 @@ use crate::client::admin::cluster_admin::no_such_peer;
 use crate::client::deadline::{self, with_deadline};
 use crate::client::fleet::{FleetAdmin, FleetError, Nodes};
 use crate::client::session::{ScopedSession, SessionStatus};
-use crate::client::{Client, Ending, LightSession, Session, SessionOptions};
+use crate::client::{Client, ClusterAdmin, Ending, LightSession, Session, SessionOptions};
 use crate::transport::Backoff;
 use crate::types::PeerId;
 
@@ -44,6 +45,10 @@ impl Target {
 
     pub(super) fn light_session(&self) -> LightSession {
         LightSession::with_options(self.client.clone(), self.peers.clone(), self.options)
+    }
+
+    pub(super) fn admin(&self) -> ClusterAdmin {
+        self.client.admin(self.peers.clone())
     }
 
     /// The deadline of a call that begins now.
@@ -101,17 +106,20 @@ impl Target {
     }
 
     /// Pauses if the error is an outage, so that the caller can try again. Returns any other error.
-    pub(super) async fn wait_out(&self, error: Error, backoff: &mut Backoff) -> Result<()> {
-        let error = self.diagnose(error).await;
-        if error.kind() != ErrorKind::Unavailable {
-            return Err(error);
-        }
+    #[inline(never)]
+    pub(super) fn wait_out<'a>(&'a self, error: Error, backoff: &'a mut Backoff) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let error = self.diagnose(error).await;
+            if error.kind() != ErrorKind::Unavailable {
+                return Err(error);
+            }
 
-        if !backoff.has_paused() {
-            tracing::warn!(cluster = self.name, %error, "waiting for a cluster that is unavailable");
-        }
-        sleep(backoff.next_pause()).await;
-        Ok(())
+            if !backoff.has_paused() {
+                tracing::warn!(cluster = self.name, %error, "waiting for a cluster that is unavailable");
+            }
+            sleep(backoff.next_pause()).await;
+            Ok(())
+        })
     }
 
     /// Looks for a lasting cause of an outage. To a session, a deleted cluster and a refused certificate look like

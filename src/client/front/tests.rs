@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::connect::from_variables;
 use super::implicit_session::MAX_SESSIONS_PER_CALL;
+use super::untyped::UntypedCluster;
 use super::{Cluster, ErrorKind, JsonApi, Zraft};
 use crate::client::CallError;
 use crate::client::connection::local::{BoxFuture, LocalAnswers, LocalNode};
@@ -152,7 +153,8 @@ async fn slow_cluster(delay: Duration, timeout: Duration) -> (Cluster<Scripted>,
     let (sender, counts) = watch::channel(Counts::default());
     let node = ScriptedNode { address: address.clone(), _socket: socket, counts: sender, delay };
     let zraft = Zraft::new(Network::new().client.with_local(Arc::new(node)), address.into()).with_timeout(timeout);
-    (Cluster::open(zraft.target("scripted").unwrap()).await.unwrap(), counts)
+    let untyped = UntypedCluster::open(zraft.target("scripted").unwrap(), false).await.unwrap();
+    (Cluster::new(untyped), counts)
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,8 +3,9 @@
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
+use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 use tokio::sync::watch;
 
@@ -56,6 +57,24 @@ impl<T: Send + 'static> Updates<T> {
     pub(super) fn following(target: &Arc<Target>, source: impl Source<Item = T>) -> Self {
         let target = Arc::clone(target);
         Self::new(stream::unfold(Some(source), move |source| advance(Arc::clone(&target), source)))
+    }
+}
+
+impl Updates<Bytes> {
+    /// Decodes each answer. One that cannot be decoded is the last item, and unsubscribes.
+    pub(super) fn decoded<T: 'static>(self, decode: fn(&[u8]) -> Result<T>) -> Updates<T> {
+        let mut answers = self.items;
+        Updates::new(stream::poll_fn(move |context| {
+            let item = match ready!(answers.poll_next_unpin(context)) {
+                Some(Ok(answer)) => decode(&answer),
+                Some(Err(error)) => return Poll::Ready(Some(Err(error))),
+                None => return Poll::Ready(None),
+            };
+            if item.is_err() {
+                answers = stream::empty().boxed();
+            }
+            Poll::Ready(Some(item))
+        }))
     }
 }
 
@@ -122,5 +141,22 @@ impl<T> Stream for Updates<T> {
 impl<T> fmt::Debug for Updates<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Updates").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::front::JsonApi;
+    use crate::client::front::api::decode;
+
+    #[tokio::test]
+    async fn answers_continue_after_a_refusal_and_end_at_one_that_cannot_be_decoded() {
+        let answer = |json: &'static str| Ok(Bytes::from(json));
+        let answers = [Err(Error::new(ErrorKind::Refused, "not yet")), answer("1"), answer("true"), answer("2")];
+        let updates = Updates::new(stream::iter(answers)).decoded(decode::<JsonApi<(), (), u8>>);
+
+        let items: Vec<_> = updates.map(|item| item.map_err(|error| error.kind())).collect().await;
+        assert_eq!(items, [Err(ErrorKind::Refused), Ok(1), Err(ErrorKind::WrongApi)]);
     }
 }

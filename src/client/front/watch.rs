@@ -63,11 +63,10 @@ pub(super) enum FollowIn {
 }
 
 /// The answers to a query, each of which differs from the one before.
-pub(super) struct Answers<T> {
+pub(super) struct Answers {
     session: FollowIn,
     /// A query that cannot be encoded fails at the first item, like one that the backend cannot decode.
     request: Result<Bytes>,
-    decode: fn(&[u8]) -> Result<T>,
     follow: Option<Follow>,
     /// The last item, if it was an answer. `Follow` repeats its answer after an outage.
     last: Option<Digest>,
@@ -75,9 +74,9 @@ pub(super) struct Answers<T> {
     polling: Option<Backoff>,
 }
 
-impl<T> Answers<T> {
-    pub(super) fn new(session: FollowIn, request: Result<Bytes>, decode: fn(&[u8]) -> Result<T>) -> Self {
-        Self { session, request, decode, follow: None, last: None, polling: None }
+impl Answers {
+    pub(super) fn new(session: FollowIn, request: Result<Bytes>) -> Self {
+        Self { session, request, follow: None, last: None, polling: None }
     }
 
     async fn next_reply(&mut self) -> Result<Bytes> {
@@ -113,10 +112,10 @@ impl<T> Answers<T> {
     }
 }
 
-impl<T: Send + 'static> Source for Answers<T> {
-    type Item = T;
+impl Source for Answers {
+    type Item = Bytes;
 
-    async fn next(&mut self) -> Result<T> {
+    async fn next(&mut self) -> Result<Bytes> {
         if let Some(backoff) = &mut self.polling {
             sleep(backoff.next_pause()).await;
         }
@@ -126,7 +125,7 @@ impl<T: Send + 'static> Source for Answers<T> {
 
             let digest = Digest::of(&reply);
             if self.last.replace(digest) != Some(digest) {
-                return (self.decode)(&reply);
+                return Ok(reply);
             }
         }
     }

@@ -1,11 +1,14 @@
 //! The handle of a set of nodes, which finds clusters by their names.
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};
 
 use super::target::{Target, retry_until};
+use super::untyped::UntypedCluster;
 use super::{Cluster, ClusterApi, Error, ErrorKind, Result};
 use crate::client::deadline::with_deadline;
 use crate::client::fleet::{FleetAdmin, Nodes};
@@ -55,11 +58,18 @@ impl Zraft {
     /// [`NotFound`](ErrorKind::NotFound) if there is no such cluster. [`WrongApi`](ErrorKind::WrongApi)
     /// if it runs a service where `A` is a backend, or the reverse.
     pub async fn cluster<A: ClusterApi>(&self, name: &str) -> Result<Cluster<A>> {
-        let target = self.target(name)?;
-        let deadline = target.deadline();
-        let members = self.resolve(name).await?;
-        self.client.forget_outdated_list(&target.peers, &members);
-        with_deadline(deadline, Cluster::open(target)).await
+        self.open(name, A::IS_SERVICE).await.map(Cluster::new)
+    }
+
+    #[inline(never)]
+    pub(super) fn open<'a>(&'a self, name: &'a str, is_service: bool) -> BoxFuture<'a, Result<Arc<UntypedCluster>>> {
+        Box::pin(async move {
+            let target = self.target(name)?;
+            let deadline = target.deadline();
+            let members = self.resolve(name).await?;
+            self.client.forget_outdated_list(&target.peers, &members);
+            with_deadline(deadline, UntypedCluster::open(target, is_service)).await
+        })
     }
 
     /// Deletes a cluster with all its data. That needs an admin certificate, or admin access to the cluster.
@@ -68,8 +78,15 @@ impl Zraft {
     /// [`NotFound`](ErrorKind::NotFound) if there is no such cluster.
     /// [`Unavailable`](ErrorKind::Unavailable) if one of its nodes is down.
     pub async fn delete_cluster(&self, name: &str) -> Result<()> {
-        let members = self.resolve(name).await?;
-        Ok(self.client.admin(members).delete(self.options.request_timeout).await?)
+        self.delete_cluster_boxed(name).await
+    }
+
+    #[inline(never)]
+    fn delete_cluster_boxed<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let members = self.resolve(name).await?;
+            Ok(self.client.admin(members).delete(self.options.request_timeout).await?)
+        })
     }
 
     /// Returns the lower-level client, for example to [renew its certificate](Client::renew).
