@@ -73,13 +73,15 @@ pub(super) fn encode<A: Api>(message: &impl Serialize) -> Result<Bytes> {
 
 /// Decodes the reply to a query.
 pub(super) fn decode<A: Api>(reply: &[u8]) -> Result<A::Reply> {
-    A::Codec::decode(reply).map_err(|reason| {
-        let message = format!("the reply cannot be decoded ({reason}); does the cluster run another backend?");
-        Error::new(ErrorKind::WrongApi, message)
-    })
+    A::Codec::decode(reply).map_err(undecodable)
 }
 
 /// Decodes the reply to a command.
 pub(super) fn decode_written<A: Api>(reply: &[u8]) -> Result<A::Reply> {
     decode::<A>(reply).map_err(Error::after_write)
+}
+
+pub(super) fn undecodable(reason: String) -> Error {
+    let message = format!("the reply cannot be decoded ({reason}); does the cluster run another backend?");
+    Error::new(ErrorKind::WrongApi, message)
 }

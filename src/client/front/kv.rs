@@ -1,28 +1,29 @@
 //! The calls of the bundled key-value store.
 
-use super::api::{decode, encode};
+use super::api::undecodable;
 use super::{Cluster, ClusterSession, Error, ErrorKind, KvApi, Result, Updates};
-use crate::client::{CompareAndSet, KvCommand, KvEntry, KvExpected, KvPage, KvQuery, KvReply};
+use crate::client::typed::kv_codec;
+use crate::client::{CompareAndSet, KvEntry, KvError, KvExpected, KvPage};
 use crate::types::Index;
 
 /// The calls of the key-value store. Its writes run exactly once, like [`write`](Self::write).
 impl Cluster<KvApi> {
     /// Stores a value, and returns the log index of the write.
     pub async fn put(&self, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> Result<Index> {
-        into_index(self.write(&KvCommand::Put { key: key.into(), value: value.into() }).await?)
+        let command = kv_codec::encode_put(key.into(), value.into());
+        kv_codec::decode_put(&self.untyped.write(command).await?).map_err(wrong_api_after_write)
     }
 
     /// Reads an entry.
     pub async fn get(&self, key: impl Into<Vec<u8>>) -> Result<Option<KvEntry>> {
-        into_entry(self.read(&KvQuery::Get { key: key.into() }).await?)
+        let query = kv_codec::encode_get(key.into());
+        kv_codec::decode_get(&self.untyped.read(query).await?).map_err(wrong_api)
     }
 
     /// Removes an entry, and returns whether it existed.
     pub async fn delete(&self, key: impl Into<Vec<u8>>) -> Result<bool> {
-        match self.write(&KvCommand::Delete { key: key.into() }).await? {
-            KvReply::Deleted { existed } => Ok(existed),
-            _ => Err(mismatched().after_write()),
-        }
+        let command = kv_codec::encode_delete(key.into());
+        kv_codec::decode_delete(&self.untyped.write(command).await?).map_err(wrong_api_after_write)
     }
 
     /// Stores the value `new`, or removes the entry if `new` is `None`, provided that the entry is as expected.
@@ -32,32 +33,27 @@ impl Cluster<KvApi> {
         expected: KvExpected,
         new: Option<Vec<u8>>,
     ) -> Result<CompareAndSet> {
-        let written = self.write_indexed(&KvCommand::CompareAndSet { key: key.into(), expected, new }).await?;
-        match written.value {
-            KvReply::Written { .. } | KvReply::Deleted { .. } => Ok(CompareAndSet::Done(written.index)),
-            KvReply::Conflict { current } => Ok(CompareAndSet::Conflict(current)),
-            _ => Err(mismatched().after_write()),
-        }
+        let command = kv_codec::encode_compare_and_set(key.into(), expected, new);
+        kv_codec::decode_compare_and_set(&self.untyped.write(command).await?).map_err(wrong_api_after_write)
     }
 
     /// Reads entries whose keys begin with `prefix`, ordered by key: up to `limit`, and up to about 1,000 entries or
     /// 1 MiB. For the next page, pass the last key as `after`.
     pub async fn page(&self, prefix: impl Into<Vec<u8>>, after: Option<&[u8]>, limit: usize) -> Result<KvPage> {
-        into_page(self.read(&KvPage::query(&prefix.into(), after, limit)).await?)
+        let query = kv_codec::encode_page(&prefix.into(), after, limit);
+        kv_codec::decode_page(&self.untyped.read(query).await?).map_err(wrong_api)
     }
 
     /// Follows an entry, even if it does not exist yet.
     pub fn follow_key(&self, key: impl Into<Vec<u8>>) -> Updates<Option<KvEntry>> {
-        self.untyped
-            .follow(encode::<KvApi>(&KvQuery::Get { key: key.into() }))
-            .decoded(|reply| into_entry(decode::<KvApi>(reply)?))
+        let query = kv_codec::encode_get(key.into());
+        self.untyped.follow(Ok(query)).decoded(|reply| kv_codec::decode_get(reply).map_err(wrong_api))
     }
 
     /// Follows the first [page](Self::page) of the entries whose keys begin with `prefix`.
     pub fn follow_prefix(&self, prefix: impl Into<Vec<u8>>, limit: usize) -> Updates<KvPage> {
-        self.untyped
-            .follow(encode::<KvApi>(&KvPage::query(&prefix.into(), None, limit)))
-            .decoded(|reply| into_page(decode::<KvApi>(reply)?))
+        let query = kv_codec::encode_page(&prefix.into(), None, limit);
+        self.untyped.follow(Ok(query)).decoded(|reply| kv_codec::decode_page(reply).map_err(wrong_api))
     }
 }
 
@@ -65,31 +61,19 @@ impl Cluster<KvApi> {
 impl ClusterSession<KvApi> {
     /// Stores a value that is removed when the session ends, unless another put has taken over its key.
     pub async fn put_ephemeral(&self, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> Result<Index> {
-        into_index(self.write_ephemeral(&KvCommand::Put { key: key.into(), value: value.into() }).await?)
+        let command = kv_codec::encode_put(key.into(), value.into());
+        kv_codec::decode_put(&self.untyped.write_ephemeral(command).await?).map_err(wrong_api_after_write)
     }
 }
 
-fn into_index(reply: KvReply) -> Result<Index> {
-    match reply {
-        KvReply::Written { index } => Ok(Index(index)),
-        _ => Err(mismatched().after_write()),
+/// Converts the error of a reply that is not one of kv.
+fn wrong_api(error: KvError) -> Error {
+    if let KvError::Malformed(reason) = error {
+        return undecodable(reason.to_string());
     }
-}
-
-fn into_entry(reply: KvReply) -> Result<Option<KvEntry>> {
-    match reply {
-        KvReply::Entry(entry) => Ok(entry),
-        _ => Err(mismatched()),
-    }
-}
-
-fn into_page(reply: KvReply) -> Result<KvPage> {
-    match reply {
-        KvReply::Entries { entries, more } => Ok(KvPage { entries, more }),
-        _ => Err(mismatched()),
-    }
-}
-
-fn mismatched() -> Error {
     Error::new(ErrorKind::WrongApi, "the reply does not fit the request; does the cluster run another backend than kv?")
+}
+
+fn wrong_api_after_write(error: KvError) -> Error {
+    wrong_api(error).after_write()
 }

@@ -1,8 +1,8 @@
 //! Typed calls of the bundled key-value backend, over a light session.
 
-use crate::client::kv_api::{KvExpected, prefix_end};
-use crate::client::{KvCommand, KvEntry, KvQuery, KvReply, LightSession, SessionError, SessionFailure};
-use crate::codec::{self, DecodeError};
+use super::kv_codec;
+use crate::client::{KvEntry, KvExpected, LightSession, SessionError, SessionFailure};
+use crate::codec::DecodeError;
 use crate::types::Index;
 
 /// The bundled key-value store, over a light session.
@@ -47,25 +47,6 @@ pub struct KvPage {
     pub more: bool,
 }
 
-impl KvPage {
-    /// The query for up to `limit` entries whose keys begin with `prefix` and come after `after`.
-    pub(in crate::client) fn query(prefix: &[u8], after: Option<&[u8]>, limit: usize) -> KvQuery {
-        let start = match after {
-            // The smallest key after that one.
-            Some(after) if after >= prefix => [after, &[0]].concat(),
-            _ => prefix.to_vec(),
-        };
-        KvQuery::Range { start, end: prefix_end(prefix), limit: limit.try_into().unwrap_or(u32::MAX) }
-    }
-
-    pub(in crate::client) fn decode(reply: &[u8]) -> Result<Self, KvError> {
-        match codec::decode(reply)? {
-            KvReply::Entries { entries, more } => Ok(Self { entries, more }),
-            _ => Err(KvError::Mismatched),
-        }
-    }
-}
-
 impl Kv {
     /// Wraps a light session with a cluster that runs the key-value backend.
     #[must_use]
@@ -84,10 +65,8 @@ impl Kv {
     /// # Errors
     /// [`KvError`]. After [`SessionError::Unknown`] the value may have been stored.
     pub async fn put(&self, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> Result<Index, KvError> {
-        match self.command(&KvCommand::Put { key: key.into(), value: value.into() }).await? {
-            KvReply::Written { index } => Ok(Index(index)),
-            _ => Err(KvError::Mismatched),
-        }
+        let command = kv_codec::encode_put(key.into(), value.into());
+        kv_codec::decode_put(&self.session.write(command).await?)
     }
 
     /// Removes an entry. Returns whether it existed.
@@ -95,10 +74,8 @@ impl Kv {
     /// # Errors
     /// [`KvError`]. After [`SessionError::Unknown`] the entry may have been removed.
     pub async fn delete(&self, key: impl Into<Vec<u8>>) -> Result<bool, KvError> {
-        match self.command(&KvCommand::Delete { key: key.into() }).await? {
-            KvReply::Deleted { existed } => Ok(existed),
-            _ => Err(KvError::Mismatched),
-        }
+        let command = kv_codec::encode_delete(key.into());
+        kv_codec::decode_delete(&self.session.write(command).await?)
     }
 
     /// Stores the value `new`, or removes the entry if `new` is `None`, provided that the entry is as expected.
@@ -111,13 +88,8 @@ impl Kv {
         expected: KvExpected,
         new: Option<Vec<u8>>,
     ) -> Result<CompareAndSet, KvError> {
-        let command = codec::encode(&KvCommand::CompareAndSet { key: key.into(), expected, new });
-        let written = self.session.write(command).await?;
-        match codec::decode(&written.reply)? {
-            KvReply::Written { .. } | KvReply::Deleted { .. } => Ok(CompareAndSet::Done(written.index)),
-            KvReply::Conflict { current } => Ok(CompareAndSet::Conflict(current)),
-            _ => Err(KvError::Mismatched),
-        }
+        let command = kv_codec::encode_compare_and_set(key.into(), expected, new);
+        kv_codec::decode_compare_and_set(&self.session.write(command).await?)
     }
 
     /// Reads an entry.
@@ -125,10 +97,8 @@ impl Kv {
     /// # Errors
     /// [`KvError`].
     pub async fn get(&self, key: impl Into<Vec<u8>>) -> Result<Option<KvEntry>, KvError> {
-        match self.query(&KvQuery::Get { key: key.into() }).await? {
-            KvReply::Entry(entry) => Ok(entry),
-            _ => Err(KvError::Mismatched),
-        }
+        let query = kv_codec::encode_get(key.into());
+        kv_codec::decode_get(&self.session.query(query).await?)
     }
 
     /// Reads up to `limit` entries whose keys begin with `prefix`, ordered by key. More than about 1,000 entries or 1
@@ -172,34 +142,7 @@ impl Kv {
     /// # Errors
     /// [`KvError`].
     pub async fn page(&self, prefix: impl AsRef<[u8]>, after: Option<&[u8]>, limit: usize) -> Result<KvPage, KvError> {
-        let query = KvPage::query(prefix.as_ref(), after, limit);
-        KvPage::decode(&self.session.query(codec::encode(&query)).await?)
-    }
-
-    async fn command(&self, command: &KvCommand) -> Result<KvReply, KvError> {
-        Ok(codec::decode(&self.session.write(codec::encode(command)).await?.reply)?)
-    }
-
-    async fn query(&self, query: &KvQuery) -> Result<KvReply, KvError> {
-        Ok(codec::decode(&self.session.query(codec::encode(query)).await?)?)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_next_page_begins_after_the_last_key_and_stays_within_the_prefix() {
-        let range = |after: Option<&[u8]>| match KvPage::query(b"a/", after, 7) {
-            KvQuery::Range { start, end, limit: 7 } => (start, end.unwrap()),
-            query => panic!("{query:?}"),
-        };
-        let end = b"a0".to_vec();
-        assert_eq!(range(None), (b"a/".to_vec(), end.clone()));
-        assert_eq!(range(Some(b"a/b")), (b"a/b\0".to_vec(), end.clone()));
-        assert_eq!(range(Some(b"A")), (b"a/".to_vec(), end), "a key before the prefix");
-        let unlimited = KvPage::query(b"", None, usize::MAX);
-        assert_eq!(unlimited, KvQuery::Range { start: vec![], end: None, limit: u32::MAX });
+        let query = kv_codec::encode_page(prefix.as_ref(), after, limit);
+        kv_codec::decode_page(&self.session.query(query).await?)
     }
 }

@@ -1,9 +1,7 @@
 //! Typed calls of the bundled key-value backend, over a session.
 
-use crate::client::{
-    CompareAndSet, Follow, KvCommand, KvEntry, KvError, KvExpected, KvPage, KvQuery, KvReply, Session, Written,
-};
-use crate::codec;
+use super::kv_codec;
+use crate::client::{CompareAndSet, Follow, KvEntry, KvError, KvExpected, KvPage, Session};
 use crate::protocol::TriggerId;
 use crate::types::Index;
 
@@ -54,7 +52,8 @@ impl KvSession {
     /// # Errors
     /// [`KvError`].
     pub async fn put(&self, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> Result<Index, KvError> {
-        decode_index(&self.session.write(put_command(key, value)).await?)
+        let command = kv_codec::encode_put(key.into(), value.into());
+        kv_codec::decode_put(&self.session.write(command).await?)
     }
 
     /// Like [`KvSession::put`], but the entry is removed when the session ends.
@@ -62,7 +61,8 @@ impl KvSession {
     /// # Errors
     /// [`KvError`].
     pub async fn put_ephemeral(&self, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> Result<Index, KvError> {
-        decode_index(&self.session.write_ephemeral(put_command(key, value)).await?)
+        let command = kv_codec::encode_put(key.into(), value.into());
+        kv_codec::decode_put(&self.session.write_ephemeral(command).await?)
     }
 
     /// Removes an entry. Returns whether it existed.
@@ -70,11 +70,8 @@ impl KvSession {
     /// # Errors
     /// [`KvError`].
     pub async fn delete(&self, key: impl Into<Vec<u8>>) -> Result<bool, KvError> {
-        let written = self.session.write(codec::encode(&KvCommand::Delete { key: key.into() })).await?;
-        match codec::decode(&written.reply)? {
-            KvReply::Deleted { existed } => Ok(existed),
-            _ => Err(KvError::Mismatched),
-        }
+        let command = kv_codec::encode_delete(key.into());
+        kv_codec::decode_delete(&self.session.write(command).await?)
     }
 
     /// Stores the value `new`, or removes the entry if `new` is `None`, provided that the entry is as expected.
@@ -87,8 +84,8 @@ impl KvSession {
         expected: KvExpected,
         new: Option<Vec<u8>>,
     ) -> Result<CompareAndSet, KvError> {
-        let command = codec::encode(&KvCommand::CompareAndSet { key: key.into(), expected, new });
-        decode_outcome(&self.session.write(command).await?)
+        let command = kv_codec::encode_compare_and_set(key.into(), expected, new);
+        kv_codec::decode_compare_and_set(&self.session.write(command).await?)
     }
 
     /// Like [`KvSession::compare_and_set`], but the new entry is removed when the session ends.
@@ -101,8 +98,8 @@ impl KvSession {
         expected: KvExpected,
         new: Option<Vec<u8>>,
     ) -> Result<CompareAndSet, KvError> {
-        let command = codec::encode(&KvCommand::CompareAndSet { key: key.into(), expected, new });
-        decode_outcome(&self.session.write_ephemeral(command).await?)
+        let command = kv_codec::encode_compare_and_set(key.into(), expected, new);
+        kv_codec::decode_compare_and_set(&self.session.write_ephemeral(command).await?)
     }
 
     /// Reads an entry.
@@ -110,20 +107,22 @@ impl KvSession {
     /// # Errors
     /// [`KvError`].
     pub async fn get(&self, key: impl Into<Vec<u8>>) -> Result<Option<KvEntry>, KvError> {
-        decode_entry(&self.session.query(get_query(key)).await?)
+        let query = kv_codec::encode_get(key.into());
+        kv_codec::decode_get(&self.session.query(query).await?)
     }
 
     /// Follows an entry, even if it does not exist yet: see [`Session::follow`].
     #[must_use]
     pub fn follow(&self, key: impl Into<Vec<u8>>) -> Follow<Option<KvEntry>, KvError> {
-        self.session.follow_as(get_query(key).into(), |reply| decode_entry(&reply))
+        let query = kv_codec::encode_get(key.into());
+        self.session.follow_as(query, |reply| kv_codec::decode_get(&reply))
     }
 
     /// Follows the first `limit` entries whose keys begin with `prefix`.
     #[must_use]
     pub fn follow_prefix(&self, prefix: impl AsRef<[u8]>, limit: usize) -> Follow<KvPage, KvError> {
-        let query = codec::encode(&KvPage::query(prefix.as_ref(), None, limit));
-        self.session.follow_as(query.into(), |reply| KvPage::decode(&reply))
+        let query = kv_codec::encode_page(prefix.as_ref(), None, limit);
+        self.session.follow_as(query, |reply| kv_codec::decode_page(&reply))
     }
 
     /// Reads an entry and arms a trigger on its key, even if the key does not exist yet.
@@ -131,8 +130,8 @@ impl KvSession {
     /// # Errors
     /// [`KvError`].
     pub async fn watch(&self, key: impl Into<Vec<u8>>) -> Result<KvWatched, KvError> {
-        let watched = self.session.query_watch(get_query(key)).await?;
-        Ok(KvWatched { entry: decode_entry(&watched.reply)?, index: watched.index, trigger: watched.trigger })
+        let watched = self.session.query_watch(kv_codec::encode_get(key.into())).await?;
+        Ok(KvWatched { entry: kv_codec::decode_get(&watched.reply)?, index: watched.index, trigger: watched.trigger })
     }
 
     /// Reads entries whose keys begin with `prefix`, like [`Kv::page`](crate::client::Kv::page).
@@ -140,8 +139,8 @@ impl KvSession {
     /// # Errors
     /// [`KvError`].
     pub async fn page(&self, prefix: impl AsRef<[u8]>, after: Option<&[u8]>, limit: usize) -> Result<KvPage, KvError> {
-        let query = KvPage::query(prefix.as_ref(), after, limit);
-        KvPage::decode(&self.session.query(codec::encode(&query)).await?)
+        let query = kv_codec::encode_page(prefix.as_ref(), after, limit);
+        kv_codec::decode_page(&self.session.query(query).await?)
     }
 
     /// Reads the first entries whose keys begin with `prefix`, up to `limit`, and arms one trigger for all keys with
@@ -154,38 +153,9 @@ impl KvSession {
     /// # Errors
     /// [`KvError`].
     pub async fn watch_prefix(&self, prefix: impl AsRef<[u8]>, limit: usize) -> Result<KvWatchedPrefix, KvError> {
-        let query = KvPage::query(prefix.as_ref(), None, limit);
-        let watched = self.session.query_watch(codec::encode(&query)).await?;
-        Ok(KvWatchedPrefix { page: KvPage::decode(&watched.reply)?, index: watched.index, trigger: watched.trigger })
-    }
-}
-
-fn put_command(key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> Vec<u8> {
-    codec::encode(&KvCommand::Put { key: key.into(), value: value.into() })
-}
-
-fn get_query(key: impl Into<Vec<u8>>) -> Vec<u8> {
-    codec::encode(&KvQuery::Get { key: key.into() })
-}
-
-fn decode_index(written: &Written) -> Result<Index, KvError> {
-    match codec::decode(&written.reply)? {
-        KvReply::Written { index } => Ok(Index(index)),
-        _ => Err(KvError::Mismatched),
-    }
-}
-
-fn decode_outcome(written: &Written) -> Result<CompareAndSet, KvError> {
-    match codec::decode(&written.reply)? {
-        KvReply::Written { .. } | KvReply::Deleted { .. } => Ok(CompareAndSet::Done(written.index)),
-        KvReply::Conflict { current } => Ok(CompareAndSet::Conflict(current)),
-        _ => Err(KvError::Mismatched),
-    }
-}
-
-fn decode_entry(reply: &[u8]) -> Result<Option<KvEntry>, KvError> {
-    match codec::decode(reply)? {
-        KvReply::Entry(entry) => Ok(entry),
-        _ => Err(KvError::Mismatched),
+        let query = kv_codec::encode_page(prefix.as_ref(), None, limit);
+        let watched = self.session.query_watch(query).await?;
+        let page = kv_codec::decode_page(&watched.reply)?;
+        Ok(KvWatchedPrefix { page, index: watched.index, trigger: watched.trigger })
     }
 }

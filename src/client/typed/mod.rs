@@ -5,6 +5,7 @@ pub(super) mod coordination;
 pub(super) mod events;
 pub mod generated;
 pub(super) mod kv;
+pub(super) mod kv_codec;
 pub(super) mod kv_session;
 pub(super) mod refusal;
 pub(super) mod service;
