@@ -13,7 +13,8 @@ plan() {
     gate format "the format of all Rust code, and the lints of this runner"
     gate checksums "the committed components are those of their sources"
     gate demo "the README's first command"
-    gate test "its second: unit tests, golden scripts, a few seeds, tidy, exact fuel, smoke tests"
+    gate weight "a user's crate does not compile the client again"
+    gate test "the README's second command: unit tests, golden scripts, a few seeds, tidy, exact fuel, smoke tests"
     gate examples "the programs in examples/"
     gate nodes "the other tests of real nodes"
     gate sdks "the SDKs of all languages give the same answers and bytes on the real host"
@@ -80,6 +81,7 @@ step_format() {
     needs_component rustfmt
     local workspace
     cargo fmt --all --check
+    rustfmt --check --edition 2024 tests/weight/front.rs
     (cd guests && cargo fmt --all --check)
     for workspace in guests/engine benches/compare; do (cd "$workspace" && cargo fmt --check); done
 
@@ -95,6 +97,11 @@ step_checksums() {
 step_demo() {
     cargo run --locked -- demo
     needs_zraft
+}
+
+# `demo` has already built the library.
+step_weight() {
+    tests/weight/check
 }
 
 step_test() {
