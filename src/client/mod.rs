@@ -14,8 +14,6 @@
 //!   the connection breaks, unless it has a request ID ([`LightSession::with_request_ids`]).
 //! - [`Session`] runs each write exactly once and in order. Its ephemeral data is removed when it ends, and its
 //!   triggers report changes, as [`Notices`].
-//! - [`Kv`] and [`KvSession`] offer the calls of the bundled key-value backend, over a light session or a session.
-//! - [`Typed`] does the same for your own backend, with Rust types for its messages.
 //! - [`Follow`] delivers each new answer of a backend's query.
 //! - [`Locks`] and [`Election`] grant a [`Lease`], which has a fencing token and reports its loss.
 //! - [`Service`] calls the functions of a service, and has [live queries](Live). `zraft generate rust` writes a
@@ -27,15 +25,15 @@
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-//! use zraft::client::{Client, Kv, LightSession};
+//! use zraft::client::{Client, LightSession};
 //! use zraft::transport::{Credentials, TlsFiles};
 //!
 //! let credentials = Credentials::load(&TlsFiles::in_folder("certs".as_ref(), "alice"))?;
 //! let client = Client::new(credentials)?;
-//! let peers = vec!["kv@10.0.0.1:7400".parse()?, "kv@10.0.0.2:7400".parse()?];
-//! let kv = Kv::new(LightSession::new(client, peers));
-//! kv.put("greeting", "hello").await?;
-//! assert_eq!(kv.get("greeting").await?.unwrap().value, b"hello");
+//! let peers = vec!["counter@10.0.0.1:7400".parse()?, "counter@10.0.0.2:7400".parse()?];
+//! let counter = LightSession::new(client, peers);
+//! counter.write("5").await?;
+//! println!("the sum is {:?}", counter.query("null").await?);
 //! # Ok(())
 //! # }
 //! ```
@@ -88,15 +86,22 @@ pub use connection::error::CallError;
 pub use session::indexed::Indexed;
 pub use session::light::{LightSession, SessionError, SessionOptions, Written};
 pub use session::{Ending, Follow, Notice, Notices, PendingWrite, Session, SessionFailure, SessionTicket, Watched};
-pub use typed::backend::{Api, Bincode, Codec, Json, Typed, TypedError, TypedPendingWrite, TypedWatched};
+pub use typed::backend::{Api, Bincode, Codec, Json, TypedError};
 pub use typed::coordination::{Election, Lease, LeaseError, Locks};
 pub use typed::events::{EventEntry, Events, EventsError};
-pub use typed::kv::{CompareAndSet, Kv, KvError, KvPage};
-pub use typed::kv_session::{KvSession, KvWatched, KvWatchedPrefix};
+pub use typed::kv::{CompareAndSet, KvError, KvPage};
 pub use typed::refusal::CallRefusal;
 pub use typed::service::{Called, Live, LiveAnswer, Prepared, Service, ServiceError};
 
 pub use kv_api::{KvCommand, KvEntry, KvExpected, KvQuery, KvReply};
+
+// These stay because they are released. New calls belong to the front alone.
+#[doc(hidden)]
+pub use typed::backend::{Typed, TypedPendingWrite, TypedWatched};
+#[doc(hidden)]
+pub use typed::kv::Kv;
+#[doc(hidden)]
+pub use typed::kv_session::{KvSession, KvWatched, KvWatchedPrefix};
 
 #[cfg(feature = "server")]
 pub(crate) use admin::status_poll;

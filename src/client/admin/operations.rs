@@ -348,7 +348,7 @@ impl Client {
         }
     }
 
-    /// Returns the peers of a cluster, as the given peer knows them. [`get_conf`](Self::get_conf) asks the leader
+    /// Returns the peers of a cluster, as the given peer knows them. [`ClusterAdmin::get_conf`] asks the leader
     /// instead.
     ///
     /// # Errors

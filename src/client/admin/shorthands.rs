@@ -1,4 +1,6 @@
 //! The calls of [`ClusterAdmin`], for a cluster that is named by one peer.
+//!
+//! They stay because they are released. New calls belong to [`ClusterAdmin`] alone.
 
 use std::time::Duration;
 
@@ -14,11 +16,13 @@ use crate::types::{Index, PeerId};
 
 impl Client {
     /// [`ClusterAdmin::get_conf`], for the cluster of `peer`.
+    #[doc(hidden)]
     pub async fn get_conf(&self, peer: &PeerId, timeout: Duration) -> Result<Membership, MembershipError> {
         self.admin(vec![peer.clone()]).get_conf(timeout).await
     }
 
     /// [`ClusterAdmin::set_new_conf`], for the cluster of `peer`.
+    #[doc(hidden)]
     pub async fn set_new_conf(
         &self,
         peer: &PeerId,
@@ -30,11 +34,13 @@ impl Client {
     }
 
     /// [`ClusterAdmin::serving_leader`], for the cluster of `peer`.
+    #[doc(hidden)]
     pub async fn serving_leader(&self, peer: &PeerId, timeout: Duration) -> Result<PeerId, MembershipError> {
         self.admin(vec![peer.clone()]).serving_leader(timeout).await
     }
 
     /// [`ClusterAdmin::transfer`], for the cluster of `peer`.
+    #[doc(hidden)]
     pub async fn transfer(
         &self,
         peer: &PeerId,
@@ -45,11 +51,13 @@ impl Client {
     }
 
     /// [`ClusterAdmin::access`], for the cluster of `peer`.
+    #[doc(hidden)]
     pub async fn access(&self, peer: &PeerId, timeout: Duration) -> Result<AccessControl, MembershipError> {
         self.admin(vec![peer.clone()]).access(timeout).await
     }
 
     /// [`ClusterAdmin::set_access`], for the cluster of `peer`.
+    #[doc(hidden)]
     pub async fn set_access(
         &self,
         peer: &PeerId,
@@ -61,6 +69,7 @@ impl Client {
     }
 
     /// [`ClusterAdmin::upgrade`], for the cluster of `peer`.
+    #[doc(hidden)]
     pub async fn upgrade(
         &self,
         peer: &PeerId,
@@ -72,21 +81,25 @@ impl Client {
     }
 
     /// [`ClusterAdmin::delete`], for the cluster of `peer`.
+    #[doc(hidden)]
     pub async fn delete(&self, peer: &PeerId, timeout: Duration) -> Result<(), MembershipError> {
         self.admin(vec![peer.clone()]).delete(timeout).await
     }
 
     /// [`ClusterAdmin::delete_by_force`], for the cluster of `peer`.
+    #[doc(hidden)]
     pub async fn delete_by_force(&self, peer: &PeerId, timeout: Duration) -> Result<(), MembershipError> {
         self.admin(vec![peer.clone()]).delete_by_force(timeout).await
     }
 
     /// [`ClusterAdmin::settings`], for the cluster of `peer`.
+    #[doc(hidden)]
     pub async fn settings(&self, peer: &PeerId, timeout: Duration) -> Result<ClusterSettings, MembershipError> {
         self.admin(vec![peer.clone()]).settings(timeout).await
     }
 
     /// [`ClusterAdmin::change_settings`], for the cluster of `peer`.
+    #[doc(hidden)]
     pub async fn change_settings(
         &self,
         peer: &PeerId,
@@ -97,6 +110,7 @@ impl Client {
     }
 
     /// [`ClusterAdmin::timers`], for the cluster of `peer`.
+    #[doc(hidden)]
     pub async fn timers(
         &self,
         peer: &PeerId,
@@ -107,6 +121,7 @@ impl Client {
     }
 
     /// [`ClusterAdmin::change_timer`], for the cluster of `peer`.
+    #[doc(hidden)]
     pub async fn change_timer(
         &self,
         peer: &PeerId,
@@ -118,11 +133,13 @@ impl Client {
     }
 
     /// [`ClusterAdmin::backup`], for the cluster of `peer`.
+    #[doc(hidden)]
     pub async fn backup(&self, peer: &PeerId, timeout: Duration) -> Result<BackupDownload, SessionError> {
         self.admin(vec![peer.clone()]).backup(timeout).await
     }
 
     /// [`ClusterAdmin::read_data`], for the cluster of `peer`.
+    #[doc(hidden)]
     pub async fn read_data(
         &self,
         peer: &PeerId,
@@ -133,11 +150,13 @@ impl Client {
     }
 
     /// [`ClusterAdmin::tables`], for the cluster of `peer`.
+    #[doc(hidden)]
     pub async fn tables(&self, peer: &PeerId, max_rows: u64, timeout: Duration) -> Result<Tables, SessionError> {
         self.admin(vec![peer.clone()]).tables(max_rows, timeout).await
     }
 
     /// [`ClusterAdmin::plan_upgrade`], for the cluster of `peer`.
+    #[doc(hidden)]
     pub async fn plan_upgrade(
         &self,
         peer: &PeerId,
@@ -148,11 +167,13 @@ impl Client {
     }
 
     /// [`ClusterAdmin::data_writer`], for the cluster of `peer`.
+    #[doc(hidden)]
     pub async fn data_writer(&self, peer: &PeerId) -> Result<DataWriter, SessionError> {
         self.admin(vec![peer.clone()]).data_writer().await
     }
 
     /// [`ClusterAdmin::logs`], for the cluster of `peer`.
+    #[doc(hidden)]
     pub async fn logs(&self, peer: &PeerId) -> Result<Logs, MembershipError> {
         self.admin(vec![peer.clone()]).logs().await
     }

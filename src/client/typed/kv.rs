@@ -16,7 +16,7 @@ pub enum KvError {
     /// The call failed, or the backend refused it.
     #[error(transparent)]
     Session(#[from] SessionError),
-    /// The call on a [`KvSession`](crate::client::KvSession) failed, or the backend refused it.
+    /// The call in a session failed, or the backend refused it.
     #[error(transparent)]
     InSession(#[from] SessionFailure),
     /// The answer cannot be decoded: the cluster probably runs another backend.

@@ -107,8 +107,7 @@ impl LightSession {
     }
 
     /// Gives each write a new request ID, so that it runs exactly once, even through a failover. That holds for a
-    /// [`Kv`](crate::client::Kv), a [`Typed`](crate::client::Typed) or a [`Service`](crate::client::Service) on this
-    /// session too.
+    /// [`Service`](crate::client::Service) on this session too.
     ///
     /// A cluster remembers about 6,000 IDs a second from one client, and refuses further writes. Use a
     /// [`Session`](crate::client::Session) for higher rates.

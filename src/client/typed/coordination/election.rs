@@ -14,7 +14,7 @@ use crate::types::PeerId;
 /// Elects one leader among programs, in a cluster that runs the bundled backend `kv`. Cheap to clone.
 ///
 /// The leader has an ephemeral entry under the election's key, with a value such as its address. So other programs find
-/// it with [`Kv::get`](crate::client::Kv::get) or [`KvSession::follow`], and the entry's index is its fencing token.
+/// it with [`Cluster::follow_key`](crate::Cluster::follow_key), and the entry's index is its fencing token.
 /// Deleting or overwriting the entry deposes the leader, which learns of that a moment later.
 ///
 /// A campaign fails if the cluster stays unreachable. A daemon should use
