@@ -131,6 +131,30 @@ fn a_component_that_no_node_has_is_named_and_used_as_soon_as_it_is_restored() {
     assert_eq!(nodes.status(&peer).unwrap()["stopped"], serde_json::Value::Null);
 }
 
+/// A node does not balance its leaders while a peer starts.
+#[test]
+fn a_peer_that_lacks_its_component_does_not_count_as_starting_before_or_after_its_deletion() {
+    let mut nodes = Nodes::start(1);
+    nodes.create("kv", "kv", &[]);
+    let peer = nodes.peers("kv")[0].clone();
+    nodes.kill(0);
+    fs::remove_file(component_file(&nodes, 0, Digest::of(KV))).unwrap();
+    nodes.start_node(0);
+    let starting = || {
+        let output = nodes.zraft(&["status", "--json", nodes.address(0).as_str()]);
+        serde_json::from_slice::<serde_json::Value>(&output.stdout).unwrap()["starting"].clone()
+    };
+
+    until("the status names the missing component", || {
+        nodes.status(&peer).is_some_and(|status| status["stopped"].to_string().contains("waits for component"))
+    });
+    assert_eq!(starting(), 0);
+    assert_eq!(nodes.status(&peer).unwrap()["has_machine"], false);
+
+    nodes.run_ok(&["delete", "--yes", "--force", &peer.to_string()]);
+    assert_eq!(starting(), 0);
+}
+
 /// Takes over 20 s, because each node is restarted after two upgrades and the snapshots that follow them.
 #[test]
 fn a_node_whose_component_the_others_no_longer_have_gets_their_state() {

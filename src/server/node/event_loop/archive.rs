@@ -87,7 +87,7 @@ impl EventLoop {
 
         // The target can have changed since the last tick.
         let now = peer.now(times);
-        if peer.stopped.is_none() {
+        if peer.is_running() {
             peer.tick_archive(incarnation, &archiving, now.monotonic_ms);
         }
         let context = archiving.context(incarnation, &peer.record, (target, peer.replica.raft().term()));

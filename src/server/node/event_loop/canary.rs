@@ -4,14 +4,15 @@ use crate::protocol::RequestError;
 use crate::server::node::event_loop::state::EventLoop;
 use crate::server::node::messages::event::CanaryEvent;
 use crate::server::node::messages::plan::CanaryPlan;
+use crate::server::node::peer::lifecycle::Need;
 use crate::server::workers::job::MachineJob;
 
 impl EventLoop {
     pub(super) fn handle_canary_event(&mut self, event: CanaryEvent) {
         match event {
             CanaryEvent::Plan { peer, reply } => drop(reply.send(self.plan_canary(&peer))),
-            CanaryEvent::Begin { peer, order } => match self.by_name.get(&peer) {
-                Some(incarnation) => self.parts.workers.give(*incarnation, MachineJob::Canary(order)),
+            CanaryEvent::Begin { peer, order } => match self.peers.holder_of(&peer) {
+                Some(incarnation) => self.parts.workers.give(incarnation, MachineJob::Canary(order)),
                 None => tracing::warn!(peer, "a canary cannot begin: its peer is gone"),
             },
         }
@@ -19,9 +20,7 @@ impl EventLoop {
 
     fn plan_canary(&mut self, name: &str) -> Result<CanaryPlan, RequestError> {
         let (_, peer) = self.peer_named(name)?;
-        if let Some(reason) = &peer.stopped {
-            return Err(RequestError::PeerStopped { reason: reason.clone() });
-        }
+        peer.check_serves(Need::Replica)?;
         if peer.replica.quarantine().is_some() {
             return Err(RequestError::Quarantined);
         }

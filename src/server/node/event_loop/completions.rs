@@ -1,13 +1,12 @@
 //! Reports the results of store operations and machine jobs to the replicas.
 
-use std::time::Instant;
-
 use crate::machine::{Applied, Outcome};
 use crate::protocol::{CommandError, RequestError};
 use crate::raft::{Entry, LogRead, WriteToken};
 use crate::server::node::event_loop::state::EventLoop;
 use crate::server::node::peer::HostedPeer;
 use crate::server::node::peer::archive::PeerArchive;
+use crate::server::node::peer::lifecycle::Transition;
 use crate::server::node::peer::outside::PeerOutside;
 use crate::server::telemetry::recent::{Recent, Severity};
 use crate::server::workers::job::MachineEvent;
@@ -19,8 +18,7 @@ impl EventLoop {
     pub(super) fn store_completed(&mut self, completion: Completion) {
         match completion {
             Completion::Written(incarnation, token) => {
-                let peer = self.peers.get_mut(&incarnation).filter(|peer| peer.stopped.is_none());
-                let Some(peer) = peer else { return };
+                let Some(peer) = self.peers.get_running(&incarnation) else { return };
                 peer.replica.persisted(token);
                 peer.durable_write = token;
                 // A leader that still waits for its followers has nothing to do.
@@ -55,17 +53,14 @@ impl EventLoop {
 
     /// Handles an event from a peer's machine.
     pub(super) fn handle_machine_event(&mut self, incarnation: Incarnation, event: MachineEvent) {
-        let Some(peer) = self.peers.get_mut(&incarnation).filter(|peer| peer.stopped.is_none()) else { return };
+        let Some(peer) = self.peers.get_running(&incarnation) else { return };
         if !matches!(event, MachineEvent::Applied(_)) {
             self.touched.insert(incarnation);
         }
         match event {
             MachineEvent::Started => {
-                peer.missing_component = None;
-                peer.lacks_space = None;
-                peer.lacks_memory = None;
                 peer.replica.machine_started();
-                self.readiness.startup_ended(incarnation, Instant::now());
+                self.machine_changed(incarnation, Transition::Started);
             }
             MachineEvent::Rebuilding => peer.replica.machine_starts(),
             MachineEvent::MissingComponent(missing) => self.machine_lacks_component(incarnation, missing),
@@ -76,10 +71,6 @@ impl EventLoop {
             MachineEvent::ApplyPaused(next) => peer.replica.apply_paused(next),
             MachineEvent::ApplyFailure(failure) => peer.replica.apply_failed(failure),
             MachineEvent::Restored { meta, size_bytes, chain, sessions, access, level, component, settings } => {
-                peer.missing_component = None;
-                peer.lost_state = None;
-                peer.lacks_space = None;
-                peer.lacks_memory = None;
                 peer.base_component = component;
                 // From now on the host requests query machines itself.
                 peer.first_query_machine = None;
@@ -88,7 +79,7 @@ impl EventLoop {
                 peer.replica.settings_restored(*settings);
                 self.delete_old_snapshots(incarnation);
                 self.delete_duplicate_snapshot(incarnation, meta.position);
-                self.readiness.startup_ended(incarnation, Instant::now());
+                self.machine_changed(incarnation, Transition::Restored);
             }
             MachineEvent::SnapshotTaken(meta, size_bytes) => {
                 peer.snapshot_failure = None;
@@ -101,7 +92,7 @@ impl EventLoop {
             MachineEvent::LiveDeadline(at_ms) => peer.replica.live_queries_need_time(at_ms),
             MachineEvent::Endpoints(names) => peer.endpoints = names,
             MachineEvent::Webhooks(names) => peer.webhooks = names,
-            MachineEvent::Reloaded => peer.has_machine = true,
+            MachineEvent::Reloaded => peer.machine_used(),
             MachineEvent::RunsService => {
                 peer.replica.runs_service();
                 if let Some(from) = peer.first_unrecorded.take() {
@@ -160,13 +151,14 @@ impl EventLoop {
     fn state_lost(&mut self, incarnation: Incarnation, reason: String) {
         let Some(peer) = self.peers.get_mut(&incarnation) else { return };
         peer.replica.state_lost();
-        if peer.lost_state.replace(reason).is_none()
-            && let Some(text) = peer.describe_lost_state()
-        {
+        let is_first = peer.machine_state().obstacles().lost_state.is_none();
+        self.machine_changed(incarnation, Transition::StateLost(reason));
+
+        let peer = &self.peers[&incarnation];
+        if is_first && let Some(text) = peer.describe_lost_state() {
             tracing::error!(peer = %peer.record.peer, "{text}");
             self.parts.recent.add(Severity::Error, Some(peer.record.peer.name()), text);
         }
-        self.readiness.startup_ended(incarnation, Instant::now());
     }
 
     /// Stops a peer permanently after a failure. The node's other peers keep running.
@@ -178,11 +170,10 @@ impl EventLoop {
             Some(peer.record.peer.name()),
             format!("the peer has stopped: {reason}"),
         );
-        peer.stopped = Some(reason.to_owned());
         peer.archive = PeerArchive::default();
         peer.outside = PeerOutside::default();
         self.parts.workers.remove(incarnation);
-        self.readiness.startup_ended(incarnation, Instant::now());
+        self.machine_changed(incarnation, Transition::Stopped(reason.to_owned()));
         self.fail_clients(incarnation, &RequestError::PeerStopped { reason: reason.to_owned() });
     }
 

@@ -10,6 +10,7 @@ use crate::machine::Genesis;
 use crate::server::node::event_loop::state::EventLoop;
 use crate::server::node::messages::event::UpgradeEvent;
 use crate::server::node::messages::wire::PeerFrame;
+use crate::server::node::peer::lifecycle::Transition;
 use crate::server::workers::components::MissingComponent;
 use crate::types::{Digest, Incarnation, LogPosition, NodeAddr};
 
@@ -23,7 +24,8 @@ impl EventLoop {
         let component = missing.component;
         tracing::error!(peer = %peer.record.peer, %component, reason = missing.reason,
             "the machine of the peer waits for a component: asking the other nodes for it");
-        let is_first = peer.missing_component.replace(missing).is_none();
+        let is_first = peer.machine_state().obstacles().missing_component.is_none();
+        self.machine_changed(incarnation, Transition::MissingComponent(missing));
         self.fetch_component(incarnation, component, if is_first { Duration::ZERO } else { RETRY_AFTER });
     }
 

@@ -20,7 +20,7 @@ impl EventLoop {
 
     pub(super) fn report_disk_troubles(&mut self) {
         let troubles = self.disk_troubles();
-        for (incarnation, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.stopped.is_none()) {
+        for (incarnation, peer) in self.peers.running() {
             peer.replica.set_disk_troubles(troubles);
             self.touched.insert(*incarnation);
         }

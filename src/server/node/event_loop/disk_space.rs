@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::server::node::event_loop::state::EventLoop;
+use crate::server::node::peer::lifecycle::Transition;
 use crate::server::telemetry::recent::Severity;
 use crate::server::workers::job::MachineJob;
 use crate::types::{Incarnation, NodeAddr};
@@ -41,22 +42,22 @@ impl EventLoop {
     /// finish.
     pub(super) fn note_waiting_states(&mut self) {
         let snapshots = self.parts.store.snapshots();
-        for incarnation in &self.quiescence.active {
-            let Some(peer) = self.peers.get_mut(incarnation) else { continue };
-            let lacks_space = peer.replica.may_write_state() && snapshots.is_waiting_for_space(*incarnation);
+        self.peers.for_each_active(|incarnation, peer| {
+            let lacks_space = peer.replica.may_write_state() && snapshots.is_waiting_for_space(incarnation);
             if peer.replica.set_lacks_space(lacks_space) && lacks_space {
                 tracing::error!(peer = %peer.record.peer, "a checkpoint or a migration waits for room in snapshot_dir");
             }
-        }
+        });
     }
 
     /// Handles a machine that cannot start because the disk is full. It retries until there is space.
     pub(super) fn machine_lacks_space(&mut self, incarnation: Incarnation, reason: String) {
         let Some(peer) = self.running_peer(incarnation) else { return };
-        if peer.lacks_space.is_none() {
+        if peer.machine_state().obstacles().lacks_space.is_none() {
             tracing::error!(peer = %peer.record.peer, reason, "the machine of the peer waits for room on the disk");
         }
-        peer.lacks_space = Some(reason);
+        self.machine_changed(incarnation, Transition::LacksSpace(reason));
+
         let workers = self.parts.workers.clone();
         tokio::spawn(async move {
             tokio::time::sleep(RETRY_AFTER).await;
@@ -78,7 +79,7 @@ impl EventLoop {
         self.parts.recent.add(severity, None, text);
         self.full_disks.set(&self.parts.node, is_full);
         self.report_disk_troubles();
-        for (incarnation, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.stopped.is_none()) {
+        for (incarnation, peer) in self.peers.running() {
             peer.replica.disk_full_changed(is_full);
             self.touched.insert(*incarnation);
         }

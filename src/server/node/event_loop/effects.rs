@@ -22,7 +22,7 @@ impl EventLoop {
     /// Carries out a replica's effects. Returns whether it has more.
     pub(super) fn carry_out_effects(&mut self, incarnation: Incarnation) -> bool {
         let now = self.now_of(incarnation);
-        let Some(peer) = self.peers.get_mut(&incarnation).filter(|peer| peer.stopped.is_none()) else { return false };
+        let Some(peer) = self.peers.get_running(&incarnation) else { return false };
         peer.replica.set_has_consumers(peer.outside.is_followed() || peer.live_clients.count() > 0);
         let effects = peer.replica.effects(now);
         let has_more = peer.replica.has_effects();
@@ -59,7 +59,9 @@ impl EventLoop {
                 "role or leader changed");
         }
         self.traces.update(incarnation, &peer.replica);
-        peer.has_machine |= !jobs.is_empty();
+        if !jobs.is_empty() {
+            peer.machine_used();
+        }
         if let Some(first) = peer.take_first_query_machine() {
             self.parts.workers.make_first_query_machine(incarnation, first);
         }

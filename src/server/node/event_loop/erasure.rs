@@ -7,6 +7,7 @@ use crate::server::node::event_loop::state::EventLoop;
 use crate::server::node::messages::event::ErasureEvent;
 use crate::server::node::messages::plan::TrimPlan;
 use crate::server::node::peer::HostedPeer;
+use crate::server::node::peer::lifecycle::Need;
 use crate::server::workers::job::MachineJob;
 use crate::types::Index;
 
@@ -39,7 +40,7 @@ impl EventLoop {
 }
 
 fn trim(peer: &mut HostedPeer, index: Index) -> Result<(), TrimProgress> {
-    if let Some(reason) = peer.stopped.as_ref().or(peer.lacks_memory.as_ref()).or(peer.lacks_space.as_ref()) {
+    if let Some(reason) = peer.machine_state().refusal(Need::Snapshot) {
         return Err(TrimProgress::Failed(format!("it does not run: {reason}")));
     }
 

@@ -21,7 +21,7 @@ const TURN: Duration = Duration::from_millis(150);
 impl EventLoop {
     pub(super) fn process_ended(&mut self, node: &NodeAddr) {
         let mut candidates_by_turn: BTreeMap<u32, Vec<Incarnation>> = BTreeMap::new();
-        for (incarnation, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.stopped.is_none()) {
+        for (incarnation, peer) in self.peers.running() {
             let raft = peer.replica.raft();
             let is_there = |leader: &Incarnation| raft.address(*leader).is_some_and(|peer| peer.node() == node);
             let Some(leader) = raft.leader().filter(is_there) else { continue };

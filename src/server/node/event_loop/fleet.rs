@@ -25,7 +25,7 @@ impl EventLoop {
     pub(super) fn revival_warnings(&self) -> Vec<String> {
         let Some(fleet) = &self.parts.coordinator.fleet else { return Vec::new() };
         let mut warnings = Vec::new();
-        for name in self.by_name.keys() {
+        for name in self.peers.names() {
             let clusters = fleet.clusters_named(name);
             for (original, node) in &clusters {
                 if clusters.keys().any(|other| other != original && is_restored_from(*other, *original)) {

@@ -5,29 +5,23 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 
+use crate::machine::Genesis;
 use crate::protocol::PeerFailure;
 use crate::protocol::fleet::NodeState;
 use crate::protocol::location::{Location, Presence};
-use crate::raft::{PersistentState, WriteToken};
+use crate::raft::PersistentState;
 use crate::replica::{DiskTrouble, Replica};
 use crate::server::node::event_loop::chains::first_unrecorded;
-use crate::server::node::event_loop::state::EventLoop;
 use crate::server::node::event_loop::state::creations::{CreatedPeer, NameUse, NewPeer, Restrictions, StartReply};
+use crate::server::node::event_loop::state::{EventLoop, Parts};
 use crate::server::node::messages::event::LocalEvent;
 use crate::server::node::messages::wire::{ClusterSpec, PeerRecord};
-use crate::server::node::peer::HostedPeer;
-use crate::server::node::peer::archive::PeerArchive;
-use crate::server::node::peer::contacts::Contacts;
-use crate::server::node::peer::directory::PeerDirectory;
-use crate::server::node::peer::live_clients::LiveClients;
-use crate::server::node::peer::log_holds::LogHolds;
-use crate::server::node::peer::membership_change::MembershipChangeState;
-use crate::server::node::peer::outside::PeerOutside;
-use crate::server::node::peer::usage::PeerUsage;
+use crate::server::node::peer::peers::{Outdated, Peers};
+use crate::server::node::peer::{HostedPeer, MachineGauges};
 use crate::server::node::safety::replay::ServiceRecord;
 use crate::server::node::timing::ELECTION_TICKS;
 use crate::server::workers::host::MachineHost;
@@ -52,18 +46,44 @@ impl EventLoop {
         restored: PersistentState,
         base_component: Digest,
     ) {
-        // The seed differs for each peer and each run of the node, since read IDs must not repeat.
-        let seed = self.parts.seed ^ incarnation.0;
         let snapshot = restored.snapshot.clone();
-        let settings = record.genesis.settings;
-        let tick_ms = to_ms(self.parts.tick);
         // A copy of a running node's directory can have a record that is newer than its log.
         let is_of_log = |record: &ServiceRecord| restored.term_at(record.position.index) == Some(record.position.term);
         let service_record = self.parts.service_chains.record_of(incarnation).filter(is_of_log);
         let first_unrecorded = first_unrecorded(&restored, service_record.as_ref());
-        let mut replica = Replica::new(incarnation, self.parts.raft.clone(), settings, restored, tick_ms, seed)
+        let replica = self.new_replica(incarnation, &record.genesis, restored, service_record);
+
+        let chain_record = self.parts.chains.record_of(incarnation).unwrap_or_default();
+        let host = self.new_machine_host(incarnation, &record.genesis).with_record(chain_record);
+        let mut peer = HostedPeer::new(record, replica, base_component, MachineGauges::of(&host));
+        peer.first_unrecorded = first_unrecorded;
+        peer.first_query_machine = snapshot.as_ref().and_then(|snapshot| host.first_query_machine(snapshot));
+        self.parts.workers.add(incarnation, host);
+        self.parts.workers.give(incarnation, MachineJob::Start(snapshot));
+        self.look_for_members(incarnation, &mut peer);
+
+        let outdated = self.peers.insert(incarnation, peer);
+        self.defect_changed(incarnation, chain_record.defect);
+        self.readiness.peer_hosted(incarnation);
+        self.touched.insert(incarnation);
+        self.review_standing(incarnation);
+        self.publish(outdated);
+    }
+
+    fn new_replica(
+        &self,
+        incarnation: Incarnation,
+        genesis: &Genesis,
+        restored: PersistentState,
+        service_record: Option<ServiceRecord>,
+    ) -> Replica {
+        // The seed differs for each peer and each run of the node, since read IDs must not repeat.
+        let seed = self.parts.seed ^ incarnation.0;
+        let tick_ms = to_ms(self.parts.tick);
+        let mut replica = Replica::new(incarnation, self.parts.raft.clone(), genesis.settings, restored, tick_ms, seed)
             .with_feature_level(self.parts.feature_level)
             .with_seed(generate_seed());
+
         if let Some(ServiceRecord { position, chain, .. }) = service_record {
             replica.check_replay(position.index, chain);
         }
@@ -71,63 +91,19 @@ impl EventLoop {
         if self.parts.store_histories.is_outdated(incarnation) {
             replica.mark_rolled_back();
         }
-        let (registry, store) = (Arc::clone(&self.parts.registry), self.parts.store.clone());
-        let (isolation, capture_budget) = (self.parts.isolation, self.parts.capture_budget.clone());
-        let chain_record = self.parts.chains.record_of(incarnation).unwrap_or_default();
-        let host = MachineHost::new(incarnation, record.genesis.clone(), registry, store, isolation, capture_budget)
-            .with_memory(self.parts.memory.clone())
-            .with_record(chain_record);
-        let (memory_bytes, state_usage, usage) =
-            (host.memory_bytes(), host.state_usage(), PeerUsage::new(host.meter()));
-        usage.meter.set_restored_through(replica.raft().status().last.index.0);
-        let first_query_machine = snapshot.as_ref().and_then(|snapshot| host.first_query_machine(snapshot));
-        self.parts.workers.add(incarnation, host);
-        self.parts.workers.give(incarnation, MachineJob::Start(snapshot));
-        let name = record.peer.name().to_owned();
-        self.parts.discovery.peer_hosted(&name, record.genesis.cluster);
-        if replica.is_rolled_back() {
-            // Its replacement might already own the name.
-            self.by_name.entry(name).or_insert(incarnation);
-        } else {
-            self.by_name.insert(name, incarnation);
-        }
-        let directory = PeerDirectory::new(record.introduction.as_ref());
-        let mut peer = HostedPeer {
-            record,
-            replica,
-            base_component,
-            used_components: BTreeSet::new(),
-            stopped: None,
-            missing_component: None,
-            lost_state: None,
-            wrong_replay: None,
-            first_unrecorded,
-            lacks_space: None,
-            lacks_memory: None,
-            snapshot_write: None,
-            snapshot_failure: None,
-            defect: None,
-            durable_write: WriteToken::default(),
-            directory,
-            has_caught_up: false,
-            location_version: watch::Sender::default(),
-            contacts: Contacts::default(),
-            log_holds: LogHolds::default(),
-            archive: PeerArchive::default(),
-            live_clients: LiveClients::default(),
-            outside: PeerOutside::default(),
-            endpoints: Vec::new(),
-            webhooks: Vec::new(),
-            membership_change: MembershipChangeState::default(),
-            leader_transfer: None,
-            admission_version: None,
-            has_machine: true,
-            first_query_machine,
-            memory_bytes,
-            state_usage,
-            refused: 0,
-            usage,
-        };
+        replica
+    }
+
+    fn new_machine_host(&self, incarnation: Incarnation, genesis: &Genesis) -> MachineHost {
+        let Parts { registry, store, isolation, capture_budget, memory, .. } = &self.parts;
+        let registry = Arc::clone(registry);
+        MachineHost::new(incarnation, genesis.clone(), registry, store.clone(), *isolation, capture_budget.clone())
+            .with_memory(memory.clone())
+    }
+
+    /// Contacts the nodes of a peer's cluster. A peer that knows of none gives them time to contact it.
+    fn look_for_members(&mut self, incarnation: Incarnation, peer: &mut HostedPeer) {
+        self.parts.discovery.peer_hosted(peer.record.peer.name(), peer.cluster());
         if self.parts.store_histories.was_alone(incarnation) && peer.other_nodes(&self.parts.node).next().is_none() {
             // It might have been leader before the restart.
             peer.replica.doubt_configuration(self.leader_wait_ticks(), true);
@@ -136,13 +112,6 @@ impl EventLoop {
         for node in peer.other_nodes(&self.parts.node) {
             self.parts.network.greet(node);
         }
-        self.peers.insert(incarnation, peer);
-        self.defect_changed(incarnation, chain_record.defect);
-        self.readiness.peer_hosted(incarnation);
-        self.publish_admission(incarnation);
-        self.quiescence.add(incarnation);
-        self.touched.insert(incarnation);
-        self.review_standing(incarnation);
     }
 
     /// Reserves the names of the peers to be created on this node. Returns the peers that cannot be created, and why.
@@ -155,15 +124,7 @@ impl EventLoop {
             is_disk_hung: self.hung_disk().is_some(),
             is_drained: fleet.is_some_and(|fleet| fleet.own_state() != NodeState::Active),
         };
-        let unrecorded = self.leftovers.iter().map(|peer| &self.peers[peer]).filter(|peer| !peer.is_isolated());
-        let name_use = |name: &str| match self.by_name.get(name) {
-            Some(holder) => name_use_by(self.peers.get(holder)),
-            // A leftover that no record covers would claim its name again after a restart.
-            None => match unrecorded.clone().find(|peer| peer.record.peer.name() == name) {
-                Some(leftover) => NameUse { is_taken: true, limitation: leftover.limitation() },
-                None => NameUse::default(),
-            },
-        };
+        let name_use = |name: &str| name_use(&self.peers, name);
 
         if let Err(failures) = self.creations.reserve(spec, now_ms, restrictions, name_use) {
             return failures;
@@ -175,7 +136,7 @@ impl EventLoop {
     /// Creates the files of reserved peers, and replies once they are durable.
     pub(super) fn start_peers(&mut self, id: Incarnation, reply: StartReply) {
         for NewPeer { incarnation, record, bootstrap } in self.creations.start(id, reply) {
-            self.by_name.insert(record.peer.name().to_owned(), incarnation);
+            self.peers.begin_creation(incarnation, record.peer.name());
             self.parts.store.create_peer(incarnation, record.encode(), bootstrap);
         }
     }
@@ -193,7 +154,6 @@ impl EventLoop {
             peer.replica.wait_for_seed(SEED_WAIT_TICKS);
         }
 
-        self.publish_catalog();
         for reply in replies {
             let _ = reply.send(Ok(()));
         }
@@ -210,7 +170,8 @@ impl EventLoop {
     pub(super) fn discard_peers(&mut self, incarnations: &[Incarnation], reply: oneshot::Sender<()>) {
         let mut removed = BTreeSet::new();
         for (incarnation, record) in self.creations.discard(incarnations) {
-            self.release_name(record.peer.name(), incarnation);
+            let outdated = self.peers.cancel_creation(incarnation, record.peer.name());
+            self.publish(outdated);
             self.parts.store.remove_peer(incarnation);
             removed.insert(incarnation);
         }
@@ -229,29 +190,28 @@ impl EventLoop {
             removed.insert(*incarnation);
         }
         self.delete_unused_components();
+        // The catalog also lists reservations.
         self.publish_catalog();
         self.creations.await_removal(removed, reply);
     }
 
     /// Removes a hosted peer and its files, and remembers what has become of its cluster.
     pub(super) fn remove_peer(&mut self, incarnation: Incarnation, departure: Location) {
-        let Some(peer) = self.peers.remove(&incarnation) else { return };
-        self.quiescence.remove(incarnation);
-        self.leftovers.remove(&incarnation);
+        let Some((peer, outdated)) = self.peers.remove(incarnation, Instant::now()) else { return };
+        self.quiescence.wakes.set(incarnation, None);
         self.leader_balancer.peer_removed(incarnation);
         let name = peer.record.peer.name();
         if departure.presence == Presence::Left {
             // First, so that the HTTP listener never takes the cluster for deleted.
             self.admissions.add_elsewhere(name);
         }
-        self.release_name(name, incarnation);
         self.parts.workers.remove(incarnation);
         self.parts.store.remove_peer(incarnation);
 
         if self.parts.discovery.peer_removed(&departure, peer.has_caught_up) {
             self.record_departure(departure);
         }
-        self.publish_catalog();
+        self.publish(outdated);
         let error = self.absence_error(name);
         self.fail_clients(incarnation, &error);
     }
@@ -283,26 +243,29 @@ impl EventLoop {
 
     /// Whether a peer is hosted, being created, or reserved.
     pub(super) fn has_peer(&self, incarnation: Incarnation) -> bool {
-        self.peers.contains_key(&incarnation) || self.creations.contains(incarnation)
+        self.peers.contains(&incarnation) || self.creations.contains(incarnation)
     }
 
-    /// Releases a peer's name. If the peer was meant to replace one that is still here, that one gets the name back.
-    pub(super) fn release_name(&mut self, name: &str, incarnation: Incarnation) {
-        if self.by_name.get(name) != Some(&incarnation) {
-            return;
+    /// Publishes what a transition of [`Peers`] has outdated.
+    pub(super) fn publish(&mut self, Outdated { admission, catalog }: Outdated) {
+        if let Some(name) = admission {
+            self.republish_admission(&name);
         }
-        self.by_name.remove(name);
-        if let Some((other, _)) =
-            self.peers.iter().find(|(_, peer)| peer.record.peer.name() == name && !peer.is_leftover())
-        {
-            self.by_name.insert(name.to_owned(), *other);
+        if catalog {
+            self.publish_catalog();
         }
-        self.republish_admission(name);
     }
 }
 
-/// How a peer uses the name that it holds. `holder` is `None` while its files are being created.
-fn name_use_by(holder: Option<&HostedPeer>) -> NameUse {
+fn name_use(peers: &Peers, name: &str) -> NameUse {
+    let Some(holder) = peers.holder_of(name) else {
+        // A leftover that no record covers would claim its name again after a restart.
+        let leftover = peers.leftovers().find(|peer| !peer.is_isolated() && peer.record.peer.name() == name);
+        return NameUse { is_taken: leftover.is_some(), limitation: leftover.and_then(HostedPeer::limitation) };
+    };
+
+    // The holder is not hosted while its files are being created.
+    let holder = peers.get(&holder);
     NameUse {
         // A peer whose files were rolled back shares its name with its replacement.
         is_taken: !holder.is_some_and(|peer| peer.replica.is_rolled_back()),

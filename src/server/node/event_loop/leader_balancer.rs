@@ -56,7 +56,8 @@ impl EventLoop {
 
     /// This waits for nothing and overrides pins, because the cluster's archive or requests have stopped.
     fn hand_over_for_resources(&mut self, fleet: &Fleet) {
-        let handovers = self.peers.keys().filter_map(|peer| Some((*peer, self.better_equipped_voter(fleet, *peer)?)));
+        let handovers =
+            self.peers.iter().filter_map(|(peer, _)| Some((*peer, self.better_equipped_voter(fleet, *peer)?)));
         for (leader, successor) in Vec::from_iter(handovers.take(MAX_RESOURCE_HANDOVERS)) {
             if let Some(peer) = self.running_peer(leader)
                 && peer.replica.transfer(successor).is_ok()
@@ -111,7 +112,7 @@ impl EventLoop {
             leaders: leaders.into_iter().collect(),
             peers: self.peers.len(),
             leaderless,
-            is_starting_or_stopping: self.readiness.starting_count() > 0 || self.shutdown.is_some(),
+            is_starting_or_stopping: self.peers.starting_count() > 0 || self.shutdown.is_some(),
             has_disk_trouble: self.disk_troubles() != DiskTroubles::default(),
         }
     }

@@ -4,15 +4,14 @@
 //! majority of leftovers elects a leader. To Raft that is a partition, which can end. It does if the peer has merely
 //! missed the removal of the deleted one, which the surveys of leaderless peers find out.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
 
 use crate::server::node::event_loop::state::EventLoop;
 use crate::server::node::messages::event::CoordinatorEvent;
-use crate::server::node::peer::HostedPeer;
 use crate::server::node::peer::archive::PeerArchive;
-use crate::server::node::peer::directory::Standing;
+use crate::server::node::peer::{HostedPeer, Standing};
 use crate::server::node::timing::ELECTION_TICKS;
 use crate::types::{Incarnation, NodeAddr};
 
@@ -75,51 +74,37 @@ impl EventLoop {
 
     /// Decides whether a peer is a leftover, and takes or returns its name.
     pub(super) fn review_standing(&mut self, incarnation: Incarnation) {
-        let Some(peer) = self.peers.get_mut(&incarnation) else { return };
-        let was_leftover = peer.is_leftover();
-        peer.directory.standing = if self.parts.coordinator.deletions.judge(incarnation, &peer.latest_view()) {
+        let Some(peer) = self.peers.get(&incarnation) else { return };
+        let standing = if self.parts.coordinator.deletions.judge(incarnation, &peer.latest_view()) {
             Standing::Isolated
         } else if peer.directory.found_deletion {
             Standing::Nameless
         } else {
             Standing::Member
         };
+        let outdated = self.peers.set_standing(incarnation, standing);
+        let peer = self.peers.get_mut(&incarnation).expect("the peer was just found");
         self.parts.coordinator.deletions.refute(&peer.location());
-        if peer.is_leftover() == was_leftover {
-            return;
+        let Some(outdated) = outdated else { return };
+
+        self.touched.insert(incarnation);
+        if !peer.is_leftover() {
+            tracing::info!(peer = %peer.record.peer, "the peer no longer counts as the leftover of a deleted cluster");
+            return self.publish(outdated);
         }
 
-        let name = peer.record.peer.name().to_owned();
-        self.touched.insert(incarnation);
-        if was_leftover {
-            tracing::info!(peer = %peer.record.peer, "the peer no longer counts as the leftover of a deleted cluster");
-            self.leftovers.remove(&incarnation);
-            self.by_name.entry(name.clone()).or_insert(incarnation);
-            self.republish_admission(&name);
-            self.publish_catalog();
-        } else {
-            tracing::warn!(peer = %peer.record.peer, cluster = %peer.cluster(),
-                "the cluster was deleted: its peer serves nobody, and keeps its files until it is removed");
-            peer.replica.wake();
-            peer.archive = PeerArchive::default();
-            peer.live_clients.revoke_all();
-            self.leftovers.insert(incarnation);
-            self.release_name(&name, incarnation);
-            self.publish_catalog();
-            let error = self.absence_error(&name);
-            self.fail_clients(incarnation, &error);
-        }
+        tracing::warn!(peer = %peer.record.peer, cluster = %peer.cluster(),
+            "the cluster was deleted: its peer serves nobody, and keeps its files until it is removed");
+        peer.replica.wake();
+        peer.archive = PeerArchive::default();
+        peer.live_clients.revoke_all();
+        // First, since the error depends on the catalog.
+        self.publish(outdated);
+        let error = self.absence_error(self.peers[&incarnation].record.peer.name());
+        self.fail_clients(incarnation, &error);
     }
 
     pub(super) fn leftovers_named(&self, name: &str) -> impl Iterator<Item = &HostedPeer> {
-        self.leftovers.iter().map(|peer| &self.peers[peer]).filter(move |peer| peer.record.peer.name() == name)
-    }
-
-    /// The peers that the status and the probes show, by name: a leftover is among them until its name is taken here.
-    pub(super) fn listed_peers(&self) -> BTreeMap<&str, Incarnation> {
-        let leftovers = self.leftovers.iter().map(|peer| (self.peers[peer].record.peer.name(), *peer));
-        let mut listed: BTreeMap<_, _> = leftovers.collect();
-        listed.extend(self.by_name.iter().map(|(name, peer)| (name.as_str(), *peer)));
-        listed
+        self.peers.leftovers().filter(move |peer| peer.record.peer.name() == name)
     }
 }

@@ -8,6 +8,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::machine::Caller;
 use crate::server::node::event_loop::state::EventLoop;
+use crate::server::node::peer::lifecycle::Need;
 use crate::server::workers::job::MachineJob;
 use crate::server::workers::service::live_queries::{LiveJob, LiveQuery, LiveQueryId, LiveUpdate};
 use crate::types::Index;
@@ -26,7 +27,7 @@ impl EventLoop {
         let id = LiveQueryId(self.waiting_clients.new_id());
         // If there is no such peer, the channel closes. The client gets the actual error when it retries.
         let Ok((incarnation, peer)) = self.peer_named(name) else { return };
-        if peer.stopped.is_some() {
+        if peer.check_serves(Need::Replica).is_err() {
             return;
         }
         let mut permit = match peer.live_clients.admit(client) {
@@ -38,7 +39,7 @@ impl EventLoop {
             }
         };
         peer.live_clients.make_visible(peer.replica.machine().0);
-        peer.has_machine = true;
+        peer.machine_used();
         let (visible, workers) = (peer.live_clients.visible(), self.parts.workers.clone());
         let (latest, answers) = watch::channel(None);
         self.jobs.push((incarnation, MachineJob::Live(LiveJob::Watch(LiveQuery { id, caller, request, latest }))));
@@ -56,15 +57,14 @@ impl EventLoop {
 
     /// Ends the live queries of peers that might be stale. Their clients then fail over to another peer.
     pub(super) fn tick_live_queries(&mut self) {
-        for incarnation in &self.quiescence.active {
-            let Some(peer) = self.peers.get_mut(incarnation) else { continue };
+        self.peers.for_each_active(|_, peer| {
             let has_leader = peer.replica.raft().leader().is_some();
             let is_stale = peer.replica.quarantine().is_some() || peer.replica.stale_by().is_some();
             if peer.live_clients.tick(has_leader, is_stale) {
                 // A job for the host would wait behind whatever holds up the machine.
                 peer.live_clients.revoke_all();
             }
-        }
+        });
     }
 }
 

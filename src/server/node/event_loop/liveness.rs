@@ -1,64 +1,48 @@
-//! Tracks which of this node's peers are quiescent, and the liveness of the nodes that they depend on.
+//! Tracks when this node's quiescent peers must wake, and the liveness of the nodes that they depend on.
 //!
 //! `event_loop::quiescence` acts on this state.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use crate::server::node::event_loop::wakes::Wakes;
 use crate::server::node::timing::ELECTION_TICKS;
-use crate::types::{Incarnation, NodeAddr};
+use crate::types::NodeAddr;
 
 /// Ticks between two liveness frames: half an election timeout.
-pub(in crate::server::node) const ALIVE_TICKS: u32 = ELECTION_TICKS / 2;
+pub(crate) const ALIVE_TICKS: u32 = ELECTION_TICKS / 2;
 
 /// Ticks without a frame after which a node counts as lost. This tolerates two late frames.
-pub(in crate::server::node) const LOST_TICKS: u32 = 3 * ALIVE_TICKS;
+pub(crate) const LOST_TICKS: u32 = 3 * ALIVE_TICKS;
 
-/// The quiescent peers of this node, and the nodes that they depend on.
-pub(in crate::server::node) struct Quiescence {
-    /// The peers that need ticks: all that are not quiescent.
-    pub(in crate::server::node) active: BTreeSet<Incarnation>,
-    /// The time at which each quiescent peer became quiescent, in milliseconds.
-    pub(in crate::server::node) quiescent: BTreeMap<Incarnation, u64>,
+/// What wakes the quiescent peers of this node: their deadlines, and the nodes that they depend on.
+pub(crate) struct Quiescence {
     /// The scheduled wake-ups of quiescent peers.
-    pub(in crate::server::node) wakes: Wakes,
+    pub(crate) wakes: Wakes,
     /// The nodes that share a cluster with a quiescent peer.
-    pub(in crate::server::node) nodes: BTreeMap<NodeAddr, NodeLiveness>,
+    pub(crate) nodes: BTreeMap<NodeAddr, NodeLiveness>,
     /// Identifies this process to the other nodes.
-    pub(in crate::server::node) process: u64,
+    pub(crate) process: u64,
     /// How long a peer stays quiescent before its machine is unloaded; `None` for never.
-    pub(in crate::server::node) drop_after_ms: Option<u64>,
-    pub(in crate::server::node) ticks: u32,
+    pub(crate) drop_after_ms: Option<u64>,
+    pub(crate) ticks: u32,
 }
 
 /// The liveness of another node.
 #[derive(Default)]
-pub(in crate::server::node) struct NodeLiveness {
+pub(crate) struct NodeLiveness {
     silent_ticks: u32,
     is_lost: bool,
     /// Identifies the node's process, once it has announced itself.
-    pub(in crate::server::node) process: Option<u64>,
+    pub(crate) process: Option<u64>,
 }
 
 impl Quiescence {
-    pub(in crate::server::node) fn new(process: u64, drop_after_ms: Option<u64>) -> Self {
-        let (active, quiescent, nodes) = (BTreeSet::new(), BTreeMap::new(), BTreeMap::new());
-        Self { active, quiescent, wakes: Wakes::default(), nodes, process, drop_after_ms, ticks: 0 }
-    }
-
-    /// Adds a peer as active.
-    pub(in crate::server::node) fn add(&mut self, incarnation: Incarnation) {
-        self.active.insert(incarnation);
-    }
-
-    pub(in crate::server::node) fn remove(&mut self, incarnation: Incarnation) {
-        self.active.remove(&incarnation);
-        self.quiescent.remove(&incarnation);
-        self.wakes.set(incarnation, None);
+    pub(crate) fn new(process: u64, drop_after_ms: Option<u64>) -> Self {
+        Self { wakes: Wakes::default(), nodes: BTreeMap::new(), process, drop_after_ms, ticks: 0 }
     }
 
     /// Records that a node has sent a frame.
-    pub(in crate::server::node) fn heard_from(&mut self, node: &NodeAddr) {
+    pub(crate) fn heard_from(&mut self, node: &NodeAddr) {
         if let Some(liveness) = self.nodes.get_mut(node) {
             liveness.silent_ticks = 0;
             liveness.is_lost = false;
@@ -66,17 +50,17 @@ impl Quiescence {
     }
 
     /// Whether a node is presumed alive.
-    pub(in crate::server::node) fn is_alive(&self, node: &NodeAddr) -> bool {
+    pub(crate) fn is_alive(&self, node: &NodeAddr) -> bool {
         self.nodes.get(node).is_none_or(|liveness| !liveness.is_lost)
     }
 
     /// For how many ticks a node has sent nothing; `None` if it shares no quiescent cluster with this one.
-    pub(in crate::server::node) fn silent_ticks(&self, node: &NodeAddr) -> Option<u32> {
+    pub(crate) fn silent_ticks(&self, node: &NodeAddr) -> Option<u32> {
         self.nodes.get(node).map(|liveness| liveness.silent_ticks)
     }
 
     /// Counts a tick. Returns the nodes that became lost with it.
-    pub(in crate::server::node) fn tick(&mut self) -> Vec<NodeAddr> {
+    pub(crate) fn tick(&mut self) -> Vec<NodeAddr> {
         self.ticks = self.ticks.wrapping_add(1);
         let mut lost = Vec::new();
         for (node, liveness) in &mut self.nodes {

@@ -79,7 +79,7 @@ impl EventLoop {
     }
 
     pub(super) fn hosted(&self, name: &str) -> Option<&HostedPeer> {
-        self.peers.get(self.by_name.get(name)?)
+        self.peers.get(&self.peers.holder_of(name)?)
     }
 
     pub(super) fn hosted_of(&self, cluster: ClusterId, name: &str) -> Option<&HostedPeer> {
@@ -88,7 +88,7 @@ impl EventLoop {
 
     /// Remembers a former peer, unless another one has its name.
     pub(super) fn record_departure(&mut self, location: Location) {
-        if !self.by_name.contains_key(location.peer.name()) {
+        if self.peers.holder_of(location.peer.name()).is_none() {
             self.parts.discovery.record_departure(location, self.round_times.compared.wall_ms);
         }
     }

@@ -86,13 +86,12 @@ impl EventLoop {
 
     /// Replies to the clients whose timeout has passed. Their changes continue.
     pub(super) fn expire_membership_changes(&mut self, now_ms: u64) {
-        for incarnation in &self.quiescence.active {
-            let Some(peer) = self.peers.get_mut(incarnation) else { continue };
+        self.peers.for_each_active(|_, peer| {
             let is_late = |waiting: &mut WaitingChange| waiting.deadline_ms <= now_ms;
             if let Some(waiting) = peer.membership_change.waiting.take_if(is_late) {
                 let _ = waiting.reply.send(Err(RequestError::NotChanged(ChangeRefusal::Unfinished)));
             }
-        }
+        });
     }
 }
 

@@ -1,7 +1,6 @@
 //! Measures the node's memory for `server::memory::policy`, and carries out its decisions.
 
 use std::sync::atomic::Ordering;
-use std::time::Instant;
 
 use crate::protocol::{NodeRefusal, RequestError};
 use crate::server::memory::policy::{BackendUsage, MemoryState, Pressure};
@@ -9,6 +8,7 @@ use crate::server::memory::{Ceiling, Shortage};
 use crate::server::node::event_loop::state::EventLoop;
 use crate::server::node::event_loop::state::waiting_clients::RequestKind;
 use crate::server::node::peer::HostedPeer;
+use crate::server::node::peer::lifecycle::{Need, Transition};
 use crate::server::node::timing::ELECTION_TICKS;
 use crate::server::telemetry::recent::Severity;
 use crate::server::workers::job::MachineJob;
@@ -24,9 +24,9 @@ impl EventLoop {
     pub(super) fn tick_memory(&mut self) {
         let is_retry_due = self.quiescence.ticks.is_multiple_of(RETRY_TICKS);
         if is_retry_due {
-            let waiting = self.peers.iter().filter(|(_, peer)| peer.lacks_memory.is_some());
+            let waiting = self.peers.iter().filter(|(_, peer)| peer.machine_state().obstacles().lacks_memory.is_some());
             self.jobs.extend(waiting.map(|(incarnation, _)| (*incarnation, MachineJob::RetryStart)));
-        } else if self.quiescence.active.is_empty() {
+        } else if !self.peers.has_active() {
             // Nothing grows, so an idle node saves most measurements.
             return;
         }
@@ -39,7 +39,7 @@ impl EventLoop {
         }
         for incarnation in self.memory_policy.take_due_snapshots(now_ms) {
             // A snapshot would load an idle machine.
-            if let Some(peer) = self.running_peer(incarnation).filter(|peer| peer.has_machine) {
+            if let Some(peer) = self.running_peer(incarnation).filter(|peer| peer.machine_state().is_in_memory()) {
                 peer.replica.insist_on_snapshot();
             }
         }
@@ -82,22 +82,21 @@ impl EventLoop {
         Some(if self.parts.memory.is_low() { configured_ms.min(UNLOAD_AFTER_MS) } else { configured_ms })
     }
 
-    /// Handles a machine that does not fit. Its peer counts as starting, so it leads only if no other peer can.
+    /// Handles a machine that does not fit. Its replica reports poor health, so it leads only if no other peer can.
     pub(super) fn machine_lacks_memory(&mut self, incarnation: Incarnation, shortage: Shortage) {
         let Some(peer) = self.peers.get_mut(&incarnation) else { return };
         let text = format!(
             "its machine is unloaded: {shortage}. The peer still stores entries and votes; give the node more memory, \
              or move or delete clusters"
         );
-        if peer.lacks_memory.replace(text.clone()).is_some() {
-            return;
-        }
 
-        tracing::error!(peer = %peer.record.peer, "{text}");
-        self.parts.recent.add(Severity::Error, Some(peer.record.peer.name()), text);
-        peer.first_query_machine = None;
-        peer.replica.machine_starts();
-        self.readiness.startup_ended(incarnation, Instant::now());
+        if peer.machine_state().obstacles().lacks_memory.is_none() {
+            tracing::error!(peer = %peer.record.peer, "{text}");
+            self.parts.recent.add(Severity::Error, Some(peer.record.peer.name()), text.clone());
+            peer.first_query_machine = None;
+            peer.replica.machine_starts();
+        }
+        self.machine_changed(incarnation, Transition::LacksMemory(text));
     }
 
     pub(super) fn memory_warnings(&self) -> Vec<String> {
@@ -123,7 +122,7 @@ impl EventLoop {
 
 /// `None` for a service, and for a backend that cannot run: keeping room for that would only stop other clusters.
 fn backend_usage(peer: &HostedPeer) -> Option<BackendUsage> {
-    let counts = peer.stopped.is_none() && peer.lacks_memory.is_none() && peer.state_usage.get().is_none();
+    let counts = peer.machine_state().refusal(Need::Machine).is_none() && peer.state_usage.get().is_none();
     counts.then(|| BackendUsage {
         peer: peer.replica.raft().id(),
         main_bytes: peer.memory_bytes.load(Ordering::Relaxed),

@@ -9,25 +9,23 @@ use crate::server::node::event_loop::state::probes::Probes;
 use crate::server::node::peer::HostedPeer;
 use crate::server::telemetry::functions::MeteredPeer;
 use crate::server::telemetry::metrics::NodeMetrics;
-use crate::types::Incarnation;
 
 impl EventLoop {
     /// Mostly copies numbers, so it costs as little as a few requests, even with a thousand clusters.
     pub(super) fn metrics(&self) -> NodeMetrics {
-        let peers = self.by_name.values().filter_map(|incarnation| Some((incarnation, self.peers.get(incarnation)?)));
-        let of_peer = |(incarnation, peer): (&Incarnation, &HostedPeer)| {
-            let not_ready = self.condition_of(*incarnation).not_ready();
+        let of_peer = |peer: &HostedPeer| {
+            let not_ready = self.condition_of(peer.replica.raft().id()).not_ready();
             peer.metrics(not_ready, |node| self.quiescence.is_alive(node), self.now().monotonic_ms)
         };
         let Probes { ready, serving } = self.probes();
         NodeMetrics {
             serving,
             ready,
-            clusters: peers.map(of_peer).collect(),
+            clusters: self.peers.named().map(of_peer).collect(),
             is_stopping: self.shutdown.is_some(),
             is_disk_full: self.full_disks.contains(&self.parts.node),
             memory: self.memory_policy.state(),
-            starting: self.readiness.starting_count(),
+            starting: self.peers.starting_count(),
             busy_threads: self.parts.threads.busy_times(),
             client_connections: self.parts.drain.client_count(),
             clock_ahead_ms: self.clocks.compared.ahead_of_majority_ms(self.now().monotonic_ms),

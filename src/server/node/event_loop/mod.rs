@@ -201,12 +201,14 @@ impl EventLoop {
         self.shed_useless_requests();
         self.note_waiting_states();
         let now = self.now();
-        for incarnation in &self.quiescence.active {
-            let Some(peer) = self.peers.get_mut(incarnation).filter(|peer| peer.stopped.is_none()) else { continue };
+        self.peers.for_each_active(|incarnation, peer| {
+            if !peer.is_running() {
+                return;
+            }
             peer.replica.tick(peer.now(self.round_times));
-            peer.tick_archive(*incarnation, &self.parts.archiving, now.monotonic_ms);
-            self.touched.insert(*incarnation);
-        }
+            peer.tick_archive(incarnation, &self.parts.archiving, now.monotonic_ms);
+            self.touched.insert(incarnation);
+        });
         self.tick_live_queries();
         self.tick_quiescence();
         self.tick_memory();

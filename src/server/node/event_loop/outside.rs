@@ -8,6 +8,7 @@ use crate::protocol::fleet::qualify;
 use crate::protocol::{Reply, RequestError};
 use crate::server::node::event_loop::state::EventLoop;
 use crate::server::node::messages::event::{AdminChange, ClientEvent, FeedUse, HostRead, PeerFeed};
+use crate::server::node::peer::lifecycle::Need;
 use crate::server::node::peer::outside::PeerOutside;
 use crate::server::outbound::{Leader, Sender};
 use crate::sys::clock::to_ms;
@@ -30,7 +31,7 @@ impl EventLoop {
         }
         let workers = self.parts.workers.clone();
         let (incarnation, peer) = self.peer_named(name)?;
-        peer.stopped.clone().map_or(Ok(()), |reason| Err(RequestError::PeerStopped { reason }))?;
+        peer.check_serves(Need::Replica)?;
         if peer.replica.quarantine().is_some() {
             return Err(RequestError::Quarantined);
         }
@@ -60,11 +61,7 @@ impl EventLoop {
         let lacks_space = self.nodes_blocking_writes_of(incarnation).is_some();
         let Some(peer) = self.peers.get_mut(&incarnation) else { return };
         let raft = peer.replica.raft();
-        if peer.stopped.is_some()
-            || peer.is_leftover()
-            || raft.leader().is_none()
-            || peer.replica.quarantine().is_some()
-        {
+        if !peer.is_running() || peer.is_leftover() || raft.leader().is_none() || peer.replica.quarantine().is_some() {
             peer.outside = PeerOutside::default();
             return;
         }

@@ -18,8 +18,8 @@ impl EventLoop {
             let can_read = votes
                 && peer.replica.raft().leader().is_some()
                 && peer.applies_entries()
-                && self.by_name.get(peer.record.peer.name()) == Some(&incarnation);
-            Some(LaggingPeer { votes, can_read })
+                && self.peers.holder_of(peer.record.peer.name()) == Some(incarnation);
+            Some(LaggingPeer { votes, is_starting: peer.machine_state().is_starting(), can_read })
         });
         for action in actions {
             match action {
@@ -41,7 +41,7 @@ impl EventLoop {
 
     pub(super) fn probes(&self) -> Probes {
         let discovery = &self.parts.discovery;
-        let peers = self.listed_peers().into_iter().map(|(name, peer)| (name.to_owned(), self.condition_of(peer)));
+        let peers = self.peers.listed().into_iter().map(|(name, peer)| (name.to_owned(), self.condition_of(peer)));
         let condition = NodeCondition {
             peers: peers.collect(),
             missing: self.missing_locations(),
@@ -64,7 +64,7 @@ impl EventLoop {
     /// The condition of a peer that has a name.
     pub(super) fn condition_of(&self, incarnation: Incarnation) -> PeerCondition {
         let Some(peer) = self.peers.get(&incarnation) else { return PeerCondition::BeingCreated };
-        let outage = peer.outage(self.readiness.is_starting(incarnation));
+        let outage = peer.outage();
         match outage.or_else(|| peer.lag(self.parts.snapshot_transfers.received_by(incarnation))) {
             Some(reason) => PeerCondition::Unavailable(reason),
             None => {

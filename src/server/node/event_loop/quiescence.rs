@@ -19,6 +19,7 @@ use crate::server::node::event_loop::liveness::{ALIVE_TICKS, NodeLiveness};
 use crate::server::node::event_loop::state::EventLoop;
 use crate::server::node::messages::wire::NodeFrame;
 use crate::server::node::peer::HostedPeer;
+use crate::server::node::peer::lifecycle::{MachineState, Transition};
 use crate::server::node::timing::ELECTION_TICKS;
 use crate::server::telemetry::recent::Severity;
 use crate::server::workers::job::MachineJob;
@@ -38,7 +39,7 @@ const MAX_DROPPED_AT_ONCE: usize = 64;
 impl EventLoop {
     /// Records whether a peer has become quiescent or active. The change to quiescent is only checked on ticks.
     pub(super) fn update_quiescence(&mut self, incarnation: Incarnation, is_tick: bool) {
-        let was_quiescent = self.quiescence.quiescent.contains_key(&incarnation);
+        let was_quiescent = self.peers.is_quiescent(&incarnation);
         if !is_tick && !was_quiescent {
             return;
         }
@@ -48,8 +49,7 @@ impl EventLoop {
             return;
         }
         if !is_quiescent {
-            self.quiescence.quiescent.remove(&incarnation);
-            self.quiescence.active.insert(incarnation);
+            self.peers.activate(incarnation);
             self.quiescence.wakes.set(incarnation, None);
             self.seed_contacts(incarnation);
             return;
@@ -60,16 +60,13 @@ impl EventLoop {
             }
         }
         let now_ms = self.now().monotonic_ms;
-        self.quiescence.active.remove(&incarnation);
-        self.quiescence.quiescent.insert(incarnation, now_ms);
+        self.peers.quiesce(incarnation, now_ms);
         self.schedule_wake(incarnation);
     }
 
     /// Schedules the wake-up of a quiescent peer for its next deadline.
     pub(super) fn schedule_wake(&mut self, incarnation: Incarnation) {
-        if let Some(peer) =
-            self.peers.get(&incarnation).filter(|_| self.quiescence.quiescent.contains_key(&incarnation))
-        {
+        if let Some(peer) = self.peers.get(&incarnation).filter(|_| self.peers.is_quiescent(&incarnation)) {
             self.quiescence.wakes.set(incarnation, peer.replica.wakes_at_ms());
         }
     }
@@ -151,13 +148,12 @@ impl EventLoop {
     /// Wakes the peers that depend on a node which has opened a new connection. They might have missed anything since
     /// the previous one, even their own removal, if this node was paused and so could not notice the silence.
     pub(super) fn node_reconnected(&mut self, node: &NodeAddr) {
-        for incarnation in self.quiescence.quiescent.keys() {
-            let Some(peer) = self.peers.get_mut(incarnation) else { continue };
+        self.peers.for_each_quiescent(|incarnation, peer| {
             if peer.other_nodes(&self.parts.node).any(|other| other == node) {
                 peer.replica.wake();
-                self.touched.insert(*incarnation);
+                self.touched.insert(incarnation);
             }
-        }
+        });
     }
 
     /// Whether any local peer's cluster has a member on `node`.
@@ -168,37 +164,35 @@ impl EventLoop {
     /// Wakes the followers whose leader might have been on a lost node, and the leaders that might have lost their
     /// quorum.
     fn node_lost(&mut self, node: &NodeAddr) {
-        for incarnation in self.quiescence.quiescent.keys() {
-            let Some(peer) = self.peers.get_mut(incarnation) else { continue };
+        self.peers.for_each_quiescent(|incarnation, peer| {
             let raft = peer.replica.raft();
             let is_alive = |voter| raft.address(voter).is_none_or(|peer| self.quiescence.is_alive(peer.node()));
             if raft.is_leader() {
                 if raft.configuration().has_quorum(is_alive) {
-                    continue;
+                    return;
                 }
                 peer.replica.wake();
             } else if raft.leader().and_then(|leader| raft.address(leader)).is_none_or(|leader| leader.node() == node) {
                 peer.replica.suspect_leader();
             } else {
-                continue;
+                return;
             }
-            self.touched.insert(*incarnation);
-        }
+            self.touched.insert(incarnation);
+        });
     }
 
     /// Wakes the quiescent leaders on this node that `is_concerned` selects.
     pub(super) fn wake_leaders(&mut self, is_concerned: impl Fn(&HostedPeer) -> bool) {
-        for incarnation in self.quiescence.quiescent.keys() {
-            let Some(peer) = self.peers.get_mut(incarnation) else { continue };
+        self.peers.for_each_quiescent(|incarnation, peer| {
             if peer.replica.raft().is_leader() && is_concerned(peer) {
                 peer.replica.wake();
-                self.touched.insert(*incarnation);
+                self.touched.insert(incarnation);
             }
-        }
+        });
     }
 
     fn forget_unshared_nodes(&mut self) {
-        let quiescent = self.quiescence.quiescent.keys().filter_map(|incarnation| self.peers.get(incarnation));
+        let quiescent = self.peers.quiescent().map(|(incarnation, _)| &self.peers[&incarnation]);
         let shared: BTreeSet<&NodeAddr> = quiescent.flat_map(|peer| peer.other_nodes(&self.parts.node)).collect();
         self.quiescence.nodes.retain(|node, _| shared.contains(node));
     }
@@ -208,21 +202,17 @@ impl EventLoop {
         let Some(drop_after_ms) = self.unload_after_ms() else { return };
         let now_ms = self.now().monotonic_ms;
         let is_long = |since_ms: u64| now_ms.saturating_sub(since_ms) >= drop_after_ms;
-        let idle = self.quiescence.quiescent.iter().filter(|(_, since_ms)| is_long(**since_ms)).map(|(peer, _)| *peer);
-        let mut left = MAX_DROPPED_AT_ONCE;
+        let idle = self.peers.quiescent().filter(|(_, since_ms)| is_long(*since_ms)).map(|(peer, _)| peer);
         // A cluster whose writes are refused only looks idle, and unloading it would admit more of them.
-        for incarnation in idle.filter(|peer| !self.memory_policy.refuses(*peer)) {
-            let Some(peer) = self.peers.get_mut(&incarnation).filter(|peer| peer.has_machine) else { continue };
-            if peer.defect.is_some() {
-                // No snapshot would bring its state back.
-                continue;
-            }
-            if left == 0 {
-                return;
-            }
-            left -= 1;
+        let idle = idle.filter(|peer| !self.memory_policy.refuses(*peer));
+        // No snapshot would bring the state of a backend with a defect back.
+        let can_unload = |peer: &HostedPeer| *peer.machine_state() == MachineState::Loaded && peer.defect.is_none();
+        let chosen: Vec<_> = idle.filter(|peer| can_unload(&self.peers[peer])).take(MAX_DROPPED_AT_ONCE).collect();
+
+        for incarnation in chosen {
+            let peer = self.peers.get_mut(&incarnation).expect("the peer was just found");
             if peer.replica.may_unload_machine() {
-                peer.has_machine = false;
+                self.machine_changed(incarnation, Transition::Unloaded);
                 self.parts.workers.give(incarnation, MachineJob::Unload);
             } else {
                 // The replica may take a snapshot first.

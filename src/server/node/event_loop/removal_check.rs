@@ -14,40 +14,39 @@ impl EventLoop {
         let mut revived = Vec::new();
         let deletions = self.parts.coordinator.deletions.list();
         // Quiescent peers have a leader.
-        for this in &self.quiescence.active {
-            let Some(peer) = self.peers.get_mut(this) else { continue };
-            let is_leaderless = peer.stopped.is_some() || peer.replica.raft().leader().is_none();
+        self.peers.for_each_active(|this, peer| {
+            let is_leaderless = !peer.is_running() || peer.replica.raft().leader().is_none();
             peer.directory.leaderless_ticks =
                 if is_leaderless { peer.directory.leaderless_ticks.saturating_add(1) } else { 0 };
             peer.directory.found_cluster.take_if(|_| !is_leaderless);
             let seems_deleted = peer.directory.found_deletion || deletions.has_missed(peer.cluster(), &self.parts.node);
             if seems_deleted && !is_leaderless {
                 peer.directory.found_deletion = false;
-                revived.push(*this);
+                revived.push(this);
             }
             peer.announce_location();
             if !is_leaderless || !peer.directory.leaderless_ticks.is_multiple_of(LEADERLESS_TICKS) {
-                continue;
+                return;
             }
             let members = peer.replica.raft().configuration().members();
             let known = members.iter().chain(peer.directory.introduced_peers.keys());
-            for to in known.filter(|to| *to != this) {
+            for to in known.filter(|to| **to != this) {
                 let Some(node) = peer.known_node(*to) else { continue };
                 let content = RemovalCheck::OpenRequest;
-                let frame = RemovalCheckFrame { cluster: peer.cluster(), from: *this, to: *to, content };
+                let frame = RemovalCheckFrame { cluster: peer.cluster(), from: this, to: *to, content };
                 self.parts.network.send(node, true, &NodeFrame::RemovalCheck(frame));
             }
             let content = RemovalCheck::OpenRequest;
-            let frame = RemovalCheckFrame { cluster: peer.cluster(), from: *this, to: *this, content };
+            let frame = RemovalCheckFrame { cluster: peer.cluster(), from: this, to: this, content };
             if peer.may_be_forgotten(&self.parts.node) {
                 self.parts.network.send_to_all(&NodeFrame::RemovalCheck(frame));
             } else if let Some(node) = peer.found_leader() {
                 self.parts.network.send(node, true, &NodeFrame::RemovalCheck(frame));
             }
             if !peer.replica.raft().has_forked() {
-                asking.push(*this);
+                asking.push(this);
             }
-        }
+        });
         for this in revived {
             self.review_standing(this);
         }
@@ -107,7 +106,7 @@ impl EventLoop {
 
     /// Removes a peer whose own log shows that it has left. Checked on ticks, and when the configuration has changed.
     pub(super) fn remove_if_left(&mut self, incarnation: Incarnation, is_tick: bool) {
-        let Some(peer) = self.peers.get_mut(&incarnation).filter(|peer| peer.stopped.is_none()) else { return };
+        let Some(peer) = self.peers.get_running(&incarnation) else { return };
         let has_changed = peer.replica.raft().configuration_index() != peer.directory.members_at;
         if !is_tick && !has_changed {
             return;
@@ -136,8 +135,8 @@ impl EventLoop {
             })
         };
         let here = spec.peers.iter().filter(|(_, peer)| *peer.node() == self.parts.node);
-        let same_name = here.filter_map(|(_, peer)| self.by_name.get(peer.name()));
-        for incarnation in same_name.copied().filter(is_superseded).collect::<Vec<_>>() {
+        let same_name = here.filter_map(|(_, peer)| self.peers.holder_of(peer.name()));
+        for incarnation in same_name.filter(is_superseded).collect::<Vec<_>>() {
             self.remove_former_member(incarnation);
         }
     }

@@ -38,30 +38,32 @@ const INTERVAL: Duration = Duration::from_secs(10);
 impl EventLoop {
     /// Starts replacing the rolled-back peers of local leaders, one change per cluster at a time.
     pub(super) fn replace_rolled_back_peers(&mut self, now_ms: u64) {
-        for incarnation in &self.quiescence.active {
-            let Some(peer) = self.peers.get_mut(incarnation).filter(|peer| peer.stopped.is_none()) else { continue };
+        self.peers.for_each_active(|incarnation, peer| {
+            if !peer.is_running() {
+                return;
+            }
             let raft = peer.replica.raft();
             let may_replace = raft.configuration().is_settled() && !peer.membership_change.is_coordinated();
             let must_withdraw = has_lost_learner(raft);
             if !(must_withdraw || may_replace && raft.rolled_back_voters().next().is_some()) {
-                continue;
+                return;
             }
             let due_ms = *peer.membership_change.next_replacement_ms.get_or_insert(now_ms.saturating_add(to_ms(DELAY)));
             if now_ms < due_ms {
-                continue;
+                return;
             }
 
             // Attempts at a node that is down again would keep the slots from the others.
             let is_connected = |lost: &PeerId| self.parts.network.live_nodes().any(|node| node == lost.node());
             if !must_withdraw && !raft.rolled_back_voters().filter_map(|voter| raft.address(voter)).all(is_connected) {
-                continue;
+                return;
             }
-            let Ok(slot) = Arc::clone(&self.parts.coordinator.replacement_slots).try_acquire_owned() else { continue };
+            let Ok(slot) = Arc::clone(&self.parts.coordinator.replacement_slots).try_acquire_owned() else { return };
 
             let members = peer.membership().peers;
             let change = ChangeMembers { old: members.clone(), new: members.clone() };
             // If another change is under way, or this leader is too new, the next tick tries again.
-            let Ok(plan) = peer.plan_membership(*incarnation, &change) else { continue };
+            let Ok(plan) = peer.plan_membership(incarnation, &change) else { return };
             peer.membership_change.next_replacement_ms = Some(now_ms.saturating_add(to_ms(INTERVAL)));
             let (coordinator, cluster) = (self.parts.coordinator.clone(), plan.genesis.cluster);
             let members: BTreeSet<PeerId> = members.into_iter().collect();
@@ -71,7 +73,7 @@ impl EventLoop {
                 tokio::spawn(async move {
                     coordinator.carry_out_plan(&plan, &members, Instant::now() + TIMEOUT, Some(slot)).await
                 });
-                continue;
+                return;
             }
 
             let lost = plan.rolled_back.iter().filter_map(|voter| plan.voters.get(voter));
@@ -83,7 +85,7 @@ impl EventLoop {
                     Err(error) => tracing::warn!(%cluster, ?lost, %error, "lost peers are not replaced yet"),
                 }
             });
-        }
+        });
     }
 
     /// Replies to a message for a peer that is not on this node. If the message shows that a leader relies on the peer,

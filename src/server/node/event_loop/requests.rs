@@ -15,6 +15,7 @@ use crate::server::node::event_loop::state::waiting_clients::{RequestKind, Waiti
 use crate::server::node::messages::event::{AdminChange, HostRead, SetAccess};
 use crate::server::node::messages::replies::ReplyTo;
 use crate::server::node::peer::HostedPeer;
+use crate::server::node::peer::lifecycle::Need;
 use crate::server::telemetry::latencies::Latencies;
 use crate::server::telemetry::request_trace::{RequestTrace, TraceKey};
 use crate::types::{Digest, Incarnation};
@@ -153,7 +154,7 @@ impl EventLoop {
         request: RequestKind,
         reply: ReplyTo,
     ) -> Option<(Ticket, &mut HostedPeer)> {
-        let Some(incarnation) = self.incarnation_named(name).filter(|peer| self.peers.contains_key(peer)) else {
+        let Some(incarnation) = self.incarnation_named(name).filter(|peer| self.peers.contains(peer)) else {
             refuse(&self.parts.latencies, request, reply, self.absence_error(name));
             return None;
         };
@@ -167,9 +168,8 @@ impl EventLoop {
         // A follower can redirect a write without its machine.
         let needs_machine =
             peer.replica.raft().is_leader() || matches!(request, RequestKind::Query | RequestKind::Live);
-        let obstacle = if peer.stopped.is_none() && needs_machine { &peer.lacks_memory } else { &peer.stopped };
-        if let Some(reason) = obstacle.clone() {
-            refuse(&self.parts.latencies, request, reply, RequestError::PeerStopped { reason });
+        if let Err(error) = peer.check_serves(if needs_machine { Need::Machine } else { Need::Replica }) {
+            refuse(&self.parts.latencies, request, reply, error);
             return None;
         }
         if let RequestKind::Query | RequestKind::Live = request

@@ -13,6 +13,7 @@ use crate::replica::{DroppedWrite, SessionStreamId};
 use crate::server::node::event_loop::state::{EventLoop, ServedSession};
 use crate::server::node::messages::out_of_band::OutOfBandPings;
 use crate::server::node::messages::session_events::SessionSender;
+use crate::server::node::peer::lifecycle::Need;
 use crate::server::telemetry::latencies::{Counted, OpenRequests};
 use crate::server::telemetry::request_trace::{RequestTrace, TraceKey};
 use crate::types::Incarnation;
@@ -31,7 +32,7 @@ impl EventLoop {
         let Some((incarnation, peer)) = named else {
             return sender.end(self.absence_error(name));
         };
-        let stopped = peer.stopped.clone().map(|reason| RequestError::PeerStopped { reason });
+        let stopped = peer.check_serves(Need::Replica).err();
         // For a resumed session, the replica checks the client's access after confirming that it leads.
         let is_new = matches!(start, SessionStart::Open { .. });
         let client = access::client_of(identity).filter(|_| is_new);

@@ -20,13 +20,12 @@ impl EventLoop {
             }
         };
 
-        for incarnation in &self.quiescence.active {
-            let Some(peer) = self.peers.get_mut(incarnation) else { continue };
+        self.peers.for_each_active(|incarnation, peer| {
             peer.replica.shed_abandoned_writes(|ticket| clients.has_gone(ticket));
             if peer.replica.has_reads() {
-                peer.replica.abandoned(self.parts.workers.take_queries(*incarnation, &is_useless));
+                peer.replica.abandoned(self.parts.workers.take_queries(incarnation, &is_useless));
             }
-        }
+        });
     }
 }
 

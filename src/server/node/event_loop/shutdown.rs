@@ -55,7 +55,7 @@ impl EventLoop {
 
         let mut work =
             OpenWork { has_requests: drain.has_requests(), has_clients: drain.has_clients(), ..OpenWork::default() };
-        for (incarnation, peer) in &mut self.peers {
+        for (incarnation, peer) in self.peers.iter_mut() {
             let is_flushing = peer.is_archive_flushing();
             work.is_flushing |= is_flushing;
             let is_sending = match peer.outside.sender.as_deref() {
@@ -65,7 +65,7 @@ impl EventLoop {
             work.is_sending |= is_sending;
 
             let raft = peer.replica.raft();
-            if peer.stopped.is_none() && raft.is_leader() && has_other_voters(peer, node) {
+            if peer.is_running() && raft.is_leader() && has_other_voters(peer, node) {
                 let is_transferring = raft.transferring_to().is_some();
                 work.leaders.push(OpenLeadership { leader: *incarnation, is_transferring, is_flushing, is_sending });
             }

@@ -11,7 +11,7 @@ mod reservations;
 pub(super) mod shutdown;
 pub(super) mod waiting_clients;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
@@ -46,6 +46,8 @@ use crate::server::node::messages::loop_handle::LoopHandle;
 use crate::server::node::messages::out_of_band::OutOfBandPings;
 use crate::server::node::messages::session_events::SessionSender;
 use crate::server::node::network::Network;
+use crate::server::node::peer::lifecycle::{Need, Transition};
+use crate::server::node::peer::peers::Peers;
 use crate::server::node::peer::{HostedPeer, RestoredPeer};
 use crate::server::node::safety::disk_latency::DiskWatch;
 use crate::server::node::safety::disk_space::FullDisks;
@@ -115,11 +117,7 @@ pub(in crate::server::node) struct Parts {
 /// The event loop: the one task that owns all replicas of a node.
 pub(in crate::server::node) struct EventLoop {
     pub(super) parts: Parts,
-    pub(super) peers: BTreeMap<Incarnation, HostedPeer>,
-    /// Index of the peers by name.
-    pub(super) by_name: BTreeMap<String, Incarnation>,
-    /// The peers of deleted clusters, which are not in `by_name`.
-    pub(super) leftovers: BTreeSet<Incarnation>,
+    pub(super) peers: Peers,
     pub(super) deletion_changes: watch::Receiver<u64>,
     pub(super) admissions: Admissions,
     pub(super) creations: Creations,
@@ -175,7 +173,7 @@ impl EventLoop {
         let clocks = Clocks::new(&parts.node, start, logged_ms);
         let mut event_loop = Self {
             quiescence: Quiescence::new(parts.seed, parts.drop_machines_after_ms),
-            readiness: Readiness::new(restored.iter().map(|peer| peer.stored.incarnation), Instant::now()),
+            peers: Peers::new(restored.iter().map(|peer| peer.stored.incarnation), Instant::now()),
             creations: Creations::new(parts.node.clone()),
             memory_policy: MemoryPolicy::new(match parts.isolation {
                 Isolation::Separate => 3,
@@ -183,9 +181,7 @@ impl EventLoop {
             }),
             deletion_changes: parts.coordinator.deletions.changes(),
             parts,
-            leftovers: BTreeSet::new(),
-            peers: BTreeMap::new(),
-            by_name: BTreeMap::new(),
+            readiness: Readiness::default(),
             admissions: Admissions::default(),
             leader_balancer: LeaderBalancer::default(),
             waiting_clients: WaitingClients::default(),
@@ -239,22 +235,27 @@ impl EventLoop {
 
     /// Returns the peer unless it has stopped, and schedules its effects for the end of the round.
     pub(super) fn running_peer(&mut self, incarnation: Incarnation) -> Option<&mut HostedPeer> {
-        let peer = self.peers.get_mut(&incarnation).filter(|peer| peer.stopped.is_none())?;
+        let peer = self.peers.get_running(&incarnation)?;
         self.touched.insert(incarnation);
         Some(peer)
     }
 
+    /// Records what has happened to a peer's machine.
+    pub(super) fn machine_changed(&mut self, incarnation: Incarnation, transition: Transition) {
+        self.peers.machine_changed(incarnation, transition, Instant::now());
+    }
+
     /// The peer that owns a name. A name with the ID of a cluster finds no peer of another.
     pub(super) fn incarnation_named(&self, name: &str) -> Option<Incarnation> {
-        self.by_name.get(name).copied().or_else(|| {
+        self.peers.holder_of(name).or_else(|| {
             let (name, cluster) = split_qualified(name);
-            let peer = *self.by_name.get(name)?;
+            let peer = self.peers.holder_of(name)?;
             (Some(self.peers.get(&peer)?.cluster()) == cluster).then_some(peer)
         })
     }
 
     pub(super) fn peer_named(&mut self, name: &str) -> Result<(Incarnation, &mut HostedPeer), RequestError> {
-        match self.incarnation_named(name).filter(|peer| self.peers.contains_key(peer)) {
+        match self.incarnation_named(name).filter(|peer| self.peers.contains(peer)) {
             Some(incarnation) => Ok((incarnation, self.peers.get_mut(&incarnation).expect("the peer is hosted"))),
             None => Err(self.absence_error(name)),
         }
@@ -264,9 +265,7 @@ impl EventLoop {
     pub(super) fn leader_named(&mut self, name: &str) -> Result<(Incarnation, &mut HostedPeer), RequestError> {
         self.joining_redirect(name).map_or(Ok(()), Err)?;
         let (incarnation, peer) = self.peer_named(name)?;
-        if let Some(reason) = &peer.stopped {
-            return Err(RequestError::PeerStopped { reason: reason.clone() });
-        }
+        peer.check_serves(Need::Replica)?;
         if !peer.replica.raft().is_leader() {
             return Err(RequestError::NotLeader { leader: peer.replica.leader() });
         }

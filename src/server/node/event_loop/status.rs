@@ -21,9 +21,10 @@ impl EventLoop {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             engine: wasm::ENGINE.to_owned(),
             is_disk_full: self.full_disks.contains(&self.parts.node),
-            starting: self.readiness.starting_count(),
+            starting: self.peers.starting_count(),
             peers: self
-                .listed_peers()
+                .peers
+                .listed()
                 .values()
                 .filter_map(|incarnation| Some((incarnation, self.peers.get(incarnation)?)))
                 .map(|(incarnation, peer)| peer.status(*incarnation, &self.parts.snapshot_transfers))
@@ -37,7 +38,7 @@ impl EventLoop {
         let contacts: Vec<_> = self.peers.values().flat_map(|peer| self.contacts_of(peer, now_ms)).collect();
         let sharing: BTreeSet<_> = self.peers.values().flat_map(|peer| peer.other_nodes(&self.parts.node)).collect();
         let credentials = self.parts.coordinator.endpoint.credentials();
-        let named = || self.by_name.values().filter_map(|incarnation| self.peers.get(incarnation));
+        let named = || self.peers.named();
         let meters = || named().map(|peer| (peer.record.peer.name(), &*peer.usage.meter));
         let (functions, omitted_functions) = functions::usage(meters());
         let failing = functions::failing(meters(), wall_clock_ms());
@@ -64,9 +65,8 @@ impl EventLoop {
             self.zone_warnings(),
             self.revival_warnings(),
         ];
-        let memory = |(name, peer): (&String, &Incarnation)| Some((name.clone(), self.peers.get(peer)?.memory()));
-        let service =
-            |(name, peer): (&String, &Incarnation)| Some((name.clone(), self.peers.get(peer)?.service_usage()?));
+        let memory = |peer: &HostedPeer| (peer.record.peer.name().to_owned(), peer.memory());
+        let service = |peer: &HostedPeer| Some((peer.record.peer.name().to_owned(), peer.service_usage()?));
         let archive = |peer: &HostedPeer| Some((peer.record.peer.name().to_owned(), peer.archive_status(now_ms)?));
         let lossy = named().filter(|peer| peer.defect.is_some());
         let used = named().map(|peer| (peer.record.peer.name().to_owned(), peer.used_resources()));
@@ -80,8 +80,8 @@ impl EventLoop {
             no_rollback_reason,
             warnings: warnings.concat(),
             certificate_expires_ms: credentials.expires_ms(),
-            memory: self.by_name.iter().filter_map(memory).collect(),
-            services: self.by_name.iter().filter_map(service).collect(),
+            memory: named().map(memory).collect(),
+            services: named().filter_map(service).collect(),
             architecture: Some(architectures::OWN.to_owned()),
             feature_level: Some(self.parts.feature_level),
             contacts,
@@ -113,8 +113,7 @@ impl EventLoop {
     fn zone_warnings(&self) -> Vec<String> {
         let zones = self.parts.coordinator.fleet.as_ref().map(|fleet| ZoneMap::new(fleet.zones()));
         let Some(zones) = zones.filter(ZoneMap::can_spread) else { return Vec::new() };
-        let named = self.by_name.values().filter_map(|incarnation| self.peers.get(incarnation));
-        zones.warnings(named.map(|peer| {
+        zones.warnings(self.peers.named().map(|peer| {
             let voters = peer.replica.raft().configuration().voters.values();
             (peer.record.peer.name(), voters.map(|voter| voter.node()).collect())
         }))

@@ -70,7 +70,7 @@ impl EventLoop {
         self.parts.store_histories.warn(&self.parts.node, text);
         let (wait_ticks, has_led) = (self.leader_wait_ticks(), rollback_detector.was_opened_since(seen));
         let (mut outdated, mut alone) = (BTreeSet::new(), BTreeSet::new());
-        for (incarnation, peer) in &mut self.peers {
+        for (incarnation, peer) in self.peers.iter_mut() {
             // A joining peer without a log knows no other node either, but it is not alone.
             let is_voter = peer.replica.raft().configuration().is_voter(*incarnation);
             if !is_voter || peer.other_nodes(&self.parts.node).next().is_some() {

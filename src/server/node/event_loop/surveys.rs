@@ -16,8 +16,7 @@ impl EventLoop {
     pub(super) fn tick_surveys(&mut self) {
         let now_ms = self.now().monotonic_ms;
         let coordinator = &self.parts.coordinator;
-        let active = self.quiescence.active.iter().filter_map(|peer| self.peers.get(peer));
-        let leaderless = active.filter(|peer| peer.is_long_leaderless()).map(|peer| LeaderlessPeer {
+        let leaderless = self.peers.active().filter(|peer| peer.is_long_leaderless()).map(|peer| LeaderlessPeer {
             cluster: peer.cluster(),
             is_recent: peer.directory.leaderless_ticks < URGENT_LEADERLESS_TICKS,
         });
@@ -42,7 +41,7 @@ impl EventLoop {
     pub(super) fn survey_ended(&mut self, Surveyed { survey, findings }: Surveyed) {
         let now = self.now();
         self.parts.discovery.survey_ended(&survey, &findings, now, |name| {
-            Some(match self.peers.get(self.by_name.get(name)?) {
+            Some(match self.peers.get(&self.peers.holder_of(name)?) {
                 Some(peer) => NameHolder::Hosted { cluster: peer.cluster(), has_caught_up: peer.has_caught_up },
                 None => NameHolder::Starting,
             })

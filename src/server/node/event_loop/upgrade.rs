@@ -84,7 +84,7 @@ impl EventLoop {
 
     /// Resumes the peers that were waiting for a component that is now available.
     fn component_ready(&mut self, component: Digest) {
-        for (incarnation, peer) in &mut self.peers {
+        for (incarnation, peer) in self.peers.iter_mut() {
             peer.replica.component_ready(component);
             // From now on the machine can be given the entry, and might only reach it after a snapshot has replaced the
             // log.

@@ -23,7 +23,7 @@ impl HostedPeer {
 
     /// Whether the peer has no machine because this component is missing.
     pub(in crate::server::node) fn is_missing(&self, component: Digest) -> bool {
-        self.missing_component.as_ref().is_some_and(|missing| missing.component == component)
+        self.machine_state.obstacles().missing_component.as_ref().is_some_and(|missing| missing.component == component)
     }
 
     /// Returns the cluster's genesis with another component and the current budgets, for test-starting that component.

@@ -33,24 +33,12 @@ pub(in crate::server::node) struct PeerDirectory {
     pub(in crate::server::node) found_cluster: Option<Box<Location>>,
     /// Whether the latest search has found that the cluster was deleted without this peer.
     pub(in crate::server::node) found_deletion: bool,
-    pub(in crate::server::node) standing: Standing,
     /// The latest view of another member that a search has found while this peer was isolated.
     pub(in crate::server::node) found_view: Option<Box<Location>>,
     /// Set while its starting node asks the others for deletions.
     pub(in crate::server::node) awaits_deletions: bool,
     /// Ticks without a leader.
     pub(in crate::server::node) leaderless_ticks: u32,
-}
-
-/// Whether a peer is the leftover of a deleted cluster: see `event_loop::leftovers`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::server::node) enum Standing {
-    #[default]
-    Member,
-    /// No record covers it, but a search has found a deletion, such as one by version 0.3.0. A leader would disprove that.
-    Nameless,
-    /// A record covers it.
-    Isolated,
 }
 
 impl PeerDirectory {

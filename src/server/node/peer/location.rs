@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use crate::protocol::RequestError;
 use crate::protocol::location::{Location, Presence};
 use crate::raft::Configuration;
-use crate::server::node::peer::HostedPeer;
-use crate::server::node::peer::directory::Standing;
+use crate::server::node::peer::{HostedPeer, Standing};
 use crate::server::node::timing::LEADERLESS_TICKS;
 use crate::types::{Incarnation, Index};
 
@@ -45,11 +44,11 @@ impl HostedPeer {
     }
 
     pub(in crate::server::node) fn is_leftover(&self) -> bool {
-        self.directory.standing != Standing::Member
+        self.standing != Standing::Member
     }
 
     pub(in crate::server::node) fn is_isolated(&self) -> bool {
-        self.directory.standing == Standing::Isolated
+        self.standing == Standing::Isolated
     }
 
     /// Where the cluster continues after this peer's removal.
@@ -95,6 +94,6 @@ impl HostedPeer {
     }
 
     fn is_current(&self) -> bool {
-        self.has_caught_up && self.stopped.is_none() && !self.is_long_leaderless() && !self.is_leftover()
+        self.has_caught_up && self.is_running() && !self.is_long_leaderless() && !self.is_leftover()
     }
 }

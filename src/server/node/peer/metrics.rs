@@ -73,10 +73,9 @@ impl HostedPeer {
         Some(format!("its peer here {state}"))
     }
 
-    /// Returns why this peer cannot serve clients, apart from its lag. `is_starting` says whether its machine is still
-    /// being built after the node's startup.
-    pub(in crate::server::node) fn outage(&self, is_starting: bool) -> Option<String> {
-        if let Some(reason) = &self.stopped {
+    /// Returns why this peer cannot serve clients, apart from its lag.
+    pub(in crate::server::node) fn outage(&self) -> Option<String> {
+        if let Some(reason) = self.machine_state.stop_reason() {
             return Some(format!("its peer here has stopped: {reason}"));
         }
         if let Some(reason) = self.limitation() {
@@ -88,7 +87,7 @@ impl HostedPeer {
         if self.replica.raft().leader().is_none() {
             return Some("it has no leader that this node can reach; are most of its peers running?".to_owned());
         }
-        is_starting.then(|| "its state is being restored".to_owned())
+        self.machine_state.is_starting().then(|| "its state is being restored".to_owned())
     }
 
     /// Describes the full disks that keep the cluster from taking writes. It still serves reads.

@@ -124,8 +124,7 @@ impl HostedPeer {
         let raft = self.replica.raft();
         let committed = raft.committed();
         let is_settled = raft.configuration().is_settled() && committed.index >= raft.configuration_index();
-        let is_leader =
-            !self.is_leftover() && self.stopped.is_none() && raft.is_leader() && committed.term == raft.term();
+        let is_leader = !self.is_leftover() && self.is_running() && raft.is_leader() && committed.term == raft.term();
         is_leader && is_settled && !self.membership_change.is_coordinated()
     }
 

@@ -28,17 +28,17 @@ const EXCLUDED: &str = "its cluster was recovered from the files of another node
      count are written again, delete this peer and the cluster's other former peers with `zraft delete PEER --force --yes`";
 
 impl HostedPeer {
-    /// Whether it is on its way to the state that it had before its node started. `is_starting` is set until its machine
-    /// runs.
-    pub(in crate::server::node) fn is_replaying(&self, is_starting: bool) -> bool {
+    /// Whether it is on its way to the state that it had before its node started.
+    pub(in crate::server::node) fn is_replaying(&self) -> bool {
         let (raft, (applied, _)) = (self.replica.raft(), self.replica.machine());
         // A new leader can have replaced the end of that log.
         let is_behind = || raft.leader().is_none() || applied < raft.status().commit;
+        let is_starting = self.machine_state.is_starting();
         (is_starting || applied.0 < self.usage.meter.restored_through() && is_behind()) && self.applies_entries()
     }
 
     pub(in crate::server::node) fn applies_entries(&self) -> bool {
-        self.stopped.is_none() && self.limitation().is_none() && self.replica.quarantine().is_none()
+        self.is_running() && self.limitation().is_none() && self.replica.quarantine().is_none()
     }
 
     pub(in crate::server::node) fn status(
@@ -49,6 +49,7 @@ impl HostedPeer {
         let raft = self.replica.raft().status();
         let (applied, chain) = self.replica.machine();
         let Membership { peers: members, joining, leaving, .. } = self.membership();
+        let stop_reason = self.machine_state.stop_reason().map(str::to_owned);
         PeerStatus {
             peer: self.record.peer.clone(),
             incarnation,
@@ -74,12 +75,12 @@ impl HostedPeer {
             triggers: self.replica.trigger_count() as u64,
             sessions: self.replica.session_count() as u64,
             is_asleep: self.replica.is_quiescent(),
-            has_machine: self.has_machine && self.lacks_memory.is_none(),
+            has_machine: self.machine_state.is_in_memory(),
             receiving: snapshot_transfers.received_by(incarnation),
             sending: self.with_receivers(snapshot_transfers.sent_by(incarnation)),
             refused: raft.refused + self.refused,
             quarantine: self.replica.quarantine(),
-            stopped: self.missed_deletion().or_else(|| self.stopped.clone()).or_else(|| self.limitation()),
+            stopped: self.missed_deletion().or(stop_reason).or_else(|| self.limitation()),
         }
     }
 
@@ -208,22 +209,23 @@ impl HostedPeer {
     /// Returns why the peer is degraded, although it has not stopped.
     pub(in crate::server::node) fn limitation(&self) -> Option<String> {
         let raft = self.replica.raft();
+        let obstacles = self.machine_state.obstacles();
         let forked = raft.has_forked().then(|| FORKED.to_owned() + KEEPS_ENTRIES);
         self.missed_deletion()
             .or(forked)
             .or_else(|| raft.is_rolled_back().then(|| ROLLED_BACK.to_owned()))
             .or_else(|| raft.is_excluded().then(|| EXCLUDED.to_owned()))
             .or_else(|| raft.contradiction().map(|contradiction| keeps_lost_entries(&contradiction)))
-            .or_else(|| self.missing_component.as_ref().map(ToString::to_string))
+            .or_else(|| obstacles.missing_component.as_ref().map(ToString::to_string))
             .or_else(|| self.describe_lost_state())
             .or_else(|| self.wrong_replay.clone())
-            .or_else(|| self.lacks_space.clone())
-            .or_else(|| self.lacks_memory.clone())
+            .or_else(|| obstacles.lacks_space.clone())
+            .or_else(|| obstacles.lacks_memory.clone())
     }
 
     /// Describes a state that is missing or damaged on this node, what happens next, and what the operator should do.
     pub(in crate::server::node) fn describe_lost_state(&self) -> Option<String> {
-        let loss = self.lost_state.as_ref()?;
+        let loss = self.machine_state.obstacles().lost_state.as_ref()?;
         let raft = self.replica.raft();
         let is_alone = raft.configuration().members().iter().all(|member| *member == raft.id());
         let advice = if is_alone {
