@@ -89,9 +89,6 @@ impl Listener {
         peer: String,
         timeout_ms: u64,
     ) -> Result<(OwnedSemaphorePermit, BackupPlan, BackupState), RequestError> {
-        if identity.is_node() {
-            return Err(RequestError::PermissionDenied { identity: identity.to_string() });
-        }
         let (client, timeout_ms) = (identity.client(), timeout_ms.min(MAX_REQUEST_TIMEOUT_MS));
         let name = peer.clone();
         let authorized = self.events.read(name, client, HostRead::Barrier, timeout_ms);

@@ -17,6 +17,7 @@ use crate::server::node::rpc::limits::{
 };
 use crate::server::node::rpc::live::LiveRequest;
 use crate::server::node::rpc::multiplexed::MultiplexedServer;
+use crate::server::node::rpc::policy::Policy;
 use crate::server::node::rpc::quota::Quota;
 use crate::server::node::rpc::stream_slots::{StreamLimit, StreamSlots};
 use crate::transport::{Connection, FrameError, FrameReader, FrameWriter, RecvStream, Role, SendStream};
@@ -74,16 +75,18 @@ impl Listener {
         };
 
         let client = match (&first.0, &self.coordinator.fleet) {
-            (Wire::Extension(ExtensionRequest::Fleet(request)), Some(fleet)) => match (request, identity.is_node()) {
-                (FleetRequest::OfferRelay { to }, false) => return Box::pin(self.offer_relay(to, streams.1)).await,
-                (FleetRequest::Relay { to }, false) if *to == self.coordinator.node => {
+            (Wire::Extension(ExtensionRequest::Fleet(request)), Some(fleet)) => match request {
+                // It is refused below, like any other request.
+                _ if !request.policy().allows(identity) => None,
+                FleetRequest::OfferRelay { to } => return Box::pin(self.offer_relay(to, streams.1)).await,
+                FleetRequest::Relay { to } if *to == self.coordinator.node => {
                     let Some((first, streams)) = read_request(streams.0, streams.1).await? else { return Ok(()) };
                     return Box::pin(self.serve_first((identity, quota), slots, first, streams)).await;
                 }
-                (FleetRequest::Relay { to }, false) => {
+                FleetRequest::Relay { to } => {
                     return Box::pin(self.relay(fleet, (identity, quota), to, streams)).await;
                 }
-                (FleetRequest::Relayed { identity }, true) => {
+                FleetRequest::Relayed { identity } => {
                     connection.lift_receive_window();
                     Role::from_uri(identity).ok().filter(|client| !client.is_node())
                 }
@@ -162,11 +165,15 @@ impl Listener {
         if request == Request::Numbered {
             return self.serve_multiplexed((identity, quota), claims, slots, false, (reader, writer)).await;
         }
-        let drain_guard = self.drain.request();
-        let Some(_permit) = quota.permit() else {
-            return refuse(writer, RequestError::Overloaded).await;
+
+        let policy = request.policy();
+        let drain_guard = if policy.is_retryable() { None } else { Some(self.drain.request()) };
+        let _held = match policy.charge(identity, quota) {
+            Ok(held) => held,
+            Err(error) => return refuse(writer, error).await,
         };
         let reply = match request {
+            _ if let Err(error) = policy.authorize(identity) => Reply::Failed(error),
             // These requests have long answers, which are streamed.
             Request::Backup { peer, timeout_ms } => {
                 return Box::pin(self.send_backup(identity, (peer, timeout_ms), &mut writer)).await;
@@ -182,17 +189,15 @@ impl Listener {
                 return self.serve_live((identity, quota), live, drain_guard, &mut writer).await;
             }
             request => {
-                let is_canary = matches!(request, Request::Canary { .. });
                 // Boxed like the others, so that the task of a live query stays small.
                 let answering = Box::pin(self.answer(identity, request, &mut reader));
-                if is_canary {
-                    // A canary runs for a long time, so cancel it if its client disconnects.
-                    tokio::select! { reply = answering => reply?, () = writer.abandoned() => return Ok(()) }
-                } else {
-                    answering.await?
+                tokio::select! {
+                    reply = answering => reply?,
+                    () = writer.abandoned(), if policy.is_cancellable() => return Ok(()),
                 }
             }
         };
+
         let over_budget = over_budget(&reply);
         let mut parts = encode_reply(reply);
         let mut charge = quota.bytes().charge();
@@ -208,12 +213,15 @@ impl Listener {
     /// administrator has opened the stream for this client and expects a confirmation.
     async fn serve_multiplexed(
         &self,
-        client: (&Role, &Arc<Quota>),
+        (identity, quota): (&Role, &Arc<Quota>),
         claims: SharedClaims,
         slots: &StreamSlots,
         is_passed_on: bool,
         (reader, mut writer): (FrameReader, FrameWriter),
     ) -> Result<(), FrameError> {
+        if let Err(error) = Request::Numbered.policy().authorize(identity) {
+            return refuse(writer, error).await;
+        }
         let slots = if is_passed_on { &slots.passed_on } else { &slots.multiplexed };
         let Ok(_slot) = slots.try_acquire() else {
             let reason = "the connection has too many multiplexed streams: end one of them first";
@@ -222,7 +230,7 @@ impl Listener {
         if is_passed_on {
             writer.write(&[]).await?;
         }
-        Box::pin(MultiplexedServer::new(self, client, claims, writer).serve(reader)).await
+        Box::pin(MultiplexedServer::new(self, (identity, quota), claims, writer).serve(reader)).await
     }
 }
 
@@ -246,10 +254,7 @@ async fn read_request(
 /// Returns the client on whose behalf a request is sent: by a node, which has verified the client's certificate or
 /// token, or by an administrator, who may do more than any client.
 pub(super) fn client_behind(sender: &Role, client: &str, claims: &Claims) -> Result<Role, RequestError> {
-    let denied = || RequestError::PermissionDenied { identity: sender.to_string() };
-    if let Role::Client(_) = sender {
-        return Err(denied());
-    }
+    Policy::ON_BEHALF.authorize(sender)?;
     let client = Role::of_caller(client).map_err(|error| invalid(error.to_string()))?;
     let is_user = matches!(client, Role::Client(_)) && !client.is_anonymous();
     match client {

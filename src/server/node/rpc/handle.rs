@@ -46,7 +46,10 @@ impl NodeHandle for Listener {
     }
 
     fn request<'a>(&'a self, identity: &'a Role, request: Request) -> Answer<'a, Reply> {
-        Box::pin(self.answer_without_upload(identity, request))
+        Box::pin(async move {
+            request.policy().authorize(identity)?;
+            self.answer_without_upload(identity, request).await
+        })
     }
 
     fn admissions(&self) -> Answer<'_, Admissions> {

@@ -66,15 +66,13 @@ impl Listener {
         &self,
         (identity, quota): (&Role, &Arc<Quota>),
         live: LiveRequest,
-        drain_guard: DrainGuard,
+        mut drain_guard: Option<DrainGuard>,
         writer: &mut FrameWriter,
     ) -> Result<(), FrameError> {
         let mut answers = match self.begin_live(identity, live).await {
             Ok(answers) => answers,
             Err(error) => return end(writer, error).await,
         };
-        // A shutdown waits only for the first answer: a live query loses nothing by failing over.
-        let mut drain_guard = Some(drain_guard);
         loop {
             let answer = tokio::select! {
                 biased;
@@ -89,6 +87,7 @@ impl Listener {
                     return Ok(());
                 }
             }
+            // A shutdown waits only for the first answer: a live query loses nothing by failing over.
             drop(drain_guard.take());
         }
     }

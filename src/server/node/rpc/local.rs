@@ -22,7 +22,8 @@ use crate::server::node::rpc::Listener;
 use crate::server::node::rpc::data_requests::{DataRequest, session_event};
 use crate::server::node::rpc::limits::{check_reply_size, too_many_live_queries};
 use crate::server::node::rpc::live::{LiveAnswers, LiveRequest};
-use crate::server::node::rpc::quota::{Quota, RequestPermits};
+use crate::server::node::rpc::policy::{Policy, QuotaGuard};
+use crate::server::node::rpc::quota::Quota;
 use crate::transport::{Charge, Role};
 use crate::types::NodeAddr;
 
@@ -46,7 +47,7 @@ pub(in crate::server::node) struct LocalCaller {
 struct LocalLive {
     answers: LiveAnswers,
     quota: Arc<Quota>,
-    _held: (RequestPermits, Charge, OwnedSemaphorePermit),
+    _held: (QuotaGuard, Charge, OwnedSemaphorePermit),
 }
 
 impl LocalCaller {
@@ -61,13 +62,14 @@ impl LocalCaller {
     }
 
     async fn answer(&self, request: Request) -> Result<Reply, RequestError> {
+        let policy = request.policy();
         if !request.may_be_multiplexed() {
-            let _held = self.admit(0)?;
+            let _held = self.admit(policy, 0)?;
             return Box::pin(self.listener.answer_without_upload(&self.identity, request)).await;
         }
         let is_query = matches!(request, Request::Query { .. });
         let request = DataRequest::check(request)?;
-        let held = self.admit(request.data_bytes())?;
+        let held = self.admit(policy, request.data_bytes())?;
 
         let queue = self.listener.local_requests.get_or_init(|| start_batching(self.listener.events.clone()));
         let slot = queue.reserve().await.map_err(|_| RequestError::Stopping)?;
@@ -80,18 +82,20 @@ impl LocalCaller {
         Ok(if self.quota.bytes().charge().add(reply.answer_bytes()) { reply } else { over_budget(&reply) })
     }
 
-    /// Counts a request with this much data against the caller's quota.
-    fn admit(&self, bytes: usize) -> Result<(RequestPermits, Charge), RequestError> {
-        let (permit, mut charge) = (self.quota.permit(), self.quota.bytes().charge());
-        match permit {
-            Some(permit) if charge.add(bytes) => Ok((permit, charge)),
-            _ => Err(RequestError::Overloaded),
+    /// Counts a request with this much data against the caller's quota, and checks the caller's role.
+    fn admit(&self, policy: Policy, bytes: usize) -> Result<(QuotaGuard, Charge), RequestError> {
+        let held = policy.charge(&self.identity, &self.quota)?;
+        let mut charge = self.quota.bytes().charge();
+        if !charge.add(bytes) {
+            return Err(RequestError::Overloaded);
         }
+        policy.authorize(&self.identity)?;
+        Ok((held, charge))
     }
 
     async fn begin_live(&self, live: LiveRequest) -> Result<LocalLive, RequestError> {
         let _drain_guard = self.listener.drain.request_unless_closing().ok_or(RequestError::Stopping)?;
-        let (permit, charge) = self.admit(live.request.len())?;
+        let (permit, charge) = self.admit(Policy::LIVE, live.request.len())?;
         let slot = Arc::clone(&self.listener.local_live_slots).try_acquire_owned();
         let slot = slot.map_err(|_| too_many_live_queries())?;
         let answers = self.listener.begin_live(&self.identity, live).await?;
@@ -107,10 +111,10 @@ impl LocalCaller {
         let (queue, mut outgoing) = mpsc::unbounded_channel();
         let sender = SessionSender::new(0, queue, self.quota.bytes());
         let (stream, events) = (self.listener.new_session_stream(), &self.listener.events);
-        let held = (self.listener.drain.request_unless_closing(), self.quota.permit());
-        match held {
+        let held = (self.listener.drain.request_unless_closing(), self.admit(Policy::SESSION, 0));
+        match &held {
             (None, _) => sender.end(RequestError::Stopping),
-            (_, None) => sender.end(RequestError::Overloaded),
+            (_, Err(error)) => sender.end(error.clone()),
             // If the event loop has stopped, dropping the event ends the stream with that reason.
             _ => {
                 let (identity, claims) = (self.identity.to_string(), self.claims.clone());
@@ -158,7 +162,7 @@ impl LocalNode for LocalCaller {
 
     fn events(&self, peer: String, request: EventsRequest, timeout_ms: u64) -> BoxFuture<'_, Reply> {
         let answering = async move {
-            let _held = self.admit(0)?;
+            let _held = self.admit(request.policy(), 0)?;
             self.listener.answer_events((&self.identity, self.claims.to_claims()), peer, request, timeout_ms).await
         };
         Box::pin(async { answering.await.unwrap_or_else(Reply::Failed) })

@@ -7,6 +7,7 @@
 //! ([`snapshot_transfer`](crate::server::node::snapshot_transfer)). [`backups`] sends and receives backups,
 //! [`services`] tells their interfaces, [`live`] serves each live query on its own stream, and [`administration`]
 //! handles settings, timers, rows and logs. [`extension`] serves the newer requests, such as those about events.
+//! [`policy`] says who may send each request, and what it is charged.
 //!
 //! Nodes also forward the requests of their HTTP clients, and a node's own HTTP listener calls it directly ([`handle`],
 //! [`local`]). Such requests have the client's rights and quota. So have the streams that a node relays for a client that
@@ -24,6 +25,7 @@ pub(super) mod live;
 mod local;
 pub(super) mod multiplexed;
 pub(super) mod peers;
+mod policy;
 pub(super) mod quota;
 pub(super) mod requests;
 pub(super) mod services;

@@ -30,6 +30,7 @@ use crate::server::node::messages::session_events::SessionSender;
 use crate::server::node::rpc::Listener;
 use crate::server::node::rpc::data_requests::{DataRequest, session_event};
 use crate::server::node::rpc::limits::{MAX_REQUEST_FRAME_BYTES, encode_reply, undecodable};
+use crate::server::node::rpc::policy::Policy;
 use crate::server::node::rpc::quota::{Quota, RequestPermits};
 use crate::transport::{Charge, FrameError, FrameReader, FrameWriter, MultiplexedReader, MultiplexedWriter, Role};
 
@@ -222,7 +223,11 @@ impl<'a> MultiplexedServer<'a> {
 
     /// Counts a request as open, unless it is too large or the client's quota is used up.
     fn request_event(&mut self, pending: OpenRequest, request: Request) -> Result<ClientEvent, RequestError> {
+        let policy = request.policy();
         let request = DataRequest::check(request)?;
+        policy.authorize(self.identity)?;
+
+        // The stream counts its permits together, which is cheaper than a guard for each request.
         let has_permit = self.permits.acquire();
         if !has_permit || !self.charge.add(pending.bytes) {
             self.permits.release();
@@ -240,9 +245,12 @@ impl<'a> MultiplexedServer<'a> {
         let sender = SessionSender::new(number, self.reply_queue.sender.clone(), &self.reply_queue.budget);
         let stream = self.listener.new_session_stream();
         self.sessions.insert(number, stream);
-        if !self.permits.acquire() {
+        let has_permit = self.permits.acquire();
+        let admitted =
+            if has_permit { Policy::SESSION.authorize(self.identity) } else { Err(RequestError::Overloaded) };
+        if let Err(error) = admitted {
             // The end of the session comes back as an outgoing event, which releases the permit.
-            sender.end(RequestError::Overloaded);
+            sender.end(error);
             return None;
         }
         Some(ClientEvent::AttachSession {

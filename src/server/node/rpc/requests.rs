@@ -27,7 +27,8 @@ const UPLOAD_TIMEOUT: Duration = Duration::from_secs(60);
 const AUTHORIZE_TIMEOUT_MS: u64 = 5_000;
 
 impl Listener {
-    /// Executes a request. A component can follow it on `reader`. An error means that the stream has failed.
+    /// Executes a request that its policy has admitted. A component can follow it on `reader`. An error means that the
+    /// stream has failed.
     pub(super) async fn answer(
         &self,
         identity: &Role,
@@ -35,14 +36,6 @@ impl Listener {
         reader: &mut FrameReader,
     ) -> Result<Reply, FrameError> {
         let answer = match request {
-            request @ (Request::Create(_)
-            | Request::Restore { .. }
-            | Request::Upgrade { .. }
-            | Request::Canary { .. })
-                if let Err(error) = self.authorize(identity, &request).await =>
-            {
-                Err(error)
-            }
             Request::Create(create) => self.create(create, reader).await?,
             Request::Restore { peers } => self.restore(peers, Vec::new(), reader).await?,
             Request::Upgrade { peer, upgrade, timeout_ms } => {
@@ -55,12 +48,8 @@ impl Listener {
         Ok(answer.unwrap_or_else(Reply::Failed))
     }
 
-    /// Executes a request that has no upload.
-    pub(in crate::server::node) async fn answer_without_upload(
-        &self,
-        identity: &Role,
-        request: Request,
-    ) -> Result<Reply, RequestError> {
+    /// Executes a request that its policy has admitted, and that has no upload.
+    pub(super) async fn answer_without_upload(&self, identity: &Role, request: Request) -> Result<Reply, RequestError> {
         let client = identity.client();
         match request {
             Request::Status => {
@@ -85,13 +74,6 @@ impl Listener {
                 }
                 Ok(Reply::Report(report.to_string()))
             }
-            // Before the check of access, which would redirect the client of a former member to the live cluster.
-            Request::Delete { peer, is_forced: false }
-                if let Err(error) = self.coordinator.confirm_follower(&peer).await =>
-            {
-                Err(error)
-            }
-            request if let Err(error) = self.authorize(identity, &request).await => Err(error),
             Request::Members { peer } => {
                 let members = self.events.ask(|reply| CoordinatorEvent::Members { peer, reply }).await;
                 members.and_then(|members| members).map(Reply::Members)
@@ -116,7 +98,10 @@ impl Listener {
             }
             Request::WriteData { peer, write, timeout_ms } => self.write_data(peer, client, write, timeout_ms).await,
             Request::ChangeMembers { peer, change, timeout_ms } => {
-                let timeout = Duration::from_millis(timeout_ms.min(MAX_REQUEST_TIMEOUT_MS));
+                let timeout_ms = timeout_ms.min(MAX_REQUEST_TIMEOUT_MS);
+                self.require_admin_access(peer.clone(), client, timeout_ms).await?;
+
+                let timeout = Duration::from_millis(timeout_ms);
                 let coordinator = self.coordinator.clone();
                 let identity = identity.clone();
                 let changing =
@@ -125,12 +110,20 @@ impl Listener {
                 changed.map(|()| Reply::MembersChanged)
             }
             Request::Delete { peer, is_forced } => {
+                if !is_forced {
+                    // Before the check of access, which would redirect the client of a former member to the live cluster.
+                    self.coordinator.confirm_follower(&peer).await?;
+                    self.require_admin_access(peer.clone(), client, AUTHORIZE_TIMEOUT_MS).await?;
+                }
+
                 let coordinator = self.coordinator.clone();
                 let deleting = tokio::spawn(async move { coordinator.delete(peer, is_forced).await });
                 deleting.await.unwrap_or(Err(RequestError::Stopping)).map(|()| Reply::Deleted)
             }
             Request::Transfer { peer, to, timeout_ms } => {
                 let timeout_ms = timeout_ms.min(MAX_REQUEST_TIMEOUT_MS);
+                self.require_admin_access(peer.clone(), client, timeout_ms).await?;
+
                 let transferred =
                     self.events.ask(|reply| CoordinatorEvent::TransferLeadership { peer, to, timeout_ms, reply }).await;
                 let leader = transferred??;
@@ -158,47 +151,19 @@ impl Listener {
         }
     }
 
-    /// Checks that an identity may make a request. A cluster's access list names the admins who may change it. Some
-    /// requests need an admin certificate instead: creating a cluster, choosing its component, and deleting it by
-    /// force, when there might be no majority to confirm the access list.
-    async fn authorize(&self, identity: &Role, request: &Request) -> Result<(), RequestError> {
-        let denied = || Err(RequestError::PermissionDenied { identity: identity.to_string() });
-        let (peer, timeout_ms) = match request {
-            Request::Create(_)
-            | Request::Restore { .. }
-            | Request::Upgrade { .. }
-            | Request::Canary { .. }
-            | Request::Delete { is_forced: true, .. } => {
-                return if identity.is_admin() { Ok(()) } else { denied() };
-            }
-            Request::ChangeMembers { peer, timeout_ms, .. } | Request::Transfer { peer, timeout_ms, .. } => {
-                (peer.clone(), (*timeout_ms).min(MAX_REQUEST_TIMEOUT_MS))
-            }
-            Request::Delete { peer, .. } => (peer.clone(), AUTHORIZE_TIMEOUT_MS),
-            // The replica checks these.
-            Request::Access { .. }
-            | Request::SetAccess { .. }
-            | Request::Settings { .. }
-            | Request::Logs { .. }
-            | Request::Timers { .. }
-            | Request::WriteData { .. }
-            | Request::ChangeTimer { .. } => {
-                return if identity.is_node() { denied() } else { Ok(()) };
-            }
-            _ => return Ok(()),
-        };
-        match identity {
-            Role::Admin(_) => Ok(()),
-            // The node acts for an administrator whose certificate its console has verified.
-            Role::Node(_) if matches!(request, Request::Transfer { .. } | Request::Delete { .. }) => Ok(()),
-            Role::Node(_) => denied(),
-            Role::Client(client) => {
-                let client = Some(client.clone());
-                match self.events.read(peer, client, HostRead::Access, timeout_ms).await? {
-                    Reply::Failed(error) => Err(error),
-                    _ => Ok(()),
-                }
-            }
+    /// Checks that a cluster's access list names a client as an admin. `client` is `None` for the other roles.
+    async fn require_admin_access(
+        &self,
+        peer: String,
+        client: Option<String>,
+        timeout_ms: u64,
+    ) -> Result<(), RequestError> {
+        if client.is_none() {
+            return Ok(());
+        }
+        match self.events.read(peer, client, HostRead::Access, timeout_ms).await? {
+            Reply::Failed(error) => Err(error),
+            _ => Ok(()),
         }
     }
 

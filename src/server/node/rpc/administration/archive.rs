@@ -17,9 +17,6 @@ impl Listener {
         peer: String,
         request: ArchiveRequest,
     ) -> Result<ArchiveAnswer, RequestError> {
-        if identity.is_node() {
-            return Err(RequestError::PermissionDenied { identity: identity.to_string() });
-        }
         let authorized = self.events.read(peer.clone(), identity.client(), HostRead::Barrier, BARRIER_TIMEOUT_MS);
         if let Reply::Failed(error) = authorized.await? {
             return Err(error);

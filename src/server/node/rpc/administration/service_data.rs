@@ -101,9 +101,6 @@ impl Listener {
 
     /// Returns a view that has all acknowledged writes, if the client may administer the cluster.
     async fn view(&self, identity: &Role, peer: String, timeout_ms: u64) -> Result<MachineView, RequestError> {
-        if identity.is_node() {
-            return Err(RequestError::PermissionDenied { identity: identity.to_string() });
-        }
         let (name, client, timeout_ms) = (peer.clone(), identity.client(), timeout_ms.min(MAX_REQUEST_TIMEOUT_MS));
         let authorized = self.events.read(name, client, HostRead::Barrier, timeout_ms);
         if let Reply::Failed(error) = authorized.await? {

@@ -29,9 +29,6 @@ impl Listener {
         request: EventsRequest,
         timeout_ms: u64,
     ) -> Result<Reply, RequestError> {
-        if identity.is_node() {
-            return Err(RequestError::PermissionDenied { identity: identity.to_string() });
-        }
         let caller = Caller { client: identity.client(), claims, ..Caller::default() };
         let timeout_ms = timeout_ms.min(MAX_REQUEST_TIMEOUT_MS);
 

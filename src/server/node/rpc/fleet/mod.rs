@@ -9,6 +9,7 @@ use crate::protocol::extension::{ExtensionReply, WireReply};
 use crate::protocol::fleet::{FleetReply, FleetRequest, Lookup, RemoteAdmission};
 use crate::protocol::location::{Location, Presence};
 use crate::protocol::{MAX_REQUEST_TIMEOUT_MS, Reply, RequestError};
+use crate::server::fleet::Fleet;
 use crate::server::node::messages::event::{ClientEvent, CoordinatorEvent};
 use crate::server::node::rpc::Listener;
 use crate::server::node::rpc::limits::invalid;
@@ -22,40 +23,43 @@ const ADMISSION_WAIT: Duration = Duration::from_secs(30);
 const PIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Listener {
+    pub(super) fn require_fleet(&self) -> Result<&Fleet, RequestError> {
+        self.coordinator.fleet.as_ref().ok_or_else(|| invalid("this node has no seed_nodes".to_owned()))
+    }
+
+    /// Executes a request that its policy has admitted.
     pub(super) async fn answer_fleet(
         &self,
         identity: &Role,
         request: FleetRequest,
         reader: &mut FrameReader,
     ) -> Result<WireReply, RequestError> {
-        let fleet = self.coordinator.fleet.as_ref().ok_or_else(|| invalid("this node has no seed_nodes".to_owned()))?;
+        let fleet = self.require_fleet()?;
         let skipping = || Self { coordinator: self.coordinator.skipping_silent(), ..self.clone() };
         let public =
             |result: Result<_, FrameError>| result.unwrap_or(Err(RequestError::Unknown)).map(WireReply::Public);
 
-        let reply = match (request, identity) {
-            (FleetRequest::Nodes, _) => FleetReply::Nodes(fleet.nodes().await),
-            (FleetRequest::Find { name }, _) => FleetReply::Found(fleet.find_afresh(&name).await),
-            (FleetRequest::Poll(poll), Role::Node(_)) => FleetReply::Poll(fleet.answer_poll(poll)),
-            (FleetRequest::ExtendedPoll { poll, resources_digest }, Role::Node(_)) => match fleet.answer_poll(poll) {
+        let reply = match request {
+            FleetRequest::Nodes => FleetReply::Nodes(fleet.nodes().await),
+            FleetRequest::Find { name } => FleetReply::Found(fleet.find_afresh(&name).await),
+            FleetRequest::Poll(poll) => FleetReply::Poll(fleet.answer_poll(poll)),
+            FleetRequest::ExtendedPoll { poll, resources_digest } => match fleet.answer_poll(poll) {
                 Some(answer) => FleetReply::ExtendedPoll(answer, Box::new(fleet.poll_extension(resources_digest))),
                 None => FleetReply::Poll(None),
             },
-            (FleetRequest::Admission { peer, cluster, known }, Role::Node(_)) => {
-                self.watch_admission(&peer, cluster, known).await?
-            }
-            (FleetRequest::PinLeader { peer }, Role::Node(_)) => {
+            FleetRequest::Admission { peer, cluster, known } => self.watch_admission(&peer, cluster, known).await?,
+            FleetRequest::PinLeader { peer } => {
                 self.events.ask(|reply| CoordinatorEvent::PinLeader { peer, reply }).await?;
                 FleetReply::Done
             }
-            (FleetRequest::Mark { node, state }, Role::Admin(_)) => {
+            FleetRequest::Mark { node, state } => {
                 if !fleet.mark(&node, state).await {
                     return Err(invalid(format!("{node} is no node of this fleet")));
                 }
                 tracing::info!(%node, %state, by = %identity, "the state of a node was changed");
                 FleetReply::Done
             }
-            (FleetRequest::StepDown { peer, timeout_ms }, Role::Admin(_)) => {
+            FleetRequest::StepDown { peer, timeout_ms } => {
                 let timeout_ms = timeout_ms.min(MAX_REQUEST_TIMEOUT_MS);
                 let leader = self
                     .events
@@ -63,13 +67,16 @@ impl Listener {
                     .await??;
                 return Ok(WireReply::Public(Reply::Transferred { leader }));
             }
-            (FleetRequest::CreateSkippingSilent(create), Role::Admin(_)) => {
+            FleetRequest::CreateSkippingSilent(create) => {
                 return public(skipping().create(create, reader).await);
             }
-            (FleetRequest::RestoreSkippingSilent { peers, changes }, Role::Admin(_)) => {
+            FleetRequest::RestoreSkippingSilent { peers, changes } => {
                 return public(skipping().restore(peers, changes, reader).await);
             }
-            _ => return Err(RequestError::PermissionDenied { identity: identity.to_string() }),
+            // The stream has been relayed already, or its relay has named no client.
+            FleetRequest::OfferRelay { .. } | FleetRequest::Relay { .. } | FleetRequest::Relayed { .. } => {
+                return Err(RequestError::PermissionDenied { identity: identity.to_string() });
+            }
         };
         Ok(WireReply::Extension(ExtensionReply::Fleet(reply)))
     }
