@@ -13,10 +13,12 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
+use crate::feature_level::FeatureLevel;
 use crate::machine::Factory;
 use crate::raft;
 use crate::server::config::options::NodeOptions;
 use crate::server::config::{Config, Isolation, Listen};
+use crate::server::deletions::Deletions;
 use crate::server::discovery::Discovery;
 use crate::server::discovery::hints::Hints;
 use crate::server::fleet::{Fleet, FleetConfig};
@@ -38,6 +40,7 @@ use crate::server::node::peer::RestoredPeer;
 use crate::server::node::rpc::Listener;
 use crate::server::node::safety::disk_latency::DiskWatch;
 use crate::server::node::safety::disk_space;
+use crate::server::node::safety::replay::ServiceRecord;
 use crate::server::node::safety::scrub;
 use crate::server::node::snapshot_transfer::{SnapshotTransferParts, SnapshotTransferThread, SnapshotTransfers};
 use crate::server::node::startup::certificates;
@@ -51,6 +54,7 @@ use crate::server::telemetry::recent::Recent;
 use crate::server::telemetry::refusals::RefusalLog;
 use crate::server::telemetry::threads::{BusyTime, Threads};
 use crate::server::workers::backend::capture::CaptureBudget;
+use crate::server::workers::backend::reproducibility::defect::ChainRecord;
 use crate::server::workers::components::ComponentRegistry;
 use crate::server::workers::pool::{WorkerPool, WorkerThreads};
 use crate::store::{COMPILED_FOLDER, HintFile, RollbackDetector, Store, StoreError, StoreOptions, StoredPeer};
@@ -161,49 +165,20 @@ fn start_parts(
     threads: Threads,
     events: LoopHandle,
 ) -> Result<(Parts, Endpoint, SnapshotTransferThread), NodeError> {
+    let node = config.node.clone();
+    let tuning = config.tuning;
     let wasm = open_wasm(&config, &config.log_dir.join(COMPILED_FOLDER), options.instance_cache_bytes)?;
-    let wasm = wasm.with_shared_code(options.shared_code);
-    let rollback_detector = RollbackDetector::open(&config.log_dir, !peers.is_empty(), seeds()?)?;
-    let store_histories = StoreHistories::new(config.node.clone(), rollback_detector);
-    let fleet_file = HintFile::in_dir(&config.log_dir).of_fleet();
-    let chains = hints::ChainFile::of_backends(&HintFile::in_dir(&config.log_dir));
-    let service_chains = hints::ChainFile::of_services(&HintFile::in_dir(&config.log_dir));
-    let has_peer = |incarnation| peers.iter().any(|peer| peer.stored.incarnation == incarnation);
-    let deletions = hints::open_deletions(HintFile::in_dir(&config.log_dir).of_deletions(), has_peer);
+    let Records { store_histories, chains, service_chains, deletions, fleet_file } = open_records(&config, peers)?;
     let disk_watch = DiskWatch::new(config.log_dir.clone(), config.snapshot_dir.clone());
-    let Config { node, listen, snapshot_listener, snapshot_advertised_addr, credentials, tuning, native, .. } = config;
-    let native = native.into_iter().map(|(digest, factory)| (digest, Factory::Backend(factory))).collect();
-    let registry = open_registry(ComponentRegistry::new(wasm, store.components()).with_native(native), peers);
+    let registry = open_registry(&config, wasm.with_shared_code(options.shared_code), &store, peers);
 
-    let limits =
-        Limits { clients: tuning.max_connections, per_client: tuning.max_connections_per_client, ..Limits::default() };
-    let endpoint = Endpoint::for_node(bind(listen)?, credentials.clone(), limits, threads.runtimes.clone())?;
-    let refusal_log = RefusalLog::new();
-    let (snapshot_transfers, transfer_thread) = SnapshotTransfers::start(SnapshotTransferParts {
-        node: node.clone(),
-        listen: snapshot_listener,
-        advertised: snapshot_advertised_addr,
-        credentials,
-        snapshots: store.snapshots(),
-        refusal_log: refusal_log.clone(),
-        events: events.clone(),
-        min_free_bytes: tuning.min_free_bytes,
-        bytes_per_second: tuning.snapshot_bytes_per_second,
-    })?;
+    let Transports { endpoint, snapshot_transfers, transfer_thread, refusal_log } =
+        start_transports(config, &store, &threads.runtimes, &events)?;
     let (workers, worker_threads) = start_workers(tuning.guest_threads, events.clone())?;
+
     let other_seeds = options.seed_nodes.iter().filter(|seed| **seed != node).cloned().collect();
     let discovery = Discovery::new(node.clone(), other_seeds, options.ready_grace, hints.borrow().clone());
-    let fleet_config = FleetConfig {
-        node: node.clone(),
-        seeds: options.seed_nodes.clone(),
-        grace: options.ready_grace,
-        zone: options.zone.clone(),
-        level: tuning.feature_level,
-        deletions: deletions.clone(),
-        resources: options.resources(),
-    };
-    let join = || Fleet::new(fleet_config, endpoint.clone(), hints::read_fleet(&fleet_file));
-    let fleet = (!options.seed_nodes.is_empty()).then(join).transpose()?;
+    let fleet = join_fleet(&node, options, tuning.feature_level, &endpoint, &deletions, &fleet_file)?;
     let memory = MemoryGauge::new(options.memory_limit_bytes);
     let coordinator = Coordinator::new(
         node.clone(),
@@ -217,6 +192,9 @@ fn start_parts(
     .with_memory(memory.clone())
     .with_deletions(deletions)
     .in_fleet(fleet);
+    let network =
+        Network::new(endpoint.clone(), threads.runtimes.network.clone(), store_histories.greeting(), events.clone());
+
     let parts = Parts {
         node,
         raft: raft_config(tuning.quiesce),
@@ -235,12 +213,7 @@ fn start_parts(
         capture_budget: CaptureBudget::new(),
         memory,
         feature_level: tuning.feature_level,
-        network: Network::new(
-            endpoint.clone(),
-            threads.runtimes.network.clone(),
-            store_histories.greeting(),
-            events.clone(),
-        ),
+        network,
         threads,
         discovery,
         is_deploying: Arc::clone(&options.is_deploying),
@@ -259,6 +232,87 @@ fn start_parts(
         events,
     };
     Ok((parts, endpoint, transfer_thread))
+}
+
+/// What a node records in small files beside its log.
+struct Records {
+    store_histories: StoreHistories,
+    chains: hints::ChainFile<ChainRecord>,
+    service_chains: hints::ChainFile<ServiceRecord>,
+    deletions: Deletions,
+    /// Only a node with `seed_nodes` reads it.
+    fleet_file: HintFile,
+}
+
+fn open_records(config: &Config, peers: &[RestoredPeer]) -> Result<Records, NodeError> {
+    let rollback_detector = RollbackDetector::open(&config.log_dir, !peers.is_empty(), seeds()?)?;
+    let hint_file = HintFile::in_dir(&config.log_dir);
+    let has_peer = |incarnation| peers.iter().any(|peer| peer.stored.incarnation == incarnation);
+    Ok(Records {
+        store_histories: StoreHistories::new(config.node.clone(), rollback_detector),
+        chains: hints::ChainFile::of_backends(&hint_file),
+        service_chains: hints::ChainFile::of_services(&hint_file),
+        deletions: hints::open_deletions(hint_file.of_deletions(), has_peer),
+        fleet_file: hint_file.of_fleet(),
+    })
+}
+
+/// The node's main QUIC endpoint, and the one for snapshots with its thread.
+struct Transports {
+    endpoint: Endpoint,
+    snapshot_transfers: SnapshotTransfers,
+    transfer_thread: SnapshotTransferThread,
+    refusal_log: RefusalLog,
+}
+
+fn start_transports(
+    config: Config,
+    store: &Store,
+    runtimes: &Runtimes,
+    events: &LoopHandle,
+) -> Result<Transports, NodeError> {
+    let Config { node, listen, snapshot_listener, snapshot_advertised_addr, credentials, tuning, .. } = config;
+    let limits =
+        Limits { clients: tuning.max_connections, per_client: tuning.max_connections_per_client, ..Limits::default() };
+    let endpoint = Endpoint::for_node(bind(listen)?, credentials.clone(), limits, runtimes.clone())?;
+
+    let refusal_log = RefusalLog::new();
+    let (snapshot_transfers, transfer_thread) = SnapshotTransfers::start(SnapshotTransferParts {
+        node,
+        listen: snapshot_listener,
+        advertised: snapshot_advertised_addr,
+        credentials,
+        snapshots: store.snapshots(),
+        refusal_log: refusal_log.clone(),
+        events: events.clone(),
+        min_free_bytes: tuning.min_free_bytes,
+        bytes_per_second: tuning.snapshot_bytes_per_second,
+    })?;
+    Ok(Transports { endpoint, snapshot_transfers, transfer_thread, refusal_log })
+}
+
+/// Returns `None` if the node has no `seed_nodes`.
+fn join_fleet(
+    node: &NodeAddr,
+    options: &NodeOptions,
+    level: FeatureLevel,
+    endpoint: &Endpoint,
+    deletions: &Deletions,
+    file: &HintFile,
+) -> Result<Option<Fleet>, getrandom::Error> {
+    if options.seed_nodes.is_empty() {
+        return Ok(None);
+    }
+    let config = FleetConfig {
+        node: node.clone(),
+        seeds: options.seed_nodes.clone(),
+        grace: options.ready_grace,
+        zone: options.zone.clone(),
+        level,
+        deletions: deletions.clone(),
+        resources: options.resources(),
+    };
+    Fleet::new(config, endpoint.clone(), hints::read_fleet(file)).map(Some)
 }
 
 fn start_workers(threads: usize, events: LoopHandle) -> std::io::Result<(WorkerPool, WorkerThreads)> {
@@ -368,9 +422,12 @@ fn open_store(
     Ok((store, peers))
 }
 
-/// Deletes the components that no peer runs. They can be left over from a cluster that was being created or deleted
-/// when the node was killed.
-fn open_registry(registry: ComponentRegistry, peers: &[RestoredPeer]) -> Arc<ComponentRegistry> {
+/// Opens the registry, and deletes the components that no peer runs. They can be left over from a cluster that was being
+/// created or deleted when the node was killed.
+fn open_registry(config: &Config, wasm: Wasm, store: &Store, peers: &[RestoredPeer]) -> Arc<ComponentRegistry> {
+    let native = config.native.iter().map(|(digest, factory)| (*digest, Factory::Backend(Arc::clone(factory))));
+    let registry = ComponentRegistry::new(wasm, store.components()).with_native(native.collect());
+
     let in_use = peers.iter().flat_map(RestoredPeer::components).collect();
     // If any peer's component is unknown, keep them all.
     let is_known = peers.iter().all(|peer| peer.base_component.is_some());
