@@ -11,6 +11,8 @@ use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::marker::PhantomData;
 
+use bincode::de::{BorrowDecode, BorrowDecoder};
+use bincode::serde::BorrowCompat;
 use bytes::Bytes;
 use serde::de::{DeserializeOwned, Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -37,6 +39,16 @@ pub enum DecodeError {
 }
 
 const CONFIG: bincode::config::Configuration = bincode::config::standard();
+
+/// The decoder's limit is part of its type, so each further limit would compile every `Deserialize` again. [`Budgeted`]
+/// lowers this one at run time. No allocation can be larger.
+const DECODER_LIMIT_BYTES: usize = isize::MAX as usize;
+
+/// How many times its encoding a value can count against the limit: an integer counts with its size in memory.
+const MAX_EXPANSION: usize = size_of::<u128>();
+
+/// The budget of the shortest inputs.
+const MIN_BUDGET_BYTES: usize = 4 << 10;
 
 /// Buffers up to this size are reused for the next value. A new buffer would be reallocated half a dozen times even for
 /// a small value.
@@ -272,24 +284,113 @@ pub(crate) mod shared {
 /// # Errors
 /// [`DecodeError::Malformed`] when `bytes` does not begin with a value of the type.
 pub fn decode_prefix<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<(T, usize), DecodeError> {
-    // The decoder reserves memory for a whole byte string before it reads it, bounded only by the decoder's limit,
-    // which must be a constant. The limit counts integers by their size in memory, up to 16 times their encoding. So
-    // use the smallest of these constants that is at least 16 times the input.
-    let decoded = match bytes.len() {
-        0..=0x100 => bincode::serde::borrow_decode_from_slice(bytes, CONFIG.with_limit::<0x1000>()),
-        0x101..=0x1000 => bincode::serde::borrow_decode_from_slice(bytes, CONFIG.with_limit::<0x1_0000>()),
-        0x1001..=0x1_0000 => bincode::serde::borrow_decode_from_slice(bytes, CONFIG.with_limit::<0x10_0000>()),
-        0x1_0001..=0x10_0000 => bincode::serde::borrow_decode_from_slice(bytes, CONFIG.with_limit::<0x100_0000>()),
-        0x10_0001..=0x100_0000 => bincode::serde::borrow_decode_from_slice(bytes, CONFIG.with_limit::<0x1000_0000>()),
-        _ => bincode::serde::borrow_decode_from_slice(bytes, CONFIG.with_limit::<0x10_0000_0000>()),
-    };
-    decoded.map_err(|error| DecodeError::Malformed { what: std::any::type_name::<T>(), reason: error.to_string() })
+    let config = CONFIG.with_limit::<DECODER_LIMIT_BYTES>();
+    match bincode::borrow_decode_from_slice_with_context(bytes, config, budget_bytes(bytes.len())) {
+        Ok((Budgeted(value), used)) => Ok((value, used)),
+        Err(error) => Err(malformed(std::any::type_name::<T>(), error)),
+    }
+}
+
+/// Returns the smallest power of 16 that suffices for any valid input of this size. The decoder reserves memory for a
+/// whole byte string before it reads it, and only this bounds the length that an input can claim.
+#[inline]
+fn budget_bytes(input_bytes: usize) -> usize {
+    let needed = input_bytes.saturating_mul(MAX_EXPANSION);
+    let mut budget = MIN_BUDGET_BYTES;
+    while budget < needed {
+        budget = budget.saturating_mul(16);
+    }
+    budget.min(DECODER_LIMIT_BYTES)
+}
+
+/// A value that is decoded within the budget that is the decoder's context.
+struct Budgeted<T>(T);
+
+impl<'de, T: Deserialize<'de>> BorrowDecode<'de, usize> for Budgeted<T> {
+    fn borrow_decode<D: BorrowDecoder<'de, Context = usize>>(
+        decoder: &mut D,
+    ) -> Result<Self, bincode::error::DecodeError> {
+        let surplus = DECODER_LIMIT_BYTES - *decoder.context();
+        decoder.claim_bytes_read(surplus)?;
+        let BorrowCompat(value) = BorrowCompat::borrow_decode(decoder)?;
+        Ok(Self(value))
+    }
+}
+
+#[cold]
+fn malformed(what: &'static str, error: bincode::error::DecodeError) -> DecodeError {
+    DecodeError::Malformed { what, reason: error.to_string() }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
+    use proptest::prelude::*;
+    use proptest::sample::Index;
+
     use super::*;
-    use bytes::Bytes;
+
+    type Sample = (Result<u128, Vec<u8>>, String, Option<(char, i64, bool)>, BTreeMap<bool, u16>);
+
+    /// The decoder of version 0.4.0, which has a limit for each size of input.
+    fn oracle<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<(T, usize), DecodeError> {
+        let decoded = match bytes.len() {
+            0..=0x100 => bincode::serde::borrow_decode_from_slice(bytes, CONFIG.with_limit::<0x1000>()),
+            0x101..=0x1000 => bincode::serde::borrow_decode_from_slice(bytes, CONFIG.with_limit::<0x1_0000>()),
+            0x1001..=0x1_0000 => bincode::serde::borrow_decode_from_slice(bytes, CONFIG.with_limit::<0x10_0000>()),
+            0x1_0001..=0x10_0000 => bincode::serde::borrow_decode_from_slice(bytes, CONFIG.with_limit::<0x100_0000>()),
+            0x10_0001..=0x100_0000 => {
+                bincode::serde::borrow_decode_from_slice(bytes, CONFIG.with_limit::<0x1000_0000>())
+            }
+            _ => unreachable!("the tests have no such input"),
+        };
+        decoded.map_err(|error| DecodeError::Malformed { what: std::any::type_name::<T>(), reason: error.to_string() })
+    }
+
+    fn assert_like_oracle<'a, T: Deserialize<'a> + PartialEq + fmt::Debug>(bytes: &'a [u8]) {
+        assert_eq!(decode_prefix::<T>(bytes), oracle::<T>(bytes));
+    }
+
+    proptest! {
+        #[test]
+        fn values_and_errors_are_those_of_the_oracle(value: Sample, at: Index, byte: u8) {
+            let mut bytes = encode(&value);
+            prop_assert_eq!(decode_prefix(&bytes), Ok((value, bytes.len())));
+
+            let at = at.index(bytes.len());
+            assert_like_oracle::<Sample>(&bytes[..at]);
+            // The constants begin integers of several bytes.
+            for byte in [byte, 251, 252, 253] {
+                bytes[at] = byte;
+                assert_like_oracle::<Sample>(&bytes);
+                assert_like_oracle::<(Bytes, &str)>(&bytes[at..]);
+            }
+        }
+    }
+
+    #[test]
+    fn claimed_lengths_have_the_limits_of_the_oracle() {
+        for size in [16, 0x100, 0x101, 0x1000, 0x1001, 0x1_0000, 0x1_0001, 0x10_0000, 0x10_0001] {
+            // The length itself counts as a `u64`.
+            let longest = budget_bytes(size) - size_of::<u64>();
+            for claimed in [longest, longest + 1, usize::MAX] {
+                let mut bytes = encode(&claimed);
+                bytes.resize(size, 0);
+                assert_like_oracle::<Bytes>(&bytes);
+                assert_like_oracle::<String>(&bytes);
+            }
+        }
+    }
+
+    #[test]
+    fn the_budget_is_proportional_to_any_input() {
+        for size in (0..usize::BITS).flat_map(|bit| [1usize << bit, (1 << bit) + 1]) {
+            let least = size.saturating_mul(MAX_EXPANSION).min(DECODER_LIMIT_BYTES);
+            let most = size.saturating_mul(256).clamp(MIN_BUDGET_BYTES, DECODER_LIMIT_BYTES);
+            assert!((least..=most).contains(&budget_bytes(size)), "{size}");
+        }
+    }
 
     #[test]
     fn a_value_survives_the_round_trip() {
