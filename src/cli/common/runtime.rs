@@ -1,5 +1,7 @@
 //! The async runtime on which a command runs.
 
+use std::pin::{Pin, pin};
+
 use crate::cli::common::output::Failure;
 use crate::transport::Endpoint;
 
@@ -11,8 +13,16 @@ pub(in crate::cli) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
 
 /// Runs a command, and then closes its connections properly. Nodes would otherwise keep them until their idle timeout.
 pub(in crate::cli) fn block_on<T>(command: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    let command: Pin<&mut dyn Future<Output = _>> = pin!(command);
+    let mut result = None;
+    run_to_end(pin!(async { result = Some(command.await) }))?;
+    result.expect("the command has ended")
+}
+
+/// This is not generic, because tokio would compile its scheduler for each command, with several copies of the command.
+fn run_to_end(command: Pin<&mut dyn Future<Output = ()>>) -> Result<(), Failure> {
     let runtime = runtime()?;
-    let result = runtime.block_on(command);
+    runtime.block_on(command);
     runtime.block_on(Endpoint::close_all_clients());
-    result
+    Ok(())
 }
