@@ -34,6 +34,7 @@ use crate::codec;
 use crate::store::{History, HistoryCheck, RollbackDetector, Seeds, SeenOpening, StoreError, StoreId};
 use crate::transport::{CloseCode, Connection, PeerReceiver};
 use crate::types::{Incarnation, NodeAddr};
+use crate::util::task;
 
 /// How long a process has to respond to a probe before another may take its place.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -245,7 +246,7 @@ impl StoreHistories {
     ) -> Result<(), Declined> {
         let (rollback_detector, node, history) =
             (self.rollback_detector.clone(), process.node.clone(), process.history.clone());
-        let changed = tokio::task::spawn_blocking(move || change(&rollback_detector, &node, &history)).await;
+        let changed = task::spawn_blocking(move || change(&rollback_detector, &node, &history)).await;
         Ok(changed.map_err(|_| Declined::Stopping)??)
     }
 

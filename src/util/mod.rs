@@ -14,6 +14,8 @@ pub(crate) mod permission;
 #[cfg(feature = "server")]
 pub(crate) mod rate_limit;
 #[cfg(feature = "server")]
+pub(crate) mod task;
+#[cfg(feature = "server")]
 pub(crate) mod temporary;
 pub(crate) mod text;
 #[cfg(feature = "client")]

@@ -26,7 +26,7 @@ const LAYERS: [&[&str]; 19] = [
     &["machine"],
     &["replica", "comparison"],
     &["sys"],
-    &["permission", "temporary", "https", "cache", "rate_limit"],
+    &["permission", "temporary", "https", "cache", "rate_limit", "task"],
     &["store", "wasm", "transport"],
     &["archive", "client"],
     // The server.

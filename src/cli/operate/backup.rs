@@ -29,6 +29,7 @@ use crate::client::{BackupDownload, Client};
 use crate::server::node::{parse_millis, parse_size};
 use crate::types::PeerId;
 use crate::util::rate_limit::RateLimiter;
+use crate::util::task;
 
 /// The lowest rate limit, in bytes per second. The peer keeps its snapshot until the backup has ended.
 const MIN_RATE: u64 = 1 << 20;
@@ -122,7 +123,7 @@ impl Backup {
         let download = peers.admin(client).backup(Duration::from_millis(self.timeout_ms)).await?;
 
         let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
-        let writing = tokio::task::spawn_blocking(move || target.receive(chunks));
+        let writing = task::spawn_blocking(move || target.receive(chunks));
         let received = tokio::select! {
             received = receive(download, rate, sender) => received,
             () = signals.received() => Err(Failure::failed("interrupted: no backup was saved")),

@@ -21,6 +21,7 @@ use crate::protocol::deletion::Deletion;
 use crate::protocol::extension::{ExtensionReply, ExtensionRequest};
 use crate::protocol::location::Location;
 use crate::types::{Digest, Incarnation, NodeAddr};
+use crate::util::task;
 
 /// How long another node may take to connect and answer.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -170,7 +171,7 @@ impl Deletions {
             return;
         }
         let this = self.clone();
-        tokio::spawn(async move {
+        task::spawn(async move {
             this.exchange(&client, &node).await;
             sleep(NOTIFY_PAUSE).await;
             this.state().notifying.remove(&node);

@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use crate::machine::{Caller, Machine, StreamAccess};
 use crate::protocol::{MAX_STREAMS, Page, ReadEvents, RequestError, Start, StreamRefusal};
 use crate::types::Index;
+use crate::util::task;
 use shared_page::SharedPage;
 use tail::Tail;
 
@@ -156,7 +157,7 @@ impl Feed {
                 Some((access, page.ok()?))
             }
         };
-        tokio::spawn(tail::follow(self.visible(), read, sender));
+        task::spawn(tail::follow(self.visible(), read, sender));
         tails.insert(stream.to_owned(), tail.clone());
         Some(tail)
     }
@@ -166,7 +167,7 @@ impl Feed {
 async fn read_blocking<T: Send + 'static, E: ToString>(
     read: impl FnOnce() -> Result<T, E> + Send + 'static,
 ) -> Result<T, RequestError> {
-    tokio::task::spawn_blocking(move || read().map_err(stopped)).await.map_err(|_| RequestError::Stopping)?
+    task::spawn_blocking(move || read().map_err(stopped)).await.map_err(|_| RequestError::Stopping)?
 }
 
 fn stopped(error: impl ToString) -> RequestError {

@@ -12,6 +12,7 @@ use crate::protocol::fleet::{FleetReply, FleetRequest, PollAnswer};
 use crate::server::fleet::Fleet;
 use crate::transport::{CloseCode, Protocol, Role};
 use crate::types::NodeAddr;
+use crate::util::task;
 
 /// Each node is polled this often, unless that would exceed the rate.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
@@ -42,8 +43,8 @@ impl Fleet {
     /// Runs until it is dropped.
     pub(crate) async fn run(self) {
         let mut tasks = JoinSet::new();
-        tasks.spawn(self.clone().contact_seeds());
-        tasks.spawn(self.clone().follow_issuer());
+        tasks.spawn(task::boxed(self.clone().contact_seeds()));
+        tasks.spawn(task::boxed(self.clone().follow_issuer()));
 
         let mut pollers: BTreeMap<NodeAddr, AbortHandle> = BTreeMap::new();
         let mut changed = self.0.changed.subscribe();
@@ -52,7 +53,9 @@ impl Fleet {
                 let nodes: BTreeSet<_> = self.table().other_nodes().cloned().collect();
                 pollers.extract_if(.., |node, _| !nodes.contains(node)).for_each(|(_, poller)| poller.abort());
                 for node in nodes {
-                    pollers.entry(node).or_insert_with_key(|node| tasks.spawn(self.clone().follow(node.clone())));
+                    pollers
+                        .entry(node)
+                        .or_insert_with_key(|node| tasks.spawn(task::boxed(self.clone().follow(node.clone()))));
                 }
             }
             while tasks.try_join_next().is_some() {}

@@ -9,6 +9,8 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use crate::util::task;
+
 /// Minimum time between the end of one computation and the start of the next.
 const MIN_PAUSE: Duration = Duration::from_millis(50);
 
@@ -41,7 +43,7 @@ impl<T: Clone + Send + 'static> Coalesced<T> {
         };
         if let Some(begin_at) = begin_at {
             // Use a separate task, so that the others still get their result if the first caller is cancelled.
-            tokio::spawn(Self::compute_for_all(Arc::clone(&self.0), begin_at, compute));
+            task::spawn(Self::compute_for_all(Arc::clone(&self.0), begin_at, compute));
         }
         answer.await.ok()
     }
@@ -54,7 +56,7 @@ impl<T: Clone + Send + 'static> Coalesced<T> {
         if let Some(begin_at) = begin_at {
             tokio::time::sleep_until(begin_at).await;
         }
-        let computed = tokio::spawn(compute).await;
+        let computed = task::spawn(compute).await;
         let waiting = {
             let mut pending = lock(&pending);
             pending.may_begin_at = Some(Instant::now() + MIN_PAUSE);

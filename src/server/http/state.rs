@@ -29,6 +29,7 @@ use crate::sys::clock::wall_clock_ms;
 use crate::sys::files::DiskSize;
 use crate::transport::{Credentials, Endpoint};
 use crate::types::NodeAddr;
+use crate::util::task;
 
 /// Time limit for the event loop to reply. It never blocks, so a longer delay indicates a bug.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -247,7 +248,7 @@ impl HttpState {
             ticks.tick().await;
             let this = self.clone();
             let measure = move || this.0.dirs.each_ref().map(|(_, dir)| disk_size(dir));
-            if let Ok(measured) = tokio::task::spawn_blocking(measure).await {
+            if let Ok(measured) = task::spawn_blocking(measure).await {
                 *self.0.disks.lock().unwrap_or_else(PoisonError::into_inner) = measured;
             }
         }

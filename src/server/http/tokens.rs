@@ -15,6 +15,7 @@ use crate::server::token::{KeyRef, KeySource, LEEWAY_S, TokenError, TokenKeys, V
 use crate::sys::clock::since_epoch;
 use crate::transport::Role;
 use crate::util::cache::Cache;
+use crate::util::task;
 use sources::{Fetcher, IssuerKeys};
 
 /// The memory of a cached token: a fixed part, and for each byte of its text, that byte and its parsed claims.
@@ -110,8 +111,8 @@ impl Tokens {
         let mut tasks = JoinSet::new();
         for source in self.0.iter().flat_map(|shared| &shared.sources) {
             match source {
-                Source::File(path, keys) => tasks.spawn(sources::watch_file(path.clone(), keys.clone())),
-                Source::Remote(fetcher) => tasks.spawn(Arc::clone(fetcher).run()),
+                Source::File(path, keys) => tasks.spawn(task::boxed(sources::watch_file(path.clone(), keys.clone()))),
+                Source::Remote(fetcher) => tasks.spawn(task::boxed(Arc::clone(fetcher).run())),
             };
         }
         while tasks.join_next().await.is_some() {}

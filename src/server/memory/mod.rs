@@ -21,6 +21,7 @@ use std::time::Duration;
 use crate::server::memory::policy::{MemoryUsage, SMALL_BACKEND_BYTES};
 use crate::sys::cgroup::MemoryLimitFiles;
 use crate::sys::{heap, process};
+use crate::util::task;
 use crate::wasm::with_growth_check;
 
 /// How often free memory is returned, and the cgroup's limit is read.
@@ -78,7 +79,7 @@ impl MemoryGauge {
             tokio::time::sleep(MAINTENANCE_INTERVAL).await;
             let gauge = self.clone();
             // It only fails if the runtime is shutting down.
-            let _ = tokio::task::spawn_blocking(move || gauge.maintain_once()).await;
+            let _ = task::spawn_blocking(move || gauge.maintain_once()).await;
         }
     }
 

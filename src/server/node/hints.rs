@@ -18,6 +18,7 @@ use crate::server::node::safety::replay::ServiceRecord;
 use crate::server::workers::backend::reproducibility::defect::{ChainRecord, Defect};
 use crate::store::HintFile;
 use crate::types::Incarnation;
+use crate::util::task;
 
 /// The fleet's table changes with every name on every node, so it is written at most this often.
 const FLEET_INTERVAL: Duration = Duration::from_secs(2);
@@ -57,7 +58,7 @@ pub(super) fn open_discovery(file: HintFile, has_peers: bool) -> watch::Sender<H
     if is_unsaved {
         receiver.mark_changed();
     }
-    tokio::spawn(save(file, receiver));
+    task::spawn(save(file, receiver));
     sender
 }
 
@@ -78,7 +79,7 @@ pub(super) fn open_deletions(file: HintFile, has_peer: impl Fn(Incarnation) -> b
     saved.leftovers.retain(|peer, _| has_peer(*peer));
 
     let deletions = Deletions::new(saved);
-    tokio::spawn(save(file, DeletionSource { changes: deletions.changes(), deletions: deletions.clone(), version: 0 }));
+    task::spawn(save(file, DeletionSource { changes: deletions.changes(), deletions: deletions.clone(), version: 0 }));
     deletions
 }
 
@@ -122,7 +123,7 @@ impl<R: Clone + PartialEq + Serialize + DeserializeOwned + Send + Sync + 'static
         records.values_mut().for_each(note_restart);
 
         let (records, changes) = watch::channel(records);
-        Self { records, saving: tokio::spawn(save(file, changes)) }
+        Self { records, saving: task::spawn(save(file, changes)) }
     }
 
     pub(super) fn record_of(&self, peer: Incarnation) -> Option<R> {
@@ -151,7 +152,7 @@ pub(super) async fn save<S: HintSource>(file: HintFile, mut source: S) {
     while is_failing || source.changed().await {
         let content = source.latest();
         let file = file.clone();
-        let Ok(written) = tokio::task::spawn_blocking(move || file.write(&content)).await else { return };
+        let Ok(written) = task::spawn_blocking(move || file.write(&content)).await else { return };
         if let Err(error) = &written {
             if !is_failing {
                 tracing::warn!(%error, "cannot record {}; retrying", S::SUBJECT);

@@ -17,6 +17,7 @@ use super::pusher::{Action, Outcome, Pusher};
 use crate::machine::{Caller, EventPosition, OutsideCommand, Push};
 use crate::protocol::{BlockingEvent, Cursor, HttpRequest, HttpResponse, Page, PushInfo, ReadEvents, Start};
 use crate::types::Index;
+use crate::util::task;
 
 /// The pause after the machine could not be read.
 const READ_PAUSE: Duration = Duration::from_millis(500);
@@ -158,7 +159,7 @@ impl Running {
     fn start(leader: Arc<Leader>, name: String, push: Push) -> Self {
         let pusher = Mutex::new(Pusher::new(&push, Instant::now()));
         let driver = Arc::new(Driver { leader, name, push, pusher, changed: Notify::new() });
-        Self { task: tokio::spawn(Arc::clone(&driver).run()).abort_handle(), driver }
+        Self { task: task::spawn(Arc::clone(&driver).run()).abort_handle(), driver }
     }
 }
 

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use data_encoding::{BASE64, BASE64_NOPAD};
 
 use crate::util::permission;
+use crate::util::task;
 use crate::util::text_file;
 
 /// A file is read again once its contents are this old.
@@ -76,7 +77,7 @@ impl SecretFile {
         }
 
         let (path, format, read_at) = (self.path.clone(), self.format, Instant::now());
-        let reading = tokio::task::spawn_blocking(move || read(&path, format));
+        let reading = task::spawn_blocking(move || read(&path, format));
         let secrets = Arc::new(reading.await.map_err(|_| "the node is stopping".to_owned())??);
         let (_, earlier) = std::mem::replace(&mut *cache(), (read_at, Arc::clone(&secrets)));
         if (earlier.warning != secrets.warning || earlier.lines != secrets.lines)

@@ -18,6 +18,7 @@ use crate::protocol::{HttpRequest, OutboundStatus, RequestError, RequestInfo, Re
 use crate::server::outbound::leader::Leader;
 use crate::service::{PendingRequest, StoreError};
 use crate::types::{Index, PeerId, Term};
+use crate::util::task;
 
 /// The least time between two looks at the machine.
 const MIN_PAUSE: Duration = Duration::from_millis(5);
@@ -97,7 +98,7 @@ impl Sender {
         let handle = SenderHandle { leader, requests, pushes };
 
         let running = handle.clone();
-        let task = tokio::spawn(async move {
+        let task = task::spawn(async move {
             tokio::select! {
                 () = running.follow(term) => {}
                 () = running.requests.run() => {}

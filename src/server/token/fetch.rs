@@ -26,6 +26,7 @@ use tokio_rustls::TlsConnector;
 use super::keys::{KeySet, MAX_KEY_SET_BYTES};
 use crate::util::https;
 use crate::util::permission;
+use crate::util::task;
 use crate::util::text::shorten;
 use crate::util::text_file;
 
@@ -120,7 +121,7 @@ impl RemoteKeys {
         }
         // Read each time, so that a new CA needs no restart.
         let ca = self.ca.clone();
-        let roots = tokio::task::spawn_blocking(move || roots(ca.as_deref())).await.map_err(describe)??;
+        let roots = task::spawn_blocking(move || roots(ca.as_deref())).await.map_err(describe)??;
         let connector = TlsConnector::from(Arc::new(https::client_config(roots)));
         let name = ServerName::try_from(url.host().to_owned()).map_err(describe)?;
         let stream = connector.connect(name, connect(url).await?).await;

@@ -7,6 +7,7 @@ use crate::cli::common::output::{Failure, complain};
 use crate::cli::common::units::{exact_time, utc};
 use crate::client::ClusterAdmin;
 use crate::settings::TargetName;
+use crate::util::task;
 
 /// Warns if the archive in `target` has moments outside a retention, or might have. Returns whether it has warned.
 /// `is_shorter` says whether the retention is below the current one.
@@ -33,7 +34,7 @@ pub(super) async fn confirm() -> Result<(), Failure> {
     }
     complain("Delete them? [y/N]");
     // The connections must stay alive meanwhile.
-    let answer = tokio::task::spawn_blocking(|| stdin().lines().next()?.ok()).await.ok().flatten();
+    let answer = task::spawn_blocking(|| stdin().lines().next()?.ok()).await.ok().flatten();
     match answer.unwrap_or_default().trim().to_ascii_lowercase().as_str() {
         "y" | "yes" => Ok(()),
         _ => Err(Failure::failed("nothing was changed")),

@@ -22,6 +22,7 @@ use crate::client::{Client, Created};
 use crate::settings::Setting;
 use crate::store::BackupError;
 use crate::types::{ClusterId, Digest, PeerId};
+use crate::util::task;
 
 /// A cluster to be created from a file.
 pub(in crate::cli) struct Restore {
@@ -151,7 +152,7 @@ async fn upload(
 ) -> Result<(ClusterId, Option<PeerId>), Failure> {
     let mut upload = client.restore_with_settings(peers, changes).await?;
     let (sender, mut chunks) = mpsc::channel(CHUNKS_AHEAD);
-    let reading = tokio::task::spawn_blocking(move || saved.read(&sender));
+    let reading = task::spawn_blocking(move || saved.read(&sender));
     let mut is_wanted = true;
     while is_wanted && let Some(chunk) = chunks.recv().await {
         is_wanted = upload.send(chunk).await?;

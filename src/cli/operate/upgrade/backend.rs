@@ -6,6 +6,7 @@ use tokio::sync::OnceCell;
 use crate::cli::common::output::Failure;
 use crate::protocol::UpgradePlan;
 use crate::protocol::pending_work::{PendingWork, TIMERS_LOST};
+use crate::util::task;
 use crate::wasm::Inspection;
 
 /// A component that is compiled here only if a cluster has something to lose.
@@ -51,7 +52,7 @@ impl NewBackend {
         let component = self.component.clone();
         let compile = async || {
             // On another thread, so that the client's connections stay alive.
-            let compiling = tokio::task::spawn_blocking(move || Inspection::of_cached(&component));
+            let compiling = task::spawn_blocking(move || Inspection::of_cached(&component));
             let inspection = compiling.await.map_err(|error| Failure::failed(error.to_string()))?;
             inspection.map_err(|error| Failure::failed(error.to_string()))
         };

@@ -14,6 +14,7 @@ use hyper::body::{Frame, SizeHint};
 use crate::protocol::MAX_DATA_BYTES;
 use crate::server::http::api::error::ApiError;
 use crate::server::http::api::limits::{Limits, RequestPermit};
+use crate::util::task;
 
 /// Maximum size of a body with arguments, in bytes. JSON is larger than the command that it encodes: by a third for
 /// binary data.
@@ -60,7 +61,7 @@ async fn read_within(
     let announced = body.size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok());
     if announced.is_some_and(|bytes| bytes > max_bytes) {
         if let Ok(permit) = limits.request(0) {
-            tokio::spawn(tokio::time::timeout(time, discard(body, permit)));
+            task::spawn(tokio::time::timeout(time, discard(body, permit)));
         }
         return Err(too_large(max_bytes));
     }

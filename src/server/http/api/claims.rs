@@ -15,6 +15,7 @@ use crate::server::http::api::error::ApiError;
 use crate::server::http::api::gateway::{Gateway, Route};
 use crate::server::http::api::identity::Identity;
 use crate::server::http::problem_type::ProblemType;
+use crate::util::task;
 
 /// How often a stream asks again for the admission of a cluster whose nodes do not answer.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
@@ -59,7 +60,7 @@ impl StreamClaims {
         // this future while it handles an answer or waits for a slow reader, and everyone would wait for that.
         let Self { gateway, route } = self.clone();
         let identity = identity.clone();
-        let is_current = tokio::spawn(async move {
+        let is_current = task::spawn(async move {
             kept_claims(&gateway, route.name(), &identity).await.is_ok_and(|claims| claims == route.claims)
         });
         !is_current.await.unwrap_or(false)

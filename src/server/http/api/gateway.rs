@@ -32,6 +32,7 @@ use crate::server::http::state::HttpState;
 use crate::transport::Role;
 use crate::types::{ClusterId, Digest, NodeAddr, PeerId};
 use crate::util::cache;
+use crate::util::task;
 
 /// Cached metadata of this age is refreshed in the background.
 const CHECK_AFTER: Duration = Duration::from_secs(1);
@@ -250,7 +251,7 @@ impl Gateway {
         if age >= CHECK_AFTER && !std::mem::replace(&mut cluster.is_being_checked, true) {
             let (this, name) = (self.clone(), name.to_owned());
             // If this fails, requests eventually wait for a lookup and get its error.
-            tokio::spawn(async move { drop(this.check(&name).await) });
+            task::spawn(async move { drop(this.check(&name).await) });
         }
         if let Some(route) = cache.find(name, key, now) {
             return Ok(Some(route));
@@ -285,7 +286,7 @@ impl Gateway {
         })?;
         cache.client = Some(client.clone());
         let renewed = client.clone();
-        tokio::spawn(async move {
+        task::spawn(async move {
             while credentials.changed().await.is_ok() {
                 let new = credentials.borrow_and_update().clone();
                 if let Err(error) = renewed.renew(new) {

@@ -19,6 +19,7 @@ use crate::server::http::admissions::Admission;
 use crate::server::http::api::error::ApiError;
 use crate::server::http::problem_type::ProblemType;
 use crate::types::{ClusterId, NodeAddr};
+use crate::util::task;
 
 /// Maximum number of clusters that are followed. Each takes a task, and a stream to a member.
 const MAX_FOLLOWED: usize = 16_384;
@@ -88,7 +89,7 @@ impl RemoteClusters {
             let admission = watch::Sender::new(Arc::new(admission));
             let followed = Arc::new(Followed { cluster, admission, is_used: AtomicBool::new(true) });
             all.insert(name.to_owned(), Arc::clone(&followed));
-            tokio::spawn(self.clone().follow(fleet.clone(), name.to_owned(), followed, member));
+            task::spawn(self.clone().follow(fleet.clone(), name.to_owned(), followed, member));
         }
         Ok(Some(Remote { nodes, admission: all[name].admission.subscribe() }))
     }

@@ -19,6 +19,7 @@ use crate::server::http::state::HttpState;
 use crate::sys::clock::wall_clock_ms;
 use crate::transport::{Connection, Endpoint};
 use crate::types::NodeAddr;
+use crate::util::task;
 
 /// Maximum age of the data that a page gets. Pages that refresh within this time share one overview.
 pub(super) const MAX_AGE: Duration = Duration::from_millis(900);
@@ -52,7 +53,7 @@ impl Collector {
     pub(super) async fn overview(&self, http: &HttpState, max_age: Duration) -> Result<Arc<Overview>, Problem> {
         let pages = self.pages.get_or_init(|| {
             let (pages, waiting) = mpsc::channel(MAX_WAITING_PAGES);
-            tokio::spawn(Nodes::new(http.clone()).serve(waiting));
+            task::spawn(Nodes::new(http.clone()).serve(waiting));
             pages
         });
         let (page, overview) = oneshot::channel();

@@ -45,6 +45,7 @@ use crate::sys::clock::to_ms;
 use crate::sys::socket::limit_unsent_bytes;
 use crate::transport::{Credentials, TransportError, identity_of};
 use crate::util::log_rate_limit::LogRateLimit;
+use crate::util::task;
 
 /// Time limit for the TLS handshake, and again for the first request.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -179,7 +180,7 @@ impl HttpServer {
 
         let _on_runtime = runtime.enter();
         let listener = tokio::net::TcpListener::from_std(listener)?;
-        let task = tokio::spawn(serve(listener, router, state.clone(), control.mode.subscribe()));
+        let task = task::spawn(serve(listener, router, state.clone(), control.mode.subscribe()));
         Ok(Self { state, control, task: Some(task) })
     }
 
@@ -243,8 +244,8 @@ pub(crate) fn bind(address: SocketAddr) -> Result<TcpListener, StartError> {
 }
 
 async fn serve(listener: tokio::net::TcpListener, router: Router, state: HttpState, mode: watch::Receiver<Mode>) {
-    tokio::spawn(state.clone().watch_disks());
-    tokio::spawn(state.clone().watch_token_keys());
+    task::spawn(state.clone().watch_disks());
+    task::spawn(state.clone().watch_token_keys());
     let routes = Routes { router, state: state.clone() };
     let (mut log_limit, epoch) = (LogRateLimit::default(), Instant::now());
     let mut stopping = mode.clone();
@@ -258,7 +259,7 @@ async fn serve(listener: tokio::net::TcpListener, router: Router, state: HttpSta
         let refusal = match accepted {
             Ok((stream, _)) => match state.connections().admit() {
                 Some((connection, evicted)) => {
-                    tokio::spawn(serve_connection(stream, routes.clone(), mode.clone(), connection, evicted));
+                    task::spawn(serve_connection(stream, routes.clone(), mode.clone(), connection, evicted));
                     continue;
                 }
                 None => {

@@ -24,6 +24,7 @@ use crate::server::memory::policy::{MemoryState, Pressure};
 use crate::server::telemetry::latencies::LatencyCounts;
 use crate::server::telemetry::metrics::{ClusterMetrics, NodeMetrics};
 use crate::sys::files::DiskSize;
+use crate::util::task;
 use crate::wasm;
 
 /// The data for one scrape.
@@ -210,7 +211,7 @@ async fn scrape(http: &HttpState) -> Result<Scrape, Problem> {
     let parts = http.parts()?;
     let (node, report) = (http.metrics().await?, http.report().await?);
     // Counting the open files takes milliseconds when there are thousands of connections.
-    let process = tokio::task::spawn_blocking(ProcessUsage::read).await.unwrap_or_default();
+    let process = task::spawn_blocking(ProcessUsage::read).await.unwrap_or_default();
     Ok(Scrape {
         node,
         latencies: parts.latencies.counts(),

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::server::token::{KeySet, RemoteKeys, TokenKeys, TokenKeysError, read_key_file};
 use crate::sys::files::is_link_cycle;
+use crate::util::task;
 
 /// How often a key file is read.
 const READ_INTERVAL: Duration = Duration::from_millis(400);
@@ -72,7 +73,7 @@ pub(super) async fn watch_file(path: PathBuf, keys: IssuerKeys) {
     let mut file = KeyFile::new(path, keys);
     loop {
         let path = file.path.clone();
-        let Ok(read) = tokio::task::spawn_blocking(move || read_key_file(&path)).await else { return };
+        let Ok(read) = task::spawn_blocking(move || read_key_file(&path)).await else { return };
         file.note(read);
         sleep(READ_INTERVAL).await;
     }

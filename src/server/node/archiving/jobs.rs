@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::archive::{Archive, BaseName, FailedBase, Place, SealedBase, SegmentHeader};
 use crate::server::node::archiving::base;
 use crate::server::node::archiving::context::{Context, PANICKED, blocking};
+use crate::util::task;
 
 /// The pause after a job has failed. It doubles up to the maximum, since a base that does not fit is expensive to try.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
@@ -61,12 +62,14 @@ impl Jobs {
             self.is_base = false;
             let slots = Arc::clone(&context.shared()?.background_slots);
             let delete = move || archive.delete_before(expired_before).map_err(|error| error.to_string());
-            self.running.spawn(async move { blocking(&slots, delete).await.map(|()| None).map_err(FailedBase::from) });
+            self.running.spawn(task::boxed(async move {
+                blocking(&slots, delete).await.map(|()| None).map_err(FailedBase::from)
+            }));
         } else if needs_base {
             self.is_base = true;
             self.is_base_requested = false;
             let uploading = base::upload(context.clone(), timeline);
-            self.running.spawn(async move { uploading.await.map(Some) });
+            self.running.spawn(task::boxed(async move { uploading.await.map(Some) }));
         }
         Ok(())
     }

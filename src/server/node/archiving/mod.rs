@@ -36,6 +36,7 @@ use crate::protocol::archive::{ArchiveAnswer, ArchiveRequest};
 use crate::server::node::messages::wire::PeerRecord;
 use crate::settings::TargetName;
 use crate::types::{Incarnation, Term};
+use crate::util::task;
 pub(super) use context::Archiving;
 use context::Context;
 use requests::Request;
@@ -73,7 +74,10 @@ impl Context {
         let (waiters, arriving) = mpsc::channel(MAX_WAITERS);
         let auditing = audit::run(self.clone(), waiters.clone());
         let archiving = archiver::run(self, Arc::clone(&wakeup), Waiters::new(arriving));
-        let task = tokio::spawn(async { tokio::join!(archiving, auditing) }).abort_handle();
+        let both = async {
+            tokio::join!(archiving, auditing);
+        };
+        let task = task::spawn(both).abort_handle();
         ArchiverHandle { duty, wakeup, waiters, flush: None, task }
     }
 

@@ -6,10 +6,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use crate::store::{HeldLog, Store};
+use crate::util::task;
 
 /// How often the free space is measured.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -33,7 +33,7 @@ pub(super) async fn watch(store: Store, log: Arc<HeldLog>, min_free_bytes: u64) 
         sleep(INTERVAL).await;
         if release_at.take_if(|at| *at <= Instant::now()).is_some() {
             let log = Arc::clone(&log);
-            if let Ok(Err(error)) = spawn_blocking(move || log.release(min_free_bytes)).await {
+            if let Ok(Err(error)) = task::spawn_blocking(move || log.release(min_free_bytes)).await {
                 tracing::warn!(%error, "the log is kept until a backup has ended, since its entries cannot be copied");
             }
         }
@@ -50,7 +50,7 @@ pub(super) async fn watch(store: Store, log: Arc<HeldLog>, min_free_bytes: u64) 
 async fn free_bytes(store: &Store) -> [Option<u64>; 2] {
     let store = store.clone();
     let measure = move || [store.space().ok().map(|space| space.free_bytes), store.snapshots().free_bytes().ok()];
-    spawn_blocking(measure).await.unwrap_or_default()
+    task::spawn_blocking(measure).await.unwrap_or_default()
 }
 
 /// Whether a disk has less free space left than it has lost since the backup started.

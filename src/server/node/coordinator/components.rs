@@ -16,6 +16,7 @@ use crate::server::node::messages::wire::BulkRequest;
 use crate::server::node::network::{NodeCallError, call};
 use crate::settings::Budgets;
 use crate::types::{Digest, NodeAddr};
+use crate::util::task;
 
 /// Budgets that are large enough to start any component that a cluster has accepted.
 const LARGEST_BUDGETS: Budgets = Budgets {
@@ -55,7 +56,7 @@ impl Coordinator {
     pub(in crate::server::node) async fn interface(&self, component: Digest) -> Result<Option<Arc<Interface>>, String> {
         let registry = Arc::clone(&self.registry);
         // This might have to read and compile the component.
-        let read = tokio::task::spawn_blocking(move || registry.interface(component)).await;
+        let read = task::spawn_blocking(move || registry.interface(component)).await;
         read.map_err(|_| "reading the component was aborted".to_owned())?.map_err(|error| error.to_string())
     }
 
@@ -76,7 +77,7 @@ impl Coordinator {
         to: &NodeAddr,
     ) -> Result<(), NodeCallError> {
         let (registry, component) = (Arc::clone(&self.registry), genesis.component);
-        let read = tokio::task::spawn_blocking(move || registry.bytes(component)).await;
+        let read = task::spawn_blocking(move || registry.bytes(component)).await;
         let bytes =
             read.map_err(|_| NodeCallError::Refused("reading the component's file was aborted".to_owned()))??;
         self.send_component(to, genesis, bytes).await
@@ -100,6 +101,6 @@ impl Coordinator {
     /// Loads a component from this node's files, and compiles it if the compiled form is missing.
     async fn load_component(&self, genesis: &Genesis) -> bool {
         let (registry, genesis) = (Arc::clone(&self.registry), genesis.clone());
-        tokio::task::spawn_blocking(move || registry.load(&genesis, &Arc::default()).is_ok()).await.unwrap_or(false)
+        task::spawn_blocking(move || registry.load(&genesis, &Arc::default()).is_ok()).await.unwrap_or(false)
     }
 }

@@ -28,6 +28,7 @@ use crate::server::node::messages::wire::{BulkRequest, ClusterSpec, Introduction
 use crate::sys::clock::wall_clock_ms;
 use crate::transport::Role;
 use crate::types::{Digest, Incarnation, PeerId};
+use crate::util::task;
 
 /// Time for a leader to hear from all live peers: enough to reconnect and exchange a few heartbeats.
 const CONTACT_WAIT: Duration = Duration::from_secs(1);
@@ -62,7 +63,7 @@ impl Coordinator {
 
         let mut removals = JoinSet::new();
         for (incarnation, peer) in plan.voters.iter().filter(|(_, peer)| !new.contains(peer)) {
-            removals.spawn(self.clone().until_removed(*incarnation, peer.clone()));
+            removals.spawn(task::boxed(self.clone().until_removed(*incarnation, peer.clone())));
         }
         // The leader answers no removal checks while the plan exists.
         drop(plan);
@@ -221,13 +222,13 @@ impl Coordinator {
     /// background.
     async fn discard_soon(&self, spec: ClusterSpec) {
         let this = self.clone();
-        let discarding = tokio::spawn(async move { this.discard_peers(&spec).await });
+        let discarding = task::spawn(async move { this.discard_peers(&spec).await });
         let _ = tokio::time::timeout(DISCARD_TIMEOUT, discarding).await;
     }
 
     async fn read_component(&self, digest: Digest) -> Result<Bytes, RequestError> {
         let registry = Arc::clone(&self.registry);
-        let read = tokio::task::spawn_blocking(move || registry.bytes(digest)).await;
+        let read = task::spawn_blocking(move || registry.bytes(digest)).await;
         let reason = |error| format!("the leader's node cannot read the cluster's component: {error}");
         read.map_err(|_| RequestError::Stopping)?.map_err(|error| RequestError::Invalid { reason: reason(error) })
     }

@@ -22,6 +22,7 @@ use crate::server::node::messages::wire::{BulkRequest, ClusterSpec, Introduction
 use crate::server::workers::restoration::{Restoration, RestoredCluster, RestoredId};
 use crate::settings::{Setting, Settings};
 use crate::types::{ClusterId, Digest, PeerId};
+use crate::util::task;
 use crate::wasm;
 
 impl Coordinator {
@@ -143,7 +144,7 @@ impl Coordinator {
     /// Removes the snapshot of a first peer that was never started.
     async fn remove_snapshot(&self, spec: &ClusterSpec) {
         let (snapshots, Some(first)) = (self.snapshots.clone(), spec.id()) else { return };
-        let removed = tokio::task::spawn_blocking(move || snapshots.remove(first)).await;
+        let removed = task::spawn_blocking(move || snapshots.remove(first)).await;
         if !matches!(removed, Ok(Ok(()))) {
             tracing::warn!(peer = %first, "cannot remove the snapshot of a cluster that was not created; the next start will");
         }

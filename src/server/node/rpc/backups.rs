@@ -21,6 +21,7 @@ use crate::server::workers::backup::BackupState;
 use crate::settings::Setting;
 use crate::transport::{FrameError, FrameReader, FrameWriter, Role};
 use crate::types::PeerId;
+use crate::util::task;
 
 /// How many chunks of half a megabyte are buffered, for the network or for the machine that is being restored.
 const CHUNKS_AHEAD: usize = 4;
@@ -44,7 +45,7 @@ impl Listener {
         let backup = PeerBackup::new(plan, state);
         let mut watching = Some(Box::pin(backup.watch_space(self.coordinator.min_free_bytes)));
         let (sender, mut chunks) = mpsc::channel(CHUNKS_AHEAD);
-        let reading = tokio::task::spawn_blocking(move || {
+        let reading = task::spawn_blocking(move || {
             let _slot = slot;
             backup.write(&mut |chunk| sender.blocking_send(chunk).map_err(|_| "the client stopped reading".to_owned()))
         });
@@ -115,7 +116,7 @@ impl Listener {
         let (sender, upload) = mpsc::channel(CHUNKS_AHEAD);
         let coordinator = self.coordinator.clone();
         // A completely restored cluster is kept even if the client disconnects.
-        let restoring = tokio::spawn(async move { coordinator.restore(peers, changes, upload).await });
+        let restoring = task::spawn(async move { coordinator.restore(peers, changes, upload).await });
         loop {
             let Ok(next) = timeout(UPLOAD_PAUSE, reader.next()).await else {
                 return Ok(Err(invalid(format!("no more of the backup came for {} s", UPLOAD_PAUSE.as_secs()))));

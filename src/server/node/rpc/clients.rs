@@ -21,6 +21,7 @@ use crate::server::node::rpc::policy::Policy;
 use crate::server::node::rpc::quota::Quota;
 use crate::server::node::rpc::stream_slots::{StreamLimit, StreamSlots};
 use crate::transport::{Connection, FrameError, FrameReader, FrameWriter, RecvStream, Role, SendStream};
+use crate::util::task;
 
 /// Maximum number of streams accepted on a connection before other tasks get a turn. A client that opens hundreds must
 /// not delay the others.
@@ -78,13 +79,13 @@ impl Listener {
             (Wire::Extension(ExtensionRequest::Fleet(request)), Some(fleet)) => match request {
                 // It is refused below, like any other request.
                 _ if !request.policy().allows(identity) => None,
-                FleetRequest::OfferRelay { to } => return Box::pin(self.offer_relay(to, streams.1)).await,
+                FleetRequest::OfferRelay { to } => return task::boxed(self.offer_relay(to, streams.1)).await,
                 FleetRequest::Relay { to } if *to == self.coordinator.node => {
                     let Some((first, streams)) = read_request(streams.0, streams.1).await? else { return Ok(()) };
-                    return Box::pin(self.serve_first((identity, quota), slots, first, streams)).await;
+                    return task::boxed(self.serve_first((identity, quota), slots, first, streams)).await;
                 }
                 FleetRequest::Relay { to } => {
-                    return Box::pin(self.relay(fleet, (identity, quota), to, streams)).await;
+                    return task::boxed(self.relay(fleet, (identity, quota), to, streams)).await;
                 }
                 FleetRequest::Relayed { identity } => {
                     connection.lift_receive_window();
@@ -96,7 +97,7 @@ impl Listener {
         };
         match client {
             None => self.serve_first((identity, quota), slots, first, streams).await,
-            Some(client) => Box::pin(self.serve_relayed(&client, streams)).await,
+            Some(client) => task::boxed(self.serve_relayed(&client, streams)).await,
         }
     }
 
@@ -125,7 +126,7 @@ impl Listener {
         let request = match request {
             Wire::Public(request) => request,
             Wire::Extension(request) => {
-                return Box::pin(self.serve_extension((identity, quota), request, (reader, writer))).await;
+                return task::boxed(self.serve_extension((identity, quota), request, (reader, writer))).await;
             }
         };
         let (client, claims, request) = match request {
@@ -176,10 +177,10 @@ impl Listener {
             _ if let Err(error) = policy.authorize(identity) => Reply::Failed(error),
             // These requests have long answers, which are streamed.
             Request::Backup { peer, timeout_ms } => {
-                return Box::pin(self.send_backup(identity, (peer, timeout_ms), &mut writer)).await;
+                return task::boxed(self.send_backup(identity, (peer, timeout_ms), &mut writer)).await;
             }
             Request::ReadData { peer, read, timeout_ms } => {
-                return Box::pin(self.send_data(identity, (peer, read, timeout_ms), &mut writer)).await;
+                return task::boxed(self.send_data(identity, (peer, read, timeout_ms), &mut writer)).await;
             }
             Request::Live { peer, request, timeout_ms } => {
                 let Ok(_slot) = slots.live.try_acquire() else {
@@ -190,7 +191,7 @@ impl Listener {
             }
             request => {
                 // Boxed like the others, so that the task of a live query stays small.
-                let answering = Box::pin(self.answer(identity, request, &mut reader));
+                let answering = task::boxed(self.answer(identity, request, &mut reader));
                 tokio::select! {
                     reply = answering => reply?,
                     () = writer.abandoned(), if policy.is_cancellable() => return Ok(()),
@@ -230,7 +231,7 @@ impl Listener {
         if is_passed_on {
             writer.write(&[]).await?;
         }
-        Box::pin(MultiplexedServer::new(self, (identity, quota), claims, writer).serve(reader)).await
+        task::boxed(MultiplexedServer::new(self, (identity, quota), claims, writer).serve(reader)).await
     }
 }
 

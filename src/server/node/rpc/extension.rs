@@ -19,6 +19,7 @@ use crate::server::node::rpc::Listener;
 use crate::server::node::rpc::clients::{client_behind, refuse};
 use crate::server::node::rpc::quota::Quota;
 use crate::transport::{FrameError, FrameReader, FrameWriter, Role};
+use crate::util::task;
 
 impl Listener {
     pub(super) async fn serve_extension(
@@ -92,12 +93,12 @@ impl Listener {
                 let location = if identity.is_node() { own } else { self.locate_in_fleet(&peer, own).await? };
                 Ok(WireReply::Extension(ExtensionReply::Location(location)))
             }
-            ExtensionRequest::Fleet(request) => Box::pin(self.answer_fleet(identity, request, reader)).await,
+            ExtensionRequest::Fleet(request) => task::boxed(self.answer_fleet(identity, request, reader)).await,
             ExtensionRequest::Deletions { new, digest } => {
                 Ok(WireReply::Extension(self.coordinator.deletions.answer(new, digest).await))
             }
             ExtensionRequest::DeleteLeftovers { peer } => {
-                let clusters = Box::pin(self.coordinator.delete_leftovers(&peer)).await?;
+                let clusters = task::boxed(self.coordinator.delete_leftovers(&peer)).await?;
                 Ok(WireReply::Extension(ExtensionReply::LeftoversDeleted(clusters)))
             }
             ExtensionRequest::ReviewArchives(review) => {
@@ -130,7 +131,7 @@ impl Listener {
             }
             ExtensionRequest::UpgradeFrom { peer, from, upgrade, timeout_ms } => {
                 let upgrading = self.upgrade(peer, Some(from), upgrade, timeout_ms.min(MAX_REQUEST_TIMEOUT_MS), reader);
-                Box::pin(upgrading).await.unwrap_or(Err(RequestError::Unknown)).map(WireReply::Public)
+                task::boxed(upgrading).await.unwrap_or(Err(RequestError::Unknown)).map(WireReply::Public)
             }
             ExtensionRequest::ForcedWrite { peer, id, data, timeout_ms } => {
                 self.force_write(identity, peer, id, data, timeout_ms).await.map(WireReply::Public)

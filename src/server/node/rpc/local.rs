@@ -26,6 +26,7 @@ use crate::server::node::rpc::policy::{Policy, QuotaGuard};
 use crate::server::node::rpc::quota::Quota;
 use crate::transport::{Charge, Role};
 use crate::types::NodeAddr;
+use crate::util::task;
 
 /// Maximum number of writes and queries that go to the event loop as one event.
 const MAX_BATCH_REQUESTS: usize = 64;
@@ -65,7 +66,7 @@ impl LocalCaller {
         let policy = request.policy();
         if !request.may_be_multiplexed() {
             let _held = self.admit(policy, 0)?;
-            return Box::pin(self.listener.answer_without_upload(&self.identity, request)).await;
+            return task::boxed(self.listener.answer_without_upload(&self.identity, request)).await;
         }
         let is_query = matches!(request, Request::Query { .. });
         let request = DataRequest::check(request)?;
@@ -185,7 +186,7 @@ impl LocalNode for LocalCaller {
         requests: mpsc::Receiver<WireSessionRequest>,
         on_frame: Box<dyn Fn(Bytes) + Send + Sync>,
     ) {
-        tokio::spawn(self.clone().serve_session((peer, start), requests, on_frame));
+        task::spawn(self.clone().serve_session((peer, start), requests, on_frame));
     }
 }
 
@@ -205,7 +206,7 @@ impl LocalAnswers for LocalLive {
 /// for every few of them.
 fn start_batching(events: LoopHandle) -> mpsc::Sender<ClientEvent> {
     let (queue, mut requests) = mpsc::channel(MAX_QUEUED_REQUESTS);
-    tokio::spawn(async move {
+    task::spawn(async move {
         while let Some(first) = requests.recv().await {
             // The thread first runs its other ready tasks, which can add requests. A lone request does not wait.
             if 1 + requests.len() < MAX_BATCH_REQUESTS {

@@ -51,6 +51,7 @@ use crate::server::telemetry::refusals::RefusalLog;
 use crate::transport::{CloseCode, Incoming, Protocol, Role, Runtimes};
 use crate::types::NodeAddr;
 use crate::util::log_rate_limit::LogRateLimit;
+use crate::util::task;
 
 /// Maximum number of components in memory for each purpose: uploads from clients, uploads from other nodes, and
 /// downloads by other nodes. The purposes are counted separately, so that two nodes that create clusters at the same
@@ -134,7 +135,7 @@ impl Listener {
     pub(super) async fn run(self, runtimes: Runtimes) {
         while let Some(incoming) = self.coordinator.endpoint.accept().await {
             let listener = self.clone();
-            runtimes.of(incoming.protocol).spawn(async move { listener.serve(incoming).await });
+            runtimes.of(incoming.protocol).spawn(task::boxed(async move { listener.serve(incoming).await }));
         }
     }
 

@@ -19,6 +19,7 @@ use crate::server::node::rpc::Listener;
 use crate::server::node::rpc::limits::invalid;
 use crate::transport::{FrameError, FrameReader, Role};
 use crate::types::{Digest, HashChain};
+use crate::util::task;
 
 /// How long a client may take to upload a component.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(60);
@@ -105,7 +106,7 @@ impl Listener {
                 let coordinator = self.coordinator.clone();
                 let identity = identity.clone();
                 let changing =
-                    tokio::spawn(async move { coordinator.change_members(&identity, peer, change, timeout).await });
+                    task::spawn(async move { coordinator.change_members(&identity, peer, change, timeout).await });
                 let changed = changing.await.unwrap_or(Err(RequestError::Stopping));
                 changed.map(|()| Reply::MembersChanged)
             }
@@ -117,7 +118,7 @@ impl Listener {
                 }
 
                 let coordinator = self.coordinator.clone();
-                let deleting = tokio::spawn(async move { coordinator.delete(peer, is_forced).await });
+                let deleting = task::spawn(async move { coordinator.delete(peer, is_forced).await });
                 deleting.await.unwrap_or(Err(RequestError::Stopping)).map(|()| Reply::Deleted)
             }
             Request::Transfer { peer, to, timeout_ms } => {
@@ -177,7 +178,7 @@ impl Listener {
             Err(error) => return Ok(Err(error)),
         };
         let coordinator = self.coordinator.clone();
-        let creation = tokio::spawn(async move { coordinator.create(create, component).await });
+        let creation = task::spawn(async move { coordinator.create(create, component).await });
         let created = creation.await.unwrap_or(Err(RequestError::Stopping));
         Ok(created.map(|cluster| Reply::Created { cluster }))
     }
@@ -208,7 +209,7 @@ impl Listener {
             Err(error) => return Ok(Err(error)),
         };
         let coordinator = self.coordinator.clone();
-        let upgrading = tokio::spawn(async move { coordinator.upgrade(plan, upgrade, component, timeout_ms).await });
+        let upgrading = task::spawn(async move { coordinator.upgrade(plan, upgrade, component, timeout_ms).await });
         Ok(upgrading.await.unwrap_or(Err(RequestError::Stopping)))
     }
 

@@ -11,6 +11,7 @@ use crate::server::node::rpc::Listener;
 use crate::server::telemetry::refusals::Refused;
 use crate::transport::{BulkBody, Connection, RecvStream, SendStream, accept_bulk};
 use crate::types::NodeAddr;
+use crate::util::task;
 
 /// Why a transfer from another node failed.
 #[derive(Debug, thiserror::Error)]
@@ -29,7 +30,7 @@ impl Listener {
     pub(super) async fn serve_bulk(self, from: &NodeAddr, connection: &Connection) {
         while let Ok(streams) = connection.accept_bi().await {
             let (listener, from) = (self.clone(), from.clone());
-            tokio::spawn(async move {
+            task::spawn(async move {
                 if let Err(error) = listener.serve_transfer(&from, streams).await
                     && let Some(unlogged) = listener.refusal_log.admit(&from, Refused::Transfer)
                 {

@@ -18,6 +18,7 @@ use crate::server::node::messages::event::LocalEvent;
 use crate::server::node::messages::loop_handle::LoopHandle;
 use crate::store::{DiskSpace, Store, StoreError};
 use crate::types::{NodeAddr, PeerId};
+use crate::util::task;
 
 /// How often the free space is measured.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -37,7 +38,7 @@ pub(in crate::server::node) async fn watch(
     loop {
         checks.tick().await;
         let measured = store.clone();
-        let is_full = match tokio::task::spawn_blocking(move || measured.space()).await {
+        let is_full = match task::spawn_blocking(move || measured.space()).await {
             Ok(Ok(space)) => {
                 has_warned = false;
                 set_room(space.free_bytes.saturating_sub(min_free_bytes));

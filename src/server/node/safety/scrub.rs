@@ -4,12 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use crate::server::workers::job::MachineJob;
 use crate::server::workers::pool::WorkerPool;
 use crate::store::{Scrub, Snapshots};
+use crate::util::task;
 
 /// The scrub's read rate, across all states. Most reads are 4 KiB.
 const BYTES_PER_SECOND: u32 = 2 << 20;
@@ -42,10 +42,10 @@ pub(in crate::server::node) async fn run(snapshots: Snapshots, workers: WorkerPo
 }
 
 async fn pass(snapshots: Snapshots) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
-    let mut scrub = spawn_blocking(move || Scrub::begin(snapshots)).await??;
+    let mut scrub = task::spawn_blocking(move || Scrub::begin(snapshots)).await??;
     loop {
         let read_bytes;
-        (read_bytes, scrub) = spawn_blocking(move || (scrub.step(), scrub)).await?;
+        (read_bytes, scrub) = task::spawn_blocking(move || (scrub.step(), scrub)).await?;
         let Some(read_bytes) = read_bytes else { return Ok(()) };
         sleep(Duration::from_secs(read_bytes.max(MIN_STEP_BYTES)) / BYTES_PER_SECOND).await;
     }

@@ -37,6 +37,7 @@ use crate::store::Snapshots;
 use crate::transport::{Credentials, Endpoint, Incoming, Limits, Role, SlowLink, bind};
 use crate::types::{Incarnation, NodeAddr};
 use crate::util::rate_limit::RateLimiter;
+use crate::util::task;
 
 /// Maximum number of concurrent outgoing snapshots, across all peers. Further ones wait.
 const MAX_SENDING: usize = 4;
@@ -146,7 +147,7 @@ impl SnapshotTransfers {
         tracing::warn!(node = %snapshot.to, "did not send a snapshot: the send queue is full");
         let events = self.events.clone();
         // An error means that the event loop has ended.
-        tokio::spawn(async move { drop(events.send(snapshot.outcome(false)).await) });
+        task::spawn(async move { drop(events.send(snapshot.outcome(false)).await) });
     }
 
     /// Returns the progress of the snapshot that a peer of this node receives.
@@ -190,11 +191,11 @@ async fn run(
         tokio::select! {
             snapshot = outgoing.recv() => {
                 let Some(snapshot) = snapshot else { break };
-                tokio::spawn(sending::send(Arc::clone(&context), snapshot));
+                task::spawn(sending::send(Arc::clone(&context), snapshot));
             }
             incoming = context.endpoint.accept() => {
                 let Some(Incoming { identity: Role::Node(from), connection, .. }) = incoming else { break };
-                tokio::spawn(receiving::serve(Arc::clone(&context), from, connection));
+                task::spawn(receiving::serve(Arc::clone(&context), from, connection));
             }
             _ = &mut stopped => break,
         }

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tokio::sync::{SemaphorePermit, mpsc};
-use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use crate::codec;
@@ -23,6 +22,7 @@ use crate::server::telemetry::refusals::{Refusal, Refused};
 use crate::store::{SnapshotReceiver, StoreError};
 use crate::transport::{BulkError, Connection, Download, IncomingUpload, accept_upload};
 use crate::types::NodeAddr;
+use crate::util::task::{self, BlockingTask};
 
 /// Maximum number of received batches queued for the disk. Each holds 256 KiB or slightly more.
 const MAX_WAITING_BATCHES: usize = 4;
@@ -51,7 +51,7 @@ const STOPPING: ReceiveError = ReceiveError::Refused("the node is stopping");
 pub(super) async fn serve(context: Arc<Context>, from: NodeAddr, connection: Connection) {
     while let Ok(streams) = connection.accept_bi().await {
         let (context, from) = (Arc::clone(&context), from.clone());
-        tokio::spawn(async move {
+        task::spawn(async move {
             let received = match accept_upload(streams).await {
                 Ok(upload) => receive(&context, &from, upload).await,
                 Err(error) => Err(error.into()),
@@ -197,9 +197,9 @@ async fn read_batches(
 /// Starts a thread that verifies and writes the batches sent to it.
 fn write_behind(
     mut receiver: SnapshotReceiver,
-) -> (mpsc::Sender<Vec<Bytes>>, JoinHandle<Result<SnapshotReceiver, StoreError>>) {
+) -> (mpsc::Sender<Vec<Bytes>>, BlockingTask<Result<SnapshotReceiver, StoreError>>) {
     let (sender, mut batches) = mpsc::channel::<Vec<Bytes>>(MAX_WAITING_BATCHES);
-    let writing = tokio::task::spawn_blocking(move || {
+    let writing = task::spawn_blocking(move || {
         while let Some(batch) = batches.blocking_recv() {
             batch.iter().try_for_each(|piece| receiver.write(piece))?;
         }
@@ -212,7 +212,7 @@ fn write_behind(
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, ReceiveError> {
-    match tokio::task::spawn_blocking(work).await {
+    match task::spawn_blocking(work).await {
         Ok(result) => Ok(result?),
         Err(_) => Err(ReceiveError::Refused("writing the snapshot's file was aborted")),
     }

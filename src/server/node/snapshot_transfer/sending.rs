@@ -24,6 +24,7 @@ use crate::transport::{
     BulkError, CloseCode, ConnectError, Connection, Protocol, Upload, UploadResponse, start_upload,
 };
 use crate::types::NodeAddr;
+use crate::util::task;
 
 /// How long after its last sent byte an interrupted transfer may still resume. After that, the failure is reported to
 /// Raft, which starts over with its latest snapshot once the receiver responds again.
@@ -61,7 +62,7 @@ async fn transfer(context: &Context, snapshot: &OutgoingSnapshot) -> Result<(), 
     let (snapshots, peer, position) = (context.snapshots.clone(), snapshot.frame.message.envelope.from, meta.position);
     let min_free_bytes = context.min_free_bytes;
     // An open file can be read to its end even if it is deleted in the meantime.
-    let opened = tokio::task::spawn_blocking(move || {
+    let opened = task::spawn_blocking(move || {
         let export_bytes = snapshots.export_bytes(peer, position)?;
         if export_bytes > 0 && !has_room(export_bytes, snapshots.free_bytes()?, min_free_bytes) {
             let reason = "there is no room on this node's disk for the file to send".to_owned();
@@ -101,7 +102,7 @@ fn is_about_content(error: &NodeCallError) -> bool {
 fn remove_export(context: &Context, snapshot: &OutgoingSnapshot) {
     let Message::Snapshot { meta } = &snapshot.frame.message.envelope.message else { return };
     let (snapshots, peer, position) = (context.snapshots.clone(), snapshot.frame.message.envelope.from, meta.position);
-    tokio::task::spawn_blocking(move || {
+    task::spawn_blocking(move || {
         if let Err(error) = snapshots.remove_export(peer, position) {
             tracing::warn!(%peer, %error, "cannot remove the file of a snapshot that was sent");
         }
@@ -223,7 +224,7 @@ fn unexpected_reply() -> NodeCallError {
 /// Reads a file from offset `from` to its end on a blocking thread, staying a few chunks ahead of the consumer.
 fn read_ahead(file: Arc<File>, from: u64, size_bytes: u64) -> mpsc::Receiver<io::Result<Bytes>> {
     let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
-    tokio::task::spawn_blocking(move || {
+    task::spawn_blocking(move || {
         let mut offset = from;
         while offset < size_bytes {
             let mut chunk = vec![0; usize::try_from(size_bytes - offset).unwrap_or(usize::MAX).min(CHUNK_BYTES)];

@@ -6,6 +6,7 @@ use crate::server::http::listener::server::HttpControl;
 use crate::server::node::messages::event::LocalEvent;
 use crate::server::node::messages::loop_handle::LoopHandle;
 use crate::transport::{Credentials, Endpoint, TransportError};
+use crate::util::task;
 
 /// How often the files are read.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -30,7 +31,7 @@ pub(in crate::server::node) async fn watch(
         checks.tick().await;
         warned = warn(&credentials, warned);
         let current = credentials.clone();
-        let Ok(reloaded) = tokio::task::spawn_blocking(move || current.reload()).await else { return };
+        let Ok(reloaded) = task::spawn_blocking(move || current.reload()).await else { return };
         let renewed = match reloaded {
             Ok(None) => Ok(()),
             Ok(Some(new)) if let Some(objection) = objection_to_renewal(&credentials, &new) => Err(objection),

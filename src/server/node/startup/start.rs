@@ -61,6 +61,7 @@ use crate::store::{COMPILED_FOLDER, HintFile, RollbackDetector, Store, StoreErro
 use crate::transport;
 use crate::transport::{Endpoint, Limits, Runtimes, TransportError};
 use crate::types::NodeAddr;
+use crate::util::task;
 use crate::wasm::{CompileLimits, Wasm, WasmError};
 
 /// Interval between attempts to open the store when the disk is full at startup.
@@ -130,18 +131,18 @@ pub(in crate::server::node) async fn run(
     let endpoints = [endpoint.clone(), transfer_thread.endpoint.clone()];
     let http_control = http.as_ref().map(HttpServer::control);
     // Like HTTP, tunnels stay off the thread of the event loop.
-    let relaying = relaying.map(|task| runtimes.handshakes.spawn(task));
+    let relaying = relaying.map(|relay| runtimes.handshakes.spawn(task::boxed(relay)));
     let tasks = [
-        tokio::spawn(listener.run(runtimes)),
-        tokio::spawn(watching_disk),
-        tokio::spawn(probing_disks),
-        tokio::spawn(scrubbing),
-        tokio::spawn(watching_secrets),
-        tokio::spawn(maintaining_memory),
-        tokio::spawn(certificates::watch(endpoints, http_control, credentials, events)),
-        tokio::spawn(recent.sample(latencies)),
+        task::spawn(listener.run(runtimes)),
+        task::spawn(watching_disk),
+        task::spawn(probing_disks),
+        task::spawn(scrubbing),
+        task::spawn(watching_secrets),
+        task::spawn(maintaining_memory),
+        task::spawn(certificates::watch(endpoints, http_control, credentials, events)),
+        task::spawn(recent.sample(latencies)),
     ];
-    let optional_tasks = [polling.map(tokio::spawn), saving_fleet.map(tokio::spawn), relaying];
+    let optional_tasks = [polling.map(task::spawn), saving_fleet.map(task::spawn), relaying];
     let listening_on = endpoint.local_addr()?;
     tracing::info!(%node, %listening_on, snapshots_at = %transfer_thread.address, "the node is up");
     // The node runs even if the caller of `Node::start` is gone.

@@ -23,6 +23,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::server::outbound::secrets::MAX_AGE;
 use crate::util::https::{client_config, system_roots};
+use crate::util::task;
 use crate::util::text_file;
 
 /// Servers close idle connections after 5 s or more.
@@ -80,7 +81,7 @@ impl Connections {
         let Some(path) = self.ca_file.clone().filter(|_| !is_fresh) else { return pool().client.clone() };
 
         pool().read_at = Instant::now();
-        let read = tokio::task::spawn_blocking(move || read_roots(&path)).await;
+        let read = task::spawn_blocking(move || read_roots(&path)).await;
         let mut pool = pool();
         match read {
             Ok(Ok(roots)) if roots.roots != pool.roots.roots => *pool = Pool::new(roots, self.max_idle),

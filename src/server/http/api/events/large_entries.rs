@@ -5,11 +5,12 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use axum::http::StatusCode;
 use bytes::Bytes;
 use tokio::sync::{Semaphore, SetOnce};
-use tokio::task::{AbortHandle, spawn_blocking};
+use tokio::task::AbortHandle;
 
 use crate::client::Cursor;
 use crate::server::http::api::body::charged;
 use crate::server::http::api::error::ApiError;
+use crate::util::task;
 
 /// Maximum number of entries that the process renders at a time.
 const MAX_THREADS: usize = 2;
@@ -59,7 +60,7 @@ impl LargeEntries {
 
         // In a task of its own, because the response of a slow reader might not be polled.
         let text = Arc::new(SetOnce::new());
-        let task = tokio::spawn(run(Arc::clone(&self.turn), render, Arc::clone(&text))).abort_handle();
+        let task = task::spawn(run(Arc::clone(&self.turn), render, Arc::clone(&text))).abort_handle();
         let rendering = Arc::new(Rendering { stream: stream.to_owned(), cursor, text, task });
         renderings.retain(|it| it.strong_count() > 0);
         renderings.push(Arc::downgrade(&rendering));
@@ -79,7 +80,7 @@ where
 {
     let turn = turn.acquire_owned().await.expect("the semaphore is never closed");
     let thread = THREADS.acquire().await.expect("the semaphore is never closed");
-    let rendered = spawn_blocking(move || {
+    let rendered = task::spawn_blocking(move || {
         let _permits = (turn, thread);
         render()
     });

@@ -30,6 +30,7 @@ use crate::server::http::api::socket::outcome::{Answer, NumberedCall, Unanswered
 use crate::server::http::api::socket::protocol::{End, MAX_OPEN, Version};
 use crate::server::http::api::socket::session::SocketSession;
 use crate::server::http::problem_type::ProblemType;
+use crate::util::task;
 
 /// How long the cached interface is used. A call encoded with a stale one after an upgrade is refused, and changes
 /// nothing.
@@ -78,7 +79,7 @@ impl Calls {
         let state =
             Task { route, kind, version, session: None, interface_known_at: Instant::now(), answers, outputs: sender };
         let mut task = JoinSet::new();
-        task.spawn(state.run(receiver));
+        task.spawn(task::boxed(state.run(receiver)));
         Self { requests, outputs, task }
     }
 

@@ -18,6 +18,7 @@ use crate::server::node::rpc::Listener;
 use crate::server::node::rpc::limits::invalid;
 use crate::store::{Store, StoreError};
 use crate::types::{ClusterId, Incarnation, Index};
+use crate::util::task;
 
 /// Maximum number of entries that an erasure appends. Each deletes a batch of expired events.
 const MAX_ERASURE_ENTRIES: usize = 1_024;
@@ -89,7 +90,7 @@ impl Listener {
             return Ok(progress);
         }
 
-        let checked = tokio::task::spawn_blocking(move || check_files(&store, cluster, incarnation, index));
+        let checked = task::spawn_blocking(move || check_files(&store, cluster, incarnation, index));
         let checked = checked.await.map_err(|_| RequestError::Stopping)?;
         Ok(checked.unwrap_or_else(|error| TrimProgress::Failed(format!("its files cannot be checked: {error}"))))
     }

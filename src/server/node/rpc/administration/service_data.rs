@@ -21,6 +21,7 @@ use crate::server::node::rpc::administration::AdminWrite;
 use crate::server::node::rpc::limits::invalid;
 use crate::service::StoreError;
 use crate::transport::{FrameError, FrameWriter, Role};
+use crate::util::task;
 use crate::wasm::GUEST_THREAD_STACK_BYTES;
 
 /// Maximum number of reads that a node serves at a time. Each takes a thread, and keeps an old state on disk.
@@ -88,7 +89,7 @@ impl Listener {
     ) -> Result<Reply, RequestError> {
         let view = self.view(identity, peer, timeout_ms).await?;
         let read = move || view.state().exported_last_id(view.applied().index);
-        let id = tokio::task::spawn_blocking(read).await.map_err(|_| RequestError::Stopping)?;
+        let id = task::spawn_blocking(read).await.map_err(|_| RequestError::Stopping)?;
         let id = id.map_err(|error| invalid(error.to_string()))?;
         Ok(Reply::Answered { reply: Ok(codec::encode(&id).into()) })
     }
@@ -143,7 +144,7 @@ async fn send_parts(
     let (index, description) = (view.applied().index, view.state().description().map(Description::to_json));
     writer.write(&codec::encode(&Reply::DataFollows { index, description })).await?;
     let (sender, mut frames) = mpsc::channel(PARTS_AHEAD);
-    let reading = tokio::task::spawn_blocking(move || {
+    let reading = task::spawn_blocking(move || {
         let _slot = slot;
         let gone = |_| StoreError::Refused("the client has stopped reading".to_owned());
         let mut send = |part| sender.blocking_send(codec::encode(&Reply::Data(part))).map_err(gone);

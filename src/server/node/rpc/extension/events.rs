@@ -19,6 +19,7 @@ use crate::server::node::rpc::Listener;
 use crate::server::outbound::{Webhook, read_status};
 use crate::sys::clock::wall_clock_ms;
 use crate::transport::Role;
+use crate::util::task;
 
 impl Listener {
     /// Executes a request for a client, with the claims of its token.
@@ -48,7 +49,7 @@ impl Listener {
                 Ok(answer(streams))
             }
             EventsRequest::Webhook { kind, headers, body } => {
-                Box::pin(self.take_webhook(peer, Webhook { kind, headers, body }, timeout_ms)).await.map(answer)
+                task::boxed(self.take_webhook(peer, Webhook { kind, headers, body }, timeout_ms)).await.map(answer)
             }
             EventsRequest::Status { after } => {
                 let PeerFeed { feed, sender, .. } = self.feed_for_admin(caller.client, peer, timeout_ms).await?;
@@ -62,20 +63,20 @@ impl Listener {
             }
             EventsRequest::PendingWork => {
                 let PeerFeed { feed, .. } = self.feed_for_admin(caller.client, peer, timeout_ms).await?;
-                Box::pin(pending_work(&feed)).await.map(answer)
+                task::boxed(pending_work(&feed)).await.map(answer)
             }
             EventsRequest::BlockingEvents => {
                 let PeerFeed { sender, .. } = self.feed_for_admin(caller.client, peer, timeout_ms).await?;
                 Ok(answer(sender.map(|sender| sender.pushes.blocking_events()).unwrap_or_default()))
             }
             EventsRequest::SkipEvent { push, id } => {
-                Box::pin(self.skip_event(caller.client, peer, &push, &id, timeout_ms)).await.map(answer)
+                task::boxed(self.skip_event(caller.client, peer, &push, &id, timeout_ms)).await.map(answer)
             }
             EventsRequest::MovePush { push, start } => {
-                Box::pin(self.move_push(caller.client, peer, push, start, timeout_ms)).await.map(answer)
+                task::boxed(self.move_push(caller.client, peer, push, start, timeout_ms)).await.map(answer)
             }
             EventsRequest::Change(change) => {
-                Box::pin(self.change_outbound(caller.client, peer, change, timeout_ms)).await.map(answer)
+                task::boxed(self.change_outbound(caller.client, peer, change, timeout_ms)).await.map(answer)
             }
         }
     }
