@@ -169,12 +169,11 @@ impl Listener {
 
         let policy = request.policy();
         let drain_guard = if policy.is_retryable() { None } else { Some(self.drain.request()) };
-        let _held = match policy.charge(identity, quota) {
+        let _held = match policy.admit(identity, quota) {
             Ok(held) => held,
             Err(error) => return refuse(writer, error).await,
         };
         let reply = match request {
-            _ if let Err(error) = policy.authorize(identity) => Reply::Failed(error),
             // These requests have long answers, which are streamed.
             Request::Backup { peer, timeout_ms } => {
                 return task::boxed(self.send_backup(identity, (peer, timeout_ms), &mut writer)).await;

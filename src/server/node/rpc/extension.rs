@@ -48,12 +48,11 @@ impl Listener {
         let policy = request.policy();
         let _drain_guard = if policy.is_retryable() { None } else { Some(self.drain.request()) };
         let answering = async {
-            let _held = policy.charge(&identity, &quota)?;
             // Every role may learn that this node is in no fleet.
             if matches!(request, ExtensionRequest::Fleet(_)) {
                 self.require_fleet()?;
             }
-            policy.authorize(&identity)?;
+            let _held = policy.admit(&identity, &quota)?;
             self.answer_extension(&identity, claims, request, &mut reader).await
         };
         let answer = tokio::select! {
@@ -105,12 +104,10 @@ impl Listener {
                 let problems = self.coordinator.review_archives(review).await;
                 Ok(WireReply::Extension(ExtensionReply::ArchiveProblems(problems)))
             }
-            ExtensionRequest::Survey(survey) => self
-                .events
-                .ask(|reply| ClientEvent::Survey { survey: Box::new(survey), reply })
-                .await
-                .map(ExtensionReply::Survey)
-                .map(WireReply::Extension),
+            ExtensionRequest::Survey(survey) => {
+                let answer = self.events.ask(|reply| ClientEvent::Survey { survey: Box::new(survey), reply }).await?;
+                Ok(WireReply::Extension(ExtensionReply::Survey(answer)))
+            }
             ExtensionRequest::Events { peer, request, timeout_ms, .. } => {
                 self.answer_events((identity, claims), peer, request, timeout_ms).await.map(WireReply::Public)
             }

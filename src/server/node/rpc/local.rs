@@ -83,14 +83,13 @@ impl LocalCaller {
         Ok(if self.quota.bytes().charge().add(reply.answer_bytes()) { reply } else { over_budget(&reply) })
     }
 
-    /// Counts a request with this much data against the caller's quota, and checks the caller's role.
+    /// Checks the caller's role, and counts a request with this much data against its quota.
     fn admit(&self, policy: Policy, bytes: usize) -> Result<(QuotaGuard, Charge), RequestError> {
-        let held = policy.charge(&self.identity, &self.quota)?;
+        let held = policy.admit(&self.identity, &self.quota)?;
         let mut charge = self.quota.bytes().charge();
         if !charge.add(bytes) {
             return Err(RequestError::Overloaded);
         }
-        policy.authorize(&self.identity)?;
         Ok((held, charge))
     }
 

@@ -18,7 +18,7 @@ use crate::server::node::rpc::quota::{Quota, RequestPermits};
 use crate::transport::{Charge, Role};
 
 use Completion::{Awaited, Cancellable, Retryable};
-use Cost::{Free, Permit, PermitIfAuthorized, PermitUnlessNode, Waiting};
+use Cost::{Free, Permit, PermitUnlessNode, Waiting};
 use Roles::{Admins, AdminsAndClients, All, Nodes, NodesAndAdmins};
 
 /// What a request that waits without a permit is charged, in bytes.
@@ -49,8 +49,6 @@ enum Cost {
     /// [`WAITING_BYTES`].
     Waiting,
     Permit,
-    /// A sender with the wrong role learns that even while its quota is exhausted.
-    PermitIfAuthorized,
     /// A node has a request waiting for each cluster that its callers use. The connection's streams limit those.
     PermitUnlessNode,
 }
@@ -120,16 +118,18 @@ impl ExtensionRequest {
             Self::Ping { .. } => row(All, Free, Retryable),
             Self::Survey(_) => row(All, Permit, Retryable),
             Self::Deletions { .. } => row(Nodes, Free, Retryable),
-            Self::ReviewArchives(_) => row(NodesAndAdmins, PermitIfAuthorized, Awaited),
+            Self::ReviewArchives(_) => row(NodesAndAdmins, Permit, Awaited),
 
-            Self::LastId { .. } => row(AdminsAndClients, Permit, Awaited),
-            Self::Archive { .. } => row(AdminsAndClients, Permit, Retryable),
-            Self::Import { .. } | Self::RotateSeed { .. } => row(AdminsAndClients, PermitIfAuthorized, Awaited),
-            Self::BeginErasure { .. } | Self::TrimLog { .. } => row(AdminsAndClients, PermitIfAuthorized, Retryable),
+            Self::LastId { .. } | Self::Import { .. } | Self::RotateSeed { .. } => {
+                row(AdminsAndClients, Permit, Awaited)
+            }
+            Self::Archive { .. } | Self::BeginErasure { .. } | Self::TrimLog { .. } => {
+                row(AdminsAndClients, Permit, Retryable)
+            }
             Self::Restore { .. }
             | Self::UpgradeFrom { .. }
             | Self::ForcedWrite { .. }
-            | Self::DeleteLeftovers { .. } => row(Admins, PermitIfAuthorized, Awaited),
+            | Self::DeleteLeftovers { .. } => row(Admins, Permit, Awaited),
 
             Self::Events { request, .. } => request.policy(),
             Self::Fleet(request) => request.policy(),
@@ -183,14 +183,14 @@ impl Policy {
     pub(crate) const LIVE: Self = row(All, Permit, Awaited);
     pub(crate) const ON_BEHALF: Self = row(NodesAndAdmins, Free, Awaited);
 
-    /// Counts a request against its sender's quota.
+    /// Checks the sender's role, and counts the request against its quota.
     #[inline]
-    pub(super) fn charge(self, sender: &Role, quota: &Arc<Quota>) -> Result<QuotaGuard, RequestError> {
+    pub(super) fn admit(self, sender: &Role, quota: &Arc<Quota>) -> Result<QuotaGuard, RequestError> {
+        self.authorize(sender)?;
         match self.cost {
             Free => Ok(QuotaGuard::default()),
-            PermitIfAuthorized if !self.allows(sender) => Ok(QuotaGuard::default()),
             PermitUnlessNode if sender.is_node() => Ok(QuotaGuard::default()),
-            Permit | PermitIfAuthorized | PermitUnlessNode => {
+            Permit | PermitUnlessNode => {
                 let permit = quota.permit().ok_or(RequestError::Overloaded)?;
                 Ok(QuotaGuard { _permit: Some(permit), _bytes: None })
             }
@@ -204,7 +204,7 @@ impl Policy {
         }
     }
 
-    /// Refuses a sender with the wrong role.
+    /// Only checks the role, where the caller does the counting.
     #[inline]
     pub(crate) fn authorize(self, sender: &Role) -> Result<(), RequestError> {
         if self.allows(sender) { Ok(()) } else { Err(RequestError::PermissionDenied { identity: sender.to_string() }) }

@@ -8,36 +8,36 @@ use crate::codec;
 use crate::server::node::rpc::quota::Quotas;
 
 /// Each row says how a node, an administrator and a client are admitted, how a request completes, and which requests
-/// those are. `free` and `permit` are allowed. `denied` is refused at once, and `late` after it has taken a permit.
+/// those are. A request is `free` if it needs no permit.
 const TABLE: &str = "
     permit permit permit  awaited      Write WriteOnce Query Session Live Status Report Members Interface Signatures
     permit permit permit  awaited      Transfer Delete
     free   free   free    awaited      Numbered
     free   free   denied  awaited      OnBehalfOf WithClaims
-    late   permit permit  awaited      ChangeMembers Access SetAccess Settings Timers ChangeTimer ReadData WriteData
-    late   permit permit  awaited      Backup Logs
-    late   permit late    awaited      Create Restore Upgrade ForcedDelete
-    late   permit late    cancellable  Canary
+    denied permit permit  awaited      ChangeMembers Access SetAccess Settings Timers ChangeTimer ReadData WriteData
+    denied permit permit  awaited      Backup Logs
+    denied permit denied  awaited      Create Restore Upgrade ForcedDelete
+    denied permit denied  cancellable  Canary
 
     free   free   free    retryable    extension/Locate extension/Ping
     permit permit permit  retryable    extension/Survey
     free   denied denied  retryable    extension/Deletions
     permit permit denied  awaited      extension/ReviewArchives
-    late   permit permit  awaited      extension/LastId
-    late   permit permit  retryable    extension/Archive
+    denied permit permit  awaited      extension/LastId
+    denied permit permit  retryable    extension/Archive
     denied permit permit  awaited      extension/Import extension/RotateSeed
     denied permit permit  retryable    extension/BeginErasure extension/TrimLog
     denied permit denied  awaited      extension/Restore extension/UpgradeFrom extension/ForcedWrite
     denied permit denied  awaited      extension/DeleteLeftovers
 
-    late   permit permit  retryable    events/Streams events/Read
-    late   permit permit  awaited      events/Webhook events/Status events/Change events/Retry events/PendingWork
-    late   permit permit  awaited      events/BlockingEvents events/SkipEvent events/MovePush
+    denied permit permit  retryable    events/Streams events/Read
+    denied permit permit  awaited      events/Webhook events/Status events/Change events/Retry events/PendingWork
+    denied permit permit  awaited      events/BlockingEvents events/SkipEvent events/MovePush
 
     free   permit permit  retryable    fleet/Nodes fleet/Find
-    free   late   late    retryable    fleet/Poll fleet/ExtendedPoll fleet/Admission
-    free   late   late    awaited      fleet/PinLeader fleet/Relayed
-    denied permit late    awaited      fleet/Mark fleet/StepDown fleet/CreateSkippingSilent fleet/RestoreSkippingSilent
+    free   denied denied  retryable    fleet/Poll fleet/ExtendedPoll fleet/Admission
+    free   denied denied  awaited      fleet/PinLeader fleet/Relayed
+    denied permit denied  awaited      fleet/Mark fleet/StepDown fleet/CreateSkippingSilent fleet/RestoreSkippingSilent
     denied permit permit  awaited      fleet/OfferRelay fleet/Relay
 ";
 
@@ -69,20 +69,20 @@ fn a_request_holds_its_charge_until_it_ends() {
     let locate = ExtensionRequest::Locate { peer: String::new(), known: None, wait_ms: 0 };
     for policy in [Request::Status.policy(), locate.policy()] {
         let quota = Quotas::default().of(&client);
-        let mut held: Vec<_> = (0..1 << 20).map_while(|_| policy.charge(&client, &quota).ok()).collect();
-        assert_eq!(policy.charge(&client, &quota).err(), Some(RequestError::Overloaded));
+        let mut held: Vec<_> = (0..1 << 20).map_while(|_| policy.admit(&client, &quota).ok()).collect();
+        assert_eq!(policy.admit(&client, &quota).err(), Some(RequestError::Overloaded));
 
         held.pop();
-        assert!(policy.charge(&client, &quota).is_ok());
+        assert!(policy.admit(&client, &quota).is_ok());
     }
 }
 
 fn admission(policy: Policy, role: &Role, exhausted: &Arc<Quota>) -> &'static str {
-    match (policy.charge(role, exhausted), policy.authorize(role)) {
-        (Ok(_), Ok(())) => "free",
-        (Ok(_), Err(_)) => "denied",
-        (Err(_), Ok(())) => "permit",
-        (Err(_), Err(_)) => "late",
+    match policy.admit(role, exhausted) {
+        Ok(_) => "free",
+        Err(RequestError::Overloaded) => "permit",
+        Err(RequestError::PermissionDenied { .. }) => "denied",
+        Err(error) => panic!("{error}"),
     }
 }
 
