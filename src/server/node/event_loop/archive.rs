@@ -12,6 +12,7 @@ use crate::server::node::messages::plan::ArchivePlan;
 use crate::server::node::messages::wire::NodeFrame;
 use crate::server::node::peer::HostedPeer;
 use crate::types::{Incarnation, Index, NodeAddr, Term};
+use crate::util::task;
 
 impl EventLoop {
     /// Tells a follower how far its leader has archived the log.
@@ -55,7 +56,7 @@ impl EventLoop {
                 let fleet = self.parts.coordinator.fleet.clone();
                 let archiving = Arc::clone(&self.parts.archiving);
                 let wall_ms = self.now().wall_ms;
-                tokio::spawn(async move {
+                task::spawn(async move {
                     tokio::select! {
                         problems = archiving.review_deletion(review, fleet, wall_ms) => drop(reply.send(problems)),
                         () = reply.closed() => {}
@@ -92,7 +93,7 @@ impl EventLoop {
         }
         let context = archiving.context(incarnation, &peer.record, (target, peer.replica.raft().term()));
         let answer = context.answer(request, peer.archiver().as_deref(), now.wall_ms);
-        tokio::spawn(async move {
+        task::spawn(async move {
             tokio::select! {
                 answer = answer => drop(reply.send(answer)),
                 () = reply.closed() => {}

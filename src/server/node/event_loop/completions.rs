@@ -12,6 +12,7 @@ use crate::server::telemetry::recent::{Recent, Severity};
 use crate::server::workers::job::MachineEvent;
 use crate::store::{Completion, StoreError};
 use crate::types::{Incarnation, LogPosition};
+use crate::util::task;
 
 impl EventLoop {
     /// Handles a write, or the creation or removal of a peer, that has become durable.
@@ -186,7 +187,7 @@ impl EventLoop {
             |(token, position): &mut (WriteToken, LogPosition)| *token <= durable && replica.is_past(position.index);
         let Some((_, position)) = peer.snapshot_write.take_if(is_done) else { return };
         let snapshots = self.parts.store.snapshots();
-        tokio::task::spawn_blocking(move || {
+        task::spawn_blocking(move || {
             if let Err(error) = snapshots.archive(incarnation, position) {
                 tracing::error!(peer = %incarnation, %error, "a snapshot could not be archived");
             }
@@ -206,7 +207,7 @@ impl EventLoop {
         }
 
         let snapshots = self.parts.store.snapshots();
-        tokio::task::spawn_blocking(move || {
+        task::spawn_blocking(move || {
             if let Err(error) = snapshots.remove_export(incarnation, position) {
                 tracing::warn!(peer = %incarnation, %error, "could not delete a duplicate snapshot");
             }

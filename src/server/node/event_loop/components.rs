@@ -13,6 +13,7 @@ use crate::server::node::messages::wire::PeerFrame;
 use crate::server::node::peer::lifecycle::Transition;
 use crate::server::workers::components::MissingComponent;
 use crate::types::{Digest, Incarnation, LogPosition, NodeAddr};
+use crate::util::task;
 
 /// Delay before asking all nodes again for a component that none could provide.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -52,7 +53,7 @@ impl EventLoop {
         let Some(peer) = self.peers.get(&incarnation) else { return };
         let (coordinator, genesis) = (self.parts.coordinator.clone(), peer.genesis_with(component));
         let nodes = peer.member_nodes();
-        tokio::spawn(async move {
+        task::spawn(async move {
             tokio::time::sleep(after).await;
             let event = match coordinator.fetch_component(&genesis, &nodes).await {
                 true => UpgradeEvent::Ready { component },
@@ -69,9 +70,9 @@ impl EventLoop {
         let (coordinator, genesis, snapshots) =
             (self.parts.coordinator.clone(), peer.record.genesis.clone(), self.parts.store.snapshots());
         let nodes: Vec<_> = std::iter::once(from.clone()).chain(peer.member_nodes()).collect();
-        tokio::spawn(async move {
+        task::spawn(async move {
             let open = move || snapshots.open(incarnation, position).map(|reader| reader.header().backend);
-            let Ok(Ok(component)) = tokio::task::spawn_blocking(open).await else {
+            let Ok(Ok(component)) = task::spawn_blocking(open).await else {
                 tracing::error!(peer = %incarnation, %position, "a received snapshot cannot be opened");
                 return;
             };

@@ -7,6 +7,7 @@ use crate::server::node::peer::lifecycle::Transition;
 use crate::server::telemetry::recent::Severity;
 use crate::server::workers::job::MachineJob;
 use crate::types::{Incarnation, NodeAddr};
+use crate::util::task;
 
 /// Delay before a machine that ran out of disk space tries to start again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -59,7 +60,7 @@ impl EventLoop {
         self.machine_changed(incarnation, Transition::LacksSpace(reason));
 
         let workers = self.parts.workers.clone();
-        tokio::spawn(async move {
+        task::spawn(async move {
             tokio::time::sleep(RETRY_AFTER).await;
             workers.give(incarnation, MachineJob::RetryStart);
         });

@@ -13,6 +13,7 @@ use crate::server::telemetry::latencies::Latencies;
 use crate::server::telemetry::recent::Severity;
 use crate::server::workers::job::MachineJob;
 use crate::types::Incarnation;
+use crate::util::task;
 
 /// How long a leader may defer sending entries to followers that its quorum does not need. This is long enough to
 /// combine several batches even when many clusters are busy, and short compared to any timeout.
@@ -125,7 +126,7 @@ impl EventLoop {
 
     fn read_entries(&self, incarnation: Incarnation, read: LogRead) {
         let (store, events) = (self.parts.store.clone(), self.parts.events.clone());
-        tokio::task::spawn_blocking(move || {
+        task::spawn_blocking(move || {
             let entries = store.read(incarnation, &read);
             // Sending only fails if the event loop has ended.
             let _ = events.blocking_send(LocalEvent::LogRead { incarnation, read, entries });

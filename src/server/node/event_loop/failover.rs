@@ -11,6 +11,7 @@ use std::time::Duration;
 use crate::server::node::event_loop::state::EventLoop;
 use crate::server::node::messages::event::CoordinatorEvent;
 use crate::types::{Incarnation, NodeAddr};
+use crate::util::task;
 
 /// Time for all other nodes to notice the exit. A candidate that campaigns earlier gets no votes.
 const DETECTION_DELAY: Duration = Duration::from_millis(40);
@@ -36,7 +37,7 @@ impl EventLoop {
         }
         for (turn, peers) in candidates_by_turn {
             let events = self.parts.events.clone();
-            tokio::spawn(async move {
+            task::spawn(async move {
                 tokio::time::sleep(DETECTION_DELAY + TURN * turn).await;
                 // If the event loop has ended, the node is stopping.
                 let _ = events.send(CoordinatorEvent::Campaign { peers }).await;

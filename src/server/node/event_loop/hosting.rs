@@ -28,6 +28,7 @@ use crate::server::workers::host::MachineHost;
 use crate::server::workers::job::MachineJob;
 use crate::sys::clock::to_ms;
 use crate::types::{Digest, Incarnation};
+use crate::util::task;
 use crate::wasm::generate_seed;
 
 /// How long the first writes of a cluster wait for its seed.
@@ -219,9 +220,9 @@ impl EventLoop {
     /// Removes the snapshots of a peer whose log is gone.
     pub(super) fn remove_files(&self, incarnation: Incarnation) {
         let snapshots = self.parts.store.snapshots();
-        let removal = tokio::task::spawn_blocking(move || snapshots.remove_or_warn(incarnation));
+        let removal = task::spawn_blocking(move || snapshots.remove_or_warn(incarnation));
         let events = self.parts.events.clone();
-        tokio::spawn(async move {
+        task::spawn(async move {
             // Without its log, no restart brings the peer back, so a disk that hangs need not hold up the reply.
             let _ = tokio::time::timeout(FILE_REMOVAL_WAIT, removal).await;
             let _ = events.send(LocalEvent::FilesRemoved(incarnation)).await;

@@ -14,6 +14,7 @@ use crate::server::node::peer::archive::PeerArchive;
 use crate::server::node::peer::{HostedPeer, Standing};
 use crate::server::node::timing::ELECTION_TICKS;
 use crate::types::{Incarnation, NodeAddr};
+use crate::util::task;
 
 /// How long the peers of a starting node wait for silent nodes before they campaign.
 const STARTUP_TICKS: u32 = 2 * ELECTION_TICKS;
@@ -36,7 +37,7 @@ impl EventLoop {
         }
 
         let limit = self.parts.tick * STARTUP_TICKS;
-        tokio::spawn(async move {
+        task::spawn(async move {
             let client = coordinator.client_for_deletions();
             let exchanges = nodes.iter().map(|node| coordinator.deletions.exchange(&client, node));
             drop(tokio::time::timeout(limit, join_all(exchanges)).await);

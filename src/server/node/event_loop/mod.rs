@@ -80,6 +80,7 @@ use crate::server::node::messages::event::Event;
 use crate::server::workers::job::MachineJob;
 use crate::store::StoreError;
 use crate::sys::clock::{thread_cpu_time, to_ms, wall_clock_ms};
+use crate::util::task;
 
 /// How long a stopping node waits for its workers.
 const WORKERS_STOP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -178,14 +179,14 @@ impl EventLoop {
         network.close().await;
         tokio::join!(chains.close(), service_chains.close());
         let snapshots = store.snapshots();
-        let workers = tokio::task::spawn_blocking(move || {
+        let workers = task::spawn_blocking(move || {
             snapshots.cancel_waiting_commits();
             worker_threads.stop();
         });
         if tokio::time::timeout(WORKERS_STOP_TIMEOUT, workers).await.is_err() {
             tracing::warn!("a call into a component, or a write of its state, has not returned; stopping without it");
         }
-        if tokio::task::spawn_blocking(move || store.close()).await.is_err() {
+        if task::spawn_blocking(move || store.close()).await.is_err() {
             tracing::error!("closing the store panicked");
         }
     }

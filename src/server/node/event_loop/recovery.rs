@@ -12,6 +12,7 @@ use crate::server::node::messages::event::NodeEvent;
 use crate::server::node::messages::wire::{NodeFrame, RemovalCheck, RemovalCheckFrame};
 use crate::store::{Store, StoreError};
 use crate::types::{ClusterId, Incarnation, Index, NodeAddr, Term};
+use crate::util::task;
 
 /// Size of each log read while searching for commands, in bytes.
 const READ_BYTES: usize = 64 << 10;
@@ -53,7 +54,7 @@ impl EventLoop {
         self.touched.insert(this);
         let Some(from) = missing else { return self.remove_former_member(this) };
         let (store, events, node) = (self.parts.store.clone(), self.parts.events.clone(), node.clone());
-        tokio::task::spawn_blocking(move || {
+        task::spawn_blocking(move || {
             // Otherwise the peer stays. It will ask again, even after a restart.
             if let Ok(false) = has_commands(&store, this, from, last) {
                 let frame = RemovalCheckFrame { cluster, from: other, to: this, content: RemovalCheck::Left { term } };

@@ -24,6 +24,7 @@ use crate::server::node::messages::wire::{NodeFrame, PeerFrame};
 use crate::server::node::peer::HostedPeer;
 use crate::sys::clock::to_ms;
 use crate::types::{ClusterId, LogPosition, NodeAddr, PeerId};
+use crate::util::task;
 
 /// How long a leader waits before it replaces a peer. While a cluster is being deleted, its nodes remove their peers
 /// one by one, and those must not be replaced.
@@ -70,7 +71,7 @@ impl EventLoop {
             if must_withdraw {
                 tracing::warn!(%cluster, "withdrawing a change of members, because a new peer has lost its files");
                 // If this fails, a later tick tries again.
-                tokio::spawn(async move {
+                task::spawn(async move {
                     coordinator.carry_out_plan(&plan, &members, Instant::now() + TIMEOUT, Some(slot)).await
                 });
                 return;
@@ -79,7 +80,7 @@ impl EventLoop {
             let lost = plan.rolled_back.iter().filter_map(|voter| plan.voters.get(voter));
             let lost: Vec<_> = lost.map(ToString::to_string).collect();
             tracing::warn!(%cluster, ?lost, "replacing peers whose files were put back to an older copy, or are gone");
-            tokio::spawn(async move {
+            task::spawn(async move {
                 match coordinator.carry_out_plan(&plan, &members, Instant::now() + TIMEOUT, Some(slot)).await {
                     Ok(()) => tracing::info!(%cluster, ?lost, "new peers have replaced the lost ones"),
                     Err(error) => tracing::warn!(%cluster, ?lost, %error, "lost peers are not replaced yet"),

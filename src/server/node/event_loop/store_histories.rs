@@ -17,6 +17,7 @@ use crate::server::node::messages::wire::NodeFrame;
 use crate::server::store_histories::seeds;
 use crate::store::{RollbackDetector, SeenOpening};
 use crate::types::{Incarnation, NodeAddr};
+use crate::util::task;
 
 /// How long a lone peer waits to hear from another leader when its files might be an older copy. Other nodes need at
 /// most a second to compare this node's history, and leaders send several heartbeats per second.
@@ -83,7 +84,7 @@ impl EventLoop {
         }
         self.touched.extend(outdated.union(&alone));
         let events = self.parts.events.clone();
-        tokio::task::spawn_blocking(move || {
+        task::spawn_blocking(move || {
             // Several nodes might report the same rollback, so the new history might already exist.
             let is_needed = rollback_detector.lacks(seen);
             let begun = if is_needed { begin_anew(&rollback_detector, &outdated, &alone) } else { Ok(()) };
@@ -102,7 +103,7 @@ impl EventLoop {
     fn add_opening(&self, leader: Incarnation, reply: oneshot::Sender<Result<(), String>>) {
         let (rollback_detector, events) =
             (self.parts.store_histories.rollback_detector.clone(), self.parts.events.clone());
-        tokio::task::spawn_blocking(move || {
+        task::spawn_blocking(move || {
             let added = add_opening(&rollback_detector, leader).map_err(|error| error.to_string());
             if added.is_ok() {
                 // Sending only fails if the event loop has ended.

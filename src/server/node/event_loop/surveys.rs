@@ -7,6 +7,7 @@ use crate::server::fleet::Fleet;
 use crate::server::node::event_loop::state::EventLoop;
 use crate::server::node::messages::event::{CoordinatorEvent, Surveyed};
 use crate::server::node::timing::LEADERLESS_TICKS;
+use crate::util::task;
 
 /// A peer that has had no leader for longer than this gets only routine surveys, which cost every node some work.
 const URGENT_LEADERLESS_TICKS: u32 = 10 * LEADERLESS_TICKS;
@@ -24,7 +25,7 @@ impl EventLoop {
         match self.parts.discovery.tick(now_ms, leaderless, || coordinator.fleet.as_ref().map(Fleet::seed_nodes)) {
             Some(SurveyAction::Ask { survey, nodes, reach }) => {
                 let coordinator = coordinator.clone();
-                tokio::spawn(async move {
+                task::spawn(async move {
                     // Both only fail if the event loop has ended.
                     let Ok(findings) = coordinator.survey(survey.clone(), nodes, reach).await else { return };
                     let _ = coordinator
