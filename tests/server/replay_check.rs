@@ -130,10 +130,17 @@ fn peers_that_all_contradict_their_records_wait_for_one_that_does_not() {
     until("a majority refuses", || (0..3).filter(|number| sale.nodes.log(*number).contains(CONTRADICTS)).count() >= 2);
     sale.assert_unanswered();
 
-    // Only a peer with the longest log is sure to be elected.
-    let right = (0..3).max_by_key(|number| sale.nodes.status(&peers[*number]).unwrap()["last"].as_u64()).unwrap();
+    // Of those that refuse, the one with the longest log is elected, unless the third peer appends an entry meanwhile.
+    let (refusing, undecided): (Vec<_>, Vec<_>) =
+        (0..3).partition(|number| sale.nodes.log(*number).contains(CONTRADICTS));
+    undecided.iter().for_each(|number| sale.nodes.pause(*number));
+    let last_of = |number: &usize| sale.nodes.status(&peers[*number]).unwrap()["last"].as_u64();
+    let right = refusing.into_iter().max_by_key(last_of).unwrap();
     sale.nodes.kill(right);
     sale.start_on_former_engine(right);
+    sale.nodes.until_ready("seats", right);
+    undecided.iter().for_each(|number| sale.nodes.resume(*number));
+
     until("all have its state", || (0..3).all(|number| snapshot(&sale.nodes, number) > 0));
     sale.nodes.until_equal("seats");
     assert_eq!([0, 1, 2].map(|number| sale.sold(number)), ["100"; 3]);

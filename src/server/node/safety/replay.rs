@@ -32,7 +32,7 @@ impl ServiceRecord {
         let remedy = if self.engine == *THIS_ENGINE {
             "undo what has changed on this system, delete `compiled` in log_dir, and restart the node"
         } else {
-            "start the node on the former engine again"
+            "start the cluster's nodes on the former engine again"
         };
         format!(
             "its replay contradicts the hash chain that was recorded at entry {}, so it answers nothing and keeps its \
