@@ -84,7 +84,7 @@ fn overload_with_writes(settings: &str) -> usize {
 
 #[test]
 fn late_writes_of_a_handle_are_dropped_and_none_is_misreported() {
-    assert!(overload_with_writes("") < 256);
+    assert!((1..256).contains(&overload_with_writes("")));
 }
 
 #[test]

@@ -96,50 +96,54 @@ const WAT: &str = r#"
 
 #[test]
 fn arguments_in_a_body_or_a_url() {
-    let node = Node::start();
     for (contacts, status) in
         [(array("{}", EMPTY_CONTACTS_BYTES), 413), (array(NESTED_OBJECTS, MAX_JSON_BYTES - 2), 400)]
     {
         let body = format!("[{contacts}]");
         for line in ["POST /v1/contacts/call/add", "POST /v1/contacts/query/add"] {
+            let node = Node::start();
             assert_eq!(node.bounded(line, || node.send(line, "", &body)).status, status);
         }
     }
 
     let line = format!("GET /v1/contacts/query/add?contacts={}", array("{}", 15_000));
     for headers in ["", "accept: text/event-stream\r\n"] {
+        let node = Node::start();
         assert_eq!(node.bounded("a URL", || node.send(&line, headers, "")).status, 413);
     }
 }
 
 #[test]
 fn messages_on_a_socket() {
-    let node = Node::start();
     let [empty, nested] = [array("{}", EMPTY_CONTACTS_BYTES), array(NESTED_OBJECTS, MAX_JSON_BYTES)];
     for kind in ["call", "query", "live"] {
         let message = format!(r#"{{"id":1,"{kind}":"add","arguments":[{empty}]}}"#);
+        let node = Node::start();
         assert_eq!(node.bounded(kind, || node.ask_on_socket(&message))["error"]["status"], 413);
     }
 
     let message = format!(r#"{{"id":{nested},"ping":true}}"#);
+    let node = Node::start();
     assert_eq!(node.bounded("an ID", || node.ask_on_socket(&message))["error"]["status"], 400);
 }
 
 #[test]
 fn results_and_returned_errors() {
     const COUNT: usize = 120_000;
-    let node = Node::start();
     let marks = vec![r#"{"set":false}"#; COUNT].join(",");
     for (fails, status) in [(false, 200), (true, 422)] {
         let line = format!("GET /v1/contacts/query/marks?fails={fails}&count={COUNT}");
+        let node = Node::start();
         let answer = node.bounded("a reply", || node.send(&line, "", ""));
         assert!(answer.status == status && answer.body.contains(&marks), "{}", answer.head);
     }
 
     let path = format!("query/marks?fails=false&count={COUNT}");
+    let node = Node::start();
     assert!(node.bounded("a live query", || node.event_with(&path, "set")).contains(&marks));
 
     let message = json!({ "id": 1, "call": "marks", "arguments": [false, COUNT] }).to_string();
+    let node = Node::start();
     let answer = node.bounded("a reply on a socket", || node.ask_on_socket(&message));
     assert_eq!(answer["result"][COUNT - 1], json!({ "set": false }));
 }
@@ -159,13 +163,14 @@ fn the_body_of_a_webhook() {
 
 #[test]
 fn imported_rows_and_their_events() {
-    let node = Node::start();
     let nested = [[MAP, NONE].repeat(30), vec![NONE], [END].repeat(30)].concat();
     for element in [&nested[..], &[SEQ, NONE, END]] {
+        let node = Node::start();
         let written = node.bounded("a refused row", || node.import(element, MAX_DATA_BYTES - 3));
         assert!(matches!(written, DataWritten::Refused { .. }), "{written:?}");
     }
 
+    let node = Node::start();
     assert_eq!(node.bounded("a row", || node.import(&[MAP, END], 400_000)), DataWritten::Done);
     let event = node.bounded("an event", || node.event_with("streams/lists?after=start", "row"));
     assert_eq!(event.matches(r#"{"note":null}"#).count(), 200_000);
@@ -219,7 +224,8 @@ fn a_frame_full_of_empty_keys() {
     assert!(String::from_utf8_lossy(&reply).contains("1 bytes follow"), "{reply:?}");
 }
 
-/// A node with the service `contacts`, and the token of a user.
+/// A node with the service `contacts`, and the token of a user. Each request gets a new one, since a node keeps freed memory
+/// for a while, which would hide what the next request takes.
 struct Node {
     api: Api,
     token: String,

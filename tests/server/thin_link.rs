@@ -44,7 +44,7 @@ async fn expires_beside_traffic(nodes: &Nodes, head: &[u8], packet: &[u8], durat
         }
     };
     tokio::select! {
-        event = next_event() => event == SessionEvent::Ended(SessionEnd::Expired),
+        event = next_event() => { assert_eq!(event, SessionEvent::Ended(SessionEnd::Expired)); true }
         _ = timeout(duration, traffic) => false,
     }
 }
