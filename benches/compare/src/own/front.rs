@@ -26,7 +26,7 @@ const PERIOD: Duration = Duration::from_secs(3);
 const PAIRS: usize = 60;
 const QUICK_PAIRS: usize = 2;
 
-const MIN_RATIO: f64 = 0.9;
+const MIN_RATIO: f64 = 0.95;
 
 #[derive(Clone)]
 enum Writer {
