@@ -93,7 +93,7 @@ pub struct PeerStatus {
     /// Whether the peer is quiescent: its cluster is idle, and it sends no messages.
     pub is_asleep: bool,
     /// Whether its machine is in memory. A node unloads the machine of an idle cluster and restores it when it is
-    /// needed.
+    /// needed. A peer also has none if it has stopped, or if its machine cannot be built.
     pub has_machine: bool,
     /// The snapshot that it is receiving.
     pub receiving: Option<SnapshotProgress>,

@@ -5,14 +5,14 @@
 //! ```no_run
 //! # async fn example(client: zraft::client::Client, component: bytes::Bytes) -> Result<(), Box<dyn std::error::Error>> {
 //! use zraft::client::fleet::{Nodes, Zones};
-//! use zraft::client::{Kv, LightSession, NewCluster};
+//! use zraft::client::{LightSession, NewCluster};
 //!
 //! let nodes: Nodes = "10.0.0.1:7400,10.0.0.2:7400".parse()?;
 //! let peers = client.fleet(nodes.clone()).place("acme", 3, Zones::Spread).await?;
 //! client.create(NewCluster::new(peers, component)).await?;
 //!
-//! let kv = Kv::new(LightSession::new(client, nodes.peers("acme")?));
-//! kv.put("greeting", "hello").await?;
+//! let acme = LightSession::new(client, nodes.peers("acme")?);
+//! acme.write("a command").await?;
 //! # Ok(())
 //! # }
 //! ```

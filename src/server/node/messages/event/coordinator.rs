@@ -59,7 +59,7 @@ pub(crate) enum CoordinatorEvent {
     Upgrade(Box<UpgradeEvent>),
     /// A canary.
     Canary(CanaryEvent),
-    /// Starts a backup, after a read barrier.
+    /// Starts a backup of the peer's current state.
     BeginBackup { peer: String, reply: oneshot::Sender<Result<BackupPlan, RequestError>> },
     /// An event about an archive.
     Archive(Box<ArchiveEvent>),

@@ -12,7 +12,7 @@ pub(crate) use coordinator::{ArchiveEvent, CanaryEvent, CoordinatorEvent, Erasur
 pub(crate) use local::LocalEvent;
 pub(crate) use node::{HistoryEvent, NodeEvent};
 
-pub(in crate::server::node) use crate::server::workers::service::live_queries::LiveUpdate;
+pub(crate) use crate::server::workers::service::live_queries::LiveUpdate;
 
 /// An event for the event loop. What is large and rare is boxed, since events are copied several times.
 pub(crate) enum Event {

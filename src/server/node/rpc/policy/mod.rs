@@ -1,7 +1,7 @@
 //! The table of requests: which roles may send each, what it is charged, and whether its client can retry it elsewhere.
 //!
-//! Wherever a request arrives, its row is applied before its handler runs, so handlers refuse no role. They do check a
-//! cluster's access list, which only its replica knows.
+//! Wherever a request arrives, its role is checked before its handler runs, so handlers refuse no role. They do check a
+//! cluster's access list, which only its replica knows. The console's requests are not charged.
 
 // A new request must not compile until it has a row.
 #![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
@@ -76,6 +76,7 @@ impl Request {
     #[inline]
     pub(crate) fn policy(&self) -> Policy {
         match self {
+            // A multiplexed stream takes the permits of these and of sessions itself.
             Self::Write { .. } | Self::WriteOnce { .. } | Self::Query { .. } => row(All, Permit, Awaited),
             Self::Session { .. } => Policy::SESSION,
             Self::Live { .. } => Policy::LIVE,
