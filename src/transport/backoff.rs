@@ -19,6 +19,11 @@ impl Backoff {
         Self { min, max, pauses: 0 }
     }
 
+    /// Pauses that do not grow, for a caller that must notice a new leader at once.
+    pub(crate) const fn constant(pause: Duration) -> Self {
+        Self::new(pause, pause)
+    }
+
     /// Returns the next pause, and doubles the one after it.
     pub(crate) fn next_pause(&mut self) -> Duration {
         let pause = self.pause_after(self.pauses);

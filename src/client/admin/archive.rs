@@ -11,6 +11,7 @@ use crate::protocol::ArchiveStatus;
 use crate::protocol::archive::{ArchiveAnswer, ArchiveRequest};
 use crate::protocol::extension::{ExtensionReply, ExtensionRequest};
 use crate::settings::TargetName;
+use crate::transport::Backoff;
 use crate::types::{Index, NodeAddr, PeerId};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -125,7 +126,7 @@ impl ClusterAdmin {
                 Err(ArchiveRequestError::Cluster(error))
                     if !error.next_step(CallKind::IdempotentChange).is_final() && time_left() > 2 * RETRY_PAUSE =>
                 {
-                    sleep(RETRY_PAUSE).await;
+                    sleep(Backoff::constant(RETRY_PAUSE).next_pause()).await;
                 }
                 answer => return Ok((leader, answer?)),
             }

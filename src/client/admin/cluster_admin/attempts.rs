@@ -20,6 +20,7 @@ use crate::client::{CallError, SessionError, SessionOptions};
 use crate::protocol::extension::{Wire, WireRequest};
 use crate::protocol::location::Location;
 use crate::protocol::{Reply, Request, RequestError};
+use crate::transport::Backoff;
 use crate::types::PeerId;
 
 /// How long a leader gets for an idempotent change, before it is sent again.
@@ -248,7 +249,8 @@ impl<'a> Attempts<'a> {
 
         self.count += 1;
         if retry == Retry::Later || self.peers.completes_round(self.count) {
-            sleep(SessionOptions::default().retry_pause.min(self.time_left())).await;
+            let pause = Backoff::constant(SessionOptions::default().retry_pause).next_pause();
+            sleep(pause.min(self.time_left())).await;
         }
         if is_too_late(self.deadline, self.timeout) {
             let timeout = MembershipError::Timeout { after: self.timeout, last: self.reasons.to_string() };

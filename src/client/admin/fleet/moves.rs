@@ -11,6 +11,7 @@ use crate::client::{ClusterAdmin, MembershipError};
 use crate::protocol::extension::ExtensionRequest;
 use crate::protocol::fleet::FleetRequest;
 use crate::protocol::{ChangeRefusal, MAX_REQUEST_TIMEOUT_MS, Membership};
+use crate::transport::Backoff;
 use crate::types::PeerId;
 
 /// How often a cluster is asked whose change has to wait.
@@ -61,7 +62,7 @@ impl FleetAdmin {
             let limit = left.clamp(RETRY_PAUSE, Duration::from_millis(MAX_REQUEST_TIMEOUT_MS));
             match admin.set_new_conf(&Vec::from_iter(new.clone()), &peers, limit).await {
                 Err(error) if !error.next_step(CallKind::Move).is_final() && !left.is_zero() => {
-                    sleep(RETRY_PAUSE).await
+                    sleep(Backoff::constant(RETRY_PAUSE).next_pause()).await
                 }
                 result => return Ok(result?),
             }
