@@ -52,11 +52,8 @@
 //!
 //! Feature `client` alone builds this module, without the WebAssembly engine and the database.
 
-// An `async fn` is compiled again in each crate and codegen unit that polls it, even if it is not generic. So large futures
-// are behind functions that are not generic, never inlined, and return a `BoxFuture`. The first attempt of a session's or
-// a light session's call is not, so that it needs no further allocation. `tests/weight` counts what is left for a user's crate.
-
 mod admin;
+mod boxed;
 mod connection;
 mod deadline;
 mod first_polls;

@@ -22,6 +22,10 @@ fn assert_send<T: Send>(value: T) -> T {
     value
 }
 
+fn assert_sync<T: Sync>(value: T) -> T {
+    value
+}
+
 async fn run() -> Result<()> {
     let zraft = connect().await?;
     let tally = create(&zraft).await?;
@@ -67,13 +71,13 @@ async fn backend(tally: Cluster<Tally>) -> Result<()> {
 async fn session(tally: &Cluster<Tally>) -> Result<()> {
     let session = tally.session(TIMEOUT).await?;
     println!("{:?} {} {} {}", session.clone(), session.id(), session.raw().id(), session.is_suspended());
-    session.write(&1).await?;
+    assert_sync(session.write(&1)).await?;
     session.write_ephemeral(&1).await?;
-    session.read(&()).await?;
+    assert_sync(session.read(&())).await?;
     session.watch(&()).await?.1.await;
     session.follow(&()).next().await;
     session.states().next().await;
-    session.suspended().await;
+    assert_sync(session.suspended()).await;
     session.close().await
 }
 
@@ -102,7 +106,7 @@ async fn locks(locks: Cluster<LockApi>) -> Result<()> {
     locks.try_acquire("door", TIMEOUT).await?;
     let lease = locks.acquire("door", TIMEOUT).await?;
     println!("{lease:?} {} {}", lease.token(), lease.is_held());
-    Ok(lease.release().await?)
+    Ok(assert_sync(lease.release()).await?)
 }
 
 async fn service(seats: Cluster<ServiceApi>) -> Result<()> {

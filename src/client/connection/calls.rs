@@ -10,9 +10,9 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};
 
+use crate::client::boxed::{BoxFuture, SyncFuture};
 use crate::client::connection::drain::silence_timeout;
 use crate::client::connection::exchange::Exchange;
 use crate::client::connection::multiplexed::{Asking, OnSilence, ReplyError, ReplyFuture};
@@ -189,7 +189,7 @@ impl Client {
         request: &'a [u8],
         body: &'a Bytes,
         timeout: Duration,
-    ) -> BoxFuture<'a, Result<Reply, CallError>> {
+    ) -> SyncFuture<'a, Result<Reply, CallError>> {
         Box::pin(async move {
             let node_connection = self.node_connection(node, timeout).await?;
             let deadline = Instant::now() + timeout;

@@ -21,12 +21,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 
 use crate::access::Claims;
 use crate::client::CallError;
+use crate::client::boxed::SyncFuture;
 use crate::client::connection::local::LocalNode;
 use crate::client::connection::node_activity::NodeActivity;
 use crate::client::connection::node_connection::{NodeConnection, StreamHandle};
@@ -283,7 +283,7 @@ impl Client {
         &'a self,
         node: &'a NodeAddr,
         timeout: Duration,
-    ) -> BoxFuture<'a, Result<Arc<NodeConnection>, CallError>> {
+    ) -> SyncFuture<'a, Result<Arc<NodeConnection>, CallError>> {
         Box::pin(async move {
             let mut opened = pin!(self.inner.pool.connect(node));
             Ok(match tokio::time::timeout(timeout, &mut opened).await {

@@ -5,10 +5,11 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use futures_util::future::{BoxFuture, select_ok};
+use futures_util::future::select_ok;
 
 use super::target::retry_until;
 use super::{Error, ErrorKind, Result, Zraft};
+use crate::client::boxed::SyncFuture;
 use crate::client::fleet::Nodes;
 use crate::client::{Client, SessionOptions};
 use crate::transport::{Credentials, TlsFiles};
@@ -106,7 +107,7 @@ fn parse<T: FromStr<Err: Display>>(origin: &str, value: &str) -> Result<T> {
 }
 
 #[inline(never)]
-fn reach_any_node(zraft: Zraft) -> BoxFuture<'static, Result<Zraft>> {
+fn reach_any_node(zraft: Zraft) -> SyncFuture<'static, Result<Zraft>> {
     Box::pin(async move {
         let attempt = || async {
             let dial = |node| Box::pin(zraft.client().node_connection(node, Client::SILENCE_TIMEOUT));

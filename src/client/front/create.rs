@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 
 use super::target::BACKOFF;
@@ -16,6 +15,7 @@ use super::untyped::UntypedCluster;
 use super::{Cluster, ClusterApi, Error, ErrorKind, Result, Zraft};
 use crate::access::AccessList;
 use crate::client::NewCluster;
+use crate::client::boxed::BoxFuture;
 use crate::client::fleet::Zones;
 use crate::protocol::MAX_PEERS;
 use crate::settings::Settings;

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
-
 use super::target::{BACKOFF, Target};
 use super::{Cluster, KvApi, LockApi, Result};
+use crate::client::boxed::{BoxFuture, SyncFuture};
 use crate::client::{Election, Lease, LeaseError, Locks};
 
 /// Fair locks with fencing tokens. A holder that has crashed, or cannot reach the cluster, keeps its lock for `ttl`.
@@ -42,7 +41,7 @@ impl Cluster<LockApi> {
     }
 
     #[inline(never)]
-    fn try_acquire_boxed<'a>(&'a self, name: &'a str, ttl: Duration) -> BoxFuture<'a, Result<Option<Lease>>> {
+    fn try_acquire_boxed<'a>(&'a self, name: &'a str, ttl: Duration) -> SyncFuture<'a, Result<Option<Lease>>> {
         Box::pin(async move { Ok(self.untyped.target.in_time(self.locks(ttl).try_acquire(name)).await?) })
     }
 

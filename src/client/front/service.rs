@@ -2,12 +2,12 @@
 
 use std::marker::PhantomData;
 
-use futures_util::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::updates::Source;
 use super::{Cluster, ClusterSession, Error, Result, ServiceApi, Updates};
+use crate::client::boxed::BoxFuture;
 use crate::client::generated::{FromJson, LiveQuery, Query, ToJson};
 use crate::client::typed::service::Arguments;
 use crate::client::{Live, Prepared, Service, Written};

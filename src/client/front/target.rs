@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::{Error, ErrorKind, Result};
 use crate::client::admin::cluster_admin::no_such_peer;
+use crate::client::boxed::BoxFuture;
 use crate::client::deadline::{self, with_deadline};
 use crate::client::fleet::{FleetAdmin, FleetError, Nodes};
 use crate::client::session::{ScopedSession, SessionStatus};

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 
 use super::implicit_session::ImplicitSession;
 use super::target::Target;
 use super::watch::{Answers, FollowIn};
 use super::{Error, ErrorKind, Result, Trigger, Updates};
+use crate::client::boxed::{BoxFuture, SyncFuture};
 use crate::client::session::ScopedSession;
 use crate::client::{EventEntry, LightSession, Service, SessionError, SessionFailure, Start, Written};
 use crate::protocol::RequestError;
@@ -55,7 +55,7 @@ impl UntypedCluster {
     }
 
     #[inline(never)]
-    pub(super) fn write(&self, command: Bytes) -> BoxFuture<'_, Result<Written>> {
+    pub(super) fn write(&self, command: Bytes) -> SyncFuture<'_, Result<Written>> {
         Box::pin(async move {
             let command = &command;
             self.implicit.run(|session| async move { Ok(session.write(command.clone()).await?) }).await
@@ -73,7 +73,7 @@ impl UntypedCluster {
     }
 
     #[inline(never)]
-    pub(super) fn watch(&self, query: Bytes) -> BoxFuture<'_, Result<(Bytes, Trigger)>> {
+    pub(super) fn watch(&self, query: Bytes) -> SyncFuture<'_, Result<(Bytes, Trigger)>> {
         Box::pin(async move {
             let query = &query;
             let armed = self.implicit.run(|session| async move {
@@ -109,22 +109,22 @@ impl UntypedCluster {
 
 impl UntypedSession {
     #[inline(never)]
-    pub(super) fn write(&self, command: Bytes) -> BoxFuture<'_, Result<Written>> {
+    pub(super) fn write(&self, command: Bytes) -> SyncFuture<'_, Result<Written>> {
         Box::pin(async move { Ok(self.session.write(command).await?) })
     }
 
     #[inline(never)]
-    pub(super) fn write_ephemeral(&self, command: Bytes) -> BoxFuture<'_, Result<Written>> {
+    pub(super) fn write_ephemeral(&self, command: Bytes) -> SyncFuture<'_, Result<Written>> {
         Box::pin(async move { Ok(self.session.write_ephemeral(command).await?) })
     }
 
     #[inline(never)]
-    pub(super) fn read(&self, query: Bytes) -> BoxFuture<'_, Result<Bytes>> {
+    pub(super) fn read(&self, query: Bytes) -> SyncFuture<'_, Result<Bytes>> {
         Box::pin(async move { self.session.query(query).await.map_err(Error::of_read) })
     }
 
     #[inline(never)]
-    pub(super) fn watch(&self, query: Bytes) -> BoxFuture<'_, Result<(Bytes, Trigger)>> {
+    pub(super) fn watch(&self, query: Bytes) -> SyncFuture<'_, Result<(Bytes, Trigger)>> {
         Box::pin(Trigger::arm(&self.session, query))
     }
 
@@ -133,12 +133,12 @@ impl UntypedSession {
     }
 
     #[inline(never)]
-    pub(super) fn suspended(&self) -> BoxFuture<'_, ()> {
+    pub(super) fn suspended(&self) -> SyncFuture<'_, ()> {
         Box::pin(self.session.suspended())
     }
 
     #[inline(never)]
-    pub(super) fn close(&self) -> BoxFuture<'_, Result<()>> {
+    pub(super) fn close(&self) -> SyncFuture<'_, Result<()>> {
         Box::pin(async move {
             self.session.close().await.map_err(|failure| match failure {
                 SessionFailure::Timeout { .. } => Error::caused_by(ErrorKind::Unknown, failure),

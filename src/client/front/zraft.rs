@@ -4,12 +4,12 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};
 
 use super::target::{Target, retry_until};
 use super::untyped::UntypedCluster;
 use super::{Cluster, ClusterApi, Error, ErrorKind, Result};
+use crate::client::boxed::BoxFuture;
 use crate::client::deadline::with_deadline;
 use crate::client::fleet::{FleetAdmin, Nodes};
 use crate::client::{Client, SessionOptions};

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use tokio::task::JoinSet;
 
+use crate::client::boxed::{BoxFuture, SyncFuture};
 use crate::client::connection::exchange::Exchange;
 use crate::client::routing::polled_status::STATUS_INTERVAL;
 use crate::client::{CallError, Client};
@@ -128,7 +128,7 @@ impl Client {
         node: &'a NodeAddr,
         request: ExtensionRequest,
         timeout: Duration,
-    ) -> BoxFuture<'a, Result<Option<ExtensionReply>, CallError>> {
+    ) -> SyncFuture<'a, Result<Option<ExtensionReply>, CallError>> {
         Box::pin(async move {
             let connection = self.node_connection(node, timeout).await?;
             let received = connection.connection.received_datagrams();

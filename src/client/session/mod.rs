@@ -41,7 +41,6 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -53,6 +52,7 @@ pub use notice::{Notice, Watched};
 pub(crate) use scoped::ScopedSession;
 pub(in crate::client) use shared::SessionStatus;
 
+use crate::client::boxed::SyncFuture;
 use crate::client::routing::retry::{CallKind, Cause, is_transient};
 use crate::client::{Client, SessionOptions, Written, deadline};
 use crate::protocol::{MAX_DATA_BYTES, SessionSecret, TriggerId};
@@ -235,7 +235,7 @@ impl Session {
     fn start(
         config: SessionConfig,
         answered: Option<u64>,
-    ) -> BoxFuture<'static, Result<(Self, Notices), SessionFailure>> {
+    ) -> SyncFuture<'static, Result<(Self, Notices), SessionFailure>> {
         Box::pin(async move {
             let SessionConfig { options, timeout_ms, secret, .. } = config;
             let (notifier, receiver) = mpsc::channel(1);

@@ -5,10 +5,10 @@ use std::sync::PoisonError;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 
 use super::{ClusterAdmin, MembershipError};
+use crate::client::boxed::BoxFuture;
 use crate::client::connection::calls::explained;
 use crate::client::connection::drain::MIN_SILENCE_TIMEOUT;
 use crate::client::connection::exchange::Exchange;

@@ -5,9 +5,9 @@ pub(super) mod attempts;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
+use crate::client::boxed::BoxFuture;
 use crate::client::routing::members::Members;
 use crate::client::routing::retry::{CallKind, Cause, Step, next_step};
 use crate::client::{CallError, Client, SessionError};

@@ -6,13 +6,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use futures_util::future::try_join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::time::timeout;
 
 use crate::client::SessionError;
 use crate::client::admin::fleet::{FleetAdmin, FleetError, Zones};
+use crate::client::boxed::BoxFuture;
 use crate::protocol::location::Location;
 use crate::protocol::resources::Resource;
 use crate::types::{NodeAddr, PeerId};

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 
 use super::{LightSession, SessionError, SessionOptions};
+use crate::client::boxed::BoxFuture;
 use crate::client::connection::multiplexed::OnSilence;
 use crate::client::connection::timeout::{Timeout, node_timeout_ms};
 use crate::client::routing::attempts::{Attempt, MakeRequest, Reasons, is_too_late, reason_of};

@@ -1,12 +1,12 @@
 //! Sends the writes that an administrator forces on a leader whose memory is full.
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::LightSession;
 use super::attempts::Attempts;
 use super::error::SessionError;
+use crate::client::boxed::SyncFuture;
 use crate::client::connection::calls::explained;
 use crate::client::connection::timeout::{Timeout, node_timeout_ms};
 use crate::client::routing::retry::CallKind;
@@ -20,7 +20,7 @@ impl LightSession {
         &'a self,
         id: Option<&'a str>,
         data: &'a Bytes,
-    ) -> BoxFuture<'a, Result<Reply, SessionError>> {
+    ) -> SyncFuture<'a, Result<Reply, SessionError>> {
         Box::pin(async move {
             let kind = if id.is_some() { CallKind::WriteOnce } else { CallKind::Write };
             let send = |peer: PeerId, timeout: Timeout| async move {

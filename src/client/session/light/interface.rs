@@ -1,9 +1,8 @@
 //! Fetches the functions of a service, and the signatures that they have had.
 
-use futures_util::future::BoxFuture;
-
 use super::LightSession;
 use super::error::{SessionError, invalid};
+use crate::client::boxed::BoxFuture;
 use crate::client::connection::calls::explained;
 use crate::client::routing::retry::CallKind;
 use crate::codec;

@@ -14,12 +14,12 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 
 pub use error::SessionError;
 pub use options::SessionOptions;
 
 use crate::client::Client;
+use crate::client::boxed::BoxFuture;
 use crate::client::routing::peers::PeerSelector;
 use crate::client::routing::retry::CallKind;
 use crate::protocol::{MAX_DATA_BYTES, REQUEST_ID_MIN_KEPT_MS, Reply, Request};

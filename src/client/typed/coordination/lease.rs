@@ -2,11 +2,11 @@
 
 use std::fmt;
 
-use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::client::SessionFailure;
+use crate::client::boxed::SyncFuture;
 use crate::client::session::ScopedSession;
 
 /// A lock or a leadership that is held. Dropping it releases it in the background, so a program that is about to exit
@@ -63,7 +63,7 @@ impl Lease {
     }
 
     #[inline(never)]
-    fn lost_boxed(&self) -> BoxFuture<'_, ()> {
+    fn lost_boxed(&self) -> SyncFuture<'_, ()> {
         Box::pin(async move {
             let mut is_revoked = self.is_revoked.subscribe();
             tokio::select! {
@@ -82,7 +82,7 @@ impl Lease {
     }
 
     #[inline(never)]
-    fn release_boxed(self) -> BoxFuture<'static, Result<(), SessionFailure>> {
+    fn release_boxed(self) -> SyncFuture<'static, Result<(), SessionFailure>> {
         Box::pin(async move {
             // The whole lease lives until its session is closed.
             let lease = self;

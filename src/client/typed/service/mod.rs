@@ -14,7 +14,6 @@ use std::borrow::Cow;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -25,6 +24,7 @@ pub use live::{Live, LiveAnswer};
 pub(in crate::client) use prepared::Arguments;
 pub use prepared::Prepared;
 
+use crate::client::boxed::BoxFuture;
 use crate::client::{LightSession, Session, SessionFailure, Written};
 use crate::interface::Interface;
 use crate::types::{Index, PeerId};

@@ -5,10 +5,10 @@
 
 use std::sync::Arc;
 
-use futures_util::future::BoxFuture;
 use serde_json::Value;
 
 use crate::client::Written;
+use crate::client::boxed::BoxFuture;
 use crate::client::typed::service::prepared::{Arguments, malformed, read_reply};
 use crate::client::typed::service::{CallKind, Prepared, Service, ServiceError};
 use crate::interface::{Function, Interface};

@@ -9,11 +9,11 @@ mod mailbox;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::task::JoinSet;
 
+use crate::client::boxed::SyncFuture;
 use crate::client::typed::service::{Arguments, Prepared};
 use crate::client::{Service, ServiceError};
 use crate::types::Index;
@@ -94,7 +94,7 @@ impl Live {
     }
 
     #[inline(never)]
-    fn next_answer_boxed(&mut self) -> BoxFuture<'_, Result<Answer, ServiceError>> {
+    fn next_answer_boxed(&mut self) -> SyncFuture<'_, Result<Answer, ServiceError>> {
         Box::pin(self.next_answer())
     }
 
