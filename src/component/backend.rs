@@ -1,6 +1,8 @@
 //! The interface of backends: state machines that keep their own state. `wasm` implements it for components, and tests
 //! implement it in native code.
 
+use std::any::Any;
+
 use bytes::Bytes;
 
 use crate::component::{
@@ -47,6 +49,12 @@ pub trait Backend: Send {
 
     /// The memory of the instance. `None` for backends without metering.
     fn memory(&self) -> Option<MemoryUse> {
+        None
+    }
+
+    /// Copies the instance between two calls. Returns `None` if it cannot be copied, or the system has no memory for it.
+    /// `outdated` is an earlier image of any backend, whose memory can be reused.
+    fn image(&mut self, _outdated: Option<Box<dyn BackendImage>>) -> Option<Box<dyn BackendImage>> {
         None
     }
 
@@ -154,6 +162,15 @@ pub trait Backend: Send {
     ) -> Result<(), SnapshotError> {
         copy_state(self.read_state(at, Budget::Configured)?, max_chunk_bytes, sink)
     }
+}
+
+/// A plain copy of an instance. It is a local cache: never stored, sent or hashed.
+pub trait BackendImage: Any + Send + Sync {
+    /// Creates an instance that continues exactly like the original.
+    ///
+    /// # Errors
+    /// [`Fault::Host`] if this node has no room for it.
+    fn load(&self) -> Result<Box<dyn Backend>, Fault>;
 }
 
 /// Creates instances of one backend.

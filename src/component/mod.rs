@@ -10,7 +10,7 @@ mod read_set;
 mod seed;
 mod state_reader;
 
-pub use backend::{Backend, BackendFactory, MemoryUse};
+pub use backend::{Backend, BackendFactory, BackendImage, MemoryUse};
 pub use call::{
     BackendAnswer, BackendCommand, BackendOutcome, BackendReply, Budget, Caller, CallerKind, Fault, Key, Moment,
     Origin, StartError,

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::component::{
-    Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, Budget, Caller, Fault, Key, Moment, Origin,
-    Seed, SnapshotError, StartError, StateReader, Stream,
+    Backend, BackendAnswer, BackendCommand, BackendFactory, BackendImage, BackendOutcome, Budget, Caller, Fault, Key,
+    Moment, Origin, Seed, SnapshotError, StartError, StateReader, Stream,
 };
 use crate::description::Description;
 use crate::feature_level::FeatureLevel;
@@ -133,6 +133,13 @@ impl Instance {
         match self {
             Self::Backend(backend) => backend.version(),
             Self::Service(_) => Ok(service::VERSION.to_owned()),
+        }
+    }
+
+    pub(super) fn image(&mut self, outdated: Option<Box<dyn BackendImage>>) -> Option<Box<dyn BackendImage>> {
+        match self {
+            Self::Backend(backend) => backend.image(outdated),
+            Self::Service(_) => None,
         }
     }
 

@@ -20,6 +20,7 @@
 //! - `deadline`: how a component runs work at a given time.
 //! - `transactional`: why a service survives a fault, and where its batches end.
 //! - [`MachineView`]: the state of a service, for concurrent queries.
+//! - [`Image`]: a plain copy of a machine.
 //! - [`Runner`]: a machine that is rebuilt when its backend dies.
 //! - [`Instance`]: the user's component, which is a [`Backend`] or a [`Service`].
 
@@ -31,6 +32,7 @@ mod decide;
 mod events;
 mod fork;
 mod genesis;
+mod image;
 mod instance;
 mod outcome;
 mod outside;
@@ -61,13 +63,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 pub use crate::component::{
-    Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, BackendReply, Budget, Caller, CallerKind,
-    Event, Fault, Key, MemoryUse, Moment, Origin, ReadSet, Seed, SnapshotError, StartError, StateReader, Stream,
+    Backend, BackendAnswer, BackendCommand, BackendFactory, BackendImage, BackendOutcome, BackendReply, Budget, Caller,
+    CallerKind, Event, Fault, Key, MemoryUse, Moment, Origin, ReadSet, Seed, SnapshotError, StartError, StateReader,
+    Stream,
 };
 pub use crate::service::{StateUsage, ViewAnswer};
 pub use command::{Command, OutsideCommand};
 pub use events::{StreamAccess, StreamView};
 pub use genesis::Genesis;
+pub use image::Image;
 pub use instance::{Chunks, ComponentSource, Factory, Instance, Instantiate, Kind, NoOtherBackends};
 pub use outcome::{Applied, Outcome};
 pub use outside::OutboundView;

@@ -1,14 +1,17 @@
 //! A machine that is rebuilt when its backend dies.
 //!
-//! After a trap an instance is dead, and its progress is unknown. The machine is then rebuilt from the latest snapshot
-//! and the log ([`Rebuild`]), and the entries of the failed batch are applied one at a time to find the one that kills
-//! the backend. `replica` decides what to do about that entry.
+//! After a trap an instance is dead, and its progress is unknown. The machine is then rebuilt from an [`Image`], or else
+//! from the latest snapshot, and from the log ([`Rebuild`]). The entries of the failed batch are applied one at a time to
+//! find the one that kills the backend. `replica` decides what to do about that entry.
 //!
-//! Rebuilding a large state takes seconds. So a backend that is close to its memory budget gets its entries one at a
+//! Rebuilding a large state is slow. So a backend that is close to its memory budget gets its entries one at a
 //! time from the start, and [`Runner::try_apply`] lets the caller choose when to rebuild the machine.
 
+use std::sync::Arc;
+
 use crate::machine::{
-    Applied, BackendAnswer, Budget, ComponentSource, Fault, GuestFault, Kind, Machine, MemoryUse, Ruling, Rulings,
+    Applied, BackendAnswer, Budget, ComponentSource, Fault, GuestFault, Image, Kind, Machine, MemoryUse, Ruling,
+    Rulings,
 };
 use crate::protocol::BackendFault;
 use crate::raft::{Entry, Payload};
@@ -205,6 +208,7 @@ impl ReplayTarget {
 /// # Invariants
 /// - Between calls, a machine has the index and the hash chain of the target, unless an error has lost it.
 /// - An unloaded runner has no machine.
+/// - The image is neither before the latest snapshot nor after the target, so the log leads from it to the target.
 pub struct Runner {
     /// `None` while the machine is dead or unloaded.
     machine: Option<Box<Machine>>,
@@ -212,6 +216,7 @@ pub struct Runner {
     is_unloaded: bool,
     /// The machine's last state.
     target: ReplayTarget,
+    image: Option<Arc<Image>>,
     rebuild_count: u64,
 }
 
@@ -224,6 +229,7 @@ impl Runner {
             machine: Some(Box::new(machine)),
             is_unloaded: false,
             target: ReplayTarget { at, rulings: Vec::new() },
+            image: None,
             rebuild_count: 0,
         }
     }
@@ -269,17 +275,50 @@ impl Runner {
     /// # Errors
     /// [`RunError`] if the machine cannot be rebuilt.
     pub fn replayed<P: Rebuild>(target: ReplayTarget, source: &mut P) -> Result<Self, RunError<P::Error>> {
-        Ok(Self { machine: target.replay(source)?.map(Box::new), is_unloaded: false, target, rebuild_count: 0 })
+        Ok(Self {
+            machine: target.replay(source)?.map(Box::new),
+            is_unloaded: false,
+            target,
+            image: None,
+            rebuild_count: 0,
+        })
     }
 
     /// Takes over a copy of this machine. If it dies, it is rebuilt from the same snapshot and log.
     #[must_use]
     pub fn with_copy(&self, copy: Machine) -> Self {
-        Self { machine: Some(Box::new(copy)), is_unloaded: false, target: self.target.clone(), rebuild_count: 0 }
+        Self {
+            machine: Some(Box::new(copy)),
+            is_unloaded: false,
+            target: self.target.clone(),
+            image: None,
+            rebuild_count: 0,
+        }
     }
 
-    /// Forgets the rulings on entries up to `at`, since a snapshot covers them.
+    /// The image from which the machine is rebuilt.
+    #[must_use]
+    pub fn image(&self) -> Option<&Arc<Image>> {
+        self.image.as_ref()
+    }
+
+    /// Replaces the image by one of the current state, or by none if the backend cannot be copied. A dead machine keeps
+    /// its image.
+    pub fn renew_image(&mut self) {
+        if let Some(machine) = &mut self.machine {
+            let outdated = self.image.take().and_then(Arc::into_inner);
+            self.image = machine.image(outdated).map(Arc::new);
+        }
+    }
+
+    /// Frees the memory of the image. The machine is then rebuilt from the snapshot.
+    pub fn drop_image(&mut self) {
+        self.image = None;
+    }
+
+    /// Forgets the rulings on entries up to `at` and any earlier image, since a snapshot replaces that part of the log.
     pub fn snapshot_taken(&mut self, at: Index) {
+        self.image.take_if(|image| image.index() < at);
         self.target.rulings.retain(|(on, _)| *on > at);
     }
 
@@ -435,8 +474,15 @@ impl Runner {
         self.machine = None;
         self.is_unloaded = false;
         self.target.at = (to, chain);
-        self.rebuild_count += 1;
-        self.machine = self.target.replay(source)?.map(Box::new);
+        self.image.take_if(|image| image.index() > to);
+
+        let first = if let Some(image) = &self.image {
+            image.load().map_err(|fault| RunError::Host(fault.to_string()))?
+        } else {
+            self.rebuild_count += 1;
+            source.begin()?
+        };
+        self.machine = self.target.advance(first, source)?.map(Box::new);
         Ok(())
     }
 

@@ -1,0 +1,92 @@
+//! Images: plain copies of a machine, which take a small part of the time of a snapshot and a restore.
+
+use std::sync::Arc;
+
+use crate::access::AccessControl;
+use crate::feature_level::FeatureLevel;
+use crate::machine::deadline::Postponed;
+use crate::machine::outside_state::Outside;
+use crate::machine::request_ids::{EvictionWarning, RequestIds};
+use crate::machine::session::Sessions;
+use crate::machine::signatures::FormerSignatures;
+use crate::machine::{BackendImage, Fault, Genesis, Instance, Machine, Seed, Shapes};
+use crate::settings::ExtendedSettings;
+use crate::types::{HashChain, Index, LogPosition};
+
+/// A copy of a [`Machine`] that runs a backend. It also has what the backend's snapshots would lose.
+pub struct Image {
+    genesis: Genesis,
+    extended: ExtendedSettings,
+    applied: LogPosition,
+    time_ms: u64,
+    chain: HashChain,
+    sessions: Sessions,
+    request_ids: RequestIds,
+    access: Arc<AccessControl>,
+    signatures: Arc<FormerSignatures>,
+    level: FeatureLevel,
+    seed: Option<Seed>,
+    outside: Outside,
+    backend_version: String,
+    backend: Box<dyn BackendImage>,
+    postponed: Postponed,
+}
+
+impl Machine {
+    /// Copies the machine, unless it runs a service, or a backend that cannot be copied. The memory of an `outdated`
+    /// image is reused.
+    pub fn image(&mut self, outdated: Option<Image>) -> Option<Image> {
+        let backend = self.instance.image(outdated.map(|image| image.backend))?;
+        Some(Image {
+            genesis: self.genesis.clone(),
+            extended: self.extended,
+            applied: self.applied,
+            time_ms: self.time_ms,
+            chain: self.chain,
+            sessions: self.sessions.clone(),
+            request_ids: self.request_ids.clone(),
+            access: Arc::clone(&self.access),
+            signatures: Arc::clone(&self.signatures),
+            level: self.level,
+            seed: self.seed,
+            outside: self.outside.clone(),
+            backend_version: self.backend_version.clone(),
+            backend,
+            postponed: self.postponed,
+        })
+    }
+}
+
+impl Image {
+    /// The last entry that the machine had applied.
+    #[must_use]
+    pub fn index(&self) -> Index {
+        self.applied.index
+    }
+
+    /// Creates a machine that continues exactly like the original.
+    ///
+    /// # Errors
+    /// [`Fault::Host`] if this node has no room for it.
+    pub fn load(&self) -> Result<Machine, Fault> {
+        Ok(Machine {
+            instance: Instance::Backend(self.backend.load()?),
+            genesis: self.genesis.clone(),
+            extended: self.extended,
+            applied: self.applied,
+            time_ms: self.time_ms,
+            chain: self.chain,
+            sessions: self.sessions.clone(),
+            request_ids: self.request_ids.clone(),
+            access: Arc::clone(&self.access),
+            signatures: Arc::clone(&self.signatures),
+            level: self.level,
+            seed: self.seed,
+            outside: self.outside.clone(),
+            backend_version: self.backend_version.clone(),
+            postponed: self.postponed,
+            eviction_warning: EvictionWarning::default(),
+            shapes: Shapes::default(),
+        })
+    }
+}
