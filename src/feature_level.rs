@@ -93,6 +93,10 @@ impl FeatureLevel {
     pub const DROPPED_WEBHOOKS: Self = Self(8);
     /// A leader can drop a session's write that would miss its deadline.
     pub const DROPPED_WRITES: Self = Self(9);
+    /// A backend gets more memory while it writes its state for an upgrade or a change of budgets.
+    pub const HEADROOM: Self = Self(9);
+    /// Every leader pools the fuel of only a few commands, and asks a backend for its deadline after each.
+    pub const ANY_BATCHES: Self = Self(9);
     /// The newest level that this version supports.
     pub const NEWEST: Self = Self(9);
 

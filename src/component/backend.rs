@@ -72,6 +72,14 @@ pub trait Backend: Send {
         None
     }
 
+    /// Brings the [deadline](Self::next_deadline_ms) up to date. A backend may put that off while it replays commands.
+    ///
+    /// # Errors
+    /// [`Fault`] when the call did not return.
+    fn refresh_deadline(&mut self, _at: Moment) -> Result<(), Fault> {
+        Ok(())
+    }
+
     /// Runs the work that is due at the time of this entry, and returns the changed keys.
     ///
     /// # Errors

@@ -118,8 +118,8 @@ pub enum Budget {
     /// The configured fuel and twice the memory. A restored instance can need more memory than the original, because
     /// its heap is fragmented differently.
     Repeated,
-    /// Ten times the fuel, four times the memory, and as much returned data as the largest batch. The stack stays the
-    /// same: it belongs to the engine.
+    /// Ten times the fuel, and more than a leader's largest batch has. Four times the memory, and as much returned data
+    /// as the largest batch. The stack stays the same: it belongs to the engine.
     Relaxed,
     /// No fuel limit, and otherwise the limits of `Relaxed`.
     Unlimited,

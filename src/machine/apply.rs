@@ -117,7 +117,11 @@ impl Machine {
         if let Step::Upgrade(upgrade) = &step {
             // The new backend takes over the state after all earlier entries.
             self.run(batch, applied)?;
+            let saved = self.save_backend(components);
             let (outcome, changed) = self.upgrade(at, upgrade, budget, components)?;
+            if let Outcome::NotUpgraded(_) = outcome {
+                self.revert_backend(saved);
+            }
             self.record(entry, outcome, changed, None, applied)?;
         } else if let Step::ChangeSettings(changes) = step {
             self.run(batch, applied)?;

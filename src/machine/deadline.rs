@@ -49,11 +49,21 @@ impl Machine {
         matches!(&self.instance, Instance::Backend(backend) if backend.has_timers())
     }
 
+    /// Brings the deadline up to date after a replay.
+    pub(super) fn refresh_deadline(&mut self) -> Result<(), Fault> {
+        let at = self.moment();
+        match &mut self.instance {
+            Instance::Backend(backend) => backend.refresh_deadline(at),
+            Instance::Service(_) => Ok(()),
+        }
+    }
+
     /// Runs the component's due work, and returns the changed keys.
     pub(super) fn advance_time(&mut self, at: Moment) -> Result<Vec<Key>, Fault> {
         if !self.extended.timers {
             return self.service_mut().map_or(Ok(Vec::new()), |service| service.run_housekeeping(at));
         }
+        self.refresh_deadline()?;
         let before_ms = self.instance.next_deadline_ms();
         let changed = self.instance.advance_time(at)?;
         self.postpone_if_undone(at, before_ms, &changed);
@@ -64,6 +74,7 @@ impl Machine {
     /// failed. The host cannot change a backend's state, so it postpones a backend's deadline instead.
     pub(super) fn skip_due(&mut self, at: Moment) -> Result<Vec<Key>, Fault> {
         debug_assert!(self.extended.timers, "nothing faults while the timers are off");
+        self.refresh_deadline()?;
         let before_ms = self.instance.next_deadline_ms();
         let changed = match &mut self.instance {
             Instance::Backend(_) => Vec::new(),

@@ -9,9 +9,12 @@ use crate::machine::outside_state::Outside;
 use crate::machine::request_ids::{EvictionWarning, RequestIds};
 use crate::machine::session::Sessions;
 use crate::machine::signatures::FormerSignatures;
-use crate::machine::{BackendImage, Fault, Genesis, Instance, Machine, Seed, Shapes};
+use crate::machine::{BackendImage, ComponentSource, Fault, Genesis, Instance, Machine, Seed, Shapes};
 use crate::settings::ExtendedSettings;
 use crate::types::{HashChain, Index, LogPosition};
+
+/// A hand-over takes about this many times the backend's memory: for the image, the encoded state, and the new instance.
+const HAND_OVER_COPIES: u64 = 3;
 
 /// A copy of a [`Machine`] that runs a backend. It also has what the backend's snapshots would lose.
 pub struct Image {
@@ -54,6 +57,20 @@ impl Machine {
             backend,
             postponed: self.postponed,
         })
+    }
+
+    /// Copies the backend before it hands its state over. Writing the state can take its memory far beyond the budget,
+    /// and linear memory never shrinks.
+    pub(super) fn save_backend(&mut self, components: &dyn ComponentSource) -> Option<Box<dyn BackendImage>> {
+        let has_room = components.has_spare_room(HAND_OVER_COPIES * self.memory()?.used_bytes);
+        if has_room { self.instance.image(None) } else { None }
+    }
+
+    /// Returns to the [saved](Self::save_backend) backend after a refused hand-over. Both have the same state.
+    pub(super) fn revert_backend(&mut self, saved: Option<Box<dyn BackendImage>>) {
+        if let Some(Ok(backend)) = saved.map(|image| image.load()) {
+            self.instance = Instance::Backend(backend);
+        }
     }
 }
 

@@ -66,6 +66,11 @@ pub trait ComponentSource {
     /// # Errors
     /// [`Fault::Host`] if this node does not have the component.
     fn factory(&mut self, component: Digest, budgets: Budgets) -> Result<Factory, Fault>;
+
+    /// Whether this much more memory can be spared for a copy that is not strictly needed.
+    fn has_spare_room(&self, _size_bytes: u64) -> bool {
+        false
+    }
 }
 
 /// A source without components, for logs without upgrades.

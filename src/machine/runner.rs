@@ -195,6 +195,9 @@ impl ReplayTarget {
             }
         }
 
+        if let Err(fault) = host_fault_as_error(machine.refresh_deadline())? {
+            return Err(RunError::DiedAgain { to, fault });
+        }
         if machine.applied().index == to && machine.chain() != chain {
             return Err(RunError::Diverged(to));
         }
@@ -414,7 +417,12 @@ impl Runner {
             [entry] if machine.kind() == Kind::Service => {
                 (machine.apply_transaction(entry, &run.rulings, source, applied), true)
             }
-            entries => (machine.apply_into(entries, &run.rulings, source, applied), false),
+            entries => {
+                let count = applied.len();
+                let result = machine.apply_into(entries, &run.rulings, source, applied);
+                let result = result.and_then(|()| machine.refresh_deadline());
+                (result.inspect_err(|_| applied.truncate(count)), false)
+            }
         };
 
         let outcome = host_fault_as_error(result)?;

@@ -76,6 +76,7 @@ impl Machine {
             return Ok(Err(format!("the backend refuses to start with these budgets: {reason}")));
         }
 
+        let saved = self.save_backend(components);
         // The current instance writes its state with the new fuel budget, but keeps its memory budget.
         self.instance.set_budgets(Budgets { memory_bytes: before.memory_bytes.max(budgets.memory_bytes), ..budgets });
         let mut backend = match self.hand_over(at, &factory, None, budget)? {
@@ -83,6 +84,7 @@ impl Machine {
             Ok(Instance::Service(_)) => return Err(Fault::Host("the component is no longer a backend".to_owned())),
             Err(reason) => {
                 self.instance.set_budgets(before);
+                self.revert_backend(saved);
                 return Ok(Err(format!("the backend refuses to restore its own state: {reason}")));
             }
         };

@@ -7,7 +7,7 @@
 //!
 //! `restore` gets the usual budget for restores, ten times the fuel and four times the memory, even on the leader: it
 //! runs on a fresh instance with the same chunks everywhere, so its result is the same. Only reading the old state
-//! depends on the instance's history.
+//! depends on the instance's history. The old instance gets headroom for that (`wasm::budget`).
 //!
 //! Nothing records which component ran an entry. That follows from the component that a snapshot names, and from the
 //! upgrades in the log after it.

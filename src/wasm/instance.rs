@@ -7,6 +7,7 @@ use bytes::Bytes;
 use wasmtime::component::ResourceAny;
 use wasmtime::{Store, ensure};
 
+use super::budget::{MAX_POOLED_COMMANDS, batch_fuel, fuel, memory_bytes, writing_memory_bytes};
 use super::call::{broken, fault, fault_and_cause, prepare};
 use super::contract::exports::zraft::backend::machine;
 use super::contract::{Backend as Exports, BackendPre};
@@ -17,6 +18,7 @@ use super::meter::{Footprint, Meter, Usage};
 use super::timers::{TimerExports, Timers};
 use super::wasi::Forbidden;
 use super::watchdog::Watchdog;
+use crate::component::{SnapshotError, copy_state};
 use crate::feature_level::FeatureLevel;
 use crate::machine::{
     Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, Budget, Caller, Event, Fault, GuestFault,
@@ -47,15 +49,6 @@ const MAX_SNAPSHOT_PER_MEMORY: u64 = 16;
 
 /// The memory that a command takes in a guest, in addition to its data.
 const COMMAND_OVERHEAD_BYTES: usize = 64;
-
-/// The fuel and memory multipliers of the relaxed budget, which is used for entries that another replica has already
-/// applied.
-const RELAXED_FUEL: u64 = 10;
-const RELAXED_MEMORY: u64 = 4;
-
-/// The memory multiplier for a leader that applies entries again. It leaves other replicas a margin up to
-/// [`RELAXED_MEMORY`].
-const REPEATED_MEMORY: u64 = 2;
 
 /// The headroom that a restored instance gets beyond its state, so that it can run commands that delete data.
 const ROOM_AFTER_RESTORE_BYTES: u64 = 2 * MAX_BATCH_BYTES as u64;
@@ -145,6 +138,8 @@ impl WasmFactory {
                     has_warned: AtomicBool::new(false),
                     timers,
                     deadline_ms: None,
+                    is_deadline_stale: false,
+                    level: FeatureLevel::FIRST,
                 })
             }
             // Any error other than a trap or a denied growth is a failure of the engine or the system.
@@ -233,6 +228,9 @@ pub(super) struct Instance {
     timers: Option<Timers>,
     /// The component's next deadline, as of the last call that could have changed it.
     deadline_ms: Option<u64>,
+    /// Whether commands were applied since, without asking for it.
+    is_deadline_stale: bool,
+    level: FeatureLevel,
 }
 
 impl Instance {
@@ -249,6 +247,7 @@ impl Instance {
         let Some(timers) = self.timers else { return Ok(()) };
         let fuel = fuel(self.budgets.apply_fuel, self.budget);
         self.deadline_ms = self.call("next", at, fuel, 1, |_, store| timers.next(store))?;
+        self.is_deadline_stale = false;
         Ok(())
     }
 
@@ -332,6 +331,27 @@ impl Instance {
         self.call("restore", at, self.budgets.chunk_fuel, 1, |machine, store| machine.call_restore(store, origin))
     }
 
+    /// Starts to read the state. The memory may grow to `max_bytes` until the reader is closed.
+    fn open_reader(&mut self, at: Moment, chunk_fuel: u64, max_bytes: u64) -> Result<Box<dyn StateReader + '_>, Fault> {
+        self.store.data_mut().limits.set_memory_budget(max_bytes);
+        let whole_fuel = whole_state_fuel(chunk_fuel, self.memory_bytes());
+        let reader = self.call("snapshot", at, whole_fuel, 1, |machine, store| machine.call_snapshot(store))?;
+        Ok(Box::new(InstanceReader { instance: self, at, chunk_fuel, reader, total_bytes: 0 }))
+    }
+
+    /// Maximum number of commands in the next call.
+    fn max_batch_len(&self) -> usize {
+        match self.budget {
+            _ if self.one_by_one => 1,
+            // `next` can trap in any state. Only if it follows each command can later batches end anywhere.
+            Budget::Configured | Budget::Repeated if self.timers.is_some() => 1,
+            Budget::Configured | Budget::Repeated => MAX_POOLED_COMMANDS,
+            Budget::Relaxed => MAX_BATCH_COMMANDS,
+            // A replay has no second attempt, and the replies of a batch might not fit into memory together.
+            Budget::Unlimited => 1,
+        }
+    }
+
     /// Runs an entry that no client has sent, and returns the changed keys.
     fn run_for_host(
         &mut self,
@@ -350,7 +370,7 @@ impl Instance {
     fn apply_batch(&mut self, batch: &[BackendCommand], outcomes: &mut Vec<BackendOutcome>) -> Result<(), Fault> {
         let (Some(first), Some(last)) = (batch.first(), batch.last()) else { return Ok(()) };
         let commands: Vec<machine::Command<'_>> = batch.iter().map(to_guest).collect();
-        let fuel = fuel(self.budgets.apply_fuel, self.budget).saturating_mul(batch.len() as u64);
+        let fuel = batch_fuel(&self.budgets, self.budget, self.level, batch.len());
         let call = |machine: &machine::Guest, store: &mut Store<HostState>| {
             store.data_mut().set_last_entry(last.at);
             store.data_mut().emitter.open(batch.iter().map(|command| command.at.index));
@@ -369,6 +389,12 @@ impl Instance {
         let returned = self.with_caller(caller, |this| this.call("apply", first.at, fuel, batch.len(), call))?;
         self.store.data_mut().emitter.close();
         outcomes.extend(returned.into_iter().map(from_guest));
+
+        // Below that level, a leader might have passed through states in which `next` traps.
+        self.is_deadline_stale = true;
+        if self.budget == Budget::Configured || self.level >= FeatureLevel::ANY_BATCHES {
+            self.update_deadline(last.at)?;
+        }
         Ok(())
     }
 }
@@ -400,6 +426,7 @@ impl Backend for Instance {
     }
 
     fn set_level(&mut self, level: FeatureLevel) {
+        self.level = level;
         let memory_budget_bytes = self.budgets.memory_bytes;
         self.store.data_mut().set_level(level, memory_budget_bytes);
     }
@@ -412,12 +439,9 @@ impl Backend for Instance {
         let mut outcomes = Vec::with_capacity(commands.len());
         let mut rest = commands;
         while !rest.is_empty() {
-            let (batch, later) = rest.split_at(if self.one_by_one { 1 } else { batch_len(rest) });
+            let (batch, later) = rest.split_at(batch_len(rest, self.max_batch_len()));
             self.apply_batch(batch, &mut outcomes)?;
             rest = later;
-        }
-        if let Some(last) = commands.last() {
-            self.update_deadline(last.at)?;
         }
         Ok(outcomes)
     }
@@ -473,16 +497,29 @@ impl Backend for Instance {
         self.deadline_ms
     }
 
+    fn refresh_deadline(&mut self, at: Moment) -> Result<(), Fault> {
+        if self.is_deadline_stale { self.update_deadline(at) } else { Ok(()) }
+    }
+
     fn advance_time(&mut self, at: Moment) -> Result<Vec<Key>, Fault> {
         let Some(timers) = self.timers else { return Ok(Vec::new()) };
         self.run_for_host("due", at, |_, store| timers.due(store, at))
     }
 
     fn read_state(&mut self, at: Moment, budget: Budget) -> Result<Box<dyn StateReader + '_>, Fault> {
-        let chunk_fuel = fuel(self.budgets.chunk_fuel, budget);
-        let whole_fuel = whole_state_fuel(chunk_fuel, self.memory_bytes());
-        let reader = self.call("snapshot", at, whole_fuel, 1, |machine, store| machine.call_snapshot(store))?;
-        Ok(Box::new(InstanceReader { instance: self, at, chunk_fuel, reader, total_bytes: 0 }))
+        let max_bytes = writing_memory_bytes(&self.budgets, budget, self.level).max(self.max_memory_bytes(budget));
+        self.open_reader(at, fuel(self.budgets.chunk_fuel, budget), max_bytes)
+    }
+
+    fn snapshot(
+        &mut self,
+        at: Moment,
+        max_chunk_bytes: u32,
+        sink: &mut dyn FnMut(Bytes) -> Result<(), String>,
+    ) -> Result<(), SnapshotError> {
+        // No outcome depends on a snapshot, so it gets the most memory at every level.
+        let max_bytes = writing_memory_bytes(&self.budgets, Budget::Relaxed, FeatureLevel::HEADROOM);
+        copy_state(self.open_reader(at, self.budgets.chunk_fuel, max_bytes)?, max_chunk_bytes, sink)
     }
 }
 
@@ -522,16 +559,9 @@ impl StateReader for InstanceReader<'_> {
 
     fn close(self: Box<Self>) -> Result<(), Fault> {
         let Self { instance, at, chunk_fuel, reader, .. } = *self;
-        instance.call("snapshot", at, chunk_fuel, 1, |_, store| reader.resource_drop(store))
-    }
-}
-
-/// Scales the configured fuel of a call by the budget.
-fn fuel(configured: u64, budget: Budget) -> u64 {
-    match budget {
-        Budget::Configured | Budget::Repeated => configured,
-        Budget::Relaxed => configured.saturating_mul(RELAXED_FUEL),
-        Budget::Unlimited => u64::MAX,
+        instance.call("snapshot", at, chunk_fuel, 1, |_, store| reader.resource_drop(store))?;
+        instance.set_budget(instance.budget);
+        Ok(())
     }
 }
 
@@ -546,23 +576,14 @@ fn return_bytes(answers: usize, budget: Budget) -> usize {
     }
 }
 
-/// The limit on linear memory under a budget, in bytes.
-fn memory_bytes(budgets: &Budgets, budget: Budget) -> u64 {
-    match budget {
-        Budget::Configured => budgets.memory_bytes,
-        Budget::Repeated => budgets.memory_bytes.saturating_mul(REPEATED_MEMORY),
-        Budget::Relaxed | Budget::Unlimited => budgets.memory_bytes.saturating_mul(RELAXED_MEMORY),
-    }
-}
-
-/// The number of commands in the next batch, at least one.
-fn batch_len(commands: &[BackendCommand]) -> usize {
+/// The number of commands in the next batch, from one to `max_len`.
+fn batch_len(commands: &[BackendCommand], max_len: usize) -> usize {
     let mut bytes = 0usize;
     let fits = |command: &&BackendCommand| {
         bytes = bytes.saturating_add(command.data.len()).saturating_add(COMMAND_OVERHEAD_BYTES);
         bytes <= MAX_BATCH_BYTES
     };
-    commands.iter().take(MAX_BATCH_COMMANDS).take_while(fits).count().max(1)
+    commands.iter().take(max_len).take_while(fits).count().max(1)
 }
 
 /// The fuel for a call that might process the whole state.

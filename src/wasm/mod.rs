@@ -15,6 +15,7 @@
 //! overflows the thread's stack before it reaches the guest's limit, which aborts the process.
 
 mod backend;
+mod budget;
 mod call;
 mod caller;
 mod checks;
@@ -49,6 +50,7 @@ mod world;
 mod tests;
 
 pub use backend::WasmBackend;
+pub(crate) use budget::writing_memory_bytes;
 pub(crate) use compiler::SharedCode;
 pub use compiler::{COMPILE_COMMAND, CompileLimits, Compiler, MEMORY_FLAG, compile_for_parent};
 pub use component::WasmComponent;

@@ -1,0 +1,88 @@
+//! The fuel and the memory that a backend gets under each [`Budget`].
+//!
+//! Whatever a leader has applied must succeed on every other instance, with any history and in any batches. So each
+//! limit of followers and replays exceeds the most that an entry can take on the leader.
+
+use crate::feature_level::FeatureLevel;
+use crate::machine::{Budget, Machine};
+use crate::settings::Budgets;
+
+/// The fuel and memory multipliers of the relaxed budget, which is used for entries that another replica has already
+/// applied.
+const RELAXED_FUEL: u64 = 10;
+const RELAXED_MEMORY: u64 = 4;
+
+/// The memory multiplier for a leader that applies entries again. It leaves other replicas a margin up to
+/// [`RELAXED_MEMORY`].
+const REPEATED_MEMORY: u64 = 2;
+
+/// Maximum number of commands in a call on a leader. They pool their fuel, so one of them can use that of all.
+pub(super) const MAX_POOLED_COMMANDS: usize = 8;
+
+/// Under the relaxed budget, even a single command gets this many times the largest pool.
+const POOL_MARGIN: u64 = 2;
+
+/// All that an instance can address.
+const ADDRESSABLE_BYTES: u64 = 4 << 30;
+
+/// Scales the configured fuel of a call by the budget.
+pub(super) fn fuel(configured: u64, budget: Budget) -> u64 {
+    match budget {
+        Budget::Configured | Budget::Repeated => configured,
+        Budget::Relaxed => configured.saturating_mul(RELAXED_FUEL),
+        Budget::Unlimited => u64::MAX,
+    }
+}
+
+/// The fuel for a call with this many commands.
+pub(super) fn batch_fuel(budgets: &Budgets, budget: Budget, level: FeatureLevel, commands: usize) -> u64 {
+    let pooled = fuel(budgets.apply_fuel, budget).saturating_mul(commands as u64);
+    if budget != Budget::Relaxed {
+        return pooled;
+    }
+
+    let largest_pool =
+        if level >= FeatureLevel::ANY_BATCHES { MAX_POOLED_COMMANDS } else { Machine::MAX_BATCH_ENTRIES };
+    pooled.max(budgets.apply_fuel.saturating_mul(largest_pool as u64 * POOL_MARGIN))
+}
+
+/// The limit on linear memory while commands run, in bytes.
+pub(super) fn memory_bytes(budgets: &Budgets, budget: Budget) -> u64 {
+    match budget {
+        Budget::Configured => budgets.memory_bytes,
+        Budget::Repeated => budgets.memory_bytes.saturating_mul(REPEATED_MEMORY),
+        Budget::Relaxed | Budget::Unlimited => budgets.memory_bytes.saturating_mul(RELAXED_MEMORY),
+    }
+}
+
+/// The limit on linear memory while a backend writes its state, in bytes. A backend that encodes it into a doubling
+/// buffer needs up to five times its size.
+pub(crate) fn writing_memory_bytes(budgets: &Budgets, budget: Budget, level: FeatureLevel) -> u64 {
+    if level < FeatureLevel::HEADROOM {
+        return memory_bytes(budgets, budget);
+    }
+
+    let (multiplier, max_bytes) = match budget {
+        Budget::Configured => (8, ADDRESSABLE_BYTES / 8 * 7),
+        Budget::Repeated => (12, ADDRESSABLE_BYTES / 16 * 15),
+        Budget::Relaxed | Budget::Unlimited => (16, ADDRESSABLE_BYTES),
+    };
+    budgets.memory_bytes.saturating_mul(multiplier).min(max_bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_leader_has_less_room_to_write_its_state_than_its_successors_and_followers() {
+        for memory_bytes in [1 << 20, 40 << 20, 400 << 20, 1 << 30] {
+            let budgets = Budgets { memory_bytes, ..Budgets::default() };
+            for level in [FeatureLevel::FIRST, FeatureLevel::HEADROOM] {
+                let [leader, successor, follower] = [Budget::Configured, Budget::Repeated, Budget::Relaxed]
+                    .map(|budget| writing_memory_bytes(&budgets, budget, level));
+                assert!(leader < successor && successor < follower, "{memory_bytes} bytes at {level}");
+            }
+        }
+    }
+}
