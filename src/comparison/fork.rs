@@ -46,7 +46,17 @@ impl NewBuild {
         old: &mut Machine,
         components: &mut dyn ComponentSource,
     ) -> Result<Fork, ComparisonError> {
-        let refusal = match old.fork(self.component, self.migration.clone(), components) {
+        self.fork_within(Budget::Unlimited, old, components)
+    }
+
+    /// Like [`fork`](Self::fork), but a backend must write its state within this budget.
+    pub(crate) fn fork_within(
+        &self,
+        budget: Budget,
+        old: &mut Machine,
+        components: &mut dyn ComponentSource,
+    ) -> Result<Fork, ComparisonError> {
+        let refusal = match old.fork(self.component, self.migration.clone(), budget, components) {
             Ok(Ok(machine)) => return Ok(Fork::new(old, machine)?),
             Ok(Err(reason)) => UpgradeRefusal::Refused(reason),
             Err(Fault::Guest { kind, message }) => UpgradeRefusal::Fault(BackendFault { kind, message }),

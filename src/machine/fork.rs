@@ -14,7 +14,8 @@ use crate::types::{Digest, Index};
 
 impl Machine {
     /// Returns a second machine with this one's state, as an upgrade to `component` would leave it, or the reason why
-    /// the component refuses the state. For a service whose tables stay the same, no row is copied.
+    /// the component refuses the state. For a service whose tables stay the same, no row is copied. A backend
+    /// writes its state within `budget`.
     ///
     /// # Errors
     /// [`Fault`]: this machine might be dead.
@@ -22,6 +23,7 @@ impl Machine {
         &mut self,
         component: Digest,
         migration: Option<Bytes>,
+        budget: Budget,
         components: &mut dyn ComponentSource,
     ) -> Result<Result<Self, String>, Fault> {
         let factory = components.factory(component, self.genesis.settings.budgets)?;
@@ -31,7 +33,7 @@ impl Machine {
             (Instance::Service(previous), Factory::Service(factory)) => {
                 refusal_as_value(factory.fork(at, previous, &migration).map(Instance::from))
             }
-            _ => self.hand_over(at, &factory, Some(argument_for(&factory, migration)), Budget::Unlimited),
+            _ => self.hand_over(at, &factory, Some(argument_for(&factory, migration)), budget),
         };
         let mut instance = match forked? {
             Ok(instance) => instance,

@@ -12,6 +12,13 @@ impl Machine {
         self.shapes.if_grown()
     }
 
+    /// Keeps a backend's later calls out of logs and statistics.
+    pub(crate) fn mute(&mut self) {
+        if let Instance::Backend(backend) = &mut self.instance {
+            backend.mute();
+        }
+    }
+
     /// Repeats a call, and returns a hash of its result. The machine thereby leaves its cluster's history, and after an
     /// error it is dead.
     pub(crate) fn probe(&mut self, Sample { kind, caller, data }: &Sample) -> Result<u64, Fault> {

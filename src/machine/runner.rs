@@ -136,12 +136,6 @@ pub struct ReplayTarget {
 }
 
 impl ReplayTarget {
-    /// The state of a snapshot itself, which needs no entry of the log.
-    #[must_use]
-    pub fn of_snapshot(index: Index, chain: HashChain) -> Self {
-        Self { at: (index, chain), rulings: Vec::new() }
-    }
-
     /// The last entry to apply.
     #[must_use]
     pub fn index(&self) -> Index {
@@ -273,32 +267,6 @@ impl Runner {
         &self.target
     }
 
-    /// Rebuilds a machine from the snapshot and the log, up to `target`.
-    ///
-    /// # Errors
-    /// [`RunError`] if the machine cannot be rebuilt.
-    pub fn replayed<P: Rebuild>(target: ReplayTarget, source: &mut P) -> Result<Self, RunError<P::Error>> {
-        Ok(Self {
-            machine: target.replay(source)?.map(Box::new),
-            is_unloaded: false,
-            target,
-            image: None,
-            rebuild_count: 0,
-        })
-    }
-
-    /// Takes over a copy of this machine. If it dies, it is rebuilt from the same snapshot and log.
-    #[must_use]
-    pub fn with_copy(&self, copy: Machine) -> Self {
-        Self {
-            machine: Some(Box::new(copy)),
-            is_unloaded: false,
-            target: self.target.clone(),
-            image: None,
-            rebuild_count: 0,
-        }
-    }
-
     /// The image from which the machine is rebuilt.
     #[must_use]
     pub fn image(&self) -> Option<&Arc<Image>> {
@@ -311,6 +279,15 @@ impl Runner {
         if let Some(machine) = &mut self.machine {
             let outdated = self.image.take().and_then(Arc::into_inner);
             self.image = machine.image(outdated).map(Arc::new);
+        }
+    }
+
+    /// Replaces the machine by one from an image of the same state. Without such an image, it is left unloaded.
+    pub fn revert_to_image(&mut self) {
+        self.unload();
+        if let Some(Ok(machine)) = self.image.as_deref().filter(|it| it.index() == self.applied()).map(Image::load) {
+            self.machine = Some(Box::new(machine));
+            self.is_unloaded = false;
         }
     }
 
@@ -484,9 +461,10 @@ impl Runner {
         self.target.at = (to, chain);
         self.image.take_if(|image| image.index() > to);
 
-        let first = if let Some(image) = &self.image {
-            image.load().map_err(|fault| RunError::Host(fault.to_string()))?
+        let first = if let Some(Ok(machine)) = self.image.as_deref().map(Image::load) {
+            machine
         } else {
+            self.image = None;
             self.rebuild_count += 1;
             source.begin()?
         };

@@ -136,12 +136,6 @@ impl Machine {
         })
     }
 
-    /// The size of the events of all streams.
-    #[cfg(feature = "server")]
-    pub(crate) fn event_bytes(&self) -> usize {
-        self.outside.events.total_bytes() as usize
-    }
-
     /// The streams whose rules admit a caller.
     #[must_use]
     pub fn streams(&self, caller: &Caller) -> Streams {

@@ -31,7 +31,9 @@ const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 /// and the kernel.
 #[derive(Clone, Copy)]
 pub(crate) enum Ceiling {
-    /// Loading a machine that did not fit. It is the lowest, so that the machine is not dropped again at once.
+    /// Keeping an image. It is below the demand at which the policy has images dropped.
+    Spare = 60,
+    /// Loading a machine that did not fit. It is low, so that the machine is not dropped again at once.
     Retry = 85,
     /// Building a machine.
     Build = 90,
@@ -50,6 +52,13 @@ pub(crate) enum Ceiling {
 pub(crate) struct Shortage {
     pub(crate) needed_bytes: u64,
     usage: MemoryUsage,
+}
+
+impl Shortage {
+    /// Adds memory that is in use now, but will be needed again once the machine has been dropped.
+    pub(crate) fn with_added(self, size_bytes: u64) -> Self {
+        Self { needed_bytes: self.needed_bytes + size_bytes, ..self }
+    }
 }
 
 /// Compares the memory of the process with its limit. The default has no limit. Cheap to clone.
@@ -101,6 +110,11 @@ impl MemoryGauge {
     /// Checks that there is room for a new instance of this size.
     pub(crate) fn check_new(&self, size_bytes: u64, ceiling: Ceiling) -> Result<(), Shortage> {
         self.check(size_bytes, size_bytes, ceiling)
+    }
+
+    /// Whether there is ample room for a copy of this size, which only saves time.
+    pub(crate) fn has_spare_room(&self, size_bytes: u64) -> bool {
+        !self.is_low() && self.measure().is_none_or(|usage| usage.percent_with(size_bytes) < Ceiling::Spare as u64)
     }
 
     /// Checks that a main machine that has grown to this size can stay.

@@ -1,8 +1,8 @@
 //! Decides when a node is short of memory, and which clusters take no writes then.
 //!
 //! The policy judges the *demand*: the memory in use, plus room for one backend to get all its copies, for queries and
-//! for a snapshot. Building those copies therefore does not change the demand, and a full node can still answer
-//! queries, and take the snapshot that shows that a backend has shrunk.
+//! for a snapshot, and the buffers that its last snapshot needed. Building those copies therefore does not change the
+//! demand, and a full node can still answer queries, and take the snapshot that shows that a backend has shrunk.
 //!
 //! The host cannot know what a command will do. So a cluster counts as growing once its backend has grown by more than
 //! an allowance while the node is full. All its writes are then refused, until it has shrunk or the node has room.
@@ -51,8 +51,10 @@ pub(crate) struct BackendUsage {
     pub(crate) peer: Incarnation,
     /// That of the main machine, or zero while it is unloaded.
     pub(crate) main_bytes: u64,
-    /// That of all instances together.
+    /// That of all instances and images together.
     pub(crate) total_bytes: u64,
+    /// By how much an instance grows to write its state.
+    pub(crate) buffer_bytes: u64,
 }
 
 /// How short of memory a node is.
@@ -75,7 +77,7 @@ pub(crate) struct MemoryState {
 }
 
 pub(crate) struct MemoryPolicy {
-    /// How many instances a backend needs at most, without spares.
+    /// How many instances a backend needs at most, without spares and images.
     copies: u64,
     /// `None` without a limit.
     state: Option<MemoryState>,
@@ -124,13 +126,14 @@ impl MemoryPolicy {
         let before = self.pressure();
         let known = std::mem::take(&mut self.backends);
         let mut reserve_bytes = 0;
-        for BackendUsage { peer, main_bytes, total_bytes } in backends {
+        for BackendUsage { peer, main_bytes, total_bytes, buffer_bytes } in backends {
             let growth = match known.get(&peer) {
                 None if main_bytes == 0 => continue,
                 None => Growth { size_bytes: main_bytes, base_bytes: main_bytes },
                 Some(growth) => growth.next(main_bytes, before),
             };
-            reserve_bytes = reserve_bytes.max((self.copies * growth.size_bytes).saturating_sub(total_bytes));
+            let peak_bytes = self.copies * growth.size_bytes + buffer_bytes;
+            reserve_bytes = reserve_bytes.max(peak_bytes.saturating_sub(total_bytes));
             self.backends.insert(peer, growth);
         }
 
@@ -219,6 +222,7 @@ mod tests {
             peer: Incarnation(number),
             main_bytes: mib << 20,
             total_bytes: copies * (mib << 20),
+            buffer_bytes: 0,
         });
         policy.update(
             Some(MemoryUsage { used_bytes, limit_bytes: 1000 << 20 }),
@@ -268,6 +272,14 @@ mod tests {
         }
         update(&mut policy, 50, &[], 0);
         assert_eq!(policy.state().unwrap().demand_bytes, 50 << 20, "it was deleted");
+    }
+
+    #[test]
+    fn the_demand_includes_the_buffers_of_the_last_snapshot() {
+        let mut policy = MemoryPolicy::new(3);
+        let backend = BackendUsage { peer: Incarnation(0), main_bytes: 100, total_bytes: 200, buffer_bytes: 250 };
+        policy.update(Some(MemoryUsage { used_bytes: 210, limit_bytes: 1000 }), [backend].into_iter(), 0);
+        assert_eq!(policy.state().unwrap().demand_bytes, 560);
     }
 
     #[test]

@@ -14,9 +14,10 @@ use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use crate::comparison::{Compared, ComparisonError, Lockstep, NewBuild};
-use crate::machine::{Budget, ReplayTarget, Ruling, Rulings, Run, RunError};
+use crate::machine::{Budget, Ruling, Rulings, Run, RunError};
 use crate::protocol::{CanaryDifference, CanaryEnd, CanaryReport, MAX_CANARY_DIFFERENCES};
 use crate::raft::{Entry, Payload};
+use crate::server::workers::backend::build::MachineSource;
 use crate::server::workers::priority::lower_priority;
 use crate::server::workers::rebuild::{RebuildError, RebuildSource};
 use crate::types::{Digest, Index};
@@ -64,7 +65,6 @@ struct AppliedBatch {
 
 /// A running canary.
 struct Canary {
-    target: ReplayTarget,
     source: RebuildSource,
     order: CanaryOrder,
     batches: Receiver<AppliedBatch>,
@@ -73,18 +73,18 @@ struct Canary {
 }
 
 impl CanaryFeed {
-    /// Starts a canary from the state at `target`. Returns `None` if its thread cannot be spawned.
-    pub(super) fn begin(target: ReplayTarget, source: &RebuildSource, order: CanaryOrder) -> Option<Self> {
+    /// Starts a canary from the state after entry `at`. Returns `None` if its thread cannot be spawned.
+    pub(super) fn begin(at: Index, from: MachineSource, source: &RebuildSource, order: CanaryOrder) -> Option<Self> {
         let (sender, batches) = channel();
         let shared = Arc::<CanaryQueue>::default();
         // With a meter of its own, so that the peer's logs and statistics show only the component that serves.
         let source = RebuildSource { meter: Arc::default(), ..source.in_background() };
-        let report = CanaryReport::without_commands(target.index(), CanaryEnd::Done);
-        let canary = Canary { target, source, order, batches, shared: Arc::clone(&shared), report };
+        let report = CanaryReport::without_commands(at, CanaryEnd::Done);
+        let canary = Canary { source, order, batches, shared: Arc::clone(&shared), report };
         let thread = std::thread::Builder::new().name("zraft-canary".to_owned());
         let run = || {
             lower_priority();
-            canary.run();
+            canary.run(from);
         };
         match thread.stack_size(wasm::GUEST_THREAD_STACK_BYTES).spawn(run) {
             Ok(_) => Some(Self { sender, shared }),
@@ -116,9 +116,9 @@ impl CanaryFeed {
 }
 
 impl Canary {
-    fn run(mut self) {
+    fn run(mut self, from: MachineSource) {
         let memory = self.source.memory.clone();
-        self.report.end = match memory.bounded(|| self.compare_all()) {
+        self.report.end = match memory.bounded(|| self.compare_all(from)) {
             Ok(Err(end)) => end,
             Err(shortage) => CanaryEnd::Interrupted(shortage.to_string()),
         };
@@ -133,8 +133,8 @@ impl Canary {
     }
 
     /// Compares entries until a limit is reached or the canary must end.
-    fn compare_all(&mut self) -> Result<Infallible, CanaryEnd> {
-        let mut builds = self.start_builds()?;
+    fn compare_all(&mut self, from: MachineSource) -> Result<Infallible, CanaryEnd> {
+        let mut builds = self.start_builds(from)?;
         let deadline = Instant::now() + self.order.max_time;
         loop {
             let batch = match self.batches.recv_timeout(self.time_left(deadline)?.min(CANCEL_CHECK_INTERVAL)) {
@@ -175,15 +175,18 @@ impl Canary {
     }
 
     /// Builds a machine with the peer's state, and has the canary's component take that over.
-    fn start_builds(&mut self) -> Result<Lockstep, CanaryEnd> {
-        let result = self.target.replay(&mut self.source).map_err(|error: RunError<RebuildError>| error.to_string());
+    fn start_builds(&mut self, from: MachineSource) -> Result<Lockstep, CanaryEnd> {
+        let result = from.build(&mut self.source).map_err(|error: RunError<RebuildError>| error.to_string());
         let machine = result.map_err(CanaryEnd::Interrupted)?;
         let mut machine = machine.ok_or_else(|| {
             let reason = "a new snapshot replaced the log before the canary had the peer's state; start it again";
             CanaryEnd::Interrupted(reason.to_owned())
         })?;
+        // A machine from an image has the peer's meter.
+        machine.mute();
+
         let build = NewBuild { component: self.order.component, migration: self.order.migration.clone() };
-        let fork = build.fork(&mut machine, &mut self.source).map_err(end_of)?;
+        let fork = build.fork_within(Budget::Configured, &mut machine, &mut self.source).map_err(end_of)?;
         Ok(Lockstep::new(machine, build, fork))
     }
 }

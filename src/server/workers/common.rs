@@ -69,6 +69,13 @@ impl Common {
     pub(super) fn unload(&mut self) {
         if let Some(runner) = &mut self.runner {
             runner.unload();
+            runner.drop_image();
+        }
+    }
+
+    pub(super) fn drop_image(&mut self) {
+        if let Some(runner) = &mut self.runner {
+            runner.drop_image();
         }
     }
 

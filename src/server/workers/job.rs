@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use tokio::sync::oneshot;
 
@@ -9,14 +10,14 @@ use crate::access::AccessControl;
 use crate::feature_level::FeatureLevel;
 use crate::machine::{Applied, ApplyFailure, MachineView, SessionTerms};
 use crate::raft::SnapshotMeta;
-use crate::replica::{Job, Query, QueryAnswer};
+use crate::replica::{Job, Origin, Query, QueryAnswer};
 use crate::server::feed::Inspection;
 use crate::server::memory::Shortage;
 use crate::server::workers::backend::build::Built;
 use crate::server::workers::backend::query_batch::Returned;
 use crate::server::workers::backend::reproducibility::audit::AuditResult;
 use crate::server::workers::backend::reproducibility::defect::Defect;
-use crate::server::workers::backend::snapshot::SnapshotResult;
+use crate::server::workers::backend::snapshot::task::SnapshotResult;
 use crate::server::workers::backup::BackupReply;
 use crate::server::workers::canary::CanaryOrder;
 use crate::server::workers::components::MissingComponent;
@@ -44,8 +45,6 @@ pub(crate) enum MachineJob {
     Committed(CommitResult),
     /// An audit of a backend's snapshots has finished.
     Audited(AuditResult),
-    /// The event loop has started to build the [first query machine](super::backend::build::FirstQueryMachine).
-    FirstQueryMachineOrdered,
     /// Another thread has built a machine.
     Built(Built),
     /// Runs another component alongside the machine, replacing any running canary.
@@ -118,12 +117,14 @@ pub(crate) enum MachineEvent {
     },
     /// The machine started without a snapshot, or was rebuilt after [`Self::Rebuilding`] or [`Self::LacksMemory`].
     Started,
-    /// The machine has died, and is being rebuilt in the background.
+    /// The machine has died, and rebuilding it in the background will be slow.
     Rebuilding,
     /// Queries were answered.
     Answered(Vec<QueryAnswer>),
     /// The machine did not have the state that these queries need. The replica issues them again.
     Declined(Vec<Query>),
+    /// A query has killed a machine. `cost` is the time of that query and of the rebuild.
+    QueryCrashed { origin: Origin, cost: Duration },
     /// The answer to this query depends on the time, and the machine's time is stale.
     Outdated(Query),
     /// A snapshot is durable. Its size is in bytes.
@@ -151,7 +152,7 @@ pub(crate) enum MachineEvent {
     Reloaded,
     /// The machine runs a service.
     RunsService,
-    /// Enough changes have accumulated that a snapshot is due.
+    /// A snapshot is due, because many changes have accumulated, or a replay would be slow.
     SnapshotWanted,
     /// The latest snapshot and the log do not rebuild the main machine, so that must write a snapshot.
     LiveSnapshotWanted,

@@ -3,11 +3,21 @@
 //! A machine is only given up between jobs, or while it is built. Its jobs then wait, so each entry has the outcome that
 //! it would have had anyway.
 
+use std::sync::atomic::AtomicU64;
+
 use crate::machine::{Machine, Rebuild as _, Runner};
 use crate::server::memory::{Ceiling, Shortage};
 use crate::server::workers::common::{Common, Wait};
 use crate::server::workers::job::MachineEvent;
 use crate::server::workers::rebuild::{HostError, RebuildError};
+
+/// The memory of a backend's main machine, in bytes, as the event loop reads it. Zero while the machine is unloaded.
+#[derive(Default)]
+pub(crate) struct MachineMemory {
+    pub(crate) used_bytes: AtomicU64,
+    /// By how much it would grow to write its state, judging by the last snapshot. This one outlasts an unloading.
+    pub(crate) buffer_bytes: AtomicU64,
+}
 
 impl Common {
     /// The linear memory of a backend's main machine, or zero.
@@ -18,6 +28,14 @@ impl Common {
     /// Checks that there is room for a copy of the main machine.
     pub(super) fn check_room_for_copy(&self) -> Result<(), Shortage> {
         self.source.memory.check_new(self.memory_bytes(), Ceiling::Build)
+    }
+
+    /// Gives up the image if a check for room fails, and then repeats it.
+    pub(super) fn make_room(&mut self, check: &dyn Fn(&Self) -> Result<(), Shortage>) -> Result<(), Shortage> {
+        check(self).or_else(|_| {
+            self.drop_image();
+            check(self)
+        })
     }
 
     /// Restores a machine from the snapshot, or creates a new one, if it fits.

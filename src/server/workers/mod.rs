@@ -22,7 +22,7 @@ mod common;
 pub(crate) mod components;
 pub(crate) mod host;
 pub(crate) mod job;
-mod memory;
+pub(crate) mod memory;
 pub(crate) mod pool;
 pub(crate) mod priority;
 pub(crate) mod rebuild;

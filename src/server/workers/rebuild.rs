@@ -94,6 +94,10 @@ impl ComponentSource for RebuildSource {
         self.load_component(&self.genesis.running(component, budgets))
             .map_err(|error| Fault::Host(format!("cannot load component {component}: {error}")))
     }
+
+    fn has_spare_room(&self, size_bytes: u64) -> bool {
+        self.memory.has_spare_room(size_bytes)
+    }
 }
 
 impl RebuildSource {

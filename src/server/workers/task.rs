@@ -3,7 +3,7 @@
 use crate::server::workers::backend::build::BuildTask;
 use crate::server::workers::backend::query_batch::BatchTask;
 use crate::server::workers::backend::reproducibility::audit::AuditTask;
-use crate::server::workers::backend::snapshot::WriteTask;
+use crate::server::workers::backend::snapshot::task::WriteTask;
 use crate::server::workers::job::{MachineJob, ReadResult};
 use crate::server::workers::service::commit::{CommitError, CommitTask};
 use crate::server::workers::service::live_queries::{LiveJob, LiveRun};

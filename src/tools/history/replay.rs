@@ -170,7 +170,8 @@ impl Replay {
         while ![to, end].contains(&Point::Index(self.index())) {
             self.fill()?;
             let is_covered = |entry: &&Entry| [to, end].iter().all(|point| point.covers(entry.index, entry.time_ms));
-            let count = self.entries.iter().take(self.restored.max_batch_entries()).take_while(is_covered).count();
+            let max_count = self.restored.max_batch_entries(self.rulings.budget);
+            let count = self.entries.iter().take(max_count).take_while(is_covered).count();
             if count == 0 {
                 break;
             }

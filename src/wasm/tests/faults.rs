@@ -143,6 +143,7 @@ fn relaxed_and_unlimited_budgets_exceed_the_configured_one() {
     let with = |budgets| HOSTILE_BACKEND.factory(CLUSTER, budgets).init(at(0), b"").unwrap();
     let run = |apply_fuel, budget| {
         let mut backend = with(Budgets { apply_fuel, ..SMALL });
+        backend.set_level(crate::feature_level::FeatureLevel::NEWEST);
         backend.set_budget(budget);
         backend.apply(&[command(1, "fine")])
     };

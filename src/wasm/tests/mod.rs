@@ -1,5 +1,6 @@
 //! Runs the components in `guests/dist` and `tests/components` through the interfaces that replicas use.
 
+mod batches;
 mod caller;
 mod conformance;
 mod contract;

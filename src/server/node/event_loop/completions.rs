@@ -67,14 +67,13 @@ impl EventLoop {
             MachineEvent::MissingComponent(missing) => self.machine_lacks_component(incarnation, missing),
             MachineEvent::Answered(answers) => peer.replica.answered(answers),
             MachineEvent::Declined(queries) => peer.replica.declined(queries),
+            MachineEvent::QueryCrashed { origin, cost } => peer.replica.query_crashed(origin, cost),
             MachineEvent::Applied(applied) => self.entries_applied(incarnation, applied),
             MachineEvent::Outdated(query) => peer.replica.outdated(query),
             MachineEvent::ApplyPaused(next) => peer.replica.apply_paused(next),
             MachineEvent::ApplyFailure(failure) => peer.replica.apply_failed(failure),
             MachineEvent::Restored { meta, size_bytes, chain, sessions, access, level, component, settings } => {
                 peer.base_component = component;
-                // From now on the host requests query machines itself.
-                peer.first_query_machine = None;
                 peer.used_components.insert(component);
                 peer.replica.restored(&meta, size_bytes, chain, sessions, access, level);
                 peer.replica.settings_restored(*settings);

@@ -63,9 +63,6 @@ impl EventLoop {
         if !jobs.is_empty() {
             peer.machine_used();
         }
-        if let Some(first) = peer.take_first_query_machine() {
-            self.parts.workers.make_first_query_machine(incarnation, first);
-        }
         let has_deferred = peer.replica.raft().has_deferred();
         let has_replay_check_changed = peer.replica.contradicts_record() != peer.wrong_replay.is_some();
         for message in messages {

@@ -58,7 +58,6 @@ impl EventLoop {
         let host = self.new_machine_host(incarnation, &record.genesis).with_record(chain_record);
         let mut peer = HostedPeer::new(record, replica, base_component, MachineGauges::of(&host));
         peer.first_unrecorded = first_unrecorded;
-        peer.first_query_machine = snapshot.as_ref().and_then(|snapshot| host.first_query_machine(snapshot));
         self.parts.workers.add(incarnation, host);
         self.parts.workers.give(incarnation, MachineJob::Start(snapshot));
         self.look_for_members(incarnation, &mut peer);
@@ -96,10 +95,9 @@ impl EventLoop {
     }
 
     fn new_machine_host(&self, incarnation: Incarnation, genesis: &Genesis) -> MachineHost {
-        let Parts { registry, store, isolation, capture_budget, memory, .. } = &self.parts;
+        let Parts { registry, store, isolation, memory, .. } = &self.parts;
         let registry = Arc::clone(registry);
-        MachineHost::new(incarnation, genesis.clone(), registry, store.clone(), *isolation, capture_budget.clone())
-            .with_memory(memory.clone())
+        MachineHost::new(incarnation, genesis.clone(), registry, store.clone(), *isolation).with_memory(memory.clone())
     }
 
     /// Contacts the nodes of a peer's cluster. A peer that knows of none gives them time to contact it.

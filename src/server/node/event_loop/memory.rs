@@ -2,6 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
+use crate::feature_level::FeatureLevel;
+use crate::machine::Budget;
 use crate::protocol::{NodeRefusal, RequestError};
 use crate::server::memory::policy::{BackendUsage, MemoryState, Pressure};
 use crate::server::memory::{Ceiling, Shortage};
@@ -13,6 +15,7 @@ use crate::server::node::timing::ELECTION_TICKS;
 use crate::server::telemetry::recent::Severity;
 use crate::server::workers::job::MachineJob;
 use crate::types::Incarnation;
+use crate::wasm::writing_memory_bytes;
 
 /// How long a peer stays quiescent before its machine is unloaded, while memory is low.
 const UNLOAD_AFTER_MS: u64 = 10_000;
@@ -64,7 +67,8 @@ impl EventLoop {
     /// room would wait at it.
     pub(super) fn upgrade_memory_refusal(&self, name: &str) -> Option<RequestError> {
         let usage = backend_usage(self.peers.get(&self.incarnation_named(name)?)?)?;
-        let missing_bytes = (2 * self.memory_policy.size_bytes(usage.peer)?).saturating_sub(usage.total_bytes);
+        let peak_bytes = 2 * self.memory_policy.size_bytes(usage.peer)? + usage.buffer_bytes;
+        let missing_bytes = peak_bytes.saturating_sub(usage.total_bytes);
         self.parts.memory.check_new(missing_bytes, Ceiling::Retry).err()?;
 
         let reason = format!(
@@ -93,7 +97,6 @@ impl EventLoop {
         if peer.machine_state().obstacles().lacks_memory.is_none() {
             tracing::error!(peer = %peer.record.peer, "{text}");
             self.parts.recent.add(Severity::Error, Some(peer.record.peer.name()), text.clone());
-            peer.first_query_machine = None;
             peer.replica.machine_starts();
         }
         self.machine_changed(incarnation, Transition::LacksMemory(text));
@@ -104,7 +107,8 @@ impl EventLoop {
         let of_peers = refusing.map(|(_, peer)| {
             format!("{} refuses writes, because it grows while the node's memory is full", peer.record.peer)
         });
-        self.memory_policy.state().and_then(warning).into_iter().chain(of_peers).collect()
+        let of_states = self.peers.values().filter_map(headroom_warning);
+        self.memory_policy.state().and_then(warning).into_iter().chain(of_peers).chain(of_states).collect()
     }
 
     fn pressure_changed(&self) {
@@ -125,9 +129,35 @@ fn backend_usage(peer: &HostedPeer) -> Option<BackendUsage> {
     let counts = peer.machine_state().refusal(Need::Machine).is_none() && peer.state_usage.get().is_none();
     counts.then(|| BackendUsage {
         peer: peer.replica.raft().id(),
-        main_bytes: peer.memory_bytes.load(Ordering::Relaxed),
+        main_bytes: peer.memory.used_bytes.load(Ordering::Relaxed),
         total_bytes: peer.usage.meter.linear_memory_bytes(),
+        buffer_bytes: peer.memory.buffer_bytes.load(Ordering::Relaxed),
     })
+}
+
+/// Warns while a backend can still be upgraded, but could not if its buffers doubled, which they can do at once.
+fn headroom_warning(peer: &HostedPeer) -> Option<String> {
+    let BackendUsage { main_bytes, buffer_bytes, .. } = backend_usage(peer)?;
+    let (budgets, level) = (peer.replica.settings().base.budgets, peer.replica.feature_level());
+    let limit_bytes = writing_memory_bytes(&budgets, Budget::Configured, level);
+
+    // What a restored instance has beyond its budget are buffers too.
+    let writing_bytes = main_bytes + buffer_bytes;
+    if 2 * writing_bytes - main_bytes.min(budgets.memory_bytes) <= limit_bytes {
+        return None;
+    }
+
+    let remedy = if level < FeatureLevel::HEADROOM {
+        "upgrade zraft on all nodes, and remove the setting feature_level"
+    } else {
+        "upgrade now to a build that needs less, such as one with the current SDK; see docs/backends/snapshots.md"
+    };
+    Some(format!(
+        "the backend of {} needs {} MiB to write its state, and can be upgraded only within {} MiB: {remedy}",
+        peer.record.peer,
+        writing_bytes >> 20,
+        limit_bytes >> 20
+    ))
 }
 
 fn warning(MemoryState { pressure, demand_bytes, limit_bytes }: MemoryState) -> Option<String> {

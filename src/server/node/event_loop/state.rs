@@ -61,7 +61,6 @@ use crate::server::telemetry::recent::Recent;
 use crate::server::telemetry::refusals::RefusalLog;
 use crate::server::telemetry::request_trace::RequestTraces;
 use crate::server::telemetry::threads::Threads;
-use crate::server::workers::backend::capture::CaptureBudget;
 use crate::server::workers::backend::reproducibility::defect::ChainRecord;
 use crate::server::workers::components::ComponentRegistry;
 use crate::server::workers::job::MachineJob;
@@ -87,8 +86,6 @@ pub(in crate::server::node) struct Parts {
     pub(in crate::server::node) worker_threads: WorkerThreads,
     pub(in crate::server::node) registry: Arc<ComponentRegistry>,
     pub(in crate::server::node) isolation: Isolation,
-    /// The memory that the machines of all peers share for snapshots.
-    pub(in crate::server::node) capture_budget: CaptureBudget,
     pub(in crate::server::node) memory: MemoryGauge,
     pub(in crate::server::node) feature_level: FeatureLevel,
     pub(in crate::server::node) network: Network,

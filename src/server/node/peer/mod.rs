@@ -36,7 +36,6 @@ pub(super) mod usage;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 
 use tokio::sync::{oneshot, watch};
 
@@ -55,9 +54,9 @@ use crate::server::node::peer::log_holds::LogHolds;
 use crate::server::node::peer::membership_change::MembershipChangeState;
 use crate::server::node::peer::outside::PeerOutside;
 use crate::server::node::peer::usage::PeerUsage;
-use crate::server::workers::backend::build::FirstQueryMachine;
 use crate::server::workers::backend::reproducibility::defect::Defect;
 use crate::server::workers::host::MachineHost;
+use crate::server::workers::memory::MachineMemory;
 use crate::server::workers::service::usage::SharedUsage;
 use crate::store::StoredPeer;
 use crate::types::{Digest, Incarnation, Index, LogPosition, PeerId};
@@ -108,10 +107,7 @@ pub(crate) struct HostedPeer {
     pub(crate) leader_transfer: Option<WaitingTransfer>,
     /// What its published admission was derived from. `None` if that must be published again.
     pub(crate) admission_version: Option<AdmissionVersion>,
-    /// The pending request to build a query machine alongside the main one. `None` once it is submitted or obsolete.
-    pub(crate) first_query_machine: Option<FirstQueryMachine>,
-    /// The machine's memory usage, in bytes; zero if it is unloaded.
-    pub(crate) memory_bytes: Arc<AtomicU64>,
+    pub(crate) memory: Arc<MachineMemory>,
     /// The size of the state, if the peer runs a service.
     pub(crate) state_usage: SharedUsage,
     /// How many messages and snapshots for this peer were refused because they belonged to another cluster or came from
@@ -122,7 +118,7 @@ pub(crate) struct HostedPeer {
 
 impl HostedPeer {
     pub(crate) fn new(record: PeerRecord, replica: Replica, base_component: Digest, gauges: MachineGauges) -> Self {
-        let MachineGauges { memory_bytes, state_usage, meter } = gauges;
+        let MachineGauges { memory, state_usage, meter } = gauges;
         meter.set_restored_through(replica.raft().status().last.index.0);
         let directory = PeerDirectory::new(record.introduction.as_ref());
 
@@ -152,8 +148,7 @@ impl HostedPeer {
             membership_change: MembershipChangeState::default(),
             leader_transfer: None,
             admission_version: None,
-            first_query_machine: None,
-            memory_bytes,
+            memory,
             state_usage,
             refused: 0,
             usage: PeerUsage::new(meter),
@@ -196,14 +191,6 @@ impl HostedPeer {
         used.extend(self.webhooks.iter().cloned().map(Resource::Webhook));
         used
     }
-
-    /// Takes the request for the first query machine if it will be needed: a client is reading from this peer, or there
-    /// is no other peer to read from.
-    pub(crate) fn take_first_query_machine(&mut self) -> Option<FirstQueryMachine> {
-        let raft = self.replica.raft();
-        let is_needed = || self.replica.has_reads() || raft.configuration().members().len() <= 1;
-        if self.first_query_machine.is_some() && is_needed() { self.first_query_machine.take() } else { None }
-    }
 }
 
 /// Whether a peer is the leftover of a deleted cluster: see `event_loop::leftovers`.
@@ -219,14 +206,14 @@ pub(crate) enum Standing {
 /// The measurements that a machine's host shares with the event loop.
 #[derive(Default)]
 pub(crate) struct MachineGauges {
-    memory_bytes: Arc<AtomicU64>,
+    memory: Arc<MachineMemory>,
     state_usage: SharedUsage,
     meter: Arc<Meter>,
 }
 
 impl MachineGauges {
     pub(crate) fn of(host: &MachineHost) -> Self {
-        Self { memory_bytes: host.memory_bytes(), state_usage: host.state_usage(), meter: host.meter() }
+        Self { memory: host.memory(), state_usage: host.state_usage(), meter: host.meter() }
     }
 }
 

@@ -87,7 +87,7 @@ impl HostedPeer {
     /// Returns the component's memory usage and budget.
     pub(in crate::server::node) fn memory(&self) -> ComponentMemory {
         let budget_bytes = self.replica.settings().base.budgets.memory_bytes;
-        let of_instance = || self.memory_bytes.load(Ordering::Relaxed);
+        let of_instance = || self.memory.used_bytes.load(Ordering::Relaxed);
         ComponentMemory {
             used_bytes: self.state_usage.get().map_or_else(of_instance, |usage| usage.bytes),
             budget_bytes,

@@ -53,7 +53,6 @@ use crate::server::telemetry::latencies::Latencies;
 use crate::server::telemetry::recent::Recent;
 use crate::server::telemetry::refusals::RefusalLog;
 use crate::server::telemetry::threads::{BusyTime, Threads};
-use crate::server::workers::backend::capture::CaptureBudget;
 use crate::server::workers::backend::reproducibility::defect::ChainRecord;
 use crate::server::workers::components::ComponentRegistry;
 use crate::server::workers::pool::{WorkerPool, WorkerThreads};
@@ -211,7 +210,6 @@ fn start_parts(
         worker_threads,
         registry,
         isolation: tuning.isolation,
-        capture_budget: CaptureBudget::new(),
         memory,
         feature_level: tuning.feature_level,
         network,

@@ -1,34 +1,45 @@
-//! Builds machines on another thread while the peer's jobs continue.
+//! Builds machines on another thread, so that commands or queries continue meanwhile.
 
-use crate::machine::{HostPart, Kind, Machine, ReplayTarget, Run, RunOutcome, Runner};
-use crate::raft::SnapshotMeta;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use crate::machine::{Image, Machine, ReplayTarget, RunError, Runner};
 use crate::server::workers::backend::reproducibility::audit::Finding;
 use crate::server::workers::backup::BackupCheck;
 use crate::server::workers::rebuild::{HostError, RebuildSource};
 
+/// Where a copy of the main machine comes from.
+pub(crate) enum MachineSource {
+    Image(Arc<Image>),
+    /// The snapshot, and the log after it.
+    Log(ReplayTarget),
+    /// A machine that has fallen behind, and the log after it.
+    Behind(Box<Machine>, ReplayTarget),
+}
+
 /// A machine to build.
 pub(in crate::server::workers) enum BuildTask {
-    /// The main machine, which has died. If one of several entries killed it, they are applied one by one.
-    Main { runner: Runner, suspects: Option<Run>, source: RebuildSource },
-    /// A query machine with the state at `target`. `machine` is the result of an earlier task, and only has to catch
-    /// up.
-    Query { number: u64, machine: Option<Box<Machine>>, target: ReplayTarget, source: RebuildSource },
+    /// The main machine, which has died.
+    Main { runner: Runner, source: RebuildSource },
+    /// A query machine.
+    Query { number: u64, from: MachineSource, source: RebuildSource, ordered_at: Instant },
     /// A temporary machine that shows whether a backup can be restored.
     Backup { check: Box<BackupCheck>, restore_count: u64 },
 }
 
 /// The result of a [`BuildTask`].
 pub(crate) enum Built {
-    Main(Result<Rebuilt, HostError>),
+    Main(Result<Runner, HostError>),
+    Query(BuiltQueryMachine),
+    Backup { finding: Option<Finding>, restore_count: u64 },
+}
+
+pub(crate) struct BuiltQueryMachine {
+    pub(super) number: u64,
     /// `None` if a snapshot has replaced the log.
-    Query {
-        number: u64,
-        result: Result<Option<Box<Machine>>, BuildFailure>,
-    },
-    Backup {
-        finding: Option<Finding>,
-        restore_count: u64,
-    },
+    pub(super) result: Result<Option<Box<Machine>>, BuildFailure>,
+    /// The wall time, including that of its image.
+    pub(super) took: Duration,
 }
 
 /// Why there is no query machine.
@@ -38,67 +49,32 @@ pub(crate) enum BuildFailure {
     Other(String),
 }
 
-impl BuildFailure {
-    pub(super) fn of(error: &HostError, source: &RebuildSource) -> Self {
-        if error.is_wrong_replay() {
-            Self::Found(Finding::WrongReplay(source.snapshot_index()))
-        } else {
-            Self::Other(error.to_string())
+impl MachineSource {
+    /// Returns `None` if a snapshot has replaced the log.
+    pub(in crate::server::workers) fn build(self, source: &mut RebuildSource) -> Result<Option<Machine>, HostError> {
+        match self {
+            Self::Image(image) => image.load().map(Some).map_err(|fault| RunError::Host(fault.to_string())),
+            Self::Log(target) => target.replay(source),
+            Self::Behind(machine, target) => target.advance(*machine, source),
         }
     }
 }
 
-/// The main machine, and the outcome of the suspected entries.
-pub(crate) struct Rebuilt {
-    pub(super) runner: Runner,
-    pub(super) suspects: Option<(Run, RunOutcome)>,
-}
-
-/// Builds a query machine while the main machine is restored at startup, so that the first query does not wait for two
-/// restores in a row. The host is busy then, so the event loop starts this task. It does so only if the peer will serve
-/// reads, because the copy doubles the memory.
-pub(crate) struct FirstQueryMachine(pub(in crate::server::workers) BuildTask);
-
-impl FirstQueryMachine {
-    /// The host numbers its own query machines from 1.
-    pub(super) const NUMBER: u64 = 0;
-
-    /// `None` unless the snapshot is a backend's and has at least `large_bytes`. If it cannot be read, the main machine
-    /// reports why.
-    pub(super) fn of_large_snapshot(source: &RebuildSource, meta: &SnapshotMeta, large_bytes: u64) -> Option<Self> {
-        let snapshots = source.store.snapshots();
-        snapshots.file_bytes(source.incarnation, meta.position).ok()?.filter(|bytes| *bytes >= large_bytes)?;
-        let header = snapshots.open(source.incarnation, meta.position).ok()?.header().clone();
-        HostPart::decode(&header.host).ok().filter(|host| host.kind() == Kind::Backend)?;
-        let mut source = source.clone();
-        source.set_snapshot(Some(meta.clone()));
-        let target = ReplayTarget::of_snapshot(meta.position.index, header.chain);
-        Some(Self(BuildTask::Query { number: Self::NUMBER, machine: None, target, source }))
-    }
-}
-
 impl BuildTask {
-    /// Takes as long as restoring the state.
+    /// Without an image, it takes as long as restoring the state and replaying the log.
     pub(in crate::server::workers) fn run(self) -> Built {
         match self {
-            Self::Main { mut runner, suspects, mut source } => {
-                let result = match suspects {
-                    Some(run) => runner.find_fatal(&run, &mut source).map(|outcome| Some((run, outcome))),
-                    None => runner.reload(&mut source).map(|()| None),
-                };
-                Built::Main(result.map(|suspects| Rebuilt { runner, suspects }))
-            }
-            Self::Query { number, machine, target, mut source } => {
-                let built = source.memory.clone().bounded(|| match machine {
-                    Some(machine) => target.advance(*machine, &mut source),
-                    None => target.replay(&mut source),
-                });
-                let result = match built {
+            Self::Main { mut runner, mut source } => Built::Main(runner.reload(&mut source).map(|()| runner)),
+            Self::Query { number, from, mut source, ordered_at } => {
+                let result = match source.memory.clone().bounded(|| from.build(&mut source)) {
                     Ok(Ok(machine)) => Ok(machine.map(Box::new)),
-                    Ok(Err(error)) => Err(BuildFailure::of(&error, &source)),
+                    Ok(Err(error)) if error.is_wrong_replay() => {
+                        Err(BuildFailure::Found(Finding::WrongReplay(source.snapshot_index())))
+                    }
+                    Ok(Err(error)) => Err(BuildFailure::Other(error.to_string())),
                     Err(shortage) => Err(BuildFailure::Other(shortage.to_string())),
                 };
-                Built::Query { number, result }
+                Built::Query(BuiltQueryMachine { number, result, took: ordered_at.elapsed() })
             }
             Self::Backup { check, restore_count } => Built::Backup { finding: check.run(), restore_count },
         }

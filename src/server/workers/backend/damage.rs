@@ -4,7 +4,6 @@
 //! sends it again, as for a service.
 
 use crate::server::workers::backend::host::BackendHost;
-use crate::server::workers::backend::snapshot::SnapshotFailure;
 use crate::server::workers::common::Common;
 use crate::server::workers::job::MachineEvent;
 
@@ -12,24 +11,25 @@ impl BackendHost {
     /// Verifies the snapshot from which machines are built, and has it replaced if it is damaged. Returns the damage.
     pub(in crate::server::workers) fn check_damage(&mut self, common: &mut Common) -> Option<String> {
         // A machine that is being built reads the file anyway.
-        let runner = common.runner.as_mut()?;
-        let meta = common.source.snapshot.as_ref()?;
+        let runner = common.runner.as_ref()?;
+        let meta = common.source.snapshot.clone()?;
         let damage = common.source.store.snapshots().file_damage(common.source.incarnation, meta.position)?;
 
-        let Some(machine) = runner.machine_mut() else {
+        let Some(machine) = runner.machine() else {
             self.lose_state(common, damage.clone());
             return Some(damage);
         };
         tracing::warn!(peer = %common.source.incarnation, "{damage}; the running backend writes another snapshot");
+        self.snapshots.is_damaged = true;
         if machine.applied() != meta.position {
             common.events.push(MachineEvent::LiveSnapshotWanted);
             return Some(damage);
         }
 
         // A replica takes no second snapshot of an entry, and an idle cluster might never get another entry.
-        match common.source.write_snapshot(machine, meta) {
-            Ok(_) => {}
-            Err(SnapshotFailure::Fault(_)) => self.lose_state(common, damage.clone()),
+        match self.write_in_place(common, &meta) {
+            Ok(_) => self.snapshots.is_damaged = false,
+            Err(_) if common.machine().is_none() => self.lose_state(common, damage.clone()),
             Err(error) => tracing::error!(peer = %common.source.incarnation, %error, "cannot replace the snapshot"),
         }
         Some(damage)

@@ -1,21 +1,20 @@
 //! Runs backends. A backend's state is in the memory of its instance, so anything that runs beside the log needs an
 //! instance of its own, with a copy of the state:
 //!
-//! - The *main machine* applies the log ([`host`]).
+//! - The *main machine* applies the log ([`host`]). Its thread does nothing else, except take [`images`].
 //! - A *query machine* answers queries ([`queries`], [`query_machine`]). Spares join it while queries are slow
 //!   ([`query_machines`]).
-//! - One temporary machine writes a [`snapshot`], and another verifies it. Most snapshots of small states come from the
-//!   main machine instead ([`capture`]).
+//! - One temporary machine writes a [`snapshot`], and another verifies it.
 //! - Further temporary machines try whether snapshots reproduce the backend ([`reproducibility`]).
 //!
-//! Restoring a large state takes seconds, so such machines are built on other threads ([`build`]). With
-//! `isolation = "shared"`, the main machine does everything.
+//! Other threads [`build`] these machines from an image, or else from the snapshot and the log. With
+//! `isolation = "shared"`, the main machine also answers queries and writes snapshots.
 
 pub(crate) mod build;
-pub(crate) mod capture;
 mod cpu_stopwatch;
 mod damage;
 pub(super) mod host;
+pub(super) mod images;
 mod queries;
 pub(super) mod query_batch;
 pub(super) mod query_machine;

@@ -1,204 +1,179 @@
-//! Answers a backend's queries: creates query machines, and lends them to other threads so that a slow query delays no
-//! command.
-//!
-//! A query machine is created in one of two ways. If queries wait and the state is small, the host copies it on its own
-//! thread. Otherwise another thread builds it from the snapshot and the log while the main machine continues: for a
-//! large state, and for spares. A leader with a large state builds one before the first query.
+//! Answers a backend's queries: has query machines built, and lends them to other threads. Neither a slow query nor a
+//! fatal one delays commands for longer than an image takes.
+
+use std::time::Instant;
 
 use crate::machine::{Machine, RunError, Runner};
 use crate::protocol::RequestError;
-use crate::raft::SnapshotMeta;
 use crate::replica::{Query, QueryAnswer};
-use crate::server::workers::backend::build::{BuildFailure, BuildTask, FirstQueryMachine};
+use crate::server::workers::backend::build::{BuildFailure, BuildTask, BuiltQueryMachine, MachineSource};
 use crate::server::workers::backend::host::BackendHost;
 use crate::server::workers::backend::query_batch::{BatchTask, Returned};
-use crate::server::workers::backend::query_machine::{as_query_failure, cannot_be_built};
+use crate::server::workers::backend::query_machine::cannot_be_built;
 use crate::server::workers::backend::query_machines::{Loan, QueryMachines};
 use crate::server::workers::backend::reproducibility::samples::sample_of;
 use crate::server::workers::common::{Common, Wait};
+use crate::server::workers::job::MachineEvent;
 use crate::server::workers::rebuild::{HostError, RebuildSource};
 use crate::server::workers::task::ReadTask;
-use crate::types::Index;
-
-/// How many entries a new query machine may apply on the host's thread, which delays commands. If it is further behind,
-/// it first catches up on another thread.
-const MAX_BEHIND: u64 = 64;
-
-/// That limit grows by this factor each time it is exceeded, so that the machine catches up under any load.
-const MAX_BEHIND_GROWTH: u64 = 4;
 
 impl BackendHost {
     /// Answers or enqueues queries for the current state of the main machine.
-    pub(in crate::server::workers) fn query(
-        &mut self,
-        common: &mut Common,
-        mut queries: Vec<Query>,
-    ) -> Result<(), HostError> {
-        let Common { runner: Some(runner), source, .. } = common else { return Ok(()) };
+    pub(crate) fn query(&mut self, common: &mut Common, mut queries: Vec<Query>) -> Result<(), HostError> {
+        let Some(machines) = self.query_machines.as_mut().filter(|_| !self.reproducibility.is_live_only()) else {
+            return self.query_main_machine(common, queries);
+        };
+
+        // A query that does not reach the backend is no reason to create a machine.
         let mut answers = Vec::new();
-        match &mut self.query_machines {
-            Some(machines) if !self.reproducibility.is_live_only() => {
-                // A query that does not reach the backend is no reason to create a machine.
-                if let Some(machine) = runner.machine().filter(|_| machines.needs_machine()) {
-                    queries.retain(|query| {
-                        let Err(result) = query.for_backend(machine) else { return true };
-                        answers.push(QueryAnswer { requester: query.requester, index: runner.applied(), result });
-                        false
-                    });
-                }
-                machines.enqueue(queries);
-            }
-            _ => match queries.iter().map(|query| answer(runner, query, source)).collect() {
-                Ok(all) => {
-                    answers = all;
-                    if let Some(call) = sample_of(&queries, &answers) {
-                        self.reproducibility.served(&call, runner.applied());
-                    }
-                }
-                Err(error) => {
-                    // With any other error, the client would take the fatal query to the next peer.
-                    common.fail_queries(queries, &RequestError::BackendFault { message: error.to_string() });
-                    return Err(error);
-                }
-            },
+        if let Some(machine) = common.machine().filter(|_| machines.needs_machine()) {
+            queries.retain(|query| {
+                let Err(result) = query.for_backend(machine) else { return true };
+                answers.push(QueryAnswer { requester: query.requester, index: machine.applied().index, result });
+                false
+            });
         }
+        machines.enqueue(queries);
         common.answered(answers);
         Ok(())
     }
 
-    /// Lends machines for the waiting queries, and creates one if there is none. Runs after every job.
-    pub(in crate::server::workers) fn start_queries(&mut self, common: &mut Common) -> Result<(), HostError> {
-        let is_large = self.is_large(common);
-        let Some(machines) = &mut self.query_machines else { return Ok(()) };
-        let at = match (&common.wait, &mut common.runner) {
+    fn query_main_machine(&mut self, common: &mut Common, mut queries: Vec<Query>) -> Result<(), HostError> {
+        let Common { runner: Some(runner), source, events, .. } = common else { return Ok(()) };
+        let mut answers = Vec::with_capacity(queries.len());
+        let mut declined = Vec::new();
+        while let Some(query) = queries.get(answers.len()) {
+            let (origin, start) = (query.origin, Instant::now());
+            match answer(runner, query, source) {
+                Ok(answer @ QueryAnswer { result: Err(RequestError::BackendFault { .. }), .. }) => {
+                    answers.push(answer);
+                    events.push(MachineEvent::QueryCrashed { origin, cost: start.elapsed() });
+                    declined.extend(queries.extract_if(answers.len().., |query| query.origin == origin));
+                }
+                Ok(answer) => answers.push(answer),
+                Err(error) => {
+                    // With any other error, the client would take the fatal query to the next peer.
+                    queries.extend(declined);
+                    common.fail_queries(queries, &RequestError::BackendFault { message: error.to_string() });
+                    return Err(error);
+                }
+            }
+        }
+
+        if let Some(call) = sample_of(&queries, &answers) {
+            self.reproducibility.served(&call, runner.applied());
+        }
+        common.answered(answers);
+        common.decline(declined);
+        Ok(())
+    }
+
+    /// Lends machines for the waiting queries, and has one built if there is none.
+    pub(super) fn start_queries(&mut self, common: &mut Common) {
+        let at = match (&common.wait, &common.runner) {
             (Some(Wait::Rebuild(at)), _) => *at,
             (None, Some(runner)) if runner.machine().is_some() => {
                 let at = runner.at();
-                machines.trim_spares(spare_bytes(common));
-                if machines.needs_machine() && machines.has_waiting() {
-                    if !machines.is_building()
-                        && let Err(shortage) = common.check_room_for_copy()
-                    {
-                        // This error sends clients to another peer.
-                        let reason = format!("it answers no queries for now, for which {shortage}");
-                        common.fail_queries(machines.take_waiting(), &RequestError::PeerStopped { reason });
-                    } else if !is_large {
-                        self.copy_main_machine(common)?;
-                    } else if !machines.is_building() {
-                        build(machines, common, None, MAX_BEHIND);
-                    }
-                }
+                self.provide_query_machine(common);
                 at
             }
-            _ => return Ok(()),
+            _ => return,
         };
         for Loan { number, machine, batch } in self.query_machines.iter_mut().flat_map(QueryMachines::lend) {
             let (source, state) = (common.source.clone(), common.state_mark.clone());
             common.tasks.reads.push(ReadTask::Batch(Box::new(BatchTask { number, machine, batch, at, source, state })));
         }
-        Ok(())
+    }
+
+    fn provide_query_machine(&mut self, common: &mut Common) {
+        let Some(machines) = &mut self.query_machines else { return };
+        machines.trim_spares(spare_bytes(common));
+        if !machines.needs_machine() || !machines.has_waiting() || machines.is_building() {
+            return;
+        }
+
+        match common.make_room(&Common::check_room_for_copy) {
+            Ok(()) => self.build_query_machine(common, None),
+            Err(shortage) => {
+                // This error sends clients to another peer.
+                let reason = format!("it answers no queries for now, for which {shortage}");
+                common.fail_queries(machines.take_waiting(), &RequestError::PeerStopped { reason });
+            }
+        }
+    }
+
+    /// Asks another thread for a query machine with the current state. `behind` is the result of an earlier attempt.
+    fn build_query_machine(&mut self, common: &mut Common, behind: Option<Box<Machine>>) {
+        let ordered_at = Instant::now();
+        let from = match behind.zip(common.runner.as_ref()) {
+            Some((machine, runner)) => Some(MachineSource::Behind(machine, runner.target().clone())),
+            None => self.images.source(common),
+        };
+        if let Some((from, machines)) = from.zip(self.query_machines.as_mut()) {
+            let (number, source) = (machines.begin_build(), common.source.clone());
+            common.tasks.builds.push(BuildTask::Query { number, from, source, ordered_at });
+        }
     }
 
     /// Takes a query machine back, or notes its death. Builds spares if one of its queries was slow.
-    pub(in crate::server::workers) fn end_loan(&mut self, common: &mut Common, returned: Returned) {
+    pub(crate) fn end_loan(&mut self, common: &mut Common, returned: Returned) {
         if let (Some(call), Some(runner)) = (&returned.sample, &common.runner) {
             self.reproducibility.served(call, runner.applied());
         }
 
         let Some(machines) = &mut self.query_machines else { return };
-        if machines.end_loan(returned) && common.machine().is_some_and(|machine| machine.memory().is_some()) {
+        let Returned { crashed_by, longest, .. } = returned;
+        let was_slow = machines.end_loan(returned);
+
+        // The replica decides when the next query of that client runs.
+        if let Some(origin) = crashed_by {
+            common.events.push(MachineEvent::QueryCrashed { origin, cost: longest + machines.build_time });
+            common.decline(machines.take_waiting_if(&|query| query.origin == origin));
+        }
+
+        if was_slow && common.machine().is_some_and(|machine| machine.memory().is_some()) {
             for _ in 0..machines.want_spares(spare_bytes(common)) {
-                build(machines, common, None, MAX_BEHIND);
+                self.build_query_machine(common, None);
             }
         }
     }
 
-    /// Starts to build the query machine of a large state before a query needs it, unless the last attempt failed.
-    pub(super) fn prepare_query_machine(&mut self, common: &mut Common) {
+    /// Takes over a machine that another thread has built.
+    pub(crate) fn query_machine_built(&mut self, common: &mut Common, built: BuiltQueryMachine) {
+        let BuiltQueryMachine { number, result, took } = built;
         let Some(machines) = &mut self.query_machines else { return };
-        if machines.needs_machine() && !machines.is_building() && !machines.is_failing && !common.source.memory.is_low()
-        {
-            build(machines, common, None, MAX_BEHIND);
-        }
-    }
-
-    pub(in crate::server::workers) fn first_query_machine(
-        &self,
-        source: &RebuildSource,
-        snapshot: &SnapshotMeta,
-    ) -> Option<FirstQueryMachine> {
-        self.query_machines.as_ref()?;
-        FirstQueryMachine::of_large_snapshot(source, snapshot, self.large_state_bytes)
-    }
-
-    pub(in crate::server::workers) fn expect_first_query_machine(&mut self) {
-        if let Some(machines) = &mut self.query_machines {
-            machines.builds.insert(FirstQueryMachine::NUMBER, MAX_BEHIND);
-        }
-    }
-
-    /// Takes over a machine that another thread has built, once it has caught up with the main machine.
-    pub(in crate::server::workers) fn query_machine_built(
-        &mut self,
-        common: &mut Common,
-        number: u64,
-        result: Result<Option<Box<Machine>>, BuildFailure>,
-    ) {
-        let (Some(machines), Some(runner)) = (&mut self.query_machines, &common.runner) else { return };
-        let Some(max_behind) = machines.builds.remove(&number) else { return };
-        let caught_up = match result {
-            // The rulings on the entries that it lacks went with that snapshot.
-            Ok(Some(machine)) if machine.applied().index < common.source.snapshot_index() => None,
-            Ok(Some(machine)) if runner.applied().0.saturating_sub(machine.applied().index.0) > max_behind => {
-                return build(machines, common, Some(machine), max_behind * MAX_BEHIND_GROWTH);
+        let Some(stand_in) = machines.end_build(number, took) else { return };
+        match result {
+            Ok(Some(machine)) if stand_in.exists() => machines.take_over(number, stand_in.built(machine)),
+            // It has missed more entries than are kept in memory, but the log has them.
+            Ok(Some(machine)) if machine.applied().index >= common.source.snapshot_index() => {
+                self.build_query_machine(common, Some(machine));
             }
-            Ok(Some(machine)) => runner.target().advance(*machine, &mut common.source).ok().flatten(),
-            Ok(None) => None,
-            Err(failure) if machines.needs_machine() => return self.cannot_build(common, failure),
-            Err(failure) => return tracing::debug!(?failure, "cannot build a spare query machine"),
-        };
-        match caught_up {
-            Some(machine) => machines.take_over(runner.with_copy(machine)),
             // The queries come again, which starts another attempt.
-            None if machines.needs_machine() => common.decline(machines.take_waiting()),
-            None => {}
+            Ok(_) if machines.needs_machine() => common.decline(machines.take_waiting()),
+            Ok(_) => {}
+            Err(failure) if machines.needs_machine() => self.cannot_build(common, failure),
+            Err(failure) => tracing::debug!(?failure, "cannot build a spare query machine"),
         }
     }
 
     /// Removes and returns the matching queries that wait for a machine.
-    pub(in crate::server::workers) fn take_queries(&mut self, is_wanted: &dyn Fn(&Query) -> bool) -> Vec<Query> {
+    pub(crate) fn take_queries(&mut self, is_wanted: &dyn Fn(&Query) -> bool) -> Vec<Query> {
         self.query_machines.as_mut().map_or_else(Vec::new, |machines| machines.take_waiting_if(is_wanted))
     }
 
-    pub(in crate::server::workers) fn drop_query_machines(&mut self, common: &mut Common) {
+    pub(crate) fn drop_query_machines(&mut self, common: &mut Common) {
         if let Some(machines) = &mut self.query_machines {
             machines.clear();
             common.decline(machines.take_waiting());
         }
     }
 
-    /// The main machine is about to return to entry `to`.
-    pub(in crate::server::workers) fn rewound(&mut self, common: &mut Common, to: Index) {
-        if let Some(machines) = &mut self.query_machines {
-            machines.rewound(to);
-            common.decline(machines.take_waiting());
+    /// Drops the query machines if an image can replace them. Queries keep waiting.
+    pub(super) fn drop_replaceable_query_machines(&mut self) {
+        if let Some(machines) = self.query_machines.as_mut().filter(|_| self.images.are_available()) {
+            machines.clear();
         }
-    }
-
-    /// Creates a query machine on this thread, or fails the waiting queries.
-    fn copy_main_machine(&mut self, common: &mut Common) -> Result<(), HostError> {
-        let (Some(machines), Some(runner)) = (&mut self.query_machines, &mut common.runner) else { return Ok(()) };
-        let copy = match self.capturer.copy(runner, &mut common.source)? {
-            Some(copy) => Ok(copy),
-            None => as_query_failure(Runner::replayed(runner.target().clone(), &mut common.source))?,
-        };
-        match copy {
-            Ok(copy) if copy.machine().is_some() => machines.take_over(copy),
-            // A snapshot has replaced the log, and will be restored soon.
-            Ok(_) => common.fail_queries(machines.take_waiting(), &RequestError::Overloaded),
-            Err(error) => self.cannot_build(common, BuildFailure::of(&error, &common.source)),
-        }
-        Ok(())
     }
 
     /// Fails the waiting queries, unless the main machine answers them from now on.
@@ -224,14 +199,6 @@ impl BackendHost {
         }
         common.fail_queries(machines.take_waiting(), &cannot_be_built(&reason));
     }
-}
-
-/// Asks another thread for a query machine with the current state. `machine` is the result of an earlier attempt.
-fn build(machines: &mut QueryMachines, common: &mut Common, machine: Option<Box<Machine>>, max_behind: u64) {
-    let Some(runner) = &common.runner else { return };
-    let (number, target) = (machines.next_number(), runner.target().clone());
-    machines.builds.insert(number, max_behind);
-    common.tasks.builds.push(BuildTask::Query { number, machine, target, source: common.source.clone() });
 }
 
 /// The size by which spares are limited. While memory is low, every state is too large for them.

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use crate::machine::Sample;
-use crate::replica::{Query, QueryAnswer, SessionStreamId};
+use crate::replica::{Origin, Query, QueryAnswer, SessionStreamId};
 use crate::server::workers::backend::cpu_stopwatch::CpuStopwatch;
 use crate::server::workers::backend::query_machine::QueryMachine;
 use crate::server::workers::backend::reproducibility::samples::sample_of;
@@ -57,6 +57,8 @@ pub(crate) struct Returned {
     /// The mean wall time of the answered queries, if there are any.
     pub(in crate::server::workers) mean: Option<Duration>,
     pub(in crate::server::workers) sample: Option<Sample>,
+    /// The origin of the query that has killed the machine.
+    pub(in crate::server::workers) crashed_by: Option<Origin>,
 }
 
 impl QueryBatch {
@@ -71,14 +73,16 @@ impl QueryBatch {
     }
 
     /// Answers queries until none is left, the time slice ends or the machine dies. Returns a lower bound on the CPU time
-    /// of the slowest.
-    fn answer_with(&self, machine: &mut QueryMachine) -> Duration {
+    /// of the slowest, and the origin of a fatal one.
+    fn answer_with(&self, machine: &mut QueryMachine) -> (Duration, Option<Origin>) {
         let begun = Instant::now();
         let stopwatch = CpuStopwatch::start(begun);
         let (mut last, mut longest) = (begun, Duration::ZERO);
+        let mut crashed_by = None;
         let mut next = machine.exists().then(|| self.lock().left.pop_front()).flatten();
         while let Some(query) = next {
             let answer = machine.answer(&query);
+            crashed_by = (!machine.exists()).then_some(query.origin);
             let now = Instant::now();
             longest = longest.max(now - std::mem::replace(&mut last, now));
             let mut progress = self.lock();
@@ -87,7 +91,7 @@ impl QueryBatch {
             next = progress.left.pop_front_if(|_| machine.exists() && now - begun < TIME_SLICE);
         }
         // Wall time includes preemption, and reading the CPU time for each query would cost a system call.
-        stopwatch.stop(last).saturating_sub(last - begun - longest)
+        (stopwatch.stop(last).saturating_sub(last - begun - longest), crashed_by)
     }
 
     fn lock(&self) -> MutexGuard<'_, Progress> {
@@ -99,9 +103,9 @@ impl QueryBatch {
 impl BatchTask {
     pub(in crate::server::workers) fn run(self) -> ReadResult {
         let Self { number, mut machine, batch, at, mut source, state } = self;
-        machine.reach(at, &mut source);
+        machine.catch_up(at, &mut source);
         let begun = Instant::now();
-        let longest = batch.answer_with(&mut machine);
+        let (longest, crashed_by) = batch.answer_with(&mut machine);
         let Progress { left: unanswered, answered: queries, answers } = std::mem::take(&mut *batch.lock());
         let mean = begun.elapsed().checked_div(answers.len() as u32);
         let sample = sample_of(&queries, &answers);
@@ -110,7 +114,7 @@ impl BatchTask {
         let event = (!answers.is_empty()).then(|| {
             if state.is_replaced() { MachineEvent::Declined(queries) } else { MachineEvent::Answered(answers) }
         });
-        let returned = Returned { number, machine, unanswered, streams, longest, mean, sample };
+        let returned = Returned { number, machine, unanswered, streams, longest, mean, sample, crashed_by };
         ReadResult { event, job: Some(MachineJob::Returned(Box::new(returned))) }
     }
 }

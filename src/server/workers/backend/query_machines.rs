@@ -9,12 +9,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use crate::machine::{Run, Runner};
+use crate::machine::Run;
 use crate::replica::{Query, Replica, SessionStreamId};
 use crate::server::workers::backend::query_batch::{QueryBatch, Returned, TIME_SLICE};
 use crate::server::workers::backend::query_machine::QueryMachine;
 use crate::server::workers::backend::waiting_queries::WaitingQueries;
-use crate::server::workers::rebuild::{HostError, RebuildSource};
+#[cfg(test)]
 use crate::types::{HashChain, Index};
 
 /// A query that takes this much CPU time counts as slow.
@@ -35,8 +35,11 @@ const SPARES_KEPT: Duration = Duration::from_secs(60);
 pub(in crate::server::workers) struct QueryMachines {
     /// The machines, by number. Those that are lent collect the entries that they miss.
     machines: BTreeMap<u64, QueryMachine>,
-    /// The machines that other threads are building, each with how many entries it may be behind when it arrives.
-    pub(super) builds: BTreeMap<u64, u64>,
+    /// The machines that other threads are building. They collect entries too.
+    builds: BTreeMap<u64, QueryMachine>,
+    /// How long the last of them took.
+    pub(super) build_time: Duration,
+    idle_time: Duration,
     last_number: u64,
     /// When each [`Loan`] began, by machine number. The machine might have been dropped since.
     loans: BTreeMap<u64, Instant>,
@@ -72,6 +75,8 @@ impl QueryMachines {
         Self {
             machines: BTreeMap::new(),
             builds: BTreeMap::new(),
+            build_time: Duration::ZERO,
+            idle_time: Duration::ZERO,
             last_number: 0,
             loans: BTreeMap::new(),
             streams: BTreeMap::new(),
@@ -87,7 +92,7 @@ impl QueryMachines {
     }
 
     /// Whether there is no machine, and no loan to wait for.
-    pub(super) fn needs_machine(&self) -> bool {
+    pub(crate) fn needs_machine(&self) -> bool {
         self.machines.is_empty() && self.loans.is_empty()
     }
 
@@ -99,17 +104,24 @@ impl QueryMachines {
         !self.waiting.is_empty()
     }
 
-    pub(super) fn next_number(&mut self) -> u64 {
+    /// Registers a machine that another thread will build with the current state, and returns its number.
+    pub(super) fn begin_build(&mut self) -> u64 {
         self.last_number += 1;
+        self.builds.insert(self.last_number, QueryMachine::lent());
         self.last_number
     }
 
-    /// Adds a machine with the state of the main machine, unless it is no longer needed.
-    pub(super) fn take_over(&mut self, copy: Runner) {
+    /// Returns what has stood in for a machine while it was built, unless that was dropped meanwhile.
+    pub(super) fn end_build(&mut self, number: u64, took: Duration) -> Option<QueryMachine> {
+        self.build_time = took;
+        self.builds.remove(&number)
+    }
+
+    /// Adds a machine that was built, unless it is no longer needed.
+    pub(super) fn take_over(&mut self, number: u64, machine: QueryMachine) {
         self.is_failing = false;
         if self.machines.is_empty() || self.last_long.is_some() {
-            let number = self.next_number();
-            self.machines.insert(number, QueryMachine::new(copy));
+            self.machines.insert(number, machine);
         }
     }
 
@@ -120,34 +132,24 @@ impl QueryMachines {
     }
 
     /// See [`QueryMachine::applied`].
-    pub(in crate::server::workers) fn applied(
-        &mut self,
-        run: &Run,
-        count: usize,
-        at: (Index, HashChain),
-        can_copy: bool,
-        source: &mut RebuildSource,
-    ) -> Result<(), HostError> {
-        let result =
-            self.machines.values_mut().try_for_each(|machine| machine.applied(run, count, at, can_copy, source));
+    pub(crate) fn applied(&mut self, run: &Run, count: usize, took: Duration) {
+        for machine in self.machines.values_mut().chain(self.builds.values_mut()) {
+            machine.applied(run, count, took);
+        }
         self.drop_dead();
-        result
+        if !self.has_waiting() {
+            self.idle_time += took;
+        }
     }
 
-    /// See [`QueryMachine::rewound`].
-    pub(super) fn rewound(&mut self, to: Index) {
-        self.machines.values_mut().for_each(|machine| machine.rewound(to));
-        self.builds.clear();
-        self.drop_dead();
-    }
-
-    /// See [`QueryMachine::snapshot_taken`].
-    pub(super) fn snapshot_taken(&mut self, at: Index) {
-        self.machines.values_mut().for_each(|machine| machine.snapshot_taken(at));
+    /// The CPU time of the entries since a query last waited.
+    pub(super) fn idle_time(&self) -> Duration {
+        self.idle_time
     }
 
     /// Adds queries for the current state of the main machine, or a later one.
     pub(super) fn enqueue(&mut self, queries: Vec<Query>) {
+        self.idle_time = Duration::ZERO;
         self.waiting.add(queries);
     }
 
@@ -175,7 +177,7 @@ impl QueryMachines {
             let batch = QueryBatch::new(queries);
             loans.extend([Some(first), second].into_iter().flatten().filter_map(|number| self.loan(number, &batch)));
         }
-        // Machines that are far behind also catch up on another thread, so that commands do not wait.
+        // Machines that are far behind catch up, so that the next query need not wait for that.
         while let Some((&number, _)) = self.machines.iter().find(|(_, machine)| machine.is_far_behind()) {
             loans.extend(self.loan(number, &QueryBatch::new(VecDeque::new())));
         }
@@ -184,7 +186,7 @@ impl QueryMachines {
 
     /// Takes back a machine, which might have died. Returns whether one of its queries was slow.
     pub(super) fn end_loan(&mut self, returned: Returned) -> bool {
-        let Returned { number, machine, unanswered, streams, longest, mean, sample: _ } = returned;
+        let Returned { number, machine, unanswered, streams, longest, mean, .. } = returned;
         self.loans.remove(&number);
         // The machine might have been dropped meanwhile.
         self.machines.entry(number).and_modify(|own| own.take_back(machine));
@@ -238,7 +240,7 @@ impl QueryMachines {
     }
 
     fn loan(&mut self, number: u64, batch: &QueryBatch) -> Option<Loan> {
-        let machine = self.machines.get_mut(&number)?.lend(!batch.is_empty());
+        let machine = self.machines.get_mut(&number)?.lend();
         self.loans.insert(number, Instant::now());
         Some(Loan { number, machine, batch: batch.clone() })
     }

@@ -1,11 +1,11 @@
 //! Runs the jobs of one peer, and passes each to the part for the peer's kind of component.
 //!
-//! A machine that dies is rebuilt from the latest snapshot and the log ([`Runner`]). If a query killed it, only that
+//! A machine that dies is rebuilt from an image or a snapshot, and the log ([`Runner`]). If a query killed it, only that
 //! query fails. If a command did, the replica decides what follows. If a snapshot from the leader has already replaced
 //! the log, there is no machine until the replica has that snapshot restored.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 
 use crate::machine::{Genesis, Kind, Machine, Runner};
 use crate::protocol::RequestError;
@@ -13,8 +13,7 @@ use crate::raft::SnapshotMeta;
 use crate::replica::{Job, Query};
 use crate::server::config::Isolation;
 use crate::server::memory::MemoryGauge;
-use crate::server::workers::backend::build::{Built, FirstQueryMachine};
-use crate::server::workers::backend::capture::CaptureBudget;
+use crate::server::workers::backend::build::{Built, MachineSource};
 use crate::server::workers::backend::host::BackendHost;
 use crate::server::workers::backend::reproducibility::Reproducibility;
 use crate::server::workers::backend::reproducibility::audit::Finding;
@@ -24,6 +23,7 @@ use crate::server::workers::canary::CanaryFeed;
 use crate::server::workers::common::{Common, Wait};
 use crate::server::workers::components::ComponentRegistry;
 use crate::server::workers::job::{MachineEvent, MachineJob};
+use crate::server::workers::memory::MachineMemory;
 use crate::server::workers::rebuild::{HostError, RebuildError, RebuildSource};
 use crate::server::workers::service::host::ServiceHost;
 use crate::server::workers::service::usage::SharedUsage;
@@ -40,20 +40,19 @@ pub(crate) struct MachineHost {
     common: Common,
     runtime: Runtime,
     isolation: Isolation,
-    capture_budget: CaptureBudget,
     /// The machine's next deadline, as last reported.
     deadline_ms: Option<u64>,
     /// The endpoints and webhooks that the cluster uses, as last reported.
     endpoints: Vec<String>,
     webhooks: Vec<String>,
-    memory_bytes: Arc<AtomicU64>,
+    memory: Arc<MachineMemory>,
     state_usage: SharedUsage,
 }
 
 /// The part for one kind of component. It is chosen by [`MachineHost::set_kind`].
 enum Runtime {
     /// Also until the first machine has started.
-    Backend(BackendHost),
+    Backend(Box<BackendHost>),
     Service(ServiceHost),
 }
 
@@ -64,17 +63,15 @@ impl MachineHost {
         registry: Arc<ComponentRegistry>,
         store: Store,
         isolation: Isolation,
-        capture_budget: CaptureBudget,
     ) -> Self {
         Self {
             common: Common::new(RebuildSource::new(incarnation, genesis, registry, store)),
-            runtime: Runtime::Backend(BackendHost::new(isolation, capture_budget.clone())),
+            runtime: Runtime::Backend(Box::new(BackendHost::new(isolation))),
             isolation,
-            capture_budget,
             deadline_ms: None,
             endpoints: Vec::new(),
             webhooks: Vec::new(),
-            memory_bytes: Arc::default(),
+            memory: Arc::default(),
             state_usage: SharedUsage::default(),
         }
     }
@@ -93,9 +90,8 @@ impl MachineHost {
         self
     }
 
-    /// The memory of a backend's main machine, in bytes. Zero while it is unloaded.
-    pub(crate) fn memory_bytes(&self) -> Arc<AtomicU64> {
-        Arc::clone(&self.memory_bytes)
+    pub(crate) fn memory(&self) -> Arc<MachineMemory> {
+        Arc::clone(&self.memory)
     }
 
     /// The size of a service's state, also while its machine is unloaded.
@@ -106,12 +102,6 @@ impl MachineHost {
     /// Records the resources that all instances of the component use.
     pub(crate) fn meter(&self) -> Arc<Meter> {
         Arc::clone(&self.common.source.meter)
-    }
-
-    /// A query machine to build while the peer starts from this snapshot, if that would save time.
-    pub(crate) fn first_query_machine(&self, snapshot: &SnapshotMeta) -> Option<FirstQueryMachine> {
-        let Runtime::Backend(backend) = &self.runtime else { return None };
-        backend.first_query_machine(&self.common.source, snapshot)
     }
 
     /// Runs or queues a job, then runs the queued jobs that can proceed. Returns the events for the event loop. After
@@ -197,11 +187,8 @@ impl MachineHost {
                 std::mem::take(&mut common.queue).into_iter().for_each(|job| self.decline(job));
                 self.restore(meta)?;
             }
-            (MachineJob::Built(Built::Query { number, result }), Runtime::Backend(backend), _) => {
-                backend.query_machine_built(common, number, result);
-            }
-            (MachineJob::FirstQueryMachineOrdered, Runtime::Backend(backend), _) => {
-                backend.expect_first_query_machine()
+            (MachineJob::Built(Built::Query(built)), Runtime::Backend(backend), _) => {
+                backend.query_machine_built(common, built);
             }
             (MachineJob::SnapshotDone(result), Runtime::Backend(backend), _) => {
                 backend.finish_snapshot(common, result)?
@@ -248,8 +235,14 @@ impl MachineHost {
             MachineJob::Canary(order) => {
                 let target = runner.target().clone();
                 self.common.end_canary("another canary has taken its place");
+                let at = target.index();
+                let from = match &mut self.runtime {
+                    Runtime::Backend(backend) => backend.images.source(&mut self.common),
+                    Runtime::Service(_) => None,
+                };
                 // If it cannot start, dropping the order notifies the client.
-                self.common.canary = CanaryFeed::begin(target, &self.common.source, order);
+                let from = from.unwrap_or(MachineSource::Log(target));
+                self.common.canary = CanaryFeed::begin(at, from, &self.common.source, order);
             }
             // The client may have disconnected.
             MachineJob::Backup(reply) => match (BackupState::of(runner, source), &self.runtime) {
@@ -269,7 +262,7 @@ impl MachineHost {
             }
             MachineJob::Inspect(inspect) => runner.machine().map_or((), inspect),
             MachineJob::Unload => {
-                runner.unload();
+                self.common.unload();
                 match &mut self.runtime {
                     Runtime::Backend(backend) => backend.drop_query_machines(&mut self.common),
                     Runtime::Service(service) => service.checkpoints.close_database(&mut self.common),
@@ -293,7 +286,7 @@ impl MachineHost {
             (Job::Query(_, queries), Runtime::Backend(backend)) => backend.query(common, queries)?,
             (Job::Query(_, queries), Runtime::Service(_)) => ServiceHost::query(common, queries),
             (Job::Snapshot(meta), Runtime::Backend(backend)) => backend.snapshot(common, meta)?,
-            (Job::SnapshotAsIs(meta), Runtime::Backend(backend)) => backend.snapshot_in_place(common, meta)?,
+            (Job::SnapshotAsIs(meta), Runtime::Backend(backend)) => backend.live_snapshot(common, meta)?,
             (Job::Snapshot(meta) | Job::SnapshotAsIs(meta), Runtime::Service(service)) => {
                 service.checkpoints.begin_commit(common, meta);
             }
@@ -302,7 +295,7 @@ impl MachineHost {
                 common.end_canary(STATE_REPLACED);
                 common.state_mark.replace();
                 match runtime {
-                    Runtime::Backend(backend) => backend.rewound(common, to),
+                    Runtime::Backend(backend) => backend.drop_query_machines(common),
                     Runtime::Service(service) => service.live_queries.state_replaced(),
                 }
                 if let Some(runner) = &mut common.runner {
@@ -387,9 +380,9 @@ impl MachineHost {
             }
             (Kind::Backend, Runtime::Service(_)) => {
                 self.common.events.extend([MachineEvent::LiveDeadline(None), MachineEvent::ChangesFull(false)]);
-                let mut backend = BackendHost::new(self.isolation, self.capture_budget.clone());
+                let mut backend = BackendHost::new(self.isolation);
                 backend.reproducibility.started(&mut self.common);
-                Runtime::Backend(backend)
+                Runtime::Backend(Box::new(backend))
             }
             _ => return,
         };
@@ -404,8 +397,8 @@ impl MachineHost {
         }
         match &mut self.runtime {
             Runtime::Backend(backend) => {
-                backend.watch_reproducibility(&mut self.common);
-                backend.start_queries(&mut self.common)
+                backend.start_tasks(&mut self.common);
+                Ok(())
             }
             Runtime::Service(service) => service.start_live_queries(&mut self.common),
         }
@@ -442,9 +435,14 @@ impl MachineHost {
             service.report(common, first_event);
         }
         if !matches!(common.wait, Some(Wait::Rebuild(_))) {
-            self.memory_bytes.store(common.memory_bytes(), Ordering::Relaxed);
+            self.memory.used_bytes.store(common.memory_bytes(), Ordering::Relaxed);
         }
         let Some(machine) = common.machine() else { return };
+        if let Runtime::Backend(backend) = &self.runtime {
+            let used_bytes = common.memory_bytes();
+            let buffer_bytes = backend.snapshots.writing_bytes(used_bytes) - used_bytes;
+            self.memory.buffer_bytes.store(buffer_bytes, Ordering::Relaxed);
+        }
         self.state_usage.set(machine.service().map(Service::usage));
         let deadline_ms = machine.next_deadline_ms();
 

@@ -19,7 +19,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use crate::replica::{Job, Query};
-use crate::server::workers::backend::build::{BuildTask, FirstQueryMachine};
+use crate::server::workers::backend::build::BuildTask;
 use crate::server::workers::host::MachineHost;
 use crate::server::workers::job::{MachineEvent, MachineJob, ReadResult};
 use crate::server::workers::pool::scheduler::{ReadTasks, Turn, Turns};
@@ -219,14 +219,6 @@ impl WorkerPool {
         drop(state);
         // Freeing a large state is slow, and closing a service's database waits for its disk.
         tokio::task::spawn_blocking(move || drop((slot, builds, snapshots)));
-    }
-
-    /// Builds a peer's first query machine on another thread while its main machine is being restored.
-    pub(crate) fn make_first_query_machine(&self, incarnation: Incarnation, machine: FirstQueryMachine) {
-        self.give(incarnation, MachineJob::FirstQueryMachineOrdered);
-        let mut state = self.shared.lock();
-        state.build_tasks.push_back((incarnation, machine.0));
-        self.shared.wake_one(state);
     }
 
     /// Removes and returns a peer's matching queries that have not started yet.

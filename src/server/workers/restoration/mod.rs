@@ -117,7 +117,7 @@ impl Restoration {
                     drop(components.add(component, restored.machine.settings().base.budgets)?);
                 }
                 BackupPart::Entries(entries) => {
-                    for entries in entries.chunks(restored.max_batch_entries()) {
+                    for entries in entries.chunks(restored.max_batch_entries(rulings.budget)) {
                         apply(&mut restored.machine, entries, &rulings, &mut components)?;
                         if restored.has_many_changes() {
                             restored.commit(cluster, self.configuration.clone())?;

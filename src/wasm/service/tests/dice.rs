@@ -187,7 +187,11 @@ fn commands_draw_from_the_seed_which_replicas_and_forks_keep() {
     on_guest_thread(|| {
         let mut dice = Dice::seeded(1);
         let mut copy = dice.copy();
-        let machine = dice.machine.fork(Digest::default(), None, &mut dice.source).unwrap().unwrap();
+        let machine = dice
+            .machine
+            .fork(Digest::default(), None, crate::machine::Budget::Unlimited, &mut dice.source)
+            .unwrap()
+            .unwrap();
         let mut fork = Dice { machine, source: Source::default() };
         let first = dice.roll();
         assert_eq!([copy.roll(), fork.roll()], [first; 2]);

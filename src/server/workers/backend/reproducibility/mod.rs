@@ -3,8 +3,8 @@
 //! [Audits](audit) try throw-away snapshots [soon](schedule) after each new kind of call, and before a real one replaces
 //! the log. A backend that fails has a [`Defect`], and its peer keeps the log, which still leads to the right state.
 //!
-//! If the log is already gone, only the main machine is right. It then answers the queries and writes the snapshots
-//! itself. After a restart, the replay is compared with a hash chain that the node has recorded.
+//! If the log is already gone, only the main machine is right. It then answers the queries, and snapshots come from its
+//! images. After a restart, the replay is compared with a hash chain that the node has recorded.
 //!
 //! An upgrade reads the state from the main machine, so the snapshot that follows it ends the defect.
 
@@ -88,12 +88,15 @@ impl Reproducibility {
         }
     }
 
-    pub(super) fn applied(&mut self, common: &mut Common, applied: &[Applied]) {
+    /// Returns whether one of the entries has moved the state to a new instance.
+    pub(super) fn applied(&mut self, common: &mut Common, applied: &[Applied]) -> bool {
+        let mut has_new_instance = false;
         for Applied { position, outcome, chain, .. } in applied {
             if let Outcome::Upgraded { component, .. } = outcome {
                 self.instance_began(*component, position.index);
                 self.upgraded_at = position.index;
                 self.is_restored = false;
+                has_new_instance = true;
                 self.want_snapshot_after_upgrade(common);
             }
 
@@ -101,6 +104,7 @@ impl Reproducibility {
                 let before = std::mem::replace(&mut self.budgets, machine.settings().base.budgets);
                 if !only_raises_fuel(&before, &self.budgets) {
                     self.note_restore(common);
+                    has_new_instance = true;
                 }
             }
 
@@ -117,6 +121,7 @@ impl Reproducibility {
                 self.served(&call, machine.applied().index);
             }
         }
+        has_new_instance
     }
 
     /// The backend has served a call without an error.
@@ -203,6 +208,11 @@ impl Reproducibility {
     /// Whether the snapshot after the one at this entry must be audited.
     pub(super) fn has_news_since(&self, snapshot: Index) -> bool {
         self.schedule.has_news_since(snapshot)
+    }
+
+    /// The calls that a machine from a new snapshot must answer like the original, unless it is known to differ.
+    pub(super) fn samples(&self) -> Vec<Sample> {
+        if self.has_defect() { Vec::new() } else { self.samples.to_vec() }
     }
 
     pub(super) fn audit(&self, target: &ReplayTarget, copies_at: Vec<Index>) -> Audit {

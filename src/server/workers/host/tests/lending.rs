@@ -1,6 +1,6 @@
 //! Tests of a host whose query machine is on another thread.
 
-use super::large_state::{answered_at, query_at};
+use super::builds::{answered_at, query_at};
 use super::*;
 use crate::protocol::TriggerId;
 use crate::replica::{Replica, SessionStreamId};
@@ -8,6 +8,7 @@ use crate::replica::{Replica, SessionStreamId};
 /// Returns a host at entry 3, and a query of it that has not finished.
 fn with_long_query(peer: &TestPeer) -> (MachineHost, ReadTask) {
     let mut host = peer.host(Isolation::Separate);
+    host.run_with_queries(query_at(3));
     assert!(host.run(query_at(3)).is_empty());
     let task = host.take_read_tasks().pop().unwrap();
     (host, task)
@@ -17,7 +18,6 @@ fn with_long_query(peer: &TestPeer) -> (MachineHost, ReadTask) {
 fn commands_go_on_during_a_query_and_the_next_query_sees_them() {
     let peer = TestPeer::with_log(&["a", "b"]);
     let (mut host, long) = with_long_query(&peer);
-    // The entry is not in the log, so no other query machine could be built.
     assert!(matches!(host.run(apply(vec![entry(4, "c")]))[..], [MachineEvent::Applied(_)]));
     assert!(host.run_with_queries(query_at(4)).is_empty(), "it waits for the machine");
     let events = host.finish(long);
@@ -45,6 +45,7 @@ fn a_state_that_was_replaced_during_a_query_answers_nobody() {
     let (index, chain) = host.at();
     peer.append(vec![entry(4, "c")]);
     host.run(apply(vec![entry(4, "c")]));
+    host.run_with_queries(query_at(4));
     host.run(query_at(4));
     let long = host.take_read_tasks().pop().unwrap();
     host.run(query_at(4));
@@ -56,9 +57,10 @@ fn a_state_that_was_replaced_during_a_query_answers_nobody() {
 }
 
 #[test]
-fn queries_of_sessions_run_on_the_other_thread_and_outlive_one_that_kills_the_machine() {
+fn queries_of_sessions_run_on_the_other_thread_and_return_to_the_replica_after_one_that_kills_the_machine() {
     let peer = TestPeer::with_log(&["a", "b"]);
     let mut host = peer.host(Isolation::Separate);
+    host.run_with_queries(query_at(3));
     let requester = Requester::Session { stream: SessionStreamId(1), id: TriggerId(1), watch: false };
     let query = |word: &'static str| Query {
         requester,
@@ -72,9 +74,15 @@ fn queries_of_sessions_run_on_the_other_thread_and_outlive_one_that_kills_the_ma
     };
     assert!(host.run(MachineJob::Replica(Job::Query(Index(3), ["x", "panic", "y"].map(query).into()))).is_empty());
     let task = host.take_read_tasks().pop().unwrap();
-    let answers = |event| if let MachineEvent::Answered(answers) = event { answers } else { panic!("{event:?}") };
-    let are_ok: Vec<_> = host.finish(task).into_iter().flat_map(answers).map(|answer| answer.result.is_ok()).collect();
-    assert_eq!(are_ok, [true, false, true]);
+    let ReadResult { event: Some(MachineEvent::Answered(answers)), job: Some(job) } = task.run() else { panic!() };
+    assert_eq!(Vec::from_iter(answers.iter().map(|answer| answer.result.is_ok())), [true, false]);
+
+    let events = host.run(job);
+    let [MachineEvent::QueryCrashed { cost, .. }, MachineEvent::Declined(declined)] = &events[..] else {
+        panic!("{events:?}")
+    };
+    assert!(!cost.is_zero());
+    assert_eq!(*declined, [query("y")]);
 }
 
 #[test]

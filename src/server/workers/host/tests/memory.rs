@@ -18,9 +18,7 @@ struct Bench {
 
 impl Bench {
     fn new() -> Self {
-        let mut peer = TestPeer::with_log(&["a", "b"]);
-        peer.genesis.component = Digest::of(KV);
-        peer.store.components().put(peer.genesis.component, KV).unwrap();
+        let peer = TestPeer::with_log(&["a", "b"]).with_component(KV);
         Self { host: peer.host(Isolation::Separate), peer, last: 3 }
     }
 
@@ -101,6 +99,34 @@ fn a_job_waits_for_an_idle_machine_that_no_longer_fits() {
 }
 
 #[test]
+fn an_image_is_counted_and_goes_first() {
+    let mut bench = Bench::filled();
+    let main_bytes = bench.memory_bytes();
+    bench.clear();
+    assert_eq!(bench.memory_bytes(), 2 * main_bytes);
+
+    bench.host.common.source.memory.set_low(true);
+    bench.clear();
+    assert_eq!(bench.memory_bytes(), main_bytes);
+}
+
+#[test]
+fn the_last_good_copy_is_not_written_without_room_for_an_image() {
+    let mut bench = Bench::filled();
+    bench.take_snapshot();
+    bench.clear();
+    let at = bench.host.at();
+    bench.peer.store.snapshots().remove(PEER).unwrap();
+    bench.host.run(MachineJob::CheckDamage);
+
+    bench.set_room(false);
+    assert!(matches!(take_snapshot_at(&mut bench.host, bench.last)[..], [MachineEvent::SnapshotFailed(_)]));
+    assert_eq!(bench.host.at(), at);
+    bench.set_room(true);
+    bench.take_snapshot();
+}
+
+#[test]
 fn a_backend_that_has_shrunk_is_reloaded_if_memory_is_low() {
     for is_low in [false, true] {
         let mut bench = Bench::filled();
@@ -133,5 +159,5 @@ fn an_upgrade_waits_until_both_instances_fit() {
     bench.set_room(false);
     assert!(matches!(bench.host.run(apply(entries))[..], [MachineEvent::LacksMemory(_)]));
     bench.set_room(true);
-    assert!(matches!(bench.host.run(MachineJob::RetryStart)[..], [MachineEvent::Started, MachineEvent::Applied(_)]));
+    assert!(matches!(bench.host.run(MachineJob::RetryStart)[..], [MachineEvent::Started, MachineEvent::Applied(_), _]));
 }

@@ -8,14 +8,7 @@ impl TestPeer {
     fn restarted_host(&self) -> MachineHost {
         let wasm = Wasm::in_process(cache_dir()).unwrap();
         let registry = Arc::new(ComponentRegistry::new(wasm, self.store.components()));
-        MachineHost::new(
-            PEER,
-            self.genesis.clone(),
-            registry,
-            self.store.clone(),
-            Isolation::Separate,
-            CaptureBudget::new(),
-        )
+        MachineHost::new(PEER, self.genesis.clone(), registry, self.store.clone(), Isolation::Separate)
     }
 
     fn remove_component(&self) {

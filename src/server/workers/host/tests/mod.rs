@@ -1,10 +1,10 @@
 //! Tests of a host with a real store and a component that misbehaves on command.
 
+mod builds;
 mod canary;
-mod capture;
 mod checkpoints;
-mod first_query_machine;
-mod large_state;
+mod headroom;
+mod images;
 mod lending;
 mod live_queries;
 #[cfg(target_os = "linux")]
@@ -31,7 +31,7 @@ use super::*;
 use crate::machine::{Budget, Command, Factory, GuestFault, Outcome, Ruling, Rulings, Run};
 use crate::protocol::CommandError;
 use crate::raft::{Configuration, Entry, LogRead, LogReadPurpose, Payload, Write, WriteToken};
-use crate::replica::{QueryAnswer, QueryTime, Requester, Ticket, Wanted};
+use crate::replica::{Origin, QueryAnswer, QueryTime, Requester, Ticket, Wanted};
 use crate::server::workers::backend::build::BuildTask;
 use crate::server::workers::backend::query_machine::QueryMachine;
 use crate::server::workers::components::MissingComponent;
@@ -85,6 +85,13 @@ impl TestPeer {
         peer
     }
 
+    /// Runs another component.
+    fn with_component(mut self, component: &[u8]) -> Self {
+        self.genesis.component = Digest::of(component);
+        self.store.components().put(self.genesis.component, component).unwrap();
+        self
+    }
+
     /// Runs a native service instead of the component.
     fn with_service(mut self, functions: Arc<dyn Functions>) -> Self {
         self.genesis.component = Digest::of(b"service");
@@ -106,7 +113,7 @@ impl TestPeer {
 
     fn new_host(&self, isolation: Isolation) -> MachineHost {
         let (genesis, registry, store) = (self.genesis.clone(), Arc::clone(&self.registry), self.store.clone());
-        let mut host = MachineHost::new(PEER, genesis, registry, store, isolation, CaptureBudget::new());
+        let mut host = MachineHost::new(PEER, genesis, registry, store, isolation);
         // On a busy CPU, any query can be slow.
         host.backend().query_machines.iter_mut().for_each(|machines| machines.long_query = Duration::MAX);
         host
@@ -152,11 +159,25 @@ impl MachineHost {
         self.common.tasks.snapshot.take()
     }
 
-    /// Runs a job, and the read tasks that it produces.
+    /// Runs a job, its read tasks, and the builds that anything waits for. Omits the events that charge for crashes.
     fn run_with_queries(&mut self, job: MachineJob) -> Vec<MachineEvent> {
+        let mut events = self.run_without_builds(job);
+        let needs_machine = |backend: &BackendHost| backend.query_machines.iter().any(|it| it.needs_machine());
+        if self.common.wait.is_some() || matches!(&self.runtime, Runtime::Backend(it) if needs_machine(it)) {
+            for task in self.take_build_tasks() {
+                events.extend(self.run_with_queries(MachineJob::Built(task.run())));
+            }
+        }
+        events.retain(|event| !matches!(event, MachineEvent::QueryCrashed { .. }));
+        events
+    }
+
+    /// Runs a job, and the read tasks that it produces.
+    fn run_without_builds(&mut self, job: MachineJob) -> Vec<MachineEvent> {
         let mut events = self.run(job);
-        for task in self.take_read_tasks() {
-            events.extend(self.finish(task));
+        for ReadResult { event, job } in self.take_read_tasks().into_iter().map(ReadTask::run) {
+            events.extend(event);
+            events.extend(job.into_iter().flat_map(|job| self.run_without_builds(job)));
         }
         events
     }
@@ -171,6 +192,11 @@ impl MachineHost {
         self.backend().query_machines.as_ref().unwrap().states().pop()
     }
 
+    /// The entry of the image that is kept for a crash.
+    fn image_at(&self) -> Option<u64> {
+        Some(self.common.runner.as_ref()?.image()?.index().0)
+    }
+
     fn at(&self) -> (Index, HashChain) {
         let machine = self.common.machine().unwrap();
         (machine.applied().index, machine.chain())
@@ -183,7 +209,11 @@ fn apply(entries: Vec<Entry>) -> MachineJob {
 
 /// Takes a snapshot, and runs its background task if there is one.
 fn take_snapshot_at(host: &mut MachineHost, index: u64) -> Vec<MachineEvent> {
-    let events = host.run(MachineJob::Replica(Job::Snapshot(meta(index))));
+    take_snapshot(host, Job::Snapshot(meta(index)))
+}
+
+fn take_snapshot(host: &mut MachineHost, job: Job) -> Vec<MachineEvent> {
+    let events = host.run(MachineJob::Replica(job));
     match host.take_snapshot_task() {
         Some(task) => host.run(task.run()),
         None => events,
@@ -204,7 +234,7 @@ fn meta(index: u64) -> SnapshotMeta {
 fn ask(host: &mut MachineHost, words: &[&'static str]) -> Vec<Result<(), RequestError>> {
     let query = |(number, word): (u64, &&'static str)| Query {
         requester: Requester::Client(Ticket(number)),
-        origin: Default::default(),
+        origin: Origin::new(None, number),
         client: None,
         claims: Default::default(),
         session: None,
@@ -271,7 +301,7 @@ fn after_a_snapshot_the_machine_is_rebuilt_from_it() {
         // No entry is left in the log.
         let last = meta(3).position;
         peer.write(Write { snapshot: Some(meta(3).into()), discard_through: Some(last), ..Write::new(WriteToken(2)) });
-        let events = host.run(apply(vec![entry(4, "panic")]));
+        let events = host.run_with_queries(apply(vec![entry(4, "panic")]));
         assert!(matches!(events[..], [MachineEvent::ApplyFailure(_)]), "{events:?}");
         assert!(is_fault(&ask(&mut host, &["panic"])[0]));
         assert_eq!(host.at(), before);
@@ -309,7 +339,7 @@ fn a_command_that_kills_the_machine_is_found_among_others() {
     let peer = TestPeer::with_log(&["a", "b"]);
     let mut host = peer.host(Isolation::Separate);
     peer.append(vec![entry(4, "c"), entry(5, "panic"), entry(6, "d")]);
-    let events = host.run(apply(vec![entry(4, "c"), entry(5, "panic"), entry(6, "d")]));
+    let events = host.run_with_queries(apply(vec![entry(4, "c"), entry(5, "panic"), entry(6, "d")]));
     let [MachineEvent::Applied(applied), MachineEvent::ApplyFailure(died)] = &events[..] else { panic!("{events:?}") };
     assert_eq!(applied.iter().map(|applied| applied.position.index).collect::<Vec<_>>(), [Index(4)]);
     assert_eq!((died.on, died.budget, died.fault.kind), (Index(5), Budget::Configured, GuestFault::Trap));

@@ -1,6 +1,8 @@
 //! Tests of the query machine.
 
 use super::*;
+use crate::server::workers::backend::host::MAX_IDLE_INTERVALS;
+use crate::server::workers::backend::images::MAX_INTERVAL;
 
 /// Returns the entry and the hash chain at which the query machine is. It must exist.
 fn query_machine_at(host: &mut MachineHost) -> (Index, HashChain) {
@@ -45,7 +47,7 @@ fn a_query_that_finds_the_snapshot_missing_has_it_written_again() {
     let mut host = peer.host(Isolation::Separate);
     assert!(matches!(take_snapshot_at(&mut host, 3)[..], [MachineEvent::SnapshotTaken(..)]));
     // Otherwise the query machine would be copied from the main machine.
-    host.backend().capturer.forbid();
+    host.backend().images.are_disabled = true;
     peer.store.snapshots().remove(PEER).unwrap();
 
     assert_eq!(ask(&mut host, &["x"]), [Err(RequestError::Overloaded)]);
@@ -61,7 +63,7 @@ fn the_query_machine_follows_the_main_machine() {
     assert_eq!(query_machine_at(&mut host), host.at());
 
     peer.append(vec![entry(4, "c"), entry(5, "panic"), entry(6, "d")]);
-    let events = host.run(apply(vec![entry(4, "c"), entry(5, "panic"), entry(6, "d")]));
+    let events = host.run_with_queries(apply(vec![entry(4, "c"), entry(5, "panic"), entry(6, "d")]));
     let [_, MachineEvent::ApplyFailure(died)] = &events[..] else { panic!("{events:?}") };
     let rulings = Rulings { budget: Budget::Relaxed, rulings: vec![(Index(5), Ruling::Skip(died.fault.clone()))] };
     let entries = vec![entry(5, "panic"), entry(6, "d")];
@@ -71,7 +73,7 @@ fn the_query_machine_follows_the_main_machine() {
     assert_eq!(query_machine_at(&mut host), host.at());
     assert!(is_fault(&ask_at(&mut host, 6, "panic")));
     ask_at(&mut host, 6, "x").unwrap();
-    assert_eq!(query_machine_at(&mut host), host.at(), "it is made again with the same rulings");
+    assert_eq!(query_machine_at(&mut host), host.at(), "it is made again");
 }
 
 #[test]
@@ -82,9 +84,8 @@ fn a_query_machine_that_differs_is_made_again() {
     peer.append(vec![entry(4, "c")]);
     let run = |word| Run { entries: vec![entry(4, word)], rulings: Rulings::default() };
     let Common { runner: Some(runner), source, .. } = &mut host.common else { panic!() };
-    let Runtime::Backend(BackendHost { query_machines: Some(machines), .. }) = &mut host.runtime else { panic!() };
     runner.apply(&run("c"), source).unwrap();
-    machines.applied(&run("another"), 1, runner.at(), false, source).unwrap();
+    host.backend().query_machines.as_mut().unwrap().applied(&run("another"), 1, Duration::ZERO);
     ask_at(&mut host, 4, "x").unwrap();
     assert_eq!(query_machine_at(&mut host), host.at());
 }
@@ -96,12 +97,15 @@ fn the_query_machine_is_never_far_behind_nor_ahead() {
     let mut host = peer.host(Isolation::Separate);
     ask_at(&mut host, 3, "x").unwrap();
     let before = host.at();
-    let last = 3 + QueryMachine::MAX_PENDING as u64;
-    host.run(apply((4..last).map(|index| entry(index, "c")).collect()));
+    host.backend().run_time = QueryMachine::MAX_PENDING_TIME / 2;
+    host.run_with_queries(apply(vec![entry(4, "c")]));
     assert_eq!(query_machine_at(&mut host), before);
-    host.run(apply(vec![entry(last, "c")]));
+    host.run(apply(vec![entry(5, "c")]));
+    let catch_up = host.take_read_tasks().pop().expect("another thread applies the entries again");
+    host.finish(catch_up);
     assert_eq!(query_machine_at(&mut host), host.at());
-    host.run(apply(vec![entry(last + 1, std::str::from_utf8(&LARGE).unwrap())]));
+
+    host.run_with_queries(apply(vec![entry(6, std::str::from_utf8(&LARGE).unwrap())]));
     assert_eq!(query_machine_at(&mut host), host.at(), "large entries do not wait, however few they are");
     host.run(MachineJob::Replica(Job::Rewind(before.0, before.1)));
     assert_eq!(host.query_machine_at(), None, "it was dropped, since it was ahead");
@@ -112,23 +116,19 @@ fn the_query_machine_is_never_far_behind_nor_ahead() {
 }
 
 #[test]
-fn an_idle_query_machine_is_dropped_if_it_can_be_copied_quickly() {
+fn an_idle_query_machine_is_dropped_if_an_image_can_replace_it() {
     let peer = TestPeer::with_log(&["a", "b"]);
-    for can_copy in [false, true] {
+    for has_images in [false, true] {
         let mut host = peer.host(Isolation::Separate);
+        host.backend().images.are_disabled = !has_images;
         ask_at(&mut host, 3, "x").unwrap();
-        if can_copy {
-            host.backend().capturer.allow(Duration::ZERO);
-        }
-        let last = 3 + QueryMachine::MAX_IDLE_ENTRIES as u64;
-        host.run(apply((4..=last).map(|index| entry(index, "c")).collect()));
-        assert_eq!(query_machine_at(&mut host), host.at(), "it is kept so far");
-        host.run(apply(vec![entry(last + 1, "c")]));
-        assert_eq!(host.query_machine_at().is_none(), can_copy);
-        // These entries are in no log: the machine can only be copied from the main machine.
-        ask_at(&mut host, last + 1, "x").unwrap();
+
+        host.backend().run_time = MAX_INTERVAL * (MAX_IDLE_INTERVALS + 1);
+        host.run_with_queries(apply(vec![entry(4, "c")]));
+        assert_eq!(host.query_machine_at().is_none(), has_images);
+
+        // The entry is in no log, so a new machine can only come from an image.
+        ask_at(&mut host, 4, "x").unwrap();
         assert_eq!(query_machine_at(&mut host), host.at());
-        host.run(apply((last + 2..last + 99).map(|index| entry(index, "c")).collect()));
-        assert_eq!(query_machine_at(&mut host), host.at(), "the copy comes to the same hash chain");
     }
 }

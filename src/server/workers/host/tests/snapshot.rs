@@ -3,7 +3,7 @@
 use super::*;
 use crate::store::StoreError;
 
-fn begin(host: &mut MachineHost, index: u64) -> SnapshotTask {
+pub(super) fn begin(host: &mut MachineHost, index: u64) -> SnapshotTask {
     assert!(host.run(MachineJob::Replica(Job::Snapshot(meta(index)))).is_empty());
     host.take_snapshot_task().unwrap()
 }
@@ -60,7 +60,7 @@ fn a_snapshot_behind_a_command_that_has_crashed_is_declined() {
     for isolation in [Isolation::Separate, Isolation::Shared] {
         let peer = TestPeer::with_log(&["a", "b"]);
         let mut host = peer.host(isolation);
-        host.run(apply(vec![entry(4, "panic")]));
+        host.run_with_queries(apply(vec![entry(4, "panic")]));
         assert!(matches!(take_snapshot_at(&mut host, 4)[..], [MachineEvent::SnapshotDeclined]));
     }
 }
@@ -83,7 +83,7 @@ fn a_snapshot_with_another_hash_chain_is_not_taken() {
     assert!(matches!(found, Err(StoreError::SnapshotMissing { .. })), "{found:?}");
     assert!(matches!(host.run(apply(vec![entry(5, "d")]))[..], [MachineEvent::Applied(_)]), "the machine goes on");
     // That snapshot has the state of the main machine, whatever the log says.
-    let events = host.run(MachineJob::Replica(Job::SnapshotAsIs(meta(5))));
+    let events = take_snapshot(&mut host, Job::SnapshotAsIs(meta(5)));
     assert!(matches!(events[..], [MachineEvent::SnapshotTaken(..)]), "{events:?}");
     let restored = peer.new_host(Isolation::Separate).run(MachineJob::Start(Some(meta(5))));
     assert!(matches!(&restored[..], [MachineEvent::Restored { chain, .. }] if *chain == host.at().1), "{restored:?}");
@@ -101,7 +101,7 @@ fn a_missing_snapshot_is_replaced_by_the_running_machine_or_else_by_the_leader()
 
     peer.store.snapshots().remove(PEER).unwrap();
     assert!(matches!(take_snapshot_at(&mut host, 4)[..], [LiveSnapshotWanted, SnapshotDeclined]));
-    assert!(matches!(host.run(MachineJob::Replica(Job::SnapshotAsIs(meta(4))))[..], [SnapshotTaken(..)]));
+    assert!(matches!(take_snapshot(&mut host, Job::SnapshotAsIs(meta(4)))[..], [SnapshotTaken(..)]));
 
     host.run(MachineJob::Unload);
     peer.store.snapshots().remove(PEER).unwrap();
@@ -115,10 +115,7 @@ const FORGETFUL: &[u8] = include_bytes!("../../../../../tests/components/forgetf
 
 /// Only the first command uses the state that is not saved.
 fn forgetful_peer() -> TestPeer {
-    let mut peer = TestPeer::with_log(&["skipped", "idle"]);
-    peer.genesis.component = Digest::of(FORGETFUL);
-    peer.store.components().put(peer.genesis.component, FORGETFUL).unwrap();
-    peer
+    TestPeer::with_log(&["skipped", "idle"]).with_component(FORGETFUL)
 }
 
 #[test]
@@ -141,4 +138,11 @@ fn a_lossy_snapshot_is_declined_even_if_the_backend_is_too_large_for_audits() {
         assert!(matches!(events[..], [MachineEvent::Defect(Some(_)), MachineEvent::SnapshotDeclined]), "{events:?}");
         assert!(peer.store.snapshots().open(PEER, meta(3).position).is_err());
     }
+}
+
+#[test]
+fn a_lossy_snapshot_from_an_image_is_declined() {
+    let peer = forgetful_peer();
+    let events = take_snapshot(&mut peer.host(Isolation::Separate), Job::SnapshotAsIs(meta(3)));
+    assert!(matches!(events[..], [MachineEvent::Defect(Some(_)), MachineEvent::SnapshotDeclined]), "{events:?}");
 }

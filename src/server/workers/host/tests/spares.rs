@@ -9,7 +9,7 @@ use crate::server::workers::backend::query_machines::{MAX_SPARE_BYTES, QueryMach
 fn queries(at: u64, words: &[(u64, &'static str)]) -> MachineJob {
     let query = |&(stream, word): &(u64, &'static str)| Query {
         requester: Requester::Session { stream: SessionStreamId(stream), id: TriggerId(stream), watch: false },
-        origin: Default::default(),
+        origin: Origin::new(None, stream),
         client: None,
         claims: Default::default(),
         session: None,

@@ -2,10 +2,11 @@
 
 use super::*;
 
-/// A host for which every state is large.
+/// A host for which every state is large, and that has no images.
 fn large_host(peer: &TestPeer) -> MachineHost {
     let mut host = peer.host(Isolation::Separate);
     host.backend().large_state_bytes = 0;
+    host.backend().images.are_disabled = true;
     host
 }
 
@@ -13,7 +14,7 @@ fn large_host(peer: &TestPeer) -> MachineHost {
 fn build(host: &mut MachineHost) -> Vec<MachineEvent> {
     let tasks = host.take_build_tasks();
     assert!(!tasks.is_empty(), "no machine is to be made");
-    tasks.into_iter().flat_map(|task| host.run_with_queries(MachineJob::Built(task.run()))).collect()
+    tasks.into_iter().flat_map(|task| host.run_without_builds(MachineJob::Built(task.run()))).collect()
 }
 
 pub(super) fn query_at(index: u64) -> MachineJob {
@@ -45,19 +46,19 @@ pub(super) fn answered_at(events: &[MachineEvent]) -> Option<Index> {
 fn queries_are_answered_while_the_main_machine_is_rebuilt() {
     let peer = TestPeer::with_log(&["a", "b"]);
     let mut host = large_host(&peer);
-    assert!(host.run_with_queries(query_at(3)).is_empty());
+    assert!(host.run_without_builds(query_at(3)).is_empty());
     assert_eq!(answered_at(&build(&mut host)), Some(Index(3)));
 
     peer.append(vec![entry(4, "panic"), entry(5, "c")]);
     let events = host.run(apply(vec![entry(4, "panic")]));
     let [MachineEvent::ApplyFailure(died), MachineEvent::Rebuilding] = &events[..] else { panic!("{events:?}") };
     assert_eq!(died.on, Index(4));
-    assert_eq!(answered_at(&host.run_with_queries(query_at(3))), Some(Index(3)));
+    assert_eq!(answered_at(&host.run_without_builds(query_at(3))), Some(Index(3)));
     let rulings = Rulings { budget: Budget::Configured, rulings: vec![(Index(4), Ruling::Skip(died.fault.clone()))] };
     let run = Run { entries: vec![entry(4, "panic"), entry(5, "c")], rulings };
     assert!(host.run(MachineJob::Replica(Job::Apply(run))).is_empty(), "it waits for the machine");
-    assert!(host.run_with_queries(query_at(5)).is_empty(), "its client knows of a later entry");
-    assert_eq!(answered_at(&host.run_with_queries(query_at(3))), Some(Index(3)));
+    assert!(host.run_without_builds(query_at(5)).is_empty(), "its client knows of a later entry");
+    assert_eq!(answered_at(&host.run_without_builds(query_at(3))), Some(Index(3)));
 
     let events = build(&mut host);
     let [MachineEvent::Started, MachineEvent::Applied(applied), _] = &events[..] else { panic!("{events:?}") };
@@ -85,7 +86,7 @@ fn the_access_list_is_read_before_there_is_a_query_machine() {
 }
 
 #[test]
-fn the_entry_that_has_killed_the_machine_is_found_on_the_other_thread() {
+fn the_entry_that_has_killed_the_machine_is_found_between_two_rebuilds() {
     let peer = TestPeer::with_log(&["a", "b"]);
     let mut host = large_host(&peer);
     let entries = [entry(4, "c"), entry(5, "panic"), entry(6, "d")];
@@ -106,13 +107,14 @@ fn a_rewound_state_is_not_read_while_the_machine_is_rebuilt() {
     let peer = TestPeer::with_log(&["a", "b"]);
     let mut host = large_host(&peer);
     let before = host.at();
-    host.run_with_queries(query_at(3));
+    host.run_without_builds(query_at(3));
     build(&mut host);
     peer.append(vec![entry(4, "c"), entry(5, "panic")]);
     host.run(apply(vec![entry(4, "c")]));
     host.run(apply(vec![entry(5, "panic")]));
     assert!(host.run(MachineJob::Replica(Job::Rewind(before.0, before.1))).is_empty());
-    assert!(host.run_with_queries(query_at(3)).is_empty(), "the query machine may have applied entry 4");
+    assert!(host.run_without_builds(query_at(3)).is_empty(), "the query machine may have applied entry 4");
+    assert!(matches!(build(&mut host)[..], [MachineEvent::Started]));
     assert_eq!(answered_at(&build(&mut host)), Some(Index(3)));
 }
 
@@ -121,7 +123,7 @@ fn queries_that_have_begun_or_wait_are_declined_once_a_rewind_is_queued_behind_a
     let peer = TestPeer::with_log(&["a", "b"]);
     let mut host = large_host(&peer);
     let (index, chain) = host.at();
-    host.run_with_queries(query_at(3));
+    host.run_without_builds(query_at(3));
     build(&mut host);
     peer.append(vec![entry(4, "panic")]);
     host.run(apply(vec![entry(4, "panic")]));
@@ -137,35 +139,37 @@ fn queries_that_have_begun_or_wait_are_declined_once_a_rewind_is_queued_behind_a
 fn the_main_machine_goes_on_while_the_query_machine_is_made() {
     let peer = TestPeer::with_log(&["a", "b"]);
     let mut host = large_host(&peer);
-    assert!(host.run_with_queries(query_at(3)).is_empty());
+    assert!(host.run_without_builds(query_at(3)).is_empty());
     let entries: Vec<_> = (4..=200).map(|index| entry(index, "c")).collect();
     peer.append(entries.clone());
     assert!(matches!(host.run(apply(entries))[..], [MachineEvent::Applied(_)]));
-    assert!(host.run_with_queries(query_at(200)).is_empty());
-    assert!(build(&mut host).is_empty(), "it is far behind by now");
+    assert!(host.run_without_builds(query_at(200)).is_empty());
     let events = build(&mut host);
     let [MachineEvent::Answered(answers)] = &events[..] else { panic!("{events:?}") };
     assert!(answers.iter().all(|answer| answer.index == Index(200) && answer.result.is_ok()) && answers.len() == 2);
-    assert_eq!(answered_at(&host.run_with_queries(query_at(200))), Some(Index(200)));
+    assert_eq!(answered_at(&host.run_without_builds(query_at(200))), Some(Index(200)));
 }
 
 #[test]
-fn a_leader_makes_the_query_machine_before_the_first_query_unless_that_fails() {
+fn a_query_machine_that_has_missed_too_much_catches_up_from_the_log() {
+    static LARGE: [u8; 1 << 20] = [b'c'; 1 << 20];
     let peer = TestPeer::with_log(&["a", "b"]);
     let mut host = large_host(&peer);
-    assert!(matches!(take_snapshot_at(&mut host, 3)[..], [MachineEvent::SnapshotTaken(..)]));
-    let follower = Rulings { budget: Budget::Relaxed, rulings: Vec::new() };
-    host.run(MachineJob::Replica(Job::Apply(Run { entries: vec![entry(4, "c")], rulings: follower })));
-    assert!(host.take_build_tasks().is_empty(), "nobody may ever read from a follower");
-    peer.append((4..=6).map(|index| entry(index, "c")).collect());
-    host.run(apply(vec![entry(5, "c")]));
+    host.run(query_at(3));
+    for index in (4..).take(QueryMachine::MAX_MISSED_BYTES / LARGE.len() + 2) {
+        let entries = vec![entry(index, std::str::from_utf8(&LARGE).unwrap())];
+        peer.append(entries.clone());
+        host.run(apply(entries));
+    }
 
-    peer.store.snapshots().remove_one(PEER, meta(3).position).unwrap();
-    assert!(matches!(build(&mut host)[..], [MachineEvent::LiveSnapshotWanted]));
-    host.run(apply(vec![entry(6, "c")]));
-    assert!(host.take_build_tasks().is_empty(), "it would fail again at every entry");
-    assert!(host.run_with_queries(query_at(6)).is_empty());
-    let events = build(&mut host);
-    let [.., MachineEvent::Answered(answers)] = &events[..] else { panic!("{events:?}") };
-    assert_eq!(answers[0].result, Err(RequestError::Overloaded));
+    assert!(build(&mut host).is_empty());
+    assert_eq!(answered_at(&build(&mut host)), Some(host.at().0));
+}
+
+#[test]
+fn the_query_machine_of_a_small_state_is_built_on_another_thread_too() {
+    let peer = TestPeer::with_log(&["a", "b"]);
+    let mut host = peer.host(Isolation::Separate);
+    assert!(host.run_without_builds(query_at(3)).is_empty());
+    assert_eq!(answered_at(&build(&mut host)), Some(Index(3)));
 }

@@ -1,0 +1,139 @@
+//! Decides when the main machine is copied into an [`Image`], and how long that is kept.
+//!
+//! Each new query machine, canary or snapshot starts from a fresh image. Only a leader keeps one afterwards, because
+//! only there do commands run for the first time, and kill the machine.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::machine::{Image, Runner};
+use crate::server::memory::Ceiling;
+use crate::server::memory::policy::SMALL_BACKEND_BYTES;
+use crate::server::workers::backend::build::MachineSource;
+use crate::server::workers::common::Common;
+use crate::sys::clock::thread_cpu_time;
+use crate::types::Index;
+
+/// A leader renews its image once entries have taken this many times as long as the last copy. That bounds both the
+/// time spent on copies, and the replay after a crash.
+const COPIES_PER_INTERVAL: u32 = 10;
+
+/// The bounds of that interval.
+const MIN_INTERVAL: Duration = Duration::from_millis(50);
+pub(crate) const MAX_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The images of one peer. The latest is in its [`Runner`]. All times are CPU times.
+#[derive(Default)]
+pub(crate) struct Images {
+    /// What the last image took.
+    copy_time: Duration,
+    /// What the entries since the last attempt took.
+    replay_time: Duration,
+    /// Whether the last attempt failed, because the component cannot be copied or the node had no room.
+    has_failed: bool,
+    /// Whether the image outlasts the current job.
+    is_kept: bool,
+    /// Lets a test treat its component as one that cannot be copied.
+    #[cfg(test)]
+    pub(crate) are_disabled: bool,
+}
+
+impl Images {
+    /// Whether the next machine will probably come from an image.
+    pub(super) fn are_available(&self) -> bool {
+        !self.has_failed
+    }
+
+    /// How much work of entries justifies a copy.
+    pub(super) fn interval(&self) -> Duration {
+        (self.copy_time * COPIES_PER_INTERVAL).clamp(MIN_INTERVAL, MAX_INTERVAL)
+    }
+
+    pub(super) fn applied(&mut self, took: Duration) {
+        self.replay_time += took;
+    }
+
+    /// Bounds the time of a rebuild, before entries run that might kill the machine.
+    pub(super) fn prepare_for_crash(&mut self, common: &mut Common) {
+        // A small state is quickly restored, and a node can have thousands of them.
+        let is_missing = latest(common).is_none() && common.memory_bytes() > SMALL_BACKEND_BYTES && !self.has_failed;
+        if is_missing || self.replay_time >= self.interval() {
+            let has_room = latest(common).is_some() || common.source.memory.has_spare_room(common.memory_bytes());
+            self.renew(common, has_room);
+            self.is_kept = true;
+        }
+    }
+
+    /// One crash is often followed by another, which should not replay the same entries again.
+    pub(super) fn rebuilt(&mut self, common: &mut Common) {
+        if self.replay_time > self.copy_time {
+            self.refresh(common);
+        }
+    }
+
+    /// Renews the image, if there is one.
+    pub(super) fn refresh(&mut self, common: &mut Common) {
+        if latest(common).is_some() {
+            self.renew(common, true);
+        }
+    }
+
+    pub(super) fn refresh_if_before(&mut self, common: &mut Common, index: Index) {
+        if latest(common).is_some_and(|image| image.index() < index) {
+            self.renew(common, true);
+        }
+    }
+
+    /// The peer follows.
+    pub(super) fn stop_keeping(&mut self) {
+        self.is_kept = false;
+    }
+
+    /// Drops the image unless it is worth its memory. Runs after every job.
+    pub(super) fn trim(&self, common: &mut Common) {
+        if !self.is_kept || common.source.memory.is_low() {
+            common.drop_image();
+        }
+    }
+
+    /// Returns an image of the current state, if there is room for it and for `added_bytes` more.
+    pub(super) fn current(&mut self, common: &mut Common, added_bytes: u64) -> Option<Arc<Image>> {
+        let applied = common.machine()?.applied().index;
+        if latest(common).is_none_or(|image| image.index() != applied) {
+            let size_bytes = common.memory_bytes();
+            let needed_bytes = if latest(common).is_some() { added_bytes } else { size_bytes + added_bytes };
+            let has_room = common.source.memory.check_new(needed_bytes, Ceiling::Build).is_ok();
+            self.renew(common, has_room);
+        }
+        latest(common).cloned()
+    }
+
+    /// Returns the quickest way to another machine with the current state.
+    pub(in crate::server::workers) fn source(&mut self, common: &mut Common) -> Option<MachineSource> {
+        match self.current(common, common.memory_bytes()) {
+            Some(image) => Some(MachineSource::Image(image)),
+            None => Some(MachineSource::Log(common.runner.as_ref()?.target().clone())),
+        }
+    }
+
+    fn renew(&mut self, common: &mut Common, has_room: bool) {
+        #[cfg(test)]
+        let has_room = has_room && !self.are_disabled;
+        let Some(runner) = &mut common.runner else { return };
+
+        if has_room {
+            let start = thread_cpu_time();
+            runner.renew_image();
+            self.copy_time = thread_cpu_time().saturating_sub(start);
+        } else {
+            runner.drop_image();
+        }
+        self.has_failed = runner.image().is_none();
+        self.replay_time = Duration::ZERO;
+        tracing::debug!(entry = %runner.applied(), took = ?self.copy_time, self.has_failed, "renewed the image");
+    }
+}
+
+fn latest(common: &Common) -> Option<&Arc<Image>> {
+    common.runner.as_ref().and_then(Runner::image)
+}
