@@ -464,7 +464,6 @@ impl Runner {
         let first = if let Some(Ok(machine)) = self.image.as_deref().map(Image::load) {
             machine
         } else {
-            self.image = None;
             self.rebuild_count += 1;
             source.begin()?
         };

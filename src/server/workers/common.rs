@@ -20,6 +20,8 @@ pub(super) struct Common {
     /// Counts how often the state was restored or lost. A snapshot that began before that is discarded.
     pub(super) restore_count: u64,
     pub(super) state_mark: StateMark,
+    /// Whether a backend's latest snapshot is damaged or missing. Only an image can rebuild its machine then.
+    pub(super) is_snapshot_damaged: bool,
     /// Receives the entries that the main machine applies.
     pub(super) canary: Option<CanaryFeed>,
     /// Why jobs go to the `queue`.
@@ -49,6 +51,7 @@ impl Common {
             source,
             restore_count: 0,
             state_mark: StateMark::default(),
+            is_snapshot_damaged: false,
             canary: None,
             wait: None,
             queue: VecDeque::new(),
@@ -69,12 +72,13 @@ impl Common {
     pub(super) fn unload(&mut self) {
         if let Some(runner) = &mut self.runner {
             runner.unload();
-            runner.drop_image();
         }
+        self.drop_image();
     }
 
+    /// Frees the image, unless it is the only way to rebuild the machine.
     pub(super) fn drop_image(&mut self) {
-        if let Some(runner) = &mut self.runner {
+        if let Some(runner) = self.runner.as_mut().filter(|_| !self.is_snapshot_damaged) {
             runner.drop_image();
         }
     }
@@ -121,6 +125,7 @@ impl Common {
             runner.snapshot_taken(meta.position.index);
         }
         self.source.set_snapshot(Some(meta.clone()));
+        self.is_snapshot_damaged = false;
         self.events.push(MachineEvent::SnapshotTaken(meta, size_bytes));
     }
 

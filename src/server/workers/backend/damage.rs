@@ -3,6 +3,7 @@
 //! A running machine still has the state, and writes another snapshot. Without one, the state is lost, and the leader
 //! sends it again, as for a service.
 
+use crate::machine::Runner;
 use crate::server::workers::backend::host::BackendHost;
 use crate::server::workers::common::Common;
 use crate::server::workers::job::MachineEvent;
@@ -15,22 +16,29 @@ impl BackendHost {
         let meta = common.source.snapshot.clone()?;
         let damage = common.source.store.snapshots().file_damage(common.source.incarnation, meta.position)?;
 
-        let Some(machine) = runner.machine() else {
+        if !has_state(runner) {
             self.lose_state(common, damage.clone());
             return Some(damage);
-        };
+        }
         tracing::warn!(peer = %common.source.incarnation, "{damage}; the running backend writes another snapshot");
-        self.snapshots.is_damaged = true;
-        if machine.applied() != meta.position {
+        let is_at_snapshot = runner.applied() == meta.position.index;
+
+        // The state must survive a crash until the next snapshot is durable.
+        common.is_snapshot_damaged = true;
+        self.images.current(common, 0);
+        if !is_at_snapshot {
             common.events.push(MachineEvent::LiveSnapshotWanted);
             return Some(damage);
         }
 
         // A replica takes no second snapshot of an entry, and an idle cluster might never get another entry.
         match self.write_in_place(common, &meta) {
-            Ok(_) => self.snapshots.is_damaged = false,
-            Err(_) if common.machine().is_none() => self.lose_state(common, damage.clone()),
-            Err(error) => tracing::error!(peer = %common.source.incarnation, %error, "cannot replace the snapshot"),
+            Ok(_) => common.is_snapshot_damaged = false,
+            Err(_) if !common.runner.as_ref().is_some_and(has_state) => self.lose_state(common, damage.clone()),
+            Err(error) => {
+                tracing::error!(peer = %common.source.incarnation, %error, "cannot replace the snapshot");
+                common.events.push(MachineEvent::LiveSnapshotWanted);
+            }
         }
         Some(damage)
     }
@@ -39,4 +47,8 @@ impl BackendHost {
         self.state_replaced(common);
         common.lose_state(loss);
     }
+}
+
+fn has_state(runner: &Runner) -> bool {
+    runner.machine().is_some() || runner.image().is_some()
 }

@@ -269,6 +269,7 @@ impl BackendHost {
 
     pub(crate) fn state_replaced(&mut self, common: &mut Common) {
         self.snapshots = SnapshotPolicy::default();
+        common.is_snapshot_damaged = false;
         self.drop_query_machines(common);
     }
 

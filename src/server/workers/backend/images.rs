@@ -29,8 +29,10 @@ pub(crate) struct Images {
     copy_time: Duration,
     /// What the entries since the last attempt took.
     replay_time: Duration,
-    /// Whether the last attempt failed, because the component cannot be copied or the node had no room.
-    has_failed: bool,
+    /// Whether the node had no room for that attempt.
+    lacked_room: bool,
+    /// Whether the component could not be copied.
+    is_unsupported: bool,
     /// Whether the image outlasts the current job.
     is_kept: bool,
     /// Lets a test treat its component as one that cannot be copied.
@@ -41,7 +43,7 @@ pub(crate) struct Images {
 impl Images {
     /// Whether the next machine will probably come from an image.
     pub(super) fn are_available(&self) -> bool {
-        !self.has_failed
+        !self.lacked_room && !self.is_unsupported
     }
 
     /// How much work of entries justifies a copy.
@@ -56,7 +58,8 @@ impl Images {
     /// Bounds the time of a rebuild, before entries run that might kill the machine.
     pub(super) fn prepare_for_crash(&mut self, common: &mut Common) {
         // A small state is quickly restored, and a node can have thousands of them.
-        let is_missing = latest(common).is_none() && common.memory_bytes() > SMALL_BACKEND_BYTES && !self.has_failed;
+        let is_missing =
+            latest(common).is_none() && common.memory_bytes() > SMALL_BACKEND_BYTES && self.are_available();
         if is_missing || self.replay_time >= self.interval() {
             let has_room = latest(common).is_some() || common.source.memory.has_spare_room(common.memory_bytes());
             self.renew(common, has_room);
@@ -105,7 +108,7 @@ impl Images {
             let has_room = common.source.memory.check_new(needed_bytes, Ceiling::Build).is_ok();
             self.renew(common, has_room);
         }
-        latest(common).cloned()
+        latest(common).filter(|image| image.index() == applied).cloned()
     }
 
     /// Returns the quickest way to another machine with the current state.
@@ -117,20 +120,19 @@ impl Images {
     }
 
     fn renew(&mut self, common: &mut Common, has_room: bool) {
-        #[cfg(test)]
-        let has_room = has_room && !self.are_disabled;
-        let Some(runner) = &mut common.runner else { return };
+        self.replay_time = Duration::ZERO;
+        self.lacked_room = !has_room;
+        let Some(runner) = common.runner.as_mut().filter(|_| has_room) else { return common.drop_image() };
 
-        if has_room {
-            let start = thread_cpu_time();
-            runner.renew_image();
-            self.copy_time = thread_cpu_time().saturating_sub(start);
-        } else {
+        let start = thread_cpu_time();
+        runner.renew_image();
+        #[cfg(test)]
+        if self.are_disabled {
             runner.drop_image();
         }
-        self.has_failed = runner.image().is_none();
-        self.replay_time = Duration::ZERO;
-        tracing::debug!(entry = %runner.applied(), took = ?self.copy_time, self.has_failed, "renewed the image");
+        self.copy_time = thread_cpu_time().saturating_sub(start);
+        self.is_unsupported = runner.image().is_none();
+        tracing::debug!(entry = %runner.applied(), took = ?self.copy_time, self.is_unsupported, "renewed the image");
     }
 }
 

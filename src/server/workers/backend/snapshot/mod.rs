@@ -28,7 +28,7 @@ const SHRUNK_PERCENT: u64 = 85;
 
 impl BackendHost {
     pub(crate) fn snapshot(&mut self, common: &mut Common, meta: SnapshotMeta) -> Result<(), HostError> {
-        if self.has_last_good_copy() {
+        if self.has_last_good_copy(common) {
             return self.live_snapshot(common, meta);
         }
         if self.reproducibility.has_defect() {
@@ -45,7 +45,6 @@ impl BackendHost {
 
     fn begin_snapshot(&mut self, common: &mut Common, order: Order) -> Result<(), HostError> {
         if common.machine().is_none_or(|machine| machine.applied() != order.meta.position) {
-            self.snapshots.missed();
             common.events.push(MachineEvent::SnapshotDeclined);
             return Ok(());
         }
@@ -148,8 +147,8 @@ impl BackendHost {
     }
 
     /// Whether the peer's files no longer lead to the state of the main machine.
-    fn has_last_good_copy(&self) -> bool {
-        self.snapshots.is_damaged || self.reproducibility.is_live_only()
+    fn has_last_good_copy(&self, common: &Common) -> bool {
+        common.is_snapshot_damaged || self.reproducibility.is_live_only()
     }
 
     fn lacks_room_for_copy(&self, common: &mut Common) -> bool {

@@ -40,8 +40,6 @@ pub(crate) struct SnapshotPolicy {
     pub(super) overtaken_at: Option<Index>,
     /// Whether the last snapshot in the background ran out of memory.
     pub(super) has_copy_failed: bool,
-    /// Whether the latest snapshot is damaged or missing.
-    pub(crate) is_damaged: bool,
 }
 
 /// What the last successful snapshot took.
@@ -104,15 +102,9 @@ impl SnapshotPolicy {
         self.is_requested = false;
     }
 
-    /// The machine died before the entry of the snapshot, so the replica has to be asked again.
-    pub(super) fn missed(&mut self) {
-        self.is_requested = false;
-    }
-
     pub(super) fn taken(&mut self, written: &WrittenSnapshot) {
         let WrittenSnapshot { size_bytes, writer_bytes, cpu_time, is_replayed, .. } = *written;
         self.cost = Some(Cost { cpu_time, main_bytes: self.main_bytes, writer_bytes });
-        self.is_damaged = false;
         self.in_a_row = if is_replayed && !self.is_handed_over {
             Some((0, 0))
         } else {

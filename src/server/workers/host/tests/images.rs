@@ -170,11 +170,28 @@ fn the_last_good_copy_survives_a_snapshot_that_kills_its_writer() {
         // Empty chunks violate the contract.
         peer.genesis.config = Bytes::from_static(b"chunk 0");
         let mut host = peer.host(isolation);
-        host.backend().snapshots.is_damaged = true;
+        host.common.is_snapshot_damaged = true;
         let before = host.at();
 
         assert!(matches!(take_snapshot_at(&mut host, 3)[..], [MachineEvent::SnapshotFailed(_)]));
         assert_eq!((host.at(), rebuild_count(&host)), (before, 0));
         assert!(matches!(host.run(apply(vec![entry(4, "c")]))[..], [MachineEvent::Applied(_)]));
+    }
+}
+
+#[test]
+fn the_last_good_copy_survives_a_crash_during_its_repair() {
+    for isolation in [Isolation::Separate, Isolation::Shared] {
+        let peer = TestPeer::with_log(&["a", "b"]);
+        let mut host = peer.host(isolation);
+        take_snapshot_at(&mut host, 3);
+        append_and_apply(&peer, &mut host, vec![entry(4, "a")]);
+        peer.store.snapshots().remove(PEER).unwrap();
+        host.run(MachineJob::CheckDamage);
+
+        let events = append_and_apply(&peer, &mut host, vec![entry(5, "panic")]);
+        assert!(matches!(events[..], [MachineEvent::ApplyFailure(_)]), "{events:?}");
+        assert!(is_taken(&take_snapshot_at(&mut host, 4), 4));
+        assert_eq!(host.image_at(), None);
     }
 }
