@@ -230,7 +230,7 @@ impl Reproducibility {
             // A lossy snapshot might be why the leader has replaced the state.
             self.schedule.hurry();
         } else {
-            self.samples = Samples::default();
+            self.samples = self.samples.for_next_build();
         }
     }
 

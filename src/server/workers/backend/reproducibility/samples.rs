@@ -17,9 +17,16 @@ const CONFIRMATIONS: usize = 32;
 pub(super) struct Samples {
     queries: Shapes,
     commands: Shapes,
+    /// Those of the previous build. The snapshot that follows an upgrade has no others to be checked with.
+    inherited: Vec<Sample>,
 }
 
 impl Samples {
+    pub(super) fn for_next_build(&self) -> Self {
+        let own: Vec<_> = self.queries.iter().chain(self.commands.iter()).cloned().collect();
+        Self { inherited: if own.is_empty() { self.inherited.clone() } else { own }, ..Self::default() }
+    }
+
     /// Returns whether the call has a new shape.
     pub(super) fn add(&mut self, call: &Sample) -> bool {
         match call.kind {
@@ -32,11 +39,12 @@ impl Samples {
     pub(super) fn discard(&mut self, fatal: &Sample) {
         self.queries.discard(fatal);
         self.commands.discard(fatal);
+        self.inherited.retain(|sample| sample != fatal);
     }
 
     /// Queries come first, since a command might set again what a snapshot has lost.
     pub(super) fn to_vec(&self) -> Vec<Sample> {
-        self.queries.iter().chain(self.commands.iter()).cloned().collect()
+        self.queries.iter().chain(self.commands.iter()).chain(&self.inherited).cloned().collect()
     }
 }
 
