@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use crate::machine::{Attempt, Budget, Machine, Rulings, Run, RunOutcome, Runner};
-use crate::raft::{Entry, Payload};
+use crate::raft::Entry;
 use crate::replica::Job;
 use crate::server::config::Isolation;
 use crate::server::memory::{Ceiling, Shortage};
@@ -72,10 +72,12 @@ impl BackendHost {
 
     pub(crate) fn apply(&mut self, common: &mut Common, mut run: Run) -> Result<(), HostError> {
         // The run was sent before the machine died on an earlier entry.
-        if run.entries.first().map(|entry| entry.index) != common.machine().map(|it| it.applied().index.next()) {
-            return Ok(());
-        }
-        if let Some(rest) = split_at_upgrade(&mut run) {
+        let follows = |(machine, first): &(&Machine, &Entry)| first.index == machine.applied().index.next();
+        let Some((machine, _)) = common.machine().zip(run.entries.first()).filter(follows) else { return Ok(()) };
+
+        // A hand-over runs alone, because a crash in its batch would repeat it.
+        let hand_over = run.entries.iter().position(|entry| machine.hands_over(entry));
+        if let Some(rest) = hand_over.and_then(|position| split_off(&mut run, position.max(1))) {
             common.queue.push_front(MachineJob::Replica(Job::Apply(rest)));
         }
 
@@ -86,25 +88,28 @@ impl BackendHost {
             self.images.stop_keeping();
         }
 
-        if run.entries.first().is_some_and(is_upgrade)
-            && let Err(shortage) = self.prepare_for_upgrade(common)
-        {
-            common.queue.push_front(MachineJob::Replica(Job::Apply(run)));
-            common.wait_for_memory(shortage);
-            return Ok(());
-        }
-        self.apply_run(common, run, Batching::Together)
+        if hand_over == Some(0) { self.hand_over(common, run) } else { self.apply_run(common, run, Batching::Together) }
     }
 
-    /// An upgrade runs two instances at once, and cannot be interrupted.
-    fn prepare_for_upgrade(&mut self, common: &mut Common) -> Result<(), Shortage> {
-        self.drop_replaceable_query_machines();
+    /// Applies an entry that moves the state to a new instance. If both do not fit, it waits until the node has room.
+    fn hand_over(&mut self, common: &mut Common, run: Run) -> Result<(), HostError> {
+        // They would repeat the hand-over. Their queries wait for a copy of the new instance.
+        self.query_machines.iter_mut().for_each(QueryMachines::clear);
 
         // The old instance grows while it writes, and the new one is as large as the old one was.
         let main_bytes = common.memory_bytes();
         let added_bytes = self.snapshots.writing_bytes(main_bytes);
-        self.make_room(common, |common| common.source.memory.check_new(added_bytes, Ceiling::Build))
-            .map_err(|shortage| shortage.with_added(main_bytes))
+        let memory = common.source.memory.clone();
+        let room = common.make_room(&|_| memory.check_new(added_bytes, Ceiling::Build));
+
+        let applied = room.and_then(|()| memory.bounded(|| self.apply_run(common, run.clone(), Batching::Together)));
+        applied.unwrap_or_else(|shortage| {
+            common.queue.push_front(MachineJob::Replica(Job::Apply(run)));
+            if common.wait.is_none() {
+                common.wait_for_memory(shortage.with_added(main_bytes));
+            }
+            Ok(())
+        })
     }
 
     /// Gives up the image and then the query machines, until a check for room passes.
@@ -155,8 +160,8 @@ impl BackendHost {
 
         if let Some(machines) = &mut self.query_machines {
             machines.applied(run, outcome.applied.len(), took);
-            if has_new_instance || machines.idle_time() > self.images.interval() * MAX_IDLE_INTERVALS {
-                self.drop_replaceable_query_machines();
+            if self.images.are_available() && machines.idle_time() > self.images.interval() * MAX_IDLE_INTERVALS {
+                machines.clear();
             }
         }
         common.applied(run, outcome);
@@ -279,13 +284,8 @@ impl BackendHost {
     }
 }
 
-fn is_upgrade(entry: &Entry) -> bool {
-    matches!(entry.payload, Payload::Upgrade(_))
-}
-
-/// Shortens a run so that an upgrade runs alone, and returns the rest. A crash in a batch would repeat the upgrade.
-fn split_at_upgrade(run: &mut Run) -> Option<Run> {
-    let count = run.entries.iter().position(is_upgrade)?.max(1);
+/// Shortens a run to `count` entries, and returns the rest.
+fn split_off(run: &mut Run, count: usize) -> Option<Run> {
     let next = run.entries.get(count)?.index;
     let rulings = run.rulings.rulings.extract_if(.., |(on, _)| *on >= next).collect();
     Some(Run { entries: run.entries.split_off(count), rulings: Rulings { budget: run.rulings.budget, rulings } })

@@ -169,13 +169,6 @@ impl BackendHost {
         }
     }
 
-    /// Drops the query machines if an image can replace them. Queries keep waiting.
-    pub(super) fn drop_replaceable_query_machines(&mut self) {
-        if let Some(machines) = self.query_machines.as_mut().filter(|_| self.images.are_available()) {
-            machines.clear();
-        }
-    }
-
     /// Fails the waiting queries, unless the main machine answers them from now on.
     fn cannot_build(&mut self, common: &mut Common, failure: BuildFailure) {
         let reason = match failure {

@@ -14,6 +14,7 @@ pub(crate) mod task;
 
 pub(crate) use file::{SnapshotFailure, write_machine};
 
+use crate::machine::{Machine, MemoryUse};
 use crate::raft::SnapshotMeta;
 use crate::server::memory::policy::SMALL_BACKEND_BYTES;
 use crate::server::workers::backend::host::BackendHost;
@@ -25,6 +26,10 @@ use task::{NotWritten, Order, SnapshotResult, StateSource, WriteTask, WrittenSna
 
 /// While memory is low, a backend is reloaded if that leaves it at most this much of its memory.
 const SHRUNK_PERCENT: u64 = 85;
+
+/// So is one with over this many times its budget, as a refused upgrade can leave it on a node without images. Its
+/// state could otherwise outgrow what other replicas may hold.
+const MAX_BUDGETS: u64 = 2;
 
 impl BackendHost {
     pub(crate) fn snapshot(&mut self, common: &mut Common, meta: SnapshotMeta) -> Result<(), HostError> {
@@ -141,7 +146,10 @@ impl BackendHost {
 
         let main_bytes = self.snapshots.main_bytes;
         let has_shrunk = written.restored_bytes * 100 <= main_bytes * SHRUNK_PERCENT;
-        if has_shrunk && main_bytes > SMALL_BACKEND_BYTES && common.source.memory.is_low() {
+        let is_bloated = |memory: MemoryUse| memory.used_bytes > memory.budget_bytes * MAX_BUDGETS;
+        let must_shrink =
+            common.source.memory.is_low() || common.machine().and_then(Machine::memory).is_some_and(is_bloated);
+        if has_shrunk && main_bytes > SMALL_BACKEND_BYTES && must_shrink {
             self.unload(common);
         }
     }
