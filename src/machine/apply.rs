@@ -45,6 +45,11 @@ impl Machine {
         Ok(applied)
     }
 
+    /// Sets the limits that hold until the next entry.
+    pub fn set_budget(&mut self, budget: Budget) {
+        self.instance.set_budget(budget);
+    }
+
     /// Like [`apply`](Self::apply), but appends the outcomes.
     pub(super) fn apply_into(
         &mut self,

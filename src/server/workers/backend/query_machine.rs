@@ -48,7 +48,9 @@ impl QueryMachine {
     }
 
     /// Receives the machine that another thread has built.
-    pub(super) fn built(self, machine: Box<Machine>) -> Self {
+    pub(super) fn built(self, mut machine: Box<Machine>) -> Self {
+        // A copy of a full leader would have no memory left for answers.
+        machine.set_budget(Budget::Relaxed);
         Self { machine: Some(machine), is_lent: false, ..self }
     }
 
