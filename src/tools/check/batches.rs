@@ -6,7 +6,7 @@ use rand_chacha::ChaCha12Rng;
 
 use super::context::{CheckContext, ReferenceRun};
 use super::promises::{CheckAbort, Finding, Promise};
-use crate::machine::{Machine, NoOtherBackends};
+use crate::machine::{Budget, Machine, NoOtherBackends, Rulings};
 
 /// The largest batch size, for each instance.
 const MAX_BATCH_SIZES: [usize; 3] = [Machine::MAX_BATCH_ENTRIES, 30, 3];
@@ -32,16 +32,16 @@ fn run(
 ) -> Result<(), CheckAbort> {
     let found = |message: String| Err(CheckAbort::Found(Finding::new(Promise::Batches, message)));
     let mut machine = context.start()?;
+    // Followers pass larger batches to a backend than leaders do.
+    let rulings = Rulings { budget: Budget::Relaxed, ..first.rulings.clone() };
     let mut rest = &context.history.entries[..first.applied_entries.len()];
     while !rest.is_empty() {
         let (batch, after) = rest.split_at(rng.random_range(1..=max_batch_size.min(rest.len())));
         let at = format!("in a batch of {} from entry {}", batch.len(), batch[0].index);
         let applied =
-            machine.apply(batch, &first.rulings, &mut NoOtherBackends).map_err(|fault| {
-                match CheckAbort::of(&at, fault) {
-                    CheckAbort::Found(finding) => CheckAbort::Found(Finding { promise: Promise::Batches, ..finding }),
-                    host => host,
-                }
+            machine.apply(batch, &rulings, &mut NoOtherBackends).map_err(|fault| match CheckAbort::of(&at, fault) {
+                CheckAbort::Found(finding) => CheckAbort::Found(Finding { promise: Promise::Batches, ..finding }),
+                host => host,
             })?;
         for one in &applied {
             if let Some(difference) = first.difference(one) {
