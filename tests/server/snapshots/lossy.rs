@@ -149,7 +149,7 @@ fn a_replay_that_contradicts_acknowledged_results_gets_a_lasting_warning() {
 fn a_query_is_answered_by_the_only_instance_that_has_the_state() {
     let mut nodes = start_with_late_mistake(1);
     assert_eq!(nodes.run_ok(&["query", &nodes.list("late", &[0]), "skipped"]).trim(), "2");
-    assert!(status(&nodes, 0).contains("only the running instance has the whole state"));
+    until("the peer warns", || status(&nodes, 0).contains("only the running instance has the whole state"));
     restart_until_doubt(&mut nodes);
 }
 

@@ -108,6 +108,7 @@ impl MachineHost {
     /// the machine has stopped, jobs do nothing.
     pub(super) fn run(&mut self, job: MachineJob) -> Vec<MachineEvent> {
         self.step(job);
+        self.restore_if_queued();
         while self.common.wait.is_none()
             && let Some(job) = self.common.queue.pop_front()
         {
@@ -125,6 +126,18 @@ impl MachineHost {
     pub(super) fn take_queries(&mut self, is_wanted: &dyn Fn(&Query) -> bool) -> Vec<Query> {
         let Runtime::Backend(backend) = &mut self.runtime else { return Vec::new() };
         backend.take_queries(is_wanted)
+    }
+
+    /// Takes a snapshot that has arrived during a rebuild, if that has ended without a machine.
+    fn restore_if_queued(&mut self) {
+        let is_restore = |job: &MachineJob| matches!(job, MachineJob::Replica(Job::Restore(_)));
+        if matches!(self.common.wait, Some(Wait::Start(_) | Wait::Memory { .. }))
+            && let Some(position) = self.common.queue.iter().rposition(is_restore)
+        {
+            let mut later = self.common.queue.split_off(position);
+            self.step(later.pop_front().expect("the restore is there"));
+            self.common.queue = later;
+        }
     }
 
     fn step(&mut self, job: MachineJob) {

@@ -19,7 +19,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use crate::replica::{Job, Query};
-use crate::server::workers::backend::build::BuildTask;
+use crate::server::workers::backend::build::{BuildTask, Built};
 use crate::server::workers::host::MachineHost;
 use crate::server::workers::job::{MachineEvent, MachineJob, ReadResult};
 use crate::server::workers::pool::scheduler::{ReadTasks, Turn, Turns};
@@ -349,7 +349,9 @@ impl PoolShared {
 
     fn run_one_job(&self, incarnation: Incarnation) {
         let Some((mut host, job)) = self.take(incarnation) else { return };
-        let (applies, began) = (matches!(job, MachineJob::Replica(Job::Apply(_))), Instant::now());
+        // Entries that have waited for a rebuild run as soon as it is over.
+        let applies = matches!(job, MachineJob::Replica(Job::Apply(_)) | MachineJob::Built(Built::Main(_)));
+        let began = Instant::now();
         // A panic in a job stops its peer, but not the thread, which serves other peers as well.
         match catch_unwind(AssertUnwindSafe(|| host.run(job))) {
             Ok(events) => {
