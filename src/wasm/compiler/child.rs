@@ -15,9 +15,9 @@ use crate::types::Digest;
 use crate::wasm::config::{GUEST_THREAD_STACK_BYTES, single_threaded_engine};
 use crate::wasm::core_module::componentize;
 use crate::wasm::error::ComponentError;
+use crate::wasm::instrument::instrument;
 use crate::wasm::kind::Kind;
 use crate::wasm::limits::MAX_COMPONENT_BYTES;
-use crate::wasm::service::rollback::instrument;
 
 /// The child's nice value relative to the node's. When both compete for a CPU, the child gets a quarter of it. With
 /// much less, a busy node would never finish compiling.

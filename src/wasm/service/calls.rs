@@ -13,7 +13,7 @@ use wasmtime::component::{ComponentExportIndex, Instance, Val};
 use wasmtime::{OutOfMemory, Store};
 
 use super::pool::Slots;
-use super::rollback::{Baseline, Obstacle, Reusable};
+use super::rollback::{Baseline, Reusable};
 use super::values::{from_engine, to_engine};
 use super::{Exports, Service, WasmService, transfer};
 use crate::description::Description;
@@ -26,6 +26,7 @@ use crate::settings::Budgets;
 use crate::types::ClusterId;
 use crate::wasm::call::{broken, fault, fault_and_cause, prepare};
 use crate::wasm::host_state::HostState;
+use crate::wasm::instrument::Obstacle;
 use crate::wasm::limits::{CALL_MEMORY_BYTES, InstanceLimits};
 use crate::wasm::meter::{CallUse, Meter, Usage};
 use crate::wasm::output::InstanceId;

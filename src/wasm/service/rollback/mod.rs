@@ -18,10 +18,8 @@
 //! Every instance begins as a fresh one. So a call that traps, prints or grows its memory costs the next
 //! call little more than every call costs without rollback.
 
-mod guest_bytes;
 mod idle;
 mod image;
-mod instrument;
 mod memory;
 mod self_test;
 mod shared_memory;
@@ -35,13 +33,13 @@ use wasmtime::{Engine, Store};
 use crate::sys::memory::PageMap;
 use crate::types::Digest;
 use crate::wasm::host_state::HostState;
+use crate::wasm::{guest_bytes, instrument};
 use idle::{IdleInstances, Owner};
 use image::Image;
 use memory::WrittenPages;
 
 pub(crate) use idle::DEFAULT_INSTANCE_CACHE_BYTES;
 pub(in crate::wasm) use idle::max_idle_instances;
-pub(in crate::wasm) use instrument::{INSTRUMENTATION_VERSION, Obstacle, instrument};
 pub(super) use shared_memory::SharedMemory;
 
 /// The size of a page of WebAssembly. No system has larger ones.

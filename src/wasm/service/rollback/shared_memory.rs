@@ -5,8 +5,9 @@ use std::io;
 use wasmtime::Store;
 use wasmtime::component::WasmList;
 
-use super::{WASM_PAGE_BYTES, guest_bytes};
+use super::WASM_PAGE_BYTES;
 use crate::sys::memory::SharedPages;
+use crate::wasm::guest_bytes;
 
 pub(in crate::wasm::service) struct SharedMemory {
     /// The start of the memory. Only zeros follow it.

@@ -21,8 +21,9 @@ use crate::settings::Budgets;
 use crate::types::{ClusterId, Digest};
 use crate::wasm::Meter;
 use crate::wasm::config::new_engine;
+use crate::wasm::instrument::{Obstacle, instrument};
 use crate::wasm::service::Instances;
-use crate::wasm::service::rollback::{Obstacle, instrument, max_idle_instances};
+use crate::wasm::service::rollback::max_idle_instances;
 use crate::wasm::watchdog::Watchdog;
 
 static LEAKY: LazyLock<Vec<u8>> = LazyLock::new(|| component(include_str!("leaky.wit"), include_str!("leaky.wat")));

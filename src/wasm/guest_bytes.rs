@@ -1,4 +1,4 @@
-//! Write access to the memory of a component. This is the only unsafe code of rollback outside `sys`.
+//! Write access to the memory of a component.
 #![allow(unsafe_code)]
 
 use wasmtime::Store;

@@ -21,10 +21,10 @@ use module::State;
 use sections::{Section, sections};
 
 pub(super) use hooks::{RESTORE, SAVE};
-pub(in crate::wasm) use sections::Obstacle;
+pub(crate) use sections::Obstacle;
 
 /// Part of the key of compiled code in the cache. Increase it when the output of [`instrument`] changes.
-pub(in crate::wasm) const INSTRUMENTATION_VERSION: u32 = 1;
+pub(crate) const INSTRUMENTATION_VERSION: u32 = 1;
 
 /// Maximum number of core instances that an instrumented component declares. With the added one, and the adapters that
 /// the engine puts between them, they must stay below the engine's limit.
@@ -40,7 +40,7 @@ pub(super) fn export_name(digest: Digest) -> String {
 ///
 /// # Errors
 /// Returns what would keep a rolled back instance from being like a fresh one.
-pub(in crate::wasm) fn instrument(bytes: &[u8], digest: Digest) -> Result<Vec<u8>, Obstacle> {
+pub(crate) fn instrument(bytes: &[u8], digest: Digest) -> Result<Vec<u8>, Obstacle> {
     let sections = sections(bytes)?;
     if world_of(&sections)? != World::Service {
         return Err(Obstacle::NoService);

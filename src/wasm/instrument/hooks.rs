@@ -11,8 +11,8 @@ use wasm_encoder::{
 use super::module::{MEMORY, State, global_name};
 
 /// The hooks. Both return the whole memory as a `list<u8>`, which is how the host gets at it.
-pub(in crate::wasm::service::rollback) const SAVE: &str = "save";
-pub(in crate::wasm::service::rollback) const RESTORE: &str = "restore";
+pub(crate) const SAVE: &str = "save";
+pub(crate) const RESTORE: &str = "restore";
 
 /// Runs after each hook. A list is returned as its address and length in memory, and this puts back the eight bytes
 /// that they have replaced.

@@ -5,7 +5,7 @@ use wasmparser::{BinaryReaderError, Chunk, Parser, Payload};
 /// Why the instances of a component cannot be rolled back. Each message completes "each call gets a fresh instance,
 /// because …".
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(in crate::wasm) enum Obstacle {
+pub(crate) enum Obstacle {
     #[error("it is not valid WebAssembly")]
     Invalid,
     #[error("it is not a service")]
