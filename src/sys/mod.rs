@@ -22,6 +22,8 @@ pub(crate) mod heap;
 #[cfg(all(unix, feature = "server"))]
 pub(crate) mod limits;
 #[cfg(all(unix, feature = "server"))]
+pub(crate) mod mapping;
+#[cfg(all(unix, feature = "server"))]
 pub(crate) mod memory;
 #[cfg(all(unix, feature = "store"))]
 pub(crate) mod permissions;

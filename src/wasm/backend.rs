@@ -114,6 +114,7 @@ impl WasmBackend {
             .with_timers(self.timers)
             .with_streams(self.streams)
             .with_callers(self.reads_caller)
+            .with_images(self.digest)
     }
 }
 

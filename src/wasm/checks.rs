@@ -5,6 +5,7 @@ use wasmtime::component::types::{self, ComponentFunc};
 use wasmtime::component::{Component, ComponentNamedList, Lift, Lower};
 
 use super::error::ComponentError;
+use super::instrument::image_hooks;
 use super::limits::{MAX_MEMORIES, MAX_TABLES};
 
 /// An instantiation of [`check_type`].
@@ -33,7 +34,9 @@ pub(super) fn check_parts(component: &Component) -> Result<(), ComponentError> {
     Ok(())
 }
 
-/// The names of all exports of a component.
+/// The names of all exports of a component, without the hooks for images.
 pub(super) fn export_names(engine: &Engine, component: &Component) -> Vec<String> {
-    component.component_type().exports(engine).map(|(name, _)| name.to_owned()).collect()
+    let ty = component.component_type();
+    let names = ty.exports(engine).map(|(name, _)| name.to_owned());
+    names.filter(|name| !name.starts_with(image_hooks::EXPORT_PREFIX)).collect()
 }

@@ -31,7 +31,7 @@ pub(super) struct StreamsExport {
 }
 
 /// What an instance emits.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Emitter {
     streams: Vec<Stream>,
     pub(super) is_imported: bool,
@@ -44,7 +44,7 @@ pub(super) struct Emitter {
 }
 
 /// An entry of the current call.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct OpenEntry {
     index: u64,
     emitted_bytes: usize,

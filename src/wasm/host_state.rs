@@ -209,6 +209,26 @@ impl HostState {
         *self = Self::for_call(cluster, self.limits.clone(), self.watched.clone(), transaction, random_salt);
     }
 
+    /// Copies what a backend keeps between calls. That includes no output, since the end of a call finishes its lines.
+    /// The copy has another ID, so that its replays are not logged again.
+    pub(super) fn copy(&self, watched: WatchedInstance) -> Self {
+        Self {
+            limits: self.limits.clone(),
+            timers: self.timers.clone(),
+            transaction: None,
+            caller: self.caller.clone(),
+            emitter: self.emitter.clone(),
+            meter: self.meter.clone(),
+            random_salt: self.random_salt.clone(),
+            watched,
+            call: Call::new("start", Moment::default(), MONOTONIC_START_NS),
+            stdout: LineBuffer::default(),
+            stderr: LineBuffer::default(),
+            id: None,
+            ..*self
+        }
+    }
+
     pub(super) fn set_level(&mut self, level: FeatureLevel, memory_budget_bytes: u64) {
         self.follows_entries = level >= FeatureLevel::CLOCKS;
         self.charges_for_wasi = level >= FeatureLevel::WASI_FUEL;
@@ -459,7 +479,7 @@ fn start_ns(at: Moment, is_read: bool) -> u64 {
 }
 
 /// The deadlines of a guest's pollables. The limit on handles bounds their number.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Timers(Vec<Option<u64>>);
 
 impl Timers {

@@ -1,10 +1,15 @@
 //! A running instance of a backend, and the factory that creates it.
 
+mod handles;
+mod hooks;
+mod image;
+mod pages;
+
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
-use wasmtime::component::ResourceAny;
+use wasmtime::component::{self, ComponentExportIndex, ResourceAny};
 use wasmtime::{Store, ensure};
 
 use super::call::{broken, fault, fault_and_cause, prepare};
@@ -19,8 +24,8 @@ use super::wasi::Forbidden;
 use super::watchdog::Watchdog;
 use crate::feature_level::FeatureLevel;
 use crate::machine::{
-    Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, Budget, Caller, Event, Fault, GuestFault,
-    Key, MemoryUse, Moment, Origin, Seed, StartError, StateReader, Stream,
+    Backend, BackendAnswer, BackendCommand, BackendFactory, BackendImage, BackendOutcome, Budget, Caller, Event, Fault,
+    GuestFault, Key, MemoryUse, Moment, Origin, Seed, StartError, StateReader, Stream,
 };
 use crate::settings::Budgets;
 use crate::types::ClusterId;
@@ -75,6 +80,9 @@ pub struct WasmFactory {
     meter: Option<Arc<Meter>>,
     timers: Option<TimerExports>,
     streams: Option<StreamsExport>,
+    /// `None` if the component could not be instrumented.
+    image_hooks: Option<ComponentExportIndex>,
+    is_muted: bool,
 }
 
 impl WasmFactory {
@@ -95,6 +103,8 @@ impl WasmFactory {
             meter: None,
             timers: None,
             streams: None,
+            image_hooks: None,
+            is_muted: false,
         }
     }
 
@@ -125,13 +135,17 @@ impl WasmFactory {
         let mut store = Store::new(self.pre.engine(), HostState::new(self.cluster, limits, self.watchdog.watch()));
         store.limiter(|guest| &mut guest.limits);
         store.data_mut().meter.clone_from(&self.meter);
+        store.data_mut().is_muted = self.is_muted;
         store.set_max_component_handles(MAX_HANDLES);
         prepare(&mut store, "start", at, self.budgets.chunk_fuel, MAX_RETURN_BYTES);
         match self.instantiate(&mut store) {
-            Ok((exports, timers)) => {
+            Ok((component, exports, timers)) => {
                 store.data_mut().end();
                 Ok(Instance {
                     store,
+                    component,
+                    factory: self.clone(),
+                    started_at: at,
                     exports,
                     budgets: self.budgets,
                     budget,
@@ -152,16 +166,16 @@ impl WasmFactory {
         }
     }
 
-    fn instantiate(&self, store: &mut Store<HostState>) -> wasmtime::Result<(Exports, Option<Timers>)> {
-        if self.timers.is_none() && self.streams.is_none() {
-            return Ok((self.pre.instantiate(store)?, None));
-        }
+    fn instantiate(
+        &self,
+        store: &mut Store<HostState>,
+    ) -> wasmtime::Result<(component::Instance, Exports, Option<Timers>)> {
         let instance = self.pre.instance_pre().instantiate(&mut *store)?;
         let timers = self.timers.map(|timers| timers.load(store, &instance)).transpose()?;
         if let Some(streams) = self.streams {
             store.data_mut().emitter = streams.declare(&mut *store, &instance)?.map_err(Forbidden)?;
         }
-        Ok((Exports::new(store, &instance)?, timers))
+        Ok((instance, Exports::new(store, &instance)?, timers))
     }
 }
 
@@ -212,6 +226,10 @@ impl BackendFactory for WasmFactory {
 /// An instance of a backend.
 pub(super) struct Instance {
     store: Store<HostState>,
+    component: component::Instance,
+    /// Its copies start from the same factory, at the same entry.
+    factory: WasmFactory,
+    started_at: Moment,
     exports: Exports,
     budgets: Budgets,
     /// The budget for commands and session expiry.
@@ -392,6 +410,10 @@ impl Backend for Instance {
 
     fn memory(&self) -> Option<MemoryUse> {
         Some(MemoryUse { used_bytes: self.memory_bytes(), budget_bytes: self.budgets.memory_bytes })
+    }
+
+    fn image(&mut self, outdated: Option<Box<dyn BackendImage>>) -> Option<Box<dyn BackendImage>> {
+        Some(Box::new(image::Image::of(self, outdated)?))
     }
 
     fn mute(&mut self) {

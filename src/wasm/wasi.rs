@@ -9,8 +9,10 @@
 //! [`FeatureLevel::WASI_FUEL`]: crate::feature_level::FeatureLevel::WASI_FUEL
 
 use wasmtime::component::types::ComponentItem;
-use wasmtime::component::{ComponentNamedList, ComponentType, Lift, LinkerInstance, Lower, Resource, ResourceType};
-use wasmtime::{AsContextMut, StoreContextMut, Trap};
+use wasmtime::component::{
+    ComponentNamedList, ComponentType, Lift, LinkerInstance, Lower, Resource, ResourceAny, ResourceType,
+};
+use wasmtime::{AsContextMut, Store, StoreContextMut, Trap};
 
 use super::host_state::{HostState, Timers};
 
@@ -128,6 +130,26 @@ macro_rules! resources {
                 $($name => Some(ResourceType::host::<$type>()),)*
                 _ => None,
             }
+        }
+
+        /// Consumes a resource without running its destructor, and returns its representation.
+        pub(super) fn into_representation(store: &mut Store<HostState>, any: ResourceAny) -> wasmtime::Result<u32> {
+            $(if any.ty() == ResourceType::host::<$type>() {
+                return Ok(any.try_into_resource::<$type>(store)?.rep());
+            })*
+            wasmtime::bail!("a resource is not of WASI")
+        }
+
+        /// The inverse of [`into_representation`], in any store.
+        pub(super) fn from_representation(
+            store: &mut Store<HostState>,
+            ty: ResourceType,
+            representation: u32,
+        ) -> wasmtime::Result<ResourceAny> {
+            $(if ty == ResourceType::host::<$type>() {
+                return Resource::<$type>::new_own(representation).try_into_resource_any(store);
+            })*
+            wasmtime::bail!("a resource is not of WASI")
         }
     };
 }

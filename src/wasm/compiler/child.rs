@@ -92,7 +92,7 @@ fn read_component(input: &mut impl Read) -> io::Result<Vec<u8>> {
     Ok(component)
 }
 
-/// Compiles a component. A core module is first converted to a component, and a service is instrumented for rollback.
+/// Compiles a component, with instrumentation if possible. A core module is first converted to a component.
 pub(super) fn compile(engine: &Engine, bytes: &[u8]) -> Result<Vec<u8>, ComponentError> {
     let converted = match Kind::of(bytes)? {
         Kind::Component => None,

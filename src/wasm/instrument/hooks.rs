@@ -29,16 +29,10 @@ pub(super) fn import_name(instance: u32) -> String {
 
 /// Returns the module for these core instances, of which exactly one has a memory.
 pub(super) fn module(instances: &[(u32, &State)]) -> Vec<u8> {
-    let (mut imports, mut globals) = (ImportSection::new(), GlobalSection::new());
-    for (instance, state) in instances {
-        let from = import_name(*instance);
-        for (index, ty) in &state.globals {
-            imports.import(&from, &global_name(*index), mutable(*ty));
-            globals.global(mutable(*ty), &zero(*ty));
-        }
-        if state.has_memory {
-            imports.import(&from, MEMORY, ANY_MEMORY);
-        }
+    let mut imports = ImportSection::new();
+    let mut globals = GlobalSection::new();
+    for ty in import_state(&mut imports, instances) {
+        globals.global(mutable(ty), &zero(ty));
     }
     // The imported globals come first, then their saved values, then the replaced bytes.
     let count = globals.len();
@@ -66,8 +60,24 @@ pub(super) fn module(instances: &[(u32, &State)]) -> Vec<u8> {
     module.finish()
 }
 
+/// Imports the memory and the mutable globals of these instances. Returns the types of the globals.
+pub(super) fn import_state(imports: &mut ImportSection, instances: &[(u32, &State)]) -> Vec<ValType> {
+    let mut globals = Vec::new();
+    for (instance, state) in instances {
+        let from = import_name(*instance);
+        for (index, ty) in &state.globals {
+            imports.import(&from, &global_name(*index), mutable(*ty));
+            globals.push(*ty);
+        }
+        if state.has_memory {
+            imports.import(&from, MEMORY, ANY_MEMORY);
+        }
+    }
+    globals
+}
+
 /// A function that copies globals, each from the first index to the second, and returns the memory.
-fn hook(copies: impl Iterator<Item = (u32, u32)>, replaced: u32) -> Function {
+pub(super) fn hook(copies: impl Iterator<Item = (u32, u32)>, replaced: u32) -> Function {
     let mut function = Function::new([]);
     let mut code = function.instructions();
     for (from, to) in copies {
@@ -80,17 +90,17 @@ fn hook(copies: impl Iterator<Item = (u32, u32)>, replaced: u32) -> Function {
     function
 }
 
-fn post_return(replaced: u32) -> Function {
+pub(super) fn post_return(replaced: u32) -> Function {
     let mut function = Function::new([]);
     function.instructions().i32_const(0).global_get(replaced).i64_store(at(0)).end();
     function
 }
 
-fn at(offset: u64) -> MemArg {
+pub(super) fn at(offset: u64) -> MemArg {
     MemArg { offset, align: 0, memory_index: 0 }
 }
 
-fn mutable(val_type: ValType) -> GlobalType {
+pub(super) fn mutable(val_type: ValType) -> GlobalType {
     GlobalType { val_type, mutable: true, shared: false }
 }
 

@@ -1,9 +1,12 @@
 //! Adds functions to a component that save and restore its globals, and expose its memory.
 //!
-//! Each core module exports its memory and its mutable globals (`module`), and one more module imports them (`hooks`).
+//! Each core module exports its memory and its mutable globals (`module`), and one more module imports them: `hooks`
+//! for the rollback of a service, or `image_hooks` for the images of a backend.
+//!
 //! Everything is appended: no instruction or index changes, so neither does any result or any amount of fuel.
 
 mod hooks;
+pub(super) mod image_hooks;
 mod module;
 mod sections;
 
@@ -24,27 +27,25 @@ pub(super) use hooks::{RESTORE, SAVE};
 pub(crate) use sections::Obstacle;
 
 /// Part of the key of compiled code in the cache. Increase it when the output of [`instrument`] changes.
-pub(crate) const INSTRUMENTATION_VERSION: u32 = 1;
+pub(crate) const INSTRUMENTATION_VERSION: u32 = 2;
 
 /// Maximum number of core instances that an instrumented component declares. With the added one, and the adapters that
 /// the engine puts between them, they must stay below the engine's limit.
 const MAX_CORE_INSTANCES: usize = 63;
 
-/// The name of the exported instance that has the added functions. A component cannot contain its own digest, so it
-/// cannot pass off functions of its own as these.
+/// The name of the exported instance that has a service's added functions. A component cannot contain its own digest,
+/// so it cannot pass off functions of its own as these.
 pub(super) fn export_name(digest: Digest) -> String {
     format!("zraft:service/rollback-x{digest}")
 }
 
-/// Instruments the component of a service. `digest` is that of the uploaded file.
+/// Instruments a component. `digest` is that of the uploaded file.
 ///
 /// # Errors
-/// Returns what would keep a rolled back instance from being like a fresh one.
+/// Returns what would keep a rolled back instance from being like a fresh one, or a copy from being like its original.
 pub(crate) fn instrument(bytes: &[u8], digest: Digest) -> Result<Vec<u8>, Obstacle> {
     let sections = sections(bytes)?;
-    if world_of(&sections)? != World::Service {
-        return Err(Obstacle::NoService);
-    }
+    let world = world_of(&sections)?;
     let types = validate(bytes)?;
     let mut output = Component::new();
     let mut found = Found::default();
@@ -54,11 +55,17 @@ pub(crate) fn instrument(bytes: &[u8], digest: Digest) -> Result<Vec<u8>, Obstac
             found.modules.push(state);
             output.section(&RawSection { id: *id, data: &module });
         } else {
-            found.inspect(payload, data)?;
+            found.inspect(world, payload, data)?;
             output.section(&RawSection { id: *id, data });
         }
     }
-    append_hooks(&mut output, &found.stateful_instances(types.as_ref())?, types.as_ref(), digest);
+
+    let types = types.as_ref();
+    let instances = found.stateful_instances(types)?;
+    match world {
+        World::Service => append_hooks(&mut output, &instances, types, digest),
+        World::Backend => image_hooks::append(&mut output, &instances, &found.own_resources, types, digest)?,
+    }
     Ok(output.finish())
 }
 
@@ -68,10 +75,12 @@ struct Found {
     modules: Vec<State>,
     /// The module of each instance, or `None` if the instance only bundles other items.
     instances: Vec<Option<u32>>,
+    /// The resource types of which the component creates handles itself.
+    own_resources: Vec<u32>,
 }
 
 impl Found {
-    fn inspect(&mut self, payload: &Payload<'_>, data: &[u8]) -> Result<(), Obstacle> {
+    fn inspect(&mut self, world: World, payload: &Payload<'_>, data: &[u8]) -> Result<(), Obstacle> {
         match payload {
             Payload::InstanceSection(instances) => {
                 for instance in instances.clone() {
@@ -83,9 +92,12 @@ impl Found {
             }
             Payload::ComponentCanonicalSection(functions) => {
                 for function in functions.clone() {
-                    use CanonicalFunction::{Lift, Lower, ResourceDrop};
-                    if !matches!(function?, Lift { .. } | Lower { .. } | ResourceDrop { .. }) {
-                        return Err(Obstacle::BuiltIn);
+                    use CanonicalFunction::{Lift, Lower, ResourceDrop, ResourceNew, ResourceRep};
+                    match (function?, world) {
+                        (Lift { .. } | Lower { .. } | ResourceDrop { .. }, _) => {}
+                        (ResourceRep { .. }, World::Backend) => {}
+                        (ResourceNew { resource }, World::Backend) => self.own_resources.push(resource),
+                        _ => return Err(Obstacle::BuiltIn),
                     }
                 }
             }
@@ -161,7 +173,7 @@ fn validate(bytes: &[u8]) -> Result<Types, Obstacle> {
     outermost.ok_or(Obstacle::Invalid)
 }
 
-/// Instantiates the module with the hooks, and exports them. `types` tells the next free index of each kind.
+/// Instantiates the module with a service's hooks, and exports them. `types` tells the next free index of each kind.
 fn append_hooks(output: &mut Component, instances: &[(u32, &State)], types: TypesRef<'_>, digest: Digest) {
     output.section(&RawSection { id: ComponentSectionId::CoreModule.into(), data: &hooks::module(instances) });
     let arguments = instances.iter().map(|(index, _)| (hooks::import_name(*index), ModuleArg::Instance(*index)));

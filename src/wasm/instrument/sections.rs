@@ -2,14 +2,12 @@
 
 use wasmparser::{BinaryReaderError, Chunk, Parser, Payload};
 
-/// Why the instances of a component cannot be rolled back. Each message completes "each call gets a fresh instance,
-/// because …".
+/// Why the instances of a component cannot be rolled back or copied. Each message completes "each call gets a fresh
+/// instance, because …".
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Obstacle {
     #[error("it is not valid WebAssembly")]
     Invalid,
-    #[error("it is not a service")]
-    NoService,
     #[error("it does not have exactly one ordinary memory, of at least one page")]
     Memories,
     #[error("it has instructions that change a table or drop a segment")]

@@ -7,6 +7,7 @@ mod core_module;
 mod engine;
 mod faults;
 mod hostile;
+mod images;
 mod kv;
 mod random;
 mod surroundings;

@@ -9,7 +9,7 @@ use crate::wasm::Inspection;
 
 const CORE: &str = include_str!("../../../tests/components/core.wat");
 
-fn world(name: &str) -> (Resolve, WorldId) {
+pub(super) fn world(name: &str) -> (Resolve, WorldId) {
     let mut resolve = Resolve::new();
     let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/wit/backend-with-wasi");
     let (package, _) = resolve.push_dir(dir).unwrap();

@@ -1,0 +1,62 @@
+;; Items for `core.wat`, with which the end of a session changes all state outside of the memory, and reports it.
+(import "wasi:cli/stdout@0.2.0" "get-stdout" (func $stdout (result i32)))
+(import "wasi:io/streams@0.2.0" "[method]output-stream.write" (func $write (param i32 i32 i32 i32)))
+(import "wasi:io/streams@0.2.0" "[resource-drop]output-stream" (func $drop-stream (param i32)))
+(import "wasi:clocks/monotonic-clock@0.2.0" "subscribe-duration" (func $timer (param i64) (result i32)))
+(import "wasi:io/poll@0.2.0" "[method]pollable.ready" (func $ready (param i32) (result i32)))
+(import "wasi:io/poll@0.2.0" "[resource-drop]pollable" (func $drop-timer (param i32)))
+(import "wasi:random/random@0.2.0" "get-random-u64" (func $random (result i64)))
+(import "[export]zraft:backend/machine@0.1.0" "[resource-rep]snapshot-reader" (func $rep (param i32) (result i32)))
+(import "[export]zraft:backend/machine@0.1.0" "[resource-drop]snapshot-reader" (func $drop-reader (param i32)))
+
+(global $sum (mut i64) (i64.const 0))
+(global $single (mut f32) (f32.const 0))
+(global $double (mut f64) (f64.const 0))
+(global $vector (mut v128) (v128.const i64x2 0 0))
+
+;; A list of one key: the 96 bytes from 256 on. They begin with twelve slots for handles.
+(data (i32.const 128) "\88\00\00\00\01\00\00\00\00\01\00\00\60\00\00\00")
+
+;; Fills an empty slot, or else uses and drops its handle.
+(func $toggle (param $slot i32)
+  (local $at i32)
+  (local $handle i32)
+  (local.set $at (i32.add (i32.const 256) (i32.mul (local.get $slot) (i32.const 4))))
+  (local.set $handle (i32.load (local.get $at)))
+  (i32.store (local.get $at) (i32.const 0))
+  (block $own
+    (block $pollable
+      (block $stream (br_table $stream $pollable $own (i32.rem_u (local.get $slot) (i32.const 3))))
+      (if (local.get $handle)
+        (then (call $write (local.get $handle) (i32.const 16) (i32.const 4) (i32.const 512))
+              (call $drop-stream (local.get $handle)))
+        (else (i32.store (local.get $at) (call $stdout))))
+      (return))
+    (if (local.get $handle)
+      (then (i32.store (i32.const 304) (call $ready (local.get $handle)))
+            (call $drop-timer (local.get $handle)))
+      (else (i32.store (local.get $at) (call $timer (i64.const 50_000_000)))))
+    (return))
+  (if (local.get $handle)
+    (then (i32.store (i32.const 304) (call $rep (local.get $handle)))
+          (call $drop-reader (local.get $handle)))
+    (else (i32.store (local.get $at) (call $reader (local.get $at))))))
+
+;; The start prints, and leaves handles and a free number.
+(func (export "_initialize")
+  (call $toggle (i32.const 0))
+  (call $toggle (i32.const 1))
+  (call $toggle (i32.const 2))
+  (call $toggle (i32.const 0)))
+
+(func (export "zraft:backend/machine@0.1.0#expire-session") (param i64 i64) (param $session i64) (result i32)
+  (call $toggle (i32.wrap_i64 (local.get $session)))
+  (global.set $sum (i64.add (global.get $sum) (call $random)))
+  (global.set $single (f32.add (global.get $single) (f32.const 1)))
+  (global.set $double (f64.add (global.get $double) (f64.const 1)))
+  (global.set $vector (i64x2.add (global.get $vector) (v128.const i64x2 1 2)))
+  (i64.store (i32.const 312) (global.get $sum))
+  (f32.store (i32.const 320) (global.get $single))
+  (f64.store (i32.const 328) (global.get $double))
+  (v128.store (i32.const 336) (global.get $vector))
+  (i32.const 128))
