@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
-use wasmtime::component::{self, ComponentExportIndex, ResourceAny};
+use wasmtime::component::{self, ResourceAny};
 use wasmtime::{Store, ensure};
 
 use super::call::{broken, fault, fault_and_cause, prepare};
@@ -80,8 +80,8 @@ pub struct WasmFactory {
     meter: Option<Arc<Meter>>,
     timers: Option<TimerExports>,
     streams: Option<StreamsExport>,
-    /// `None` if the component could not be instrumented.
-    image_hooks: Option<ComponentExportIndex>,
+    /// The prefix of their names. `None` if the component could not be instrumented.
+    image_hooks: Option<Arc<str>>,
     is_muted: bool,
 }
 

@@ -14,21 +14,21 @@ const PAGE_BYTES: usize = 64 << 10;
 pub(super) struct Hooks<'a> {
     pub(super) store: &'a mut Store<HostState>,
     instance: Instance,
-    export: ComponentExportIndex,
+    prefix: &'a str,
     /// The limits that apply again when this is dropped.
     fuel: u64,
     pub(super) max_handles: usize,
 }
 
 impl<'a> Hooks<'a> {
-    pub(super) fn new(store: &'a mut Store<HostState>, instance: Instance, export: ComponentExportIndex) -> Self {
+    pub(super) fn new(store: &'a mut Store<HostState>, instance: Instance, prefix: &'a str) -> Self {
         let fuel = store.get_fuel().expect("the engine counts fuel");
         let max_handles = store.max_component_handles();
         store.set_fuel(u64::MAX).expect("the engine counts fuel");
         store.set_max_component_handles(usize::MAX);
         // Each call of the guest sets this anew.
         store.set_hostcall_fuel(usize::MAX);
-        Self { store, instance, export, fuel, max_handles }
+        Self { store, instance, prefix, fuel, max_handles }
     }
 
     /// The whole memory. It is empty if it has 4 GiB.
@@ -76,7 +76,7 @@ impl<'a> Hooks<'a> {
     }
 
     fn find(&mut self, name: &str) -> Option<ComponentExportIndex> {
-        self.instance.get_export_index(&mut *self.store, Some(&self.export), name)
+        self.instance.get_export_index(&mut *self.store, None, &format!("{}{name}", self.prefix))
     }
 }
 

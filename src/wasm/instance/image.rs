@@ -25,7 +25,9 @@ impl WasmFactory {
     /// Enables images, if the component with this digest was instrumented.
     pub(crate) fn with_images(self, digest: Digest) -> Self {
         let component = self.pre.instance_pre().component();
-        Self { image_hooks: component.get_export_index(None, image_hooks::export_name(digest)), ..self }
+        let prefix = image_hooks::prefix_for(digest);
+        let hook = component.get_export_index(None, format!("{prefix}{}", image_hooks::WHOLE_MEMORY));
+        Self { image_hooks: hook.map(|_| prefix.into()), ..self }
     }
 }
 
@@ -58,7 +60,7 @@ struct Fields {
 
 impl Image {
     pub(super) fn of(instance: &mut Instance, outdated: Option<Box<dyn BackendImage>>) -> Option<Self> {
-        let export = instance.factory.image_hooks?;
+        let prefix = instance.factory.image_hooks.as_deref()?;
         if instance.is_dead || instance.memory_bytes() > u64::from(u32::MAX) {
             return None;
         }
@@ -70,7 +72,7 @@ impl Image {
             footprint.grow_to(instance.memory_bytes());
         }
 
-        let guest = match GuestState::read(Hooks::new(&mut instance.store, instance.component, export), pages) {
+        let guest = match GuestState::read(Hooks::new(&mut instance.store, instance.component, prefix), pages) {
             Ok(guest) => guest?,
             Err(error) => {
                 // No guest can cause this. The engine refuses further calls, and that must not pass for a guest's trap.
@@ -96,8 +98,8 @@ impl Image {
         let factory = WasmFactory { budgets, is_muted: true, ..self.factory.clone() };
         let mut instance = factory.start(self.started_at, Budget::Configured)?;
 
-        let export = factory.image_hooks.expect("an image was taken through the hooks");
-        self.guest.write(Hooks::new(&mut instance.store, instance.component, export))?;
+        let prefix = factory.image_hooks.as_deref().expect("an image was taken through the hooks");
+        self.guest.write(Hooks::new(&mut instance.store, instance.component, prefix))?;
         if let Some(footprint) = &mut instance.footprint {
             footprint.grow_to(memory_bytes);
         }

@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 
 use wasm_encoder::{
     Alias, CanonicalFunctionSection, CanonicalOption, Component, ComponentAliasSection, ComponentExportKind,
-    ComponentExportSection, ComponentInstanceSection, ComponentSectionId, ComponentTypeSection, ComponentValType,
-    ExportKind, InstanceSection, ModuleArg, PrimitiveValType, RawSection, ValType,
+    ComponentExportSection, ComponentSectionId, ComponentTypeSection, ComponentValType, ExportKind, InstanceSection,
+    ModuleArg, PrimitiveValType, RawSection, ValType,
 };
 use wasmparser::component_types::ComponentAnyTypeId;
 use wasmparser::types::TypesRef;
@@ -22,7 +22,8 @@ use crate::types::Digest;
 
 pub(crate) use code::{FREE_TAIL, GROW, LOAD_GLOBALS, OCCUPY, STORE_GLOBALS, VACATE, WHOLE_MEMORY};
 
-/// The start of the name of the exported instance that has the hooks.
+/// The start of the names of the added exports. They form no instance, because the engine would put its items in a
+/// random order, and the compiled code would differ each time.
 pub(crate) const EXPORT_PREFIX: &str = "zraft:backend/image-x";
 
 /// `func(number: u32) -> own<T>` removes a handle from the table. It exists for each resource type, see [`name_for`].
@@ -38,9 +39,9 @@ const MAX_RESOURCE_TYPES: usize = 64;
 
 const U32: ComponentValType = ComponentValType::Primitive(PrimitiveValType::U32);
 
-/// A component cannot contain its own digest, so it cannot pass off functions of its own as the hooks.
-pub(crate) fn export_name(digest: Digest) -> String {
-    format!("{EXPORT_PREFIX}{digest}")
+/// What precedes the name of each hook. A component cannot contain its own digest, so it cannot forge hooks.
+pub(crate) fn prefix_for(digest: Digest) -> String {
+    format!("{EXPORT_PREFIX}{digest}-")
 }
 
 /// The name of a hook for one resource type. Their positions count from zero.
@@ -68,7 +69,7 @@ pub(super) fn append(
         next_type: types.component_type_count(),
         next_core_function: types.function_count(),
         next_function: types.component_function_count(),
-        exports: Vec::new(),
+        prefix: prefix_for(digest),
     };
     let forwarded = appender.instantiate(instances, &own);
     appender.lift_memory();
@@ -79,7 +80,6 @@ pub(super) fn append(
     for (position, resource) in all.into_iter().enumerate() {
         appender.lift_resource(position, resource);
     }
-    appender.export(&export_name(digest));
     Ok(())
 }
 
@@ -104,7 +104,7 @@ struct Appender<'a> {
     next_type: u32,
     next_core_function: u32,
     next_function: u32,
-    exports: Vec<(String, ComponentExportKind, u32)>,
+    prefix: String,
 }
 
 impl Appender<'_> {
@@ -145,8 +145,11 @@ impl Appender<'_> {
     /// The engine does the work of these hooks, when it converts between numbers and resources.
     fn lift_resource(&mut self, position: usize, resource: u32) {
         // An exported function may only use types that have a name.
-        self.exports.push((name_for("type", position), ComponentExportKind::Type, resource));
-        let owned = ComponentValType::Type(self.define_type(|section| section.defined_type().own(resource)));
+        self.export(&name_for("type", position), ComponentExportKind::Type, resource);
+        let named = self.next_type;
+        self.next_type += 1;
+
+        let owned = ComponentValType::Type(self.define_type(|section| section.defined_type().own(named)));
         self.lift(&name_for(TAKE, position), code::IDENTITY, Some(U32), owned, &[]);
         self.lift(&name_for(GIVE, position), code::IDENTITY, Some(owned), U32, &[]);
     }
@@ -164,8 +167,8 @@ impl Appender<'_> {
             section.function().params(parameter.map(|ty| ("value", ty))).result(Some(result));
         });
         self.output.section(CanonicalFunctionSection::new().lift(function, ty, options.iter().copied()));
-        self.exports.push((name.to_owned(), ComponentExportKind::Func, self.next_function));
-        self.next_function += 1;
+        self.export(name, ComponentExportKind::Func, self.next_function);
+        self.next_function += 2;
     }
 
     fn define_type(&mut self, define: impl FnOnce(&mut ComponentTypeSection)) -> u32 {
@@ -187,10 +190,9 @@ impl Appender<'_> {
         self.output.section(ComponentAliasSection::new().alias(Alias::CoreInstanceExport { instance, kind, name }));
     }
 
-    fn export(self, name: &str) {
-        let items = self.exports.iter().map(|(name, kind, index)| (name.as_str(), *kind, *index));
-        self.output.section(ComponentInstanceSection::new().export_items(items));
-        let instance = self.original.component_instance_count();
-        self.output.section(ComponentExportSection::new().export(name, ComponentExportKind::Instance, instance, None));
+    /// An export takes up an index too.
+    fn export(&mut self, name: &str, kind: ComponentExportKind, index: u32) {
+        let name = format!("{}{name}", self.prefix);
+        self.output.section(ComponentExportSection::new().export(&name, kind, index, None));
     }
 }

@@ -18,7 +18,7 @@ pub(crate) const GROW: &str = "grow";
 pub(crate) const STORE_GLOBALS: &str = "store-globals";
 /// Reads the globals from an address, and returns their size in bytes.
 pub(crate) const LOAD_GLOBALS: &str = "load-globals";
-/// Takes a number that no handle has exceeded. Returns the number from which on all are free, and will be used in order.
+/// Takes a number that no handle has exceeded. Returns the one from which on all are free, and will be used in order.
 pub(crate) const FREE_TAIL: &str = "free-tail";
 /// Creates a placeholder with a representation, and returns its number.
 pub(crate) const OCCUPY: &str = "occupy";
