@@ -15,9 +15,9 @@ use crate::types::Digest;
 use crate::wasm::config::{GUEST_THREAD_STACK_BYTES, single_threaded_engine};
 use crate::wasm::core_module::componentize;
 use crate::wasm::error::ComponentError;
+use crate::wasm::instrument::instrument;
 use crate::wasm::kind::Kind;
 use crate::wasm::limits::MAX_COMPONENT_BYTES;
-use crate::wasm::service::rollback::instrument;
 
 /// The child's nice value relative to the node's. When both compete for a CPU, the child gets a quarter of it. With
 /// much less, a busy node would never finish compiling.
@@ -92,7 +92,7 @@ fn read_component(input: &mut impl Read) -> io::Result<Vec<u8>> {
     Ok(component)
 }
 
-/// Compiles a component. A core module is first converted to a component, and a service is instrumented for rollback.
+/// Compiles a component, with instrumentation if possible. A core module is first converted to a component.
 pub(super) fn compile(engine: &Engine, bytes: &[u8]) -> Result<Vec<u8>, ComponentError> {
     let converted = match Kind::of(bytes)? {
         Kind::Component => None,

@@ -8,6 +8,7 @@ mod core_module;
 mod engine;
 mod faults;
 mod hostile;
+mod images;
 mod kv;
 mod random;
 mod surroundings;
