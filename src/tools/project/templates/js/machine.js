@@ -19,7 +19,8 @@ class SnapshotReader {
 
   next(maxBytes) {
     const chunk = this.rest.slice(0, maxBytes);
-    this.rest = this.rest.slice(maxBytes);
+    // Unlike `slice`, this does not copy the rest for each chunk.
+    this.rest = this.rest.subarray(chunk.length);
     return chunk.length > 0 ? chunk : undefined;
   }
 }

@@ -57,24 +57,28 @@ class Machine(wit_world.exports.Machine):
 class SnapshotReader(resources.SnapshotReader):
     def __init__(self) -> None:
         # Equal states must give equal bytes.
-        self.rest = encode(count)
+        self.rest = memoryview(encode(count))
 
     def next(self, max_bytes: int) -> Optional[bytes]:
+        # A slice of a memoryview is no copy.
         chunk, self.rest = self.rest[:max_bytes], self.rest[max_bytes:]
-        return chunk or None
+        return bytes(chunk) or None
 
 
 class SnapshotWriter(resources.SnapshotWriter):
     def __init__(self) -> None:
-        self.read = b""
+        self.chunks: List[bytes] = []
 
     def write(self, chunk: bytes) -> None:
-        self.read += chunk
+        self.chunks.append(chunk)
 
     @classmethod
     def finish(cls, writer: "SnapshotWriter") -> None:
         global count
-        restored = decode(writer.read)
+        data = b"".join(writer.chunks)
+        # Free the chunks first, so that the state can use their memory.
+        writer.chunks.clear()
+        restored = decode(data)
         if restored is None:
             raise Err("the snapshot is not a number")
         count = restored
