@@ -11,6 +11,7 @@ mod decoder;
 mod encoder;
 mod error;
 mod format;
+mod state;
 
 use std::fmt;
 
@@ -20,26 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use decoder::read;
 use encoder::Encoder;
-
-/// The prefix of a state in this encoding. No bincode integer starts with 255, so a state written by an earlier SDK
-/// never has this prefix.
-const MAGIC: &[u8] = b"\xffzraft state 1\n";
-
-/// Encodes a state.
-///
-/// # Panics
-/// Panics if the state's `Serialize` implementation fails.
-pub(crate) fn encode<T: Serialize>(state: &T) -> Vec<u8> {
-    let mut encoder = Encoder::default();
-    encoder.bytes.extend_from_slice(MAGIC);
-    state.serialize(&mut encoder).expect("the state can be serialized");
-    encoder.bytes
-}
-
-/// Decodes a state. Returns `None` if it uses a different encoding.
-pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<Result<T, String>> {
-    bytes.strip_prefix(MAGIC).map(|bytes| read(bytes).map_err(|error| error.to_string()))
-}
+pub(crate) use state::{MAGIC, decode, encode};
 
 /// Wraps any serde value for use in an encoding that is not self-describing, such as that of
 /// [`RecordWriter`](crate::RecordWriter) and [`Bincode`](crate::Bincode).
@@ -71,7 +53,7 @@ pub struct Described<T>(pub T);
 
 impl<T: Serialize> Serialize for Described<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut encoder = Encoder::default();
+        let mut encoder = Encoder::<Vec<u8>>::default();
         self.0.serialize(&mut encoder).map_err(serde::ser::Error::custom)?;
         serializer.serialize_bytes(&encoder.bytes)
     }
@@ -80,7 +62,7 @@ impl<T: Serialize> Serialize for Described<T> {
 impl<'de, T: DeserializeOwned> Deserialize<'de> for Described<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let bytes = deserializer.deserialize_byte_buf(Bytes)?;
-        read(&bytes).map(Self).map_err(D::Error::custom)
+        read(bytes.as_slice()).map(Self).map_err(D::Error::custom)
     }
 }
 

@@ -152,7 +152,7 @@ pub use context::{Apply, Origin, Query};
 #[cfg(feature = "self-describing")]
 pub use described::Described;
 pub use output::{LogLevel, log};
-pub use snapshot::{RecordReader, RecordWriter, SerdeReader, Snapshot};
+pub use snapshot::{RecordReader, RecordWriter, SerdeReader, SerdeWriter, Snapshot};
 pub use streams::{Readers, check_streams};
 pub use timers::Timers;
 

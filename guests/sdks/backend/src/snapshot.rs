@@ -1,5 +1,9 @@
 //! Writes the state to snapshots, and restores it from them.
 
+mod pieces;
+mod plain;
+mod source;
+
 use bincode::enc::write::Writer;
 use bincode::error::EncodeError;
 use serde::Serialize;
@@ -7,6 +11,14 @@ use serde::de::DeserializeOwned;
 
 use crate::Origin;
 use crate::codec::STANDARD;
+#[cfg(feature = "self-describing")]
+use crate::described::{self, encode};
+use pieces::PieceReader;
+pub(crate) use pieces::PieceWriter;
+#[cfg(not(feature = "self-describing"))]
+use plain::encode;
+use source::Arena;
+pub(crate) use source::Source;
 
 /// Writes a state in chunks and reads it back.
 ///
@@ -19,6 +31,11 @@ pub trait Snapshot: Sized + 'static {
     type Reader: Default + 'static;
     /// Holds the partially restored state.
     type Writer: 'static;
+
+    /// Lets a component restore a serde type through a [`SerdeWriter`], although its `Writer` is a `Vec`. Not part of
+    /// the API.
+    #[doc(hidden)]
+    const FINISH_SERDE: Option<FinishSerde<Self>> = None;
 
     /// Returns the next chunk of 1 to `max_bytes` bytes, or `None` after the last one.
     fn next_chunk(&self, reader: &mut Self::Reader, max_bytes: usize) -> Option<Vec<u8>>;
@@ -42,26 +59,59 @@ pub trait Snapshot: Sized + 'static {
     fn finish(writer: Self::Writer) -> Result<Self, String>;
 }
 
+pub(crate) type FinishSerde<T> = fn(SerdeWriter) -> Result<T, String>;
+
 /// The progress of writing a snapshot of a serde type.
 #[derive(Debug, Default)]
 pub struct SerdeReader {
-    encoded: Option<Vec<u8>>,
-    position: usize,
+    encoded: Option<PieceReader>,
+}
+
+/// Restores a serde type from chunks, and frees them as it decodes them.
+///
+/// A backend that is a serde type is restored this way. Use it if you implement [`Snapshot`] for a wrapper of such a
+/// type: the type's own [`Writer`](Snapshot::Writer) is a `Vec`, which takes up to four times the snapshot as it grows.
+///
+/// ```
+/// use zraft_backend::{SerdeReader, SerdeWriter, Snapshot};
+///
+/// let state = vec![1u32, 2, 3];
+/// let mut reader = SerdeReader::default();
+/// let mut writer = SerdeWriter::default();
+/// while let Some(chunk) = state.next_chunk(&mut reader, 2) {
+///     writer.push(&chunk);
+/// }
+/// assert_eq!(writer.finish(), Ok(state));
+/// ```
+#[derive(Debug, Default)]
+pub struct SerdeWriter {
+    encoded: PieceWriter,
+}
+
+impl SerdeWriter {
+    /// Adds the next chunk.
+    pub fn push(&mut self, chunk: &[u8]) {
+        self.encoded.append(chunk);
+    }
+
+    /// Returns the state after the last chunk.
+    ///
+    /// # Errors
+    /// Returns an error if the chunks are not a snapshot of a `T`.
+    pub fn finish<T: DeserializeOwned>(self) -> Result<T, String> {
+        decode(self.encoded.into_reader())
+    }
 }
 
 impl<T: Serialize + DeserializeOwned + 'static> Snapshot for T {
     type Reader = SerdeReader;
     type Writer = Vec<u8>;
 
+    const FINISH_SERDE: Option<FinishSerde<Self>> = Some(SerdeWriter::finish);
+
     fn next_chunk(&self, reader: &mut SerdeReader, max_bytes: usize) -> Option<Vec<u8>> {
-        #[cfg(feature = "self-describing")]
-        reader.encoded.get_or_insert_with(|| crate::described::encode(self));
-        let encoded = reader
-            .encoded
-            .get_or_insert_with(|| bincode::serde::encode_to_vec(self, STANDARD).expect("the state can be serialized"));
-        let end = encoded.len().min(reader.position.saturating_add(max_bytes));
-        let chunk = encoded[reader.position..end].to_vec();
-        reader.position = end;
+        let encoded = reader.encoded.get_or_insert_with(|| encode(self).into_reader());
+        let chunk = encoded.take(max_bytes.min(encoded.left_bytes()))?;
         (!chunk.is_empty()).then_some(chunk)
     }
 
@@ -75,16 +125,21 @@ impl<T: Serialize + DeserializeOwned + 'static> Snapshot for T {
     }
 
     fn finish(writer: Vec<u8>) -> Result<Self, String> {
-        #[cfg(feature = "self-describing")]
-        if let Some(state) = crate::described::decode(&writer) {
-            return state;
-        }
-        let (state, used) = bincode::serde::decode_from_slice(&writer, STANDARD).map_err(|error| error.to_string())?;
-        match writer.len() - used {
-            0 => Ok(state),
-            left => Err(format!("{left} bytes follow the state")),
-        }
+        decode(PieceReader::cut(writer))
     }
+}
+
+/// Decodes a state in either encoding.
+fn decode<T: DeserializeOwned>(pieces: PieceReader) -> Result<T, String> {
+    let mut arena = Arena::default();
+    let source = Source::new(pieces, &mut arena);
+
+    // The first piece holds the whole prefix, however short the chunks were.
+    #[cfg(feature = "self-describing")]
+    if source.pieces.buffered().starts_with(described::MAGIC) {
+        return described::decode(source);
+    }
+    plain::decode(source)
 }
 
 /// Writes a stream of records and splits it into chunks. A record may span several chunks.

@@ -12,35 +12,74 @@ use super::error::Error;
 use super::format::tag;
 
 /// Reads a value.
-pub(super) fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
-    let mut decoder = Decoder::new(bytes);
+pub(super) fn read<'de, T: DeserializeOwned>(input: impl Input<'de>) -> Result<T, Error> {
+    let mut decoder = Decoder { input, names: Vec::new() };
     let value = T::deserialize(&mut decoder)?;
-    match decoder.rest.len() {
+    match decoder.input.left_bytes() {
         0 => Ok(value),
         left => Err(Error(format!("{left} bytes follow the value"))),
     }
 }
 
-struct Decoder<'de> {
-    rest: &'de [u8],
-    names: Vec<&'de str>,
+/// The bytes that have not been decoded yet. A method returns `None` if too few are left.
+pub(super) trait Input<'de> {
+    fn left_bytes(&self) -> usize;
+
+    fn peek(&mut self) -> Option<u8>;
+
+    fn take_array<const N: usize>(&mut self) -> Option<[u8; N]>;
+
+    fn take_borrowed(&mut self, length: usize) -> Option<&'de [u8]>;
+
+    /// Takes bytes for the visitor `V` to keep. Also returns `None`, and takes nothing, if `V` should borrow them.
+    fn take_owned<V>(&mut self, length: usize) -> Option<Vec<u8>>;
 }
 
-impl<'de> Decoder<'de> {
-    fn new(bytes: &'de [u8]) -> Self {
-        Self { rest: bytes, names: Vec::new() }
+impl<'de> Input<'de> for &'de [u8] {
+    #[inline]
+    fn left_bytes(&self) -> usize {
+        self.len()
     }
 
     #[inline]
-    fn peek(&self) -> Result<u8, Error> {
-        self.rest.first().copied().ok_or_else(ends_early)
+    fn peek(&mut self) -> Option<u8> {
+        self.first().copied()
+    }
+
+    #[inline]
+    fn take_array<const N: usize>(&mut self) -> Option<[u8; N]> {
+        let (taken, rest) = self.split_first_chunk()?;
+        *self = rest;
+        Some(*taken)
+    }
+
+    #[inline]
+    fn take_borrowed(&mut self, length: usize) -> Option<&'de [u8]> {
+        let (taken, rest) = self.split_at_checked(length)?;
+        *self = rest;
+        Some(taken)
+    }
+
+    #[inline]
+    fn take_owned<V>(&mut self, _length: usize) -> Option<Vec<u8>> {
+        None
+    }
+}
+
+struct Decoder<'de, I> {
+    input: I,
+    names: Vec<&'de str>,
+}
+
+impl<'de, I: Input<'de>> Decoder<'de, I> {
+    #[inline]
+    fn peek(&mut self) -> Result<u8, Error> {
+        self.input.peek().ok_or_else(ends_early)
     }
 
     #[inline]
     fn take<const N: usize>(&mut self) -> Result<[u8; N], Error> {
-        let (taken, rest) = self.rest.split_first_chunk().ok_or_else(ends_early)?;
-        self.rest = rest;
-        Ok(*taken)
+        self.input.take_array().ok_or_else(ends_early)
     }
 
     #[inline]
@@ -59,27 +98,43 @@ impl<'de> Decoder<'de> {
     /// Reads a length, or the number of a name. Nearly all of them take one byte.
     #[inline]
     fn take_size(&mut self) -> Result<usize, Error> {
-        let [small @ tag::SMALL..=u8::MAX, rest @ ..] = self.rest else { return usize::deserialize(self) };
-        self.rest = rest;
+        let Some(small @ tag::SMALL..) = self.input.peek() else { return usize::deserialize(self) };
+        self.input.take_array::<1>();
         Ok(usize::from(small - tag::SMALL))
     }
 
     #[inline]
-    fn take_with_length(&mut self) -> Result<&'de [u8], Error> {
-        let length = self.take_size()?;
-        let (taken, rest) = self.rest.split_at_checked(length).ok_or_else(ends_early)?;
-        self.rest = rest;
-        Ok(taken)
+    fn take_bytes(&mut self, length: usize) -> Result<&'de [u8], Error> {
+        self.input.take_borrowed(length).ok_or_else(ends_early)
     }
 
     #[inline]
-    fn take_text(&mut self) -> Result<&'de str, Error> {
-        std::str::from_utf8(self.take_with_length()?).map_err(Error::custom)
+    fn take_text(&mut self, length: usize) -> Result<&'de str, Error> {
+        std::str::from_utf8(self.take_bytes(length)?).map_err(Error::custom)
+    }
+
+    #[inline]
+    fn visit_bytes<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value, Error> {
+        let length = self.take_size()?;
+        match self.input.take_owned::<V>(length) {
+            Some(bytes) => visitor.visit_byte_buf(bytes),
+            None => visitor.visit_borrowed_bytes(self.take_bytes(length)?),
+        }
+    }
+
+    #[inline]
+    fn visit_text<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value, Error> {
+        let length = self.take_size()?;
+        match self.input.take_owned::<V>(length) {
+            Some(bytes) => visitor.visit_string(String::from_utf8(bytes).map_err(Error::custom)?),
+            None => visitor.visit_borrowed_str(self.take_text(length)?),
+        }
     }
 
     #[inline]
     fn take_new_name(&mut self) -> Result<&'de str, Error> {
-        let name = self.take_text()?;
+        let length = self.take_size()?;
+        let name = self.take_text(length)?;
         if self.names.is_empty() {
             self.names = Vec::with_capacity(USUAL_NAMES);
         }
@@ -102,7 +157,7 @@ fn ends_early() -> Error {
     Error("it ends early".to_owned())
 }
 
-impl<'de> Deserializer<'de> for &mut Decoder<'de> {
+impl<'de, I: Input<'de>> Deserializer<'de> for &mut Decoder<'de, I> {
     type Error = Error;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -126,8 +181,8 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
                 let code = u32::from_le_bytes(self.take()?);
                 visitor.visit_char(char::from_u32(code).ok_or_else(|| Error(format!("{code} is no character")))?)
             }
-            tag::STR => visitor.visit_borrowed_str(self.take_text()?),
-            tag::BYTES => visitor.visit_borrowed_bytes(self.take_with_length()?),
+            tag::STR => self.visit_text(visitor),
+            tag::BYTES => self.visit_bytes(visitor),
             tag::NEW_NAME => visitor.visit_borrowed_str(self.take_new_name()?),
             tag::NAME => visitor.visit_borrowed_str(self.take_known_name()?),
             tag::SEQ => {
@@ -136,7 +191,8 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
                 Ok(value)
             }
             tag::PACKED => {
-                let mut items = PackedItems(self.take_with_length()?);
+                let length = self.take_size()?;
+                let mut items = PackedItems(self.take_bytes(length)?);
                 let value = visitor.visit_seq(&mut items)?;
                 if items.0.is_empty() { Ok(value) } else { Err(too_many_items()) }
             }
@@ -185,15 +241,15 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
 }
 
 /// The items of a sequence or a map, up to its end.
-struct Items<'a, 'de>(&'a mut Decoder<'de>);
+struct Items<'a, 'de, I>(&'a mut Decoder<'de, I>);
 
-impl<'de> Items<'_, 'de> {
+impl<'de, I: Input<'de>> Items<'_, 'de, I> {
     fn next<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
         if self.0.peek()? == tag::END { Ok(None) } else { seed.deserialize(&mut *self.0).map(Some) }
     }
 }
 
-impl<'de> SeqAccess<'de> for Items<'_, 'de> {
+impl<'de, I: Input<'de>> SeqAccess<'de> for Items<'_, 'de, I> {
     type Error = Error;
 
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
@@ -201,7 +257,7 @@ impl<'de> SeqAccess<'de> for Items<'_, 'de> {
     }
 }
 
-impl<'de> MapAccess<'de> for Items<'_, 'de> {
+impl<'de, I: Input<'de>> MapAccess<'de> for Items<'_, 'de, I> {
     type Error = Error;
 
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
@@ -255,9 +311,9 @@ impl<'de> Deserializer<'de> for PackedItem {
 }
 
 /// A variant with data.
-struct Variant<'a, 'de>(&'a mut Decoder<'de>);
+struct Variant<'a, 'de, I>(&'a mut Decoder<'de, I>);
 
-impl<'de> EnumAccess<'de> for Variant<'_, 'de> {
+impl<'de, I: Input<'de>> EnumAccess<'de> for Variant<'_, 'de, I> {
     type Error = Error;
     type Variant = Self;
 
@@ -266,7 +322,7 @@ impl<'de> EnumAccess<'de> for Variant<'_, 'de> {
     }
 }
 
-impl<'de> VariantAccess<'de> for Variant<'_, 'de> {
+impl<'de, I: Input<'de>> VariantAccess<'de> for Variant<'_, 'de, I> {
     type Error = Error;
 
     fn unit_variant(self) -> Result<(), Error> {

@@ -12,9 +12,44 @@ use super::format::{pack, tag, write_negative, write_tagged, write_u64, write_u1
 /// Room for the names of most values. Growing a list takes more fuel than a name does.
 pub(super) const USUAL_NAMES: usize = 16;
 
+/// Where an [`Encoder`] writes.
+pub(super) trait Output {
+    fn push(&mut self, byte: u8);
+
+    /// Returns the buffer to which one number can be appended.
+    fn for_number(&mut self) -> &mut Vec<u8>;
+
+    fn write_with_length(&mut self, tag: u8, bytes: &[u8]);
+
+    /// Returns all that was written, if it is in one buffer. Only then can sequences be packed.
+    fn contiguous(&mut self) -> Option<&mut Vec<u8>>;
+}
+
+impl Output for Vec<u8> {
+    #[inline]
+    fn push(&mut self, byte: u8) {
+        Vec::push(self, byte);
+    }
+
+    #[inline]
+    fn for_number(&mut self) -> &mut Vec<u8> {
+        self
+    }
+
+    #[inline]
+    fn write_with_length(&mut self, tag: u8, bytes: &[u8]) {
+        write_with_length(self, tag, bytes);
+    }
+
+    #[inline]
+    fn contiguous(&mut self) -> Option<&mut Vec<u8>> {
+        Some(self)
+    }
+}
+
 #[derive(Default)]
-pub(super) struct Encoder {
-    pub(super) bytes: Vec<u8>,
+pub(super) struct Encoder<O> {
+    pub(super) bytes: O,
     /// Whether to write [`tag::PACKED`] where that is shorter. Services do, because rows have a size limit. Backends do
     /// not, because clients with an older SDK might read their messages.
     pub(super) packs_bytes: bool,
@@ -23,19 +58,19 @@ pub(super) struct Encoder {
     names: Vec<(&'static str, u32)>,
 }
 
-impl Encoder {
+impl<O: Output> Encoder<O> {
     fn name(&mut self, name: &'static str) {
         match self.names.binary_search_by_key(&(name.len(), name), |(known, _)| (known.len(), known)) {
             Ok(at) => {
                 self.bytes.push(tag::NAME);
-                write_u64(&mut self.bytes, self.names[at].1.into());
+                write_u64(self.bytes.for_number(), self.names[at].1.into());
             }
             Err(at) => {
                 if self.names.is_empty() {
                     self.names = Vec::with_capacity(USUAL_NAMES);
                 }
                 self.names.insert(at, (name, self.names.len() as u32));
-                write_with_length(&mut self.bytes, tag::NEW_NAME, name.as_bytes());
+                self.bytes.write_with_length(tag::NEW_NAME, name.as_bytes());
             }
         }
     }
@@ -46,23 +81,23 @@ impl Encoder {
         self.name(name);
     }
 
-    fn begin(&mut self, tag: u8) -> Compound<'_> {
-        let start = self.bytes.len();
+    fn begin(&mut self, tag: u8) -> Compound<'_, O> {
+        let start = self.bytes.contiguous().map_or(0, |bytes| bytes.len());
         self.bytes.push(tag);
         Compound { encoder: self, start }
     }
 }
 
-impl<'a> Serializer for &'a mut Encoder {
+impl<'a, O: Output> Serializer for &'a mut Encoder<O> {
     type Ok = ();
     type Error = Error;
-    type SerializeSeq = Compound<'a>;
-    type SerializeTuple = Compound<'a>;
-    type SerializeTupleStruct = Compound<'a>;
-    type SerializeTupleVariant = Compound<'a>;
-    type SerializeMap = Compound<'a>;
-    type SerializeStruct = Compound<'a>;
-    type SerializeStructVariant = Compound<'a>;
+    type SerializeSeq = Compound<'a, O>;
+    type SerializeTuple = Compound<'a, O>;
+    type SerializeTupleStruct = Compound<'a, O>;
+    type SerializeTupleVariant = Compound<'a, O>;
+    type SerializeMap = Compound<'a, O>;
+    type SerializeStruct = Compound<'a, O>;
+    type SerializeStructVariant = Compound<'a, O>;
 
     fn serialize_bool(self, value: bool) -> Result<(), Error> {
         self.bytes.push(if value { tag::TRUE } else { tag::FALSE });
@@ -83,16 +118,16 @@ impl<'a> Serializer for &'a mut Encoder {
 
     fn serialize_i64(self, value: i64) -> Result<(), Error> {
         match u64::try_from(value) {
-            Ok(value) => write_u64(&mut self.bytes, value),
-            Err(_) => write_negative(&mut self.bytes, value.into()),
+            Ok(value) => write_u64(self.bytes.for_number(), value),
+            Err(_) => write_negative(self.bytes.for_number(), value.into()),
         }
         Ok(())
     }
 
     fn serialize_i128(self, value: i128) -> Result<(), Error> {
         match u128::try_from(value) {
-            Ok(value) => write_u128(&mut self.bytes, value),
-            Err(_) => write_negative(&mut self.bytes, value),
+            Ok(value) => write_u128(self.bytes.for_number(), value),
+            Err(_) => write_negative(self.bytes.for_number(), value),
         }
         Ok(())
     }
@@ -116,37 +151,37 @@ impl<'a> Serializer for &'a mut Encoder {
     }
 
     fn serialize_u64(self, value: u64) -> Result<(), Error> {
-        write_u64(&mut self.bytes, value);
+        write_u64(self.bytes.for_number(), value);
         Ok(())
     }
 
     fn serialize_u128(self, value: u128) -> Result<(), Error> {
-        write_u128(&mut self.bytes, value);
+        write_u128(self.bytes.for_number(), value);
         Ok(())
     }
 
     fn serialize_f32(self, value: f32) -> Result<(), Error> {
-        write_tagged(&mut self.bytes, tag::F32, &value.to_le_bytes());
+        write_tagged(self.bytes.for_number(), tag::F32, &value.to_le_bytes());
         Ok(())
     }
 
     fn serialize_f64(self, value: f64) -> Result<(), Error> {
-        write_tagged(&mut self.bytes, tag::F64, &value.to_le_bytes());
+        write_tagged(self.bytes.for_number(), tag::F64, &value.to_le_bytes());
         Ok(())
     }
 
     fn serialize_char(self, value: char) -> Result<(), Error> {
-        write_tagged(&mut self.bytes, tag::CHAR, &u32::from(value).to_le_bytes());
+        write_tagged(self.bytes.for_number(), tag::CHAR, &u32::from(value).to_le_bytes());
         Ok(())
     }
 
     fn serialize_str(self, value: &str) -> Result<(), Error> {
-        write_with_length(&mut self.bytes, tag::STR, value.as_bytes());
+        self.bytes.write_with_length(tag::STR, value.as_bytes());
         Ok(())
     }
 
     fn serialize_bytes(self, value: &[u8]) -> Result<(), Error> {
-        write_with_length(&mut self.bytes, tag::BYTES, value);
+        self.bytes.write_with_length(tag::BYTES, value);
         Ok(())
     }
 
@@ -191,15 +226,15 @@ impl<'a> Serializer for &'a mut Encoder {
         Ok(())
     }
 
-    fn serialize_seq(self, _length: Option<usize>) -> Result<Compound<'a>, Error> {
+    fn serialize_seq(self, _length: Option<usize>) -> Result<Compound<'a, O>, Error> {
         Ok(self.begin(tag::SEQ))
     }
 
-    fn serialize_tuple(self, length: usize) -> Result<Compound<'a>, Error> {
+    fn serialize_tuple(self, length: usize) -> Result<Compound<'a, O>, Error> {
         self.serialize_seq(Some(length))
     }
 
-    fn serialize_tuple_struct(self, _name: &'static str, length: usize) -> Result<Compound<'a>, Error> {
+    fn serialize_tuple_struct(self, _name: &'static str, length: usize) -> Result<Compound<'a, O>, Error> {
         self.serialize_seq(Some(length))
     }
 
@@ -209,16 +244,16 @@ impl<'a> Serializer for &'a mut Encoder {
         _index: u32,
         variant: &'static str,
         length: usize,
-    ) -> Result<Compound<'a>, Error> {
+    ) -> Result<Compound<'a, O>, Error> {
         self.variant(variant);
         self.serialize_seq(Some(length))
     }
 
-    fn serialize_map(self, _length: Option<usize>) -> Result<Compound<'a>, Error> {
+    fn serialize_map(self, _length: Option<usize>) -> Result<Compound<'a, O>, Error> {
         Ok(self.begin(tag::MAP))
     }
 
-    fn serialize_struct(self, _name: &'static str, length: usize) -> Result<Compound<'a>, Error> {
+    fn serialize_struct(self, _name: &'static str, length: usize) -> Result<Compound<'a, O>, Error> {
         self.serialize_map(Some(length))
     }
 
@@ -228,20 +263,20 @@ impl<'a> Serializer for &'a mut Encoder {
         _index: u32,
         variant: &'static str,
         length: usize,
-    ) -> Result<Compound<'a>, Error> {
+    ) -> Result<Compound<'a, O>, Error> {
         self.variant(variant);
         self.serialize_map(Some(length))
     }
 }
 
 /// A sequence or a map that is being written.
-pub(super) struct Compound<'a> {
-    encoder: &'a mut Encoder,
-    /// The position of its tag.
+pub(super) struct Compound<'a, O> {
+    encoder: &'a mut Encoder<O>,
+    /// The position of its tag, if the output is contiguous.
     start: usize,
 }
 
-impl Compound<'_> {
+impl<O: Output> Compound<'_, O> {
     fn field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<(), Error> {
         self.encoder.name(name);
         value.serialize(&mut *self.encoder)
@@ -255,20 +290,21 @@ impl Compound<'_> {
     fn finish_sequence(self) -> Result<(), Error> {
         self.encoder.bytes.push(tag::END);
         // serde presents a `Vec<u8>` as a sequence of numbers.
-        if self.encoder.packs_bytes {
-            pack(&mut self.encoder.bytes, self.start);
+        match self.encoder.bytes.contiguous() {
+            Some(bytes) if self.encoder.packs_bytes => pack(bytes, self.start),
+            _ => {}
         }
         Ok(())
     }
 
     /// Ends the data of a variant and the map around it.
     fn finish_variant(self) -> Result<(), Error> {
-        self.encoder.bytes.extend([tag::END, tag::END]);
-        Ok(())
+        self.encoder.bytes.push(tag::END);
+        self.finish()
     }
 }
 
-impl SerializeSeq for Compound<'_> {
+impl<O: Output> SerializeSeq for Compound<'_, O> {
     type Ok = ();
     type Error = Error;
 
@@ -281,7 +317,7 @@ impl SerializeSeq for Compound<'_> {
     }
 }
 
-impl SerializeTuple for Compound<'_> {
+impl<O: Output> SerializeTuple for Compound<'_, O> {
     type Ok = ();
     type Error = Error;
 
@@ -294,7 +330,7 @@ impl SerializeTuple for Compound<'_> {
     }
 }
 
-impl SerializeTupleStruct for Compound<'_> {
+impl<O: Output> SerializeTupleStruct for Compound<'_, O> {
     type Ok = ();
     type Error = Error;
 
@@ -307,7 +343,7 @@ impl SerializeTupleStruct for Compound<'_> {
     }
 }
 
-impl SerializeTupleVariant for Compound<'_> {
+impl<O: Output> SerializeTupleVariant for Compound<'_, O> {
     type Ok = ();
     type Error = Error;
 
@@ -320,7 +356,7 @@ impl SerializeTupleVariant for Compound<'_> {
     }
 }
 
-impl SerializeMap for Compound<'_> {
+impl<O: Output> SerializeMap for Compound<'_, O> {
     type Ok = ();
     type Error = Error;
 
@@ -337,7 +373,7 @@ impl SerializeMap for Compound<'_> {
     }
 }
 
-impl SerializeStruct for Compound<'_> {
+impl<O: Output> SerializeStruct for Compound<'_, O> {
     type Ok = ();
     type Error = Error;
 
@@ -350,7 +386,7 @@ impl SerializeStruct for Compound<'_> {
     }
 }
 
-impl SerializeStructVariant for Compound<'_> {
+impl<O: Output> SerializeStructVariant for Compound<'_, O> {
     type Ok = ();
     type Error = Error;
 
