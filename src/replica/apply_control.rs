@@ -149,6 +149,7 @@ impl Replica {
                     Some(format!("its backend crashed on entry {on}, which other replicas could apply ({fault})"));
             }
         } else if self.raft.knows_all_verdicts() {
+            self.writes.window().crashed(on, &self.activity);
             let remedy = if is_own { Remedy::Skip(fault) } else { Remedy::RetryHere };
             self.apply_control.failed_entry = Some(FailedEntry { on, term: self.raft.term(), remedy });
         }

@@ -1,5 +1,7 @@
 //! Requests of clients without a session, and their answers.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 
 use crate::access::SharedClaims;
@@ -7,6 +9,7 @@ use crate::feature_level::FeatureLevel;
 use crate::machine::Outcome;
 use crate::protocol::{CommandError, RequestError};
 use crate::raft::{ProposeError, Upgrade};
+use crate::replica::admission::Crash;
 use crate::replica::writes::{NewWrite, SettledWrite, Waiter};
 use crate::replica::{Answer, Now, Origin, Query, QueryAnswer, QueryTime, Replica, Requester, Ticket, Wanted};
 
@@ -20,6 +23,10 @@ impl Replica {
             self.wake();
             let leader = self.leader();
             return self.refuse(ticket, RequestError::NotLeader { leader });
+        }
+
+        if origin.is_some() {
+            self.activity.note(origin, self.clock.now_ms);
         }
         if let Err(error) = self.writes.add(NewWrite { waiter: Waiter::Client(ticket), origin, data, deadline_ms }) {
             self.refuse(ticket, error);
@@ -133,6 +140,7 @@ impl Replica {
         } else if self.reads.len() >= Self::MAX_WAITING {
             self.refuse(ticket, RequestError::Overloaded);
         } else {
+            self.activity.note(Some(origin), self.clock.now_ms);
             let requester = Requester::Client(ticket);
             self.reads.add(Query {
                 requester,
@@ -159,6 +167,13 @@ impl Replica {
             }
             self.reads.declined(query);
         }
+    }
+
+    /// Reports that a query has killed an instance. `cost` estimates the time of the query and of the rebuild. The driver
+    /// then [declines](Self::declined) the origin's other queries, so that they can wait here if this keeps happening.
+    pub fn query_crashed(&mut self, origin: Origin, cost: Duration) {
+        let cost_ms = u64::try_from(cost.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX);
+        self.reads.crashed(Crash { origin, since_ms: self.clock.now_ms, cost_ms }, &self.activity);
     }
 
     /// Reports that these queries were cancelled because they timed out or their clients disconnected.

@@ -1,5 +1,6 @@
 //! Collects a replica's outputs: those of its Raft peer, the jobs for its machine, and the answers for its clients.
 
+use crate::protocol::RequestError;
 use crate::raft::{Envelope, Message, ReadId};
 use crate::replica::admission::Window;
 use crate::replica::{Answer, Effects, Job, Now, PeerMessage, Replica};
@@ -24,6 +25,7 @@ impl Replica {
         let is_due = self.deadlines.is_due(self.apply_queue.reported_time_ms()) || self.awaits_present_time();
         let has_more = has_more || is_due || self.snapshots.is_service() && self.apply_queue.first().is_some();
         let has_more = has_more || self.writes.waiting() > 0 || self.writes.has_dropped();
+        let has_more = has_more || self.writes.window().is_timing_crash();
         (!has_more).then(|| std::mem::take(&mut self.answers))
     }
 
@@ -113,7 +115,12 @@ impl Replica {
     fn update_window(&mut self) {
         let window = self.writes.window();
         if self.raft.is_leader() {
-            window.observe(self.clock.now_ms, self.apply_queue.last(), self.apply_queue.reported().index);
+            window.observe(
+                self.clock.now_ms,
+                self.apply_queue.last(),
+                self.apply_queue.reported().index,
+                &self.activity,
+            );
         } else {
             *window = Window::default();
         }
@@ -134,6 +141,9 @@ impl Replica {
             at = at.max(visible_index);
         }
 
+        for query in self.reads.hold(&mut queries, now.monotonic_ms) {
+            self.refuse_query(query.requester, RequestError::Overloaded);
+        }
         self.check_time_of(&mut queries, now);
         self.hold_events_for(&queries);
         let mut queries = queries.into_iter();

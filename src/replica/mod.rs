@@ -97,6 +97,7 @@ pub type LinkId = SessionStreamId;
 #[deprecated(note = "renamed to `Piggyback`")]
 pub type Rider = Piggyback;
 
+use admission::Activity;
 use apply_queue::ApplyQueue;
 use apply_state::ApplyControl;
 use divergence::Divergence;
@@ -123,6 +124,7 @@ pub struct Replica {
     settings: ClusterSettings,
     writes: Writes,
     reads: Reads,
+    activity: Activity,
     streams: SessionStreams,
     triggers: Triggers,
     apply_queue: ApplyQueue,
@@ -190,6 +192,7 @@ impl Replica {
             settings: settings.into(),
             writes: Writes::default(),
             reads: Reads::default(),
+            activity: Activity::default(),
             streams: SessionStreams::default(),
             triggers: Triggers::new(seed),
             apply_queue,
@@ -231,6 +234,7 @@ impl Replica {
         for (query, error) in self.reads.expired(now.monotonic_ms) {
             self.refuse_query(query.requester, error);
         }
+        self.reads.release(now.monotonic_ms);
 
         self.tick_sessions(stalled_ms);
         self.tick_levels(now);

@@ -6,6 +6,7 @@
 
 use crate::protocol::RequestError;
 use crate::raft::{Raft, ReadId, ReadReady};
+use crate::replica::admission::{Activity, Crash, HeldQueries};
 use crate::replica::early_reads::{Disposition, EarlyReads};
 use crate::replica::read_index_queue::{Extracted, ReadIndexQueue};
 use crate::replica::{Query, QueryAnswer, QueryTime};
@@ -20,11 +21,12 @@ pub(super) struct Reads {
     early: EarlyReads,
     /// Reads that wait for time to advance, each with the time that it needs once that is known.
     outdated: Vec<(Option<u64>, Query)>,
+    held: HeldQueries<Query>,
 }
 
 impl Reads {
     pub(super) fn len(&self) -> usize {
-        self.queries.len() + self.given + self.outdated.len()
+        self.queries.len() + self.given + self.outdated.len() + self.held.len()
     }
 
     pub(super) fn add(&mut self, query: Query) {
@@ -94,6 +96,28 @@ impl Reads {
         self.returned(1);
     }
 
+    pub(super) fn crashed(&mut self, crash: Crash, activity: &Activity) {
+        self.held.charge(crash, activity);
+    }
+
+    /// Takes the reads of held origins out of those for the machine. Returns the ones that have no room to wait.
+    pub(super) fn hold(&mut self, queries: &mut Vec<Query>, now_ms: u64) -> Vec<Query> {
+        let held: Vec<_> = queries.extract_if(.., |query| self.held.holds(query.origin, now_ms)).collect();
+        let mut refused = Vec::new();
+        for query in held {
+            self.abandoned(&query);
+            refused.extend(self.held.add(query.origin, query));
+        }
+        refused
+    }
+
+    /// Requeues the reads of the origins that are no longer held.
+    pub(super) fn release(&mut self, now_ms: u64) {
+        for query in self.held.release(now_ms) {
+            self.queries.add(query);
+        }
+    }
+
     /// Postpones a read that was, or was about to be, handed to the machine until the time has advanced.
     pub(super) fn outdated(&mut self, query: Query) {
         self.abandoned(&query);
@@ -133,6 +157,7 @@ impl Reads {
     fn extract(&mut self, is_wanted: impl Fn(&Query) -> bool) -> Extracted<Query> {
         let mut extracted = self.queries.extract(&is_wanted);
         extracted.confirmed.extend(self.outdated.extract_if(.., |(_, query)| is_wanted(query)).map(|(_, query)| query));
+        extracted.confirmed.extend(self.held.extract(&is_wanted));
         let early = self.early.extract(is_wanted);
         self.returned(early.len());
         extracted.unconfirmed.extend(early);

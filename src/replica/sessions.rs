@@ -185,9 +185,11 @@ impl Replica {
             let client = self.streams.client_of(stream).map(str::to_owned);
             let session = self.streams.session_of(stream);
             let wanted = Wanted::Answer(request);
+            let origin = self.streams.origin_of(stream);
+            self.activity.note(Some(origin), self.clock.now_ms);
             self.reads.add(Query {
                 requester,
-                origin: self.streams.origin_of(stream),
+                origin,
                 client,
                 claims: self.streams.claims_of(stream),
                 session,
@@ -214,6 +216,10 @@ impl Replica {
     fn propose(&mut self, stream: SessionStreamId, waiter: Waiter, command: &Command, deadline_ms: u64) {
         // Opening a session does not call the component. Closing it must not overtake its writes.
         let origin = if matches!(waiter, Waiter::Opening(_)) { None } else { Some(self.streams.origin_of(stream)) };
+        if origin.is_some() {
+            self.activity.note(origin, self.clock.now_ms);
+        }
+
         let write = NewWrite { waiter, origin, data: command.encode(), deadline_ms };
         if let Err(error) = self.writes.add(write) {
             self.end_stream(stream, error);

@@ -345,7 +345,7 @@ impl SessionStreams {
         debug_assert!(open.stream.is_none(), "a session uses one stream");
 
         of_stream.state = StreamState::Attached(session);
-        of_stream.origin = Origin::new(access::client_of(&open.terms.identity), stream.0);
+        of_stream.origin = Origin::of_session(access::client_of(&open.terms.identity), session);
         open.stream = Some(stream);
         let is_new_leader = self.serves_since_ms.is_none_or(|at| now_ms <= at.saturating_add(Self::MAX_RETURN_MS));
         if std::mem::take(&mut open.is_awaited) && is_new_leader {

@@ -28,6 +28,9 @@ const MAX_WAITING_BYTES: usize = 32 << 20;
 /// much. They also have such a part of the uncommitted log to themselves.
 const RESERVE_DIVISOR: usize = 8;
 
+/// An origin that is held after crashes may fill only one part in this many of each bound.
+const HELD_DIVISOR: usize = 2;
+
 /// Identifies who is waiting for a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Waiter {
@@ -144,9 +147,12 @@ impl Writes {
 
     /// Adds a write, unless too many are waiting.
     pub(super) fn add(&mut self, write: NewWrite) -> Result<(), RequestError> {
+        // Held writes might have taken all but the reserve before their first crash, and will not make room soon.
+        let keeps_reserve = self.queue.ready_len() == self.queue.len();
         let usable = |bound: usize| match write.origin {
             None => bound + bound / RESERVE_DIVISOR,
-            Some(origin) if self.queue.contains(origin) => bound - bound / RESERVE_DIVISOR,
+            Some(origin) if self.queue.is_held(origin) => bound / HELD_DIVISOR,
+            Some(origin) if keeps_reserve && self.queue.contains(origin) => bound - bound / RESERVE_DIVISOR,
             Some(_) => bound,
         };
         let bytes = self.waiting_bytes + write.entry_bytes();
@@ -187,6 +193,7 @@ impl Writes {
             uncommitted_bytes: raft.uncommitted_bytes(),
             max_uncommitted_bytes: raft.max_uncommitted_bytes(),
         };
+        self.queue.release(|origin, queued| !queued.write.is_held(origin, &self.window));
         self.sort_new(&mut batch, now.monotonic_ms, settled);
         self.admit_queued(&mut batch, now.monotonic_ms, has_gone, settled);
 
@@ -209,7 +216,9 @@ impl Writes {
             };
 
             let queued = QueuedWrite { half_time_ms: write.deadline_ms.saturating_sub(now_ms) / 2, write };
-            let is_next = self.queue.is_empty() && self.window.is_open() && batch.has_room_for(&queued.write);
+            let is_first = self.queue.is_empty() || (self.queue.ready_len() == 0 && !self.queue.is_held(origin));
+            let is_next =
+                is_first && !self.window.holds(origin) && self.window.is_open() && batch.has_room_for(&queued.write);
             if is_next && (self.window.is_empty() || !self.would_be_late(origin, &queued, now_ms)) {
                 self.append(queued.write, batch);
             } else {
@@ -229,6 +238,11 @@ impl Writes {
             && self.window.is_open()
             && batch.has_room_for(&next.write)
         {
+            if next.write.is_held(origin, &self.window) {
+                self.queue.hold_first();
+                continue;
+            }
+
             let waiter = next.write.waiter;
             let is_wanted = !has_gone(waiter);
             if is_wanted && !matches!(waiter, Waiter::Dropped(..)) && !self.would_be_late(origin, next, now_ms) {
@@ -248,7 +262,7 @@ impl Writes {
     }
 
     fn would_be_late(&self, origin: Origin, queued: &QueuedWrite, now_ms: u64) -> bool {
-        let others = self.queue.len().saturating_sub(1);
+        let others = self.queue.ready_len().saturating_sub(1);
         now_ms + self.window.latency_ms(origin, others, queued.half_time_ms) > queued.write.deadline_ms
     }
 
@@ -367,6 +381,11 @@ impl Writes {
 }
 
 impl NewWrite {
+    /// Only commands are held, so a session can still use up numbers and close.
+    fn is_held(&self, origin: Origin, window: &Window) -> bool {
+        matches!(self.waiter, Waiter::Client(_) | Waiter::Session(..)) && window.holds(origin)
+    }
+
     fn entry_bytes(&self) -> usize {
         Entry::OVERHEAD_BYTES + self.data.len()
     }

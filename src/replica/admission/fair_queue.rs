@@ -11,8 +11,13 @@ use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 
 use twox_hash::XxHash3_64;
 
+use crate::types::SessionId;
+
 /// Maximum number of turns that are kept for members that have left. At the limit, all are forgotten.
 const MAX_KEPT_TURNS: usize = 1_024;
+
+/// Tells sessions from connections, which are numbered independently.
+const SESSION_BIT: u64 = 1 << 63;
 
 /// Where a request comes from. Requests of one origin keep their order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,22 +29,29 @@ pub struct Origin {
 
 impl Origin {
     /// `client` is the name in the access list, or `None` for administrators. `connection` is any number that tells the
-    /// client's connections and sessions apart.
+    /// client's connections apart.
     #[must_use]
     pub fn new(client: Option<&str>, connection: u64) -> Self {
         Self { identity: client.map_or(0, |client| XxHash3_64::oneshot(client.as_bytes())), connection }
+    }
+
+    /// The origin of a session's requests, on whichever stream they come.
+    pub(crate) fn of_session(client: Option<&str>, session: SessionId) -> Self {
+        Self::new(client, SESSION_BIT | session.0)
     }
 }
 
 /// The waiting items of all origins. Its owner bounds the length. No identity or connection in it is empty.
 pub(crate) struct FairQueue<T> {
     identities: Turns<Turns<VecDeque<T>>>,
+    /// The items of the origins that take no turns for now.
+    held: BTreeMap<Origin, VecDeque<T>>,
     len: usize,
 }
 
 impl<T> Default for FairQueue<T> {
     fn default() -> Self {
-        Self { identities: Turns::default(), len: 0 }
+        Self { identities: Turns::default(), held: BTreeMap::new(), len: 0 }
     }
 }
 
@@ -52,22 +64,38 @@ impl<T> FairQueue<T> {
         self.len == 0
     }
 
-    /// Whether an origin has waiting items.
+    /// How many items are not held.
+    pub(crate) fn ready_len(&self) -> usize {
+        self.len - self.held.values().map(VecDeque::len).sum::<usize>()
+    }
+
+    pub(crate) fn is_held(&self, origin: Origin) -> bool {
+        self.held.contains_key(&origin)
+    }
+
+    /// Whether an origin waits for its turn.
     pub(crate) fn contains(&self, origin: Origin) -> bool {
         self.identities.members.get(&origin.identity).is_some_and(|of| of.members.contains_key(&origin.connection))
     }
 
     /// Adds an item behind the others of its origin, each of which costs about `cost`, in any unit.
     pub(crate) fn push(&mut self, origin: Origin, cost: u64, item: T) {
-        self.identities.join(origin.identity, cost).join(origin.connection, cost).push_back(item);
+        self.items_of(origin, cost).push_back(item);
         self.len += 1;
     }
 
     /// Returns an item that was not served, ahead of the others of its origin.
     #[cfg(feature = "server")]
     pub(crate) fn put_back(&mut self, origin: Origin, item: T) {
-        self.identities.join(origin.identity, 0).join(origin.connection, 0).push_front(item);
+        self.items_of(origin, 0).push_front(item);
         self.len += 1;
+    }
+
+    fn items_of(&mut self, origin: Origin, cost: u64) -> &mut VecDeque<T> {
+        match self.held.get_mut(&origin) {
+            Some(items) => items,
+            None => self.identities.join(origin.identity, cost).join(origin.connection, cost),
+        }
     }
 
     /// The item whose turn it is.
@@ -101,21 +129,43 @@ impl<T> FairQueue<T> {
         Some(item)
     }
 
+    /// Takes the origin whose turn it is out of the turns, until it is released.
+    pub(crate) fn hold_first(&mut self) {
+        let Some((origin, _)) = self.peek() else { return };
+        let connections = self.identities.first_mut().expect("it was just seen");
+        self.held.insert(origin, std::mem::take(connections.first_mut().expect("no identity is empty")));
+
+        connections.end_turn(None, false);
+        let has_more = !connections.members.is_empty();
+        self.identities.end_turn(None, has_more);
+    }
+
+    /// Gives the held origins their turns back, if their first item is ready.
+    pub(crate) fn release(&mut self, is_ready: impl Fn(Origin, &T) -> bool) {
+        for (origin, items) in self.held.extract_if(.., |origin, items| is_ready(*origin, &items[0])) {
+            *self.identities.join(origin.identity, 0).join(origin.connection, 0) = items;
+        }
+    }
+
     /// All items, which keep their places.
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut T> {
-        self.identities.members.values_mut().flat_map(|connections| connections.members.values_mut()).flatten()
+        let ready = self.identities.members.values_mut().flat_map(|connections| connections.members.values_mut());
+        ready.chain(self.held.values_mut()).flatten()
     }
 
     /// Removes and returns the matching items.
     pub(crate) fn extract(&mut self, mut is_wanted: impl FnMut(&T) -> bool) -> Vec<T> {
         let mut extracted = Vec::new();
+        let mut has_others = |items: &mut VecDeque<T>| {
+            let mut kept = Vec::from(std::mem::take(items));
+            extracted.extend(kept.extract_if(.., |item| is_wanted(item)));
+            *items = kept.into();
+            !items.is_empty()
+        };
+
+        self.held.retain(|_, items| has_others(items));
         self.identities.retain(|connections| {
-            connections.retain(|items| {
-                let mut kept = Vec::from(std::mem::take(items));
-                extracted.extend(kept.extract_if(.., |item| is_wanted(item)));
-                *items = kept.into();
-                !items.is_empty()
-            });
+            connections.retain(&mut has_others);
             !connections.members.is_empty()
         });
         self.len -= extracted.len();

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use crate::replica::admission::costs::{Costs, FULL_WEIGHT_NS};
+use crate::replica::admission::debts::{Activity, Crash, Debts};
 use crate::replica::admission::fair_queue::Origin;
 use crate::types::Index;
 
@@ -21,8 +22,11 @@ const GROWTH: usize = 4;
 /// It shrinks again if it was not used for this long.
 const LIMIT_KEPT_MS: u64 = 2_000;
 
+/// After a crash, an origin has one write in the log, and one more for each that succeeds, until this many have.
+const SLOW_START_WRITES: usize = 32;
+
 /// The writes that a leader has admitted in its term, until they are applied.
-pub(in crate::replica) struct Window {
+pub(crate) struct Window {
     /// In the order of the log.
     admitted: VecDeque<Admitted>,
     /// The sum of their costs.
@@ -44,6 +48,19 @@ pub(in crate::replica) struct Window {
     timed: Option<TimedWrite>,
     /// How long the last such commit took.
     commit_ms: u64,
+
+    debts: Debts,
+    /// The write that has crashed the component, until it is reported as skipped.
+    fatal: Option<FatalWrite>,
+    /// When the last batch would have ended by its reported time, if the machine has been busy since. If the next entry
+    /// turns out fatal, the rest was a rebuild in search of it.
+    accounted_until_ms: Option<u64>,
+}
+
+struct FatalWrite {
+    index: Index,
+    origin: Origin,
+    since_ms: u64,
 }
 
 struct Admitted {
@@ -71,18 +88,23 @@ impl Default for Window {
             working_since_ms: None,
             timed: None,
             commit_ms: 0,
+            debts: Debts::default(),
+            fatal: None,
+            accounted_until_ms: None,
         }
     }
 }
 
 impl Window {
     /// Takes the time, the last entry that the machine may apply, and the last one that it has applied.
-    pub(in crate::replica) fn observe(&mut self, now_ms: u64, committed: Index, applied: Index) {
+    pub(crate) fn observe(&mut self, now_ms: u64, committed: Index, applied: Index, activity: &Activity) {
         self.now_ms = now_ms;
+        self.charge_crash(applied, activity);
         if applied < committed {
             self.working_since_ms.get_or_insert(now_ms);
         } else {
             self.working_since_ms = None;
+            self.accounted_until_ms = None;
         }
         if let Some(timed) = self.timed.take_if(|timed| timed.index <= committed) {
             self.commit_ms = now_ms - timed.since_ms;
@@ -95,15 +117,16 @@ impl Window {
             self.limit = (GROWTH * used).clamp(INITIAL_LIMIT, self.limit);
             self.peak = self.admitted.len();
             self.peak_since_ms = now_ms;
+            self.debts.forget_old(now_ms);
         }
     }
 
-    pub(in crate::replica) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.admitted.is_empty()
     }
 
     /// Whether another write may be proposed.
-    pub(in crate::replica) fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         // The machine must not run dry while the next writes are being committed.
         let size_ms = TARGET_BACKLOG_MS + self.commit_ms.min(MAX_COMMIT_MS);
         let is_machine_late = self.worked_ms() > size_ms;
@@ -111,20 +134,50 @@ impl Window {
         self.admitted.len() < self.limit && self.backlog_ms() < size_ms && !is_machine_late && !is_commit_late
     }
 
-    pub(in crate::replica) fn cost_ns(&self, origin: Origin) -> u64 {
+    /// Whether the next command of an origin must wait because earlier ones have crashed the component.
+    pub(crate) fn holds(&self, origin: Origin) -> bool {
+        let Some(successes) = self.debts.successes(origin) else { return false };
+        let unapplied = self.admitted.iter().filter(|write| write.origin == origin);
+        self.debts.holds(origin, self.now_ms) || (successes < SLOW_START_WRITES && unapplied.count() > successes)
+    }
+
+    /// Records that the component has crashed on the first entry that is not applied.
+    pub(crate) fn crashed(&mut self, index: Index, activity: &Activity) {
+        self.charge_crash(index.prev(), activity);
+        let Some(write) = self.admitted.front().filter(|write| write.index == index) else { return };
+
+        let since_ms = self.accounted_until_ms.or(self.working_since_ms).unwrap_or(self.now_ms);
+        self.debts.note_crash(write.origin, since_ms);
+        self.fatal.get_or_insert(FatalWrite { index, origin: write.origin, since_ms });
+    }
+
+    /// Whether a crash is being timed, which takes a call of [`observe`](Self::observe) as soon as it is over.
+    pub(crate) fn is_timing_crash(&self) -> bool {
+        self.fatal.is_some()
+    }
+
+    fn charge_crash(&mut self, applied: Index, activity: &Activity) {
+        if let Some(FatalWrite { origin, since_ms, .. }) = self.fatal.take_if(|fatal| fatal.index <= applied) {
+            // The clock cannot tell a shorter time from none.
+            let cost_ms = self.now_ms.saturating_sub(since_ms).max(1);
+            self.debts.charge(Crash { origin, since_ms, cost_ms }, activity);
+        }
+    }
+
+    pub(crate) fn cost_ns(&self, origin: Origin) -> u64 {
         self.costs.of(origin)
     }
 
     /// How long a write might take from now, if `others` writes wait with it. Estimates count double, since a late answer
     /// wastes the work. They count for at most `max_ms` where only running the write would correct them.
-    pub(in crate::replica) fn latency_ms(&self, origin: Origin, others: usize, max_ms: u64) -> u64 {
+    pub(crate) fn latency_ms(&self, origin: Origin, others: usize, max_ms: u64) -> u64 {
         let cost_ns = self.cost_ns(origin);
         // A backend answers a whole batch at once, so the writes behind this one delay it too.
         let batch_ms = (self.backlog_ms() + others as u64 * cost_ns / NS_PER_MS).min(TARGET_BACKLOG_MS);
         2 * batch_ms + (self.commit_ms + 2 * cost_ns / NS_PER_MS).min(max_ms)
     }
 
-    pub(in crate::replica) fn admit(&mut self, index: Index, origin: Origin) {
+    pub(crate) fn admit(&mut self, index: Index, origin: Origin) {
         debug_assert!(self.admitted.back().is_none_or(|last| last.index < index), "a window lasts for one term");
         let cost_ns = self.cost_ns(origin);
         self.admitted.push_back(Admitted { index, origin, cost_ns });
@@ -133,30 +186,36 @@ impl Window {
         self.timed.get_or_insert(TimedWrite { index, since_ms: self.now_ms });
     }
 
-    pub(in crate::replica) fn note_dropped(&mut self, index: Index) {
+    pub(crate) fn note_dropped(&mut self, index: Index) {
         self.dropped.push_back(index);
     }
 
     /// Where a batch of the entries from `first` to `last` must end, so that its time is charged to the right origin.
-    pub(in crate::replica) fn batch_end(&self, first: Index, last: Index) -> Index {
-        if self.costs.are_all_cheap() {
+    /// A write that is likely to crash runs alone, which saves the rebuild in search of it.
+    pub(crate) fn batch_end(&self, first: Index, last: Index) -> Index {
+        if self.costs.are_all_cheap() && self.debts.is_empty() {
             return last;
         }
         let origin_at = |index: Index| {
             let place = self.admitted.binary_search_by_key(&index, |write| write.index).ok()?;
             Some(self.admitted[place].origin)
         };
+        let is_suspect = |origin: Origin| self.debts.successes(origin) == Some(0);
         let is_end = |(this, next): &(Index, Index)| {
             let [this, next] = [*this, *next].map(origin_at);
-            this != next && (self.costs.is_expensive(this) || self.costs.is_expensive(next))
+            let is_expensive = self.costs.is_expensive(this) || self.costs.is_expensive(next);
+            (this != next && is_expensive) || this.is_some_and(is_suspect) || next.is_some_and(is_suspect)
         };
         let charged = (first.0..=last.0).map(Index).filter(|index| self.dropped.binary_search(index).is_err());
         charged.clone().zip(charged.skip(1)).find(is_end).map_or(last, |(_, next)| next.prev())
     }
 
     /// Records that the machine has applied a batch of `count` entries, up to `last`.
-    pub(in crate::replica) fn applied(&mut self, last: Index, count: usize, took_ns: u64) {
-        self.working_since_ms = None;
+    pub(crate) fn applied(&mut self, last: Index, count: usize, took_ns: u64) {
+        let fatal = self.fatal.as_ref().map(|fatal| fatal.index);
+        let since_ms = self.working_since_ms.take().filter(|_| fatal.is_none());
+        self.accounted_until_ms = since_ms.map(|since_ms| since_ms + took_ns / NS_PER_MS);
+
         let dropped = self.dropped.partition_point(|index| *index <= last);
         self.dropped.drain(..dropped);
         let count = count.saturating_sub(dropped);
@@ -168,9 +227,17 @@ impl Window {
         let grown = (self.limit + (GROWTH - 1) * writes).min(GROWTH * self.admitted.len());
         self.limit = self.limit.max(grown);
 
-        let origins = self.admitted.range(..writes).map(|write| write.origin);
-        self.costs.learn(origins, count.saturating_sub(writes) as u64, took_ns);
-        self.backlog_ns -= self.admitted.drain(..writes).map(|write| write.cost_ns).sum::<u64>();
+        // The time of a crash says nothing about other writes.
+        if fatal.is_none() {
+            let origins = self.admitted.range(..writes).map(|write| write.origin);
+            self.costs.learn(origins, count.saturating_sub(writes) as u64, took_ns);
+        }
+        for write in self.admitted.drain(..writes) {
+            self.backlog_ns -= write.cost_ns;
+            if Some(write.index) != fatal {
+                self.debts.note_success(write.origin);
+            }
+        }
 
         // The writes behind an expensive batch might have been admitted as cheap ones.
         if took_ns >= FULL_WEIGHT_NS {

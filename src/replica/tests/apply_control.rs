@@ -140,7 +140,9 @@ fn a_fatal_entry_of_the_leaders_own_term_is_skipped() {
     harness.fail_on(first, Budget::Configured);
     assert_eq!(harness.verdicts(), [(first, Ruling::Skip(fault()))]);
     let skipped = vec![(Index(first), Ruling::Skip(fault()))];
-    assert_eq!(harness.runs(), [(vec![first, first + 1, first + 2], Budget::Configured, skipped)]);
+    let run = |index, rulings| (vec![index], Budget::Configured, rulings);
+    let expected = [run(first, skipped), run(first + 1, vec![]), run(first + 2, vec![])];
+    assert_eq!(harness.runs(), expected, "the next write of that origin runs alone");
     let skipped = Err(RequestError::Skipped { index: Index(first), fault: fault() });
     assert_eq!(harness.answer(1), Some(&skipped), "while the machine is rebuilt");
     let outcome = Outcome::Written(Err(CommandError::Fault(fault())));
@@ -161,11 +163,11 @@ fn entries_after_a_fatal_one_wait_for_its_verdict() {
     harness.settle();
     harness.replicate();
     harness.fail_on(7, Budget::Configured);
-    harness.write(2, "b");
+    harness.replica.write(Ticket(2), Some(Origin::new(None, 2)), data("b"), NO_DEADLINE_MS);
     harness.settle();
     assert_eq!((harness.verdicts(), harness.runs()), (vec![(7, Ruling::Skip(fault()))], vec![]));
     harness.replicate();
-    assert_eq!(harness.runs()[0].0, [7, 8, 9]);
+    assert_eq!(harness.runs().into_iter().flat_map(|run| run.0).collect::<Vec<_>>(), [7, 8, 9]);
 }
 
 #[test]

@@ -4,6 +4,7 @@ mod access;
 mod admission;
 mod apply_control;
 mod busy_leaders;
+mod crashes;
 mod deadlines;
 mod feature_levels;
 mod health;
