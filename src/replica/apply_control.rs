@@ -131,7 +131,7 @@ impl Replica {
         self.apply_queue.requeue();
         if self.snapshots.latest_index > self.applied {
             // The snapshot that was requested after this entry will not be written.
-            self.snapshots.latest_index = self.raft.status().snapshot.index;
+            self.snapshots.missed(self.raft.snapshot_index());
         }
 
         if retry.is_some() {

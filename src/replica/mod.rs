@@ -241,7 +241,7 @@ impl Replica {
         self.follow_clock(now);
         self.advance_time_if_due(now);
 
-        self.snapshots.tick(now.monotonic_ms);
+        self.snapshots.tick(self.clock.tick_ms);
         self.add_entry_for_snapshot(now);
 
         self.tick_health(transferred_to);

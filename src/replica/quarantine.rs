@@ -304,6 +304,10 @@ impl Replica {
         }
 
         self.snapshots.wanted_after = wanted_after;
+        if wanted_after.is_some() && !self.snapshots.is_writing() {
+            // An attempt at the last entry might have failed before anybody needed it.
+            self.snapshots.latest_index = self.raft.snapshot_index();
+        }
     }
 
     /// Records the end of a snapshot transfer to a quarantined replica.

@@ -38,8 +38,8 @@ pub(super) struct Snapshots {
     started_bytes: u64,
     /// How many snapshots have failed since the last success.
     pub(super) failures: u32,
-    /// When the failed commit of a service is retried, by [`Now::monotonic_ms`](super::Now::monotonic_ms).
-    pub(super) retry_at_ms: Option<u64>,
+    /// The rest of the pause after a failure. It is counted in ticks, since a quiescent replica does not know the time.
+    retry_in_ms: Option<u64>,
     /// Whether the changes of a service take so much memory that entries must wait for a commit.
     pub(super) are_changes_full: bool,
     /// Whether a commit or a migration ran out of disk space and is waiting.
@@ -65,6 +65,8 @@ pub(super) struct Writing {
     log_bytes: u64,
     /// Whether the state that it captures has since been replaced.
     is_stale: bool,
+    /// Whether it was due regardless of the log's size.
+    was_wanted_soon: bool,
 }
 
 impl Snapshots {
@@ -97,7 +99,9 @@ impl Snapshots {
     /// Maximum number of times that the backoff after failures doubles.
     pub(super) const MAX_DOUBLINGS: u32 = 6;
     /// The initial delay before a service's failed commit is retried. It doubles with each further failure.
-    pub(super) const RETRY_MS: u64 = 100;
+    const COMMIT_RETRY_MS: u64 = 100;
+    /// The same for a backend, each of whose attempts costs as much as its whole state.
+    const BACKEND_RETRY_MS: u64 = 500;
 
     /// Creates the state for a machine that will be restored from `latest`, or starts empty.
     pub(super) fn new(latest: Option<&SnapshotMeta>) -> Self {
@@ -116,7 +120,7 @@ impl Snapshots {
             entry_bytes: 0,
             started_bytes: 0,
             failures: 0,
-            retry_at_ms: None,
+            retry_in_ms: None,
             are_changes_full: false,
             lacks_space: false,
             writing: None,
@@ -130,6 +134,7 @@ impl Snapshots {
         self.size_bytes = None;
         self.is_live_wanted = false;
         self.failures = 0;
+        self.retry_in_ms = None;
         self.log_bytes = 0;
         self.started_bytes = 0;
         self.marks = Marks::new(self.latest_index);
@@ -167,8 +172,7 @@ impl Snapshots {
         }
 
         let since_last = at.0 - self.latest_index.0;
-        let has_backed_off = self.failures == 0 || at >= self.next_at(settings);
-        let is_wanted = (self.is_live_wanted && has_backed_off) || self.wanted_after.is_some_and(|after| at > after);
+        let is_wanted = self.is_live_wanted || self.wanted_after.is_some_and(|after| at > after);
         if is_wanted && since_last > 0 {
             return Some(Due::Wanted);
         }
@@ -193,7 +197,7 @@ impl Snapshots {
         Index(self.latest_index.0.saturating_add(entries))
     }
 
-    pub(super) fn doublings(&self) -> u32 {
+    fn doublings(&self) -> u32 {
         self.failures.saturating_sub(1).min(Self::MAX_DOUBLINGS)
     }
 
@@ -234,13 +238,37 @@ impl Snapshots {
         self.are_changes_full
     }
 
-    /// Whether a failed commit waits for its retry.
+    /// Whether a failed snapshot waits for its retry.
     pub(super) fn will_retry(&self) -> bool {
-        self.retry_at_ms.is_some()
+        self.retry_in_ms.is_some()
     }
 
-    pub(super) fn tick(&mut self, monotonic_ms: u64) {
-        self.is_wanted_soon |= self.retry_at_ms.take_if(|at_ms| *at_ms <= monotonic_ms).is_some();
+    /// Whether the next snapshot is needed even if the log never grows.
+    pub(super) fn is_awaited(&self) -> bool {
+        self.is_incremental || self.is_wanted() || self.is_live_wanted || self.is_wanted_soon
+    }
+
+    /// Schedules another attempt after a failure. `durable` is the entry of the latest durable snapshot.
+    pub(super) fn retry_later(&mut self, durable: Index) {
+        debug_assert!(self.failures > 0 && !self.is_writing(), "the last attempt has failed");
+        let first_ms = if self.is_incremental { Self::COMMIT_RETRY_MS } else { Self::BACKEND_RETRY_MS };
+        self.retry_in_ms.get_or_insert(first_ms << self.doublings());
+        self.latest_index = durable;
+    }
+
+    /// Records that the machine does not reach the snapshot in progress. A request for that remains in effect.
+    pub(super) fn missed(&mut self, durable: Index) {
+        self.is_wanted_soon |= self.writing.as_ref().is_some_and(|writing| writing.was_wanted_soon);
+        self.latest_index = durable;
+    }
+
+    pub(super) fn tick(&mut self, tick_ms: u64) {
+        let Some(left_ms) = self.retry_in_ms.take() else { return };
+        if left_ms > tick_ms {
+            self.retry_in_ms = Some(left_ms - tick_ms);
+        } else {
+            self.is_wanted_soon = true;
+        }
     }
 
     /// Whether the disk is full, and a snapshot would replace more log than it takes itself.
@@ -264,13 +292,13 @@ impl Snapshots {
         assert!(self.writing.is_none(), "one snapshot is written at a time");
         self.latest_index = at;
         self.started_bytes = log_bytes;
-        self.is_wanted_soon = false;
-        self.writing = Some(Writing { log_bytes, is_stale: false });
+        let was_wanted_soon = std::mem::take(&mut self.is_wanted_soon);
+        self.writing = Some(Writing { log_bytes, is_stale: false, was_wanted_soon });
     }
 
     /// Records that the snapshot in progress is durable. Returns whether it is still valid.
     pub(super) fn taken(&mut self, at: Index, size_bytes: u64) -> bool {
-        let Some(Writing { log_bytes, is_stale }) = self.writing.take() else { return false };
+        let Some(Writing { log_bytes, is_stale, .. }) = self.writing.take() else { return false };
         // Another replica's snapshot might have arrived in the meantime.
         if self.latest_index == at && !is_stale {
             self.size_bytes = Some(size_bytes);

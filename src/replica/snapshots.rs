@@ -60,20 +60,19 @@ impl Replica {
         self.held_after = index;
     }
 
-    /// Reports that the snapshot of a job could not be written. A backend retries after `max_log_count` more entries,
-    /// and a service after a delay.
+    /// Reports that the snapshot of a job could not be written. A repair or a service's commit is retried after a
+    /// delay, and any other snapshot after `max_log_count` more entries. Both double with each failure.
     pub fn snapshot_failed(&mut self) {
         self.snapshots.failed();
-        if self.snapshots.is_incremental {
-            self.snapshots.retry_at_ms = Some(self.clock.now_ms + (Snapshots::RETRY_MS << self.snapshots.doublings()));
-            self.snapshots.latest_index = self.raft.snapshot_index();
+        if self.snapshots.is_awaited() {
+            self.snapshots.retry_later(self.raft.snapshot_index());
         }
     }
 
     /// Reports that the machine had not reached the snapshot's entry, because a batch ended early.
     pub fn snapshot_declined(&mut self) {
+        self.snapshots.missed(self.raft.snapshot_index());
         self.snapshots.writing = None;
-        self.snapshots.latest_index = self.raft.snapshot_index();
     }
 
     /// Reports whether the changes of a service take so much memory that entries must wait for a commit. The driver
@@ -102,9 +101,14 @@ impl Replica {
         lacks_space || are_changes_full && failures > 0
     }
 
-    /// Requests a snapshot even if the log has not grown much.
+    /// Requests a snapshot even if the log has not grown much. It follows the one in progress, or a pause if the last one
+    /// has failed.
     pub fn want_snapshot(&mut self) {
-        self.snapshots.want();
+        if self.snapshots.failures == 0 || self.snapshots.is_writing() {
+            self.snapshots.is_wanted_soon = true;
+        } else {
+            self.snapshots.retry_later(self.raft.snapshot_index());
+        }
     }
 
     /// Requests a snapshot even if the last one has failed. The caller must pause between two requests.
@@ -114,8 +118,12 @@ impl Replica {
 
     /// Requests a snapshot of the running machine, because the latest one and the log do not rebuild it.
     pub fn want_live_snapshot(&mut self) {
+        // A repeated request must not reset the backoff.
+        if !self.snapshots.is_live_wanted {
+            self.snapshots.failures = 0;
+        }
         self.snapshots.is_live_wanted = true;
-        self.snapshots.failures = 0;
+
         if !self.snapshots.is_writing() {
             // An attempt at the same entry might have failed.
             self.snapshots.latest_index = self.raft.snapshot_index();

@@ -376,3 +376,27 @@ fn a_leader_with_lossy_snapshots_keeps_its_state_if_too_few_others_are_left_for_
         assert_eq!(harness.replica.raft().is_leader(), has_yielded);
     }
 }
+
+#[test]
+fn failed_repairs_are_retried_with_a_bounded_backoff_on_an_idle_cluster() {
+    let requests: [fn(&mut Harness); 2] = [
+        |harness| harness.replica.want_live_snapshot(),
+        |harness| harness.receive_report(THREE, report(1, chain_at(Index(1)), Some(1))),
+    ];
+    for request in requests {
+        let mut harness = Harness::settled_leader();
+        let pauses_ms = [(); 9].map(|()| {
+            let since_ms = harness.now_ms;
+            while harness.jobs.is_empty() && harness.now_ms < since_ms + 60_000 {
+                request(&mut harness);
+                harness.tick();
+                harness.receive_report(TWO, None);
+            }
+            assert!(matches!(harness.jobs[..], [Job::SnapshotAsIs(_)]), "{:?}", harness.jobs);
+            harness.clear_effects();
+            harness.replica.snapshot_failed();
+            harness.now_ms - since_ms
+        });
+        assert_eq!(pauses_ms, [TICK_MS, 500, 1_000, 2_000, 4_000, 8_000, 16_000, 32_000, 32_000]);
+    }
+}

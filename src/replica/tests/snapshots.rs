@@ -366,3 +366,39 @@ fn unarchived_entries_are_kept_within_a_bound() {
     harness.settle();
     assert_eq!(harness.disk.restored().base.index.0, 4 * EVERY + 2, "that needs no further snapshot");
 }
+
+#[test]
+fn a_requested_snapshot_needs_no_further_entry_however_the_one_before_it_ends() {
+    let endings: [fn(&mut Replica, SnapshotMeta); 3] = [
+        |replica, meta| replica.snapshot_taken(meta, 0),
+        |replica, _| replica.snapshot_failed(),
+        |replica, _| replica.snapshot_declined(),
+    ];
+    for (end, is_writing) in endings.into_iter().flat_map(|end| [(end, false), (end, true)]) {
+        let mut follower = Harness::new(3, often(), values());
+        let entries = (2..=EVERY + 1).map(|index| entry(2, index, Payload::Noop)).collect();
+        follower.receive_entries(TWO, 2, (1, 1), entries, EVERY + 1);
+        follower.run_jobs();
+
+        if is_writing {
+            follower.replica.want_snapshot();
+            follower.settle();
+        }
+        end(&mut follower.replica, follower.snapshot_requests.remove(0));
+        if !is_writing {
+            follower.replica.want_snapshot();
+        }
+        follower.advance_ms(500);
+        assert_eq!(snapshots(&follower), [meta(2, EVERY + 1)]);
+    }
+}
+
+#[test]
+fn a_request_outlasts_a_declined_snapshot() {
+    let mut leader = Harness::alone(settings());
+    leader.replica.want_snapshot();
+    leader.settle();
+    leader.replica.snapshot_declined();
+    leader.settle();
+    assert_eq!(snapshots(&leader).len(), 2);
+}
