@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use bytes::Bytes;
 use zraft::access::Callers;
 use zraft::machine::{
-    Backend, BackendAnswer, BackendCommand, BackendFactory, BackendOutcome, BackendReply, Budget, Event, Factory,
-    Fault, GuestFault, Key, Moment, Origin, StartError, StateReader, Stream,
+    Backend, BackendAnswer, BackendCommand, BackendFactory, BackendImage, BackendOutcome, BackendReply, Budget, Event,
+    Factory, Fault, GuestFault, Key, Moment, Origin, StartError, StateReader, Stream,
 };
 use zraft::service::ServiceFactory;
 use zraft::types::Digest;
@@ -20,6 +20,8 @@ use super::seats::{self, Seats};
 
 /// Every command has a unique number. Multiples of this one are refused.
 const REFUSED: u64 = 5;
+/// An instance cannot be copied while its wear is a multiple of this.
+const NO_IMAGE_EVERY: u64 = 7;
 /// The number of items in a snapshot chunk.
 const CHUNK: usize = 5;
 /// The number of keys of each kind.
@@ -54,7 +56,7 @@ pub struct KeyState {
     recent: [u64; RECENT],
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Numbers {
     factory: Factories,
     /// The version determines which numbers crash the backend. Every reply ends with it.
@@ -353,7 +355,17 @@ impl BackendFactory for VersionFactory {
     }
 }
 
+impl BackendImage for Numbers {
+    fn load(&self) -> Result<Box<dyn Backend>, Fault> {
+        Ok(Box::new(self.clone()))
+    }
+}
+
 impl Backend for Numbers {
+    fn image(&mut self, _outdated: Option<Box<dyn BackendImage>>) -> Option<Box<dyn BackendImage>> {
+        if self.wear.is_multiple_of(NO_IMAGE_EVERY) { None } else { Some(Box::new(self.clone())) }
+    }
+
     fn version(&mut self) -> Result<String, Fault> {
         Ok(name_of(self.version))
     }

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 
 use bytes::Bytes;
+use rand::Rng;
+use rand_chacha::ChaCha8Rng;
 use zraft::machine::{ComponentSource, Factory, Fault, HostPart, Machine, Rebuild, SnapshotHead};
 use zraft::raft::{Entry, LogRead, LogReadPurpose, MemStorage, SnapshotMeta};
 use zraft::settings::Budgets;
@@ -65,6 +67,8 @@ pub struct NodeFiles<'a> {
     pub files: &'a BTreeMap<LogPosition, File>,
     pub components: &'a BTreeSet<Digest>,
     pub from: &'a Option<SnapshotMeta>,
+    /// Gives each replay other batches.
+    pub rng: &'a mut ChaCha8Rng,
 }
 
 impl ComponentSource for NodeFiles<'_> {
@@ -85,7 +89,7 @@ impl Rebuild for NodeFiles<'_> {
     }
 
     fn entries(&mut self, from: Index, to: Index) -> Result<Option<Vec<Entry>>, Infallible> {
-        let read = LogRead { purpose: LogReadPurpose::Apply, from, to, max_bytes: 200 };
+        let read = LogRead { purpose: LogReadPurpose::Apply, from, to, max_bytes: self.rng.random_range(1..600) };
         Ok(Some(self.disk.read(&read)).filter(|entries| !entries.is_empty()))
     }
 }

@@ -5,6 +5,9 @@ use zraft::types::Incarnation;
 use super::node::Node;
 use super::{HEALED_STEPS, SETTLED_STEPS, Sim};
 
+/// The number of steps for which a session can be held after its commands have crashed the component.
+const HELD_STEPS: u64 = 3_000;
+
 /// The number of answered requests outside sessions.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Answered {
@@ -17,6 +20,7 @@ impl Sim {
     /// requests.
     pub(super) fn check_liveness(&mut self) {
         self.heal();
+        self.step_until(HELD_STEPS, |sim| sim.nodes.values().all(|node| node.replica.waiting_writes() == 0));
         (0..HEALED_STEPS).for_each(|_| self.step(false));
         assert!(self.waiting.is_empty(), "never answered: {:?}", self.waiting.keys());
         self.settled_leader();

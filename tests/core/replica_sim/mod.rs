@@ -18,6 +18,7 @@
 //! | imports, IDs, timer changes and named migrations | The state equals a model after every entry. |
 //! | streams and pushes | Each page has exactly the events between its cursors, a cursor expires only for a reason, and a push leaves no gap. |
 //! | requests and webhooks | Only committed calls send, each request has one key, and each handler commits once. |
+//! | batches and images | Each replica and each replay has other batches, and starts from an image or a snapshot. All reach the same states. |
 //! | health | A leader whose disk is slow or hangs hands over, and its successor serves meanwhile. |
 //! | the archive | No replica discards an entry that the archive needs, followers release the others, and uploads match the history. |
 //!
@@ -36,6 +37,7 @@ mod files;
 mod health;
 mod history;
 mod idle;
+mod images;
 mod liveness;
 mod membership;
 mod network;

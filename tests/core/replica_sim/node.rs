@@ -7,14 +7,16 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use rand::{Rng, SeedableRng};
+use rand_chacha::ChaCha8Rng;
 use zraft::access::AccessControl;
 use zraft::feature_level::FeatureLevel;
 use zraft::machine::{
-    Applied, ApplyFailure, BackendAnswer, Genesis, Machine, MachineView, Ruling, Run, RunError, RunOutcome, Runner,
-    Seed, SessionTerms, ViewAnswer,
+    Applied, ApplyFailure, BackendAnswer, Genesis, Machine, MachineView, Outcome, Ruling, Rulings, Run, RunError,
+    RunOutcome, Runner, Seed, SessionTerms, ViewAnswer,
 };
 use zraft::raft::{Config, Entry, LogRead, MemStorage, Payload, SnapshotMeta, Write, WriteToken};
-use zraft::replica::{Effects, Job, Now, Query, QueryAnswer, Replica, Requester, Ticket};
+use zraft::replica::{Effects, Job, Now, Origin, Query, QueryAnswer, Replica, Requester, Ticket};
 use zraft::settings::ClusterSettings;
 use zraft::types::{Digest, HashChain, Incarnation, Index, LogPosition, SessionId, Term};
 
@@ -67,6 +69,8 @@ enum Report {
     StateLost,
     Outdated(Query),
     SnapshotDeclined,
+    SnapshotWanted,
+    QueryCrashed(Origin, Duration),
     Restored {
         meta: SnapshotMeta,
         size_bytes: u64,
@@ -111,6 +115,8 @@ pub struct Node {
     pub replica: Replica,
     pub runner: Runner,
     plan: Plan,
+    /// Decides on batches and images.
+    pub rng: ChaCha8Rng,
     /// Creates the node's backends.
     pub factory: Factories,
     /// Whether the replica reports different results than the other replicas, or soon will.
@@ -214,6 +220,7 @@ impl Node {
             replica: replica.with_feature_level(level).with_seed(Seed::FIXED.derive(&seed.to_le_bytes())),
             runner: Runner::new(machine),
             plan: plan.clone(),
+            rng: ChaCha8Rng::seed_from_u64(seed),
             factory,
             is_diverged,
             is_machine_diverged: is_diverged,
@@ -361,6 +368,9 @@ impl Node {
             // Flush pending answers first, because the state that is being replaced might have diverged.
             self.answer_late(late);
         }
+        if !self.plan.runs_service && !self.jobs.is_empty() {
+            self.vary_image();
+        }
         let reported = self.reports.len();
         let done = self.run_one(snapshots_fail);
         self.answer_late(late);
@@ -470,9 +480,9 @@ impl Node {
         Some(done)
     }
 
-    fn runner_and_files(&mut self) -> (&mut Runner, NodeFiles<'_>) {
-        let Self { runner, plan, factory, disk, files, snapshot, components, .. } = self;
-        (runner, NodeFiles { plan, factory, disk, files, components, from: snapshot })
+    pub fn runner_and_files(&mut self) -> (&mut Runner, NodeFiles<'_>) {
+        let Self { runner, plan, factory, disk, files, snapshot, components, rng, .. } = self;
+        (runner, NodeFiles { plan, factory, disk, files, components, from: snapshot, rng })
     }
 
     /// Returns whether the machine was rebuilt. Only a diverged machine may fail to rebuild, which stops its replica.
@@ -485,8 +495,7 @@ impl Node {
 
     /// Applies a run of entries. Returns `None` if the machine could not be rebuilt.
     fn apply(&mut self, run: &Run) -> Option<Done> {
-        let (runner, mut node_files) = self.runner_and_files();
-        let ran = runner.apply(run, &mut node_files);
+        let ran = self.apply_in_batches(run);
         let outcome = if self.survives(&ran) { ran.ok()? } else { return None };
         let paused_at = outcome.paused_at(run);
         self.events.extend(paused_at.map(|_| "service: batch ends early"));
@@ -495,6 +504,13 @@ impl Node {
             let ruling = run.rulings.on(entry.index).cloned();
             self.unreported.insert(entry.index, (entry.clone(), ruling, applied.clone()));
         }
+        // Only some upgrades get a snapshot, so that the others are replayed.
+        if !self.plan.runs_service
+            && applied.iter().any(|applied| matches!(applied.outcome, Outcome::Upgraded { .. }))
+            && self.rng.random()
+        {
+            self.reports.push_back(Report::SnapshotWanted);
+        }
         let done = Done::Applied(applied.len(), died.is_some());
         if !applied.is_empty() {
             self.reports.push_back(Report::Applied(applied));
@@ -502,6 +518,39 @@ impl Node {
         self.reports.extend(died.map(Report::ApplyFailure));
         self.reports.extend(paused_at.map(Report::ApplyPaused));
         Some(done)
+    }
+
+    /// Gives a backend the entries of a run in batches of random sizes.
+    fn apply_in_batches(&mut self, run: &Run) -> Result<RunOutcome, RunError<Infallible>> {
+        // A run that does not follow the last entry is ignored as a whole.
+        if self.plan.runs_service || run.entries[0].index != self.applied().next() {
+            let (runner, mut node_files) = self.runner_and_files();
+            return runner.apply(run, &mut node_files);
+        }
+
+        if !self.is_machine_diverged && self.rng.random_bool(0.01) {
+            self.apply_and_rewind(run);
+        }
+
+        let size = self.rng.random_range(1..=run.entries.len() + 1);
+        if size < run.entries.len() {
+            self.events.push("backend: a job is split into batches");
+        }
+
+        let mut applied = Vec::new();
+        for entries in run.entries.chunks(size) {
+            let ruling = |entry: &Entry| Some((entry.index, run.rulings.on(entry.index)?.clone()));
+            let rulings = Rulings { budget: run.rulings.budget, rulings: entries.iter().filter_map(ruling).collect() };
+            let (runner, mut node_files) = self.runner_and_files();
+            let outcome = runner.apply(&Run { entries: entries.to_vec(), rulings }, &mut node_files)?;
+
+            applied.extend(outcome.applied);
+            if outcome.died.is_some() {
+                self.count_rebuild();
+                return Ok(RunOutcome { applied, died: outcome.died });
+            }
+        }
+        Ok(RunOutcome { applied, died: None })
     }
 
     /// Returns whether the answer to this request might have come from a diverged machine.
@@ -521,6 +570,11 @@ impl Node {
         let machine = self.runner.machine_mut().expect("it is alive");
         if let Some(view) = machine.view() {
             return answer_from(&view, query);
+        }
+        // The oracle expects an answer, so only the cost of a crash is simulated.
+        if self.rng.random_bool(0.05) {
+            self.events.push("read: charged for a crash");
+            self.reports.push_back(Report::QueryCrashed(query.origin, Duration::from_millis(2 * STEP_MS)));
         }
         let index = machine.applied().index;
         let result = match query.for_backend(machine) {
@@ -557,6 +611,8 @@ impl Node {
             Report::StateLost => self.replica.state_lost(),
             Report::Outdated(query) => self.replica.outdated(query),
             Report::SnapshotDeclined => self.replica.snapshot_declined(),
+            Report::SnapshotWanted => self.replica.want_snapshot(),
+            Report::QueryCrashed(origin, cost) => self.replica.query_crashed(origin, cost),
             Report::Declined(queries) => self.replica.declined(queries),
             Report::Restored { meta, size_bytes, chain, sessions, access, level, settings } => {
                 self.is_diverged = self.is_machine_diverged;
