@@ -131,7 +131,7 @@ impl Replica {
         self.apply_queue.requeue();
         if self.snapshots.latest_index > self.applied {
             // The snapshot that was requested after this entry will not be written.
-            self.snapshots.latest_index = self.raft.status().snapshot.index;
+            self.snapshots.missed(self.raft.snapshot_index());
         }
 
         if retry.is_some() {
@@ -149,6 +149,7 @@ impl Replica {
                     Some(format!("its backend crashed on entry {on}, which other replicas could apply ({fault})"));
             }
         } else if self.raft.knows_all_verdicts() {
+            self.writes.window().crashed(on, &self.activity);
             let remedy = if is_own { Remedy::Skip(fault) } else { Remedy::RetryHere };
             self.apply_control.failed_entry = Some(FailedEntry { on, term: self.raft.term(), remedy });
         }

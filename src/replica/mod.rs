@@ -97,6 +97,7 @@ pub type LinkId = SessionStreamId;
 #[deprecated(note = "renamed to `Piggyback`")]
 pub type Rider = Piggyback;
 
+use admission::Activity;
 use apply_queue::ApplyQueue;
 use apply_state::ApplyControl;
 use divergence::Divergence;
@@ -123,6 +124,7 @@ pub struct Replica {
     settings: ClusterSettings,
     writes: Writes,
     reads: Reads,
+    activity: Activity,
     streams: SessionStreams,
     triggers: Triggers,
     apply_queue: ApplyQueue,
@@ -190,6 +192,7 @@ impl Replica {
             settings: settings.into(),
             writes: Writes::default(),
             reads: Reads::default(),
+            activity: Activity::default(),
             streams: SessionStreams::default(),
             triggers: Triggers::new(seed),
             apply_queue,
@@ -231,13 +234,14 @@ impl Replica {
         for (query, error) in self.reads.expired(now.monotonic_ms) {
             self.refuse_query(query.requester, error);
         }
+        self.reads.release(now.monotonic_ms);
 
         self.tick_sessions(stalled_ms);
         self.tick_levels(now);
         self.follow_clock(now);
         self.advance_time_if_due(now);
 
-        self.snapshots.tick(now.monotonic_ms);
+        self.snapshots.tick(self.clock.tick_ms);
         self.add_entry_for_snapshot(now);
 
         self.tick_health(transferred_to);
