@@ -86,6 +86,7 @@ mod timers;
 mod tokens;
 mod tunnels;
 mod typed_clients;
+mod unused_builds;
 mod upgrade;
 mod upgrade_files;
 mod upgrade_kills;

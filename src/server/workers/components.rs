@@ -147,6 +147,11 @@ impl ComponentRegistry {
         self.files.get(component)
     }
 
+    /// Unloads backends, and keeps their files. The code is freed with the last machine or image that uses it.
+    pub(crate) fn unload_backends_except(&self, runnable: &BTreeSet<Digest>) {
+        self.lock().retain(|digest, (_, it)| runnable.contains(digest) || matches!(it, WasmComponent::Service(_)));
+    }
+
     /// Deletes all components except those in `in_use`.
     pub(crate) fn keep_only(&self, in_use: &BTreeSet<Digest>) -> Result<(), RegistryError> {
         self.lock().retain(|digest, _| in_use.contains(digest));
@@ -319,5 +324,20 @@ mod tests {
         registry.keep_only(&BTreeSet::new()).unwrap();
         assert!(registry.load(&kv, &Arc::default()).is_err());
         assert_eq!(dir.path().join("compiled").read_dir().unwrap().count(), 0);
+    }
+
+    #[test]
+    fn an_unloaded_backend_still_runs_and_can_be_loaded_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let registry = registry_with_cache(dir.path(), zraft_test_support::components::cache_dir());
+        let kv = genesis(Digest::of(KV));
+        let factory = registry.prepare(&kv, &Bytes::from_static(KV)).unwrap();
+        registry.unload_backends_except(&BTreeSet::from([kv.component]));
+        assert!(registry.is_loaded(kv.component));
+
+        registry.unload_backends_except(&BTreeSet::new());
+        assert!(!registry.is_loaded(kv.component));
+        Machine::start(kv.clone(), &factory).unwrap();
+        registry.load(&kv, &Arc::default()).unwrap();
     }
 }

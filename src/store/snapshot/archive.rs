@@ -5,8 +5,9 @@
 //! copies the file instead of hard-linking it, so damage to one file does not affect the other, and the archive can be
 //! on another file system.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::format::MAX_BLOCK_BYTES;
 use super::names::{file_name, position_of};
@@ -14,7 +15,7 @@ use super::reader::FileReader;
 use crate::store::disk::file_system::Disk;
 use crate::store::disk::files::{self, AtomicFile};
 use crate::store::{StoreError, peer_dir};
-use crate::types::{ClusterId, Incarnation, LogPosition};
+use crate::types::{ClusterId, Digest, Incarnation, LogPosition};
 
 pub(in crate::store) const DIR_NAME: &str = "archive";
 
@@ -24,6 +25,7 @@ pub(in crate::store) struct Archive {
     disk: Arc<dyn Disk>,
     root: Arc<Path>,
     count: usize,
+    components: Arc<Mutex<BTreeMap<PathBuf, Digest>>>,
 }
 
 /// The directory of a peer in the archive.
@@ -37,10 +39,25 @@ impl Archive {
     /// Opens the archive in a snapshot directory and removes unfinished files. It keeps `count` snapshots per peer. If
     /// `count` is 0, it accepts no new snapshots and leaves the existing ones alone.
     pub(in crate::store) fn open(disk: Arc<dyn Disk>, snapshot_dir: &Path, count: usize) -> Result<Self, StoreError> {
+        let mut components = BTreeMap::new();
         for PeerDir { dir, .. } in peer_dirs(disk.as_ref(), snapshot_dir)? {
             files::remove_files(disk.as_ref(), &dir, files::is_temporary)?;
+            for name in files::names(disk.as_ref(), &dir)? {
+                let path = dir.join(&name);
+                // A damaged copy cannot be restored, so it needs no component.
+                if let Some(position) = position_of(&name)
+                    && let Ok(reader) = FileReader::open(disk.as_ref(), &path, position)
+                {
+                    components.insert(path, reader.header().backend);
+                }
+            }
         }
-        Ok(Self { disk, root: snapshot_dir.join(DIR_NAME).into(), count })
+        Ok(Self { disk, root: snapshot_dir.join(DIR_NAME).into(), count, components: Arc::new(Mutex::new(components)) })
+    }
+
+    /// The component that wrote each copy, by the copy's path.
+    pub(crate) fn components(&self) -> MutexGuard<'_, BTreeMap<PathBuf, Digest>> {
+        self.components.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether archiving is enabled.
@@ -64,7 +81,8 @@ impl Archive {
         let name = file_name(position);
         files::create_dir(self.disk.as_ref(), &dir)?;
         if !files::names(self.disk.as_ref(), &dir)?.contains(&name) {
-            self.copy(snapshot, position, dir.join(name))?;
+            self.copy(snapshot, position, dir.join(&name))?;
+            self.components().insert(dir.join(name), reader.header().backend);
         }
         self.prune(&dir)
     }
@@ -89,9 +107,12 @@ impl Archive {
         let mut positions: Vec<_> = names.iter().filter_map(|name| position_of(name)).collect();
         positions.sort_unstable_by_key(|position| (position.index, position.term));
         let surplus = positions.len().saturating_sub(self.count);
-        positions[..surplus]
-            .iter()
-            .try_for_each(|position| files::remove_file(self.disk.as_ref(), &dir.join(file_name(*position))))
+        for position in &positions[..surplus] {
+            let path = dir.join(file_name(*position));
+            files::remove_file(self.disk.as_ref(), &path)?;
+            self.components().remove(&path);
+        }
+        Ok(())
     }
 }
 

@@ -18,7 +18,7 @@ use crate::store::snapshot::receiver::{SnapshotReceiver, partial_position};
 use crate::store::snapshot::writer::SnapshotWriter;
 use crate::store::state::open::OpenStates;
 use crate::store::{SnapshotHeader, StoreError, peer_dir, state};
-use crate::types::{Incarnation, LogPosition};
+use crate::types::{Digest, Incarnation, LogPosition};
 
 /// A handle to the snapshots of a node's peers. Clones share the directory and can be used from any thread.
 #[derive(Clone, Debug)]
@@ -220,6 +220,12 @@ impl Snapshots {
         }
         self.archive.keep(incarnation, position, &self.path(incarnation, position))?;
         if has_state { self.remove_export(incarnation, position) } else { Ok(()) }
+    }
+
+    /// The components that restoring the archived copies needs. Does no I/O.
+    #[must_use]
+    pub fn archived_components(&self) -> BTreeSet<Digest> {
+        self.archive.components().values().copied().collect()
     }
 
     /// Removes the peer's snapshots before `keep`, and partial ones up to `keep`. Call it once the write that refers to

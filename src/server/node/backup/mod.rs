@@ -19,11 +19,12 @@ pub(super) struct PeerBackup {
     snapshot: Option<SnapshotReader>,
     store: Store,
     log: Arc<HeldLog>,
+    component_hold: Arc<()>,
 }
 
 impl PeerBackup {
     pub(super) fn new(plan: BackupPlan, state: BackupState) -> Self {
-        let BackupPlan { incarnation, peer, members, genesis, store, log_hold, .. } = plan;
+        let BackupPlan { incarnation, peer, members, genesis, store, log_hold, component_hold, .. } = plan;
         let BackupState { snapshot, position, chain, component, session_count, rulings, .. } = state;
         let first = snapshot.as_ref().map_or(Index::ZERO, |snapshot| snapshot.header().meta.position.index).next();
         let header = BackupHeader {
@@ -39,7 +40,7 @@ impl PeerBackup {
             size_hint_bytes: snapshot.as_ref().map_or(0, SnapshotReader::left_bytes),
         };
         let log = Arc::new(HeldLog::new(store.clone(), incarnation, (first, position.index), log_hold));
-        Self { header, incarnation, snapshot, store, log }
+        Self { header, incarnation, snapshot, store, log, component_hold }
     }
 
     /// Monitors the disk space that the backup pins. Returns the reason when it must be aborted.
@@ -49,8 +50,9 @@ impl PeerBackup {
 
     /// Writes the backup to `sink`. Blocks on the disk.
     pub(super) fn write(self, sink: &mut dyn FnMut(Bytes) -> Result<(), String>) -> Result<(), BackupWriteError> {
-        let Self { header, incarnation, snapshot, log, store } = self;
+        let Self { header, incarnation, snapshot, log, store, component_hold } = self;
         let written = BackupSource { header, incarnation, snapshot, log: &*log }.write(sink);
+        drop(component_hold);
         if matches!(written, Err(BackupWriteError::Store(_))) {
             store.snapshots().suspect(incarnation);
         }

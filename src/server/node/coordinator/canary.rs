@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 
 use crate::machine::Genesis;
 use crate::protocol::{CanaryEnd, CanaryReport, MAX_CANARY_MS, RequestError, RunCanary, UpgradeRefusal};
-use crate::server::node::coordinator::{Coordinator, check_digest, failure};
+use crate::server::node::coordinator::{Coordinator, MAX_CANARIES, check_digest, failure};
 use crate::server::node::messages::event::{CanaryEvent, CoordinatorEvent};
 use crate::server::node::messages::plan::CanaryPlan;
 use crate::server::node::network::NodeCallError;
@@ -24,6 +24,11 @@ impl Coordinator {
         let peer = peer.to_owned();
         let planned = self.events.ask(|reply| CoordinatorEvent::Canary(CanaryEvent::Plan { peer, reply })).await;
         planned?
+    }
+
+    /// Whether a canary runs on this node.
+    pub(crate) fn has_canary(&self) -> bool {
+        self.canary_slots.available_permits() < MAX_CANARIES
     }
 
     /// Runs a canary to completion. Dropping this future cancels the canary.

@@ -62,8 +62,9 @@ impl Coordinator {
 
     /// Receives a component that a cluster already runs or is about to be upgraded to.
     pub(super) async fn receive_component(&self, genesis: Genesis, bytes: Bytes) -> Result<(), NodeCallError> {
-        let component = genesis.component;
-        let kept = self.events.ask(|reply| CoordinatorEvent::Upgrade(UpgradeEvent::Keep { component, reply }.into()));
+        let Genesis { cluster, component, .. } = genesis;
+        let kept =
+            self.events.ask(|reply| CoordinatorEvent::Upgrade(UpgradeEvent::Keep { cluster, component, reply }.into()));
         kept.await.map_err(super::stopping)?;
         self.prepare_backend(genesis, bytes).await.map_err(NodeCallError::Refused)?;
         self.notify_event_loop(UpgradeEvent::Ready { component }).await;

@@ -35,6 +35,7 @@ impl EventLoop {
             store,
             state,
             log_hold,
+            component_hold: peer.used_components.hold(),
         };
         self.parts.workers.give(incarnation, MachineJob::Backup(reply));
         Ok(plan)

@@ -75,7 +75,7 @@ impl EventLoop {
                 peer.base_component = component;
                 // From now on the host requests query machines itself.
                 peer.first_query_machine = None;
-                peer.used_components.insert(component);
+                peer.used_components.switch(meta.position.index, component);
                 peer.replica.restored(&meta, size_bytes, chain, sessions, access, level);
                 peer.replica.settings_restored(*settings);
                 self.delete_old_snapshots(incarnation);
@@ -84,6 +84,7 @@ impl EventLoop {
             }
             MachineEvent::SnapshotTaken(meta, size_bytes) => {
                 peer.snapshot_failure = None;
+                peer.keep_logged_components();
                 peer.replica.hold_log_after(peer.log_holds.earliest());
                 peer.replica.snapshot_taken(meta, size_bytes);
             }
@@ -120,7 +121,12 @@ impl EventLoop {
 
     fn entries_applied(&mut self, incarnation: Incarnation, applied: Vec<Applied>) {
         let Some(peer) = self.peers.get_mut(&incarnation) else { return };
-        applied.iter().for_each(|applied| record_outcome(peer, applied, &self.parts.recent));
+        for applied in &applied {
+            record_outcome(peer, applied, &self.parts.recent);
+            if let Outcome::Upgraded { component, .. } = applied.outcome {
+                self.creations.release_component(peer.record.genesis.cluster, component);
+            }
+        }
         let changes_admission =
             applied.iter().any(|it| matches!(it.outcome, Outcome::AccessSet(_) | Outcome::Upgraded { .. }));
 
@@ -186,11 +192,15 @@ impl EventLoop {
         let is_done =
             |(token, position): &mut (WriteToken, LogPosition)| *token <= durable && replica.is_past(position.index);
         let Some((_, position)) = peer.snapshot_write.take_if(is_done) else { return };
+        peer.used_components.snapshot_settled(position.index);
+
+        let component_hold = peer.used_components.hold();
         let snapshots = self.parts.store.snapshots();
         task::spawn_blocking(move || {
             if let Err(error) = snapshots.archive(incarnation, position) {
                 tracing::error!(peer = %incarnation, %error, "a snapshot could not be archived");
             }
+            drop(component_hold);
             if let Err(error) = snapshots.remove_before(incarnation, position) {
                 tracing::warn!(peer = %incarnation, %error, "could not delete old snapshots");
             }
@@ -220,7 +230,7 @@ fn record_outcome(peer: &mut HostedPeer, Applied { position, outcome, .. }: &App
     let (name, index) = (peer.record.peer.name(), position.index);
     let fault = match outcome {
         Outcome::Upgraded { component, version } => {
-            peer.used_components.insert(*component);
+            peer.used_components.switch(index, *component);
             // The version names only the format of the state, and is the same for all services.
             let digest = component.to_string();
             let text = format!("entry {index} has upgraded the component to {version} (digest {digest:.12})");

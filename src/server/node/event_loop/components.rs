@@ -1,22 +1,29 @@
-//! Fetches missing components from other nodes.
+//! Fetches missing components from other nodes, and unloads and deletes unused ones.
 //!
 //! Three things can need a missing component: a machine's state (`machine_lacks_component`), an upgrade in a replica's
 //! log (`EventLoop::carry_out_effects`), and a received snapshot (`receive_snapshot`). The coordinator asks the other
 //! nodes, and reports the result as an [`UpgradeEvent`].
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::machine::Genesis;
+use crate::replica::DiskTrouble;
 use crate::server::node::event_loop::state::EventLoop;
 use crate::server::node::messages::event::UpgradeEvent;
 use crate::server::node::messages::wire::PeerFrame;
+use crate::server::node::peer::HostedPeer;
 use crate::server::node::peer::lifecycle::Transition;
+use crate::server::node::timing::ELECTION_TICKS;
 use crate::server::workers::components::MissingComponent;
 use crate::types::{Digest, Incarnation, LogPosition, NodeAddr};
 use crate::util::task;
 
 /// Delay before asking all nodes again for a component that none could provide.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// Ticks between two searches for unused components. A search visits every peer, but no file.
+const SWEEP_TICKS: u32 = 3 * ELECTION_TICKS;
 
 impl EventLoop {
     /// Handles a machine that cannot be built because its component's file is missing or damaged.
@@ -84,5 +91,46 @@ impl EventLoop {
                     "a received snapshot is not used: no node could provide its component; the leader will send another");
             }
         });
+    }
+
+    /// Unloads the backends that no machine needs, and deletes the components that nothing needs any more.
+    pub(super) fn tick_components(&mut self) {
+        if !self.quiescence.ticks.is_multiple_of(SWEEP_TICKS) {
+            return;
+        }
+        let mut runnable: BTreeSet<_> = self.creations.components().collect();
+        for peer in self.peers.values_mut() {
+            peer.release_components();
+            runnable.extend(peer.runnable_components());
+        }
+        self.parts.registry.unload_backends_except(&runnable);
+
+        let needed = self.needed_components();
+        self.kept_components.extend(&needed);
+        if self.kept_components != needed {
+            self.delete_unused_components();
+        }
+    }
+
+    /// Runs synchronously, so that it cannot delete the component of a cluster that is prepared afterwards.
+    pub(super) fn delete_unused_components(&mut self) {
+        // A canary can outlast the reservation of its component, and an unreadable snapshot might need any.
+        let is_uncertain =
+            self.parts.coordinator.has_canary() || self.peers.values().any(|peer| !peer.used_components.is_known());
+        if is_uncertain || self.slow_disks.log == Some(DiskTrouble::Hung) {
+            // A later tick catches up.
+            return;
+        }
+        self.kept_components = self.needed_components();
+        if let Err(error) = self.parts.registry.keep_only(&self.kept_components) {
+            tracing::warn!(%error, "could not delete components that no peer runs");
+        }
+    }
+
+    fn needed_components(&self) -> BTreeSet<Digest> {
+        let mut needed = self.parts.store.snapshots().archived_components();
+        needed.extend(self.peers.values().flat_map(HostedPeer::stored_components));
+        needed.extend(self.creations.components());
+        needed
     }
 }

@@ -14,7 +14,7 @@ use crate::protocol::PeerFailure;
 use crate::protocol::fleet::NodeState;
 use crate::protocol::location::{Location, Presence};
 use crate::raft::PersistentState;
-use crate::replica::{DiskTrouble, Replica};
+use crate::replica::Replica;
 use crate::server::node::event_loop::chains::first_unrecorded;
 use crate::server::node::event_loop::state::creations::{CreatedPeer, NameUse, NewPeer, Restrictions, StartReply};
 use crate::server::node::event_loop::state::{EventLoop, Parts};
@@ -45,7 +45,7 @@ impl EventLoop {
         incarnation: Incarnation,
         record: PeerRecord,
         restored: PersistentState,
-        base_component: Digest,
+        base_component: Option<Digest>,
     ) {
         let snapshot = restored.snapshot.clone();
         // A copy of a running node's directory can have a record that is newer than its log.
@@ -149,7 +149,7 @@ impl EventLoop {
         };
         let mut restored = PersistentState::default();
         restored.replay(&peer.bootstrap).expect("an empty log takes a first entry");
-        let base_component = peer.record.genesis.component;
+        let base_component = Some(peer.record.genesis.component);
         self.host_peer(incarnation, peer.record, restored, base_component);
         if is_new_cluster && let Some(peer) = self.peers.get_mut(&incarnation) {
             peer.replica.wait_for_seed(SEED_WAIT_TICKS);
@@ -227,19 +227,6 @@ impl EventLoop {
             let _ = tokio::time::timeout(FILE_REMOVAL_WAIT, removal).await;
             let _ = events.send(LocalEvent::FilesRemoved(incarnation)).await;
         });
-    }
-
-    /// Runs synchronously, so that it cannot delete the component of a cluster that is prepared afterwards.
-    pub(super) fn delete_unused_components(&self) {
-        if self.slow_disks.log == Some(DiskTrouble::Hung) {
-            // The next deletion or start catches up.
-            return;
-        }
-        let hosted = self.peers.values().flat_map(HostedPeer::components);
-        let in_use = hosted.chain(self.creations.components()).collect();
-        if let Err(error) = self.parts.registry.keep_only(&in_use) {
-            tracing::warn!(%error, "could not delete components that no peer runs");
-        }
     }
 
     /// Whether a peer is hosted, being created, or reserved.

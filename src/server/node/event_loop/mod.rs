@@ -213,6 +213,7 @@ impl EventLoop {
         self.tick_live_queries();
         self.tick_quiescence();
         self.tick_memory();
+        self.tick_components();
         self.tick_chains();
         self.exchange_time();
         self.tick_removal_checks();

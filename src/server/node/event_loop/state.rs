@@ -68,7 +68,7 @@ use crate::server::workers::job::MachineJob;
 use crate::server::workers::pool::{WorkerPool, WorkerThreads};
 use crate::store::Store;
 use crate::sys::clock::wall_clock_ms;
-use crate::types::{Incarnation, NodeAddr};
+use crate::types::{Digest, Incarnation, NodeAddr};
 
 /// The node's other parts and settings, which the event loop uses.
 pub(in crate::server::node) struct Parts {
@@ -121,6 +121,8 @@ pub(in crate::server::node) struct EventLoop {
     pub(super) deletion_changes: watch::Receiver<u64>,
     pub(super) admissions: Admissions,
     pub(super) creations: Creations,
+    /// The components that have been needed since the last deletion of unused ones.
+    pub(super) kept_components: BTreeSet<Digest>,
     pub(super) readiness: Readiness,
     pub(super) leader_balancer: LeaderBalancer,
 
@@ -175,6 +177,7 @@ impl EventLoop {
             quiescence: Quiescence::new(parts.seed, parts.drop_machines_after_ms),
             peers: Peers::new(restored.iter().map(|peer| peer.stored.incarnation), Instant::now()),
             creations: Creations::new(parts.node.clone()),
+            kept_components: restored.iter().flat_map(RestoredPeer::components).collect(),
             memory_policy: MemoryPolicy::new(match parts.isolation {
                 Isolation::Separate => 3,
                 Isolation::Shared => 2,
@@ -203,7 +206,6 @@ impl EventLoop {
         };
         event_loop.read_clocks();
         for RestoredPeer { stored, record, base_component } in restored {
-            let base_component = base_component.unwrap_or(record.genesis.component);
             let incarnation = stored.incarnation;
             event_loop.host_peer(incarnation, record, stored.restored, base_component);
             // Starting can take long: after an engine update, each component is recompiled.

@@ -18,18 +18,20 @@ impl EventLoop {
         match event {
             UpgradeEvent::Plan { peer, reply } => drop(reply.send(self.plan_upgrade(&peer))),
             UpgradeEvent::Begin { begin, reply } => self.begin_upgrade(begin, reply),
-            UpgradeEvent::Keep { component, reply } => {
+            UpgradeEvent::Keep { cluster, component, reply } => {
                 let now_ms = self.now().monotonic_ms;
-                self.creations.keep_component(component, now_ms);
+                self.creations.keep_component(cluster, component, now_ms);
+                self.kept_components.insert(component);
                 let _ = reply.send(());
             }
             UpgradeEvent::Ready { component } => self.component_ready(component),
             UpgradeEvent::NotFound { incarnation, component } => self.component_not_found(incarnation, component),
             UpgradeEvent::SnapshotUsable { from, frame, component } => {
-                if let Some(peer) = self.peers.get_mut(&frame.message.envelope.to) {
-                    peer.used_components.insert(component);
-                }
-                if let Some(position) = frame.snapshot() {
+                if let Some(position) = frame.snapshot()
+                    && let Some(peer) = self.peers.get_mut(&frame.message.envelope.to)
+                {
+                    peer.keep_logged_components();
+                    peer.used_components.keep_until(position.index.next(), component);
                     self.delete_duplicate_snapshot(frame.message.envelope.to, position);
                 }
                 self.deliver_message(&from, frame);
@@ -86,11 +88,6 @@ impl EventLoop {
     fn component_ready(&mut self, component: Digest) {
         for (incarnation, peer) in self.peers.iter_mut() {
             peer.replica.component_ready(component);
-            // From now on the machine can be given the entry, and might only reach it after a snapshot has replaced the
-            // log.
-            if peer.replica.raft().upgrades().iter().any(|(_, needed)| *needed == component) {
-                peer.used_components.insert(component);
-            }
             self.touched.insert(*incarnation);
             if peer.is_missing(component) {
                 self.parts.workers.give(*incarnation, MachineJob::RetryStart);

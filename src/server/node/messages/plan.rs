@@ -93,6 +93,8 @@ pub(in crate::server::node) struct BackupPlan {
     pub(in crate::server::node) state: oneshot::Receiver<Result<BackupState, BackupRefusal>>,
     /// While this exists, the peer retains the log entries after its snapshot.
     pub(in crate::server::node) log_hold: Arc<()>,
+    /// Keeps the components, which a backup still reads after it has released the log.
+    pub(crate) component_hold: Arc<()>,
 }
 
 /// What an erasure needs to check the files of a peer.

@@ -11,6 +11,7 @@ pub(in crate::server::node) struct LogHolds(Vec<(Weak<()>, Index)>);
 impl LogHolds {
     /// Retains the entries after `after` for as long as `hold` exists.
     pub(in crate::server::node) fn add(&mut self, hold: &Arc<()>, after: Index) {
+        self.0.retain(|(hold, _)| hold.strong_count() > 0);
         self.0.push((Arc::downgrade(hold), after));
     }
 

@@ -47,6 +47,7 @@ use crate::raft::WriteToken;
 use crate::replica::Replica;
 use crate::server::node::messages::wire::PeerRecord;
 use crate::server::node::peer::archive::PeerArchive;
+use crate::server::node::peer::components::UsedComponents;
 use crate::server::node::peer::contacts::Contacts;
 use crate::server::node::peer::directory::PeerDirectory;
 use crate::server::node::peer::lifecycle::{MachineState, Need, Transition};
@@ -69,8 +70,7 @@ pub(crate) struct HostedPeer {
     pub(crate) replica: Replica,
     /// The component of the state that the machine was built from.
     pub(crate) base_component: Digest,
-    /// The components that the machine has run since the node started, or is about to run.
-    pub(crate) used_components: BTreeSet<Digest>,
+    pub(crate) used_components: UsedComponents,
     machine_state: MachineState,
     standing: Standing,
     /// Describes the problem while the replay of the peer's service contradicts the recorded hash chain.
@@ -121,7 +121,14 @@ pub(crate) struct HostedPeer {
 }
 
 impl HostedPeer {
-    pub(crate) fn new(record: PeerRecord, replica: Replica, base_component: Digest, gauges: MachineGauges) -> Self {
+    pub(crate) fn new(
+        record: PeerRecord,
+        replica: Replica,
+        base_component: Option<Digest>,
+        gauges: MachineGauges,
+    ) -> Self {
+        let used_components = UsedComponents::new(base_component, replica.raft().snapshot_index());
+        let base_component = base_component.unwrap_or(record.genesis.component);
         let MachineGauges { memory_bytes, state_usage, meter } = gauges;
         meter.set_restored_through(replica.raft().status().last.index.0);
         let directory = PeerDirectory::new(record.introduction.as_ref());
@@ -130,7 +137,7 @@ impl HostedPeer {
             record,
             replica,
             base_component,
-            used_components: BTreeSet::new(),
+            used_components,
             machine_state: MachineState::Loaded,
             standing: Standing::Member,
             wrong_replay: None,

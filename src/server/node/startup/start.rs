@@ -429,7 +429,8 @@ fn open_registry(config: &Config, wasm: Wasm, store: &Store, peers: &[RestoredPe
     let native = config.native.iter().map(|(digest, factory)| (*digest, Factory::Backend(Arc::clone(factory))));
     let registry = ComponentRegistry::new(wasm, store.components()).with_native(native.collect());
 
-    let in_use = peers.iter().flat_map(RestoredPeer::components).collect();
+    let in_use =
+        peers.iter().flat_map(RestoredPeer::components).chain(store.snapshots().archived_components()).collect();
     // If any peer's component is unknown, keep them all.
     let is_known = peers.iter().all(|peer| peer.base_component.is_some());
     if is_known && let Err(error) = registry.keep_only(&in_use) {

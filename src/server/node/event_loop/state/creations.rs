@@ -11,7 +11,7 @@ use crate::protocol::{NodeRefusal, PeerFailure};
 use crate::raft::Write;
 use crate::server::node::event_loop::state::reservations::Reservations;
 use crate::server::node::messages::wire::{ClusterSpec, PeerRecord};
-use crate::types::{Digest, Incarnation, NodeAddr};
+use crate::types::{ClusterId, Digest, Incarnation, NodeAddr};
 
 /// Tells a coordinator that its peers have started, or why they have not.
 pub(in crate::server::node) type StartReply = oneshot::Sender<Result<(), String>>;
@@ -102,8 +102,13 @@ impl Creations {
     }
 
     /// Reserves a component for an upgrade.
-    pub(in crate::server::node) fn keep_component(&mut self, component: Digest, now_ms: u64) {
-        self.reservations.keep_component(component, now_ms);
+    pub(in crate::server::node) fn keep_component(&mut self, cluster: ClusterId, component: Digest, now_ms: u64) {
+        self.reservations.keep_component(cluster, component, now_ms);
+    }
+
+    /// Ends the reservation for an upgrade that has been applied.
+    pub(crate) fn release_component(&mut self, cluster: ClusterId, component: Digest) {
+        self.reservations.release_component(cluster, component);
     }
 
     /// Drops the reservations of the cluster's earlier changes.

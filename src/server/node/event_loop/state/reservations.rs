@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use crate::server::node::messages::wire::{ClusterSpec, Introduction};
-use crate::types::{Digest, Incarnation, PeerId};
+use crate::types::{ClusterId, Digest, Incarnation, PeerId};
 
 /// How long a reservation lasts, in milliseconds: longer than the slowest node may take to prepare.
 const RESERVED_MS: u64 = 360_000;
@@ -23,8 +23,17 @@ const MAX_RESERVATIONS: usize = 64;
 pub(super) struct Reservations {
     /// Keyed by [`ClusterSpec::id`].
     specs: BTreeMap<Incarnation, Reservation>,
-    /// Components for upgrades and slow changes, and when their reservations expire.
+    /// Components for slow changes, and when their reservations expire.
     components: BTreeMap<Digest, u64>,
+    /// Oldest first.
+    uploads: Vec<Upload>,
+}
+
+/// A component that has arrived for an upgrade.
+struct Upload {
+    cluster: ClusterId,
+    component: Digest,
+    expires_ms: u64,
 }
 
 struct Reservation {
@@ -56,13 +65,21 @@ impl Reservations {
 
     /// The components that are reserved.
     pub(super) fn components(&self) -> impl Iterator<Item = Digest> + '_ {
-        self.specs.values().map(|reservation| reservation.spec.component).chain(self.components.keys().copied())
+        let uploads = self.uploads.iter().map(|upload| upload.component);
+        self.specs().map(|spec| spec.component).chain(self.components.keys().copied()).chain(uploads)
     }
 
     /// Reserves a component for an upgrade. The number of uploads that fit into [`RESERVED_MS`] bounds these
     /// reservations.
-    pub(super) fn keep_component(&mut self, component: Digest, now_ms: u64) {
-        self.components.insert(component, now_ms + RESERVED_MS);
+    pub(super) fn keep_component(&mut self, cluster: ClusterId, component: Digest, now_ms: u64) {
+        self.uploads.push(Upload { cluster, component, expires_ms: now_ms + RESERVED_MS });
+    }
+
+    /// Ends one reservation of a component. Any other belongs to an upgrade that might still be proposed.
+    pub(super) fn release_component(&mut self, cluster: ClusterId, component: Digest) {
+        if let Some(oldest) = self.uploads.iter().position(|it| it.cluster == cluster && it.component == component) {
+            self.uploads.remove(oldest);
+        }
     }
 
     /// Removes and returns a reservation whose peers are about to start.
@@ -92,7 +109,8 @@ impl Reservations {
 
         let specs = self.specs.extract_if(.., |_, reservation| reservation.expires_ms <= now_ms).count();
         let components = self.components.extract_if(.., |_, expires_ms| *expires_ms <= now_ms).count();
-        specs + components > 0
+        let uploads = self.uploads.extract_if(.., |upload| upload.expires_ms <= now_ms).count();
+        specs + components + uploads > 0
     }
 
     fn keep_components_of_slow_changes(&mut self, now_ms: u64) {
@@ -173,5 +191,20 @@ mod tests {
             reservations.add(spec, 0);
         }
         assert!(reservations.is_full());
+    }
+
+    #[test]
+    fn an_applied_upgrade_ends_only_its_own_reservation() {
+        let mut reservations = Reservations::default();
+        let component = Digest::of(b"build");
+        for cluster in [1, 1, 2] {
+            reservations.keep_component(ClusterId(cluster), component, 0);
+        }
+        for left in [2, 1, 1] {
+            reservations.release_component(ClusterId(1), component);
+            assert_eq!(reservations.components().count(), left);
+        }
+        assert!(reservations.expire(RESERVED_MS));
+        assert_eq!(reservations.components().count(), 0);
     }
 }

@@ -15,7 +15,7 @@ use crate::server::node::messages::plan::{
 use crate::server::node::messages::replies::ReplyTo;
 use crate::server::node::messages::wire::{ClusterSpec, PeerFrame};
 use crate::server::workers::canary::CanaryOrder;
-use crate::types::{Digest, Incarnation, Index, NodeAddr, PeerId, Term};
+use crate::types::{ClusterId, Digest, Incarnation, Index, NodeAddr, PeerId, Term};
 
 pub(crate) enum CoordinatorEvent {
     /// Reserves the names of peers to be created on this node. Returns the peers that cannot be created.
@@ -80,7 +80,7 @@ pub(crate) enum UpgradeEvent {
     /// Begins an upgrade.
     Begin { begin: BeginUpgrade, reply: ReplyTo },
     /// Reserves a component that is about to arrive, so that it is kept for a while even though no peer runs it.
-    Keep { component: Digest, reply: oneshot::Sender<()> },
+    Keep { cluster: ClusterId, component: Digest, reply: oneshot::Sender<()> },
     /// A component is stored and compiled.
     Ready { component: Digest },
     /// No node could provide the component that a peer is waiting for.

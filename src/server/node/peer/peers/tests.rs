@@ -18,7 +18,7 @@ fn peer(incarnation: Incarnation, name: &str) -> HostedPeer {
     let spec = spec(1, &[&format!("{name}@h:1")]);
     let (_, record) = spec.records_on(&"h:1".parse().unwrap()).next().unwrap();
     let replica = Replica::new(incarnation, Config::default(), spec.settings, PersistentState::default(), 50, 0);
-    HostedPeer::new(record, replica, spec.component, MachineGauges::default())
+    HostedPeer::new(record, replica, Some(spec.component), MachineGauges::default())
 }
 
 fn rolled_back(incarnation: Incarnation, name: &str) -> HostedPeer {
