@@ -306,6 +306,10 @@ step_long_nodes() {
         skip_part "this machine allows no user namespaces"
         others+=(--skip other_systems::)
     fi
+    if (($(awk '/^MemAvailable:/ { print $2 }' /proc/meminfo) < 18 << 20)); then
+        skip_part "backends of 1 GiB need 18 GiB of free memory"
+        others+=(--skip full_state::gibibyte::)
+    fi
     test_some --test server -- --ignored "${others[@]}"
 }
 

@@ -13,15 +13,17 @@ const OPTIONS: [&str; 6] = ["--max-log-count", "5", "--kept-log-count", "0", "--
 
 /// Waits until the peer has a snapshot and nothing to complain of. Returns the file.
 fn snapshot_file(nodes: &Nodes, number: usize) -> PathBuf {
-    until_some("the peer has a snapshot", || {
-        let status = nodes.status(&nodes.peers("kv")[number]).filter(|status| status["stopped"].is_null())?;
-        let prefix = format!("{}-", status["snapshot"]);
-        let dirs = nodes.data(number).join("snapshots").read_dir().ok()?.flatten();
-        let files = dirs.filter_map(|dir| dir.path().read_dir().ok()).flatten().flatten();
-        files.map(|file| file.path()).find(|path| {
-            let name = path.file_name().unwrap().to_string_lossy();
-            name.starts_with(&prefix) && name.ends_with(".snap")
-        })
+    until_some("the peer has a snapshot", || find_snapshot_file(nodes, "kv", number))
+}
+
+pub fn find_snapshot_file(nodes: &Nodes, name: &str, number: usize) -> Option<PathBuf> {
+    let status = nodes.status(&nodes.peers(name)[number]).filter(|status| status["stopped"].is_null())?;
+    let prefix = format!("{}-", status["snapshot"]);
+    let dirs = nodes.data(number).join("snapshots").read_dir().ok()?.flatten();
+    let files = dirs.filter_map(|dir| dir.path().read_dir().ok()).flatten().flatten();
+    files.map(|file| file.path()).find(|path| {
+        let name = path.file_name().unwrap().to_string_lossy();
+        name.starts_with(&prefix) && name.ends_with(".snap")
     })
 }
 

@@ -1,4 +1,5 @@
-//! Tests backends whose snapshots do not bring their state back.
+//! Tests backends whose snapshots are damaged, large or lossy.
 
 mod damage;
+mod full_state;
 mod lossy;

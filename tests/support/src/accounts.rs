@@ -15,6 +15,9 @@ pub const ACCOUNTS: &[u8] = include_bytes!("../../components/accounts.wasm");
 /// The build for `wasm32-unknown-unknown`, where `println!` prints nothing.
 pub const ACCOUNTS_UNKNOWN: &[u8] = include_bytes!("../../components/accounts-unknown.wasm");
 
+/// A frozen build with the SDK of version 0.4.0, which buffers a whole snapshot.
+pub const ACCOUNTS_0_4_0: &[u8] = include_bytes!("../../released/accounts-0.4.0.wasm");
+
 /// The most IDs in one answer.
 const PAGE_IDS: u32 = 10_000;
 
@@ -32,4 +35,9 @@ where
             other => panic!("the backend answered with {other:?}"),
         }
     }
+}
+
+/// Appends a custom section to a build, which changes its digest but not its behaviour.
+pub fn next_build(build: &[u8]) -> Vec<u8> {
+    [build, &[0, 2, 1, b'n']].concat()
 }
