@@ -1,6 +1,7 @@
 //! Benchmarks real nodes: three processes of the zraft binary on this machine, and a client.
 //! `benches/README.md` lists the scenarios, and what they need.
 
+mod backend;
 mod backup;
 mod failover;
 mod history;
@@ -26,7 +27,7 @@ use std::process::ExitCode;
 use tempfile::TempDir;
 
 const USAGE: &str = "usage: cargo bench --bench nodes -- failover [ROUNDS] | new-client | idle | large [MB] \
-                     | overload [light,write,watch [MS]] \
+                     | overload [light,write,watch [MS]] | backend [MIB [EARLIER_BINARY]] \
                      | service [GB] | rows [COUNT] | history [ENTRIES]";
 
 fn main() -> ExitCode {
@@ -40,6 +41,9 @@ fn main() -> ExitCode {
         ["overload"] => overload::measure(data_dir().path(), &overload::Call::ALL, &overload::COSTS_MS),
         ["overload", names] => overload::measure(data_dir().path(), &calls(names), &overload::COSTS_MS),
         ["overload", names, ms] => overload::measure(data_dir().path(), &calls(names), &[ms.parse().expect(USAGE)]),
+        ["backend"] => backend::measure(data_dir().path(), backend::STATE_MIB, None),
+        ["backend", mib] => backend::measure(data_dir().path(), mib.parse().expect(USAGE), None),
+        ["backend", mib, earlier] => backend::measure(data_dir().path(), mib.parse().expect(USAGE), Some(earlier)),
         ["idle"] => idle::measure(data_dir().path()),
         ["large"] => large::measure(data_dir().path(), large::FULL_MEGABYTES),
         ["large", megabytes] => large::measure(data_dir().path(), megabytes.parse().expect(USAGE)),

@@ -1,0 +1,144 @@
+//! Measures what holds up the writes to an ordinary backend with a large state, and how much memory its nodes need.
+
+mod client;
+mod cluster;
+
+use std::path::Path;
+use std::thread::sleep;
+use std::time::Duration;
+
+use zraft_test_support::accounts::{ACCOUNTS, ACCOUNTS_0_4_0, next_build};
+use zraft_test_support::judge::{judge, median};
+use zraft_test_support::usage::Process;
+
+use client::Call;
+use cluster::Accounts;
+
+pub const STATE_MIB: u64 = 300;
+
+/// A longer write counts as a pause.
+const MAX_WRITE_SECONDS: f64 = 0.5;
+const PANICS: usize = 3;
+const BASELINE_TIME: Duration = Duration::from_secs(2);
+const PANICKING_TIME: Duration = Duration::from_secs(8);
+
+/// Runs the benchmark, prints the results, and returns whether the targets are met. `earlier` is the binary of 0.4.0.
+pub fn measure(dir: &Path, state_mib: u64, earlier: Option<&str>) -> bool {
+    let earlier_pause = earlier.map(|binary| {
+        let accounts = Accounts::fill(&dir.join("earlier"), binary, ACCOUNTS_0_4_0, state_mib);
+        accounts.writes_during(|| accounts.take_snapshots());
+        panic_pause(&accounts)
+    });
+
+    let binary = std::env::var("ZRAFT_BENCH_BINARY").unwrap_or_else(|_| env!("CARGO_BIN_EXE_zraft").to_owned());
+    let build = std::env::var_os("ZRAFT_BENCH_ACCOUNTS").map_or(ACCOUNTS.to_vec(), |path| std::fs::read(path).unwrap());
+    let mut accounts = Accounts::fill(&dir.join("nodes"), &binary, &build, state_mib);
+    let mut holds = measure_stalls(&accounts, dir);
+    holds &= measure_memory(&accounts, "queries, a snapshot and a backup");
+
+    let first_term = accounts.term();
+    let pause = panic_pause(&accounts);
+    if let Some(ratio) = earlier_pause.map(|earlier| pause / earlier) {
+        holds &= judge("that pause / the earlier binary's: at most 0.25", ratio, "", ratio <= 0.25);
+    }
+    holds &= measure_rates(&accounts);
+    let elections = accounts.term() - first_term;
+    holds &= judge("elections during the panics: none", elections as f64, "", elections == 0);
+    holds &= measure_memory(&accounts, "panics");
+
+    accounts.restart();
+    accounts.connect().call(Call::Read);
+    holds &= measure_stall(&accounts, "a snapshot after a restart", || accounts.take_snapshots());
+    holds &= measure_memory(&accounts, "a restart and a snapshot");
+
+    holds &= measure_upgrade(&accounts, &next_build(&build));
+    measure_memory(&accounts, "an upgrade") && holds
+}
+
+fn measure_stalls(accounts: &Accounts, dir: &Path) -> bool {
+    let client = accounts.connect();
+    let mut holds = measure_stall(accounts, "nothing else", || ());
+    holds &= measure_stall(accounts, "the first query", || client.call(Call::Read));
+    holds &= measure_stall(accounts, "a slow query", || client.call(Call::SlowRead));
+    holds &= measure_stall(accounts, "a panicking query and the next one", || {
+        client.call(Call::PanickingRead);
+        client.call(Call::Read);
+    });
+    holds &= measure_stall(accounts, "a snapshot", || accounts.take_snapshots());
+    measure_stall(accounts, "a backup", || accounts.run("backup", &[dir.join("backup").to_str().unwrap()])) && holds
+}
+
+fn measure_stall(accounts: &Accounts, what: &str, action: impl FnOnce()) -> bool {
+    let seconds = longest(&accounts.writes_during(action));
+    judge(&format!("longest write during {what}: at most 0.5 s"), seconds, " s", seconds <= MAX_WRITE_SECONDS)
+}
+
+/// Returns how many seconds a panic in a command holds up another client's write.
+fn panic_pause(accounts: &Accounts) -> f64 {
+    let client = accounts.connect();
+    let pause = |_| longest(&accounts.writes_during(|| client.call(Call::PanickingWrite)));
+    let pauses: Vec<_> = (0..PANICS).map(pause).collect();
+    println!("pauses of a panic in a command: {pauses:.3?} s");
+    median(pauses)
+}
+
+fn measure_rates(accounts: &Accounts) -> bool {
+    const CALLS: [Call; 2] = [Call::Write, Call::Read];
+
+    let (client, other) = (accounts.connect(), accounts.connect());
+    let rates = |time: Duration| {
+        let loads = CALLS.map(|call| client.repeat(call));
+        sleep(time);
+        let rates = loads.each_ref().map(|load| load.count() as f64 / time.as_secs_f64());
+        (rates, loads)
+    };
+    client.call(Call::Read);
+    let (alone, _) = rates(BASELINE_TIME);
+
+    let mut holds = true;
+    for panic in [Call::PanickingWrite, Call::PanickingRead] {
+        let panics = other.repeat(panic);
+        let (beside, loads) = rates(PANICKING_TIME);
+        // The panics end first, since they might starve the other calls.
+        println!("{} {panic}", panics.finish().len());
+        drop(loads);
+
+        for ((call, alone), beside) in CALLS.into_iter().zip(alone).zip(beside) {
+            let target = format!("rate of {call} beside them / {alone:.0} a second: at least a third");
+            holds &= judge(&target, beside / alone, "", 3.0 * beside >= alone);
+        }
+        accounts.writes_during(|| client.call(Call::Read));
+    }
+    holds
+}
+
+fn measure_upgrade(accounts: &Accounts, build: &[u8]) -> bool {
+    let client = accounts.connect();
+    let mut writes = accounts.writes_during(|| {
+        accounts.deploy("upgrade", build, &[]);
+        // An instance for queries can repeat the upgrade, once it has fallen behind or gets a query.
+        sleep(BASELINE_TIME);
+        client.call(Call::Read);
+    });
+    writes.sort_by(|a, b| b.total_cmp(a));
+    println!("longest writes during an upgrade: {:.3?} s", &writes[..writes.len().min(3)]);
+    let pauses = writes.iter().filter(|seconds| **seconds > MAX_WRITE_SECONDS).count();
+    judge("pauses of over 0.5 s: at most 1", pauses as f64, "", pauses <= 1)
+}
+
+/// Judges the largest node, now and at its peak since the last call.
+fn measure_memory(accounts: &Accounts, what: &str) -> bool {
+    let ratio = |bytes: fn(Process) -> u64| {
+        accounts.processes().map(bytes).max().unwrap() as f64 / accounts.state_bytes() as f64
+    };
+    let rest = ratio(Process::memory);
+    let peak = ratio(Process::peak_memory);
+    accounts.processes().for_each(Process::reset_peak_memory);
+
+    let holds = judge(&format!("memory / state, at rest after {what}: at most 3.5"), rest, "", rest <= 3.5);
+    judge("memory / state, at its peak: at most 5.2", peak, "", peak <= 5.2) && holds
+}
+
+fn longest(seconds: &[f64]) -> f64 {
+    seconds.iter().copied().fold(0.0, f64::max)
+}
