@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use super::{AppliedFault, FaultContext, FaultResult};
 use crate::admin::until_some;
+use crate::work::accounts;
 
 /// Maximum time to keep a follower paused while waiting for it to need a snapshot.
 const MAX_AWAY: Duration = Duration::from_secs(40);
@@ -58,9 +59,13 @@ impl FaultContext<'_> {
         AppliedFault::of(nodes, proof)
     }
 
-    /// Upgrades a running cluster to another build of its component.
+    /// Upgrades a running cluster to another build of its component. The one that is most like an application gets
+    /// the most upgrades.
     pub(super) async fn upgrade(mut self) -> FaultResult {
-        let cluster = self.world.some_cluster(&mut self.random);
+        let cluster = match self.world.clusters.iter().find(|cluster| cluster.name == accounts::CLUSTER) {
+            Some(accounts) if self.random.random_bool(0.3) => accounts,
+            _ => self.world.some_cluster(&mut self.random),
+        };
         let admin = &self.world.admin;
         let (leader, _) = admin.until_leader(&cluster.name).await?;
         let runs = admin.peer(&cluster.name, leader).await.map(|peer| peer.component);

@@ -1,13 +1,14 @@
 //! An application with its own backend, through `zraft::connect`. Now and then, it sends more costly writes through one
-//! handle than the cluster can apply before they time out.
+//! handle than the cluster can apply before they time out. Some of its commands and queries panic.
 
 use std::time::Duration;
 
 use rand::Rng as _;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
-use zraft::{Cluster, JsonApi};
-use zraft_test_support::accounts::{Action, Command, Query, Reply, applied};
+use zraft::{Cluster, ErrorKind, JsonApi};
+use zraft_test_support::accounts::{Action, Command, Query, Reply, View, applied};
+use zraft_test_support::chaos::check::accounts::CRASHED;
 use zraft_test_support::chaos::history::{Answer, Call, Outcome};
 
 use super::Target;
@@ -20,6 +21,10 @@ pub const CLUSTER: &str = "accounts";
 pub const BURST_PAUSE_MS: u64 = 12_000;
 
 const ACCOUNTS: u32 = 100;
+/// The state takes over 4 MiB, so that leaders keep images. Few long notes make its snapshots cheap.
+const NOTE_BYTES: u32 = 44_000;
+/// How likely a steady transfer is to be followed by a panicking command, and likewise by a panicking query.
+const PANIC_PROBABILITY: f64 = 0.05;
 const PACE: Duration = Duration::from_millis(200);
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -44,6 +49,7 @@ pub async fn run(mut worker: Worker) {
     while !worker.is_stopped() {
         worker.pause(PACE).await;
         until_transferred(&mut worker, &patient).await;
+        sometimes_panic(&mut worker, &patient).await;
         if Instant::now() < next_burst || worker.is_stopped() {
             continue;
         }
@@ -64,7 +70,7 @@ async fn until_prepared(worker: &mut Worker) -> Option<(Accounts, Accounts)> {
         let prepare = async {
             let zraft = worker.target().connect().await?.with_timeout(TIMEOUT);
             let patient: Accounts = zraft.cluster(CLUSTER).await?;
-            patient.write(&Command::new(Action::Fill { accounts: ACCOUNTS, note_bytes: 20 })).await?;
+            patient.write(&Command::new(Action::Fill { accounts: ACCOUNTS, note_bytes: NOTE_BYTES })).await?;
             Ok::<_, zraft::Error>((patient, zraft.with_timeout(BURST_TIMEOUT).cluster(CLUSTER).await?))
         };
         match prepare.await {
@@ -86,11 +92,22 @@ async fn until_transferred(worker: &mut Worker, accounts: &Accounts) {
     }
 }
 
+async fn sometimes_panic(worker: &mut Worker, accounts: &Accounts) {
+    if worker.rng.random_bool(PANIC_PROBABILITY) {
+        let (call, command) = panicking_command(worker);
+        worker.record(call, write(accounts, &command)).await;
+    }
+    if worker.rng.random_bool(PANIC_PROBABILITY) {
+        worker.record(Call::PanicInQuery, async { outcome(accounts.read(&Query::new(View::Panic)).await) }).await;
+    }
+}
+
 /// Returns how many of its writes were acknowledged.
 async fn burst(worker: &mut Worker, accounts: &Accounts, rounds: u64) -> usize {
     let mut writes = JoinSet::new();
-    for _ in 0..BURST_WRITES {
-        let (call, command) = transfer(worker);
+    for number in 0..BURST_WRITES {
+        // This panic shares its batch with transfers, which must survive it.
+        let (call, command) = if number == 0 { panicking_command(worker) } else { transfer(worker) };
         let command = command.with_rounds(worker.rng.random_range(0..2 * rounds));
         let delay = BURST_LENGTH.mul_f64(worker.rng.random());
         let called_ns = worker.now_ns() + delay.as_nanos() as u64;
@@ -126,8 +143,20 @@ fn transfer(worker: &mut Worker) -> (Call, Command) {
     (Call::Transfer { id, from, to, amount }, Command::new(Action::Transfer { from, to, amount }).with_id(id))
 }
 
+fn panicking_command(worker: &Worker) -> (Call, Command) {
+    let id = worker.value();
+    (Call::PanicInCommand { id }, Command::new(Action::Panic).with_id(id))
+}
+
 async fn write(accounts: &Accounts, command: &Command) -> Outcome {
-    of_write(accounts.write(command).await.map(|_| Answer::Done))
+    outcome(accounts.write(command).await)
+}
+
+fn outcome(result: zraft::Result<Reply>) -> Outcome {
+    match result {
+        Err(error) if error.kind() == ErrorKind::Crashed => Outcome::Failed(CRASHED.to_owned()),
+        result => of_write(result.map(|_| Answer::Done)),
+    }
 }
 
 pub async fn read_all(mut worker: Worker) {

@@ -32,7 +32,7 @@ fn verdict(operations: &[Operation]) -> Outcome {
 fn an_unknown_write_may_be_in_the_state_or_not() {
     for (state, unknown_applied) in [(&[ACKNOWLEDGED][..], 0), (&[ACKNOWLEDGED, UNKNOWN], 1)] {
         let counts = accounts::check(&Vec::from_iter(&ending_with(state)));
-        assert_eq!(counts, Ok(Counts { acknowledged: 1, not_applied: 1, unknown: 1, unknown_applied }));
+        assert_eq!(counts, Ok(Counts { acknowledged: 1, not_applied: 1, unknown: 1, unknown_applied, panics: 0 }));
     }
 }
 
@@ -65,4 +65,21 @@ fn the_handle_must_work_again_after_the_bursts() {
 
     operations.push(operation(Call::WriteAfterBursts, Ended::Ok(Answer::Done)));
     assert!(matches!(verdict(&operations), Outcome::Valid { .. }));
+}
+
+#[test]
+fn a_panic_must_fail_alone_and_leave_no_trace() {
+    let crashed = || Ended::Failed(accounts::CRASHED.to_owned());
+    let panic = || Call::PanicInCommand { id: 9 };
+    for (state, last, why) in [
+        (&[ACKNOWLEDGED, 9][..], operation(panic(), Ended::Unknown("no answer".to_owned())), "changed the state"),
+        (&[ACKNOWLEDGED], operation(Call::PanicInQuery, Ended::Ok(Answer::Done)), "has succeeded"),
+        (&[ACKNOWLEDGED], operation(Call::Transfer { id: 9, from: 0, to: 1, amount: 1 }, crashed()), "blamed"),
+    ] {
+        let verdict = verdict(&[ending_with(state), vec![last]].concat());
+        assert!(matches!(&verdict, Outcome::Violation(found) if found.contains(why)), "{verdict:?}");
+    }
+
+    let operations = [ending_with(&[ACKNOWLEDGED]), vec![operation(panic(), crashed())]].concat();
+    assert_eq!(accounts::check(&Vec::from_iter(&operations)).unwrap().panics, 1);
 }

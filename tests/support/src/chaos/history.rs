@@ -123,6 +123,12 @@ pub enum Call {
     ReadLedger,
     /// Writes through the handle that was overloaded, at the end of a run.
     WriteAfterBursts,
+    /// A command that stores its ID and then panics.
+    PanicInCommand {
+        id: u64,
+    },
+    /// A query that panics.
+    PanicInQuery,
     /// Puts an ephemeral entry in a session.
     PutEphemeral {
         session: u64,
