@@ -13,6 +13,7 @@ use super::handles::Handles;
 use super::hooks::Hooks;
 use super::pages::Pages;
 use super::{Instance, WasmFactory};
+use crate::feature_level::FeatureLevel;
 use crate::machine::{Backend, BackendImage, Budget, Fault, Moment};
 use crate::settings::Budgets;
 use crate::types::Digest;
@@ -56,6 +57,8 @@ struct Fields {
     meter: Option<Arc<Meter>>,
     has_warned: bool,
     deadline_ms: Option<u64>,
+    is_deadline_stale: bool,
+    level: FeatureLevel,
 }
 
 impl Image {
@@ -151,6 +154,8 @@ impl Fields {
             ref meter,
             ref has_warned,
             deadline_ms,
+            is_deadline_stale,
+            level,
             store: _,
             component: _,
             factory: _,
@@ -164,7 +169,16 @@ impl Fields {
             timers: _,
         } = *instance;
         let has_warned = has_warned.load(Ordering::Relaxed);
-        Self { budgets, budget, restored_bytes, meter: meter.clone(), has_warned, deadline_ms }
+        Self {
+            budgets,
+            budget,
+            restored_bytes,
+            meter: meter.clone(),
+            has_warned,
+            deadline_ms,
+            is_deadline_stale,
+            level,
+        }
     }
 
     fn set_in(&self, started: Instance) -> Instance {
@@ -175,6 +189,8 @@ impl Fields {
             meter: self.meter.clone(),
             has_warned: AtomicBool::new(self.has_warned),
             deadline_ms: self.deadline_ms,
+            is_deadline_stale: self.is_deadline_stale,
+            level: self.level,
             ..started
         }
     }
