@@ -8,28 +8,9 @@
 //!
 //! [`Command::AdvanceTime`]: super::Command::AdvanceTime
 
+use crate::machine::postponed::Postponed;
 use crate::machine::{Fault, Instance, Key, Machine, Moment};
 use crate::protocol::TimerAction;
-
-/// The first backoff, in log time.
-const FIRST_WAIT_MS: u64 = 10_000;
-
-/// The maximum backoff.
-const MAX_WAIT_MS: u64 = 3_600_000;
-
-/// The backoff of a deadline that the backend has failed to handle.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Postponed {
-    until_ms: u64,
-    wait_ms: u64,
-}
-
-impl Postponed {
-    fn again(self, now_ms: u64) -> Self {
-        let wait_ms = (2 * self.wait_ms).clamp(FIRST_WAIT_MS, MAX_WAIT_MS);
-        Self { until_ms: now_ms.saturating_add(wait_ms), wait_ms }
-    }
-}
 
 impl Machine {
     /// When the leader should advance time, in milliseconds since the Unix epoch. Only entries change it. `None` if

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::feature_level::FeatureLevel;
-use crate::machine::deadline::Postponed;
 use crate::machine::instance::Instance;
+use crate::machine::postponed::Postponed;
 use crate::machine::upgrade::{argument_for, refusal_as_value};
 use crate::machine::{Budget, ComponentSource, Factory, Fault, Genesis, Machine, Shapes, Stream};
 use crate::service::Service;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use crate::access::AccessControl;
 use crate::feature_level::FeatureLevel;
-use crate::machine::deadline::Postponed;
 use crate::machine::outside_state::Outside;
+use crate::machine::postponed::Postponed;
 use crate::machine::request_ids::{EvictionWarning, RequestIds};
 use crate::machine::session::Sessions;
 use crate::machine::signatures::FormerSignatures;

@@ -37,6 +37,7 @@ mod instance;
 mod outcome;
 mod outside;
 mod outside_state;
+mod postponed;
 #[cfg(feature = "server")]
 mod prefetch;
 #[cfg(feature = "server")]
@@ -117,8 +118,8 @@ use crate::service::{Service, State};
 use crate::settings::ExtendedSettings;
 use crate::types::{ClusterId, Digest, HashChain, Index, LogPosition, SessionId};
 use crate::util::fault_injection::{self, Bug};
-use deadline::Postponed;
 use outside_state::Outside;
+use postponed::Postponed;
 use request_ids::{EvictionWarning, RequestIds};
 use session::Sessions;
 use signatures::FormerSignatures;

@@ -14,7 +14,7 @@
 
 use std::sync::LazyLock;
 
-use crate::machine::deadline::Postponed;
+use crate::machine::postponed::Postponed;
 use crate::machine::upgrade::refusal_as_value;
 use crate::machine::{
     Budget, Command, ComponentSource, Fault, GuestFault, Instance, Instantiate as _, Machine, Moment, Outcome,

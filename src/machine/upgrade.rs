@@ -21,7 +21,7 @@ use bytes::Bytes;
 
 use crate::description::UpgradeArgument;
 use crate::feature_level::FeatureLevel;
-use crate::machine::deadline::Postponed;
+use crate::machine::postponed::Postponed;
 use crate::machine::{
     Budget, ComponentSource, Factory, Fault, Instance, Instantiate as _, Key, Machine, Moment, Origin, Outcome, Shapes,
     StartError,
