@@ -17,4 +17,8 @@ pub fn allocate_for_nodes() {
     if !unset.is_empty() {
         restart_with_variables(&unset);
     }
+
+    // Images fill their huge pages completely, and would take several times as long without them.
+    #[cfg(all(unix, feature = "server"))]
+    crate::sys::mapping::allow_requested_huge_pages();
 }
