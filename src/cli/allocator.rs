@@ -1,5 +1,6 @@
 //! The options of mimalloc, the allocator of the `zraft` program.
 
+use crate::sys::mapping::allow_requested_huge_pages;
 use crate::sys::process::restart_with_variables;
 
 const OPTIONS: [(&str, &str); 2] = [("MIMALLOC_PURGE_DELAY", "10000"), ("MIMALLOC_ALLOW_THP", "0")];
@@ -18,7 +19,6 @@ pub fn allocate_for_nodes() {
         restart_with_variables(&unset);
     }
 
-    // Images fill their huge pages completely, and would take several times as long without them.
-    #[cfg(all(unix, feature = "server"))]
-    crate::sys::mapping::allow_requested_huge_pages();
+    // Images fill their huge pages completely, and are freed much faster with them.
+    allow_requested_huge_pages();
 }
