@@ -18,6 +18,9 @@ use crate::replica::snapshot_schedule::{Due, Snapshots};
 use crate::replica::{Job, Replica};
 use crate::types::Index;
 
+/// Maximum number of upgrades among the entries that `kept_log_count` retains. Each keeps a component on the disk.
+const MAX_KEPT_UPGRADES: usize = 2;
+
 impl Replica {
     /// Reports that the snapshot of a job is durable, and takes `size_bytes`.
     pub fn snapshot_taken(&mut self, meta: SnapshotMeta, size_bytes: u64) {
@@ -37,7 +40,11 @@ impl Replica {
         let needed_behind = self.raft.log_needed_after(floor).into_iter().chain(held_after).min().unwrap_or(at);
         let needed = at.0.saturating_sub(needed_behind.0);
         let since_erasure = at.0.saturating_sub(self.snapshots.erased_through.0);
-        self.snapshots.kept_count(&self.settings.base).min(since_erasure).max(needed).max(self.kept_for_archive(at))
+
+        let mut covered = self.raft.upgrades().iter().rev().filter(|(index, _)| *index <= at);
+        let since_old_upgrade = covered.nth(MAX_KEPT_UPGRADES).map_or(u64::MAX, |(index, _)| at.0 - index.0);
+        let wanted = self.snapshots.kept_count(&self.settings.base).min(since_erasure).min(since_old_upgrade);
+        wanted.max(needed).max(self.kept_for_archive(at))
     }
 
     /// Reports whether the disk is full. If it is, snapshots replace as much of the log as they can.

@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::machine::{Attempt, Budget, Machine, Rulings, Run, RunOutcome, Runner};
+use crate::machine::{Attempt, Budget, Machine, Outcome, Rulings, Run, RunOutcome, Runner};
 use crate::raft::Entry;
 use crate::replica::Job;
 use crate::server::config::Isolation;
@@ -155,6 +155,7 @@ impl BackendHost {
         // No replay repeats an entry that has killed the machine.
         let took = if outcome.applied.is_empty() { Duration::ZERO } else { self.counted_time(took) };
         let has_new_instance = self.reproducibility.applied(common, &outcome.applied);
+        let is_refused = outcome.applied.first().is_some_and(|it| matches!(it.outcome, Outcome::NotUpgraded(_)));
         self.images.applied(took);
         self.snapshots.applied(took);
 
@@ -166,8 +167,8 @@ impl BackendHost {
         }
         common.applied(run, outcome);
 
-        // A replay would repeat the hand-over, which takes as long as a snapshot and a restore.
-        if has_new_instance {
+        // A replay would repeat the hand-over, which takes as long as a snapshot and a restore, and needs both builds.
+        if has_new_instance || is_refused {
             self.images.refresh(common);
             self.snapshots.handed_over();
         }

@@ -55,7 +55,7 @@ impl SnapshotPolicy {
         self.replay_time += took;
     }
 
-    /// An upgrade or a change of budgets has moved the state to a new instance.
+    /// An upgrade or a change of budgets has moved the state to a new instance, or tried to.
     pub(crate) fn handed_over(&mut self) {
         self.is_handed_over = true;
         self.is_requested = false;
