@@ -68,10 +68,6 @@ impl QueryBatch {
         Self(Arc::new(Mutex::new(Progress { left: queries, answered, answers })))
     }
 
-    pub(in crate::server::workers) fn is_empty(&self) -> bool {
-        self.lock().left.is_empty()
-    }
-
     /// Answers queries until none is left, the time slice ends or the machine dies. Returns a lower bound on the CPU time
     /// of the slowest, and the origin of a fatal one.
     fn answer_with(&self, machine: &mut QueryMachine) -> (Duration, Option<Origin>) {
