@@ -132,7 +132,10 @@ fn queries_that_have_begun_or_wait_are_declined_once_a_rewind_is_queued_behind_a
     host.run(query_at(3));
     let mut events = host.run(MachineJob::Replica(Job::Rewind(index, chain)));
     events.extend(host.finish(running));
-    assert!(matches!(events[..], [MachineEvent::Declined(_), MachineEvent::Declined(_)]), "{events:?}");
+    assert!(
+        matches!(events[..], [MachineEvent::Declined(_), MachineEvent::Declined(_), MachineEvent::Started]),
+        "{events:?}"
+    );
 }
 
 #[test]

@@ -8,8 +8,8 @@ const ACCOUNTS: &[u8] = include_bytes!("../../../../../tests/components/accounts
 const BUDGET_BYTES: u64 = 40 << 20;
 
 /// Returns a peer and its host at entry 5.
-fn filled(isolation: Isolation, level: FeatureLevel) -> (TestPeer, MachineHost) {
-    let mut peer = TestPeer::with_log(&["a", "b"]).with_component(ACCOUNTS);
+fn filled(build: &[u8], isolation: Isolation, level: FeatureLevel) -> (TestPeer, MachineHost) {
+    let mut peer = TestPeer::with_log(&["a", "b"]).with_component(build);
     peer.genesis.settings.budgets.memory_bytes = BUDGET_BYTES;
     let mut host = peer.host(isolation);
 
@@ -23,8 +23,9 @@ fn filled(isolation: Isolation, level: FeatureLevel) -> (TestPeer, MachineHost) 
     (peer, host)
 }
 
-fn upgrade(host: &mut MachineHost, to: &[u8]) -> Result<Outcome, GuestFault> {
-    let upgrade = Upgrade { from: Digest::of(ACCOUNTS), to: Digest::of(to), migration: None };
+fn upgrade(host: &mut MachineHost) -> Result<Outcome, GuestFault> {
+    let upgrade =
+        Upgrade { from: host.common.machine().unwrap().component(), to: Digest::of(ACCOUNTS), migration: None };
     let entries = vec![Entry { payload: Payload::Upgrade(upgrade.into()), ..entry(6, "") }];
     match host.run_with_queries(apply(entries)).remove(0) {
         MachineEvent::Applied(mut applied) => Ok(applied.remove(0).outcome),
@@ -35,24 +36,24 @@ fn upgrade(host: &mut MachineHost, to: &[u8]) -> Result<Outcome, GuestFault> {
 
 #[test]
 fn an_upgrade_gets_headroom_once_all_followers_grant_it() {
-    let (_peer, mut host) = filled(Isolation::Separate, FeatureLevel(8));
-    assert_eq!(upgrade(&mut host, ACCOUNTS), Err(GuestFault::OutOfMemory));
+    let (_peer, mut host) = filled(ACCOUNTS, Isolation::Separate, FeatureLevel(8));
+    assert_eq!(upgrade(&mut host), Err(GuestFault::OutOfMemory));
 
-    let (_peer, mut host) = filled(Isolation::Separate, FeatureLevel::HEADROOM);
-    assert!(matches!(upgrade(&mut host, ACCOUNTS), Ok(Outcome::Upgraded { .. })));
+    let (_peer, mut host) = filled(ACCOUNTS, Isolation::Separate, FeatureLevel::HEADROOM);
+    assert!(matches!(upgrade(&mut host), Ok(Outcome::Upgraded { .. })));
 }
 
 #[test]
 fn a_refused_upgrade_leaves_the_backend_within_its_budget() {
-    let (peer, mut host) = filled(Isolation::Separate, FeatureLevel::HEADROOM);
-    // This build takes the chunks, and then misses a field.
+    // This build writes a field under another name, which the next one notices only after the last chunk.
     let mut renamed = ACCOUNTS.to_vec();
     for at in (0..ACCOUNTS.len()).filter(|at| ACCOUNTS[*at..].starts_with(b"commands")) {
         renamed[at] = b'k';
     }
-    peer.store.components().put(Digest::of(&renamed), &renamed).unwrap();
+    let (peer, mut host) = filled(&renamed, Isolation::Separate, FeatureLevel::HEADROOM);
+    peer.store.components().put(Digest::of(ACCOUNTS), ACCOUNTS).unwrap();
 
-    let outcome = upgrade(&mut host, &renamed);
+    let outcome = upgrade(&mut host);
     assert!(matches!(outcome, Ok(Outcome::NotUpgraded(_))), "{outcome:?}");
     assert!(host.common.memory_bytes() <= BUDGET_BYTES);
 }
@@ -60,7 +61,7 @@ fn a_refused_upgrade_leaves_the_backend_within_its_budget() {
 #[test]
 fn snapshots_get_headroom_at_any_level_and_the_main_machine_keeps_none() {
     for isolation in [Isolation::Separate, Isolation::Shared] {
-        let (peer, mut host) = filled(isolation, FeatureLevel(8));
+        let (peer, mut host) = filled(ACCOUNTS, isolation, FeatureLevel(8));
         assert!(matches!(take_snapshot_at(&mut host, 5)[..], [MachineEvent::SnapshotTaken(..)]));
         let main_bytes = host.common.memory_bytes();
         assert!(main_bytes <= BUDGET_BYTES);
