@@ -210,8 +210,9 @@ impl QueryMachines {
     /// Notes a slow query, and returns how many spares to build for a state of this size.
     pub(in crate::server::workers) fn want_spares(&mut self, memory_bytes: u64) -> u64 {
         self.last_long = Some(Instant::now());
-        // The first machine is created by the query that needs it.
-        let wanted = max_spares(memory_bytes) + u64::from(!self.machines.is_empty());
+        // Without spares, the next query checks whether there is room for a machine.
+        let spares = max_spares(memory_bytes);
+        let wanted = spares + u64::from(spares > 0);
         wanted.saturating_sub((self.machines.len() + self.builds.len()) as u64)
     }
 
