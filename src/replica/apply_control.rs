@@ -149,7 +149,10 @@ impl Replica {
                     Some(format!("its backend crashed on entry {on}, which other replicas could apply ({fault})"));
             }
         } else if self.raft.knows_all_verdicts() {
-            self.writes.window().crashed(on, &self.activity);
+            // A service survives its faults, so they cost no rebuild.
+            if !self.snapshots.is_service() {
+                self.writes.window().crashed(on, &self.activity);
+            }
             let remedy = if is_own { Remedy::Skip(fault) } else { Remedy::RetryHere };
             self.apply_control.failed_entry = Some(FailedEntry { on, term: self.raft.term(), remedy });
         }
