@@ -13,9 +13,6 @@ use crate::machine::{BackendImage, ComponentSource, Fault, Genesis, Instance, Ma
 use crate::settings::ExtendedSettings;
 use crate::types::{HashChain, Index, LogPosition};
 
-/// A hand-over takes about this many times the backend's memory: for the image, the encoded state, and the new instance.
-const HAND_OVER_COPIES: u64 = 3;
-
 /// A copy of a [`Machine`] that runs a backend. It also has what the backend's snapshots would lose.
 pub struct Image {
     genesis: Genesis,
@@ -36,6 +33,10 @@ pub struct Image {
 }
 
 impl Machine {
+    /// A hand-over can take this many times the backend's memory, for the new instance and the buffers of both. With
+    /// less to spare, no image may compete with it.
+    pub(crate) const HAND_OVER_COPIES: u64 = 5;
+
     /// Copies the machine, unless it runs a service, or a backend that cannot be copied. The memory of an `outdated`
     /// image is reused.
     pub fn image(&mut self, outdated: Option<Image>) -> Option<Image> {
@@ -62,7 +63,7 @@ impl Machine {
     /// Copies the backend before it hands its state over. Writing the state can take its memory far beyond the budget,
     /// and linear memory never shrinks.
     pub(super) fn save_backend(&mut self, components: &dyn ComponentSource) -> Option<Box<dyn BackendImage>> {
-        let has_room = components.has_spare_room(HAND_OVER_COPIES * self.memory()?.used_bytes);
+        let has_room = components.has_spare_room(Self::HAND_OVER_COPIES * self.memory()?.used_bytes);
         if has_room { self.instance.image(None) } else { None }
     }
 

@@ -37,7 +37,7 @@ impl Machine {
             LazyLock::new(|| Command::ChangeSettings { by: None, changes: Vec::new() }.encode()[0]);
 
         match &entry.payload {
-            Payload::Upgrade(_) => true,
+            Payload::Upgrade(upgrade) => upgrade.from == self.genesis.component,
             Payload::Data(data) if data.first() == Some(&TAG) => {
                 let Ok(Command::ChangeSettings { changes, .. }) = Command::decode(data) else { return false };
                 let before = &self.genesis.settings.budgets;

@@ -5,13 +5,14 @@
 
 use std::time::{Duration, Instant};
 
-use crate::machine::{Attempt, Budget, Machine, Outcome, Rulings, Run, RunOutcome, Runner};
+use crate::machine::{Attempt, Budget, Machine, Outcome, Run, RunOutcome, Runner};
 use crate::raft::Entry;
 use crate::replica::Job;
 use crate::server::config::Isolation;
-use crate::server::memory::{Ceiling, Shortage};
+use crate::server::memory::Shortage;
 use crate::server::workers::backend::build::BuildTask;
 use crate::server::workers::backend::cpu_stopwatch::CpuStopwatch;
+use crate::server::workers::backend::hand_over::isolate_hand_over;
 use crate::server::workers::backend::images::Images;
 use crate::server::workers::backend::query_machines::QueryMachines;
 use crate::server::workers::backend::reproducibility::Reproducibility;
@@ -50,7 +51,7 @@ pub(in crate::server::workers) struct BackendHost {
 
 /// How the entries of a run reach the backend.
 #[derive(Clone, Copy)]
-enum Batching {
+pub(super) enum Batching {
     Together,
     OneByOne,
 }
@@ -75,9 +76,8 @@ impl BackendHost {
         let follows = |(machine, first): &(&Machine, &Entry)| first.index == machine.applied().index.next();
         let Some((machine, _)) = common.machine().zip(run.entries.first()).filter(follows) else { return Ok(()) };
 
-        // A hand-over runs alone, because a crash in its batch would repeat it.
-        let hand_over = run.entries.iter().position(|entry| machine.hands_over(entry));
-        if let Some(rest) = hand_over.and_then(|position| split_off(&mut run, position.max(1))) {
+        let (is_hand_over, rest) = isolate_hand_over(&mut run, machine);
+        if let Some(rest) = rest {
             common.queue.push_front(MachineJob::Replica(Job::Apply(rest)));
         }
 
@@ -88,28 +88,7 @@ impl BackendHost {
             self.images.stop_keeping();
         }
 
-        if hand_over == Some(0) { self.hand_over(common, run) } else { self.apply_run(common, run, Batching::Together) }
-    }
-
-    /// Applies an entry that moves the state to a new instance. If both do not fit, it waits until the node has room.
-    fn hand_over(&mut self, common: &mut Common, run: Run) -> Result<(), HostError> {
-        // They would repeat the hand-over. Their queries wait for a copy of the new instance.
-        self.query_machines.iter_mut().for_each(QueryMachines::clear);
-
-        // The old instance grows while it writes, and the new one is as large as the old one was.
-        let main_bytes = common.memory_bytes();
-        let added_bytes = self.snapshots.writing_bytes(main_bytes);
-        let memory = common.source.memory.clone();
-        let room = common.make_room(&|_| memory.check_new(added_bytes, Ceiling::Build));
-
-        let applied = room.and_then(|()| memory.bounded(|| self.apply_run(common, run.clone(), Batching::Together)));
-        applied.unwrap_or_else(|shortage| {
-            common.queue.push_front(MachineJob::Replica(Job::Apply(run)));
-            if common.wait.is_none() {
-                common.wait_for_memory(shortage.with_added(main_bytes));
-            }
-            Ok(())
-        })
+        if is_hand_over { self.hand_over(common, run) } else { self.apply_run(common, run, Batching::Together) }
     }
 
     /// Gives up the image and then the query machines, until a check for room passes.
@@ -125,7 +104,7 @@ impl BackendHost {
     }
 
     /// Applies entries. Then has the machine rebuilt if it has died, or gives it up if it has outgrown the node.
-    fn apply_run(&mut self, common: &mut Common, run: Run, batching: Batching) -> Result<(), HostError> {
+    pub(super) fn apply_run(&mut self, common: &mut Common, run: Run, batching: Batching) -> Result<(), HostError> {
         let before_bytes = common.memory_bytes();
         let Some(runner) = &mut common.runner else { return Ok(()) };
 
@@ -188,7 +167,7 @@ impl BackendHost {
     }
 
     /// Hands a dead machine, which had `size_bytes`, to another thread.
-    fn rebuild(&mut self, common: &mut Common, runner: Runner, size_bytes: u64) {
+    pub(super) fn rebuild(&mut self, common: &mut Common, runner: Runner, size_bytes: u64) {
         if runner.image().is_none() && size_bytes >= self.large_state_bytes {
             tracing::warn!(peer = %common.source.incarnation, entry = %runner.applied(),
                 "the machine has died, and has no image; rebuilding its large state may take seconds");
@@ -283,11 +262,4 @@ impl BackendHost {
     pub(super) fn may_audit(&self, common: &Common) -> bool {
         common.machine().is_some() && common.memory_bytes() < self.large_state_bytes && !common.source.memory.is_low()
     }
-}
-
-/// Shortens a run to `count` entries, and returns the rest.
-fn split_off(run: &mut Run, count: usize) -> Option<Run> {
-    let next = run.entries.get(count)?.index;
-    let rulings = run.rulings.rulings.extract_if(.., |(on, _)| *on >= next).collect();
-    Some(Run { entries: run.entries.split_off(count), rulings: Rulings { budget: run.rulings.budget, rulings } })
 }

@@ -13,6 +13,7 @@
 pub(crate) mod build;
 mod cpu_stopwatch;
 mod damage;
+mod hand_over;
 pub(super) mod host;
 pub(super) mod images;
 mod queries;

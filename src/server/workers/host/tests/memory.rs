@@ -152,12 +152,16 @@ fn without_room_for_a_copy_queries_go_elsewhere_and_the_backend_can_still_shrink
 }
 
 #[test]
-fn an_upgrade_waits_until_both_instances_fit() {
+fn an_upgrade_that_does_not_fit_fails_on_a_leader_and_waits_on_a_follower() {
     let mut bench = Bench::filled();
     let upgrade = Upgrade { from: Digest::of(KV), to: Digest::of(KV), migration: None };
     let entries = vec![Entry { payload: Payload::Upgrade(upgrade.into()), ..entry(bench.last + 1, "") }];
     bench.set_room(false);
-    assert!(matches!(bench.host.run(apply(entries))[..], [MachineEvent::LacksMemory(_)]));
+    assert!(matches!(bench.host.run(apply(entries.clone()))[..], [MachineEvent::ApplyFailure(_)]));
+    assert_eq!(bench.host.at().0, Index(bench.last));
+
+    let run = Run { entries, rulings: Rulings { budget: Budget::Relaxed, rulings: Vec::new() } };
+    assert!(matches!(bench.host.run(MachineJob::Replica(Job::Apply(run)))[..], [MachineEvent::LacksMemory(_)]));
     bench.set_room(true);
     assert!(matches!(bench.host.run(MachineJob::RetryStart)[..], [MachineEvent::Started, MachineEvent::Applied(_), _]));
 }

@@ -1,0 +1,80 @@
+//! Applies the entries that move a backend's state to a new instance: upgrades, and changes of budgets.
+//!
+//! They need room for both instances, and for the buffers between them. A leader that lacks it has the entry skipped.
+//! Other peers have no such choice, and wait until their node has room.
+
+use crate::machine::{ApplyFailure, Budget, GuestFault, Machine, Ruling, Rulings, Run};
+use crate::protocol::BackendFault;
+use crate::raft::Entry;
+use crate::replica::Job;
+use crate::server::memory::{Ceiling, Shortage};
+use crate::server::workers::backend::host::{BackendHost, Batching};
+use crate::server::workers::backend::query_machines::QueryMachines;
+use crate::server::workers::common::Common;
+use crate::server::workers::job::{MachineEvent, MachineJob};
+use crate::server::workers::rebuild::HostError;
+
+/// Shortens a run so that a hand-over runs alone, because a crash in its batch would repeat it. Returns whether the run
+/// is now a hand-over, and the rest.
+pub(super) fn isolate_hand_over(run: &mut Run, machine: &Machine) -> (bool, Option<Run>) {
+    let is_skipped = |entry: &Entry| matches!(run.rulings.on(entry.index), Some(Ruling::Skip(_)));
+    match run.entries.iter().position(|entry| machine.hands_over(entry) && !is_skipped(entry)) {
+        Some(position) => (position == 0, split_off(run, position.max(1))),
+        None => (false, None),
+    }
+}
+
+fn split_off(run: &mut Run, count: usize) -> Option<Run> {
+    let next = run.entries.get(count)?.index;
+    let rulings = run.rulings.rulings.extract_if(.., |(on, _)| *on >= next).collect();
+    Some(Run { entries: run.entries.split_off(count), rulings: Rulings { budget: run.rulings.budget, rulings } })
+}
+
+impl BackendHost {
+    pub(super) fn hand_over(&mut self, common: &mut Common, run: Run) -> Result<(), HostError> {
+        // They would repeat the hand-over. Their queries wait for a copy of the new instance.
+        self.query_machines.iter_mut().for_each(QueryMachines::clear);
+
+        let main_bytes = common.memory_bytes();
+        let memory = common.source.memory.clone();
+        if !memory.has_spare_room(Machine::HAND_OVER_COPIES * main_bytes) {
+            common.drop_image();
+        }
+
+        // The old instance grows while it writes, and the new one is as large as the old one was.
+        if let Err(shortage) = memory.check_new(self.snapshots.writing_bytes(main_bytes), Ceiling::Build) {
+            self.give_up(common, run, shortage.with_added(main_bytes));
+            return Ok(());
+        }
+        if self.reproducibility.is_live_only() {
+            // An instance that is denied memory dies, and nothing could rebuild this one.
+            return self.apply_run(common, run, Batching::Together);
+        }
+
+        let shortage = match memory.bounded(|| self.apply_run(common, run.clone(), Batching::Together)) {
+            Ok(result) => return result,
+            Err(shortage) => shortage,
+        };
+        // The entry was applied if only the return to an image lacked room.
+        if let Some(runner) = common.runner.as_mut().filter(|runner| runner.applied() < run.entries[0].index) {
+            runner.unload();
+            self.give_up(common, run, shortage.with_added(main_bytes));
+            if let Some(runner) = common.runner.take() {
+                self.rebuild(common, runner, main_bytes);
+            }
+        }
+        Ok(())
+    }
+
+    fn give_up(&mut self, common: &mut Common, run: Run, shortage: Shortage) {
+        let budget = run.rulings.budget;
+        if budget == Budget::Configured && run.rulings.rulings.is_empty() {
+            let fault = BackendFault { kind: GuestFault::OutOfMemory, message: shortage.to_string() };
+            common.events.push(MachineEvent::ApplyFailure(ApplyFailure { on: run.entries[0].index, budget, fault }));
+        } else {
+            self.drop_query_machines(common);
+            common.queue.push_front(MachineJob::Replica(Job::Apply(run)));
+            common.wait_for_memory(shortage);
+        }
+    }
+}
