@@ -76,6 +76,10 @@ impl Common {
         self.drop_image();
     }
 
+    pub(super) fn has_image(&self) -> bool {
+        self.runner.as_ref().is_some_and(|runner| runner.image().is_some())
+    }
+
     /// Frees the image, unless it is the only way to rebuild the machine.
     pub(super) fn drop_image(&mut self) {
         if let Some(runner) = self.runner.as_mut().filter(|_| !self.is_snapshot_damaged) {

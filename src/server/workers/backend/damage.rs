@@ -1,7 +1,7 @@
 //! Replaces a backend's snapshot that is damaged or missing on this node.
 //!
-//! A running machine still has the state, and writes another snapshot. Without one, the state is lost, and the leader
-//! sends it again, as for a service.
+//! A running machine still has the state, and writes another snapshot. Without it or an image, the state is lost, and
+//! the leader sends it again, as for a service.
 
 use crate::machine::Runner;
 use crate::server::workers::backend::host::BackendHost;
@@ -32,6 +32,9 @@ impl BackendHost {
         }
 
         // A replica takes no second snapshot of an entry, and an idle cluster might never get another entry.
+        if let Some(runner) = common.runner.as_mut().filter(|runner| runner.is_unloaded()) {
+            runner.revert_to_image();
+        }
         match self.write_in_place(common, &meta) {
             Ok(_) => common.is_snapshot_damaged = false,
             Err(_) if !common.runner.as_ref().is_some_and(has_state) => self.lose_state(common, damage.clone()),

@@ -1,7 +1,7 @@
 //! Decides when the main machine is copied into an [`Image`], and how long that is kept.
 //!
 //! Each new query machine, canary or snapshot starts from a fresh image. Only a leader keeps one afterwards, because
-//! only there do commands run for the first time, and kill the machine.
+//! only there do commands run for the first time, and kill the machine. So does a peer whose snapshot is damaged.
 
 use std::sync::Arc;
 use std::time::Duration;

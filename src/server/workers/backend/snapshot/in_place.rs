@@ -27,7 +27,8 @@ impl BackendHost {
         // writing has taken it beyond its budget, which would then no longer limit its state.
         let memory = common.machine().and_then(Machine::memory);
         let is_bloated = memory.is_some_and(|it| it.used_bytes > it.budget_bytes.max(self.snapshots.main_bytes));
-        let is_replaceable = !common.is_snapshot_damaged && !self.reproducibility.has_defect();
+        let is_replaceable =
+            if common.is_snapshot_damaged { common.has_image() } else { !self.reproducibility.has_defect() };
         if is_replaceable && (is_bloated || self.lacks_room_for_copy(common)) {
             self.unload(common);
         }
@@ -53,7 +54,9 @@ impl BackendHost {
     /// cannot be copied has to take the risk.
     pub(crate) fn write_in_place(&mut self, common: &mut Common, meta: &SnapshotMeta) -> Result<WrittenFile, String> {
         let has_image = self.has_last_good_copy(common) && {
-            self.make_room(common, Common::check_room_for_copy).map_err(|shortage| shortage.to_string())?;
+            if !common.has_image() {
+                self.make_room(common, Common::check_room_for_copy).map_err(|shortage| shortage.to_string())?;
+            }
             self.images.current(common, 0).is_some()
         };
 

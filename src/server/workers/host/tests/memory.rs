@@ -117,9 +117,9 @@ fn the_last_good_copy_is_not_written_without_room_for_an_image() {
     bench.clear();
     let at = bench.host.at();
     bench.peer.store.snapshots().remove(PEER).unwrap();
+    bench.set_room(false);
     bench.host.run(MachineJob::CheckDamage);
 
-    bench.set_room(false);
     assert!(matches!(take_snapshot_at(&mut bench.host, bench.last)[..], [MachineEvent::SnapshotFailed(_)]));
     assert_eq!(bench.host.at(), at);
     bench.set_room(true);
