@@ -229,6 +229,8 @@ fn record_outcome(peer: &mut HostedPeer, Applied { position, outcome, .. }: &App
     let (name, index) = (peer.record.peer.name(), position.index);
     let fault = match outcome {
         Outcome::Upgraded { component, version } => {
+            // An earlier upgrade might have been undone by a verdict.
+            peer.used_components.keep_until(index, peer.component());
             peer.used_components.switch(index, *component);
             // The version names only the format of the state, and is the same for all services.
             let digest = component.to_string();
