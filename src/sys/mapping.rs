@@ -65,14 +65,25 @@ impl Drop for Mapping {
 #[cfg(target_os = "linux")]
 pub(crate) fn prefault(memory: &mut [u8]) {
     let small_page_bytes = rustix::param::page_size();
-    for (page_bytes, advice) in [(HUGE_PAGE_BYTES, libc::MADV_HUGEPAGE), (small_page_bytes, libc::MADV_POPULATE_WRITE)]
-    {
-        let offset = memory.as_ptr().align_offset(page_bytes);
-        let length = memory.len().saturating_sub(offset) / page_bytes * page_bytes;
-        if length > 0 {
-            // SAFETY: the range lies within `memory`, and neither advice changes contents or protections.
-            unsafe { libc::madvise(memory[offset..].as_mut_ptr().cast(), length, advice) };
-        }
+    advise(whole_pages(memory, HUGE_PAGE_BYTES), libc::MADV_HUGEPAGE);
+    // Each call keeps all other threads from mapping or growing memory, so it must be short.
+    for part in whole_pages(memory, small_page_bytes).chunks_mut(HUGE_PAGE_BYTES) {
+        advise(part, libc::MADV_POPULATE_WRITE);
+    }
+}
+
+#[cfg(target_os = "linux")]
+fn whole_pages(memory: &mut [u8], page_bytes: usize) -> &mut [u8] {
+    let offset = memory.as_ptr().align_offset(page_bytes).min(memory.len());
+    let length = (memory.len() - offset) / page_bytes * page_bytes;
+    &mut memory[offset..][..length]
+}
+
+#[cfg(target_os = "linux")]
+fn advise(pages: &mut [u8], advice: libc::c_int) {
+    if !pages.is_empty() {
+        // SAFETY: the range is borrowed, and no advice of this file changes contents or protections.
+        unsafe { libc::madvise(pages.as_mut_ptr().cast(), pages.len(), advice) };
     }
 }
 
