@@ -10,7 +10,8 @@ use crate::server::workers::rebuild::{HostError, RebuildSource};
 
 /// Where a copy of the main machine comes from.
 pub(crate) enum MachineSource {
-    Image(Arc<Image>),
+    /// An image, and the log after it.
+    Image(Arc<Image>, ReplayTarget),
     /// The snapshot, and the log after it.
     Log(ReplayTarget),
     /// A machine that has fallen behind, and the log after it.
@@ -53,7 +54,11 @@ impl MachineSource {
     /// Returns `None` if a snapshot has replaced the log.
     pub(in crate::server::workers) fn build(self, source: &mut RebuildSource) -> Result<Option<Machine>, HostError> {
         match self {
-            Self::Image(image) => image.load().map(Some).map_err(|fault| RunError::Host(fault.to_string())),
+            Self::Image(image, target) => {
+                let machine = image.load().map_err(|fault| RunError::Host(fault.to_string()))?;
+                drop(image);
+                target.advance(machine, source)
+            }
             Self::Log(target) => target.replay(source),
             Self::Behind(machine, target) => target.advance(*machine, source),
         }

@@ -1,6 +1,6 @@
 //! Decides when the main machine is copied into an [`Image`], and how long that is kept.
 //!
-//! Each new query machine, canary or snapshot starts from a fresh image. Only a leader keeps one afterwards, because
+//! Each new query machine, canary or snapshot starts from a recent image. Only a leader keeps one afterwards, because
 //! only there do commands run for the first time, and kill the machine. So does a peer whose snapshot is damaged.
 
 use std::sync::Arc;
@@ -21,6 +21,9 @@ const COPIES_PER_INTERVAL: u32 = 10;
 /// The bounds of that interval.
 const MIN_INTERVAL: Duration = Duration::from_millis(50);
 pub(crate) const MAX_INTERVAL: Duration = Duration::from_secs(2);
+
+/// A new machine starts from the latest image if the entries since took at most this many times as long as a copy.
+const MAX_REPLAYED_COPIES: u32 = 2;
 
 /// The images of one peer. The latest is in its [`Runner`]. All times are CPU times.
 #[derive(Default)]
@@ -111,12 +114,20 @@ impl Images {
         latest(common).filter(|image| image.index() == applied).cloned()
     }
 
+    /// Returns a way to another machine with the current state through an image, if there is room as for
+    /// [`current`](Self::current). A few entries are replayed on the latest one, which spares commands a pause.
+    pub(super) fn recent(&mut self, common: &mut Common, added_bytes: u64) -> Option<MachineSource> {
+        let image = match latest(common) {
+            Some(image) if self.replay_time <= self.copy_time * MAX_REPLAYED_COPIES => Arc::clone(image),
+            _ => self.current(common, added_bytes)?,
+        };
+        Some(MachineSource::Image(image, common.runner.as_ref()?.target().clone()))
+    }
+
     /// Returns the quickest way to another machine with the current state.
     pub(in crate::server::workers) fn source(&mut self, common: &mut Common) -> Option<MachineSource> {
-        match self.current(common, common.memory_bytes()) {
-            Some(image) => Some(MachineSource::Image(image)),
-            None => Some(MachineSource::Log(common.runner.as_ref()?.target().clone())),
-        }
+        let from_image = self.recent(common, common.memory_bytes());
+        from_image.or_else(|| Some(MachineSource::Log(common.runner.as_ref()?.target().clone())))
     }
 
     fn renew(&mut self, common: &mut Common, has_room: bool) {

@@ -68,6 +68,8 @@ impl BackendHost {
             return None;
         }
         if order.is_live {
+            // Even a short replay might not reach this state.
+            self.images.refresh_if_before(common, order.meta.position.index);
             return self.state_from_image(common);
         }
 
@@ -90,7 +92,7 @@ impl BackendHost {
 
     fn state_from_image(&mut self, common: &mut Common) -> Option<StateSource> {
         let writer_bytes = self.snapshots.writing_bytes(common.memory_bytes());
-        Some(StateSource::Image(self.images.current(common, writer_bytes)?, self.reproducibility.samples()))
+        Some(StateSource::Image(self.images.recent(common, writer_bytes)?, self.reproducibility.samples()))
     }
 
     pub(crate) fn finish_snapshot(&mut self, common: &mut Common, result: SnapshotResult) -> Result<(), HostError> {

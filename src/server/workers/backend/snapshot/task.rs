@@ -1,11 +1,11 @@
 //! Takes a snapshot in the background. A throw-away machine writes it, and another is restored from it. Both must answer
 //! samples of earlier calls alike.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use crate::machine::{Image, Machine, Sample};
+use crate::machine::{Machine, Sample};
 use crate::raft::SnapshotMeta;
+use crate::server::workers::backend::build::MachineSource;
 use crate::server::workers::backend::reproducibility::audit::{Audit, AuditFailure, Finding};
 use crate::server::workers::backend::reproducibility::samples::Behavior;
 use crate::server::workers::rebuild::RebuildSource;
@@ -31,7 +31,7 @@ pub(super) struct Order {
 
 /// Where the machine that writes a snapshot comes from.
 pub(in crate::server::workers) enum StateSource {
-    Image(Arc<Image>, Vec<Sample>),
+    Image(MachineSource, Vec<Sample>),
     /// The previous snapshot and the log.
     Log(Audit),
 }
@@ -88,7 +88,7 @@ impl WriteTask {
         let Self { order: Order { meta, is_live, .. }, state, mut source } = self;
         let is_replayed = matches!(state, StateSource::Log(_)) && source.snapshot.is_some();
         let (mut machine, samples) = match state {
-            StateSource::Image(image, samples) => (image.load()?, samples),
+            StateSource::Image(from, samples) => (from.build(&mut source)?.ok_or(NotWritten::Overtaken)?, samples),
             StateSource::Log(audit) => (replay(&audit, &mut source)?, audit.samples),
         };
         if !is_live {

@@ -74,6 +74,14 @@ fn after_a_crash_the_machine_comes_from_its_image_and_keeps_the_lead() {
 }
 
 #[test]
+fn a_query_machine_needs_no_new_image_while_the_latest_is_recent() {
+    let peer = TestPeer::with_log(&["a", "b"]);
+    let mut host = busy_host(&peer, Isolation::Separate);
+    assert_eq!(ask(&mut host, &["x"]), [Ok(())]);
+    assert_eq!((host.image_at(), host.query_machine_at()), (Some(4), Some(host.at())));
+}
+
+#[test]
 fn only_a_loaded_leader_with_separate_machines_keeps_an_image() {
     let peer = TestPeer::with_log(&["a", "b"]);
     assert_eq!(busy_host(&peer, Isolation::Shared).image_at(), None);
@@ -96,7 +104,7 @@ fn an_image_is_neither_before_the_snapshot_nor_after_a_rewind() {
 
     let (index, chain) = host.at();
     append_and_apply(&peer, &mut host, vec![entry(6, "a")]);
-    ask(&mut host, &["x"]);
+    host.common.runner.as_mut().unwrap().renew_image();
     assert_eq!(host.image_at(), Some(6));
     host.run(MachineJob::Replica(Job::Rewind(index, chain)));
     assert_eq!((host.image_at(), host.at()), (None, (index, chain)));
