@@ -18,16 +18,16 @@ pub const STATE_MIB: u64 = 300;
 
 /// A longer write counts as a pause.
 const MAX_WRITE_SECONDS: f64 = 0.5;
-const PANICS: usize = 3;
+const ROUNDS: usize = 3;
 const BASELINE_TIME: Duration = Duration::from_secs(2);
 const PANICKING_TIME: Duration = Duration::from_secs(8);
 
 /// Runs the benchmark, prints the results, and returns whether the targets are met. `earlier` is the binary of 0.4.0.
 pub fn measure(dir: &Path, state_mib: u64, earlier: Option<&str>) -> bool {
-    let earlier_pause = earlier.map(|binary| {
+    let earlier_pauses = earlier.map(|binary| {
         let accounts = Accounts::fill(&dir.join("earlier"), binary, ACCOUNTS_0_4_0, state_mib);
         accounts.writes_during(|| accounts.take_snapshots());
-        panic_pause(&accounts)
+        panic_pauses(&accounts)
     });
 
     let binary = std::env::var("ZRAFT_BENCH_BINARY").unwrap_or_else(|_| env!("CARGO_BIN_EXE_zraft").to_owned());
@@ -37,9 +37,14 @@ pub fn measure(dir: &Path, state_mib: u64, earlier: Option<&str>) -> bool {
     holds &= measure_memory(&accounts, "queries, a snapshot and a backup");
 
     let first_term = accounts.term();
-    let pause = panic_pause(&accounts);
-    if let Some(ratio) = earlier_pause.map(|earlier| pause / earlier) {
-        holds &= judge("that pause / the earlier binary's: at most 0.25", ratio, "", ratio <= 0.25);
+    let pauses = panic_pauses(&accounts);
+    if let Some(earlier) = earlier_pauses {
+        println!(
+            "pause of a single panic / the earlier binary's change of leader: {:.2}",
+            pauses.single / earlier.single
+        );
+        let ratio = pauses.in_a_row / earlier.in_a_row;
+        holds &= judge("pause of a rebuild / the earlier binary's: at most 0.25", ratio, "", ratio <= 0.25);
     }
     holds &= measure_rates(&accounts);
     let elections = accounts.term() - first_term;
@@ -73,13 +78,25 @@ fn measure_stall(accounts: &Accounts, what: &str, action: impl FnOnce()) -> bool
     judge(&format!("longest write during {what}: at most 0.5 s"), seconds, " s", seconds <= MAX_WRITE_SECONDS)
 }
 
-/// Returns how many seconds a panic in a command holds up another client's write.
-fn panic_pause(accounts: &Accounts) -> f64 {
-    let client = accounts.connect();
-    let pause = |_| longest(&accounts.writes_during(|| client.call(Call::PanickingWrite)));
-    let pauses: Vec<_> = (0..PANICS).map(pause).collect();
-    println!("pauses of a panic in a command: {pauses:.3?} s");
-    median(pauses)
+/// For how many seconds panics in commands hold up another client's write.
+#[derive(Clone, Copy)]
+struct PanicPauses {
+    single: f64,
+    /// Version 0.4.0 hides the rebuild after one panic behind a new leader. That ends when each peer has had one.
+    in_a_row: f64,
+}
+
+fn panic_pauses(accounts: &Accounts) -> PanicPauses {
+    let pause = |count: usize| {
+        let client = accounts.connect();
+        longest(&accounts.writes_during(|| (0..count).for_each(|_| client.call(Call::PanickingWrite))))
+    };
+    let [single, in_a_row] = [1, cluster::NODES].map(|count| {
+        let pauses = [count; ROUNDS].map(pause);
+        println!("longest writes beside {count} panicking commands: {pauses:.3?} s");
+        median(pauses.to_vec())
+    });
+    PanicPauses { single, in_a_row }
 }
 
 fn measure_rates(accounts: &Accounts) -> bool {

@@ -11,7 +11,7 @@ use zraft_test_support::waiting::until_some;
 use super::client::{Call, Client};
 use crate::harness::{MAX_WAIT, Nodes, until};
 
-const NODES: usize = 3;
+pub const NODES: usize = 3;
 const NAME: &str = "accounts";
 /// About 2 MiB.
 const FILL_STEP: u32 = 10_000;
