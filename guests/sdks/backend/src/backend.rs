@@ -1,6 +1,11 @@
 //! The trait that a backend implements.
 
+mod migration;
+mod restore;
+
 use crate::{Apply, Decode, Encode, Origin, Query, Readers, Snapshot};
+pub use migration::{Migration, OldState, check_migrations};
+pub(crate) use restore::Restore;
 
 /// A replicated state machine. The implementing type is the state.
 ///
@@ -9,6 +14,19 @@ use crate::{Apply, Decode, Encode, Origin, Query, Readers, Snapshot};
 pub trait Backend: Snapshot {
     /// Identifies the snapshot format. Change it whenever older snapshots would be misread.
     const VERSION: &'static str;
+
+    /// The other versions whose snapshots this backend can take over, each with the function that converts the state.
+    /// There are none by default. [`Migration`] has an example.
+    ///
+    /// Snapshots with the backend's own [`VERSION`](Self::VERSION) never pass through a migration.
+    const MIGRATIONS: &'static [(&'static str, Migration<Self>)] = &[];
+
+    /// Whether nodes refuse an upgrade to this build that would drop stored fields, or change values although the
+    /// [`VERSION`](Self::VERSION) is the same. `zraft upgrade --drop NAME` consents to each such loss. If this is
+    /// false, the command warns instead, and asks at a terminal. New projects set it to true.
+    ///
+    /// Nodes cannot check snapshots in bincode, or in a format of your own.
+    const STRICT_UPGRADES: bool = false;
 
     /// The name of each stream of events, and its readers. There are none by default. [`Readers`] has an example.
     ///
@@ -50,12 +68,12 @@ pub trait Backend: Snapshot {
     }
 
     /// Checks whether this backend can restore a snapshot, before the snapshot is read. The default accepts only
-    /// snapshots with the same [`VERSION`](Self::VERSION).
+    /// snapshots with the same [`VERSION`](Self::VERSION), or with one in [`MIGRATIONS`](Self::MIGRATIONS).
     ///
     /// # Errors
     /// Return an error that explains why the snapshot cannot be restored.
     fn accept(origin: &Origin) -> Result<(), String> {
-        if origin.version == Self::VERSION {
+        if origin.version == Self::VERSION || Self::MIGRATIONS.iter().any(|(from, _)| *from == origin.version) {
             return Ok(());
         }
         Err(format!("the snapshot's format is '{}' and this backend reads '{}'", origin.version, Self::VERSION))

@@ -4,8 +4,8 @@ use std::any::Any;
 use std::cell::RefCell;
 use std::marker::PhantomData;
 
-use crate::snapshot::FinishSerde;
-use crate::{Apply, Backend, Origin, Query, SerdeWriter, calls};
+use crate::backend::Restore;
+use crate::{Apply, Backend, Origin, Query, calls};
 
 #[allow(missing_docs, clippy::all)]
 pub mod bindings {
@@ -82,12 +82,7 @@ impl<B: Backend> machine::Guest for Component<B> {
     fn restore(origin: machine::Origin) -> Result<machine::SnapshotWriter, String> {
         start();
         let origin = Origin { version: origin.version, config: origin.config, migration: origin.migration };
-        B::accept(&origin)?;
-        let writer = match B::FINISH_SERDE {
-            Some(finish) => Restore::Serde(SerdeWriter::default(), finish),
-            None => Restore::Custom(B::begin(&origin)?),
-        };
-        Ok(machine::SnapshotWriter::new(SnapshotWriter::<B>(RefCell::new(writer))))
+        Ok(machine::SnapshotWriter::new(SnapshotWriter::<B>(RefCell::new(Restore::begin(origin)?))))
     }
 }
 
@@ -109,28 +104,14 @@ impl<B: Backend> machine::GuestSnapshotReader for SnapshotReader<B> {
 /// The resource to which the host writes a snapshot.
 pub struct SnapshotWriter<B: Backend>(RefCell<Restore<B>>);
 
-/// A restore in progress.
-enum Restore<B: Backend> {
-    Serde(SerdeWriter, FinishSerde<B>),
-    Custom(B::Writer),
-}
-
 impl<B: Backend> machine::GuestSnapshotWriter for SnapshotWriter<B> {
     fn write(&self, chunk: Vec<u8>) -> Result<(), String> {
-        match &mut *self.0.borrow_mut() {
-            Restore::Serde(writer, _) => writer.push(&chunk),
-            Restore::Custom(writer) => B::take_chunk(writer, chunk)?,
-        }
-        Ok(())
+        self.0.borrow_mut().push(chunk)
     }
 
     fn finish(writer: machine::SnapshotWriter) -> Result<(), String> {
         let SnapshotWriter(writer) = writer.into_inner::<SnapshotWriter<B>>();
-        let state = match writer.into_inner() {
-            Restore::Serde(writer, finish) => finish(writer),
-            Restore::Custom(writer) => B::finish(writer),
-        };
-        state.map(set_state)
+        writer.into_inner().finish().map(set_state)
     }
 }
 

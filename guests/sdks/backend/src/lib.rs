@@ -4,26 +4,28 @@
 //! use zraft_backend::{Apply, Backend, Bincode, Query};
 //!
 //! #[derive(serde::Serialize, serde::Deserialize)]
-//! struct Counter(i64);
+//! struct Counter {
+//!     sum: i64,
+//! }
 //!
 //! impl Backend for Counter {
-//!     const VERSION: &str = "counter 1";
+//!     const VERSION: &str = "counter 2";
 //!     type Codec = Bincode;
 //!     type Command = i64;
 //!     type Query = ();
 //!     type Reply = i64;
 //!
 //!     fn init(_config: &[u8]) -> Result<Self, String> {
-//!         Ok(Counter(0))
+//!         Ok(Counter { sum: 0 })
 //!     }
 //!     fn apply(&mut self, by: i64, at: &mut Apply) -> Result<i64, String> {
-//!         self.0 = self.0.checked_add(by).ok_or("the counter is full")?;
+//!         self.sum = self.sum.checked_add(by).ok_or("the counter is full")?;
 //!         at.changed("value");
-//!         Ok(self.0)
+//!         Ok(self.sum)
 //!     }
 //!     fn query(&self, _: (), at: &mut Query) -> Result<i64, String> {
 //!         at.watch("value");
-//!         Ok(self.0)
+//!         Ok(self.sum)
 //!     }
 //! }
 //!
@@ -73,11 +75,10 @@
 //! }
 //! ```
 //!
-//! You can also remove a field, make it optional, or widen its integer type. None of these changes needs a new
-//! [`VERSION`](Backend::VERSION). `zraft component check new.wasm --from old.wasm` tests that the new component can
-//! read the state of the old one. For larger changes, change `VERSION`, override [`accept`](Backend::accept) to accept
-//! both versions, and read the state with `#[serde(from = "…")]` from an untagged enum of the new format and the old
-//! one. With only the old format there, the build could not restore its own snapshots.
+//! You can also make a field optional, or widen its integer type. None of these changes needs a new
+//! [`VERSION`](Backend::VERSION). A field that you remove or rename loses its stored values, which
+//! [`STRICT_UPGRADES`](Backend::STRICT_UPGRADES) guards against. For larger changes, change `VERSION` and add a
+//! [`Migration`]. Test it with [`testing::Cluster::upgrade_from`].
 //!
 //! The records of a [`RecordWriter`] and messages in [`Bincode`] do not contain names: wrap them in [`Described`], or
 //! use only plain structs and enums, whose fields never change and are never skipped.
@@ -143,7 +144,7 @@ mod timers;
 #[doc(hidden)]
 pub mod unexported;
 
-pub use backend::Backend;
+pub use backend::{Backend, Migration, OldState, check_migrations};
 pub use caller::Caller;
 #[cfg(feature = "json")]
 pub use codec::Json;
@@ -174,8 +175,8 @@ macro_rules! log {
 /// `timers` if the backend implements [`Timers`], and then `streams` if it has [`STREAMS`](Backend::STREAMS):
 /// `zraft_backend::export!(MyType, timers, streams);`.
 ///
-/// The build fails if the backend has streams that are invalid or not exported, and warns if it has timers that are not
-/// exported. On targets other than wasm32, the macro only makes these checks.
+/// The build fails if the backend has streams that are invalid or not exported, or a migration from its own version. It
+/// warns about timers that are not exported. On targets other than wasm32, the macro only makes these checks.
 #[macro_export]
 macro_rules! export {
     ($backend:ty) => {
@@ -205,12 +206,33 @@ macro_rules! __export_backend {
             <$backend as $crate::Backend>::STREAMS.is_empty(),
             "the backend has streams: add `streams` to `export!`"
         );
-        $crate::__export!($backend, export_backend);
+        $crate::__export_machine!($backend);
     };
     ($backend:ty, streams) => {
         const _: () = $crate::check_streams(<$backend as $crate::Backend>::STREAMS);
-        $crate::__export!($backend, export_backend);
+        $crate::__export_machine!($backend);
         $crate::__export!($backend, export_streams in streams);
+    };
+}
+
+/// Exports what every backend has.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __export_machine {
+    ($backend:ty) => {
+        const _: () = $crate::check_migrations::<$backend>(
+            <$backend as $crate::Backend>::VERSION,
+            <$backend as $crate::Backend>::MIGRATIONS,
+        );
+        $crate::__export!($backend, export_backend);
+
+        // A custom section, unlike a new export, leaves the contract as it is, and older nodes ignore it.
+        #[cfg(target_arch = "wasm32")]
+        const _: () = {
+            #[used]
+            #[unsafe(link_section = "zraft-strict-upgrades")]
+            static ZRAFT_STRICT_UPGRADES: [bool; 1] = [<$backend as $crate::Backend>::STRICT_UPGRADES];
+        };
     };
 }
 

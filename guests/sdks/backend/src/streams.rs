@@ -15,14 +15,14 @@ const MAX_NAME_BYTES: usize = 64;
 /// # use zraft_backend::testing::Cluster;
 /// # use zraft_backend::{Apply, Backend, Bincode, Query, Readers};
 /// # #[derive(serde::Serialize, serde::Deserialize)]
-/// # struct Counter(i64);
+/// # struct Counter { sum: i64 }
 /// impl Backend for Counter {
 ///     const STREAMS: &[(&str, Readers)] = &[("sums", Readers::Users)];
 ///
 ///     fn apply(&mut self, by: i64, at: &mut Apply) -> Result<i64, String> {
-///         self.0 = self.0.checked_add(by).ok_or("the counter is full")?;
-///         at.emit("sums", self.0.to_string());
-///         Ok(self.0)
+///         self.sum = self.sum.checked_add(by).ok_or("the counter is full")?;
+///         at.emit("sums", self.sum.to_string());
+///         Ok(self.sum)
 ///     }
 /// #   const VERSION: &str = "counter 1";
 /// #   type Codec = Bincode;
@@ -30,10 +30,10 @@ const MAX_NAME_BYTES: usize = 64;
 /// #   type Query = ();
 /// #   type Reply = i64;
 /// #   fn init(_config: &[u8]) -> Result<Self, String> {
-/// #       Ok(Counter(0))
+/// #       Ok(Counter { sum: 0 })
 /// #   }
 /// #   fn query(&self, _: (), _at: &mut Query) -> Result<i64, String> {
-/// #       Ok(self.0)
+/// #       Ok(self.sum)
 /// #   }
 /// }
 ///
@@ -84,7 +84,7 @@ const fn is_valid(mut name: &[u8]) -> bool {
     is_valid
 }
 
-const fn is_equal(left: &[u8], right: &[u8]) -> bool {
+pub(crate) const fn is_equal(left: &[u8], right: &[u8]) -> bool {
     match (left, right) {
         ([a, left @ ..], [b, right @ ..]) => *a == *b && is_equal(left, right),
         _ => left.is_empty() && right.is_empty(),

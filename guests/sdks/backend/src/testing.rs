@@ -40,29 +40,22 @@
 //! passes them to the backend one at a time.
 
 mod events;
+mod fixture;
+mod snapshots;
 mod timers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
-use crate::{Apply, Backend, Caller, Decode, Encode, Origin, Query, calls, check_streams};
+use crate::{Apply, Backend, Caller, Decode, Encode, Query, calls, check_migrations, check_streams};
 use events::Effects;
+pub use fixture::Fixture;
+use fixture::START_MS;
+use snapshots::{CAUSES, restored, written};
 use timers::TimerFunctions;
-
-/// The chunk sizes with which snapshots are tested, in bytes.
-const CHUNK_BYTES: [usize; 3] = [7, 1000, 256 << 10];
 
 /// How often a check replays without restores. Two small hash tables can have the same order by chance.
 const PLAIN_REPLAYS: usize = 16;
-
-/// Ends each message about a run that differs from the original.
-const CAUSES: &str = "
-Replicas of this backend would diverge, or change at a restart. The usual causes are:
-- the order of a `HashMap` or `HashSet`: use a `BTreeMap` or `BTreeSet`
-- a field that snapshots lack, as with `#[serde(skip)]`: store it, or rebuild it in a restore
-- a global variable, such as a `static` counter: move it into the state
-- a query that changes the state: do that in a command
-The system's clock and random numbers also cause this, but only in tests.";
 
 /// The default memory budget.
 const MEMORY_BUDGET_BYTES: u64 = 1 << 30;
@@ -70,15 +63,14 @@ const MEMORY_BUDGET_BYTES: u64 = 1 << 30;
 /// The time between consecutive entries, in milliseconds.
 const STEP_MS: u64 = 1;
 
-/// The time of the first entry: a day in 2026.
-const START_MS: u64 = 1_780_000_000_000;
-
 /// A cluster with one replica of the backend `B`.
 ///
 /// Its methods panic, like test assertions, if the backend violates its contract with zraft.
 pub struct Cluster<B> {
     backend: B,
     config: Vec<u8>,
+    /// What the history begins with, instead of `init`.
+    upgraded_from: Option<Fixture>,
     index: u64,
     time_ms: u64,
     memory_budget_bytes: u64,
@@ -139,10 +131,44 @@ where
     /// # Errors
     /// Returns the backend's error if it refuses the configuration.
     pub fn start(config: &[u8]) -> Result<Self, String> {
+        Ok(Self::new(B::init(config)?, config))
+    }
+
+    /// Upgrades the cluster of an earlier build to this backend, and continues its log and its clock. That runs the
+    /// [`Migration`](crate::Migration) for its version, if there is one. [`check`](Self::check) repeats the upgrade, and
+    /// so also finds a migration that is not deterministic.
+    ///
+    /// Unlike a node, this does not look for [dropped fields](Backend::STRICT_UPGRADES), so assert what must survive.
+    ///
+    /// # Errors
+    /// Returns the backend's error if it refuses the configuration or the snapshot.
+    ///
+    /// # Panics
+    /// Panics if the backend then cannot restore its own snapshot, as every later restart and backup must.
+    pub fn upgrade_from(fixture: Fixture) -> Result<Self, String> {
+        let mut cluster = Self::new(fixture.hand_over()?, &fixture.config);
+        drop(restored(&cluster.backend, &cluster.config));
+
+        cluster.index = fixture.index;
+        cluster.time_ms = fixture.time_ms;
+        cluster.upgraded_from = Some(fixture);
+        Ok(cluster)
+    }
+
+    /// Takes a snapshot, from which a later build can [upgrade](Self::upgrade_from).
+    #[must_use]
+    pub fn fixture(&self) -> Fixture {
+        let fixture = Fixture::new(B::VERSION, &self.backend).with_config(&self.config);
+        Fixture { index: self.index, time_ms: self.time_ms, ..fixture }
+    }
+
+    fn new(backend: B, config: &[u8]) -> Self {
         check_streams(B::STREAMS);
-        Ok(Self {
-            backend: B::init(config)?,
+        check_migrations(B::VERSION, B::MIGRATIONS);
+        Self {
+            backend,
             config: config.to_vec(),
+            upgraded_from: None,
             index: 0,
             time_ms: START_MS,
             memory_budget_bytes: MEMORY_BUDGET_BYTES,
@@ -154,7 +180,7 @@ where
             changed: Vec::new(),
             events: BTreeMap::new(),
             timers: None,
-        })
+        }
     }
 
     /// Makes the following commands and queries come from this caller, instead of an administrator. A session keeps the
@@ -341,7 +367,10 @@ where
 
     /// Replays the entries on a new instance, and calls `after` behind each record.
     fn replay(&self, restarts: bool, how: &str, after: impl Fn(&B, &Record)) -> B {
-        let mut backend = B::init(&self.config).expect("a config that was accepted is accepted again");
+        let mut backend = match &self.upgraded_from {
+            Some(fixture) => fixture.hand_over().expect("a snapshot that was accepted is accepted again"),
+            None => B::init(&self.config).expect("a config that was accepted is accepted again"),
+        };
         for record in &self.history {
             if restarts {
                 backend = restored(&backend, &self.config);
@@ -456,47 +485,6 @@ where
     B::Codec: Decode<B::Reply>,
 {
     B::Codec::decode(reply).expect("the client can read the reply")
-}
-
-/// Writes a snapshot of the state, and checks that its bytes do not depend on the chunk size.
-fn written<B: Backend>(backend: &B) -> Vec<u8> {
-    let cut = |max_bytes| {
-        let (mut reader, mut bytes) = (B::Reader::default(), Vec::new());
-        while let Some(chunk) = backend.next_chunk(&mut reader, max_bytes) {
-            let length = chunk.len();
-            assert!(
-                (1..=max_bytes).contains(&length),
-                "a chunk of {length} bytes where 1 to {max_bytes} were asked for"
-            );
-            bytes.extend(chunk);
-        }
-        bytes
-    };
-    let [first, rest @ ..] = CHUNK_BYTES.map(cut);
-    assert!(rest.iter().all(|bytes| *bytes == first), "the bytes of a snapshot depend on the chunk size");
-    first
-}
-
-/// Restores the backend's snapshot, and checks that the result is the same state.
-fn restored<B: Backend>(backend: &B, config: &[u8]) -> B {
-    let bytes = written(backend);
-    // A node restores into a fresh instance. This resets at least the global variables that `init` sets.
-    drop(B::init(config));
-
-    let origin = Origin { version: B::VERSION.to_owned(), config: config.to_vec(), migration: None };
-    let restore = |chunk_bytes| {
-        B::accept(&origin)?;
-        let mut writer = B::begin(&origin)?;
-        bytes.chunks(chunk_bytes).try_for_each(|chunk| B::take_chunk(&mut writer, chunk.to_vec()))?;
-        B::finish(writer)
-    };
-    let [first, ..] = CHUNK_BYTES.map(|chunk_bytes| {
-        let restored: Result<B, String> = restore(chunk_bytes);
-        let restored = restored.unwrap_or_else(|error| panic!("the backend refused its own snapshot: {error}"));
-        assert!(written(&restored) == bytes, "the restored state produces a different snapshot{CAUSES}");
-        restored
-    });
-    first
 }
 
 /// Formats bytes for a samples file: as plain text if that can be parsed back, and as hex otherwise.

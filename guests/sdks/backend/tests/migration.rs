@@ -1,94 +1,80 @@
 //! The manual's recipe for a new format of the state.
-#![cfg(feature = "self-describing")]
+
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use zraft_backend::{Apply, Backend, Bincode, Origin, Query, Snapshot};
+use zraft_backend::testing::{Cluster, Fixture};
+use zraft_backend::{Apply, Backend, Bincode, Migration, Query};
 
-/// The state of the template.
+/// The state of "bank 1".
 #[derive(Serialize, Deserialize)]
-struct FirstCounter(i64);
+struct FirstBank {
+    balances: BTreeMap<String, u64>,
+}
 
 #[derive(Serialize, Deserialize)]
-#[serde(from = "Stored")]
-struct Counter {
-    sum: i64,
-    commands: u64,
+struct Bank {
+    accounts: BTreeMap<String, Account>,
 }
 
-#[derive(Deserialize)]
-#[serde(untagged, deny_unknown_fields)]
-enum Stored {
-    Second { sum: i64, commands: u64 }, // what this build writes
-    First(i64),
+#[derive(Serialize, Deserialize)]
+struct Account {
+    cents: u64,
+    is_frozen: bool,
 }
 
-impl From<Stored> for Counter {
-    fn from(stored: Stored) -> Self {
-        match stored {
-            Stored::Second { sum, commands } => Self { sum, commands },
-            Stored::First(sum) => Self { sum, commands: 0 },
-        }
-    }
-}
-
-impl Backend for Counter {
-    const VERSION: &str = "counter 2";
+impl Backend for Bank {
+    const VERSION: &str = "bank 2";
+    const MIGRATIONS: &[(&str, Migration<Self>)] = &[("bank 1", |old, _| {
+        let FirstBank { balances } = old.decode()?;
+        let accounts = balances.into_iter().map(|(name, cents)| (name, Account { cents, is_frozen: false }));
+        Ok(Self { accounts: accounts.collect() })
+    })];
     type Codec = Bincode;
-    type Command = i64;
-    type Query = ();
-    type Reply = i64;
-
-    fn accept(origin: &Origin) -> Result<(), String> {
-        match origin.version.as_str() {
-            "counter 1" | Self::VERSION => Ok(()),
-            other => Err(format!("this build cannot read '{other}'")),
-        }
-    }
+    type Command = (String, u64);
+    type Query = String;
+    type Reply = u64;
 
     fn init(_config: &[u8]) -> Result<Self, String> {
-        Ok(Self { sum: 0, commands: 0 })
+        Ok(Self { accounts: BTreeMap::new() })
     }
 
-    fn apply(&mut self, by: i64, _at: &mut Apply) -> Result<i64, String> {
-        self.sum += by;
-        self.commands += 1;
-        Ok(self.sum)
+    fn apply(&mut self, (name, cents): (String, u64), _at: &mut Apply) -> Result<u64, String> {
+        let account = self.accounts.entry(name).or_insert(Account { cents: 0, is_frozen: false });
+        account.cents = account.cents.checked_add(cents).ok_or("the account is full")?;
+        Ok(account.cents)
     }
 
-    fn query(&self, (): (), _at: &mut Query) -> Result<i64, String> {
-        Ok(self.sum)
+    fn query(&self, name: String, _at: &mut Query) -> Result<u64, String> {
+        Ok(self.accounts.get(&name).ok_or("there is no such account")?.cents)
     }
 }
 
-/// Restores a counter from a snapshot of `state`, with the calls that a node makes.
-fn restore<S: Snapshot>(state: &S, version: &str) -> Result<Counter, String> {
-    let origin = Origin { version: version.to_owned(), ..Origin::default() };
-    Counter::accept(&origin)?;
+zraft_backend::export!(Bank);
 
-    let mut reader = S::Reader::default();
-    let mut writer = Counter::begin(&origin)?;
-    while let Some(chunk) = state.next_chunk(&mut reader, 16) {
-        Counter::take_chunk(&mut writer, chunk)?;
-    }
-    Counter::finish(writer)
+#[test]
+fn balances_survive_the_upgrade() {
+    let first = FirstBank { balances: [("ann".to_owned(), 250)].into() };
+    let mut cluster = Cluster::<Bank>::upgrade_from(Fixture::new("bank 1", &first)).unwrap();
+    assert_eq!(cluster.query(&"ann".to_owned()), Ok(250));
+    cluster.check();
 }
 
 #[test]
-fn the_new_build_restores_the_old_snapshot_and_then_its_own() {
-    let mut upgraded = restore(&FirstCounter(-40), "counter 1").unwrap();
-    assert_eq!(upgraded.apply(-2, &mut Apply::at(1, 0)), Ok(-42));
+fn the_new_build_restores_its_own_snapshots() {
+    let first = FirstBank { balances: [("ann".to_owned(), 250)].into() };
+    let mut cluster = Cluster::<Bank>::upgrade_from(Fixture::new("bank 1", &first)).unwrap();
+    cluster.write(&("ann".to_owned(), 50)).unwrap();
+    cluster.restart();
+    cluster.check();
 
-    let restored = restore(&upgraded, Counter::VERSION).unwrap();
-    assert_eq!((restored.sum, restored.commands), (-42, 1));
+    let mut rebuilt = Cluster::<Bank>::upgrade_from(cluster.fixture()).unwrap();
+    assert_eq!(rebuilt.query(&"ann".to_owned()), Ok(300));
 }
 
 #[test]
-fn a_field_that_no_variant_has_is_not_dropped() {
-    #[derive(Default, Serialize, Deserialize)]
-    struct Wider {
-        sum: i64,
-        commands: u64,
-        limit: i64,
-    }
-    assert!(restore(&Wider::default(), Counter::VERSION).is_err());
+fn other_versions_and_other_types_are_refused() {
+    let refusal = |version| Cluster::<Bank>::upgrade_from(Fixture::new(version, &7u8)).err().unwrap();
+    assert_eq!(refusal("bank 3"), "the snapshot's format is 'bank 3' and this backend reads 'bank 2'");
+    assert!(refusal("bank 1").starts_with("the migration from 'bank 1' has failed: "));
 }

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use super::*;
-use crate::{Query, Raw, Snapshot};
+use crate::{Origin, Query, Raw, Snapshot};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Violation {
