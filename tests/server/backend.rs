@@ -65,6 +65,57 @@ fn rust_projects_and_the_examples_are_built_with_overflow_checks() {
     }
 }
 
+/// Creates two Rust backends beside a client that depends on the messages of both. The directory has this manifest.
+fn backends_and_a_client(workspace: Option<&str>) -> TempDir {
+    let dir = tempfile::tempdir().unwrap();
+    if let Some(manifest) = workspace {
+        std::fs::write(dir.path().join("Cargo.toml"), manifest).unwrap();
+    }
+    for name in ["tally", "high-score"] {
+        let mut new = Command::new(env!("CARGO_BIN_EXE_zraft"));
+        new.args(["component", "new", name, "--lang", "rust"]).current_dir(dir.path());
+        assert!(new.output().unwrap().status.success());
+    }
+
+    let manifest = "[package]\nname = 'client'\nedition = '2024'\n[dependencies]\n\
+                    tally-api.path = '../tally/api'\nhigh-score-api.path = '../high-score/api'\n";
+    std::fs::create_dir_all(dir.path().join("client/src")).unwrap();
+    std::fs::write(dir.path().join("client/src/lib.rs"), "").unwrap();
+    std::fs::write(dir.path().join("client/Cargo.toml"), manifest).unwrap();
+    dir
+}
+
+/// Checks that cargo accepts each of those projects without a warning. Returns whether they share one workspace.
+fn share_a_workspace(dir: &TempDir) -> bool {
+    let roots = ["tally", "high-score", "client"].map(|project| {
+        let mut cargo = Command::new("cargo");
+        cargo.args(["metadata", "--no-deps", "--format-version=1"]).current_dir(dir.path().join(project));
+        let output = cargo.output().unwrap();
+        assert_eq!(String::from_utf8_lossy(&output.stderr), "", "{project}");
+        serde_json::from_slice::<Value>(&output.stdout).unwrap()["workspace_root"].take()
+    });
+    roots.iter().all(|root| *root == roots[0])
+}
+
+#[test]
+fn rust_backends_fit_the_workspace_around_them() {
+    let workspace = |members: &str| format!("[workspace]\nresolver = '3'\nmembers = {members}\n");
+    assert!(share_a_workspace(&backends_and_a_client(Some(&workspace("['*']")))));
+    assert!(!share_a_workspace(&backends_and_a_client(Some(&workspace("['client']")))));
+
+    let dir = backends_and_a_client(None);
+    assert!(!share_a_workspace(&dir));
+    for project in ["tally", "high-score"] {
+        // Cargo warns that it ignores the profile of a member.
+        let path = dir.path().join(project).join("Cargo.toml");
+        let mut manifest: toml::Table = std::fs::read_to_string(&path).unwrap().parse().unwrap();
+        assert_eq!(manifest.remove("profile").unwrap()["release"]["overflow-checks"].as_bool(), Some(true));
+        std::fs::write(&path, manifest.to_string()).unwrap();
+    }
+    std::fs::write(dir.path().join("Cargo.toml"), workspace("['*']")).unwrap();
+    assert!(share_a_workspace(&dir));
+}
+
 #[test]
 fn a_component_is_inspected_and_one_that_a_node_refuses_exits_1() {
     let dir = tempfile::tempdir().unwrap();

@@ -14,6 +14,7 @@ mod language;
 mod sources;
 mod template;
 mod update;
+mod workspace;
 
 pub(crate) use build::{FileName, Project};
 pub(crate) use builder::{Build, Builder};

@@ -4,14 +4,17 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use include_dir::{Dir, include_dir};
 
 use super::error::ProjectError;
 use super::language::Language;
+use super::workspace::Placement;
 
-/// The placeholders for the project's name, and for `ts` or `js`.
+/// The placeholders for the project's name, for that name in Rust code, and for `ts` or `js`.
 const NAME: &str = "{{name}}";
+const CRATE: &str = "{{crate}}";
 const EXTENSION: &str = "{{extension}}";
 
 static TEMPLATES: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/src/tools/project/templates");
@@ -48,7 +51,18 @@ pub(crate) fn create(name: &str, language: Language, is_service: bool) -> Result
         let written = fs::create_dir_all(parent).and_then(|()| fs::write(&path, contents));
         written.map_err(|error| cannot_write(&path, &error))?;
     }
+    if language == Language::Rust && !is_service {
+        complete_manifest(dir)?;
+    }
     Ok(files.into_iter().map(|(path, _)| path).collect())
+}
+
+/// Adds what depends on the workspace around a Rust backend. Cargo can only report that once the project exists.
+fn complete_manifest(dir: &Path) -> Result<(), ProjectError> {
+    let tables = Placement::of(dir, Command::new("cargo")).manifest_tables();
+    let path = dir.join("Cargo.toml");
+    let written = fs::read_to_string(&path).and_then(|manifest| fs::write(&path, manifest + &tables));
+    written.map_err(|error| cannot_write(&path, &error))
 }
 
 fn no_template(language: Language, is_service: bool) -> ProjectError {
@@ -86,9 +100,11 @@ fn files(name: &str, language: Language, is_service: bool) -> Option<Vec<File>> 
     };
 
     let mut files = sdk(language, is_service);
+    rename_backend_sdk(&mut files, &format!("{RUST_BACKEND_DIR}-{name}"));
     let extension = if language == Language::Js { "js" } else { "ts" };
     for (path, contents) in copy(TEMPLATES.get_dir(template)?, "") {
         let text = String::from_utf8_lossy(&contents).replace(NAME, name).replace(EXTENSION, extension);
+        let text = text.replace(CRATE, &name.replace('-', "_"));
         // The TypeScript template has no type annotations, so it is JavaScript too.
         let is_script = path.extension().is_some_and(|own| own == "ts");
         files.push((if is_script { path.with_extension(extension) } else { path }, text.into()));
@@ -115,6 +131,19 @@ pub(super) fn sdk(language: Language, is_service: bool) -> Vec<File> {
     }
 }
 
+/// Gives a copy of the Rust SDK for backends, if there is one among the files, this package name. Cargo refuses two
+/// copies with the same name in one workspace or lock file.
+pub(super) fn rename_backend_sdk(files: &mut [File], package: &str) {
+    let path = Path::new(RUST_BACKEND_DIR).join("Cargo.toml");
+    let Some((_, manifest)) = files.iter_mut().find(|(own, _)| *own == path) else { return };
+
+    let renamed = String::from_utf8_lossy(manifest).replacen(r#""zraft-backend""#, &format!("{package:?}"), 1);
+    // Its examples use the original name.
+    let without_tests =
+        "\n# `cargo test --workspace` leaves out the SDK's own tests.\n[lib]\ntest = false\ndoctest = false\n";
+    *manifest = (renamed + without_tests).into_bytes();
+}
+
 /// Returns all files below a directory, with their paths below `target`.
 fn copy(root: &Dir<'static>, target: &str) -> Vec<File> {
     let (mut files, mut dirs) = (Vec::new(), vec![root]);
@@ -132,7 +161,7 @@ fn copy(root: &Dir<'static>, target: &str) -> Vec<File> {
 /// this repository.
 fn real_name(path: &Path) -> PathBuf {
     match path.to_str() {
-        Some("manifest.toml") => PathBuf::from("Cargo.toml"),
+        Some("manifest.toml" | "api/manifest.toml") => path.with_file_name("Cargo.toml"),
         Some("cargo-config.toml") => PathBuf::from(".cargo/config.toml"),
         Some("gitignore") => PathBuf::from(".gitignore"),
         _ => path.to_owned(),
@@ -145,7 +174,7 @@ mod tests {
 
     fn paths(language: Language, is_service: bool) -> Vec<String> {
         let files = files("counter2", language, is_service).unwrap();
-        let has_placeholder = |text: &str| text.contains(NAME) || text.contains(EXTENSION);
+        let has_placeholder = |text: &str| [NAME, CRATE, EXTENSION].iter().any(|it| text.contains(it));
         assert!(!files.iter().any(|(_, contents)| has_placeholder(&String::from_utf8_lossy(contents))));
         files.into_iter().map(|(path, _)| path.display().to_string()).collect()
     }
@@ -153,7 +182,9 @@ mod tests {
     #[test]
     fn a_project_has_all_files_that_its_build_needs() {
         let rust = paths(Language::Rust, false);
-        for path in ["Cargo.toml", "src/lib.rs", "zraft-backend/Cargo.toml", "zraft-backend/src/lib.rs"] {
+        for path in
+            ["Cargo.toml", "src/lib.rs", "api/Cargo.toml", "zraft-backend/Cargo.toml", "zraft-backend/src/lib.rs"]
+        {
             assert!(rust.iter().any(|there| there == path), "{path} is not in {rust:?}");
         }
         assert!(rust.iter().any(|there| there == "zraft-backend/wit/zraft.wit"), "{rust:?}");

@@ -49,8 +49,11 @@ pub(crate) fn update(project: &Project) -> Result<Update, ProjectError> {
         )));
     }
 
-    let mut changes: Changes =
-        template::sdk(language, is_service).into_iter().map(|(path, new)| (path, Some(new))).collect();
+    let mut files = template::sdk(language, is_service);
+    if let Some(package) = backend_sdk_name(dir).filter(|package| package != RUST_BACKEND_DIR) {
+        template::rename_backend_sdk(&mut files, &package);
+    }
+    let mut changes: Changes = files.into_iter().map(|(path, new)| (path, Some(new))).collect();
     let packages: Vec<_> = changes.keys().filter(|path| path.starts_with(PACKAGES_DIR)).cloned().collect();
     if language == Language::Rust {
         // A leftover module can conflict with a new one.
@@ -74,6 +77,12 @@ pub(crate) fn update(project: &Project) -> Result<Update, ProjectError> {
         })?;
     }
     Ok(Update { changed: changes.into_keys().collect(), backup, needs_install })
+}
+
+/// The package name by which a Rust backend refers to its copy of the SDK.
+fn backend_sdk_name(dir: &Path) -> Option<String> {
+    let manifest: toml::Table = fs::read_to_string(dir.join(RUST_BACKEND_DIR).join("Cargo.toml")).ok()?.parse().ok()?;
+    Some(manifest.get("package")?.get("name")?.as_str()?.to_owned())
 }
 
 /// Reads a file that has parts of its author's. Returns `None` if it is missing.
@@ -218,6 +227,16 @@ mod tests {
         assert!(read(dir, sdk[0].0).unwrap().contains("macro_rules! log") && read(dir, sdk[1].0).is_none());
         let second = update(&Project::open(dir).unwrap()).unwrap();
         assert!(second.changed.is_empty() && second.backup.is_none());
+    }
+
+    #[test]
+    fn the_copy_of_the_sdk_keeps_its_package_name() {
+        for name in ["zraft-backend", "zraft-backend-tally"] {
+            let manifest = format!("[package]\nname = '{name}'\n");
+            let (dir, update) = updated(&[("Cargo.toml", "mine"), ("zraft-backend/Cargo.toml", &manifest)]);
+            assert!(update.unwrap().changed.contains(&"zraft-backend/Cargo.toml".into()));
+            assert_eq!(backend_sdk_name(dir.path()).as_deref(), Some(name));
+        }
     }
 
     #[test]

@@ -8,6 +8,7 @@ use serde_json::Value;
 use super::inputs::{Inputs, add_prerequisites};
 use super::tools::{ask, find};
 use crate::tools::project::error::ProjectError;
+use crate::tools::project::workspace::Placement;
 
 /// This target produces components.
 const WASIP2: &str = "wasm32-wasip2";
@@ -21,6 +22,8 @@ const DEBIAN_LINKERS: [&str; 3] = ["wasm-ld", "wasm-ld-14", "wasm-ld-19"];
 /// Builds the crate in a directory. Returns the built file.
 pub(super) fn build(dir: &Path, inputs: &mut Inputs) -> Result<PathBuf, ProjectError> {
     let mut command = cargo(dir)?;
+    let placement = Placement::of(dir, Command::new(command.get_program()));
+    command.args(placement.profile_arguments());
     command.args(["build", "--release", "--message-format=json-render-diagnostics"]);
     let output = command.current_dir(dir).stdin(Stdio::null()).stderr(Stdio::inherit()).output();
     let output = output.map_err(|error| ProjectError::failed(format!("cannot run cargo: {error}")))?;

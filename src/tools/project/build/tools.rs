@@ -51,7 +51,7 @@ fn standard_output(command: &Command, result: std::io::Result<Output>) -> Result
 }
 
 /// Runs a tool and returns the first line of its output, or `None` if it fails.
-pub(super) fn ask(dir: &Path, command: &mut Command) -> Option<String> {
+pub(in crate::tools::project) fn ask(dir: &Path, command: &mut Command) -> Option<String> {
     let output = command.current_dir(dir).stdin(Stdio::null()).output().ok()?;
     let text = String::from_utf8(output.stdout).ok()?;
     output.status.success().then(|| text.lines().next().unwrap_or_default().to_owned())
