@@ -61,6 +61,39 @@ fn commands_act_as_users_and_show_what_the_backend_logs() {
 }
 
 #[test]
+fn ten_thousand_timers_that_are_due_at_once_all_run_and_block_no_command() {
+    let nodes = Nodes::start(1);
+    nodes.create("reminders", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/components/reminders.wasm"), &[]);
+    let peer = &nodes.peers("reminders")[0].to_string();
+    let set = |texts: &[String], at_ms: u64| {
+        nodes.run_ok(&["write", peer, &json!({ "set": { "texts": texts, "at_ms": at_ms } }).to_string()])
+    };
+
+    // Their events exceed what one call may emit.
+    nodes.run_ok(&["settings", peer, "--timers", "off"]);
+    let texts: Vec<_> = (0..10_000).map(|number| format!("{number:x>100}")).collect();
+    for part in texts.chunks(1000) {
+        set(part, 1);
+    }
+    assert_eq!(set(&["before".to_owned()], u64::MAX / 2), "10001");
+
+    nodes.run_ok(&["settings", peer, "--timers", "on"]);
+    set(&["meanwhile".to_owned()], u64::MAX / 2);
+    until("all have rung", || nodes.run_ok(&["query", peer, "null"]) == "2");
+    assert_eq!(nodes.run_ok(&["events", peer, "rung"]).lines().count(), texts.len());
+}
+
+#[test]
+fn a_component_says_whether_its_upgrades_are_strict() {
+    for (name, is_strict) in [("reminders", true), ("book", false)] {
+        let component = std::fs::read(format!("{}/tests/components/{name}.wasm", env!("CARGO_MANIFEST_DIR"))).unwrap();
+        // A custom section of 23 bytes: a name of 21, and one byte of data.
+        let section = [&b"\0\x17\x15zraft-strict-upgrades"[..], &[u8::from(is_strict)]].concat();
+        assert!(component.windows(section.len()).any(|bytes| bytes == section), "{name}");
+    }
+}
+
+#[test]
 fn a_panic_has_its_place_and_its_message() {
     let bank = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/components/bank.wasm");
     let refusal = Nodes::prepare(1).run_err(1, &["component", "inspect", bank, "--config", "panic"]);

@@ -1,15 +1,16 @@
 //! An order book with cancel-on-disconnect and expiring orders. `docs/backends/tutorial.md` explains it.
 
-pub mod api;
-
 use std::collections::BTreeMap;
 
-use api::{Command, Question, Reply, Side, Trade};
+use book_api::{Command, Question, Reply, Side, Trade};
 use serde::{Deserialize, Serialize};
 use zraft_backend::{Apply, Backend, Encode, Json, Query, Readers, Timers, log};
 
 /// This book searches its orders one by one, so it must stay small.
 const MAX_ORDERS: usize = 1000;
+
+/// One call of `due` removes at most this many orders. zraft calls it again for the rest.
+const MAX_EXPIRED_PER_CALL: usize = 100;
 
 /// The key for triggers. Every query watches it, and every change reports it.
 const ORDERS: &str = "orders";
@@ -34,16 +35,24 @@ struct Order {
     until_ms: Option<u64>,
 }
 
+impl Order {
+    /// A command can overtake the timer that removes an order, so it must ask this before it uses one.
+    fn has_expired(&self, now_ms: u64) -> bool {
+        self.until_ms.is_some_and(|until_ms| until_ms <= now_ms)
+    }
+}
+
 impl Book {
-    /// The ID and the price of the oldest order at the best price.
-    fn best(&self, side: Side) -> Option<(u64, u32)> {
-        let prices = self.orders.iter().filter(|(_, order)| order.side == side).map(|(id, order)| (*id, order.price));
+    /// The ID and the price of the oldest order at the best price, among those that meet a condition.
+    fn best(&self, side: Side, counts: impl Fn(&Order) -> bool) -> Option<(u64, u32)> {
+        let orders = self.orders.iter().filter(|(_, order)| order.side == side && counts(order));
+        let prices = orders.map(|(id, order)| (*id, order.price));
         prices.min_by_key(|(_, price)| if side == Side::Buy { u32::MAX - price } else { *price })
     }
 
     fn place(&mut self, mut order: Order, at: &mut Apply) -> Reply {
         let other_side = if order.side == Side::Buy { Side::Sell } else { Side::Buy };
-        while let Some((id, price)) = self.best(other_side) {
+        while let Some((id, price)) = self.best(other_side, |waiting| !waiting.has_expired(at.time_ms())) {
             let is_good_enough = if order.side == Side::Buy { price <= order.price } else { price >= order.price };
             if order.size == 0 || !is_good_enough {
                 break;
@@ -93,11 +102,6 @@ impl Backend for Book {
 
     fn apply(&mut self, command: Command, at: &mut Apply) -> Result<Reply, String> {
         let owner = at.caller().into_user().ok_or("only users can trade")?;
-        // A command can overtake a timer, and must not trade with an order that has expired.
-        self.due(at);
-        // That work stays even if the command is refused, and so must any events of it.
-        at.keep_events();
-
         match command {
             Command::Place { .. } if self.orders.len() >= MAX_ORDERS => Err("the book is full".to_owned()),
             Command::Place { side, price, size, ttl_ms } => {
@@ -105,7 +109,9 @@ impl Backend for Book {
                 Ok(self.place(Order { owner, side, price, size, session: at.session(), until_ms }, at))
             }
             Command::Cancel(wanted) => {
-                let was_there = self.remove(at, |id, order| id == wanted && order.owner == owner);
+                let now_ms = at.time_ms();
+                let was_there =
+                    self.remove(at, |id, order| id == wanted && order.owner == owner && !order.has_expired(now_ms));
                 if was_there { Ok(Reply::Cancelled) } else { Err(format!("you have no order {wanted}")) }
             }
         }
@@ -113,7 +119,7 @@ impl Backend for Book {
 
     fn query(&self, question: Question, at: &mut Query) -> Result<Reply, String> {
         at.watch(ORDERS);
-        let price = |side| self.best(side).map(|(_, price)| price);
+        let price = |side| self.best(side, |_| true).map(|(_, price)| price);
         Ok(match question {
             Question::Top => Reply::Top { bid: price(Side::Buy), ask: price(Side::Sell) },
             Question::Mine => {
@@ -135,8 +141,9 @@ impl Timers for Book {
     }
 
     fn due(&mut self, at: &mut Apply) {
-        let now_ms = at.time_ms();
-        self.remove(at, |_, order| order.until_ms.is_some_and(|until_ms| until_ms <= now_ms));
+        let expired = self.orders.iter().filter(|(_, order)| order.has_expired(at.time_ms()));
+        let ids: Vec<u64> = expired.map(|(id, _)| *id).take(MAX_EXPIRED_PER_CALL).collect();
+        self.remove(at, |id, _| ids.contains(&id));
     }
 }
 
@@ -162,6 +169,8 @@ fn an_order_ends_with_its_session_or_at_its_time() {
     cluster.skip_ms(500);
     let placed = cluster.act_as(Caller::user("bob")).write(&order(Side::Buy, 102, None));
     assert!(matches!(placed, Ok(Reply::Placed { left: 10, .. })));
+    cluster.wait_ms(0);
+    assert_eq!(cluster.query(&Question::Top), Ok(Reply::Top { bid: Some(102), ask: None }));
     cluster.check();
 }
 

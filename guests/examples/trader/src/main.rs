@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use book::api::{Command, Question, Reply, Side, Trade};
+use book_api::{Command, Question, Reply, Side, Trade};
 use zraft::{JsonApi, Result, Start};
 
 type Book = JsonApi<Command, Question, Reply>;

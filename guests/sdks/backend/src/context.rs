@@ -119,7 +119,7 @@ impl Apply {
     }
 
     /// Keeps the events that the command has emitted so far, even if it is then refused. Call this after work that a
-    /// refusal does not undo, such as [overdue timers](crate::Timers::due).
+    /// refusal does not undo, such as removing an item that has [expired](crate::Timers::due).
     ///
     /// A node terminates the instance if a refused command has any other events. That undoes them together with the
     /// changes that they report.

@@ -11,6 +11,8 @@ use crate::{Apply, Backend};
 /// # use zraft_backend::testing::Cluster;
 /// use zraft_backend::{Apply, Timers};
 ///
+/// const MAX_EXPIRED_PER_CALL: usize = 100;
+///
 /// /// Notes, ordered by their expiry time.
 /// #[derive(serde::Serialize, serde::Deserialize)]
 /// struct Notes(BTreeSet<(u64, String)>);
@@ -21,7 +23,10 @@ use crate::{Apply, Backend};
 ///     }
 ///
 ///     fn due(&mut self, at: &mut Apply) {
-///         while self.next_due_ms().is_some_and(|end_ms| end_ms <= at.time_ms()) {
+///         for _ in 0..MAX_EXPIRED_PER_CALL {
+///             if self.next_due_ms().is_none_or(|end_ms| end_ms > at.time_ms()) {
+///                 break;
+///             }
 ///             self.0.pop_first();
 ///             at.changed("notes");
 ///         }
@@ -64,10 +69,14 @@ pub trait Timers: Backend {
     /// have changed it.
     fn next_due_ms(&self) -> Option<u64>;
 
-    /// Performs the work that is due at [`Apply::time_ms`], which can be slightly later than the deadline. So a command
-    /// can come first: if it must not see what is overdue, call this at the start of [`Backend::apply`]. A
-    /// backend with streams must then call [`Apply::keep_events`], since that work stays even if the command is refused.
+    /// Performs some of the work that is due at [`Apply::time_ms`]. zraft calls this again for as long as the deadline
+    /// is in the past, and applies commands in between.
     ///
-    /// If the call changes no key and leaves the deadline unchanged, zraft delays the next call.
+    /// Do a bounded amount of work in each call. Any number of timers can be due at once, for example after an outage,
+    /// and a call that exceeds its fuel or emits more than 1 MiB is undone and never gets further. Report a changed key
+    /// for the work: if the call changes no key and leaves the deadline unchanged, zraft delays the next call.
+    ///
+    /// A command can overtake a timer that is due. If it must not see what is overdue, compare [`Apply::time_ms`] with
+    /// the deadline of the items that it touches. Do not call this method from [`Backend::apply`].
     fn due(&mut self, at: &mut Apply);
 }
