@@ -16,8 +16,9 @@ const RELAXED_MEMORY: u64 = 4;
 /// [`RELAXED_MEMORY`].
 const REPEATED_MEMORY: u64 = 2;
 
-/// Maximum number of commands in a call on a leader. They pool their fuel, so one of them can use that of all.
-pub(super) const MAX_POOLED_COMMANDS: usize = 8;
+/// Maximum number of commands in one call into a guest. They pool their fuel and their room for replies. A follower's
+/// call overlaps at most two of the leader's, so its limits cover theirs.
+pub const MAX_BATCH_COMMANDS: usize = 8;
 
 /// Under the relaxed budget, even a single command gets this many times the largest pool.
 const POOL_MARGIN: u64 = 2;
@@ -41,8 +42,7 @@ pub(super) fn batch_fuel(budgets: &Budgets, budget: Budget, level: FeatureLevel,
         return pooled;
     }
 
-    let largest_pool =
-        if level >= FeatureLevel::ANY_BATCHES { MAX_POOLED_COMMANDS } else { Machine::MAX_BATCH_ENTRIES };
+    let largest_pool = if level >= FeatureLevel::ANY_BATCHES { MAX_BATCH_COMMANDS } else { Machine::MAX_BATCH_ENTRIES };
     pooled.max(budgets.apply_fuel.saturating_mul(largest_pool as u64 * POOL_MARGIN))
 }
 

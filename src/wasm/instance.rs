@@ -12,7 +12,7 @@ use bytes::Bytes;
 use wasmtime::component::{self, ResourceAny};
 use wasmtime::{Store, ensure};
 
-use super::budget::{MAX_POOLED_COMMANDS, batch_fuel, fuel, memory_bytes, writing_memory_bytes};
+use super::budget::{MAX_BATCH_COMMANDS, batch_fuel, fuel, memory_bytes, writing_memory_bytes};
 use super::call::{broken, fault, fault_and_cause, prepare};
 use super::contract::exports::zraft::backend::machine;
 use super::contract::{Backend as Exports, BackendPre};
@@ -35,9 +35,6 @@ use crate::types::ClusterId;
 /// Maximum total size of the commands in one call into a guest, in bytes, unless a single command is larger. They are
 /// copied into the guest's memory, so its budget must have room for them in addition to the state.
 pub const MAX_BATCH_BYTES: usize = 1 << 20;
-
-/// Maximum number of commands in one call into a guest. Batches of more than a few hundred are no faster.
-pub const MAX_BATCH_COMMANDS: usize = 1024;
 
 /// Maximum size of what a guest returns for one command, query or chunk, in bytes.
 pub const MAX_RETURN_BYTES: usize = 16 << 20;
@@ -359,15 +356,11 @@ impl Instance {
 
     /// Maximum number of commands in the next call.
     fn max_batch_len(&self) -> usize {
-        match self.budget {
-            _ if self.one_by_one => 1,
-            // `next` can trap in any state. Only if it follows each command can later batches end anywhere.
-            Budget::Configured | Budget::Repeated if self.timers.is_some() => 1,
-            Budget::Configured | Budget::Repeated => MAX_POOLED_COMMANDS,
-            Budget::Relaxed => MAX_BATCH_COMMANDS,
-            // A replay has no second attempt, and the replies of a batch might not fit into memory together.
-            Budget::Unlimited => 1,
-        }
+        // `next` can trap in any state. Only if it follows each command can later batches end anywhere.
+        let has_timers = self.timers.is_some();
+        // A replay has no second attempt, and the replies of a batch might not fit into memory together.
+        let is_replay = self.budget == Budget::Unlimited;
+        if self.one_by_one || has_timers || is_replay { 1 } else { MAX_BATCH_COMMANDS }
     }
 
     /// Runs an entry that no client has sent, and returns the changed keys.

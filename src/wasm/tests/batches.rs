@@ -3,6 +3,7 @@
 use super::*;
 use crate::feature_level::FeatureLevel;
 use crate::machine::{Budget, Machine};
+use crate::wasm::MAX_BATCH_COMMANDS;
 
 const ACCOUNTS: &[u8] = include_bytes!("../../../tests/components/accounts.wasm");
 const TICKER: &[u8] = include_bytes!("../../../tests/components/ticker-timed.wasm");
@@ -74,5 +75,19 @@ fn a_leader_fails_on_a_timer_that_traps_even_if_its_batch_clears_it() {
 fn a_replay_of_an_earlier_level_asks_for_the_deadline_only_at_its_end() {
     for budget in [Budget::Repeated, Budget::Relaxed, Budget::Unlimited] {
         assert_eq!(deadline_after(&[&["never"], &["7"]], budget, FeatureLevel(8)), Ok(Some(7)));
+    }
+}
+
+#[test]
+fn a_follower_has_room_for_the_replies_of_many_batches_of_its_leader() {
+    // Each of the leader's batches has one reply of 64 MiB.
+    let word = |index| if index % MAX_BATCH_COMMANDS as u64 == 1 { "flood" } else { "fine" };
+    let commands = Vec::from_iter((1..=5 * MAX_BATCH_COMMANDS as u64).map(|index| command(index, word(index))));
+    let budgets = Budgets { memory_bytes: 256 << 20, apply_fuel: 1_000_000_000, ..SMALL };
+
+    for budget in [Budget::Configured, Budget::Relaxed] {
+        let mut backend = HOSTILE_BACKEND.factory(CLUSTER, budgets).init(at(0), b"").unwrap();
+        backend.set_budget(budget);
+        assert_eq!(backend.apply(&commands).map(|outcomes| outcomes.len()), Ok(commands.len()));
     }
 }
