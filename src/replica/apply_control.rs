@@ -151,7 +151,7 @@ impl Replica {
         } else if self.raft.knows_all_verdicts() {
             // A service survives its faults, so they cost no rebuild.
             if !self.snapshots.is_service() {
-                self.writes.window().crashed(on, &self.activity);
+                self.writes.window().crashed(on, self.activities.of_commands());
             }
             let remedy = if is_own { Remedy::Skip(fault) } else { Remedy::RetryHere };
             self.apply_control.failed_entry = Some(FailedEntry { on, term: self.raft.term(), remedy });

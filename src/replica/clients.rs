@@ -26,7 +26,7 @@ impl Replica {
         }
 
         if origin.is_some() {
-            self.activity.note(origin, self.clock.now_ms);
+            self.activities.of_commands().note(origin, self.clock.now_ms);
         }
         if let Err(error) = self.writes.add(NewWrite { waiter: Waiter::Client(ticket), origin, data, deadline_ms }) {
             self.refuse(ticket, error);
@@ -140,7 +140,7 @@ impl Replica {
         } else if self.reads.len() >= Self::MAX_WAITING {
             self.refuse(ticket, RequestError::Overloaded);
         } else {
-            self.activity.note(Some(origin), self.clock.now_ms);
+            self.activities.of_queries().note(Some(origin), self.clock.now_ms);
             let requester = Requester::Client(ticket);
             self.reads.add(Query {
                 requester,
@@ -173,7 +173,12 @@ impl Replica {
     /// then [declines](Self::declined) the origin's other queries, so that they can wait here if this keeps happening.
     pub fn query_crashed(&mut self, origin: Origin, cost: Duration) {
         let cost_ms = u64::try_from(cost.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX);
-        self.reads.crashed(Crash { origin, since_ms: self.clock.now_ms, cost_ms }, &self.activity);
+        self.reads.crashed(Crash { origin, since_ms: self.clock.now_ms, cost_ms }, self.activities.of_queries());
+    }
+
+    /// Reports whether queries run on the instance that applies commands, so that a crash of either delays both.
+    pub fn set_instance_shared(&mut self, is_shared: bool) {
+        self.activities.share_instance = is_shared;
     }
 
     /// Reports that these queries were cancelled because they timed out or their clients disconnected.

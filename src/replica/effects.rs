@@ -119,7 +119,7 @@ impl Replica {
                 self.clock.now_ms,
                 self.apply_queue.last(),
                 self.apply_queue.reported().index,
-                &self.activity,
+                self.activities.of_commands(),
             );
         } else {
             *window = Window::default();

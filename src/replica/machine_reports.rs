@@ -15,7 +15,7 @@ impl Replica {
     pub fn applied(&mut self, applied: Vec<Applied>, took: Duration) {
         if !self.raft.is_leader() {
             // The leader's clients need this machine too.
-            self.activity.note(None, self.clock.now_ms);
+            self.activities.of_commands().note(None, self.clock.now_ms);
         } else if let Some(last) = applied.last() {
             let took_ns = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
             self.writes.window().applied(last.position.index, applied.len(), took_ns);

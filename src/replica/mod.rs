@@ -97,7 +97,7 @@ pub type LinkId = SessionStreamId;
 #[deprecated(note = "renamed to `Piggyback`")]
 pub type Rider = Piggyback;
 
-use admission::Activity;
+use admission::Activities;
 use apply_queue::ApplyQueue;
 use apply_state::ApplyControl;
 use divergence::Divergence;
@@ -124,7 +124,7 @@ pub struct Replica {
     settings: ClusterSettings,
     writes: Writes,
     reads: Reads,
-    activity: Activity,
+    activities: Activities,
     streams: SessionStreams,
     triggers: Triggers,
     apply_queue: ApplyQueue,
@@ -192,7 +192,7 @@ impl Replica {
             settings: settings.into(),
             writes: Writes::default(),
             reads: Reads::default(),
-            activity: Activity::default(),
+            activities: Activities::default(),
             streams: SessionStreams::default(),
             triggers: Triggers::new(seed),
             apply_queue,
@@ -234,7 +234,8 @@ impl Replica {
         for (query, error) in self.reads.expired(now.monotonic_ms) {
             self.refuse_query(query.requester, error);
         }
-        self.reads.release(now.monotonic_ms);
+        self.reads.release(now.monotonic_ms, self.activities.of_queries());
+        self.writes.window().end_holds(now.monotonic_ms, self.activities.of_commands());
 
         self.tick_sessions(stalled_ms);
         self.tick_levels(now);

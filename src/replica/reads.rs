@@ -112,8 +112,8 @@ impl Reads {
     }
 
     /// Requeues the reads of the origins that are no longer held.
-    pub(super) fn release(&mut self, now_ms: u64) {
-        for query in self.held.release(now_ms) {
+    pub(super) fn release(&mut self, now_ms: u64, activity: &Activity) {
+        for query in self.held.release(now_ms, activity) {
             self.queries.add(query);
         }
     }

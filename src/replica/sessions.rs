@@ -186,7 +186,7 @@ impl Replica {
             let session = self.streams.session_of(stream);
             let wanted = Wanted::Answer(request);
             let origin = self.streams.origin_of(stream);
-            self.activity.note(Some(origin), self.clock.now_ms);
+            self.activities.of_queries().note(Some(origin), self.clock.now_ms);
             self.reads.add(Query {
                 requester,
                 origin,
@@ -217,7 +217,7 @@ impl Replica {
         // Opening a session does not call the component. Closing it must not overtake its writes.
         let origin = if matches!(waiter, Waiter::Opening(_)) { None } else { Some(self.streams.origin_of(stream)) };
         if origin.is_some() {
-            self.activity.note(origin, self.clock.now_ms);
+            self.activities.of_commands().note(origin, self.clock.now_ms);
         }
 
         let write = NewWrite { waiter, origin, data: command.encode(), deadline_ms };

@@ -61,12 +61,16 @@ pub(super) enum Due {
 
 /// A snapshot that is being written.
 pub(super) struct Writing {
+    /// Its last entry.
+    at: Index,
     /// The log size before the snapshot.
     log_bytes: u64,
     /// Whether the state that it captures has since been replaced.
     is_stale: bool,
     /// Whether it was due regardless of the log's size.
     was_wanted_soon: bool,
+    /// Whether it must also meet a request that arrived after it was scheduled.
+    has_late_request: bool,
 }
 
 impl Snapshots {
@@ -224,6 +228,14 @@ impl Snapshots {
         self.is_wanted_soon |= self.failures == 0;
     }
 
+    /// Requests a snapshot that covers an entry. The one in progress will do if it does, and succeeds.
+    pub(super) fn want_through(&mut self, index: Index) {
+        match &mut self.writing {
+            Some(writing) if writing.at >= index => writing.has_late_request = true,
+            _ => self.is_wanted_soon = true,
+        }
+    }
+
     /// Treats snapshots as incremental commits from now on.
     pub(super) fn set_incremental(&mut self) {
         self.is_incremental = true;
@@ -258,7 +270,7 @@ impl Snapshots {
 
     /// Records that the machine does not reach the snapshot in progress. A request for that remains in effect.
     pub(super) fn missed(&mut self, durable: Index) {
-        self.is_wanted_soon |= self.writing.as_ref().is_some_and(|writing| writing.was_wanted_soon);
+        self.is_wanted_soon |= self.writing.as_ref().is_some_and(|it| it.was_wanted_soon || it.has_late_request);
         self.latest_index = durable;
     }
 
@@ -293,12 +305,12 @@ impl Snapshots {
         self.latest_index = at;
         self.started_bytes = log_bytes;
         let was_wanted_soon = std::mem::take(&mut self.is_wanted_soon);
-        self.writing = Some(Writing { log_bytes, is_stale: false, was_wanted_soon });
+        self.writing = Some(Writing { at, log_bytes, is_stale: false, was_wanted_soon, has_late_request: false });
     }
 
     /// Records that the snapshot in progress is durable. Returns whether it is still valid.
     pub(super) fn taken(&mut self, at: Index, size_bytes: u64) -> bool {
-        let Some(Writing { log_bytes, is_stale, .. }) = self.writing.take() else { return false };
+        let Some(Writing { log_bytes, is_stale, has_late_request, .. }) = self.writing.take() else { return false };
         // Another replica's snapshot might have arrived in the meantime.
         if self.latest_index == at && !is_stale {
             self.size_bytes = Some(size_bytes);
@@ -307,6 +319,8 @@ impl Snapshots {
             self.failures = 0;
             self.entry_bytes = self.marks.entry_bytes(at, log_bytes);
             self.marks.add(at, log_bytes);
+        } else {
+            self.is_wanted_soon |= has_late_request;
         }
         !is_stale
     }
@@ -355,7 +369,8 @@ impl Snapshots {
     /// another snapshot interval, which doubles with each further failure. Otherwise a backend that cannot write its
     /// state would keep a CPU busy.
     pub(super) fn failed(&mut self) {
-        self.writing = None;
+        let writing = self.writing.take();
+        self.is_wanted_soon |= writing.is_some_and(|writing| writing.has_late_request);
         self.failures = self.failures.saturating_add(1);
     }
 }

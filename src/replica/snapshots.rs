@@ -108,11 +108,13 @@ impl Replica {
         lacks_space || are_changes_full && failures > 0
     }
 
-    /// Requests a snapshot even if the log has not grown much. It follows the one in progress, or a pause if the last one
-    /// has failed.
+    /// Requests a snapshot of the entries applied so far, even if the log has not grown much. It follows the one in
+    /// progress unless that covers them, or a pause if the last one has failed.
     pub fn want_snapshot(&mut self) {
         if self.snapshots.failures == 0 || self.snapshots.is_writing() {
-            self.snapshots.is_wanted_soon = true;
+            // The outcome of a retried entry is held back, so the machine can be one entry ahead.
+            let reached = if self.apply_control.has_no_retry() { self.applied } else { self.applied.next() };
+            self.snapshots.want_through(reached);
         } else {
             self.snapshots.retry_later(self.raft.snapshot_index());
         }

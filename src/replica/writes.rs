@@ -24,8 +24,8 @@ pub(super) const MAX_WAITING: usize = 1 << 16;
 /// Maximum size of the writes that wait to be proposed, in bytes.
 const MAX_WAITING_BYTES: usize = 32 << 20;
 
-/// One part in this many of each bound is reserved for origins that do not wait yet, and exempt writes may exceed it by as
-/// much. They also have such a part of the uncommitted log to themselves.
+/// One part in this many of each bound is reserved for origins that do not wait yet, half of it for such identities.
+/// Exempt writes may exceed the bound by one part. They also have such a part of the uncommitted log to themselves.
 const RESERVE_DIVISOR: usize = 8;
 
 /// An origin that is held after crashes may fill only one part in this many of each bound.
@@ -153,6 +153,9 @@ impl Writes {
             None => bound + bound / RESERVE_DIVISOR,
             Some(origin) if self.queue.is_held(origin) => bound / HELD_DIVISOR,
             Some(origin) if keeps_reserve && self.queue.contains(origin) => bound - bound / RESERVE_DIVISOR,
+            Some(origin) if keeps_reserve && self.queue.contains_identity(origin) => {
+                bound - bound / RESERVE_DIVISOR / 2
+            }
             Some(_) => bound,
         };
         let bytes = self.waiting_bytes + write.entry_bytes();

@@ -56,12 +56,13 @@ use crate::client::boxed::SyncFuture;
 use crate::client::routing::retry::{CallKind, Cause, is_transient};
 use crate::client::{Client, SessionOptions, Written, deadline};
 use crate::protocol::{MAX_DATA_BYTES, SessionSecret, TriggerId};
+use crate::transport::Backoff;
 use crate::types::{PeerId, SessionId};
 use shared::{PendingCall, SharedSession};
 use task::{SessionConfig, Task};
 
-/// The pause before a refused query is retried.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// The pauses before a refused query is retried.
+const QUERY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(400));
 
 /// A session with a cluster: writes that run exactly once, ephemeral data, and triggers.
 ///
@@ -442,6 +443,7 @@ impl Session {
     ) -> Result<(Watched, T), SessionFailure> {
         check_size(&request)?;
         let deadline = self.deadline();
+        let mut retries = 0;
         loop {
             let permit = self.acquire(&self.query_permits, 1, deadline, || true).await?;
             let (sender, answer) = oneshot::channel();
@@ -451,11 +453,13 @@ impl Session {
                 answer => return Ok((answer?, sent)),
             };
 
-            if Instant::now() + RETRY_PAUSE >= deadline {
+            let pause = QUERY_BACKOFF.pause_after(retries);
+            if Instant::now() + pause >= deadline {
                 return Err(self.timeout_before(deadline, refusal.to_string()));
             }
             // Boxed because it is rare and large.
-            Box::pin(sleep(RETRY_PAUSE)).await;
+            Box::pin(sleep(pause)).await;
+            retries += 1;
         }
     }
 

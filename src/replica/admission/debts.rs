@@ -3,6 +3,8 @@
 //! Taking turns is not enough: a client with one request at a time would get one turn for each rebuild. So an origin owes
 //! the others a multiple of the time that its crash took. If it causes another before that has passed, its requests are
 //! held until the whole debt is paid. This is a leaky bucket with room for one crash, so a rare one has no consequences.
+//!
+//! A hold is only for the benefit of others, so it ends early when they ask for nothing.
 
 use std::collections::BTreeMap;
 
@@ -13,6 +15,10 @@ const SHARE_DIVISOR: u64 = 4;
 
 /// Maximum time for which an origin is held after a crash.
 const MAX_HOLD_MS: u64 = 30_000;
+
+/// A hold ends when the others have been silent for as long as the crash took, but at least for this long. The next
+/// crash then takes at most half of their time.
+const MIN_SILENCE_MS: u64 = 1_000;
 
 /// An origin counts as active for this long after a request, which might wait behind several rebuilds.
 const ACTIVE_MS: u64 = 60_000;
@@ -31,9 +37,15 @@ pub(crate) struct Debts {
 #[derive(Default)]
 struct Debtor {
     paid_at_ms: u64,
-    held_until_ms: u64,
+    hold: Option<Hold>,
     /// How many of its requests have run since its last crash.
     successes: usize,
+}
+
+struct Hold {
+    /// The end of the crash. Until then the others were waiting, and so could not ask again.
+    since_ms: u64,
+    max_silence_ms: u64,
 }
 
 /// The time that a request and the rebuilds after it have taken.
@@ -74,14 +86,24 @@ impl Debts {
         let debtor = self.debtor(origin, since_ms);
         let was_in_debt = since_ms < debtor.paid_at_ms;
         let paid_at_ms = debtor.paid_at_ms.max(since_ms).saturating_add(cost_ms.saturating_mul(SHARE_DIVISOR));
-        debtor.paid_at_ms = paid_at_ms.min(since_ms.saturating_add(cost_ms).saturating_add(MAX_HOLD_MS));
-        if was_in_debt {
-            debtor.held_until_ms = debtor.paid_at_ms;
-        }
+        let end_ms = since_ms.saturating_add(cost_ms);
+        debtor.paid_at_ms = paid_at_ms.min(end_ms.saturating_add(MAX_HOLD_MS));
+        debtor.hold = was_in_debt.then_some(Hold { since_ms: end_ms, max_silence_ms: cost_ms.max(MIN_SILENCE_MS) });
     }
 
     pub(crate) fn holds(&self, origin: Origin, now_ms: u64) -> bool {
-        self.debtors.get(&origin).is_some_and(|debtor| now_ms < debtor.held_until_ms)
+        self.debtors.get(&origin).is_some_and(|debtor| debtor.hold.is_some() && now_ms < debtor.paid_at_ms)
+    }
+
+    /// Ends the holds from which nobody benefits. The debts remain.
+    pub(crate) fn end_holds(&mut self, now_ms: u64, activity: &Activity) {
+        for (origin, debtor) in &mut self.debtors {
+            let Some(hold) = &debtor.hold else { continue };
+            let silent_since_ms = hold.since_ms.max(activity.other_ms(*origin).unwrap_or(0));
+            if now_ms.saturating_sub(silent_since_ms) >= hold.max_silence_ms {
+                debtor.hold = None;
+            }
+        }
     }
 
     pub(crate) fn forget_old(&mut self, now_ms: u64) {
@@ -97,12 +119,35 @@ impl Debts {
         }
 
         let debtor = self.debtors.entry(origin).or_default();
-        debtor.paid_at_ms = debtor.paid_at_ms.max(now_ms);
+        if debtor.paid_at_ms <= now_ms {
+            debtor.paid_at_ms = now_ms;
+            debtor.hold = None;
+        }
         debtor
     }
 }
 
-/// Tells whether an origin has had a replica to itself.
+/// The requests that a crash delays. A client writes and reads under different origins, so its reads must not count as
+/// another's when its commands crash, unless they have to wait for the rebuild.
+#[derive(Default)]
+pub(crate) struct Activities {
+    commands: Activity,
+    queries: Activity,
+    /// Whether queries run on the instance that applies commands.
+    pub(crate) share_instance: bool,
+}
+
+impl Activities {
+    pub(crate) fn of_commands(&mut self) -> &mut Activity {
+        &mut self.commands
+    }
+
+    pub(crate) fn of_queries(&mut self) -> &mut Activity {
+        if self.share_instance { &mut self.commands } else { &mut self.queries }
+    }
+}
+
+/// Tells whether an origin has had an instance to itself.
 #[derive(Default)]
 pub(crate) struct Activity {
     latest_origin: Option<Origin>,
@@ -122,8 +167,11 @@ impl Activity {
     }
 
     fn has_other(&self, origin: Origin, now_ms: u64) -> bool {
-        let other_ms = if self.latest_origin == Some(origin) { self.other_ms } else { self.latest_ms };
-        other_ms.is_some_and(|other_ms| now_ms.saturating_sub(other_ms) < ACTIVE_MS)
+        self.other_ms(origin).is_some_and(|other_ms| now_ms.saturating_sub(other_ms) < ACTIVE_MS)
+    }
+
+    fn other_ms(&self, origin: Origin) -> Option<u64> {
+        if self.latest_origin == Some(origin) { self.other_ms } else { self.latest_ms }
     }
 }
 

@@ -78,6 +78,11 @@ impl<T> FairQueue<T> {
         self.identities.members.get(&origin.identity).is_some_and(|of| of.members.contains_key(&origin.connection))
     }
 
+    /// Whether any connection of an origin's identity waits for its turn.
+    pub(crate) fn contains_identity(&self, origin: Origin) -> bool {
+        self.identities.members.contains_key(&origin.identity)
+    }
+
     /// Adds an item behind the others of its origin, each of which costs about `cost`, in any unit.
     pub(crate) fn push(&mut self, origin: Origin, cost: u64, item: T) {
         self.items_of(origin, cost).push_back(item);

@@ -43,8 +43,9 @@ impl<Q> HeldQueries<Q> {
         None
     }
 
-    /// Removes and returns the queries of the origins that have paid.
-    pub(crate) fn release(&mut self, now_ms: u64) -> Vec<Q> {
+    /// Removes and returns the queries of the origins that are no longer held.
+    pub(crate) fn release(&mut self, now_ms: u64, activity: &Activity) -> Vec<Q> {
+        self.debts.end_holds(now_ms, activity);
         let released = self.queries.extract_if(.., |origin, _| !self.debts.holds(*origin, now_ms));
         released.flat_map(|(_, queries)| queries).collect()
     }

@@ -11,7 +11,7 @@ mod fair_queue;
 mod held_queries;
 mod window;
 
-pub(super) use debts::{Activity, Crash};
+pub(super) use debts::{Activities, Activity, Crash};
 pub(crate) use fair_queue::FairQueue;
 pub use fair_queue::Origin;
 pub(super) use held_queries::HeldQueries;

@@ -141,6 +141,10 @@ impl Window {
         self.debts.holds(origin, self.now_ms) || (successes < SLOW_START_WRITES && unapplied.count() > successes)
     }
 
+    pub(crate) fn end_holds(&mut self, now_ms: u64, activity: &Activity) {
+        self.debts.end_holds(now_ms, activity);
+    }
+
     /// Records that the component has crashed on the first entry that is not applied.
     pub(crate) fn crashed(&mut self, index: Index, activity: &Activity) {
         self.charge_crash(index.prev(), activity);

@@ -241,13 +241,16 @@ fn writes_behind_a_long_entry_end_as_not_applied_but_administration_passes() {
 fn a_full_queue_still_takes_the_writes_of_other_clients() {
     let mut harness = Harness::leader();
     let large = Bytes::from(vec![0; 1 << 20]);
-    let mut is_refused = |ticket, client| {
-        harness.replica.write(Ticket(ticket), Some(Origin::new(Some(client), 0)), large.clone(), NO_DEADLINE_MS);
+    let mut is_refused = |ticket, client, connection| {
+        let origin = Origin::new(Some(client), connection);
+        harness.replica.write(Ticket(ticket), Some(origin), large.clone(), NO_DEADLINE_MS);
         harness.settle();
         harness.answer(ticket).is_some()
     };
-    assert!((0..50).any(|ticket| is_refused(ticket, "heavy")));
-    assert!(!is_refused(99, "light"));
+    assert!((0..50).any(|ticket| is_refused(ticket, "heavy", 0)));
+    assert!(!is_refused(50, "heavy", 1));
+    assert!((51..99).any(|ticket| is_refused(ticket, "heavy", ticket)));
+    assert!(!is_refused(99, "light", 0), "many connections have taken the reserve");
 }
 
 #[test]

@@ -155,6 +155,46 @@ fn a_lone_connection_waits_only_for_its_rebuilds_and_regains_its_rate() {
 }
 
 #[test]
+fn reads_hold_a_crashing_writer_only_if_they_wait_for_its_rebuilds() {
+    let crashes = [false, true].map(|is_shared| {
+        let mut leader = Crashing::new(100, true);
+        leader.harness.replica.set_instance_shared(is_shared);
+        for ms in 0..1_000 {
+            if ms % 100 == 0 {
+                leader.harness.query_from(OTHER, 10 * ms, NO_DEADLINE_MS);
+            }
+            leader.fill(CULPRIT, PANIC, 1);
+            leader.step();
+        }
+        leader.answered[&CULPRIT]
+    });
+    assert!(crashes[0] >= 7 && crashes[1] <= 4, "{crashes:?}");
+}
+
+#[test]
+fn a_hold_lasts_only_while_another_connection_keeps_asking() {
+    for (keeps_asking, answered) in [(false, 3), (true, 2)] {
+        let mut leader = Crashing::new(200, false);
+        leader.fill(OTHER, "a", 1);
+        leader.step();
+        while leader.answered[&CULPRIT] < 2 {
+            leader.fill(CULPRIT, PANIC, 1);
+            leader.step();
+        }
+
+        // The debt would last for six rebuilds, and a second of silence for five.
+        leader.fill(CULPRIT, "a", 1);
+        for ms in 0..1_100 {
+            if keeps_asking && ms % 500 == 0 {
+                leader.fill(OTHER, "a", 1);
+            }
+            leader.step();
+        }
+        assert_eq!(leader.answered[&CULPRIT], answered);
+    }
+}
+
+#[test]
 fn a_held_session_gets_pongs_and_its_late_writes_are_dropped() {
     let mut leader = Crashing::holding(true);
     let harness = &mut leader.harness;
@@ -226,5 +266,25 @@ fn queries_wait_after_repeated_crashes_while_those_of_others_run() {
         harness.serve_queries();
         assert!(matches!(harness.answer(3), Some(Ok(_))));
         assert_eq!(harness.answer(4), Some(&Err(RequestError::Overloaded)));
+    }
+}
+
+#[test]
+fn writes_hold_crashing_queries_only_on_a_shared_instance_and_until_they_cease() {
+    for is_shared in [false, true] {
+        let mut harness = Harness::alone(settings());
+        harness.replica.set_instance_shared(is_shared);
+        harness.replica.write(Ticket(1), Some(origin(OTHER)), data("a"), NO_DEADLINE_MS);
+        for _ in 0..2 {
+            harness.replica.query_crashed(origin(CULPRIT), Duration::from_secs(1));
+        }
+        harness.query_from(CULPRIT, 2, NO_DEADLINE_MS);
+        (0..3).for_each(|_| harness.serve_queries());
+        assert_eq!(harness.answer(2).is_none(), is_shared);
+
+        // One second for the rebuild, and one of silence. The debt would last for eight.
+        harness.advance_ms(2_000);
+        harness.serve_queries();
+        assert!(matches!(harness.answer(2), Some(Ok(_))));
     }
 }

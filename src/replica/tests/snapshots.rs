@@ -402,3 +402,24 @@ fn a_request_outlasts_a_declined_snapshot() {
     leader.settle();
     assert_eq!(snapshots(&leader).len(), 2);
 }
+
+#[test]
+fn a_request_that_the_snapshot_in_progress_covers_needs_another_only_if_that_one_is_not_written() {
+    let endings: [fn(&mut Replica, SnapshotMeta); 3] = [
+        |replica, meta| replica.snapshot_taken(meta, 0),
+        |replica, _| replica.snapshot_failed(),
+        |replica, _| replica.snapshot_declined(),
+    ];
+    let counts = endings.map(|end| {
+        let mut leader = Harness::alone(often());
+        write_up_to(&mut leader, EVERY);
+        leader.replica.want_snapshot();
+        let first = snapshots(&leader).remove(0);
+        end(&mut leader.replica, first);
+
+        write_up_to(&mut leader, EVERY + 1);
+        leader.advance_ms(500);
+        snapshots(&leader).len()
+    });
+    assert_eq!(counts, [1, 2, 2]);
+}

@@ -31,6 +31,7 @@
 
 pub(crate) mod admissions;
 mod api;
+pub(crate) mod call_origin;
 mod caller;
 mod coalesced;
 mod console;

@@ -20,6 +20,7 @@ use crate::server::http::api::gateway::{Gateway, Route};
 use crate::server::http::api::headers::{IDEMPOTENCY_KEY, INDEX, TIMEOUT};
 use crate::server::http::api::identity::Identity;
 use crate::server::http::api::limits::RequestPermit;
+use crate::server::http::call_origin::on_connection;
 use crate::server::http::caller::Caller;
 use crate::server::http::listener::connections::{Connection, OpenStream};
 use crate::types::Index;
@@ -38,6 +39,8 @@ pub(super) struct ClusterRequest {
     stream: Option<OpenStream>,
     /// `None` for the default timeout of the route's session.
     timeout: Option<Duration>,
+    /// See [`Connection::call_begins`].
+    connection_number: u64,
 }
 
 impl FromRequestParts<Gateway> for ClusterRequest {
@@ -47,24 +50,23 @@ impl FromRequestParts<Gateway> for ClusterRequest {
         let path = RawPathParams::from_request_parts(parts, gateway).await;
         let param = |name: &str| path.iter().flatten().find(|(found, _)| *found == name).map_or("", |(_, value)| value);
         let cluster = param("cluster");
+        let address = parts.extensions.get::<Caller>().and_then(|caller| caller.address);
         let identity = match Identity::of(gateway.http(), parts).await? {
             Some(identity) => identity,
-            None => {
-                gateway
-                    .admit_anonymous(cluster, parts.extensions.get::<Caller>().and_then(|caller| caller.address))
-                    .await?
-            }
+            None => gateway.admit_anonymous(cluster, address).await?,
         };
         let timeout = timeout(&parts.headers)?;
         let connection = parts.extensions.get::<Connection>();
         connection.map_or(Ok(()), Connection::check_room)?;
+        let connection_number = connection.map_or(0, |connection| connection.call_begins(address));
         // Reserve it before waiting for the cluster. Otherwise a burst of such requests would occupy the slots of
         // calls.
         let stream = connection.filter(|_| is_long_lived(parts)).map(Connection::open_stream).transpose()?;
         path.as_ref().map_err(|error| ApiError::new(StatusCode::BAD_REQUEST, error.to_string()))?;
         let claims = kept_claims(gateway, cluster, &identity).await?;
         let route = gateway.route(cluster, &(Arc::clone(&identity.role), claims)).await?;
-        Ok(Self { gateway: gateway.clone(), route, function: param("function").to_owned(), identity, stream, timeout })
+        let function = param("function").to_owned();
+        Ok(Self { gateway: gateway.clone(), route, function, identity, stream, timeout, connection_number })
     }
 }
 
@@ -101,6 +103,7 @@ impl ClusterRequest {
         may_write: bool,
         work: impl Future<Output = Result<T, E>>,
     ) -> Result<T, ApiError> {
+        let work = on_connection(self.connection_number, work);
         let worked = match self.timeout {
             None => work.await,
             Some(timeout) => match tokio::time::timeout(timeout, with_deadline(Instant::now() + timeout, work)).await {

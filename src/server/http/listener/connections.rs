@@ -8,6 +8,8 @@
 //! probes and metrics.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -164,6 +166,7 @@ impl Connections {
         let shared = Shared {
             slot: Slot { connections: self.clone(), number },
             has_new_request: AtomicBool::new(false),
+            has_called: AtomicBool::new(false),
             received_bytes: AtomicUsize::new(0),
             streams: watch::Sender::new(0),
             is_ending: watch::Sender::new(false),
@@ -190,6 +193,8 @@ pub(crate) struct Connection(Arc<Shared>);
 struct Shared {
     slot: Slot,
     has_new_request: AtomicBool,
+    /// Whether it has had a request for a cluster.
+    has_called: AtomicBool,
     /// Wraps around.
     received_bytes: AtomicUsize,
     /// Number of long-lived streams: live queries and WebSockets.
@@ -272,6 +277,18 @@ impl Connection {
             state.grace_until = None;
         });
         OpenRequest(self.clone())
+    }
+
+    /// Records a request for a cluster, and returns the number under which it takes its turn and pays for crashes.
+    ///
+    /// The first one counts for the client's address. Otherwise a client could evade a hold by reconnecting.
+    pub(in crate::server::http) fn call_begins(&self, address: Option<IpAddr>) -> u64 {
+        if self.0.has_called.swap(true, Ordering::Relaxed) {
+            // The streams of QUIC clients count up from zero.
+            u64::MAX - self.0.slot.number
+        } else {
+            BuildHasherDefault::<DefaultHasher>::new().hash_one(address)
+        }
     }
 
     pub(in crate::server::http) fn add_received(&self, bytes: usize) {
@@ -365,6 +382,17 @@ impl Drop for OpenStream {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn connections_take_turns_of_their_own_but_reconnecting_gains_none() {
+        let connections = Connections::new(3);
+        let [one, same_host, other_host] = [1, 1, 2].map(|host| {
+            let (connection, _) = connections.admit().unwrap();
+            [(); 3].map(|()| connection.call_begins(Some([10, 0, 0, host].into())))
+        });
+        assert!(one[0] == same_host[0] && one[0] != other_host[0]);
+        assert!(one[1] == one[2] && one[1] != one[0] && one[1] != same_host[1]);
+    }
 
     #[test]
     fn new_connections_evict_idle_ones_but_not_those_in_use() {

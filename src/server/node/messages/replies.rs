@@ -9,12 +9,16 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::protocol::{Reply, RequestError};
+use crate::server::http::call_origin;
 use crate::server::node::messages::session_events::SessionFrame;
 use crate::transport::{Charge, MemoryBudget};
 
 /// Replies up to this size are copied into one buffer. They are not charged to the memory budget while queued, since
 /// the client's quota of requests bounds their number.
 pub(in crate::server::node) const MAX_COPIED_BYTES: usize = 4 << 10;
+
+/// The connection of the requests that have none of their own.
+const SHARED_CONNECTION: u64 = u64::MAX;
 
 /// The reply channel of one request. Dropping it without a reply tells the client that the node is stopping.
 pub(in crate::server::node) struct ReplyTo(Option<Destination>);
@@ -24,7 +28,7 @@ enum Destination {
     Single(oneshot::Sender<Reply>),
     /// Such a task of the HTTP listener, which is cancelled if its client gives up. The request counts against the
     /// client's quota until it is answered, so that is held here.
-    Local { sender: oneshot::Sender<Reply>, _quota: Box<dyn Send + Sync> },
+    Local { sender: oneshot::Sender<Reply>, connection: u64, _quota: Box<dyn Send + Sync> },
     /// A multiplexed stream.
     Multiplexed(OpenRequest, Arc<ReplyQueue>),
 }
@@ -34,16 +38,18 @@ impl ReplyTo {
         Self(Some(Destination::Multiplexed(request, queue)))
     }
 
-    /// `quota` is dropped when the request is answered or dropped.
+    /// Call this in the task of the HTTP request. `quota` is dropped when the request is answered or dropped.
     pub(in crate::server::node) fn local(sender: oneshot::Sender<Reply>, quota: impl Send + Sync + 'static) -> Self {
-        Self(Some(Destination::Local { sender, _quota: Box::new(quota) }))
+        let connection = call_origin::connection().unwrap_or(SHARED_CONNECTION);
+        Self(Some(Destination::Local { sender, connection, _quota: Box::new(quota) }))
     }
 
-    /// A number that tells the multiplexed streams of a client apart. Its other requests share one number.
+    /// A number that tells the multiplexed streams and the HTTP connections of a client apart.
     pub(in crate::server::node) fn connection(&self) -> u64 {
         match &self.0 {
             Some(Destination::Multiplexed(_, queue)) => queue.number,
-            Some(Destination::Single(_) | Destination::Local { .. }) | None => u64::MAX,
+            Some(Destination::Local { connection, .. }) => *connection,
+            Some(Destination::Single(_)) | None => SHARED_CONNECTION,
         }
     }
 
@@ -144,6 +150,13 @@ mod tests {
         assert!(reply_to.is_closed() && Arc::strong_count(&quota) == 2);
         reply_to.send(Reply::Deleted);
         assert_eq!(Arc::strong_count(&quota), 1);
+    }
+
+    #[tokio::test]
+    async fn a_local_request_has_the_number_of_its_http_connection() {
+        let connection = || ReplyTo::local(oneshot::channel().0, ()).connection();
+        assert_eq!(call_origin::on_connection(7, async { connection() }).await, 7);
+        assert_eq!(connection(), SHARED_CONNECTION);
     }
 
     #[test]
