@@ -115,27 +115,33 @@ fn the_past_of_a_service_is_listed_queried_undone_searched_and_compared() {
     let before = ["old", "new"].map(|build| &found[1][build]["changes"][0]["before"]["name"]);
     assert_eq!(before, ["\u{1b}[2J"; 2]);
 
-    // The same past, through an upgrade, from all three kinds of source.
+    // The archive has the past through an upgrade.
     nodes.run_ok(&["upgrade", &peer, "--service", "tests/components/catalog-2.wasm"]);
     nodes.run_ok(&["call", &peer, "set-deposit", "7", "4"]);
     nodes.run_err(1, &["upgrade", &peer, "--backend", "counter"]);
+    nodes.run_ok(&["archive", "status", "--wait", &peer]);
+    let past = replay(&["--from", &filled]);
+    let [.., last, refused] = &lines(&past)[..] else { panic!("{past}") };
+    assert!(refused["outcome"]["refused"].is_string(), "{refused}");
+    let since = lines(&replay(&["--from", "last-upgrade"]));
+    assert_eq!(Vec::from_iter(since.iter().map(|it| &it["function"])), ["(upgrade)", "set-deposit", "(upgrade)"]);
+    assert_eq!(
+        last["changes"],
+        json!([{ "table": "deposits", "key": 7, "before": { "cents": 300 }, "after": { "cents": 400 } }])
+    );
+    assert!(past.starts_with(&nodes.run_ok(&["replay", &file("early.backup"), "--from", &filled])), "{past}");
+
+    // A checkpoint follows each upgrade. From there on, all three kinds of source have the same past.
+    let checkpoint = || nodes.status(&nodes.peers("shop")[0])?["snapshot"].as_u64();
+    until("a checkpoint covers the upgrades", || checkpoint() >= refused["index"].as_u64());
+    let later = call(&["set-deposit", "7", "5"]);
     nodes.run_ok(&["archive", "status", "--wait", &peer]);
     let backup = file("shop.backup");
     nodes.run_ok(&["backup", &peer, &backup]);
     nodes.kill(0);
     let past = [target.as_str(), &backup, nodes.data(0).to_str().unwrap()]
-        .map(|source| nodes.run_ok(&["replay", source, "--from", &filled]));
-    let [.., last, refused] = &lines(&past[0])[..] else { panic!("{past:#?}") };
-    assert!(refused["outcome"]["refused"].is_string(), "{refused}");
-    for source in [&target, &backup] {
-        let since = lines(&nodes.run_ok(&["replay", source, "--from", "last-upgrade"]));
-        assert_eq!(Vec::from_iter(since.iter().map(|it| &it["function"])), ["(upgrade)", "set-deposit", "(upgrade)"]);
-    }
-    assert_eq!(
-        last["changes"],
-        json!([{ "table": "deposits", "key": 7, "before": { "cents": 300 }, "after": { "cents": 400 } }])
-    );
-    assert!(past[0].contains("(upgrade)") && past[1] == past[0] && past[2] == past[0], "{past:#?}");
+        .map(|source| nodes.run_ok(&["replay", source, "--from", &later]));
+    assert!(past[0].contains("set-deposit") && past[1] == past[0] && past[2] == past[0], "{past:#?}");
 }
 
 #[test]

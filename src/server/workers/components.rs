@@ -3,6 +3,7 @@
 //! Sharing the machine code matters: separate copies would evict each other from the CPU caches.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -152,15 +153,22 @@ impl ComponentRegistry {
         self.lock().retain(|digest, (_, it)| runnable.contains(digest) || matches!(it, WasmComponent::Service(_)));
     }
 
-    /// Deletes all components except those in `in_use`.
+    /// Deletes all components except those in `in_use`. A component that cannot be deleted does not keep the others.
     pub(crate) fn keep_only(&self, in_use: &BTreeSet<Digest>) -> Result<(), RegistryError> {
         self.lock().retain(|digest, _| in_use.contains(digest));
         self.sizes().retain(|digest, _| in_use.contains(digest));
-        self.wasm.forget_all_but(in_use)?;
-        for unused in self.files.list()?.into_iter().filter(|digest| !in_use.contains(digest)) {
-            self.files.remove(unused)?;
+        let mut result = match self.wasm.forget_all_but(in_use) {
+            // A compiler has just renamed its temporary file.
+            Err(error) if error.kind() == ErrorKind::NotFound => self.wasm.forget_all_but(in_use),
+            result => result,
         }
-        Ok(())
+        .map_err(RegistryError::Cache);
+
+        for unused in self.files.list()?.into_iter().filter(|digest| !in_use.contains(digest)) {
+            let removed = self.files.remove(unused);
+            result = result.and(removed.map_err(RegistryError::Store));
+        }
+        result
     }
 
     /// Kills the compiler processes and prevents new ones from starting.
@@ -324,6 +332,16 @@ mod tests {
         registry.keep_only(&BTreeSet::new()).unwrap();
         assert!(registry.load(&kv, &Arc::default()).is_err());
         assert_eq!(dir.path().join("compiled").read_dir().unwrap().count(), 0);
+    }
+
+    #[test]
+    fn components_are_deleted_although_the_cache_cannot_be_cleaned() {
+        let dir = tempfile::tempdir().unwrap();
+        let registry = registry(dir.path());
+        registry.files.put(Digest::of(KV), KV).unwrap();
+        std::fs::create_dir_all(dir.path().join("compiled/obstacle")).unwrap();
+        assert!(matches!(registry.keep_only(&BTreeSet::new()), Err(RegistryError::Cache(_))));
+        assert_eq!(registry.files.list().unwrap(), []);
     }
 
     #[test]

@@ -18,7 +18,7 @@ impl EventLoop {
         let (applied, _) = peer.replica.machine();
         // A peer that joins, or belongs to a restored cluster, begins without the access list.
         let is_empty = applied == Index::ZERO && peer.applies_entries();
-        let is_joining = peer.record.introduction.is_some() && !peer.has_caught_up && peer.applies_entries();
+        let is_joining = peer.record.introduction.is_some() && !peer.has_caught_up() && peer.applies_entries();
         let is_replaying = is_empty || is_joining || peer.is_replaying();
         let level = peer.replica.feature_level();
         // The log of a joining peer does not show the upgrades that it will get.

@@ -2,13 +2,14 @@
 //! backends in `workers::backend::reproducibility`, and those of services in `replica::replay_check`.
 
 use crate::raft::PersistentState;
+use crate::server::config::Isolation;
 use crate::server::node::event_loop::state::EventLoop;
-use crate::server::node::peer::HostedPeer;
+use crate::server::node::peer::{HostedPeer, UncheckedReplay};
 use crate::server::node::safety::replay::ServiceRecord;
 use crate::server::node::timing::ELECTION_TICKS;
 use crate::server::telemetry::recent::Severity;
 use crate::server::workers::backend::reproducibility::defect::{ChainRecord, Defect};
-use crate::types::{Incarnation, Index, Term};
+use crate::types::{Incarnation, Term};
 
 /// The ticks between two records, for each thousand peers.
 const RECORD_TICKS: usize = 2 * ELECTION_TICKS as usize;
@@ -48,6 +49,8 @@ impl EventLoop {
         let Some(peer) = self.peers.get_mut(&incarnation) else { return };
         peer.defect = defect;
         peer.replica.set_snapshots_lossy(defect.is_some());
+        // A defect can make the main machine answer queries.
+        peer.replica.set_instance_shared(self.parts.isolation == Isolation::Shared || defect.is_some());
         peer.replica.keep_log(defect.is_some_and(Defect::keeps_log));
         if let Some(defect) = defect {
             let text = defect.warning(&peer.record.peer);
@@ -57,12 +60,25 @@ impl EventLoop {
     }
 }
 
-/// The first entry of a log that neither its snapshot nor the record covers, if it might have been applied before.
-pub(super) fn first_unrecorded(restored: &PersistentState, record: Option<&ServiceRecord>) -> Option<Index> {
+/// The entries of a log that neither its snapshot nor the record covers, if they might have been applied before.
+pub(super) fn unchecked_replay(restored: &PersistentState, record: Option<&ServiceRecord>) -> Option<UncheckedReplay> {
     let snapshot = restored.snapshot.as_ref().map(|meta| meta.position.index);
     let covered = snapshot.max(record.map(|record| record.position.index)).unwrap_or_default();
     let has_had_leader = restored.last_position().term > Term(1);
-    (has_had_leader && covered < restored.last).then(|| covered.next())
+    let former_engine = record.and_then(ServiceRecord::other_engine).map(str::to_owned);
+    (has_had_leader && covered < restored.last).then(|| UncheckedReplay { from: covered.next(), former_engine })
+}
+
+/// Logs a service's replay that no record checks. Only another engine makes that a risk.
+pub(super) fn log_unchecked_replay(peer: &mut HostedPeer) {
+    const TEXT: &str = "no recorded hash chain covers the last entries: only other peers can check their replay";
+    let Some(UncheckedReplay { from, former_engine }) = peer.unchecked_replay.take() else { return };
+    match former_engine {
+        Some(former_engine) => {
+            tracing::warn!(peer = %peer.record.peer, %from, former_engine, "the engine has changed, and {TEXT}");
+        }
+        None => tracing::info!(peer = %peer.record.peer, %from, "{TEXT}"),
+    }
 }
 
 fn service_record(peer: &HostedPeer, earlier: Option<&ServiceRecord>) -> Option<ServiceRecord> {

@@ -3,6 +3,7 @@
 use crate::machine::{Applied, Outcome};
 use crate::protocol::{CommandError, RequestError};
 use crate::raft::{Entry, LogRead, WriteToken};
+use crate::server::node::event_loop::chains::log_unchecked_replay;
 use crate::server::node::event_loop::state::EventLoop;
 use crate::server::node::peer::HostedPeer;
 use crate::server::node::peer::archive::PeerArchive;
@@ -96,10 +97,7 @@ impl EventLoop {
             MachineEvent::Reloaded => peer.machine_used(),
             MachineEvent::RunsService => {
                 peer.replica.runs_service();
-                if let Some(from) = peer.first_unrecorded.take() {
-                    tracing::info!(peer = %peer.record.peer, %from,
-                        "no recorded hash chain covers the last entries: only other peers can check their replay");
-                }
+                log_unchecked_replay(peer);
             }
             MachineEvent::SnapshotWanted => peer.replica.want_snapshot(),
             MachineEvent::LiveSnapshotWanted => peer.replica.want_live_snapshot(),

@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::machine::Genesis;
 use crate::replica::DiskTrouble;
 use crate::server::node::event_loop::state::EventLoop;
-use crate::server::node::messages::event::UpgradeEvent;
+use crate::server::node::messages::event::{CoordinatorEvent, UpgradeEvent};
 use crate::server::node::messages::wire::PeerFrame;
 use crate::server::node::peer::HostedPeer;
 use crate::server::node::peer::lifecycle::Transition;
@@ -77,12 +77,20 @@ impl EventLoop {
         let (coordinator, genesis, snapshots) =
             (self.parts.coordinator.clone(), peer.record.genesis.clone(), self.parts.store.snapshots());
         let nodes: Vec<_> = std::iter::once(from.clone()).chain(peer.member_nodes()).collect();
+        let (events, cluster) = (self.parts.events.clone(), frame.cluster);
         task::spawn(async move {
             let open = move || snapshots.open(incarnation, position).map(|reader| reader.header().backend);
             let Ok(Ok(component)) = task::spawn_blocking(open).await else {
                 tracing::error!(peer = %incarnation, %position, "a received snapshot cannot be opened");
                 return;
             };
+
+            // No peer needs the component yet, so its file could be deleted while it is being loaded.
+            let keep = |reply| CoordinatorEvent::Upgrade(UpgradeEvent::Keep { cluster, component, reply }.into());
+            if events.ask(keep).await.is_err() {
+                return;
+            }
+
             let genesis = Genesis { component, ..genesis };
             if coordinator.fetch_component(&genesis, &nodes).await {
                 coordinator.notify_event_loop(UpgradeEvent::SnapshotUsable { from, frame, component }).await;
@@ -106,24 +114,35 @@ impl EventLoop {
         self.parts.registry.unload_backends_except(&runnable);
 
         let needed = self.needed_components();
-        self.kept_components.extend(&needed);
-        if self.kept_components != needed {
+        let now_ms = self.now().monotonic_ms;
+        if self.kept_components.review(&needed, now_ms) {
             self.delete_unused_components();
         }
     }
 
     /// Runs synchronously, so that it cannot delete the component of a cluster that is prepared afterwards.
     pub(super) fn delete_unused_components(&mut self) {
-        // A canary can outlast the reservation of its component, and an unreadable snapshot might need any.
-        let is_uncertain =
-            self.parts.coordinator.has_canary() || self.peers.values().any(|peer| !peer.used_components.is_known());
-        if is_uncertain || self.slow_disks.log == Some(DiskTrouble::Hung) {
-            // A later tick catches up.
+        // A canary can outlast the reservation of its component. A later tick catches up.
+        if self.parts.coordinator.has_canary() || self.slow_disks.log == Some(DiskTrouble::Hung) {
             return;
         }
-        self.kept_components = self.needed_components();
-        if let Err(error) = self.parts.registry.keep_only(&self.kept_components) {
-            tracing::warn!(%error, "could not delete components that no peer runs");
+        if let Some(peer) = self.peers.values().find(|peer| !peer.used_components.is_known()) {
+            if self.kept_components.blocked() {
+                tracing::warn!(peer = %peer.record.peer,
+                    "unused components stay on the disk, because the unreadable snapshot of this peer might need any: \
+                     replace or delete the peer, unless its leader repairs it");
+            }
+            return;
+        }
+
+        let needed = self.needed_components();
+        match self.parts.registry.keep_only(&needed) {
+            Ok(()) => self.kept_components.deleted(needed),
+            Err(error) => {
+                tracing::warn!(%error, "could not delete components that no peer runs: trying again later");
+                let now_ms = self.now().monotonic_ms;
+                self.kept_components.failed(needed, now_ms);
+            }
         }
     }
 

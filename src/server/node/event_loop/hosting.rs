@@ -15,7 +15,7 @@ use crate::protocol::fleet::NodeState;
 use crate::protocol::location::{Location, Presence};
 use crate::raft::PersistentState;
 use crate::replica::Replica;
-use crate::server::node::event_loop::chains::first_unrecorded;
+use crate::server::node::event_loop::chains::unchecked_replay;
 use crate::server::node::event_loop::state::creations::{CreatedPeer, NameUse, NewPeer, Restrictions, StartReply};
 use crate::server::node::event_loop::state::{EventLoop, Parts};
 use crate::server::node::messages::event::LocalEvent;
@@ -51,13 +51,13 @@ impl EventLoop {
         // A copy of a running node's directory can have a record that is newer than its log.
         let is_of_log = |record: &ServiceRecord| restored.term_at(record.position.index) == Some(record.position.term);
         let service_record = self.parts.service_chains.record_of(incarnation).filter(is_of_log);
-        let first_unrecorded = first_unrecorded(&restored, service_record.as_ref());
+        let unchecked_replay = unchecked_replay(&restored, service_record.as_ref());
         let replica = self.new_replica(incarnation, &record.genesis, restored, service_record);
 
         let chain_record = self.parts.chains.record_of(incarnation).unwrap_or_default();
         let host = self.new_machine_host(incarnation, &record.genesis).with_record(chain_record);
         let mut peer = HostedPeer::new(record, replica, base_component, MachineGauges::of(&host));
-        peer.first_unrecorded = first_unrecorded;
+        peer.unchecked_replay = unchecked_replay;
         self.parts.workers.add(incarnation, host);
         self.parts.workers.give(incarnation, MachineJob::Start(snapshot));
         self.look_for_members(incarnation, &mut peer);
@@ -207,7 +207,7 @@ impl EventLoop {
         self.parts.workers.remove(incarnation);
         self.parts.store.remove_peer(incarnation);
 
-        if self.parts.discovery.peer_removed(&departure, peer.has_caught_up) {
+        if self.parts.discovery.peer_removed(&departure, peer.has_caught_up()) {
             self.record_departure(departure);
         }
         self.publish(outdated);

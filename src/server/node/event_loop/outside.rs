@@ -35,7 +35,7 @@ impl EventLoop {
         if peer.replica.quarantine().is_some() {
             return Err(RequestError::Quarantined);
         }
-        let lags = || !peer.has_caught_up || peer.limitation().is_some() || peer.replica.stale_by().is_some();
+        let lags = || !peer.has_caught_up() || peer.limitation().is_some() || peer.replica.stale_by().is_some();
         if peer.replica.leader().is_none() || usage == FeedUse::Poll && lags() {
             return Err(RequestError::NoLeader);
         }

@@ -30,10 +30,7 @@ impl EventLoop {
                 ReadinessAction::CaughtUp(peer) => {
                     // Its admission is complete from now on.
                     self.touched.insert(peer);
-                    let peer = self.peers.get_mut(&peer).expect("the peer was just found");
-                    assert!(!peer.has_caught_up, "a peer catches up once");
-                    peer.has_caught_up = true;
-                    peer.announce_location();
+                    self.peers.get_mut(&peer).expect("the peer was just found").mark_caught_up();
                 }
             }
         }

@@ -115,7 +115,7 @@ impl EventLoop {
 
     /// Makes the node unready, unless the leader's message was for a peer that has just left or been replaced.
     fn note_missing_peer(&mut self, cluster: ClusterId, leader: &NodeAddr) {
-        let is_replaced = || self.peers.values().any(|peer| peer.cluster() == cluster && peer.has_caught_up);
+        let is_replaced = || self.peers.values().any(|peer| peer.cluster() == cluster && peer.has_caught_up());
         self.parts.discovery.heard_from_leader(cluster, leader, is_replaced);
     }
 

@@ -131,7 +131,7 @@ impl EventLoop {
         let (_, peer) = self.peer_named(name)?;
         peer.check_has_joined()?;
         // A follower that has yet to catch up might still run a component from before an upgrade.
-        if !peer.has_caught_up
+        if !peer.has_caught_up()
             && let Some(leader) = peer.replica.leader().filter(|it| *it != peer.record.peer)
         {
             return Err(RequestError::NotLeader { leader: Some(leader) });

@@ -4,6 +4,7 @@
 //! knows no replica, store or socket, so its tests need none. The loop gathers the facts, and carries the actions out.
 
 pub(super) mod creations;
+mod kept_components;
 pub(super) mod leader_balancer;
 pub(super) mod probes;
 pub(super) mod readiness;
@@ -36,6 +37,7 @@ use crate::server::node::archiving::Archiving;
 use crate::server::node::coordinator::Coordinator;
 use crate::server::node::event_loop::liveness::Quiescence;
 use crate::server::node::event_loop::state::creations::Creations;
+use crate::server::node::event_loop::state::kept_components::KeptComponents;
 use crate::server::node::event_loop::state::leader_balancer::LeaderBalancer;
 use crate::server::node::event_loop::state::readiness::Readiness;
 use crate::server::node::event_loop::state::shutdown::Shutdown;
@@ -67,7 +69,7 @@ use crate::server::workers::job::MachineJob;
 use crate::server::workers::pool::{WorkerPool, WorkerThreads};
 use crate::store::Store;
 use crate::sys::clock::wall_clock_ms;
-use crate::types::{Digest, Incarnation, NodeAddr};
+use crate::types::{Incarnation, NodeAddr};
 
 /// The node's other parts and settings, which the event loop uses.
 pub(in crate::server::node) struct Parts {
@@ -118,8 +120,7 @@ pub(in crate::server::node) struct EventLoop {
     pub(super) deletion_changes: watch::Receiver<u64>,
     pub(super) admissions: Admissions,
     pub(super) creations: Creations,
-    /// The components that have been needed since the last deletion of unused ones.
-    pub(super) kept_components: BTreeSet<Digest>,
+    pub(super) kept_components: KeptComponents,
     pub(super) readiness: Readiness,
     pub(super) leader_balancer: LeaderBalancer,
 
@@ -174,7 +175,7 @@ impl EventLoop {
             quiescence: Quiescence::new(parts.seed, parts.drop_machines_after_ms),
             peers: Peers::new(restored.iter().map(|peer| peer.stored.incarnation), Instant::now()),
             creations: Creations::new(parts.node.clone()),
-            kept_components: restored.iter().flat_map(RestoredPeer::components).collect(),
+            kept_components: KeptComponents::new(restored.iter().flat_map(RestoredPeer::components).collect()),
             memory_policy: MemoryPolicy::new(match parts.isolation {
                 Isolation::Separate => 3,
                 Isolation::Shared => 2,

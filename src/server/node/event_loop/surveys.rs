@@ -43,7 +43,7 @@ impl EventLoop {
         let now = self.now();
         self.parts.discovery.survey_ended(&survey, &findings, now, |name| {
             Some(match self.peers.get(&self.peers.holder_of(name)?) {
-                Some(peer) => NameHolder::Hosted { cluster: peer.cluster(), has_caught_up: peer.has_caught_up },
+                Some(peer) => NameHolder::Hosted { cluster: peer.cluster(), has_caught_up: peer.has_caught_up() },
                 None => NameHolder::Starting,
             })
         });

@@ -74,8 +74,8 @@ pub(crate) struct HostedPeer {
     standing: Standing,
     /// Describes the problem while the replay of the peer's service contradicts the recorded hash chain.
     pub(crate) wrong_replay: Option<String>,
-    /// The first entry whose replay no recorded chain checks. It is logged once the peer turns out to run a service.
-    pub(crate) first_unrecorded: Option<Index>,
+    /// It is logged once the peer turns out to run a service.
+    pub(crate) unchecked_replay: Option<UncheckedReplay>,
     /// The log write that records a new snapshot. Older snapshots may be deleted once this write is durable and the
     /// machine has reached the snapshot.
     pub(crate) snapshot_write: Option<(WriteToken, LogPosition)>,
@@ -87,8 +87,7 @@ pub(crate) struct HostedPeer {
     pub(crate) durable_write: WriteToken,
     /// What the peer knows about the cluster's other peers in addition to its log.
     pub(crate) directory: PeerDirectory,
-    /// Whether the peer has been a voter with all committed entries at some moment since the node started.
-    pub(crate) has_caught_up: bool,
+    has_caught_up: bool,
     /// Changes with the peer's location: the index of its configuration, and whether it is current.
     pub(crate) location_version: watch::Sender<(Index, bool)>,
     pub(crate) contacts: Contacts,
@@ -116,6 +115,13 @@ pub(crate) struct HostedPeer {
     pub(crate) usage: PeerUsage,
 }
 
+/// The entries whose replay no recorded hash chain checks.
+pub(crate) struct UncheckedReplay {
+    pub(crate) from: Index,
+    /// The engine of the last record, if it differs from this one.
+    pub(crate) former_engine: Option<String>,
+}
+
 impl HostedPeer {
     pub(crate) fn new(
         record: PeerRecord,
@@ -137,7 +143,7 @@ impl HostedPeer {
             machine_state: MachineState::Loaded,
             standing: Standing::Member,
             wrong_replay: None,
-            first_unrecorded: None,
+            unchecked_replay: None,
             snapshot_write: None,
             snapshot_failure: None,
             defect: None,
@@ -169,6 +175,18 @@ impl HostedPeer {
     /// Records that the machine has got a job. No set of the node's peers depends on this transition.
     pub(crate) fn machine_used(&mut self) {
         self.machine_state.apply(Transition::Used);
+    }
+
+    /// Whether the peer has been a voter with all committed entries at some moment since the node started.
+    pub(crate) fn has_caught_up(&self) -> bool {
+        self.has_caught_up
+    }
+
+    /// Records that moment, from which the peer vouches for its location.
+    pub(crate) fn mark_caught_up(&mut self) {
+        assert!(!self.has_caught_up, "a peer catches up once");
+        self.has_caught_up = true;
+        self.announce_location();
     }
 
     /// Whether the peer has not stopped.

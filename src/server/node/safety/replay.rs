@@ -27,9 +27,14 @@ impl ServiceRecord {
         Self { position, chain, engine: Cow::Borrowed(THIS_ENGINE.as_str()) }
     }
 
+    /// The engine that has computed the chain, unless it is this one.
+    pub(in crate::server::node) fn other_engine(&self) -> Option<&str> {
+        (self.engine != *THIS_ENGINE).then_some(&self.engine)
+    }
+
     /// Describes a peer whose replay has contradicted this record, and what the operator should do.
     pub(in crate::server::node) fn contradiction(&self, name: &str) -> String {
-        let remedy = if self.engine == *THIS_ENGINE {
+        let remedy = if self.other_engine().is_none() {
             "undo what has changed on this system, delete `compiled` in log_dir, and restart the node"
         } else {
             "start the cluster's nodes on the former engine again"
@@ -53,7 +58,9 @@ mod tests {
         let same = ServiceRecord::new(LogPosition::ZERO, HashChain(1));
         assert!(same.contradiction("shop").contains("delete `compiled`"));
 
-        let text = ServiceRecord { engine: "wasmtime 1".into(), ..same }.contradiction("shop");
+        let other = ServiceRecord { engine: "wasmtime 1".into(), ..same.clone() };
+        assert_eq!([same.other_engine(), other.other_engine()], [None, Some("wasmtime 1")]);
+        let text = other.contradiction("shop");
         assert!(["from wasmtime 1,", ENGINE, "on the former engine"].iter().all(|part| text.contains(part)), "{text}");
     }
 

@@ -1,13 +1,13 @@
 //! Decides when a service's changes are committed to its database, and switches to the new checkpoint afterwards.
 //!
 //! The replica asks for a snapshot when the log has grown. A short log can change a lot, so the host also asks for one
-//! when many changes have accumulated, or a restart would take long to replay the entries. If changes arrive faster than
-//! they are committed, or commits fail, the replica holds further entries back.
+//! when many changes have accumulated, when a restart would take long to replay the entries, and after an upgrade. If
+//! changes arrive faster than they are committed, or commits fail, the replica holds further entries back.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::machine::Machine;
+use crate::machine::{Applied, Machine, Outcome};
 use crate::raft::SnapshotMeta;
 use crate::server::workers::common::Common;
 use crate::server::workers::job::MachineEvent;
@@ -35,7 +35,9 @@ pub(in crate::server::workers) struct Checkpoints {
     /// Whether the replica was told to hold entries back.
     is_full: bool,
     /// The CPU time of the entries since the last commit began.
-    pub(super) replay_time: Duration,
+    replay_time: Duration,
+    /// Whether one of those entries is an upgrade. Even a refused one keeps a build on the disk until a checkpoint.
+    has_upgrade: bool,
     /// [`MAX_REPLAY_TIME`], except in tests.
     pub(in crate::server::workers) due_time: Duration,
     /// [`MAX_CHANGES_BYTES`], except in tests.
@@ -51,6 +53,7 @@ impl Default for Checkpoints {
             has_asked: false,
             is_full: false,
             replay_time: Duration::ZERO,
+            has_upgrade: false,
             due_time: MAX_REPLAY_TIME,
             due_bytes: MAX_CHANGES_BYTES,
             max_bytes: MAX_MEMORY_BYTES,
@@ -59,12 +62,20 @@ impl Default for Checkpoints {
 }
 
 impl Checkpoints {
+    /// Records entries that have taken this much CPU time.
+    pub(super) fn applied(&mut self, applied: &[Applied], took: Duration) {
+        self.replay_time += took;
+        self.has_upgrade |=
+            applied.iter().any(|it| matches!(it.outcome, Outcome::Upgraded { .. } | Outcome::NotUpgraded(_)));
+    }
+
     /// Freezes the changes so far, and hands them to another thread to commit.
     pub(in crate::server::workers) fn begin_commit(&mut self, common: &mut Common, meta: SnapshotMeta) {
         let Some(task) = freeze(common, meta) else { return common.events.push(MachineEvent::SnapshotDeclined) };
         self.is_committing = true;
         self.has_asked = false;
         self.replay_time = Duration::ZERO;
+        self.has_upgrade = false;
         common.tasks.snapshot = Some(SnapshotTask::Commit(Box::new(task)));
     }
 
@@ -83,7 +94,8 @@ impl Checkpoints {
     pub(super) fn report(&mut self, common: &Common, events: &mut Vec<MachineEvent>) {
         let state = common.machine().and_then(Machine::service).map(|service| service.state());
         let (written_bytes, memory_bytes) = state.map_or((0, 0), |state| (state.written_bytes(), state.memory_bytes()));
-        let is_due = written_bytes.max(memory_bytes) > self.due_bytes || self.replay_time > self.due_time;
+        let has_many_changes = written_bytes.max(memory_bytes) > self.due_bytes;
+        let is_due = has_many_changes || self.replay_time > self.due_time || self.has_upgrade;
         if is_due && !self.has_asked && !self.is_committing {
             self.has_asked = true;
             events.push(MachineEvent::SnapshotWanted);

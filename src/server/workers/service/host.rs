@@ -29,7 +29,7 @@ impl ServiceHost {
         let cold = runner.machine().filter(|_| self.prefetcher.is_useful(run.entries.len()));
         let calls = cold.and_then(|machine| machine.trial_calls(&run.entries));
         let outcome = self.prefetcher.run(run.entries.len(), calls, || runner.apply(run, &mut common.source))?;
-        self.checkpoints.replay_time += thread_cpu_time().saturating_sub(before);
+        self.checkpoints.applied(&outcome.applied, thread_cpu_time().saturating_sub(before));
 
         self.live_queries.applied(&outcome.applied);
         if let Some(last) = run.entries[..outcome.applied.len()].last() {

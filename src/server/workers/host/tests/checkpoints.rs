@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use super::views::answer_of;
 use super::*;
 use crate::interface::Value;
+use crate::raft::Upgrade;
 use crate::service::testing::Seats;
 
 /// The files of a peer whose state is only in its database.
@@ -295,6 +296,24 @@ fn expensive_entries_make_a_snapshot_due_although_they_change_nothing() {
     let task = begin(&mut host, 2);
     let events = host.run(task.run());
     assert!(matches!(events[..], [MachineEvent::SnapshotTaken(..)]), "it counts from zero again: {events:?}");
+}
+
+#[test]
+fn an_upgrade_makes_one_snapshot_due_even_if_it_is_refused() {
+    let peer = TestPeer::with_seats();
+    let mut host = peer.seats_host();
+    let to = peer.genesis.component;
+    for (index, from) in [(2, to), (3, Digest::of(b"another build"))] {
+        let payload = Payload::Upgrade(Upgrade { from, to, migration: None }.into());
+        let events = peer.call(&mut host, &[Entry { payload, ..entry(index, "") }]);
+        let [MachineEvent::SnapshotWanted, MachineEvent::Applied(applied), ..] = &events[..] else {
+            panic!("{events:?}")
+        };
+        assert_eq!(matches!(applied[0].outcome, Outcome::Upgraded { .. }), from == to, "{applied:?}");
+
+        let task = begin(&mut host, index);
+        end(&mut host, task);
+    }
 }
 
 #[test]
