@@ -2,12 +2,14 @@
 
 use std::time::{Duration, Instant};
 
-use futures_util::future::{join_all, try_join_all};
-use tokio::time::timeout;
+use futures_util::future::{join, join_all, try_join_all};
+use tokio::time::{sleep, timeout};
 use zraft::client::Session;
+use zraft::settings::Budgets;
 use zraft::transport::{Credentials, TlsFiles};
 use zraft::{Cluster, ErrorKind, JsonApi, Result};
 use zraft_test_support::accounts::{ACCOUNTS, Action, Command, Query, Reply, View, applied};
+use zraft_test_support::usage::Process;
 
 use crate::harness::{MAX_WAIT, MAX_WORK, Nodes, runtime};
 
@@ -17,13 +19,16 @@ type Accounts = Cluster<JsonApi<Command, Query, Reply>>;
 const SLOW_ROUNDS: u64 = 20_000_000;
 const SHORT_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// How many writes a handle has in flight.
+const IN_FLIGHT: usize = 256;
+
 fn start(settings: &str) -> Nodes {
     let mut nodes = Nodes::prepare(1);
     nodes.start_node_with(0, settings);
     nodes.provide_compiled(ACCOUNTS);
     let file = nodes.folder().join("accounts.wasm");
     std::fs::write(&file, ACCOUNTS).unwrap();
-    nodes.create("accounts", file.to_str().unwrap(), &[]);
+    nodes.create("accounts", file.to_str().unwrap(), &["--apply-fuel", &Budgets::MAX_FUEL.to_string()]);
     nodes
 }
 
@@ -51,9 +56,31 @@ fn slow_command() -> Command {
     Command::new(Action::Nothing).with_rounds(SLOW_ROUNDS)
 }
 
-/// Sends more writes than a handle has in flight, and checks their results against the state after a restart. Returns how
-/// many of those in flight were applied.
-fn overload_with_writes(settings: &str) -> usize {
+/// How many rounds take this much CPU time on this machine. It runs queries, whose cost does not affect later commands.
+async fn rounds_for(nodes: &Nodes, accounts: &Accounts, time: Duration) -> u64 {
+    let process = Process(nodes.process_id(0));
+    let query = Query::new(View::Online).with_rounds(SLOW_ROUNDS);
+    // The first one also builds an instance.
+    accounts.read(&query).await.unwrap();
+
+    let before = process.time();
+    let mut rounds = 0;
+    while process.time() - before < Duration::from_secs(1) {
+        accounts.read(&query).await.unwrap();
+        rounds += SLOW_ROUNDS;
+    }
+    (rounds as f64 * time.div_duration_f64(process.time() - before)) as u64
+}
+
+/// What became of the writes in flight. Later ones can fail without ever reaching the leader.
+struct InFlight {
+    applied: usize,
+    /// Those whose error says so.
+    not_applied: usize,
+}
+
+/// Sends more writes than a handle has in flight, and checks their results against the state after a restart.
+fn overload_with_writes(settings: &str) -> InFlight {
     let mut nodes = start(settings);
     let results = runtime().block_on(async {
         let accounts = open(&nodes, SHORT_TIMEOUT).await;
@@ -79,18 +106,28 @@ fn overload_with_writes(settings: &str) -> usize {
             Err(error) => assert_eq!((error.kind(), times), (ErrorKind::Unavailable, 0), "{error}"),
         }
     }
-    applied.range(..256).count()
+    let errors = results[..IN_FLIGHT].iter().filter_map(|result| result.as_ref().err());
+    InFlight {
+        applied: applied.range(..IN_FLIGHT as u64).count(),
+        not_applied: errors.filter(|error| !error.may_be_applied()).count(),
+    }
 }
 
 #[test]
 fn late_writes_of_a_handle_are_dropped_and_none_is_misreported() {
-    assert!((1..256).contains(&overload_with_writes("")));
+    // A stalled machine can make the leader's refusals miss the deadline, but not in each attempt.
+    let is_told = (0..3).any(|_| {
+        let InFlight { applied, not_applied } = overload_with_writes("");
+        assert!((1..IN_FLIGHT).contains(&applied));
+        2 * not_applied > IN_FLIGHT - applied
+    });
+    assert!(is_told, "most dropped writes do not say that they were not applied");
 }
 
 #[test]
 #[ignore = "the backlog takes half a minute"]
 fn below_level_9_the_writes_that_were_sent_still_run() {
-    assert_eq!(overload_with_writes("feature_level = 8"), 256);
+    assert_eq!(overload_with_writes("feature_level = 8").applied, IN_FLIGHT);
 }
 
 #[test]
@@ -115,6 +152,10 @@ fn late_watches_are_shed_and_leave_the_other_triggers_armed() {
 #[ignore = "takes over a minute"]
 fn only_the_session_of_a_dead_owner_ends_while_the_machine_is_a_minute_behind() {
     const TTL: Duration = Duration::from_secs(10);
+    const MINUTE: Duration = Duration::from_secs(60);
+    /// Few enough to enter the log at once, while the leader takes them for cheap.
+    const COMMANDS: u64 = 8;
+
     let nodes = start("");
     runtime().block_on(async {
         let sign_in = |user: &str| Command::new(Action::SignIn(user.to_owned()));
@@ -124,21 +165,29 @@ fn only_the_session_of_a_dead_owner_ends_while_the_machine_is_a_minute_behind() 
         let (dead, _) = Session::connect(nodes.client(), nodes.peers("accounts"), TTL).await.unwrap();
         dead.write_ephemeral(serde_json::to_vec(&sign_in("dead")).unwrap()).await.unwrap();
 
-        let writers = join_all((0..8).map(|_| open(&nodes, 10 * MAX_WORK))).await;
-        let burst = async |command: Command| {
-            try_join_all(writers.iter().cycle().take(8 * 256).map(|writer| writer.write(&command))).await.unwrap();
+        let writer = open(&nodes, 10 * MAX_WORK).await;
+        let burst = async |command: Command, count: u64| {
+            try_join_all((0..count).map(|_| writer.write(&command))).await.unwrap();
         };
-        // Cheap commands widen the leader's window, so that the slow ones enter the log at once.
-        for _ in 0..8 {
-            burst(Command::new(Action::Nothing)).await;
-        }
+        let rounds = rounds_for(&nodes, &writer, MINUTE * 3 / 2).await / COMMANDS;
+        // These lower the leader's estimate of a command's cost.
+        burst(Command::new(Action::Nothing), 2_048).await;
+
+        let last = || nodes.status(&nodes.peers("accounts")[0]).and_then(|status| status["last"].as_u64());
+        let backlog_end = last().unwrap() + COMMANDS;
+        let logged = async {
+            while last() < Some(backlog_end) {
+                sleep(Duration::from_millis(100)).await;
+            }
+            Instant::now()
+        };
         drop(dead);
+        let backlog = join(burst(Command::new(Action::Nothing).with_rounds(rounds), COMMANDS), logged);
         tokio::select! {
-            () = burst(slow_command()) => {}
+            ((), logged_at) = backlog => assert!(logged_at.elapsed() >= MINUTE, "{:?}", logged_at.elapsed()),
             () = live.suspended() => panic!("the session of a live client is suspended"),
         }
 
-        // A first query would wait for a replay of all slow commands.
         nodes.until_logged(0, r#"signed out: {"dead"}"#);
         live.write(&Command::new(Action::Nothing)).await.unwrap();
     });

@@ -113,6 +113,25 @@ fn arguments_in_a_body_or_a_url() {
     }
 }
 
+/// A probe waits while the listener's thread works on a call. That work must end at the limit of a call, so it is
+/// compared with the work for a call that is barely too large.
+#[test]
+fn a_call_far_beyond_the_limit_holds_up_probes_no_longer_than_one_just_beyond_it() {
+    let node = Node::start();
+    let process = Process(node.api.nodes.process_id(0));
+    let listener_time = || process.time_of("zraft-http") + process.time_of("zraft-io");
+
+    let [just_beyond, six_times_that] = [EMPTY_CONTACTS_BYTES / 6, EMPTY_CONTACTS_BYTES].map(|size_bytes| {
+        let body = format!("[{}]", array("{}", size_bytes));
+        let before = listener_time();
+        for _ in 0..5 {
+            assert_eq!(node.send("POST /v1/contacts/call/add", "", &body).status, 413);
+        }
+        listener_time().saturating_sub(before)
+    });
+    assert!(six_times_that < 3 * just_beyond, "{six_times_that:?} of CPU time against {just_beyond:?}");
+}
+
 #[test]
 fn messages_on_a_socket() {
     let [empty, nested] = [array("{}", EMPTY_CONTACTS_BYTES), array(NESTED_OBJECTS, MAX_JSON_BYTES)];

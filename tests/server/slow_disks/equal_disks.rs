@@ -1,10 +1,11 @@
 //! Tests clusters in which every sync of every node takes longer than the election timeout.
 
 use zraft::transport::{Credentials, TlsFiles};
+use zraft::types::PeerId;
 use zraft::{Cluster, JsonApi};
 
 use super::{delay, start_nodes, state_dir, until_warning};
-use crate::harness::{MAX_WORK, Nodes, runtime};
+use crate::harness::{MAX_WORK, Nodes, runtime, until_some};
 
 type Counter = JsonApi<i64, (), i64>;
 
@@ -13,6 +14,10 @@ async fn connect(nodes: &Nodes, count: usize) -> Cluster<Counter> {
     let credentials = Credentials::load(&TlsFiles::in_folder(&nodes.certs(), "admin")).unwrap();
     let zraft = zraft::connect(addresses.join(","), credentials).await.unwrap();
     zraft.with_timeout(MAX_WORK).cluster("counter").await.unwrap()
+}
+
+fn term(nodes: &Nodes, peer: &PeerId) -> u64 {
+    until_some("the peer reports its term", || nodes.status(peer)?["term"].as_u64())
 }
 
 /// Writes and reads while the disks are slow, and again after the leader was killed, if there are other nodes.
@@ -37,17 +42,27 @@ fn serves(count: usize, sync_ms: u64) {
     }
     (2..=3).for_each(count_to);
     (0..count).for_each(|number| until_warning(&nodes, number, "ms for a sync"));
-    // These outlast the time after which an unhealthy leader hands over.
-    (4..=7).for_each(count_to);
 
-    // The term could also rise because the machine is busy.
+    // Four writes outlast the time after which an unhealthy leader hands over. A busy machine can cause an election
+    // too, but not in each attempt.
+    let terms = || Vec::from_iter(nodes.peers("counter").iter().map(|peer| term(&nodes, peer)));
+    let mut sum = 3;
+    let keeps_term = (0..3).any(|_| {
+        let before = terms();
+        (sum + 1..=sum + 4).for_each(count_to);
+        sum += 4;
+        terms() == before
+    });
+    assert!(keeps_term, "the term keeps rising: {:?}", terms());
+
+    // No election at all may be due to the disks.
     for log in (0..count).map(|number| nodes.log(number)) {
         assert!(!log.contains("stepped down: the disk") && !log.contains("Disk(Slow)"), "{log}");
     }
 
     if count > 1 {
         nodes.kill(nodes.leader("counter"));
-        count_to(8);
+        count_to(sum + 1);
     }
 }
 
