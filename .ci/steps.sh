@@ -165,7 +165,7 @@ step_systems() {
     fi
 
     needs faketime script:bsdutils
-    test_some --test server archive_requests:: -- --ignored
+    test_some --test server -- --ignored archive_requests:: upgrade_trials::
 }
 
 step_s3() {
@@ -301,7 +301,7 @@ step_api() {
 
 # All ignored tests that no other step runs, so that none is forgotten.
 step_long_nodes() {
-    local others=(--skip archive:: --skip archive_requests:: --skip without_a_network)
+    local others=(--skip archive:: --skip archive_requests:: --skip upgrade_trials:: --skip without_a_network)
     if ! unshare --user --map-root-user --mount true; then
         skip_part "this machine allows no user namespaces"
         others+=(--skip other_systems::)

@@ -91,6 +91,8 @@ pub mod store;
 #[doc(hidden)]
 pub mod archive;
 #[cfg(feature = "server")]
+mod backend_state;
+#[cfg(feature = "server")]
 #[doc(hidden)]
 pub mod cli;
 #[cfg(feature = "server")]

@@ -139,12 +139,7 @@ impl Machine {
             return refusal_as_value(factory.take_over(at, previous, migration.as_ref()).map(Instance::from));
         }
 
-        let origin = Origin {
-            version: self.backend_version.clone(),
-            config: self.genesis.config.clone(),
-            migration,
-            seed: self.seed,
-        };
+        let origin = self.origin(migration);
         let mut reader = self.instance.read_state(at, budget)?;
         let mut died = None;
         let mut chunks = || -> Result<Option<Bytes>, String> {
@@ -157,6 +152,23 @@ impl Machine {
         }
         reader.close()?;
         refusal_as_value(restored)
+    }
+
+    /// What an instance that restores the current state is told about it.
+    pub(crate) fn origin(&self, migration: Option<Bytes>) -> Origin {
+        let config = self.genesis.config.clone();
+        Origin { version: self.backend_version.clone(), config, migration, seed: self.seed }
+    }
+
+    /// Writes the state as an upgrade under this budget reads it. After a fault, the machine is dead.
+    #[cfg(feature = "server")]
+    pub(crate) fn write_for_upgrade(
+        &mut self,
+        budget: Budget,
+        sink: &mut dyn FnMut(Bytes) -> Result<(), String>,
+    ) -> Result<(), super::SnapshotError> {
+        let reader = self.instance.read_state(self.moment(), budget)?;
+        crate::component::copy_state(reader, Self::MAX_CHUNK_BYTES, sink)
     }
 }
 

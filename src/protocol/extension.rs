@@ -96,6 +96,21 @@ pub(crate) enum ExtensionRequest {
     DeleteLeftovers { peer: String },
     /// From nodes and administrators only.
     ReviewArchives(ArchiveReview),
+    /// Has the leader try an upgrade on a copy of the state. The component follows on the stream. The answer is an
+    /// [`UpgradeTrial`](super::UpgradeTrial) in [`Reply::Answered`], or the refusal that the upgrade would get.
+    TryUpgrade { peer: String, upgrade: UpgradeCluster, timeout_ms: u64 },
+    /// Asks for the running component from this byte on. Needs admin access. The answer is a [`ComponentPart`] in
+    /// [`Reply::Answered`].
+    Component { peer: String, offset: u64, timeout_ms: u64 },
+}
+
+/// A part of the component that a cluster runs.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ComponentPart {
+    pub(crate) component: Digest,
+    /// The size of the whole component.
+    pub(crate) size_bytes: u64,
+    pub(crate) data: Bytes,
 }
 
 /// Names a session, and proves that the sender owns it.

@@ -53,6 +53,8 @@ pub use canary::RunCanary;
 pub use canary::{CanaryDifference, CanaryEnd, CanaryReport, MAX_CANARY_DIFFERENCES, MAX_CANARY_MS};
 #[doc(hidden)]
 pub use data::DataPart;
+#[cfg(feature = "server")]
+pub(crate) use data::NO_TABLES;
 pub use data::{DataItem, DataRead, DataWrite, DataWritten, Lifetime, TableSize, UpgradePlan, UpgradeTarget};
 pub use erasure::{Retained, RetainedStream};
 pub use error::RequestError;
@@ -113,7 +115,7 @@ pub use status::{
 pub use timers::{TimerAction, TimerFailure, TimerInfo, TimerPage};
 #[doc(hidden)]
 pub use upgrade::UpgradeCluster;
-pub use upgrade::{MAX_MIGRATION_BYTES, UpgradeRefusal, UpgradeStatus};
+pub use upgrade::{MAX_MIGRATION_BYTES, UpgradeRefusal, UpgradeStatus, UpgradeTrial};
 
 use crate::settings::ExtendedSettings;
 

@@ -49,6 +49,23 @@ pub struct UpgradeStatus {
     pub result: Result<String, UpgradeRefusal>,
 }
 
+/// What the leader has found by trying an upgrade on a copy of a backend's state, in sentences for an operator.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct UpgradeTrial {
+    /// The build whose state was to be tried. `None` if there is nothing to try, as for a service, or if the leader's
+    /// version of zraft has no trials.
+    pub from: Option<Digest>,
+    /// Whether the new build has taken over the state, and restored its own snapshot of it.
+    pub has_run: bool,
+    /// What changes with consent or needs none, and what could not be checked.
+    pub changes: Vec<String>,
+    /// What would be lost without consent, or why the trial could not run.
+    pub warnings: Vec<String>,
+    /// The same, if the new build asks for strict upgrades. The upgrade must then not be proposed.
+    pub refusals: Vec<String>,
+}
+
 /// Why an upgrade failed. All replicas keep the old component.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum UpgradeRefusal {

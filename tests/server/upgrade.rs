@@ -170,8 +170,11 @@ fn if_a_backend_does_not_accept_the_state_all_replicas_keep_the_old_one() {
     nodes.run_ok(&["kv", "put", &peer, "a", "1"]);
     let dies = wat::parse_str(MINIMAL.replace(FINISH, &FINISH.replace("(i32.const 1024)", "unreachable"))).unwrap();
     let file = write_component(&nodes, "dies.wasm", &dies);
-    let said = nodes.run_err(1, &["upgrade", &peer, "--backend", &file]);
-    assert!(said.contains("trap") && said.contains("keeps the old component"), "{said}");
+    // Without a trial, the replicas find out.
+    for options in [&[][..], &["--skip-trial"]] {
+        let said = nodes.run_err(1, &[&["upgrade", &peer, "--backend", &file], options].concat());
+        assert!(said.contains("trap") && said.contains("keeps the old component"), "{said}");
+    }
     let all_say = |what: &str| {
         until("all replicas say so", || {
             let says = |peer: &PeerId| nodes.run_ok(&["status", &peer.to_string()]).contains(what);
@@ -182,7 +185,8 @@ fn if_a_backend_does_not_accept_the_state_all_replicas_keep_the_old_one() {
     until_on(&nodes, &peers, Digest::of(KV));
 
     // A backend can also refuse the state by returning an error.
-    let refused = runtime().block_on(async { nodes.client().upgrade(&peers[1], COUNTER.into(), None, MAX_WORK).await });
+    let refused = runtime()
+        .block_on(async { nodes.client().admin(peers.clone()).upgrade_untried(COUNTER.into(), None, MAX_WORK).await });
     let is_refusal = |error: &MembershipError| {
         matches!(error, MembershipError::Failed(RequestError::NotUpgraded(UpgradeRefusal::Refused(_))))
     };

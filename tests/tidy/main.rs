@@ -27,7 +27,7 @@ const LAYERS: [&[&str]; 19] = [
     &["replica", "comparison"],
     &["sys"],
     &["permission", "temporary", "https", "cache", "rate_limit", "task"],
-    &["store", "wasm", "transport"],
+    &["store", "wasm", "transport", "backend_state"],
     &["archive", "client"],
     // The server.
     &["feed", "clocks", "token", "store_histories", "memory", "deletions"],

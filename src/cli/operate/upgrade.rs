@@ -2,6 +2,7 @@
 
 mod activity;
 mod backend;
+mod canary;
 pub(in crate::cli) mod plan;
 mod waves;
 
@@ -15,8 +16,9 @@ use serde_json::json;
 
 use crate::cli::common::component_file::{COMPILING, component_progress, read_component};
 use crate::cli::common::connect::{Identity, Peers};
-use crate::cli::common::input::bytes_of;
+use crate::cli::common::input::{bytes_of, confirm};
 use crate::cli::common::output::{Failure, Output, complain};
+use crate::cli::common::printable::in_line;
 use crate::cli::common::progress;
 use crate::cli::common::runtime::block_on;
 use crate::cli::common::selection::{Selected, Selection};
@@ -30,8 +32,7 @@ use crate::feature_level::FeatureLevel;
 use crate::interface::{Interface, breaking};
 use crate::protocol::pending_work::LEADER_TOO_OLD;
 use crate::protocol::{
-    CanaryEnd, CanaryReport, MAX_CANARY_MS, MAX_MIGRATION_BYTES, RequestError, UpgradePlan, UpgradeRefusal,
-    UpgradeTarget,
+    CanaryReport, MAX_CANARY_MS, MAX_MIGRATION_BYTES, RequestError, UpgradePlan, UpgradeRefusal, UpgradeTarget,
 };
 use crate::server::node::parse_millis;
 use crate::tools::project::{is_described, is_service};
@@ -58,15 +59,19 @@ pub(in crate::cli) struct Upgrade {
     /// Argument for the new component's migration; `-` reads standard input.
     #[arg(long, value_name = "DATA", allow_hyphen_values = true)]
     migrate: Option<OsString>,
-    /// Allow the loss of this data: a table, a kind of timer, a field as `table.field`, or a stream with events that a
-    /// push has yet to deliver. `description` allows a service without one, and `migration/NAME` one that lacks a
-    /// migration which has run. Can be repeated.
+    /// Allow the loss of this data: a table, a kind of timer, a field as `table.field`, a field of a backend's state as
+    /// the trial names it, or a stream with events that a push has yet to deliver. `description` allows a service without
+    /// one, and `migration/NAME` one that lacks a migration which has run. Can be repeated.
     #[arg(long, value_name = "NAME")]
     drop: Vec<String>,
-    /// Only print what the upgrade would change. Exits 1 if it would be refused. For a backend, that covers its events
-    /// and timers, but not its state.
+    /// Only print what the upgrade would change. Exits 1 if it would be refused. A backend is tried on a copy of its
+    /// state, as before every upgrade.
     #[arg(long, conflicts_with = "canary")]
     dry_run: bool,
+    /// Do not try a backend on a copy of its state first. Nothing then notices if the new build drops a field, or cannot
+    /// restore its own snapshots.
+    #[arg(long, conflicts_with = "canary")]
+    skip_trial: bool,
     /// Refuse the upgrade of a service, and exit 1, if it would break clients of the current one.
     #[arg(long, conflicts_with = "canary")]
     deny_breaking: bool,
@@ -101,6 +106,8 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long the upgrade of a backend waits for a plan that nobody has asked for.
 const OPTIONAL_PLAN_TIMEOUT: Duration = Duration::from_secs(5);
 
+const TRYING: &str = "the leader compiles the component, and tries it on a copy of the state";
+
 /// The component that clusters are upgraded to.
 struct New {
     component: Bytes,
@@ -127,6 +134,10 @@ struct Preview {
     breaking: Vec<String>,
     /// Set if the cluster needs no consent, and would pass it on to its backend as the argument of the migration.
     omits_consent: bool,
+    /// Whether a backend was tried on its state.
+    is_tried: bool,
+    /// What a backend would lose without consent, or why it could not be tried.
+    warnings: Vec<String>,
 }
 
 impl Upgrade {
@@ -135,7 +146,7 @@ impl Upgrade {
         let migration = self.migration()?;
         if let Some(peers) = self.peers.as_ref().filter(|_| self.canary) {
             let (peer, report) = block_on(self.run_canary(peers, component, migration))?;
-            return show(&report, &peer, output);
+            return canary::show(&report, &peer, output);
         }
 
         block_on(async {
@@ -179,15 +190,21 @@ impl Upgrade {
             if self.dry_run && is_new_service {
                 return upgrade(cluster).await;
             }
-            let preview = self.preview(&admin, new).await?;
-            if let Some(current) = cluster.component.filter(|_| self.dry_run) {
+            let preview = self.preview(client, &admin, new).await?;
+            if !self.dry_run {
+                // The output for JSON prints no plan. Each upgrade prints its own.
+                return self.show(&preview, Output::new(true));
+            }
+
+            if let Some(current) = cluster.component {
                 let json = json!({
                     "from": current.to_string(), "backend": new.digest.to_string(), "changes": preview.plan.changes,
+                    "warnings": preview.warnings,
                 });
                 cluster.output.result(format_args!("dry run: it runs the backend {current}"), &json);
             }
-            // The output for JSON prints no plan. Each upgrade prints its own.
-            self.show(&preview, if self.dry_run { cluster.output } else { Output::new(true) })
+            self.show(&preview, cluster.output)?;
+            self.warn(&preview, &cluster.peers).await
         };
         waves.run(check, &upgrade, output).await
     }
@@ -214,8 +231,9 @@ impl Upgrade {
         if self.dry_run && matches!(new.kind, NewKind::Backend(_)) {
             self.check_kind(&admin, false).await?;
         }
-        let preview = self.preview(&admin, new).await?;
+        let preview = self.preview(client, &admin, new).await?;
         self.show(&preview, output)?;
+        self.warn(&preview, peers).await?;
         if self.dry_run {
             report_dry_run(new, &preview, output);
             return Ok(());
@@ -242,6 +260,24 @@ impl Upgrade {
     fn show(&self, preview: &Preview, output: Output) -> Result<(), Failure> {
         plan::show(&preview.plan, output)?;
         plan::show_breaking(&preview.breaking, self.deny_breaking, output)
+    }
+
+    /// Prints the warnings of a trial, and asks at a terminal whether to upgrade anyway.
+    async fn warn(&self, preview: &Preview, peers: &Peers) -> Result<(), Failure> {
+        if preview.warnings.is_empty() {
+            return Ok(());
+        }
+
+        for warning in &preview.warnings {
+            complain(format_args!("warning: {peers}: {}", in_line(warning.as_bytes())));
+        }
+        if !self.dry_run {
+            confirm(&format!("Upgrade {peers} anyway?")).await
+        } else if preview.is_tried {
+            Ok(())
+        } else {
+            Err(Failure::unfinished("the dry run could not try the upgrade, so it might still fail or lose data"))
+        }
     }
 
     fn timeout(&self) -> Duration {
@@ -271,9 +307,12 @@ impl Upgrade {
         Ok(progress::during(running, async || component_progress(&client, size_bytes, "the canary runs")).await?)
     }
 
-    async fn preview(&self, admin: &ClusterAdmin, new: &New) -> Result<Preview, Failure> {
+    async fn preview(&self, client: &Client, admin: &ClusterAdmin, new: &New) -> Result<Preview, Failure> {
         match &new.kind {
-            NewKind::Backend(backend) => self.preview_backend(admin, backend).await,
+            NewKind::Backend(backend) => {
+                let preview = self.preview_backend(admin, backend).await?;
+                if self.skip_trial { Ok(preview) } else { self.add_trial(client, admin, new, preview).await }
+            }
             NewKind::Service(target, interface) => self.preview_service(admin, target, interface).await,
             NewKind::UnplannedService => Ok(Preview::default()),
         }
@@ -298,6 +337,22 @@ impl Upgrade {
         Ok(Preview { plan, omits_consent: pending.level < FeatureLevel::KEPT_EVENTS, ..Preview::default() })
     }
 
+    async fn add_trial(
+        &self,
+        client: &Client,
+        admin: &ClusterAdmin,
+        new: &New,
+        mut preview: Preview,
+    ) -> Result<Preview, Failure> {
+        let size_bytes = new.component.len() as u64;
+        let trying = admin.try_upgrade(new.component.clone(), new.migration.clone(), self.timeout());
+        let trial = progress::during(trying, async || component_progress(client, size_bytes, TRYING)).await?;
+
+        preview.plan.changes.extend(trial.changes);
+        preview.plan.refusals.extend(trial.refusals);
+        Ok(Preview { from: trial.from, is_tried: trial.has_run, warnings: trial.warnings, ..preview })
+    }
+
     async fn preview_service(
         &self,
         admin: &ClusterAdmin,
@@ -312,7 +367,7 @@ impl Upgrade {
         let next = next.map_err(|error| Failure::failed(error.to_string()))?;
         let mut breaking = breaking::changes(&current, interface);
         breaking.extend(description::breaking::changes(&described.unwrap_or_default(), &next.unwrap_or_default()));
-        Ok(Preview { from: Some(from), plan, breaking, omits_consent: false })
+        Ok(Preview { from: Some(from), plan, breaking, ..Preview::default() })
     }
 
     /// Returns the entry from which the cluster runs the component, or `None` if it did so already.
@@ -325,12 +380,7 @@ impl Upgrade {
         migration: Option<Bytes>,
     ) -> Result<Option<Index>, Failure> {
         let size_bytes = component.len() as u64;
-        let upgrading = async {
-            match preview.from {
-                Some(from) => admin.upgrade_from(from, component, migration, self.timeout()).await,
-                None => admin.upgrade(component, migration, self.timeout()).await,
-            }
-        };
+        let upgrading = admin.propose_upgrade(preview.from, component, migration, self.timeout());
         let upgraded = progress::during(upgrading, async || component_progress(client, size_bytes, COMPILING)).await;
 
         if preview.plan.needs_preparation
@@ -352,71 +402,23 @@ fn report(peers: &Peers, digest: Digest, index: Option<Index>, preview: &Preview
         text,
         &json!({
             "backend": digest.to_string(), "index": index.map(|index| index.0), "changes": preview.plan.changes,
-            "breaking": preview.breaking,
+            "breaking": preview.breaking, "warnings": preview.warnings,
         }),
     );
 }
 
-fn report_dry_run(New { digest, kind, .. }: &New, Preview { plan, breaking, .. }: &Preview, output: Output) {
-    let text = if let NewKind::Backend(_) = kind {
-        "dry run: nothing was changed; --canary tests whether the new backend accepts the state"
+fn report_dry_run(New { digest, kind, .. }: &New, preview: &Preview, output: Output) {
+    let Preview { plan, breaking, warnings, is_tried, .. } = preview;
+    let text = if *is_tried {
+        "dry run: nothing was changed; the new backend takes over the state, and restores its own snapshot"
+    } else if let NewKind::Backend(_) = kind {
+        "dry run: nothing was changed; the new backend was not tried on the state"
     } else if plan.needs_preparation {
         "dry run: the descriptions allow this upgrade, which will also check the rows"
     } else {
         "dry run: the descriptions allow this upgrade"
     };
-    output.result(text, &json!({ "backend": digest.to_string(), "changes": plan.changes, "breaking": breaking }));
-}
-
-/// Prints a canary's report. Succeeds only if the canary has run commands and all results were equal.
-fn show(report: &CanaryReport, peer: &PeerId, output: Output) -> Result<(), Failure> {
-    let CanaryReport { from, commands, differing, differences, end } = report;
-    for difference in differences {
-        output.say(format_args!("entry {}", difference.index));
-        output.say(format_args!("  current: {}", difference.present));
-        output.say(format_args!("  new:     {}", difference.canary));
-    }
-    let more = differing.saturating_sub(differences.len() as u64);
-    if more > 0 {
-        output.say(format_args!("and {more} more"));
-    }
-    let problem = match end {
-        CanaryEnd::Done if *commands == 0 => Some("no command came, so nothing was compared".to_owned()),
-        CanaryEnd::Done if *differing > 0 => Some(format!("{differing} of {commands} commands had a different result")),
-        CanaryEnd::Done => None,
-        CanaryEnd::NotUpgraded(refusal) => Some(format!("an upgrade would fail: {refusal}")),
-        CanaryEnd::Died { on, fault } => Some(format!(
-            "the new component failed at entry {on}, after {commands} commands, {differing} with another result: {fault}"
-        )),
-        CanaryEnd::FellBehind => Some(format!(
-            "the canary fell behind: commands arrive faster than it can run them on this node; it ran {commands} \
-             commands, {differing} with another result"
-        )),
-        CanaryEnd::Interrupted(reason) => Some(format!(
-            "the canary ended early, after {commands} commands, {differing} with another result: {reason}"
-        )),
-    };
-    let text = format!(
-        "the new component took the state of {peer} at entry {from} and ran {commands} commands, all with the same result"
-    );
-    let differences: Vec<_> = differences
-        .iter()
-        .map(|difference| {
-            json!({ "index": difference.index.0, "present": difference.present, "new": difference.canary })
-        })
-        .collect();
-    let json = json!({
-        "from": from.0, "commands": commands, "differing": differing, "differences": differences,
-        "is_good": problem.is_none(), "problem": problem,
-    });
-    let Some(problem) = problem else {
-        output.result(text, &json);
-        return Ok(());
-    };
-    if output.is_json() {
-        // The JSON includes the problem.
-        output.result("", &json);
-        return Err(Failure::failed(problem).shown());
-    }
-    Err(Failure::failed(problem))
+    let json =
+        json!({ "backend": digest.to_string(), "changes": plan.changes, "breaking": breaking, "warnings": warnings });
+    output.result(text, &json);
 }

@@ -132,37 +132,6 @@ impl ClusterAdmin {
         waits.join_all().await;
     }
 
-    /// Upgrades the running cluster to another backend. The leader sends the component to the nodes of all reachable
-    /// members, at least a quorum. Then one log entry moves the state on every replica: the new component's `restore`
-    /// receives the old state and `migration`. Commands before that entry run on the old backend, later ones on the new
-    /// backend. Returns that entry, or `None` if the cluster already runs this component. Needs an admin certificate.
-    ///
-    /// The cluster refuses to remove a stream whose events a push has yet to deliver. To allow that, name the stream in
-    /// an [`UpgradeArgument`](crate::description::UpgradeArgument), and pass its encoding as `migration`.
-    ///
-    /// # Errors
-    /// [`MembershipError`]. After [`RequestError::NotUpgraded`] all replicas continue with the old backend. After
-    /// [`MembershipError::Unknown`] and [`RequestError::Unknown`] the cluster may have been upgraded, or may still be:
-    /// check its status. This method never retries an upgrade whose answer was lost, because another client may have
-    /// upgraded the cluster further in the meantime.
-    pub async fn upgrade(
-        &self,
-        component: Bytes,
-        migration: Option<Bytes>,
-        timeout: Duration,
-    ) -> Result<Option<Index>, MembershipError> {
-        let upgrade = UpgradeCluster::to(&component, migration);
-        let request = |peer: &PeerId, timeout_ms| Request::Upgrade {
-            peer: peer.name().to_owned(),
-            upgrade: upgrade.clone(),
-            timeout_ms,
-        };
-        match self.ask_leader_with(request, &component, timeout, CallKind::Change).await? {
-            (_, Reply::Upgraded { index }) => Ok(index),
-            (leader, _) => Err(MembershipError::Unknown(CallError::Mismatched { node: leader.node().clone() })),
-        }
-    }
-
     /// Returns the peers of the cluster, as the first running peer knows them. This needs no leader.
     ///
     /// # Errors

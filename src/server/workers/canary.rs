@@ -18,10 +18,9 @@ use crate::machine::{Budget, Ruling, Rulings, Run, RunError};
 use crate::protocol::{CanaryDifference, CanaryEnd, CanaryReport, MAX_CANARY_DIFFERENCES};
 use crate::raft::{Entry, Payload};
 use crate::server::workers::backend::build::MachineSource;
-use crate::server::workers::priority::lower_priority;
+use crate::server::workers::priority::spawn_background;
 use crate::server::workers::rebuild::{RebuildError, RebuildSource};
 use crate::types::{Digest, Index};
-use crate::wasm;
 
 /// Maximum size of a canary's backlog of entries, in bytes. It grows while a large state is restored.
 const MAX_BEHIND_BYTES: usize = 256 << 20;
@@ -81,13 +80,8 @@ impl CanaryFeed {
         let source = RebuildSource { meter: Arc::default(), ..source.in_background() };
         let report = CanaryReport::without_commands(at, CanaryEnd::Done);
         let canary = Canary { source, order, batches, shared: Arc::clone(&shared), report };
-        let thread = std::thread::Builder::new().name("zraft-canary".to_owned());
-        let run = || {
-            lower_priority();
-            canary.run(from);
-        };
-        match thread.stack_size(wasm::GUEST_THREAD_STACK_BYTES).spawn(run) {
-            Ok(_) => Some(Self { sender, shared }),
+        match spawn_background("zraft-canary", || canary.run(from)) {
+            Ok(()) => Some(Self { sender, shared }),
             Err(error) => {
                 tracing::error!(%error, "this node cannot start a thread for a canary");
                 None

@@ -18,6 +18,7 @@ use crate::server::workers::backend::query_batch::Returned;
 use crate::server::workers::backend::reproducibility::audit::AuditResult;
 use crate::server::workers::backend::reproducibility::defect::Defect;
 use crate::server::workers::backend::snapshot::task::SnapshotResult;
+use crate::server::workers::backend::trial::order::TrialOrder;
 use crate::server::workers::backup::BackupReply;
 use crate::server::workers::canary::CanaryOrder;
 use crate::server::workers::components::MissingComponent;
@@ -49,6 +50,8 @@ pub(crate) enum MachineJob {
     Built(Built),
     /// Runs another component alongside the machine, replacing any running canary.
     Canary(CanaryOrder),
+    /// Tries an upgrade on a copy of a backend. The order is dropped if there is no machine.
+    Trial(TrialOrder),
     /// Returns the current state, for a backup. Drops the sender if there is no machine.
     Backup(BackupReply),
     /// Returns a view of a service, or `None` for a backend. Drops the sender if there is no machine.
@@ -66,7 +69,7 @@ impl MachineJob {
     pub(super) fn needs_state(&self) -> bool {
         match self {
             Self::Replica(job) => !matches!(job, Job::Restore(_) | Job::Rewind(..)),
-            job => matches!(job, Self::Backup(_) | Self::View(_) | Self::Inspect(_)),
+            job => matches!(job, Self::Backup(_) | Self::View(_) | Self::Inspect(_) | Self::Trial(_)),
         }
     }
 }

@@ -6,8 +6,9 @@ use clap::Args;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use super::retention::{confirm, warn_of_expiry};
+use super::retention::warn_of_expiry;
 use crate::cli::common::connect::{Identity, Peers};
+use crate::cli::common::input::confirm;
 use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::common::progress::Progress;
 use crate::cli::common::selection::Selection;
@@ -162,7 +163,7 @@ impl On {
             if self.clusters.peers.is_none() {
                 return Err(Failure::failed("this retention would delete archived moments; add --yes to confirm"));
             }
-            confirm().await?;
+            confirm("Delete them?").await?;
         }
         Ok(())
     }

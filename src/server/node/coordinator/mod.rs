@@ -15,6 +15,7 @@ pub(super) mod members;
 mod names;
 pub(super) mod restore;
 mod survey;
+mod trial;
 pub(super) mod upgrade;
 
 use std::sync::Arc;
@@ -43,6 +44,9 @@ use crate::wasm;
 /// Maximum number of concurrent canaries on a node. Each holds a copy of its peer's state in memory.
 const MAX_CANARIES: usize = 1;
 
+/// Maximum number of concurrent trials of upgrades on a node. Each needs memory for its state. Further trials wait.
+const MAX_TRIALS: usize = 1;
+
 /// Maximum number of concurrent restores on a node. Each needs memory for its state. Further restores wait.
 const MAX_RESTORATIONS: usize = 1;
 
@@ -67,6 +71,7 @@ pub(in crate::server::node) struct Coordinator {
     prepare_slot: Arc<Semaphore>,
     search_slots: Arc<Semaphore>,
     canary_slots: Arc<Semaphore>,
+    trial_slots: Arc<Semaphore>,
     restore_slots: Arc<Semaphore>,
     pub(in crate::server::node) replacement_slots: Arc<Semaphore>,
     snapshots: Snapshots,
@@ -102,6 +107,7 @@ impl Coordinator {
             prepare_slot: slots(1),
             search_slots: slots(MAX_COMPONENT_SEARCHES),
             canary_slots: slots(MAX_CANARIES),
+            trial_slots: slots(MAX_TRIALS),
             restore_slots: slots(MAX_RESTORATIONS),
             replacement_slots: slots(MAX_REPLACEMENTS),
             snapshots,

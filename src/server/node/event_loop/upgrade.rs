@@ -17,6 +17,11 @@ impl EventLoop {
     pub(super) fn handle_upgrade_event(&mut self, event: UpgradeEvent) {
         match event {
             UpgradeEvent::Plan { peer, reply } => drop(reply.send(self.plan_upgrade(&peer))),
+            UpgradeEvent::Try { peer, order } => {
+                if let Some(incarnation) = self.peers.holder_of(&peer) {
+                    self.parts.workers.give(incarnation, MachineJob::Trial(order));
+                }
+            }
             UpgradeEvent::Begin { begin, reply } => self.begin_upgrade(begin, reply),
             UpgradeEvent::Keep { cluster, component, reply } => {
                 let now_ms = self.now().monotonic_ms;
@@ -34,6 +39,7 @@ impl EventLoop {
                     peer.used_components.keep_until(position.index.next(), component);
                     self.delete_duplicate_snapshot(frame.message.envelope.to, position);
                 }
+                self.creations.release_component(frame.cluster, component);
                 self.deliver_message(&from, frame);
             }
         }

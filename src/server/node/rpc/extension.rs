@@ -130,6 +130,13 @@ impl Listener {
                 let upgrading = self.upgrade(peer, Some(from), upgrade, timeout_ms.min(MAX_REQUEST_TIMEOUT_MS), reader);
                 task::boxed(upgrading).await.unwrap_or(Err(RequestError::Unknown)).map(WireReply::Public)
             }
+            ExtensionRequest::TryUpgrade { peer, upgrade, timeout_ms } => {
+                let trying = self.try_upgrade(peer, upgrade, timeout_ms.min(MAX_REQUEST_TIMEOUT_MS), reader);
+                task::boxed(trying).await.map(WireReply::Public)
+            }
+            ExtensionRequest::Component { peer, offset, timeout_ms } => {
+                self.component_part(identity, peer, offset, timeout_ms).await.map(WireReply::Public)
+            }
             ExtensionRequest::ForcedWrite { peer, id, data, timeout_ms } => {
                 self.force_write(identity, peer, id, data, timeout_ms).await.map(WireReply::Public)
             }

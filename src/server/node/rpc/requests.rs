@@ -9,6 +9,7 @@ use bytes::{Bytes, BytesMut};
 use tokio::sync::SemaphorePermit;
 
 use crate::access::AccessRefusal;
+use crate::codec;
 use crate::feature_level::FeatureLevel;
 use crate::protocol::{
     CreateCluster, MAX_COMPONENT_BYTES, MAX_MIGRATION_BYTES, MAX_REQUEST_TIMEOUT_MS, PeerStatus, Reply, Request,
@@ -211,6 +212,23 @@ impl Listener {
         let coordinator = self.coordinator.clone();
         let upgrading = task::spawn(async move { coordinator.upgrade(plan, upgrade, component, timeout_ms).await });
         Ok(upgrading.await.unwrap_or(Err(RequestError::Stopping)))
+    }
+
+    /// Tries an upgrade on a copy of the state.
+    pub(super) async fn try_upgrade(
+        &self,
+        peer: String,
+        upgrade: UpgradeCluster,
+        timeout_ms: u64,
+        reader: &mut FrameReader,
+    ) -> Result<Reply, RequestError> {
+        check_migration(&upgrade)?;
+        let plan = self.coordinator.plan_upgrade(&peer, timeout_ms).await?;
+        let uploaded = self.upload(upgrade.component_size_bytes, reader).await;
+        let (_slot, component) = uploaded.map_err(|_| RequestError::Unknown)??;
+
+        let trial = self.coordinator.try_upgrade(plan, upgrade, component).await?;
+        Ok(Reply::Answered { reply: Ok(codec::encode(&trial).into()) })
     }
 
     /// Runs a canary. If the canary is refused, the client learns that before it uploads the component.

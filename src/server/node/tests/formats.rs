@@ -754,6 +754,17 @@ fn the_format_of_a_planned_upgrade_is_stable() {
 }
 
 #[test]
+fn the_format_of_a_trial_is_stable() {
+    let upgrade = UpgradeCluster { component: Digest([2; 32]), component_size_bytes: 3, migration: None };
+    let request = ExtensionRequest::TryUpgrade { peer: name("kv"), upgrade, timeout_ms: 4 };
+    assert_eq!(codec::encode(&request), [&b"\x11\x02kv"[..], &[2; 32], &[3, 0, 4]].concat());
+
+    let [changes, warnings, refusals] = ["c", "w", "r"].map(|sentence| vec![name(sentence)]);
+    let trial = crate::protocol::UpgradeTrial { from: None, has_run: true, changes, warnings, refusals };
+    assert_eq!(codec::encode(&trial), b"\0\x01\x01\x01c\x01\x01w\x01\x01r");
+}
+
+#[test]
 fn pings_out_of_band() {
     let ping = SessionPing { peer: "kv".to_owned(), session: SessionId(3), secret: SessionSecret(4) };
     let request = ExtensionRequest::Ping { ping, on_behalf_of: Some("a".to_owned()) };

@@ -5,7 +5,8 @@
 //! - A *query machine* answers queries ([`queries`], [`query_machine`]). Spares join it while queries are slow
 //!   ([`query_machines`]).
 //! - One temporary machine writes a [`snapshot`], and another verifies it.
-//! - Further temporary machines try whether snapshots reproduce the backend ([`reproducibility`]).
+//! - Further temporary machines try whether snapshots reproduce the backend ([`reproducibility`]), and whether an
+//!   upgrade would keep its state ([`trial`]).
 //!
 //! Other threads [`build`] these machines from an image, or else from the snapshot and the log. With
 //! `isolation = "shared"`, the main machine also answers queries and writes snapshots.
@@ -24,4 +25,6 @@ mod read_ahead;
 pub(crate) mod reproducibility;
 mod restore;
 pub(crate) mod snapshot;
+mod spool;
+pub(crate) mod trial;
 mod waiting_queries;

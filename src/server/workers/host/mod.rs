@@ -18,6 +18,7 @@ use crate::server::workers::backend::host::BackendHost;
 use crate::server::workers::backend::reproducibility::Reproducibility;
 use crate::server::workers::backend::reproducibility::audit::Finding;
 use crate::server::workers::backend::reproducibility::defect::ChainRecord;
+use crate::server::workers::backend::trial::order::Findings;
 use crate::server::workers::backup::BackupState;
 use crate::server::workers::canary::CanaryFeed;
 use crate::server::workers::common::{Common, Wait};
@@ -208,6 +209,8 @@ impl MachineHost {
             }
             (MachineJob::SnapshotDone(_), Runtime::Service(_), _) => common.events.push(MachineEvent::SnapshotDeclined),
             (MachineJob::Start(snapshot), ..) => self.start(snapshot)?,
+            // The upgrade might be the fix for whatever the machine waits for.
+            (MachineJob::Trial(_), _, Some(_)) => {}
             (
                 job @ (MachineJob::Replica(_)
                 | MachineJob::Canary(_)
@@ -257,6 +260,10 @@ impl MachineHost {
                 let from = from.unwrap_or(MachineSource::Log(target));
                 self.common.canary = CanaryFeed::begin(at, from, &self.common.source, order);
             }
+            MachineJob::Trial(order) => match &mut self.runtime {
+                Runtime::Backend(backend) => backend.begin_trial(&mut self.common, order),
+                Runtime::Service(_) => order.finish(Ok(Findings::Needless)),
+            },
             // The client may have disconnected.
             MachineJob::Backup(reply) => match (BackupState::of(runner, source), &self.runtime) {
                 (Some(Ok(state)), Runtime::Backend(backend)) => backend.check_backup(&mut self.common, state, reply),

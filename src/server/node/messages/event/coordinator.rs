@@ -14,6 +14,7 @@ use crate::server::node::messages::plan::{
 };
 use crate::server::node::messages::replies::ReplyTo;
 use crate::server::node::messages::wire::{ClusterSpec, PeerFrame};
+use crate::server::workers::backend::trial::order::TrialOrder;
 use crate::server::workers::canary::CanaryOrder;
 use crate::types::{ClusterId, Digest, Incarnation, Index, NodeAddr, PeerId, Term};
 
@@ -77,6 +78,8 @@ pub(crate) struct Surveyed {
 pub(crate) enum UpgradeEvent {
     /// Asks whether a cluster may be upgraded.
     Plan { peer: String, reply: oneshot::Sender<Result<UpgradePlan, RequestError>> },
+    /// Tries an upgrade on a copy of a peer's state. The order is dropped if there is no such peer.
+    Try { peer: String, order: TrialOrder },
     /// Begins an upgrade.
     Begin { begin: BeginUpgrade, reply: ReplyTo },
     /// Reserves a component that is about to arrive, so that it is kept for a while even though no peer runs it.

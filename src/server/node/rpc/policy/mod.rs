@@ -124,13 +124,14 @@ impl ExtensionRequest {
             Self::LastId { .. } | Self::Import { .. } | Self::RotateSeed { .. } => {
                 row(AdminsAndClients, Permit, Awaited)
             }
-            Self::Archive { .. } | Self::BeginErasure { .. } | Self::TrimLog { .. } => {
+            Self::Archive { .. } | Self::BeginErasure { .. } | Self::TrimLog { .. } | Self::Component { .. } => {
                 row(AdminsAndClients, Permit, Retryable)
             }
             Self::Restore { .. }
             | Self::UpgradeFrom { .. }
             | Self::ForcedWrite { .. }
             | Self::DeleteLeftovers { .. } => row(Admins, Permit, Awaited),
+            Self::TryUpgrade { .. } => row(Admins, Permit, Cancellable),
 
             Self::Events { request, .. } => request.policy(),
             Self::Fleet(request) => request.policy(),

@@ -26,9 +26,10 @@ const TABLE: &str = "
     denied permit permit  awaited      extension/LastId
     denied permit permit  retryable    extension/Archive
     denied permit permit  awaited      extension/Import extension/RotateSeed
-    denied permit permit  retryable    extension/BeginErasure extension/TrimLog
+    denied permit permit  retryable    extension/BeginErasure extension/TrimLog extension/Component
     denied permit denied  awaited      extension/Restore extension/UpgradeFrom extension/ForcedWrite
     denied permit denied  awaited      extension/DeleteLeftovers
+    denied permit denied  cancellable  extension/TryUpgrade
 
     denied permit permit  retryable    events/Streams events/Read
     denied permit permit  awaited      events/Webhook events/Status events/Change events/Retry events/PendingWork

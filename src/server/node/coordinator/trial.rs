@@ -1,0 +1,76 @@
+//! Has the leader try the upgrade of a backend, and decides which of the findings stop it.
+//! [`workers::backend::trial`](crate::server::workers::backend::trial) runs the trial.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::sync::oneshot;
+
+use crate::description::UpgradeArgument;
+use crate::machine::Genesis;
+use crate::protocol::{RequestError, UpgradeCluster, UpgradeRefusal, UpgradeTrial};
+use crate::server::node::coordinator::{Coordinator, check_digest, failure};
+use crate::server::node::messages::event::{CoordinatorEvent, UpgradeEvent};
+use crate::server::node::messages::plan::UpgradePlan;
+use crate::server::workers::backend::trial::order::{Findings, LossKind, TrialError, TrialOrder};
+use crate::wasm::wants_strict_upgrades;
+
+impl Coordinator {
+    /// Runs a trial to completion. Dropping this future cancels it.
+    pub(in crate::server::node) async fn try_upgrade(
+        &self,
+        plan: UpgradePlan,
+        to: UpgradeCluster,
+        component: Bytes,
+    ) -> Result<UpgradeTrial, RequestError> {
+        check_digest(&component, to.component)?;
+        let from = plan.genesis.component;
+        if from == to.component {
+            return Ok(UpgradeTrial::default());
+        }
+
+        let slot = Arc::clone(&self.trial_slots).acquire_owned().await.expect("the semaphore is never closed");
+        let is_strict = wants_strict_upgrades(&component);
+        if let Err(error) = self.receive_component(Genesis { component: to.component, ..plan.genesis }, component).await
+        {
+            return Err(RequestError::NotUpgraded(UpgradeRefusal::NotDistributed(vec![failure(&plan.leader, &error)])));
+        }
+        if self.registry.loaded_backend(to.component).is_none() {
+            return Ok(UpgradeTrial::default());
+        }
+
+        let UpgradeArgument { drop: consent, migration } = UpgradeArgument::decode(&to.migration.unwrap_or_default());
+        let (reply, result) = oneshot::channel();
+        let order = TrialOrder { component: to.component, migration: migration.unwrap_or_default(), reply, slot };
+        let peer = plan.leader.name().to_owned();
+        self.events.send(CoordinatorEvent::Upgrade(UpgradeEvent::Try { peer, order }.into())).await?;
+        let result = result.await.unwrap_or_else(|_| Err(TrialError::NotRun("its backend is not running".to_owned())));
+
+        let mut trial = UpgradeTrial { from: Some(from), has_run: result.is_ok(), ..UpgradeTrial::default() };
+        let objections = if is_strict { &mut trial.refusals } else { &mut trial.warnings };
+        match result {
+            Ok(Findings::Needless) => return Ok(UpgradeTrial::default()),
+            Ok(Findings::Unchecked(reason)) => {
+                trial.changes.push(format!("could not check whether the new build keeps all of the state: {reason}"));
+            }
+            Ok(Findings::Losses(losses)) => {
+                for loss in losses {
+                    let path = &loss.path;
+                    if loss.kind == LossKind::Migrated {
+                        trial.changes.push(loss.to_string());
+                    } else if consent.contains(path) {
+                        trial.changes.push(format!("{loss}: --drop {path} allows that"));
+                    } else {
+                        objections.push(format!("{loss}: correct the build, or accept that with --drop {path}"));
+                    }
+                }
+            }
+            Err(TrialError::NotRun(reason)) => objections.push(format!(
+                "{} could not try the upgrade on a copy of the state: {reason}; --skip-trial upgrades without a trial",
+                plan.leader
+            )),
+            Err(TrialError::Refused(refusal)) => return Err(RequestError::NotUpgraded(refusal)),
+        }
+        Ok(trial)
+    }
+}
