@@ -222,6 +222,20 @@ impl Machine {
         Self::restore_by(head, |at, origin| factory.restore_instance(at, origin, chunks))
     }
 
+    /// Like [`restore`](Self::restore), but the backend `component` takes over the snapshot, as in an upgrade without an
+    /// argument. It must declare the same streams as the snapshot's own.
+    #[cfg(feature = "server")]
+    pub(crate) fn take_over(
+        head: SnapshotHead,
+        component: Digest,
+        factory: &Factory,
+        chunks: Chunks<'_>,
+    ) -> Result<Self, StartError> {
+        Self::restore_by(SnapshotHead { backend: component, ..head }, |at, origin| {
+            factory.restore_instance(at, &Origin { migration: Some(Bytes::new()), ..origin.clone() }, chunks)
+        })
+    }
+
     /// Restores a machine from a service's checkpoint, whose state is already open.
     ///
     /// # Errors

@@ -91,7 +91,13 @@ pub(super) fn progress(span: &Span) -> impl FnMut(Index) + use<> {
 /// Restores the state at the end of a span.
 pub(super) fn state_at_end(workspace: &Workspace, span: &Span) -> Result<Replay, Failure> {
     let replay = Replay::open(&workspace.engine, span, span.to, &mut progress(span))?;
-    let Moment { index, time_ms, .. } = Moment::of(&replay);
+    check_end(&replay, span)?;
+    Ok(replay)
+}
+
+/// Checks that a replay has the state at the end of a span, and not a later one.
+pub(super) fn check_end(replay: &Replay, span: &Span) -> Result<(), Failure> {
+    let Moment { index, time_ms, .. } = Moment::of(replay);
     if index == Index::ZERO || !span.to.covers(index, time_ms) {
         let first =
             if index == Index::ZERO { "a later one".to_owned() } else { format!("entry {index} of {}", utc(time_ms)) };
@@ -104,7 +110,7 @@ pub(super) fn state_at_end(workspace: &Workspace, span: &Span) -> Result<Replay,
     {
         complain(format_args!("note: the source ends before {}, so this is its last entry", span.to));
     }
-    Ok(replay)
+    Ok(())
 }
 
 /// Restores the state at a moment, or the first of the span if the moment is earlier or not given.

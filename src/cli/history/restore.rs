@@ -1,9 +1,11 @@
 //! Prepares the state for `zraft create --at` and `zraft restore`. The moment is replayed here, so the nodes restore an
-//! ordinary backup of it.
+//! ordinary backup of it. A corrected build takes over the state here too.
 
 use std::path::PathBuf;
 
-use super::moment::{Moment, state_at_end};
+use bytes::Bytes;
+
+use super::moment::{Moment, check_end, progress};
 use super::source::{ReadingFlags, SourceArguments};
 use super::workspace;
 use crate::cli::common::output::{Failure, complain};
@@ -11,8 +13,9 @@ use crate::cli::common::progress::Progress;
 use crate::client::Client;
 use crate::feature_level::FeatureLevel;
 use crate::machine::issued_at_most;
+use crate::server::workers::restoration::machine::advice_for;
 use crate::sys::clock::wall_clock_ms;
-use crate::tools::history::{LaterRequests, Point, Replay, Source, Workspace};
+use crate::tools::history::{HistoryError, LaterRequests, Point, Replay, Source, Workspace};
 use crate::types::{Index, PeerId};
 
 /// The state of a new cluster.
@@ -35,12 +38,13 @@ pub(in crate::cli) fn with_moment<T: Send + 'static>(
     source: PathBuf,
     at: Point,
     reading: ReadingFlags,
+    corrected: Option<Bytes>,
     supported: FeatureLevel,
     create: impl FnOnce(PathBuf) -> Result<T, Failure> + Send + 'static,
 ) -> Result<(T, Restored), Failure> {
     let directory = workspace::private_directory()?;
     let (file, restored) = workspace::run(directory.path(), move |workspace| {
-        let replayed = Replayed::open(workspace, source, at, reading)?;
+        let replayed = Replayed::open(workspace, source, at, reading, corrected.as_ref())?;
         complain(format_args!("restoring {}", Moment::of(&replayed.replay)));
         replayed.save(workspace, supported)
     })?;
@@ -73,9 +77,21 @@ impl Replayed {
         source: PathBuf,
         at: Point,
         reading: ReadingFlags,
+        corrected: Option<&Bytes>,
     ) -> Result<Self, Failure> {
         let (source, span) = SourceArguments { source, snapshots: None, reading }.open_moment(workspace, at)?;
-        Ok(Self { source, replay: state_at_end(workspace, &span)? })
+        let opened = match corrected {
+            Some(build) => Replay::open_corrected(&workspace.engine, &span, build, &mut progress(&span)),
+            None => Replay::open(&workspace.engine, &span, span.to, &mut progress(&span)),
+        };
+        let replay = opened.map_err(|error| match &error {
+            HistoryError::Start(cause) if let Some(advice) = advice_for(cause) => {
+                Failure::from(error).with_advice(advice)
+            }
+            _ => error.into(),
+        })?;
+        check_end(&replay, &span)?;
+        Ok(Self { source, replay })
     }
 
     /// Writes the backup for a new cluster whose nodes support this level, and returns its path.

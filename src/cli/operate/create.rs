@@ -18,7 +18,7 @@ use crate::cli::common::progress;
 use crate::cli::common::runtime::block_on;
 use crate::cli::history::{ReadingFlags, Restored, is_archive, parse_moment, supported_level, with_moment};
 use crate::cli::operate::access::{DefaultAccess, Grant, complete_list, first_list};
-use crate::cli::operate::backup::restore::Restore;
+use crate::cli::operate::backup::restore::{Restore, is_snapshot_copy, read_corrected};
 use crate::cli::operate::create::existing::{Outcome, Wanted};
 use crate::cli::operate::create::target::Target;
 use crate::cli::operate::namesakes::warn_of_namesakes;
@@ -34,7 +34,8 @@ pub(in crate::cli) struct Create {
     #[command(flatten)]
     target: Target,
     /// The component: a file, or a bundled one. The bundled backends are `kv` (key-value store), `lock`, `queue` and
-    /// `counter`; the bundled service is `seats`.
+    /// `counter`; the bundled service is `seats`. With --from, a corrected backend that takes over the state as in an
+    /// upgrade, which implies `--at latest`.
     #[arg(long, visible_alias = "service", value_name = "FILE", required_unless_present = "from")]
     backend: Option<PathBuf>,
     /// Restore a backup or an archive, with its state, sessions, access list, settings and component; `-` reads a backup
@@ -44,7 +45,7 @@ pub(in crate::cli) struct Create {
     from: Option<PathBuf>,
     /// Restore the state as of this moment: an entry's index, a time such as "2026-03-01 14:30 +01:00" or "10 minutes
     /// ago", or `latest`. For an archive, that is the default. The new cluster's timers and its archive are off.
-    #[arg(long, value_name = "MOMENT", requires = "from", conflicts_with = "backend", value_parser = parse_moment)]
+    #[arg(long, value_name = "MOMENT", requires = "from", value_parser = parse_moment)]
     at: Option<Point>,
     #[command(flatten)]
     reading: ReadingFlags,
@@ -105,15 +106,20 @@ impl Create {
             return Ok(());
         }
 
+        // A copy of a snapshot needs its own component. Any other source has that.
+        let (backend, corrected) = match self.backend {
+            Some(backend) if !is_snapshot_copy(&from)? => (None, Some(read_corrected(&backend)?)),
+            backend => (backend, None),
+        };
         let has_timers = wanted.changes.contains(&Setting::Timers(true));
         let restore = move |from: PathBuf| {
             // A pipe can be read only once.
             wanted.create(from.is_file(), || {
                 let Wanted { peers, changes, identity, .. } = wanted.clone();
-                Restore { peers, from: from.clone(), backend: self.backend.clone(), changes, identity }.run()
+                Restore { peers, from: from.clone(), backend: backend.clone(), changes, identity }.run()
             })
         };
-        if self.at.is_none() && !is_archive(&from) {
+        if self.at.is_none() && corrected.is_none() && !is_archive(&from) {
             report(&restore(from)?, count, None, output);
             return Ok(());
         }
@@ -122,7 +128,8 @@ impl Create {
             block_on(check_nodes(&self.identity, &peers))?;
         }
         let supported = block_on(async { Ok(supported_level(&self.identity.connect().await?, &peers).await) })?;
-        let (outcome, moment) = with_moment(from, self.at.unwrap_or(Point::Latest), self.reading, supported, restore)?;
+        let at = self.at.unwrap_or(Point::Latest);
+        let (outcome, moment) = with_moment(from, at, self.reading, corrected, supported, restore)?;
         report(&outcome, count, Some(&moment), output);
         if matches!(outcome, Outcome::Created(_)) {
             if !has_timers {

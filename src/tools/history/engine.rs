@@ -1,6 +1,8 @@
 //! Compiles the components of a replay.
 
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{BufReader, Seek as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -17,6 +19,12 @@ use crate::wasm::{Meter, Wasm, WasmComponent};
 
 /// Maximum number of components that stay loaded. A long history can have thousands.
 const MAX_LOADED: usize = 4;
+
+/// How much of a state is read from its file at a time, in bytes.
+const READ_BYTES: usize = 64 << 10;
+
+/// Takes the next chunk of a state.
+type Sink<'a> = &'a mut dyn FnMut(Bytes) -> Result<(), String>;
 
 /// What the replays of one command share.
 pub(crate) struct Engine {
@@ -45,6 +53,19 @@ impl Engine {
     pub(crate) fn directory(&self) -> Result<TempDir, HistoryError> {
         let failed = |error| HistoryError::Engine(format!("cannot create a temporary directory: {error}"));
         tempfile::tempdir_in(&self.scratch).map_err(failed)
+    }
+
+    /// Collects the chunks of a state in a file without a name, and returns that for reading.
+    pub(super) fn spool(
+        &self,
+        write: &mut dyn FnMut(Sink<'_>) -> Result<(), String>,
+    ) -> Result<BufReader<File>, HistoryError> {
+        let failed = |error| format!("cannot use the temporary directory, which TMPDIR selects: {error}");
+        let mut file = tempfile::tempfile_in(&self.scratch).map_err(|error| HistoryError::Engine(failed(error)))?;
+        let written = write(&mut |chunk| file.write_all(&chunk).map_err(failed));
+        let rewound = written.and_then(|()| file.rewind().map_err(failed));
+        rewound.map_err(|reason| HistoryError::Engine(format!("the state cannot be saved: {reason}")))?;
+        Ok(BufReader::with_capacity(READ_BYTES, file))
     }
 
     fn compile(&self, digest: Digest, bytes: &[u8]) -> Result<WasmComponent, String> {

@@ -1,8 +1,10 @@
 //! A machine that applies the entries of a span.
 
+mod correction;
 mod later_requests;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::io::BufRead;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -106,7 +108,8 @@ impl Replay {
             of_backup.insert(digest, component);
             components.load(digest, budgets).map_err(HistoryError::Engine)
         };
-        let opened = RestoredMachine::open(&mut backup.reader, &backup.header.genesis, storage, load);
+        let successor = span.successor.clone();
+        let opened = RestoredMachine::open(&mut backup.reader, &backup.header.genesis, storage, successor, load);
         let (restored, next) = opened.map_err(|error| error.in_backup(&backup.name))?;
         Ok(Self {
             restored,
@@ -239,6 +242,11 @@ impl Replay {
         }
         (self.entries, self.rulings, self.chain) = (entries.into(), rulings, chain);
         Ok(())
+    }
+
+    /// Has a backend write its state, and returns that.
+    pub(super) fn backend_state(&mut self, engine: &Engine) -> Result<impl BufRead + use<>, HistoryError> {
+        engine.spool(&mut |sink| self.machine_mut().write_snapshot(sink).map_err(|error| error.to_string()))
     }
 
     /// Writes the current state as a backup, which appears only once it is complete.

@@ -36,6 +36,8 @@ pub(crate) struct Span {
     pub(crate) to: Point,
     /// Whether a replay fails if it does not reach a recorded hash chain.
     pub(crate) checks_chain: bool,
+    /// A corrected build, which takes over the snapshot that a replay begins with.
+    pub(super) successor: Option<Bytes>,
     /// Reports a problem that a replay can work around.
     pub(super) warn: fn(&str),
 }
@@ -80,7 +82,7 @@ impl Source {
         if matches!(to, Point::Index(index) if index > last) {
             return Err(HistoryError::NotCovered(format!("there is no {to}: the source ends at entry {last}")));
         }
-        let span = Span { source: self.clone(), window, last, to, checks_chain: true, warn };
+        let span = Span { source: self.clone(), window, last, to, checks_chain: true, successor: None, warn };
         if let Some(window) = &span.window
             && to.is_after(last, window.last_time_ms)
             && span.cut_off().is_some()

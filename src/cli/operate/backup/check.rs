@@ -26,7 +26,9 @@ impl Check {
                 contents.map_err(failed)?
             }
         };
-        output.result(format_args!("{}\nthe backup is intact", contents.as_text()), &contents.as_json());
+        let verdict =
+            "the backup is intact; its component was not run, so only `zraft create --from` proves that it restores";
+        output.result(format_args!("{}\n{verdict}", contents.as_text()), &contents.as_json());
         Ok(())
     }
 }

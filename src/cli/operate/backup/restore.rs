@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep_until};
 
 use crate::cli::common::component_file::read_component;
 use crate::cli::common::connect::{Identity, Peers};
@@ -14,15 +15,19 @@ use crate::cli::common::runtime::block_on;
 use crate::cli::operate::backup::archived::ArchivedSnapshot;
 use crate::cli::operate::backup::contents::Contents;
 use crate::cli::operate::backup::files::{CHUNKS_AHEAD, Input};
+use crate::cli::operate::create::existing::status_of;
 use crate::cli::operate::members;
 use crate::cli::operate::namesakes::warn_of_namesakes;
 use crate::cli::operate::outbound::pause::{makes_requests, warn_if_paused};
 use crate::cli::operate::settings::{change_after_creation, warn_of_moot_retention};
 use crate::client::{Client, Created};
+use crate::protocol::PeerStatus;
 use crate::settings::Setting;
 use crate::store::BackupError;
+use crate::tools::project::is_service;
 use crate::types::{ClusterId, Digest, PeerId};
 use crate::util::task;
+use crate::wasm::Kind;
 
 /// A cluster to be created from a file.
 pub(in crate::cli) struct Restore {
@@ -58,19 +63,40 @@ impl Restore {
             change_after_creation(&client, &first, &late_changes).await?;
             warn_of_namesakes(&client, &self.peers).await;
             let peers = Peers(self.peers.clone());
-            if leader.is_some() {
+            if leader.is_ok() {
                 warn_of_moot_retention(&client, &peers, &self.changes).await;
                 warn_if_paused(&client, &peers).await;
             }
 
             // Without a leader, nobody can say whether it makes requests.
             let original = original.as_ref().map(PeerId::name);
-            if original != Some(first.name()) && (leader.is_none() || makes_requests(&client, &peers).await) {
+            if original != Some(first.name()) && (leader.is_err() || makes_requests(&client, &peers).await) {
                 warn_of_changed_keys(original);
             }
-            Ok(Created { cluster, leader })
+            let unserved = |reason| {
+                Failure::unfinished(format!(
+                    "cluster {cluster} was created, but does not serve: {reason}; see `zraft status {first}`"
+                ))
+            };
+            Ok(Created { cluster, leader: Some(leader.map_err(unserved)?) })
         })
     }
+}
+
+pub(in crate::cli) fn is_snapshot_copy(path: &Path) -> Result<bool, Failure> {
+    Ok(ArchivedSnapshot::open(path)?.is_some())
+}
+
+/// Reads a build that is to take over the state of a backup or an archive.
+pub(in crate::cli) fn read_corrected(path: &Path) -> Result<Bytes, Failure> {
+    let build = read_component(path)?;
+    if Kind::of(&build).is_err() || is_service(&build) {
+        return Err(Failure::usage(format!(
+            "{} is no backend, so it cannot take over a restored state: leave it out, since a backup has its component",
+            path.display()
+        )));
+    }
+    Ok(build)
 }
 
 fn warn_of_changed_keys(original: Option<&str>) {
@@ -91,10 +117,7 @@ enum Saved {
 impl Saved {
     fn open(path: &Path, backend: Option<&Path>) -> Result<Self, Failure> {
         let Some(archived) = ArchivedSnapshot::open(path)? else {
-            return match backend {
-                None => Ok(Self::Backup(Input::open(path)?)),
-                Some(_) => Err(Failure::usage("a backup has its component: leave out --backend and --service")),
-            };
+            return Ok(Self::Backup(Input::open(path)?));
         };
         let wanted = archived.header.component;
         let Some(backend) = backend else {
@@ -165,16 +188,34 @@ async fn upload(
     Ok((cluster, original))
 }
 
-/// Waits until a majority of the peers has received the state and the cluster serves requests. Returns `None` if they
-/// stop making progress.
-async fn serving_leader(client: &Client, first: &PeerId) -> Option<PeerId> {
-    /// How long to wait without progress.
-    const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// Waits until a majority of the peers has received the state and the cluster serves requests. Returns the reason if
+/// they stop making progress.
+async fn serving_leader(client: &Client, first: &PeerId) -> Result<PeerId, String> {
+    /// How long to wait without a transfer. The peers show no progress while they load a large state.
+    const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+    const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
+    /// The minimum time between attempts, which can also fail at once.
+    const ATTEMPT_INTERVAL: Duration = Duration::from_secs(1);
+
+    let mut deadline = Instant::now() + STALL_TIMEOUT;
     loop {
-        match client.serving_leader(first, STALL_TIMEOUT).await {
-            Ok(leader) => return Some(leader),
-            Err(_) if members::transfers(client, first).await.is_empty() => return None,
-            Err(_) => {}
+        let next_attempt = Instant::now() + ATTEMPT_INTERVAL;
+        let error = match client.serving_leader(first, ATTEMPT_TIMEOUT).await {
+            Ok(leader) => return Ok(leader),
+            Err(error) => error,
+        };
+        // Only the first peer can pass the state on. Nodes before version 0.5.0 do not try whether it can load that.
+        match status_of(client, first).await.map_err(|failure| failure.to_string())? {
+            None => return Err(format!("{first} no longer exists")),
+            Some(PeerStatus { stopped: Some(reason), .. }) => return Err(format!("{first} has stopped: {reason}")),
+            Some(_) => {}
         }
+
+        if !members::transfers(client, first).await.is_empty() {
+            deadline = Instant::now() + STALL_TIMEOUT;
+        } else if Instant::now() >= deadline {
+            return Err(error.to_string());
+        }
+        sleep_until(next_attempt).await;
     }
 }

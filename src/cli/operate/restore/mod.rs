@@ -8,6 +8,7 @@ mod sources;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use bytes::Bytes;
 use clap::Args;
 use serde_json::json;
 use wildmatch::WildMatch;
@@ -19,7 +20,7 @@ use crate::cli::common::runtime::block_on;
 use crate::cli::common::selection::listed;
 use crate::cli::common::units::utc;
 use crate::cli::history::{ReadingFlags, Replayed, Restored, supported_level, workspace};
-use crate::cli::operate::backup::restore::Restore;
+use crate::cli::operate::backup::restore::{Restore, read_corrected};
 use crate::cli::operate::create::target::place;
 use crate::client::Client;
 use crate::client::fleet::FleetError;
@@ -41,6 +42,12 @@ pub(in crate::cli) struct RestoreCommand {
     /// With --match, also restore the clusters that were deleted.
     #[arg(long, requires = "pattern")]
     deleted: bool,
+    /// With --match, a corrected backend that takes over the state of each cluster as in an upgrade.
+    #[arg(long, value_name = "FILE", requires = "pattern")]
+    backend: Option<PathBuf>,
+    /// The contents of that file.
+    #[arg(skip)]
+    corrected: Option<Bytes>,
     /// The number of peers of each cluster. [default: as many as it had]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=MAX_PEERS as i64))]
     replicas: Option<u8>,
@@ -66,6 +73,7 @@ enum Outcome {
 impl RestoreCommand {
     pub(in crate::cli) fn run(mut self, output: Output) -> Result<(), Failure> {
         self.identity.relays = Some(self.via.nodes()?.clone());
+        self.corrected = self.backend.as_deref().map(read_corrected).transpose()?;
         // If no node answers, every cluster would fail with the same error.
         let is_fleet = block_on(async {
             match self.via.fleet(&self.identity.client()?)?.nodes().await {
@@ -159,7 +167,7 @@ impl RestoreCommand {
                 Ok(Outcome::OriginalRuns)
             }
             Some(cluster) => {
-                check_moment(workspace, cluster, source)?;
+                check_moment(workspace, cluster, source, self.corrected.as_ref())?;
                 let json = json!({ "outcome": "restored_earlier", "cluster": cluster.to_string() });
                 output.result("restored earlier", &json);
                 Ok(Outcome::RestoredEarlier)
@@ -172,7 +180,7 @@ impl RestoreCommand {
             complain(format_args!("{name}: warning: {warning}"));
         }
 
-        let replayed = replay(workspace, source)?;
+        let replayed = replay(workspace, source, self.corrected.as_ref())?;
         let original = replayed.replay.machine();
         let used = used_resources(original);
         let had_timers = original.settings().extended.timers;
@@ -221,14 +229,16 @@ async fn choose_coordinator(client: &Client, peers: &mut [PeerId]) -> Result<(),
     )))
 }
 
-fn replay(workspace: &Workspace, source: &Source) -> Result<Replayed, Failure> {
-    Replayed::open(workspace, source.path.clone(), Point::Latest, ReadingFlags::default()).map_err(|failure| {
-        if source.path.is_file() {
-            return failure;
-        }
-        let path = source.path.display();
-        failure.with_advice(&format!("`zraft create NAME --from '{path}' --at MOMENT` tries an earlier state"))
-    })
+fn replay(workspace: &Workspace, source: &Source, corrected: Option<&Bytes>) -> Result<Replayed, Failure> {
+    Replayed::open(workspace, source.path.clone(), Point::Latest, ReadingFlags::default(), corrected).map_err(
+        |failure| {
+            if source.path.is_file() {
+                return failure;
+            }
+            let path = source.path.display();
+            failure.with_advice(&format!("`zraft create NAME --from '{path}' --at MOMENT` tries an earlier state"))
+        },
+    )
 }
 
 /// What the cluster will need on its leader's node, once its archive and its sending are on again.
@@ -241,9 +251,14 @@ fn used_resources(original: &Machine) -> BTreeSet<Resource> {
 }
 
 /// Checks that a cluster has begun with the latest state of the source, and not with that of an older backup.
-fn check_moment(workspace: &Workspace, cluster: ClusterId, source: &Source) -> Result<(), Failure> {
+fn check_moment(
+    workspace: &Workspace,
+    cluster: ClusterId,
+    source: &Source,
+    corrected: Option<&Bytes>,
+) -> Result<(), Failure> {
     let began_at = |chain| is_restored_at(cluster, source.cluster, chain);
-    if source.chain.is_some_and(began_at) || began_at(replay(workspace, source)?.replay.machine().chain()) {
+    if source.chain.is_some_and(began_at) || began_at(replay(workspace, source, corrected)?.replay.machine().chain()) {
         return Ok(());
     }
     Err(Failure::failed(format!(

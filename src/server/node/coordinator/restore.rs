@@ -19,7 +19,8 @@ use crate::server::memory::policy::SMALL_BACKEND_BYTES;
 use crate::server::node::coordinator::{Coordinator, assign_incarnations, random_cluster, random_u64};
 use crate::server::node::messages::event::{ClientEvent, CoordinatorEvent};
 use crate::server::node::messages::wire::{BulkRequest, ClusterSpec, Introduction};
-use crate::server::workers::restoration::{Restoration, RestoredCluster, RestoredId};
+use crate::server::workers::restoration::machine::advice_for;
+use crate::server::workers::restoration::{Restoration, RestorationError, RestoredCluster, RestoredId};
 use crate::settings::{Setting, Settings};
 use crate::types::{ClusterId, Digest, PeerId};
 use crate::util::task;
@@ -130,7 +131,7 @@ impl Coordinator {
         let spawned = thread.stack_size(wasm::GUEST_THREAD_STACK_BYTES).spawn(restore);
         spawned.map_err(|error| format!("this node cannot start a thread to restore the state: {error}"))?;
         let restored = result.await.map_err(|_| "restoring the state panicked: this is a bug in zraft".to_owned())?;
-        let restored = restored.map_err(|shortage| shortage.to_string())?.map_err(|error| error.to_string())?;
+        let restored = restored.map_err(|shortage| shortage.to_string())?.map_err(|error| with_advice(&error))?;
 
         // Without room for a second instance, the new cluster would answer no queries.
         if restored.memory_bytes > SMALL_BACKEND_BYTES {
@@ -148,5 +149,16 @@ impl Coordinator {
         if !matches!(removed, Ok(Ok(()))) {
             tracing::warn!(peer = %first, "cannot remove the snapshot of a cluster that was not created; the next start will");
         }
+    }
+}
+
+fn with_advice(error: &RestorationError) -> String {
+    match error {
+        RestorationError::Start(cause) | RestorationError::Unloadable(cause)
+            if let Some(advice) = advice_for(cause) =>
+        {
+            format!("{error}; {advice}")
+        }
+        _ => error.to_string(),
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::machine::{Budget, Factory, Genesis, HostPart, Kind, Machine, SnapshotHead, StartError};
+use crate::machine::{Budget, Factory, Fault, Genesis, HostPart, Kind, Machine, SnapshotHead, StartError};
 use crate::raft::{Configuration, SnapshotMeta};
 use crate::server::workers::service::checkpoints::MAX_CHANGES_BYTES;
 use crate::server::workers::service_state;
@@ -29,11 +29,13 @@ pub(crate) struct RestoredMachine {
 
 impl RestoredMachine {
     /// Restores the snapshot of a backup whose header was read, or starts a new machine if it has none. `load` compiles
-    /// its component. Also returns the first part that was not consumed.
+    /// its component, or the `successor` that takes over a backend's snapshot instead. Also returns the first part that
+    /// was not consumed.
     pub(crate) fn open<S, E>(
         backup: &mut BackupReader<S>,
         genesis: &Genesis,
         storage: Storage,
+        successor: Option<Bytes>,
         mut load: impl FnMut(Bytes, Budgets) -> Result<Factory, E>,
     ) -> Result<(Self, Option<BackupPart>), E>
     where
@@ -53,7 +55,8 @@ impl RestoredMachine {
             }
         };
         let head = head_of(snapshot, genesis, digest)?;
-        let factory = load(component, head.host.settings.budgets)?;
+        let successor = successor.filter(|_| head.host.kind() == Kind::Backend);
+        let factory = load(successor.clone().unwrap_or(component), head.host.settings.budgets)?;
         let mut after_state = None;
         let mut chunks = || {
             if after_state.is_none() {
@@ -68,6 +71,8 @@ impl RestoredMachine {
             let imported = service_state::import(&storage.snapshots, storage.peer, &head, &mut chunks);
             let imported = imported.map_err(StartError::from);
             imported.and_then(|state| Ok((service_state::machine_at(&state, head, &factory)?, Some(state))))
+        } else if let Some(successor) = successor {
+            Machine::take_over(head, Digest::of(&successor), &factory, &mut chunks).map(|machine| (machine, None))
         } else {
             Machine::restore(head, &factory, &mut chunks).map(|machine| (machine, None))
         };
@@ -107,8 +112,18 @@ impl RestoredMachine {
     }
 }
 
-/// Decodes the head of a backup's snapshot, and checks that it belongs to the cluster in the backup's header.
-fn head_of(snapshot: SnapshotHeader, genesis: &Genesis, component: Digest) -> Result<SnapshotHead, BackupError> {
+/// What to do about a snapshot that was not restored, if its backend is to blame.
+pub(crate) fn advice_for(error: &StartError) -> Option<&'static str> {
+    matches!(error, StartError::Refused(_) | StartError::Fault(Fault::Guest { .. }))
+        .then_some("to restore it, give --backend a corrected build that reads this state")
+}
+
+/// Decodes the head of a snapshot, and checks that it belongs to this cluster and this component.
+pub(super) fn head_of(
+    snapshot: SnapshotHeader,
+    genesis: &Genesis,
+    component: Digest,
+) -> Result<SnapshotHead, BackupError> {
     let SnapshotHeader { cluster, meta, backend, chain, host } = snapshot;
     let host = HostPart::decode(&host).map_err(|error| BackupError::Damaged(error.to_string()))?;
     let head = SnapshotHead { meta, cluster, backend, chain, host };

@@ -3,7 +3,8 @@
 //! A machine is restored from the backup's snapshot and replays the log that follows it. It does so under the old
 //! cluster's ID, seed and settings, which determine what the component sees. The result must match the backup's hash
 //! chain. The state then [begins a timeline](Machine::begin_timeline), and is written as a snapshot of the new cluster,
-//! whose log starts after it. A forced recovery does the same with the files of its peer.
+//! whose log starts after it. A backend must be able to restore that snapshot, since every peer starts from it. A forced
+//! recovery does the same with the files of its peer.
 
 pub(crate) mod lineage;
 pub(crate) mod machine;
@@ -21,7 +22,7 @@ use crate::raft::{Configuration, Entry, SnapshotMeta};
 use crate::server::workers::backend::snapshot::{SnapshotFailure, write_machine};
 use crate::server::workers::components::{ComponentRegistry, RegistryError};
 use crate::server::workers::rebuild::snapshot_header;
-use crate::server::workers::restoration::machine::{RestoredMachine, Storage};
+use crate::server::workers::restoration::machine::{RestoredMachine, Storage, head_of};
 use crate::settings::{Budgets, Setting};
 use crate::store::{BackupError, BackupHeader, BackupPart, BackupReader, SnapshotHeader, Snapshots, StoreError};
 use crate::types::{ClusterId, Digest, Incarnation, Index};
@@ -83,6 +84,8 @@ pub(crate) enum RestorationError {
     Apply { from: Index, to: Index, fault: Fault },
     #[error("the restored state differs from that of the old cluster: its hash chain at entry {0} does not match")]
     Diverged(Index),
+    #[error("its backend cannot restore its own snapshot of the state, so no peer could start: {0}")]
+    Unloadable(StartError),
     #[error("the settings cannot be changed: {0}")]
     Settings(String),
     #[error("there is no room for the state on this node's disk")]
@@ -109,7 +112,7 @@ impl Restoration {
             Components { registry: &self.registry, genesis: &header.genesis, uploaded: BTreeMap::new() };
         let storage = Storage { snapshots: self.snapshots.clone(), peer: self.first };
         let add = |component, budgets| components.add(component, budgets);
-        let (mut restored, mut next) = RestoredMachine::open(&mut backup, &header.genesis, storage, add)?;
+        let (mut restored, mut next) = RestoredMachine::open(&mut backup, &header.genesis, storage, None, add)?;
         let rulings = Rulings { budget: self.budget, rulings: header.rulings.clone() };
         while let Some(part) = next {
             match part {
@@ -140,7 +143,12 @@ impl Restoration {
         let genesis = Genesis { cluster, component, settings, config: header.genesis.config.clone() };
         let component = components.bytes(genesis.component)?;
         let memory_bytes = machine.memory().map_or(0, |memory| memory.used_bytes);
-        Ok(RestoredCluster { meta: self.write(restored, cluster)?, genesis, component, memory_bytes })
+        let kind = machine.kind();
+        let created = RestoredCluster { meta: self.write(restored, cluster)?, genesis, component, memory_bytes };
+        if kind == Kind::Backend {
+            self.verify(&created)?;
+        }
+        Ok(created)
     }
 
     fn check(&self, header: &BackupHeader) -> Result<(), RestorationError> {
@@ -163,6 +171,21 @@ impl Restoration {
             write_machine(&mut restored.machine, self.snapshots.create(self.first, &header)?, &|| {})?;
         }
         Ok(meta)
+    }
+
+    /// Restores a backend from the first snapshot, as its peers will. The machine that has written it is gone by now.
+    fn verify(&self, created: &RestoredCluster) -> Result<(), RestorationError> {
+        let RestoredCluster { meta, genesis, component, .. } = created;
+        let factory = self.registry.factory(genesis, component)?;
+        let mut snapshot = self.snapshots.open(self.first, meta.position)?;
+        let head = head_of(snapshot.full_header()?, genesis, genesis.component)?;
+
+        let restored = Machine::restore(head, &factory, &mut || snapshot.next().map_err(|error| error.to_string()));
+        if let Err(error) = restored {
+            self.snapshots.remove_one(self.first, meta.position)?;
+            return Err(RestorationError::Unloadable(error));
+        }
+        Ok(())
     }
 }
 
