@@ -97,7 +97,7 @@ enum Command {
     RotateSeed(operate::rotate_seed::RotateSeed),
     /// Remove deleted data from a cluster's logs and snapshots, and list where it remains.
     Erase(operate::erase::Erase),
-    /// Show, export or import the rows and timers of a service.
+    /// Show, export or import a service's data, or export a backend's state.
     #[command(subcommand)]
     Data(using::data::Data),
     /// List the streams of a cluster, or print or follow the events of one.

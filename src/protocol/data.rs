@@ -3,6 +3,10 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+/// The refusal to read the data of a cluster that runs a backend. Commands recognize it, so it must not change.
+#[cfg(feature = "server")]
+pub(crate) const NO_TABLES: &str = "the cluster runs a backend, which keeps its own data: only a service has tables";
+
 /// When the host deletes a key automatically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Lifetime {

@@ -27,5 +27,6 @@ pub(super) use bisect::Bisect;
 pub(super) use replay::ReplayCommand;
 pub(super) use restore::{Replayed, Restored, supported_level, with_moment};
 pub(super) use source::{ReadingFlags, find_archives, is_archive, summarize};
+pub(super) use state::export_backup;
 pub(super) use summary::Summary;
 pub(super) use times::{parse_duration, parse_moment};

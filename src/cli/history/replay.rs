@@ -47,7 +47,7 @@ pub(in crate::cli) struct ReplayCommand {
     /// Print the answer of a query: a function with its arguments, or the request for a backend.
     #[arg(long, value_name = "WORD", num_args = 1.., allow_negative_numbers = true, help_heading = "The state of a moment")]
     query: Option<Vec<String>>,
-    /// Save the rows and timers as `zraft data export` does; `-` is standard output.
+    /// Save the state as `zraft data export` does; `-` is standard output.
     #[arg(long, value_name = "FILE", help_heading = "The state of a moment")]
     export: Option<PathBuf>,
     /// Save the state as a backup.
@@ -131,7 +131,7 @@ impl ReplayCommand {
             return state::print_answer(replay, &self.acting_as.caller(), words, output);
         }
         if let Some(file) = &self.export {
-            return state::export(&replay, &filter, file, output);
+            return state::export(workspace, replay, &filter, file, output);
         }
         let moment = Moment::of(&replay);
         if let Some(file) = &self.save {

@@ -1,15 +1,17 @@
 //! `zraft replay --at`: queries or exports the state of a moment.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use super::moment::Moment;
+use super::moment::{Moment, state_at_end};
 use super::query;
+use super::source::latest_span;
 use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::using::data::export;
 use crate::machine::{Caller, Kind};
-use crate::tools::history::{Filter, Replay, export_state};
+use crate::tools::data::{Destination, Format};
+use crate::tools::history::{Filter, Replay, Source, Workspace, export_backend, export_service};
 
 pub(super) fn print_answer(
     mut replay: Replay,
@@ -34,7 +36,36 @@ pub(super) fn print_answer(
     Ok(())
 }
 
-pub(super) fn export(replay: &Replay, filter: &Filter, file: &Path, output: Output) -> Result<(), Failure> {
-    let exporter = export_state(replay, filter, export::destination(file), export::progress())?;
-    export::finish(exporter, replay.index(), output)
+/// Exports the whole state at the end of a backup.
+pub(in crate::cli) fn export_backup(
+    workspace: &Workspace,
+    backup: PathBuf,
+    file: &Path,
+    output: Output,
+) -> Result<(), Failure> {
+    let replay = state_at_end(workspace, &latest_span(&Source::Backup(backup))?)?;
+    export(workspace, replay, &Filter::default(), file, output)
+}
+
+pub(super) fn export(
+    workspace: &Workspace,
+    replay: Replay,
+    filter: &Filter,
+    file: &Path,
+    output: Output,
+) -> Result<(), Failure> {
+    let (index, destination) = (replay.index(), export::destination(file));
+    if let Some(service) = replay.machine().service() {
+        let exporter = export_service(replay.machine(), service, filter, destination, export::progress())?;
+        return export::finish(exporter, index, output);
+    }
+
+    export::check_for_backend(filter.is_by_key(), Format::of_file(file))?;
+    export_backend(&workspace.engine, replay, destination)?;
+    let text = format!("exported the state as of entry {index}");
+    match destination {
+        Destination::File(_) => output.result(text, &json!({ "index": index.0 })),
+        Destination::Stream(_) => complain(text),
+    }
+    Ok(())
 }

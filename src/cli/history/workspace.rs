@@ -24,7 +24,7 @@ pub(in crate::cli) fn open(directory: PathBuf) -> Result<Workspace, Failure> {
 }
 
 /// Runs `work` in a workspace, until it ends or a signal arrives.
-pub(super) fn run<T: Send + 'static>(
+pub(in crate::cli) fn run<T: Send + 'static>(
     directory: &Path,
     work: impl FnOnce(&Workspace) -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, Failure> {

@@ -25,7 +25,7 @@ use crate::cli::common::selection::{Selection, Tally};
 use crate::cli::common::signals::Signals;
 use crate::cli::operate::backup::contents::Contents;
 use crate::cli::operate::backup::files::{CHUNKS_AHEAD, Target};
-use crate::client::{BackupDownload, Client};
+use crate::client::{BackupDownload, Client, ClusterAdmin};
 use crate::server::node::{parse_millis, parse_size};
 use crate::types::PeerId;
 use crate::util::rate_limit::RateLimiter;
@@ -64,7 +64,7 @@ pub(in crate::cli) struct Backup {
 
 #[derive(Debug, Subcommand)]
 enum BackupCommand {
-    /// Verify a backup and print a summary of its contents.
+    /// Verify that a backup is intact, and print a summary. Only a restore runs its component.
     Check(check::Check),
 }
 
@@ -119,25 +119,34 @@ impl Backup {
         rate: &RateLimiter,
         output: Output,
     ) -> Result<(), Failure> {
-        let mut signals = Signals::listen_with_hangup()?;
-        let download = peers.admin(client).backup(Duration::from_millis(self.timeout_ms)).await?;
-
-        let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
-        let writing = task::spawn_blocking(move || target.receive(chunks));
-        let received = tokio::select! {
-            received = receive(download, rate, sender) => received,
-            () = signals.received() => Err(Failure::failed("interrupted: no backup was saved")),
-        };
-        // The channel is closed now, so the writer ends and removes an unfinished file.
-        let written = writing.await.unwrap_or_else(|_| Err(Failure::failed("writing the backup panicked")));
-        let contents = received.and(written)?;
-
+        let contents = download(&peers.admin(client), Duration::from_millis(self.timeout_ms), target, rate).await?;
         report(&contents, file, output);
         if let Some(peer) = &contents.header.peer {
             warn_if_lossy(client, peer).await;
         }
         Ok(())
     }
+}
+
+/// Takes a backup that starts within `timeout`, and verifies it while it is written.
+pub(in crate::cli) async fn download(
+    admin: &ClusterAdmin,
+    timeout: Duration,
+    target: Target,
+    rate: &RateLimiter,
+) -> Result<Contents, Failure> {
+    let mut signals = Signals::listen_with_hangup()?;
+    let download = admin.backup(timeout).await?;
+
+    let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
+    let writing = task::spawn_blocking(move || target.receive(chunks));
+    let received = tokio::select! {
+        received = receive(download, rate, sender) => received,
+        () = signals.received() => Err(Failure::failed("interrupted: no backup was saved")),
+    };
+    // The channel is closed now, so the writer ends and removes an unfinished file.
+    let written = writing.await.unwrap_or_else(|_| Err(Failure::failed("writing the backup panicked")));
+    received.and(written)
 }
 
 /// A restored cluster begins with a snapshot, even if the backup has the whole log.

@@ -37,7 +37,7 @@ impl Writer {
         Self::new(Target::Stream(print), columns, ',', "")
     }
 
-    pub(super) fn to_file(path: &Path, columns: Option<Columns>) -> Result<Self, DataError> {
+    pub(crate) fn to_file(path: &Path, columns: Option<Columns>) -> Result<Self, DataError> {
         let separator = if path.extension().is_some_and(|it| it.eq_ignore_ascii_case("tsv")) { '\t' } else { ',' };
         // Keep a symbolic link, and replace the file that it points to.
         let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
@@ -76,7 +76,13 @@ impl Writer {
             }
             None => self.buffer.extend([&item.to_string(), "\n"]),
         }
-        if self.buffer.len() >= BUFFER_BYTES { self.flush() } else { Ok(()) }
+        self.flush_if_full()
+    }
+
+    /// Writes a part of an item that is too large to be a [`Value`].
+    pub(crate) fn write_text(&mut self, text: &str) -> Result<(), DataError> {
+        self.buffer.push_str(text);
+        self.flush_if_full()
     }
 
     pub(crate) fn finish(mut self) -> Result<(), DataError> {
@@ -85,6 +91,10 @@ impl Writer {
             file.publish()?;
         }
         Ok(())
+    }
+
+    fn flush_if_full(&mut self) -> Result<(), DataError> {
+        if self.buffer.len() >= BUFFER_BYTES { self.flush() } else { Ok(()) }
     }
 
     fn flush(&mut self) -> Result<(), DataError> {

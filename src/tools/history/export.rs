@@ -1,23 +1,45 @@
-//! Exports the rows and timers of a replayed state.
+//! Exports a replayed state: the rows and timers of a service, or the snapshot of a backend.
+
+use std::io;
 
 use bytes::Bytes;
 
-use super::{Filter, HistoryError, Replay};
+use super::{Engine, Filter, HistoryError, Replay};
+use crate::backend_state::{StateError, write_json};
+use crate::machine::Machine;
 use crate::protocol::{DataPart, DataRead};
-use crate::service::StoreError;
-use crate::tools::data::{Destination, Exporter};
+use crate::service::{Service, StoreError};
+use crate::tools::data::{DataError, Destination, Exporter, Writer};
 
-/// Writes the items that a filter selects by table and key. The caller finishes the export.
-pub(crate) fn export_state(
-    replay: &Replay,
+/// Writes the state of a backend as one line of JSON.
+pub(crate) fn export_backend(
+    engine: &Engine,
+    mut replay: Replay,
+    destination: Destination<'_>,
+) -> Result<(), HistoryError> {
+    let mut writer = match destination {
+        Destination::File(file) => Writer::to_file(file, None)?,
+        Destination::Stream(print) => Writer::to_stream(print, None),
+    };
+    let state = replay.backend_state(engine)?;
+    drop(replay);
+
+    write_json(state, &mut |json| writer.write_text(json).map_err(io::Error::other)).map_err(|error| {
+        let advice = if matches!(error, StateError::NotDescribed) { "; read it through its queries" } else { "" };
+        DataError::Failed(format!("the backend's state cannot be exported: {error}{advice}"))
+    })?;
+    writer.write_text("\n")?;
+    Ok(writer.finish()?)
+}
+
+/// Writes the items of a machine's service that a filter selects by table and key. The caller finishes the export.
+pub(crate) fn export_service(
+    machine: &Machine,
+    service: &Service,
     filter: &Filter,
     destination: Destination<'_>,
     mut progress: impl FnMut(&Exporter),
 ) -> Result<Exporter, HistoryError> {
-    let machine = replay.machine();
-    let Some(service) = machine.service() else {
-        return Err(HistoryError::NoRows("the cluster runs a backend, which has no rows: use --query or --save"));
-    };
     let view = service.view();
     let keys = filter.keys(machine);
     if let Some(objection) = keys.objection {

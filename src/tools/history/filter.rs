@@ -9,6 +9,7 @@ use crate::tools::data::{DataError, encode_key, find_table};
 use crate::types::Digest;
 
 /// Selects the calls that meet all of its conditions.
+#[derive(Default)]
 pub(crate) struct Filter {
     /// The names of functions, or of the host's entries. Empty for all.
     pub(crate) functions: Vec<String>,

@@ -5,7 +5,8 @@
 //! - [`Engine`]: compiles the components, and has the directory for states that do not fit in memory. A
 //!   [`Workspace`] is an engine with the temporary files of one command.
 //! - [`Step`]: one applied entry, as a call with its outcome and its changed rows. A [`Filter`] selects among them.
-//! - [`DeletedItems`]: what the selected calls have deleted, for an export. [`export_state`] exports a whole state.
+//! - [`DeletedItems`]: what the selected calls have deleted, for an export. [`export_service`] and [`export_backend`]
+//!   export a whole state.
 //! - [`Candidate`]: another build, which runs each call on the same state.
 //! - [`bisect()`]: a binary search over the entries, whose test can be a [`Script`].
 //!
@@ -33,7 +34,7 @@ pub(crate) use candidate::{Candidate, FunctionSummary};
 pub(crate) use deleted::{DeletedItems, ItemGroup, Omissions, Unsaved};
 pub(crate) use engine::Engine;
 pub(crate) use error::HistoryError;
-pub(crate) use export::export_state;
+pub(crate) use export::{export_backend, export_service};
 pub(crate) use filter::{Filter, Keys, caller_kind};
 pub(crate) use point::Point;
 pub(crate) use replay::{LaterRequest, LaterRequests, Replay};

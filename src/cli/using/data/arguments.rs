@@ -7,8 +7,8 @@ use clap::{Args, ValueEnum};
 
 use crate::cli::common::connect::{Identity, Peers};
 use crate::cli::common::output::Failure;
-use crate::client::{Client, DataDownload};
-use crate::protocol::DataRead;
+use crate::client::{Client, DataDownload, SessionError, Tables};
+use crate::protocol::{DataRead, NO_TABLES, RequestError};
 use crate::server::node::parse_millis;
 use crate::tools::data::Format;
 
@@ -43,6 +43,14 @@ pub(super) struct Source {
 impl Source {
     pub(super) fn timeout(&self) -> Duration {
         Duration::from_millis(self.timeout_ms)
+    }
+
+    /// Returns the tables without their sizes, or `None` if the cluster runs a backend.
+    pub(super) async fn tables(&self, client: &Client) -> Result<Option<Tables>, Failure> {
+        match self.peers.admin(client).tables(0, self.timeout()).await {
+            Err(SessionError::Failed(RequestError::Invalid { reason })) if reason == NO_TABLES => Ok(None),
+            tables => Ok(Some(tables?)),
+        }
     }
 
     pub(super) async fn read(&self, client: &Client, read: DataRead) -> Result<DataDownload, Failure> {

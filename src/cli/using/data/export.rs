@@ -8,12 +8,20 @@ use serde_json::json;
 use super::arguments::{STANDARD, counted};
 use crate::cli::common::output::{Failure, Output, complain, print_text};
 use crate::cli::common::progress::Progress;
-use crate::tools::data::{Destination, Exported, Exporter, Writer};
+use crate::tools::data::{Destination, Exported, Exporter, Format, Writer};
 use crate::types::Index;
 
 /// The destination that an argument names.
 pub(in crate::cli) fn destination(file: &Path) -> Destination<'_> {
     if file == Path::new(STANDARD) { Destination::Stream(print_text) } else { Destination::File(file) }
+}
+
+/// Refuses the options that need tables.
+pub(in crate::cli) fn check_for_backend(has_filter: bool, format: Format) -> Result<(), Failure> {
+    if has_filter || format == Format::Csv {
+        return Err(Failure::usage("the cluster runs a backend, which has no tables: export its whole state, as JSON"));
+    }
+    Ok(())
 }
 
 /// Returns a function that shows how far an export has come.

@@ -75,7 +75,9 @@ impl Import {
         let client = self.source.identity.client()?;
         let input = self.open()?;
         let admin = self.source.peers.admin(&client);
-        let tables = admin.tables(0, self.source.timeout()).await?;
+        let of_backend = "the cluster runs a backend, which takes no imports: change its state with its own commands, or \
+                          restore a backup with `zraft create --from`";
+        let tables = self.source.tables(&client).await?.ok_or_else(|| Failure::failed(of_backend))?;
         let undescribed =
             "only a service with a description takes imports: the host does not know its types and indexes";
         let description = tables.description.ok_or_else(|| Failure::failed(undescribed))?;

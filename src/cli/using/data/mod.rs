@@ -1,6 +1,7 @@
-//! `zraft data`: shows, exports and imports the rows and timers of a service.
+//! `zraft data`: shows, exports and imports the rows and timers of a service, and exports the state of a backend.
 
 mod arguments;
+mod backend;
 pub(in crate::cli) mod export;
 mod import;
 mod read;
@@ -20,7 +21,7 @@ pub(in crate::cli) enum Data {
     Scan(read::Scan),
     /// Print the timers with their data.
     Timers(read::Timers),
-    /// Save all rows and timers, or one table, as of one entry.
+    /// Save all rows and timers, one table, or the state of a backend, as of one entry.
     Export(read::Export),
     /// Write the rows and timers of a file, replacing those with the same keys.
     Import(import::Import),
@@ -28,15 +29,13 @@ pub(in crate::cli) enum Data {
 
 impl Data {
     pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
-        block_on(async {
-            match self {
-                Self::Tables(tables) => tables.run(output).await,
-                Self::Get(get) => get.run().await,
-                Self::Scan(scan) => scan.run().await,
-                Self::Timers(timers) => timers.run().await,
-                Self::Export(export) => export.run(output).await,
-                Self::Import(import) => import.run(output).await,
-            }
-        })
+        match self {
+            Self::Tables(tables) => block_on(tables.run(output)),
+            Self::Get(get) => block_on(get.run()),
+            Self::Scan(scan) => block_on(scan.run()),
+            Self::Timers(timers) => block_on(timers.run()),
+            Self::Export(export) => export.run(output),
+            Self::Import(import) => block_on(import.run(output)),
+        }
     }
 }

@@ -8,10 +8,11 @@ use futures_util::future::OptionFuture;
 use serde_json::json;
 
 use super::arguments::{STANDARD, Source};
-use super::export;
+use super::{backend, export};
 use crate::cli::common::output::{Failure, Output, complain, print_text};
 use crate::cli::common::printable::in_line;
 use crate::cli::common::progress::Progress;
+use crate::cli::common::runtime::block_on;
 use crate::cli::common::signals::Signals;
 use crate::cli::common::units::size;
 use crate::client::{Client, ClusterAdmin, DataDownload};
@@ -180,10 +181,19 @@ pub(in crate::cli) struct Export {
 }
 
 impl Export {
-    pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
+    pub(super) fn run(self, output: Output) -> Result<(), Failure> {
+        let format = self.format.unwrap_or_else(|| Format::of_file(&self.file));
+        if block_on(async { self.source.tables(&self.source.identity.client()?).await })?.is_some() {
+            return block_on(self.export_items(format, output));
+        }
+        export::check_for_backend(self.table.is_some(), format)?;
+        backend::export(&self.source, &self.file, output)
+    }
+
+    async fn export_items(self, format: Format, output: Output) -> Result<(), Failure> {
         let client = self.source.identity.client()?;
         let (admin, timeout) = (self.source.peers.admin(&client), self.source.timeout());
-        let (columns, mut download) = match (&self.table, self.format.unwrap_or_else(|| Format::of_file(&self.file))) {
+        let (columns, mut download) = match (&self.table, format) {
             (Some(table), format) => {
                 let selection = Selection::of(&self.source, &client, table).await?;
                 let read = DataRead::prefix(&prefix_of(table), u64::MAX);

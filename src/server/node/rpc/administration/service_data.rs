@@ -12,8 +12,8 @@ use crate::description::Description;
 use crate::feature_level::FeatureLevel;
 use crate::machine::{Command, MachineView};
 use crate::protocol::{
-    DataPart, DataRead, DataWrite, ImportBatch, MAX_DATA_WRITE_BYTES, MAX_REQUEST_TIMEOUT_MS, Reply, RequestError,
-    UpgradeTarget,
+    DataPart, DataRead, DataWrite, ImportBatch, MAX_DATA_WRITE_BYTES, MAX_REQUEST_TIMEOUT_MS, NO_TABLES, Reply,
+    RequestError, UpgradeTarget,
 };
 use crate::server::node::messages::event::{AdminChange, ClientEvent, HostRead};
 use crate::server::node::rpc::Listener;
@@ -94,7 +94,7 @@ impl Listener {
         Ok(Reply::Answered { reply: Ok(codec::encode(&id).into()) })
     }
 
-    fn data_slot(&self) -> Result<OwnedSemaphorePermit, RequestError> {
+    pub(super) fn data_slot(&self) -> Result<OwnedSemaphorePermit, RequestError> {
         Arc::clone(&self.data_slots).try_acquire_owned().map_err(|_| {
             invalid(format!("this node serves {MAX_DATA_READS} reads of data already: ask another one, or try again"))
         })
@@ -110,8 +110,7 @@ impl Listener {
         // The sender is dropped if the machine has stopped since, or was replaced.
         let view =
             self.events.ask(|reply| ClientEvent::View { peer, reply }).await.map_err(|_| RequestError::Overloaded)?;
-        let backend = "the cluster runs a backend, which keeps its own data: only a service has tables";
-        view.ok_or_else(|| invalid(backend.to_owned()))
+        view.ok_or_else(|| invalid(NO_TABLES.to_owned()))
     }
 }
 
