@@ -1,5 +1,7 @@
 //! Backups: streams of bytes that a node sends or receives.
 
+mod component;
+
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
@@ -151,7 +153,8 @@ impl BackupUpload {
     /// has it.
     ///
     /// # Errors
-    /// [`CreateError`]. Only after [`CreateError::Unknown`] may the cluster exist.
+    /// [`CreateError`], also if a backend cannot restore its own snapshot of the state. Only after
+    /// [`CreateError::Unknown`] may the cluster exist.
     pub async fn finish(self) -> Result<ClusterId, CreateError> {
         let Self { mut exchange, client, peers, lack } = self;
         exchange.writer.finish();

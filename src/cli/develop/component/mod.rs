@@ -3,6 +3,7 @@
 mod build;
 mod check;
 mod declarations;
+mod get;
 mod inspect;
 mod new;
 mod signatures;
@@ -25,6 +26,8 @@ pub(in crate::cli) enum Component {
     Check(check::Check),
     /// Replace a project's copy of its SDK by that of this version of zraft, and install it.
     Update(update::Update),
+    /// Save the component that a cluster runs, to be able to go back to it.
+    Get(get::Get),
 }
 
 impl Component {
@@ -35,6 +38,7 @@ impl Component {
             Self::Inspect(inspect) => inspect.run(output),
             Self::Check(check) => check.run(output),
             Self::Update(update) => update.run(output),
+            Self::Get(get) => get.run(output),
         }
     }
 }

@@ -15,6 +15,7 @@ use crate::server::node::messages::event::{CoordinatorEvent, UpgradeEvent};
 use crate::server::node::messages::wire::BulkRequest;
 use crate::server::node::network::{NodeCallError, call};
 use crate::settings::Budgets;
+use crate::store::StoreError;
 use crate::types::{Digest, NodeAddr};
 use crate::util::task;
 
@@ -58,6 +59,15 @@ impl Coordinator {
         // This might have to read and compile the component.
         let read = task::spawn_blocking(move || registry.interface(component)).await;
         read.map_err(|_| "reading the component was aborted".to_owned())?.map_err(|error| error.to_string())
+    }
+
+    /// Returns a function that reads a stored component. That blocks on the disk.
+    pub(in crate::server::node) fn component_reader(
+        &self,
+        component: Digest,
+    ) -> impl FnOnce() -> Result<Bytes, StoreError> + use<> {
+        let registry = Arc::clone(&self.registry);
+        move || registry.bytes(component)
     }
 
     /// Receives a component that a cluster already runs or is about to be upgraded to.

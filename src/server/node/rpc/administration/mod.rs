@@ -1,7 +1,8 @@
 //! Serves administrators' requests for the settings of a cluster and the timers of a service, for its rows
-//! ([`service_data`]), and for what a component has logged ([`logs`]).
+//! ([`service_data`]), for the [`component`], and for what that has logged ([`logs`]).
 
 mod archive;
+mod component;
 mod erasure;
 mod logs;
 mod service_data;
