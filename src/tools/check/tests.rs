@@ -117,6 +117,16 @@ fn an_upgrade_must_take_over_the_state() {
 }
 
 #[test]
+fn a_check_reports_whether_going_back_works() {
+    let [first, third] = ["changes", "changes-3"].map(|name| {
+        &*std::fs::read(format!("{}/tests/components/{name}.wasm", env!("CARGO_MANIFEST_DIR"))).unwrap().leak()
+    });
+    let way_back = |new, old, config| report_of_upgrade(new, Some(old), config, None).upgrades.unwrap().way_back;
+    assert_eq!(way_back(COUNTER, COUNTER, ""), Some(Ok(())));
+    assert!(way_back(third, first, "spoiled").unwrap().unwrap_err().contains("missing field"));
+}
+
+#[test]
 fn an_incomplete_snapshot_is_found_by_later_results() {
     for config in ["forgets", "snapshot-empty"] {
         let report = report_of(BROKEN, config, None);

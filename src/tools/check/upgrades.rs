@@ -38,6 +38,8 @@ pub(crate) struct UpgradeSummary {
     pub(crate) other_writes: Vec<String>,
     /// Whether only the earlier backend has timers. No call shows that, since a check compares no due work.
     pub(crate) loses_timers: bool,
+    /// Whether the earlier component takes the final state back, or why not. `None` if an upgrade has failed.
+    pub(crate) way_back: Option<Result<(), String>>,
 }
 
 /// The component to which the earlier one is upgraded.
@@ -66,11 +68,12 @@ pub(super) fn check(
             // Later failures most likely have the same cause.
             Err(CheckAbort::Found(Finding { message, .. })) => {
                 findings.push(Finding::new(Promise::Upgrade, message));
-                break;
+                return Ok(summary);
             }
             Err(host) => return Err(host),
         }
     }
+    summary.way_back = Some(successor.go_back(earlier, &first, &mut rng)?);
     Ok(summary)
 }
 
@@ -98,6 +101,27 @@ impl Successor<'_> {
         let build = NewBuild { component: self.context.genesis.component, migration: self.migration.clone() };
         let fork = Fork::new(&old, new).map_err(|fault| CheckAbort::of(&handover.when, fault))?;
         handover.compare_commands(Lockstep::new(old, build, fork), self)
+    }
+
+    /// Hands over the final state, and then back again. Returns why that fails.
+    fn go_back(
+        &mut self,
+        earlier: &CheckContext<'_>,
+        first: &ReferenceRun,
+        rng: &mut ChaCha12Rng,
+    ) -> Result<Result<(), String>, CheckAbort> {
+        let position = first.applied_entries.len();
+        let old = earlier.machine_after(first, position).map_err(of_earlier)?;
+        let mut new = self.upgrade(earlier, old, &earlier.history.after(position), rng)?;
+
+        let upgrade = Upgrade { from: new.component(), to: earlier.genesis.component, migration: None };
+        let mut predecessor = Successor { context: earlier, factory: earlier.factory.clone(), migration: None };
+        match new.try_upgrade(&upgrade, &mut predecessor) {
+            Ok(Outcome::NotUpgraded(UpgradeRefusal::Refused(reason))) => Ok(Err(reason)),
+            Ok(_) => Ok(Ok(())),
+            Err(Fault::Host(message)) => Err(CheckAbort::Host(message)),
+            Err(fault) => Ok(Err(fault.to_string())),
+        }
     }
 
     /// Upgrades a machine of the earlier component. Returns a machine that was restored from its snapshot.

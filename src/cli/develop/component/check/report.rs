@@ -47,6 +47,12 @@ pub(super) fn as_text(report: &Report, file: &Path) -> String {
             lines.extend(differences.iter().take(MAX_FINDINGS).map(|difference| format!("  - {difference}")));
         }
     }
+    lines.extend(way_back(report).map(|way_back| match way_back {
+        Ok(()) => {
+            "note: going back works: the earlier component takes the state again, as far as it reads it".to_owned()
+        }
+        Err(reason) => format!("note: going back fails, because the earlier component refuses the state: {reason}"),
+    }));
     if report.loses_timers() {
         lines.push(format!("warning: {TIMERS_LOST}"));
     }
@@ -72,10 +78,15 @@ pub(super) fn as_json(report: &Report, file: &Path) -> Value {
         "other_answers_after_upgrade": report.upgrades.as_ref().map(|upgrades| &upgrades.other_answers),
         "other_writes_after_upgrade": report.upgrades.as_ref().map(|upgrades| &upgrades.other_writes),
         "loses_timers": report.upgrades.as_ref().map(|upgrades| upgrades.loses_timers),
+        "can_go_back": way_back(report).map(Result::is_ok),
         "rolled_back_calls": report.instances.map(|instances| instances.rolled_back),
         "fresh_calls": report.instances.map(|instances| instances.fresh),
         "run": report.run.as_ref().map(|run| run_as_json(run, &report.effective_budgets())),
     })
+}
+
+fn way_back(report: &Report) -> Option<&Result<(), String>> {
+    report.upgrades.as_ref()?.way_back.as_ref()
 }
 
 fn verdict(report: &Report, promise: Promise) -> &'static str {
