@@ -102,5 +102,6 @@ pub use typed::kv_session::{KvSession, KvWatched, KvWatchedPrefix};
 
 #[cfg(feature = "server")]
 pub(crate) use admin::status_poll;
+pub(crate) use typed::doubt::Doubt;
 #[cfg(feature = "server")]
 pub(crate) use {connection::local, connection::upstream, deadline::with_deadline, routing::survey};

@@ -131,7 +131,7 @@ fn backends_take_bytes_from_whoever_the_access_list_lets_in() {
     assert_eq!(index(&first), index(&again), "it ran once");
     let other = Bincode::encode(&KvCommand::Put { key: b"b".to_vec(), value: b"1".to_vec() }).unwrap();
     let reused = api.send("POST /v1/kv/write", "idempotency-key: one\r\n", &other);
-    assert_eq!((reused.status, &reused.json()["applied"]), (409, &json!("no")));
+    assert_eq!((reused.status, &reused.json()["applied"]), (409, &json!("maybe")));
     assert_eq!(reused.json()["type"], "urn:zraft:problem:request-id-reused");
     let get = Bincode::encode(&KvQuery::Get { key: b"a".to_vec() }).unwrap();
     assert_eq!(api.send("POST /v1/kv/query", "", &get).status, 200);

@@ -8,6 +8,7 @@ mod archive_requests;
 mod backend;
 mod backend_check;
 mod backend_sdk;
+mod backend_states;
 mod backup;
 mod bench;
 mod bundled;
@@ -57,6 +58,7 @@ mod names;
 mod object_store;
 #[cfg(target_os = "linux")]
 mod other_systems;
+mod outcomes;
 mod outside;
 mod overload;
 mod poison;
@@ -90,6 +92,8 @@ mod unused_builds;
 mod upgrade;
 mod upgrade_files;
 mod upgrade_kills;
+mod upgrade_trials;
+mod values;
 
 mod harness {
     pub use zraft_test_support::components::{KV, bulky};

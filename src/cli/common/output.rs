@@ -10,7 +10,7 @@ use crate::archive::ArchiveError;
 use crate::cli::common::{logging, printable};
 use crate::client::fleet::FleetError;
 use crate::client::{
-    CallError, CreateError, EventsError, KvError, MembershipError, ServiceError, SessionError, SessionFailure,
+    CallError, CreateError, Doubt, EventsError, KvError, MembershipError, ServiceError, SessionError, SessionFailure,
 };
 use crate::protocol::{NOT_A_CALL, NodeRefusal, PeerFailure, RequestError, StreamRefusal};
 use crate::server::config::SettingsError;
@@ -220,6 +220,15 @@ impl Failure {
         Self::new(Self::DIFFERENT, message)
     }
 
+    /// The failure of a backend's command, which some refusals leave in doubt.
+    pub(in crate::cli) fn of_command(error: impl Into<Self>) -> Self {
+        let failure = error.into();
+        match Doubt::of(&failure.message) {
+            Some(doubt) => Self::unfinished(doubt.explain(&failure.message)),
+            None => failure,
+        }
+    }
+
     /// Replaces the message, and keeps the exit code.
     pub(in crate::cli) fn with_message(self, message: String) -> Self {
         Self { message, ..self }
@@ -376,10 +385,10 @@ impl From<ServiceError> for Failure {
         match error {
             ServiceError::Session(error) => error.into(),
             ServiceError::NoSuchFunction { .. } | ServiceError::Arguments(_) => Self::usage(error.to_string()),
+            ServiceError::RequestIdReused => Self::unfinished(error.to_string()),
             ServiceError::Returned(_)
             | ServiceError::Refused(_)
             | ServiceError::InterfaceChanged
-            | ServiceError::RequestIdReused
             | ServiceError::Malformed(_) => Self::failed(error.to_string()),
         }
     }

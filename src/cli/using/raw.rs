@@ -39,9 +39,10 @@ impl Write {
         block_on(async {
             let session = self.cluster.session_as(&self.caller)?.with_forced_writes(self.force);
             let written = match &self.request_id {
-                Some(id) => session.write_once(id, data).await?,
-                None => session.write(data).await?,
+                Some(id) => session.write_once(id, data).await,
+                None => session.write(data).await,
             };
+            let written = written.map_err(Failure::of_command)?;
             output.reply(&written.reply, json!({ "index": written.index.0 }), self.raw)
         })
     }

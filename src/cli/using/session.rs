@@ -168,7 +168,8 @@ async fn run_line(line: Line, kv: &KvSession, output: Output) -> Result<(), Fail
     let session = kv.session();
     match line {
         Line::Write { data, is_ephemeral } => {
-            let written = if is_ephemeral { session.write_ephemeral(data).await? } else { session.write(data).await? };
+            let written = if is_ephemeral { session.write_ephemeral(data).await } else { session.write(data).await };
+            let written = written.map_err(Failure::of_command)?;
             output.reply(&written.reply, json!({ "index": written.index.0 }), false)?;
         }
         Line::Query(data) => output.reply(&session.query(data).await?, json!({}), false)?,

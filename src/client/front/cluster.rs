@@ -57,6 +57,10 @@ impl<A: Api> Cluster<A> {
 
     /// Like [`write`](Self::write), with your own idempotency key. You can retry with the same `request_id` and command
     /// after any error, and after a crash of your program. See [`LightSession::write_once`] for how long.
+    ///
+    /// # Errors
+    /// A retry must encode to the same bytes, which a `HashMap` or a new field can prevent. Otherwise it fails with
+    /// [`ErrorKind::InvalidInput`], and the first attempt [may have been applied](Error::may_be_applied).
     pub async fn write_once(&self, request_id: &str, command: &A::Command) -> Result<A::Reply> {
         let written = self.untyped.write_once(request_id, encode::<A>(command)?).await?;
         decode_written::<A>(&written.reply)

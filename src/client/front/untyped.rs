@@ -58,13 +58,14 @@ impl UntypedCluster {
     pub(super) fn write(&self, command: Bytes) -> SyncFuture<'_, Result<Written>> {
         Box::pin(async move {
             let command = &command;
-            self.implicit.run(|session| async move { Ok(session.write(command.clone()).await?) }).await
+            let write = self.implicit.run(|session| async move { Ok(session.write(command.clone()).await?) });
+            write.await.map_err(Error::of_command)
         })
     }
 
     #[inline(never)]
     pub(super) fn write_once<'a>(&'a self, request_id: &'a str, command: Bytes) -> BoxFuture<'a, Result<Written>> {
-        Box::pin(async move { Ok(self.light.write_once(request_id, command).await?) })
+        Box::pin(async move { self.light.write_once(request_id, command).await.map_err(Error::of_command) })
     }
 
     #[inline(never)]
@@ -110,12 +111,12 @@ impl UntypedCluster {
 impl UntypedSession {
     #[inline(never)]
     pub(super) fn write(&self, command: Bytes) -> SyncFuture<'_, Result<Written>> {
-        Box::pin(async move { Ok(self.session.write(command).await?) })
+        Box::pin(async move { self.session.write(command).await.map_err(Error::of_command) })
     }
 
     #[inline(never)]
     pub(super) fn write_ephemeral(&self, command: Bytes) -> SyncFuture<'_, Result<Written>> {
-        Box::pin(async move { Ok(self.session.write_ephemeral(command).await?) })
+        Box::pin(async move { self.session.write_ephemeral(command).await.map_err(Error::of_command) })
     }
 
     #[inline(never)]

@@ -9,6 +9,7 @@ use std::task::{Context, Poll};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::client::typed::exact;
 use crate::client::{Follow, Indexed, LightSession, PendingWrite, Session, SessionError, SessionFailure, Written};
 use crate::codec;
 use crate::protocol::TriggerId;
@@ -59,15 +60,20 @@ pub trait Codec {
 /// bincode 2 in its standard configuration. It identifies variants and fields by their position, so a client whose
 /// types have another order than the backend's sends other commands, without an error. Share the types, or use
 /// [`Json`].
+///
+/// It refuses a message from which `skip_serializing_if` leaves out a field.
 #[derive(Clone, Copy, Debug)]
 pub enum Bincode {}
 
-/// JSON.
+/// JSON. It refuses what it would write as `null` and read back as something else: a float that is not finite, and
+/// `Some` of a null value, such as `Some(None)`. In a named field the latter is sent with a warning, because the receiver
+/// may tell `null` from a missing field.
 #[derive(Clone, Copy, Debug)]
 pub enum Json {}
 
 impl Codec for Bincode {
     fn encode<T: Serialize>(message: &T) -> Result<Vec<u8>, String> {
+        exact::check_bincode(message)?;
         codec::try_encode(message).map_err(|error| error.to_string())
     }
 
@@ -78,7 +84,7 @@ impl Codec for Bincode {
 
 impl Codec for Json {
     fn encode<T: Serialize>(message: &T) -> Result<Vec<u8>, String> {
-        serde_json::to_vec(message).map_err(|error| error.to_string())
+        exact::encode_json(message)
     }
 
     fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {

@@ -2,7 +2,9 @@
 
 pub(super) mod backend;
 pub(super) mod coordination;
+pub(super) mod doubt;
 pub(super) mod events;
+mod exact;
 pub mod generated;
 pub(super) mod kv;
 pub(super) mod kv_codec;

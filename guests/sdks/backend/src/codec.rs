@@ -1,5 +1,11 @@
 //! Codecs: the encodings of messages.
 
+// The client shares these two files.
+#[cfg_attr(not(feature = "json"), allow(dead_code))]
+mod check;
+#[cfg(feature = "json")]
+mod json;
+
 use bincode::enc::write::{SizeWriter, Writer};
 use bincode::error::EncodeError;
 use serde::Serialize;
@@ -25,10 +31,16 @@ pub trait Encode<T> {
 }
 
 /// bincode 2 in its standard configuration: little-endian, variable-length integers, no names. Small and fast.
+///
+/// It refuses a message from which `skip_serializing_if` leaves out a field.
 #[derive(Clone, Copy, Debug)]
 pub enum Bincode {}
 
 /// JSON, for clients in any language.
+///
+/// It refuses what it would write as `null` and read back as something else: a float that is not finite, and `Some` of a
+/// null value, such as `Some(None)`. In a named field the latter is sent with a warning on standard error, because the
+/// receiver may tell `null` from a missing field.
 #[cfg(feature = "json")]
 #[derive(Clone, Copy, Debug)]
 pub enum Json {}
@@ -58,6 +70,7 @@ impl<T: DeserializeOwned> Decode<T> for Bincode {
 
 impl<T: Serialize> Encode<T> for Bincode {
     fn encode(value: &T) -> Result<Vec<u8>, String> {
+        check::Format::Bincode.check(value)?;
         let mut bytes = Exact(Vec::with_capacity(encoded_bytes(value)?));
         bincode::serde::encode_into_writer(value, &mut bytes, STANDARD).map_err(|error| error.to_string())?;
         Ok(bytes.0)
@@ -92,7 +105,8 @@ impl<T: DeserializeOwned> Decode<T> for Json {
 #[cfg(feature = "json")]
 impl<T: Serialize> Encode<T> for Json {
     fn encode(value: &T) -> Result<Vec<u8>, String> {
-        serde_json::to_vec(value).map_err(|error| error.to_string())
+        // `log!` would make every component import the logging interface.
+        json::encode(value, |doubt| eprintln!("warning: {doubt}"))
     }
 }
 

@@ -8,7 +8,7 @@ use crate::client::fleet::FleetError;
 use crate::client::generated::{FunctionError, ToJson};
 use crate::client::typed::backend::is_malformed_message;
 use crate::client::{
-    CallError, CreateError, Ending, EventsError, LeaseError, MembershipError, ServiceError, SessionError,
+    CallError, CreateError, Doubt, Ending, EventsError, LeaseError, MembershipError, ServiceError, SessionError,
     SessionFailure,
 };
 use crate::protocol::{BackendFault, HostRefusal, NodeRefusal, PeerFailure, RequestError, StreamRefusal};
@@ -17,14 +17,11 @@ use crate::transport::{CloseCode, ConnectError, TlsError, TransportError};
 impl From<SessionFailure> for Error {
     fn from(failure: SessionFailure) -> Self {
         let kind = match &failure {
-            SessionFailure::Refused(reason) if is_oversized_reply(reason) => {
-                return maybe_applied(ErrorKind::Other, failure);
-            }
             SessionFailure::ReplyLost => return maybe_applied(ErrorKind::Other, failure),
             SessionFailure::Dropped => return maybe_applied(ErrorKind::SessionEnded, failure),
             SessionFailure::Unanswered { .. } | SessionFailure::Unknown(_) => ErrorKind::Unknown,
 
-            SessionFailure::Refused(reason) => return refused(kind_of_refusal(reason), failure),
+            SessionFailure::Refused(reason) => return refused(reason, failure.clone()),
             SessionFailure::Skipped { .. } => ErrorKind::Crashed,
             SessionFailure::Denied(_) | SessionFailure::Ended(Ending::Refused(RequestError::AccessDenied(_))) => {
                 ErrorKind::Denied
@@ -47,7 +44,7 @@ impl From<SessionError> for Error {
     fn from(error: SessionError) -> Self {
         let kind = match &error {
             SessionError::Unknown(_) => ErrorKind::Unknown,
-            SessionError::Refused(reason) => return refused(kind_of_refusal(reason), error),
+            SessionError::Refused(reason) => return refused(reason, error.clone()),
             SessionError::Failed(error) => kind_of_request(error),
             SessionError::AllFailed(attempts) => kind_of_all(attempts.iter().map(|(_, error)| kind_of_call(error))),
             SessionError::Timeout { .. } => ErrorKind::Unavailable,
@@ -64,9 +61,13 @@ impl From<ServiceError> for Error {
             ServiceError::Session(error) => return error.into(),
             ServiceError::Malformed(_) => return maybe_applied(ErrorKind::WrongApi, error),
             ServiceError::NoSuchFunction { .. } => ErrorKind::WrongApi,
-            ServiceError::Arguments(_) | ServiceError::RequestIdReused => ErrorKind::InvalidInput,
+            ServiceError::RequestIdReused => return maybe_applied(ErrorKind::InvalidInput, error),
+            ServiceError::Arguments(_) => ErrorKind::InvalidInput,
             ServiceError::Returned(_) => ErrorKind::Refused,
             ServiceError::Refused(ref reason) if BackendFault::from_refusal(reason).is_some() => ErrorKind::Crashed,
+            ServiceError::Refused(ref reason) if Doubt::of(reason).is_some() => {
+                return maybe_applied(kind_of_refusal(reason), error);
+            }
             ServiceError::Refused(ref reason) => kind_of_refusal(reason),
             ServiceError::InterfaceChanged => ErrorKind::Unavailable,
         };
@@ -161,8 +162,8 @@ impl From<FleetError> for Error {
 
 impl From<CallError> for Error {
     fn from(error: CallError) -> Self {
-        let may_be_applied = error.may_have_arrived();
-        Self { may_be_applied, ..Self::caused_by(kind_of_call(&error), error) }
+        let kind = kind_of_call(&error);
+        if error.may_have_arrived() { maybe_applied(kind, error) } else { Self::caused_by(kind, error) }
     }
 }
 
@@ -196,13 +197,10 @@ fn maybe_applied(kind: ErrorKind, source: impl StdError + Send + Sync + 'static)
     Error { may_be_applied: true, ..Error::caused_by(kind, source) }
 }
 
-fn refused(kind: ErrorKind, source: impl StdError + Send + Sync + 'static) -> Error {
-    let error = Error::caused_by(kind, source);
+fn refused(reason: &str, source: impl StdError + Send + Sync + 'static) -> Error {
+    let kind = kind_of_refusal(reason);
+    let error = Error { may_be_applied: Doubt::of(reason).is_some(), ..Error::caused_by(kind, source) };
     if kind == ErrorKind::WrongApi { error.with_advice("does the cluster run another component?") } else { error }
-}
-
-fn is_oversized_reply(reason: &str) -> bool {
-    matches!(NodeRefusal::decode(reason), Some(NodeRefusal::ReplyTooLarge { .. }))
 }
 
 fn is_name_taken(failure: &PeerFailure) -> bool {
@@ -220,6 +218,7 @@ fn kind_of_refusal(reason: &str) -> ErrorKind {
     match HostRefusal::decode(reason) {
         Some(refusal) => kind_of_host_refusal(refusal),
         None if is_malformed_message(reason) => ErrorKind::WrongApi,
+        None if Doubt::of(reason) == Some(Doubt::OversizedReply) => ErrorKind::Other,
         None => ErrorKind::Refused,
     }
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
 
-use crate::client::{CallRefusal, ServiceError, SessionFailure};
+use crate::client::{CallRefusal, Doubt, ServiceError, SessionFailure};
 
 /// The result of a call.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -43,7 +43,7 @@ pub struct Error {
 pub enum ErrorKind {
     /// The environment, a certificate or the list of nodes is missing or wrong.
     Config,
-    /// An argument is not valid, or exceeds a limit.
+    /// An argument is not valid, exceeds a limit, or has a value that its codec would change.
     InvalidInput,
     /// There is no such cluster or stream.
     NotFound,
@@ -79,8 +79,11 @@ impl Error {
 
     /// Returns whether the call's change may have been applied, or may still be. If not, the call is safe to retry.
     ///
-    /// Besides [`ErrorKind::Unknown`], that holds for a write whose reply is too large or cannot be decoded. It does
-    /// not hold for a refusal, since a backend must leave its state unchanged when it refuses a command.
+    /// Besides [`ErrorKind::Unknown`], that holds for a write whose reply is too large or cannot be encoded or decoded,
+    /// and for one whose request ID was used with other bytes. It does not hold for a refusal, since a backend must leave
+    /// its state unchanged when it refuses a command.
+    ///
+    /// It describes this call. An earlier call with the same request ID may have been applied even if this is false.
     #[must_use]
     pub fn may_be_applied(&self) -> bool {
         self.may_be_applied
@@ -129,6 +132,15 @@ impl Error {
     /// say what was sent.
     pub(super) fn of_read(error: impl Into<Self>) -> Self {
         Self { may_be_applied: false, ..error.into() }
+    }
+
+    /// Marks the failure of a backend's command. Some refusals mean something else for a command than for a query.
+    pub(super) fn of_command(error: impl Into<Self>) -> Self {
+        let error = error.into();
+        let Some(doubt) = Doubt::of(&error.message) else { return error };
+        // Callers take `Refused` to mean that nothing has changed.
+        let kind = if error.kind == ErrorKind::Refused { ErrorKind::Other } else { error.kind };
+        Self { kind, message: doubt.explain(&error.message), ..error }
     }
 
     /// Rewords a session's promise that an unanswered write will run, which does not hold for one with a deadline.

@@ -1,3 +1,5 @@
+mod variants;
+
 use std::error::Error as _;
 use std::time::Duration;
 
@@ -66,6 +68,15 @@ fn what_has_not_run_has_the_kind_of_its_cause() {
     for (error, kind) in cases {
         assert_eq!((error.kind(), error.may_be_applied()), (kind, false), "{error}");
     }
+}
+
+#[test]
+fn a_reply_without_an_encoding_fails_a_command_after_it_ran_and_refuses_a_query() {
+    let refusal = || SessionFailure::Refused("key must be a string".to_owned());
+    let command = Error::of_command(refusal());
+    assert_eq!((command.kind(), command.may_be_applied()), (ErrorKind::Other, true));
+    assert!(command.to_string().contains("do not send it again"), "{command}");
+    assert_eq!(format!("{:?}", Error::of_read(refusal())), "key must be a string (Refused)");
 }
 
 #[test]

@@ -76,7 +76,7 @@ impl Lease {
     /// Releases the lease, and waits until the cluster has passed it on.
     ///
     /// # Errors
-    /// [`SessionFailure`]. The lease then expires.
+    /// [`SessionFailure`]. The lease then expires. After [`SessionFailure::Unanswered`], it may have passed on already.
     pub async fn release(self) -> Result<(), SessionFailure> {
         self.release_boxed().await
     }
@@ -86,7 +86,11 @@ impl Lease {
         Box::pin(async move {
             // The whole lease lives until its session is closed.
             let lease = self;
-            lease.session.close().await
+            lease.session.close().await.map_err(|failure| match failure {
+                // `Timeout` would say that nothing has changed.
+                SessionFailure::Timeout { after, trouble } => SessionFailure::Unanswered { after, trouble },
+                failure => failure,
+            })
         })
     }
 }

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::{FromJson, ToJson};
-use crate::client::{CallRefusal, ServiceError, SessionError, SessionFailure};
+use crate::client::{CallRefusal, Doubt, ServiceError, SessionError, SessionFailure};
 
 /// Why a call through a generated client failed. `E` is the function's own type of error, or
 /// [`Infallible`](std::convert::Infallible) if it has none.
@@ -23,11 +23,13 @@ impl<E> FunctionError<E> {
     #[must_use]
     pub fn may_be_applied(&self) -> bool {
         use SessionFailure::{Dropped, ReplyLost, Unanswered, Unknown};
-        matches!(
-            self,
-            Self::Service(ServiceError::Session(SessionError::Unknown(_)) | ServiceError::Malformed(_))
-                | Self::Session(Unanswered { .. } | Unknown(_) | ReplyLost | Dropped)
-        )
+        match self {
+            Self::Returned(_) => false,
+            Self::Service(ServiceError::Refused(reason)) => Doubt::of(reason).is_some(),
+            Self::Service(ServiceError::Malformed(_) | ServiceError::RequestIdReused) => true,
+            Self::Service(error) => matches!(error, ServiceError::Session(SessionError::Unknown(_))),
+            Self::Session(failure) => matches!(failure, Unanswered { .. } | Unknown(_) | ReplyLost | Dropped),
+        }
     }
 
     /// The rule of the service's description that the call has broken, if that is the cause.

@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use crate::client::SessionError;
+use crate::client::typed::doubt::REUSED_ID;
 use crate::protocol::HostRefusal;
 
 /// Why a call of a service failed.
@@ -35,8 +36,9 @@ pub enum ServiceError {
     /// Upgrades changed the function twice during this call. Nothing was written.
     #[error("the function has changed during the call: call it again")]
     InterfaceChanged,
-    /// The request ID was used for another call. Nothing was written by this one.
-    #[error("this request ID was used for another command: choose a new one for each command")]
+    /// The request ID was used for a call with other bytes. This attempt wrote nothing, but if it is a retry, the first
+    /// one may have.
+    #[error("{REUSED_ID}")]
     RequestIdReused,
     /// The answer cannot be decoded. If the call was a command, it was applied.
     #[error("the answer cannot be read: {0}")]

@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::client::ServiceError;
+use crate::client::typed::exact;
 use crate::client::typed::service::rust_values;
 use crate::interface::{Call, Function, Interface, ValueError};
 #[cfg(feature = "server")]
@@ -40,8 +41,9 @@ impl<'a> Arguments<'a> {
     }
 
     pub(in crate::client) fn of_rust(arguments: &impl Serialize) -> Result<Self, ServiceError> {
-        let arguments = serde_json::to_value(arguments).map_err(|error| ServiceError::Arguments(error.to_string()))?;
-        Ok(Self::Rust(arguments))
+        let json = serde_json::to_value(arguments).map_err(|error| ServiceError::Arguments(error.to_string()))?;
+        exact::check_json(arguments).map_err(ServiceError::Arguments)?;
+        Ok(Self::Rust(json))
     }
 }
 

@@ -83,10 +83,11 @@ pub(super) async fn write(target: ClusterRequest, request: Request) -> Result<Re
     let (data, permit) = body::read(request.into_body(), MAX_DATA_BYTES, &target.route.limits).await?;
     let session = target.route.session();
     let writing = pin!(async {
-        match &id {
+        let written = match &id {
             Some(id) => session.write_once(id, data).await,
             None => session.write(data).await,
-        }
+        };
+        written.map_err(ApiError::of_command)
     });
     let written = target.in_time(true, writing).await?;
     answer(BYTES, written.reply, Some(written.index), permit)

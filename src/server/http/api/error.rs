@@ -5,7 +5,7 @@ use axum::response::{IntoResponse, Response};
 use serde_json::json;
 
 use crate::access::{ANONYMOUS, AccessDenied};
-use crate::client::{ServiceError, SessionError, SessionFailure};
+use crate::client::{Doubt, ServiceError, SessionError, SessionFailure};
 use crate::interface::json::with_member;
 use crate::protocol::{HostRefusal, RequestError};
 use crate::server::http::problem::{self, Problem};
@@ -56,6 +56,16 @@ impl ApiError {
     pub(super) fn returned(json: String) -> Self {
         let detail = serde_json::from_str(&json).unwrap_or_else(|_| "the function has returned an error".to_owned());
         Self { returned: Some(json), ..Self::new(StatusCode::UNPROCESSABLE_ENTITY, detail) }
+    }
+
+    /// The failure of a backend's command, which some refusals leave in doubt.
+    pub(super) fn of_command(error: SessionError) -> Self {
+        let SessionError::Refused(reason) = &error else { return error.into() };
+        match Doubt::of(reason) {
+            Some(Doubt::ReusedId) => ServiceError::RequestIdReused.into(),
+            Some(doubt) => Self::new(StatusCode::BAD_GATEWAY, doubt.explain(reason)).and_may_be_applied(),
+            None => error.into(),
+        }
     }
 
     /// Gives the error a more specific type.
@@ -166,7 +176,10 @@ impl From<ServiceError> for ApiError {
             ServiceError::Returned(value) => return Self::returned(value.to_string()),
             ServiceError::Refused(reason) => return Self::refused_call(reason),
             ServiceError::InterfaceChanged => (StatusCode::CONFLICT, ProblemType::InterfaceChanged),
-            ServiceError::RequestIdReused => (StatusCode::CONFLICT, ProblemType::RequestIdReused),
+            ServiceError::RequestIdReused => {
+                let conflict = Self::new(StatusCode::CONFLICT, error.to_string());
+                return conflict.with_type(ProblemType::RequestIdReused).and_may_be_applied();
+            }
             ServiceError::NoSuchFunction { .. } => (StatusCode::NOT_FOUND, ProblemType::NoSuchFunction),
             ServiceError::Arguments(_) => (StatusCode::BAD_REQUEST, ProblemType::InvalidArguments),
             // The function has run.
@@ -283,7 +296,9 @@ mod tests {
             (ServiceError::from(refused(QUERY_WRITES)).into(), 400, "query-writes", "no"),
             (ServiceError::from(refused(INTERFACE_CHANGED)).into(), 409, "interface-changed", "no"),
             (ServiceError::from(refused(NO_EPHEMERAL_CALLS)).into(), 403, "ephemeral-calls-disabled", "no"),
-            (refused(REQUEST_ID_REUSED).into(), 409, "request-id-reused", "no"),
+            (ApiError::of_command(refused(REQUEST_ID_REUSED)), 409, "request-id-reused", "maybe"),
+            (ApiError::of_command(refused("key must be a string")), 502, "unreadable-result", "maybe"),
+            (ApiError::of_command(refused("no such key")), 422, "function-error", "no"),
             (ServiceError::from(refused(REQUEST_IDS_FULL)).into(), 429, "too-many-requests", "no"),
             (ServiceError::from(refused(&full)).into(), 507, "quota-exceeded", "no"),
             (SessionFailure::Refused(full.clone()).into(), 507, "quota-exceeded", "no"),

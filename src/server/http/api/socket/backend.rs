@@ -59,7 +59,7 @@ pub(super) fn result(reply: &[u8]) -> String {
 }
 
 /// A backend's refusal is its normal answer, unlike that of a service.
-pub(super) fn error(failure: SessionFailure) -> ApiError {
+fn error(failure: SessionFailure) -> ApiError {
     match failure {
         SessionFailure::Refused(reason) => SessionError::Refused(reason).into(),
         failure => failure.into(),

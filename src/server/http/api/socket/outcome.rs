@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use axum::http::StatusCode;
 
-use crate::client::{Ending, PendingWrite, Prepared, ServiceError, SessionFailure, Written};
+use crate::client::{Ending, PendingWrite, Prepared, ServiceError, SessionError, SessionFailure, Written};
 use crate::protocol::HostRefusal;
 use crate::server::http::api::error::ApiError;
 use crate::server::http::api::gateway::Route;
@@ -71,7 +71,7 @@ impl NumberedCall {
 pub(super) async fn settle_command(pending: PendingWrite, is_retry: bool) -> Result<Answer, Unanswered> {
     match pending.await {
         Ok(Written { index, reply }) => Ok(Ok((index, backend::result(&reply)))),
-        Err(refusal @ SessionFailure::Refused(_)) => Ok(Err(backend::error(refusal))),
+        Err(SessionFailure::Refused(reason)) => Ok(Err(ApiError::of_command(SessionError::Refused(reason)))),
         Err(failure) => error_of(failure, None, is_retry).map(Err),
     }
 }

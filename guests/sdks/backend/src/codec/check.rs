@@ -1,0 +1,1 @@
+../../../../../src/client/typed/exact/check.rs
