@@ -174,7 +174,7 @@ fn reads_hold_a_crashing_writer_only_if_they_wait_for_its_rebuilds() {
 #[test]
 fn a_hold_lasts_only_while_another_connection_keeps_asking() {
     for (keeps_asking, answered) in [(false, 3), (true, 2)] {
-        let mut leader = Crashing::new(200, false);
+        let mut leader = Crashing::new(400, false);
         leader.fill(OTHER, "a", 1);
         leader.step();
         while leader.answered[&CULPRIT] < 2 {
@@ -182,9 +182,9 @@ fn a_hold_lasts_only_while_another_connection_keeps_asking() {
             leader.step();
         }
 
-        // The debt would last for six rebuilds, and a second of silence for five.
+        // After the last rebuild, the debt would last for 2,400 ms, and a hold beside silence for 1,000.
         leader.fill(CULPRIT, "a", 1);
-        for ms in 0..1_100 {
+        for ms in 0..2_000 {
             if keeps_asking && ms % 500 == 0 {
                 leader.fill(OTHER, "a", 1);
             }

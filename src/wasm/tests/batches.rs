@@ -1,9 +1,10 @@
 //! What a leader has applied succeeds in any other batches.
 
 use super::*;
+use crate::client::kv_api::{KvCommand, KvExpected};
+use crate::codec::encode;
 use crate::feature_level::FeatureLevel;
 use crate::machine::{Budget, Machine};
-use crate::wasm::MAX_BATCH_COMMANDS;
 
 const ACCOUNTS: &[u8] = include_bytes!("../../../tests/components/accounts.wasm");
 const TICKER: &[u8] = include_bytes!("../../../tests/components/ticker-timed.wasm");
@@ -80,14 +81,16 @@ fn a_replay_of_an_earlier_level_asks_for_the_deadline_only_at_its_end() {
 
 #[test]
 fn a_follower_has_room_for_the_replies_of_many_batches_of_its_leader() {
-    // Each of the leader's batches has one reply of 64 MiB.
-    let word = |index| if index % MAX_BATCH_COMMANDS as u64 == 1 { "flood" } else { "fine" };
-    let commands = Vec::from_iter((1..=5 * MAX_BATCH_COMMANDS as u64).map(|index| command(index, word(index))));
-    let budgets = Budgets { memory_bytes: 256 << 20, apply_fuel: 1_000_000_000, ..SMALL };
+    let put = KvCommand::Put { key: b"k".to_vec(), value: vec![7; 900_000] };
+    // Each conflict replies with the value. Together they exceed what any call may return.
+    let conflict = KvCommand::CompareAndSet { key: b"k".to_vec(), expected: KvExpected::Absent, new: None };
+    let messages = std::iter::once(&put).chain(std::iter::repeat_n(&conflict, 320));
+    let commands = Vec::from_iter((1..).zip(messages).map(|(index, message)| command(index, encode(message))));
 
     for budget in [Budget::Configured, Budget::Relaxed] {
-        let mut backend = HOSTILE_BACKEND.factory(CLUSTER, budgets).init(at(0), b"").unwrap();
+        let mut backend = KV_BACKEND.factory(CLUSTER, SMALL).init(at(0), b"").unwrap();
         backend.set_budget(budget);
-        assert_eq!(backend.apply(&commands).map(|outcomes| outcomes.len()), Ok(commands.len()));
+        let outcomes = backend.apply(&commands).unwrap();
+        assert!(outcomes.last().unwrap().reply.as_ref().unwrap().len() > 900_000);
     }
 }

@@ -25,9 +25,11 @@ fn one_command_works_on_all_clusters_that_match() {
     assert_eq!(dir.read_dir().unwrap().count(), 3);
     fleet.run(&format!("backup check {}", dir.join("t-3.backup").display()));
 
-    // A counter cannot take over the state of a key-value store, so the first wave is the last.
+    // A counter cannot take over the state of a key-value store. Without trials, the first wave finds that out.
     fleet.run("kv put t-1 key value");
-    let stopped = fleet.fail(3, "upgrade --match t-* --backend counter --pause-ms 0");
+    let refused = fleet.fail(1, "upgrade --match t-* --backend counter --pause-ms 0");
+    assert!(refused.contains("cannot be upgraded, so no cluster was"), "{refused}");
+    let stopped = fleet.fail(3, "upgrade --match t-* --backend counter --pause-ms 0 --skip-trial");
     assert!(stopped.contains("done for 0 of 3 clusters; t-1 failed"), "{stopped}");
 
     let upgrade = format!("upgrade --match t-* --backend {} --pause-ms 0", fleet.variant_of(KV, b'x'));

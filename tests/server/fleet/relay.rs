@@ -85,7 +85,8 @@ fn one_reachable_node_is_enough() {
         fleet.run(command);
     }
     fleet.run(&format!("transfer other --to other@{}", fleet.address(1)));
-    fleet.run(&format!("create copy --replicas 2 --from {file}"));
+    // The firewall does not pass snapshots, so a second peer would never get the state.
+    fleet.run(&format!("create copy --replicas 1 --from {file}"));
     for name in ["u", "v"] {
         fleet.run(&format!("create {name}@{} --backend kv", fleet.address(0)));
     }

@@ -118,6 +118,7 @@ fn the_last_good_copy_is_not_written_without_room_for_an_image() {
     let at = bench.host.at();
     bench.peer.store.snapshots().remove(PEER).unwrap();
     bench.set_room(false);
+    bench.host.common.drop_image();
     bench.host.run(MachineJob::CheckDamage);
 
     assert!(matches!(take_snapshot_at(&mut bench.host, bench.last)[..], [MachineEvent::SnapshotFailed(_)]));
