@@ -202,7 +202,7 @@ fn a_peer_reports_its_latest_upgrade_until_it_is_restored_from_a_later_snapshot(
     let peer = nodes.peers("kv")[0].clone();
     let upgrade_error = |nodes: &Nodes| nodes.status(&peer).unwrap()["upgrade"]["failed"].as_str().map(str::to_owned);
     nodes.run_ok(&["kv", "put", &peer.to_string(), "a", "1"]);
-    nodes.run_err(1, &["upgrade", &peer.to_string(), "--backend", "counter"]);
+    nodes.run_err(1, &["upgrade", &peer.to_string(), "--backend", "counter", "--skip-trial"]);
     let before = upgrade_error(&nodes).unwrap();
     nodes.kill(0);
     nodes.start_node(0);

@@ -59,6 +59,8 @@ fn as_soon_as(what: &str, holds: impl Fn() -> bool) {
 fn begin_upgrade(nodes: &Nodes, peer: &PeerId, file: &str) -> Child {
     Command::new(env!("CARGO_BIN_EXE_zraft"))
         .args(["upgrade", &peer.to_string(), "--backend", file, "--timeout-ms", &MAX_WORK.as_millis().to_string()])
+        // A trial would get the component first, and the client retries that.
+        .arg("--skip-trial")
         .env("ZRAFT_CERTS", nodes.certs())
         .env_remove("ZRAFT_IDENTITY")
         .stdout(Stdio::piped())

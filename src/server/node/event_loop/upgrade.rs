@@ -18,7 +18,10 @@ impl EventLoop {
         match event {
             UpgradeEvent::Plan { peer, reply } => drop(reply.send(self.plan_upgrade(&peer))),
             UpgradeEvent::Try { peer, order } => {
-                if let Some(incarnation) = self.peers.holder_of(&peer) {
+                if let Some(incarnation) = self.peers.holder_of(&peer)
+                    && let Some(peer) = self.peers.get(&incarnation)
+                {
+                    self.creations.mark_tried(peer.record.genesis.cluster, order.component);
                     self.parts.workers.give(incarnation, MachineJob::Trial(order));
                 }
             }

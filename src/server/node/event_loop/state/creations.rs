@@ -106,6 +106,11 @@ impl Creations {
         self.reservations.keep_component(cluster, component, now_ms);
     }
 
+    /// Records that a component was reserved for a trial.
+    pub(in crate::server::node) fn mark_tried(&mut self, cluster: ClusterId, component: Digest) {
+        self.reservations.mark_tried(cluster, component);
+    }
+
     /// Ends the reservation for an upgrade that has been applied.
     pub(crate) fn release_component(&mut self, cluster: ClusterId, component: Digest) {
         self.reservations.release_component(cluster, component);

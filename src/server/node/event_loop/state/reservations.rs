@@ -34,6 +34,14 @@ struct Upload {
     cluster: ClusterId,
     component: Digest,
     expires_ms: u64,
+    /// Whether it was for a trial, whose upgrade uploads it again.
+    is_tried: bool,
+}
+
+impl Upload {
+    fn is(&self, cluster: ClusterId, component: Digest) -> bool {
+        self.cluster == cluster && self.component == component
+    }
 }
 
 struct Reservation {
@@ -72,12 +80,20 @@ impl Reservations {
     /// Reserves a component for an upgrade. The number of uploads that fit into [`RESERVED_MS`] bounds these
     /// reservations.
     pub(super) fn keep_component(&mut self, cluster: ClusterId, component: Digest, now_ms: u64) {
-        self.uploads.push(Upload { cluster, component, expires_ms: now_ms + RESERVED_MS });
+        self.uploads.retain(|it| !(it.is_tried && it.is(cluster, component)));
+        self.uploads.push(Upload { cluster, component, expires_ms: now_ms + RESERVED_MS, is_tried: false });
+    }
+
+    /// Lets the next upload of a component replace the latest reservation, which no applied upgrade will end.
+    pub(super) fn mark_tried(&mut self, cluster: ClusterId, component: Digest) {
+        if let Some(latest) = self.uploads.iter_mut().rfind(|it| it.is(cluster, component)) {
+            latest.is_tried = true;
+        }
     }
 
     /// Ends one reservation of a component. Any other belongs to an upgrade that might still be proposed.
     pub(super) fn release_component(&mut self, cluster: ClusterId, component: Digest) {
-        if let Some(oldest) = self.uploads.iter().position(|it| it.cluster == cluster && it.component == component) {
+        if let Some(oldest) = self.uploads.iter().position(|it| it.is(cluster, component)) {
             self.uploads.remove(oldest);
         }
     }
