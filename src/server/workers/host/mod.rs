@@ -54,7 +54,7 @@ pub(crate) struct MachineHost {
 enum Runtime {
     /// Also until the first machine has started.
     Backend(Box<BackendHost>),
-    Service(ServiceHost),
+    Service(Box<ServiceHost>),
 }
 
 impl MachineHost {
@@ -396,7 +396,7 @@ impl MachineHost {
         let runtime = match (kind, &mut self.runtime) {
             (Kind::Service, Runtime::Backend(backend)) => {
                 backend.reproducibility.set_defect(&mut self.common, None);
-                Runtime::Service(ServiceHost::default())
+                Runtime::Service(Box::default())
             }
             (Kind::Backend, Runtime::Service(_)) => {
                 self.common.events.extend([MachineEvent::LiveDeadline(None), MachineEvent::ChangesFull(false)]);
