@@ -110,7 +110,8 @@ fn the_command_needs_consent_for_a_strict_build_and_warns_for_another() {
         let said = node.nodes.run_err(1, &[&upgrade, options].concat());
         assert!(said.contains("does not read note, which drops 1 value") && said.contains("--drop note"), "{said}");
     }
-    let said = node.nodes.run_ok(&[&upgrade[..], &["--drop", "note", "--dry-run"]].concat());
+    let said = node.nodes.run_ok(&[&upgrade[..], &["--drop", "note", "--drop", "nota", "--dry-run"]].concat());
+    assert!(said.contains("--drop nota matches nothing") && !said.contains("--drop note matches"), "{said}");
     assert!(said.contains("--drop note allows that") && said.contains("restores its own snapshot"), "{said}");
     assert!(node.state("rows").contains("paid"));
 

@@ -350,6 +350,12 @@ impl Upgrade {
 
         preview.plan.changes.extend(trial.changes);
         preview.plan.refusals.extend(trial.refusals);
+        for name in &self.drop {
+            let consent = format!("--drop {name} allows");
+            if trial.has_run && !preview.plan.changes.iter().any(|change| change.contains(&consent)) {
+                preview.plan.changes.push(format!("--drop {name} matches nothing that this upgrade loses"));
+            }
+        }
         Ok(Preview { from: trial.from, is_tried: trial.has_run, warnings: trial.warnings, ..preview })
     }
 

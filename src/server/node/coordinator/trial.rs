@@ -61,7 +61,7 @@ impl Coordinator {
                     } else if consent.contains(path) {
                         trial.changes.push(format!("{loss}: --drop {path} allows that"));
                     } else {
-                        objections.push(format!("{loss}: correct the build, or accept that with --drop {path}"));
+                        objections.push(format!("{loss}: {}, or accept that with --drop {path}", loss.kind.remedy()));
                     }
                 }
             }

@@ -71,6 +71,17 @@ pub(crate) enum LossKind {
     Migrated,
 }
 
+impl LossKind {
+    /// What the author of the build can do about it.
+    pub(crate) fn remedy(&self) -> &'static str {
+        match self {
+            Self::Skipped(_) => "keep its stored name with #[serde(rename)]",
+            Self::NotReadBack => "let the build read it",
+            Self::Altered | Self::Migrated => "keep its type, or migrate it under a new VERSION",
+        }
+    }
+}
+
 impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let path = &self.path;
