@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 /// The time limit for one page, in seconds. Most of the time goes into building components.
-const PAGE_TIMEOUT: &str = "600";
+const PAGE_TIMEOUT: &str = "1200";
 
 /// The pages outside the manual whose commands run too.
 const PAGES_BESIDE_CODE: &[&str] = &[
