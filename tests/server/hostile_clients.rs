@@ -55,17 +55,20 @@ impl Mallory {
     async fn until_refused(&self, nodes: &Nodes, request: &[u8]) {
         let connection = self.connect(nodes).await;
         let (mut writer, mut reader) = multiplexed(connection.open_bi().await.unwrap()).await;
-        // Replies that move into QUIC's buffers free some of the quota, so unread ones must keep filling it.
-        let other = self.connect(nodes).await;
-        let (mut filler, _unread) = multiplexed(other.open_bi().await.unwrap()).await;
-        for number in 0.. {
-            for writer in [&mut filler, &mut writer] {
+        // Replies that move into QUIC's buffers free some of the quota, so single requests might always find room.
+        let mut numbers = 0..;
+        for count in 1.. {
+            for number in numbers.by_ref().take(count) {
                 writer.queue(number, &multiplexed_query(request).into()).unwrap();
-                writer.flush().await.unwrap();
             }
-            let (_, reply) = reader.next().await.unwrap().unwrap();
-            if let Reply::Failed(RequestError::TooMuch | RequestError::Overloaded) = codec::decode(&reply).unwrap() {
-                return;
+            writer.flush().await.unwrap();
+
+            for _ in 0..count {
+                let (_, reply) = reader.next().await.unwrap().unwrap();
+                if let Reply::Failed(RequestError::TooMuch | RequestError::Overloaded) = codec::decode(&reply).unwrap()
+                {
+                    return;
+                }
             }
         }
     }
