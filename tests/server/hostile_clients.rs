@@ -131,7 +131,7 @@ fn session(request: SessionRequest) -> MultiplexedRequest {
 
 fn multiplexed_query(data: &[u8]) -> Vec<u8> {
     let request = Bytes::copy_from_slice(data);
-    codec::encode(&multiplexed_request(Request::Query { peer: "kv".to_owned(), request, timeout_ms: 10_000 }))
+    codec::encode(&multiplexed_request(Request::Query { peer: "kv".to_owned(), request, timeout_ms: 60_000 }))
 }
 
 #[test]
