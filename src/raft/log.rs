@@ -151,8 +151,8 @@ impl Log {
     }
 
     /// The verdicts in the log with their indexes, oldest first.
-    pub(super) fn verdicts(&self) -> impl Iterator<Item = &(Index, Verdict)> {
-        self.state.verdicts.iter()
+    pub(super) fn verdicts(&self) -> &[(Index, Verdict)] {
+        &self.state.verdicts
     }
 
     /// The upgrades in the log: the index of each, and the component that it needs, oldest first.

@@ -38,12 +38,13 @@ impl Raft {
     /// Whether the log holds a verdict on the entry, committed or not.
     #[must_use]
     pub fn has_verdict(&self, on: Index) -> bool {
-        self.log.verdicts().any(|(_, verdict)| verdict.on == on)
+        after(self.log.verdicts(), on).iter().any(|(_, verdict)| verdict.on == on)
     }
 
     /// The rulings of the committed verdicts on these entries, oldest first.
     pub fn rulings(&self, on: RangeInclusive<Index>) -> impl Iterator<Item = (Index, &Bytes)> {
-        let committed = self.committed_verdicts().filter(move |(_, verdict)| on.contains(&verdict.on));
+        let committed =
+            after(self.committed_verdicts(), *on.start()).iter().filter(move |(_, verdict)| on.contains(&verdict.on));
         committed.map(|(_, verdict)| (verdict.on, &verdict.ruling))
     }
 
@@ -52,12 +53,17 @@ impl Raft {
     /// entries.
     #[must_use]
     pub fn last_verdict(&self, on: Index) -> Index {
-        let verdicts = self.committed_verdicts().filter(|(_, verdict)| verdict.on <= on);
-        verdicts.last().map_or(self.log.base().index, |(index, _)| *index)
+        let last = self.committed_verdicts().iter().rfind(|(_, verdict)| verdict.on <= on);
+        last.map_or(self.log.base().index, |(index, _)| *index)
     }
 
-    fn committed_verdicts(&self) -> impl Iterator<Item = &(Index, Verdict)> {
-        let commit = self.log.commit();
-        self.log.verdicts().take_while(move |(index, _)| *index <= commit)
+    fn committed_verdicts(&self) -> &[(Index, Verdict)] {
+        let verdicts = self.log.verdicts();
+        &verdicts[..verdicts.partition_point(|(index, _)| *index <= self.log.commit())]
     }
+}
+
+/// The verdicts that follow an entry, which include all on it. A log can have thousands, and each batch looks for some.
+fn after(verdicts: &[(Index, Verdict)], entry: Index) -> &[(Index, Verdict)] {
+    &verdicts[verdicts.partition_point(|(index, _)| *index <= entry)..]
 }
