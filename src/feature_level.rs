@@ -97,6 +97,8 @@ impl FeatureLevel {
     pub const HEADROOM: Self = Self(9);
     /// Every leader pools the fuel of only a few commands, and asks a backend for its deadline after each.
     pub const ANY_BATCHES: Self = Self(9);
+    /// No decision of the machine reads a count of fuel or a text of the engine. The leader logs what it has decided.
+    pub const ANY_ENGINE: Self = Self(9);
     /// The newest level that this version supports.
     pub const NEWEST: Self = Self(9);
 

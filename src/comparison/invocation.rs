@@ -60,7 +60,7 @@ impl Invocation {
                 invocation.caller = Caller { session: Some(session.0), ..Caller::host() };
                 ("session-end", None)
             }
-            Command::AdvanceTime => {
+            Command::AdvanceTime | Command::RunTimers { .. } => {
                 invocation.caller = Caller::host();
                 ("timers", None)
             }
@@ -120,6 +120,7 @@ pub(crate) fn call_of(command: &mut Command) -> Option<&mut Bytes> {
         | Command::RaiseLevel { .. }
         | Command::SetSeed { .. }
         | Command::AdvanceTime
+        | Command::RunTimers { .. }
         | Command::ChangeSettings { .. }
         | Command::ChangeTimer { .. }
         | Command::Import { .. }

@@ -106,10 +106,10 @@ pub struct BackendAnswer {
     pub watched: Vec<Key>,
 }
 
-/// The budget of a call into a backend, relative to the configured one.
+/// The budget of a call into a component, relative to the configured one.
 ///
 /// Only the first run of an entry, by the leader that proposed it, is limited to the configured budget. Every other run
-/// must be able to reproduce it on an instance with a different history.
+/// must be able to reproduce it on an instance with a different history, and on an engine that counts more fuel.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Budget {
     /// The configured budget.
@@ -121,8 +121,21 @@ pub enum Budget {
     /// Ten times the fuel, and more than a leader's largest batch has. Four times the memory, and as much returned data
     /// as the largest batch. The stack stays the same: it belongs to the engine.
     Relaxed,
-    /// No fuel limit, and otherwise the limits of `Relaxed`.
+    /// No fuel limit for a backend's commands, a hundred times the fuel for other calls, and otherwise the limits of
+    /// `Relaxed`.
     Unlimited,
+}
+
+impl Budget {
+    /// Scales a configured amount of fuel. Each budget covers ten times what has passed within the one before.
+    #[must_use]
+    pub fn scale(self, fuel: u64) -> u64 {
+        fuel.saturating_mul(match self {
+            Self::Configured | Self::Repeated => 1,
+            Self::Relaxed => 10,
+            Self::Unlimited => 100,
+        })
+    }
 }
 
 /// The origin of the state that is being restored.

@@ -14,7 +14,7 @@ use crate::machine::{
     Applied, BackendCommand, BackendOutcome, Budget, Command, ComponentSource, Event, Fault, GuestFault, Instance, Key,
     Kind, Machine, Moment, Outcome, Ruling, Rulings, SessionTerms,
 };
-use crate::protocol::{CommandError, CommandReply, HostRefusal};
+use crate::protocol::{BackendFault, CommandError, CommandReply, HostRefusal, SessionEnd};
 use crate::raft::Entry;
 use crate::types::SessionId;
 
@@ -190,10 +190,10 @@ impl Machine {
         let outcome = match step {
             Step::Pass => Outcome::Nothing,
             Step::Run => Outcome::Written(next_reply()),
-            Step::Skip(fault) => Outcome::Written(Err(CommandError::Fault(fault))),
+            Step::Skip(fault) => Outcome::Written(self.skipped_reply(fault)),
             Step::Deny(denied) => Outcome::Written(Err(CommandError::Denied(denied))),
             Step::RunOnce { identity, id, data, fault } => {
-                let reply = fault.map_or_else(next_reply, |fault| Err(CommandError::Fault(fault)));
+                let reply = fault.map_or_else(next_reply, |fault| self.skipped_reply(fault));
                 if !leaves_id_unused(&reply, self.level) {
                     self.request_ids.remember((&identity, &id), (entry.index, entry.time_ms), &data, &reply);
                 }
@@ -205,7 +205,7 @@ impl Machine {
             Step::Open(terms) => self.open_session(at, terms)?,
             Step::RunInSession { session, seq } => self.answer_in_session(entry, cursor, session, seq, next_reply()),
             Step::SkipInSession { session, seq, fault } => {
-                self.answer_in_session(entry, cursor, session, seq, Err(CommandError::Fault(fault)))
+                self.answer_in_session(entry, cursor, session, seq, self.skipped_reply(fault))
             }
             Step::DenyInSession { session, seq, denied } => {
                 self.answer_in_session(entry, cursor, session, seq, Err(CommandError::Denied(denied)))
@@ -227,18 +227,22 @@ impl Machine {
                 self.sessions.end(session);
                 Outcome::Ended { session, end }
             }
-            Step::Orphan { session, end, fault } => {
-                self.sessions.orphan(session);
-                Outcome::Orphaned { session, end, fault }
-            }
+            Step::SkipEnd { session, end, fault } => return self.skip_end(at, session, end, fault),
 
-            Step::AdvanceTime => return Ok((Outcome::Nothing, self.advance_time(at)?)),
-            Step::SkipDue(fault) => return Ok((Outcome::Written(Err(CommandError::Fault(fault))), self.skip_due(at)?)),
+            Step::AdvanceTime { count } => return Ok((Outcome::Nothing, self.advance_time(at, count)?)),
+            Step::SkipDue { count, fault } => {
+                changed = self.skip_due(at, count, &fault)?;
+                Outcome::Written(self.skipped_reply(fault))
+            }
             Step::ChangeTimer { name, action } => match self.change_timer(at, &name, action)? {
                 Some(changed) => return Ok((Outcome::TimerChanged, changed)),
                 None => Outcome::NoSuchTimer,
             },
             Step::Import(batch) => return self.instance.import(at, batch).map(with_encoded_reply),
+            Step::SkipImport { part, fault } => match (self.refusal_of(&fault), self.service_mut()) {
+                (Some(reason), Some(service)) => return service.skip_import(part, reason).map(with_encoded_reply),
+                _ => Outcome::Written(Err(CommandError::Fault(fault))),
+            },
             Step::WriteData(write) => return self.instance.write_data(at, &write).map(with_encoded_reply),
             Step::Outside(command) => match self.apply_outside(at, *command)? {
                 Ok(changed) => return Ok((Outcome::Written(Ok(Bytes::new())), changed)),
@@ -251,6 +255,34 @@ impl Machine {
             Step::Upgrade(_) | Step::ChangeSettings(_) => unreachable!("these steps are never part of a batch"),
         };
         Ok((outcome, changed))
+    }
+
+    /// See [`Service::refusal_of`](crate::service::Service::refusal_of).
+    pub(super) fn refusal_of(&self, fault: &BackendFault) -> Option<String> {
+        self.service()?.refusal_of(fault)
+    }
+
+    /// The reply to a command that a verdict has skipped.
+    fn skipped_reply(&self, fault: BackendFault) -> CommandReply {
+        Err(self.refusal_of(&fault).map_or(CommandError::Fault(fault), CommandError::Refused))
+    }
+
+    /// Ends a session without calling the component. Only a backend can remove its own ephemeral data.
+    fn skip_end(
+        &mut self,
+        at: Moment,
+        session: SessionId,
+        end: SessionEnd,
+        fault: BackendFault,
+    ) -> Result<(Outcome, Vec<Key>), Fault> {
+        let Some(service) = self.service_mut().filter(|service| service.has_verdicts()) else {
+            self.sessions.orphan(session);
+            return Ok((Outcome::Orphaned { session, end, fault }, Vec::new()));
+        };
+
+        let changed = service.skip_end(at, session.0, &fault)?;
+        self.sessions.end(session);
+        Ok((Outcome::Ended { session, end }, changed))
     }
 
     /// Registers a new session with a service, so that keys can end with it.

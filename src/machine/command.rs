@@ -152,6 +152,12 @@ pub enum Command {
         /// The client has the replies of all commands up to this number.
         acked_up_to: u64,
     },
+    /// Like [`AdvanceTime`](Self::AdvanceTime), with the leader's choice of how much a service does. Needs
+    /// [`FeatureLevel::ANY_ENGINE`].
+    RunTimers {
+        /// The most timers that this entry runs.
+        count: u32,
+    },
 }
 
 /// The contents of [`Command::Outside`]. Only add variants at the end.

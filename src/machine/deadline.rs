@@ -10,7 +10,7 @@
 
 use crate::machine::postponed::Postponed;
 use crate::machine::{Fault, Instance, Key, Machine, Moment};
-use crate::protocol::TimerAction;
+use crate::protocol::{BackendFault, TimerAction};
 
 impl Machine {
     /// When the leader should advance time, in milliseconds since the Unix epoch. Only entries change it. `None` if
@@ -22,6 +22,14 @@ impl Machine {
         }
         let deadline_ms = self.instance.next_deadline_ms()?;
         Some(deadline_ms.max(self.postponed.until_ms))
+    }
+
+    /// The count that a leader should give [`Command::RunTimers`](super::Command::RunTimers), or `None` if it should
+    /// propose [`Command::AdvanceTime`](super::Command::AdvanceTime). It can differ between replicas, and change when an
+    /// entry faults.
+    #[must_use]
+    pub fn timers_per_entry(&self) -> Option<u32> {
+        self.service()?.timers_per_entry()
     }
 
     /// Whether the machine runs a backend that has timers. Those of a service are in its state, and outlast upgrades.
@@ -40,26 +48,31 @@ impl Machine {
     }
 
     /// Runs the component's due work, and returns the changed keys.
-    pub(super) fn advance_time(&mut self, at: Moment) -> Result<Vec<Key>, Fault> {
+    pub(super) fn advance_time(&mut self, at: Moment, count: Option<u32>) -> Result<Vec<Key>, Fault> {
         if !self.extended.timers {
             return self.service_mut().map_or(Ok(Vec::new()), |service| service.run_housekeeping(at));
         }
         self.refresh_deadline()?;
         let before_ms = self.instance.next_deadline_ms();
-        let changed = self.instance.advance_time(at)?;
+        let changed = match &mut self.instance {
+            Instance::Backend(backend) => backend.advance_time(at)?,
+            Instance::Service(service) => service.run_timers(at, count)?,
+        };
         self.postpone_if_undone(at, before_ms, &changed);
         Ok(changed)
     }
 
     /// Recovers after the component faulted on its due work, and returns the changed keys. A service marks the timer as
     /// failed. The host cannot change a backend's state, so it postpones a backend's deadline instead.
-    pub(super) fn skip_due(&mut self, at: Moment) -> Result<Vec<Key>, Fault> {
+    pub(super) fn skip_due(&mut self, at: Moment, count: Option<u32>, fault: &BackendFault) -> Result<Vec<Key>, Fault> {
         debug_assert!(self.extended.timers, "nothing faults while the timers are off");
         self.refresh_deadline()?;
         let before_ms = self.instance.next_deadline_ms();
         let changed = match &mut self.instance {
             Instance::Backend(_) => Vec::new(),
-            Instance::Service(service) => service.skip_due(at)?,
+            // The next entries single out the timer, so there is no reason to wait.
+            Instance::Service(service) if count.is_some() => return service.skip_due(at, count, fault),
+            Instance::Service(service) => service.skip_due(at, count, fault)?,
         };
         self.postpone_if_undone(at, before_ms, &changed);
         Ok(changed)

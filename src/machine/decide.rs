@@ -82,8 +82,8 @@ impl Machine {
             Command::CloseSession { session } => self.decide_end(session, SessionEnd::Closed, skipped()),
             Command::ExpireSession { session } => self.decide_end(session, SessionEnd::Expired, skipped()),
 
-            Command::AdvanceTime if !self.extended.timers => Step::AdvanceTime,
-            Command::AdvanceTime => skipped().map_or(Step::AdvanceTime, Step::SkipDue),
+            Command::AdvanceTime => self.decide_due(None, skipped()),
+            Command::RunTimers { count } => self.decide_due(Some(count), skipped()),
             Command::RaiseLevel { level } if level.is_supported() => self.raise_level(level),
             Command::RaiseLevel { level } => return Err(unsupported(format_args!("entry {}", entry.index), level)),
 
@@ -95,7 +95,11 @@ impl Machine {
             Command::ChangeTimer { by, name, action } => {
                 self.decide_as_admin(by.as_deref(), Step::ChangeTimer { name, action }, skipped())
             }
-            Command::Import { by, batch } => self.decide_as_admin(by.as_deref(), Step::Import(batch), skipped()),
+            Command::Import { by, batch } => {
+                let part = batch.part;
+                let step = skipped().map_or(Step::Import(batch), |fault| Step::SkipImport { part, fault });
+                self.decide_as_admin(by.as_deref(), step, None)
+            }
             Command::Outside { by, command } => self.decide_as_admin(by.as_deref(), Step::Outside(command), skipped()),
             Command::WriteData { by, write } => self.decide_as_admin(by.as_deref(), Step::WriteData(write), skipped()),
         };
@@ -220,6 +224,13 @@ impl Machine {
         }
     }
 
+    fn decide_due(&self, count: Option<u32>, skipped: Option<BackendFault>) -> Step {
+        match skipped {
+            Some(fault) if self.extended.timers => Step::SkipDue { count, fault },
+            Some(_) | None => Step::AdvanceTime { count },
+        }
+    }
+
     fn decide_seed(&mut self, by: Option<&str>, seed: Seed) -> Step {
         if let Some(Err(denied)) = by.map(|client| self.access.list.check_client(client, Access::Admin)) {
             return Step::NotAllowed(denied);
@@ -252,7 +263,8 @@ impl Machine {
         if upgrade.from != self.genesis.component {
             return Step::KeepBackend(UpgradeRefusal::Changed { now: self.genesis.component });
         }
-        skipped.map_or_else(|| Step::Upgrade(upgrade.clone()), |fault| Step::KeepBackend(UpgradeRefusal::Fault(fault)))
+        let Some(fault) = skipped else { return Step::Upgrade(upgrade.clone()) };
+        Step::KeepBackend(self.refusal_of(&fault).map_or(UpgradeRefusal::Fault(fault), UpgradeRefusal::Refused))
     }
 
     /// The session stays open until this entry takes effect, because the replies of earlier entries must still be
@@ -261,7 +273,7 @@ impl Machine {
         if !self.sessions.contains(session) {
             return Step::Refuse(SessionRefusal::Expired);
         }
-        skipped.map_or(Step::End { session, end }, |fault| Step::Orphan { session, end, fault })
+        skipped.map_or(Step::End { session, end }, |fault| Step::SkipEnd { session, end, fault })
     }
 }
 

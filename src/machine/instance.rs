@@ -226,10 +226,6 @@ impl Instance {
         either!(self, it => it.next_deadline_ms())
     }
 
-    pub(super) fn advance_time(&mut self, at: Moment) -> Result<Vec<Key>, Fault> {
-        either!(self, it => it.advance_time(at))
-    }
-
     pub(super) fn write_data(&mut self, at: Moment, write: &DataWrite) -> Result<(DataWritten, Vec<Key>), Fault> {
         match self {
             Self::Backend(_) => {

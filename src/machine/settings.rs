@@ -91,7 +91,7 @@ impl Machine {
         }
 
         let before = self.genesis.settings.budgets;
-        let factory = components.factory(self.genesis.component, budgets)?;
+        let factory = self.factory_for_entry(self.genesis.component, budgets, budget, components)?;
         // Nodes run the same check before they restore a backup.
         if let Err(reason) = refusal_as_value(factory.new_instance(&self.genesis.config))? {
             return Ok(Err(format!("the backend refuses to start with these budgets: {reason}")));
@@ -119,6 +119,7 @@ impl Machine {
             return Err(Fault::Guest { kind: GuestFault::OutOfMemory, message });
         }
 
+        backend.set_budgets(budgets);
         backend.set_budget(budget);
         backend.set_level(self.level);
         self.instance = Instance::Backend(backend);

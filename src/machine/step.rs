@@ -8,8 +8,8 @@ use crate::feature_level::FeatureLevel;
 use crate::machine::session::SessionCursor;
 use crate::machine::{BackendCommand, Kind, OutsideCommand, SessionTerms};
 use crate::protocol::{
-    BackendFault, CommandReply, DataWrite, HostRefusal, ImportBatch, SessionEnd, SessionRefusal, TimerAction,
-    UpgradeRefusal,
+    BackendFault, CommandReply, DataWrite, HostRefusal, ImportBatch, ImportPart, SessionEnd, SessionRefusal,
+    TimerAction, UpgradeRefusal,
 };
 use crate::raft::{Entry, Upgrade};
 use crate::settings::Setting;
@@ -71,10 +71,10 @@ pub(super) enum Step {
     Refuse(SessionRefusal),
     /// Report the opened session. For a service, the last step of its batch.
     Open(SessionTerms),
-    /// Run the component's due work. Always the last step of its batch.
-    AdvanceTime,
+    /// Run the component's due work, with at most `count` timers. Always the last step of its batch.
+    AdvanceTime { count: Option<u32> },
     /// Skip the due work, because the component faulted on it. Always the last step of its batch.
-    SkipDue(BackendFault),
+    SkipDue { count: Option<u32>, fault: BackendFault },
     /// Deny opening a session, or a change that needs admin access.
     NotAllowed(AccessDenied),
     /// Report whether the access list was set.
@@ -84,7 +84,7 @@ pub(super) enum Step {
     /// End the session, and let the component remove its ephemeral data. Always the last step of its batch.
     End { session: SessionId, end: SessionEnd },
     /// End the session without calling the component. Always the last step of its batch.
-    Orphan { session: SessionId, end: SessionEnd, fault: BackendFault },
+    SkipEnd { session: SessionId, end: SessionEnd, fault: BackendFault },
     /// Switch to another component. Never part of a batch: earlier entries are run first.
     Upgrade(Upgrade),
     /// Report why the component is not replaced.
@@ -97,6 +97,8 @@ pub(super) enum Step {
     WriteData(DataWrite),
     /// Import into a service. Always the last step of its batch.
     Import(ImportBatch),
+    /// Refuse an import, because the service faulted on it. Always the last step of its batch.
+    SkipImport { part: Option<ImportPart>, fault: BackendFault },
     /// Apply a command about the outside. Always the last step of its batch.
     Outside(Box<OutsideCommand>),
 }
@@ -105,9 +107,9 @@ impl Step {
     /// Whether the step ends its batch, because later entries must see its effects.
     pub(super) fn ends_batch(&self, kind: Kind) -> bool {
         match self {
-            Self::End { .. } | Self::Orphan { .. } | Self::RunOnce { .. } => true,
-            Self::AdvanceTime | Self::SkipDue(_) | Self::Level(_) | Self::ChangeTimer { .. } => true,
-            Self::WriteData(_) | Self::Import(_) | Self::Outside(_) => true,
+            Self::End { .. } | Self::SkipEnd { .. } | Self::RunOnce { .. } => true,
+            Self::AdvanceTime { .. } | Self::SkipDue { .. } | Self::Level(_) | Self::ChangeTimer { .. } => true,
+            Self::WriteData(_) | Self::Import(_) | Self::SkipImport { .. } | Self::Outside(_) => true,
             // Any entry can seal or delete segments in a service's state, which must precede the next call.
             _ => kind == Kind::Service,
         }

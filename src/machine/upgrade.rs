@@ -6,8 +6,8 @@
 //! component stays.
 //!
 //! `restore` gets the usual budget for restores, ten times the fuel and four times the memory, even on the leader: it
-//! runs on a fresh instance with the same chunks everywhere, so its result is the same. Only reading the old state
-//! depends on the instance's history. The old instance gets headroom for that (`wasm::budget`).
+//! runs on a fresh instance with the same chunks everywhere. Other replicas still get a margin of fuel, since their engine
+//! might count more. Reading the old state depends on the instance's history, so that gets headroom (`wasm::budget`).
 //!
 //! Nothing records which component ran an entry. That follows from the component that a snapshot names, and from the
 //! upgrades in the log after it.
@@ -28,6 +28,8 @@ use crate::machine::{
 };
 use crate::protocol::{UpgradePlan, UpgradeRefusal};
 use crate::raft::Upgrade;
+use crate::settings::Budgets;
+use crate::types::Digest;
 use crate::util::text::shorten;
 
 /// Maximum size of a component's reason for refusing the state, in bytes. It is sent to the waiting client and shown in
@@ -57,7 +59,8 @@ impl Machine {
         budget: Budget,
         components: &mut dyn ComponentSource,
     ) -> Result<(Outcome, Vec<Key>), Fault> {
-        let factory = components.factory(upgrade.to, self.genesis.settings.budgets)?;
+        let budgets = self.genesis.settings.budgets;
+        let factory = self.factory_for_entry(upgrade.to, budgets, budget, components)?;
         // Always set, so that a backend can distinguish an upgrade from the restore of a snapshot.
         let mut migration = upgrade.migration.clone().unwrap_or_default();
         let consent = UpgradeArgument::decode(&migration).drop;
@@ -80,6 +83,9 @@ impl Machine {
         }
 
         let version = instance.version()?;
+        if let Instance::Backend(backend) = &mut instance {
+            backend.set_budgets(budgets);
+        }
         instance.set_budget(budget);
         instance.set_level(self.level);
 
@@ -110,6 +116,26 @@ impl Machine {
         self.genesis.component = upgrade.to;
         self.postponed = Postponed::default();
         Ok((Outcome::Upgraded { component: upgrade.to, version }, changed))
+    }
+
+    /// Returns the factory for an instance that an entry starts within `budget`. A backend gets that margin through its
+    /// budgets, so the caller must set them right once the instance has started.
+    pub(super) fn factory_for_entry(
+        &self,
+        component: Digest,
+        budgets: Budgets,
+        budget: Budget,
+        components: &mut dyn ComponentSource,
+    ) -> Result<Factory, Fault> {
+        let Budgets { apply_fuel, query_fuel, chunk_fuel, memory_bytes } = budgets;
+        let [apply_fuel, query_fuel, chunk_fuel] = [apply_fuel, query_fuel, chunk_fuel].map(|fuel| budget.scale(fuel));
+        let scaled = Budgets { apply_fuel, query_fuel, chunk_fuel, memory_bytes };
+
+        match components.factory(component, budgets)? {
+            factory if self.level < FeatureLevel::ANY_ENGINE => Ok(factory),
+            Factory::Service(factory) => Ok(Factory::Service(factory.for_entry(self.level, budget))),
+            Factory::Backend(_) => components.factory(component, scaled),
+        }
     }
 
     /// Returns the refusal if an upgrade to `new` would delete undelivered events, and `consent` lacks their stream.

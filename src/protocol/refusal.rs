@@ -14,7 +14,6 @@
 //! the replicated machine acts on those.
 
 use crate::feature_level::FeatureLevel;
-#[cfg(feature = "client")]
 use crate::protocol::fault::{BackendFault, GuestFault};
 
 /// The refusal of a call whose function an upgrade has changed. The client should fetch the interface again.
@@ -177,15 +176,14 @@ impl<'a> HostRefusal<'a> {
     }
 }
 
-#[cfg(feature = "client")]
 impl BackendFault {
     /// Encodes the fault as the refusal of a service's call that it has aborted.
-    #[cfg(feature = "server")]
     pub(crate) fn to_refusal(&self) -> String {
         format!("{}{}", Self::prefix_of(self.kind), self.message)
     }
 
     /// The inverse of [`to_refusal`](Self::to_refusal). Only for services: a backend words its own refusals.
+    #[cfg(feature = "client")]
     pub(crate) fn from_refusal(reason: &str) -> Option<Self> {
         use GuestFault::{BrokenContract, OutOfFuel, OutOfMemory, StackOverflow, Trap};
         [Trap, OutOfFuel, OutOfMemory, StackOverflow, BrokenContract]

@@ -1,7 +1,7 @@
 //! Controls how far machines may apply the log, and handles entries that crash a component.
 //!
-//! The fuel and memory that a call needs depend on an instance's history. So replicas must not decide independently
-//! that an entry cannot be applied: the leader decides, and the log carries its verdict.
+//! The fuel and memory that a call needs depend on an instance's history, and on the engine. So replicas must not decide
+//! independently that an entry cannot be applied: the leader decides, and the log carries its verdict.
 //!
 //! - The *apply limit* is the last entry that the leader has applied. The leader sends it to the followers in a
 //!   [`Directive`], with the index of the last verdict on entries up to there. It does so once it knows all verdicts,
@@ -20,12 +20,13 @@
 //!   proposes to skip it.
 //! - Followers apply entries up to the limit within the relaxed budget, and kept entries without any budget. If a
 //!   component crashes on one of these, its replica gets a snapshot from the leader. If it then crashes on the same
-//!   entry again, the replica stops.
+//!   entry again, the replica stops. It does the same if a retry lacks fuel or stack for an entry that it knows to have
+//!   been applied, since skipping that would undo an acknowledged write.
 
 use std::collections::BTreeSet;
 
 use crate::machine::{Applied, ApplyFailure, Budget, Ruling, Rulings, Run};
-use crate::protocol::RequestError;
+use crate::protocol::{BackendFault, GuestFault, RequestError};
 use crate::raft::{Entry, Payload, Verdict};
 use crate::replica::apply_state::{FailedEntry, PassedRetry, Remedy, Retry};
 use crate::replica::divergence::Majority;
@@ -126,7 +127,12 @@ impl Replica {
             return;
         }
 
-        tracing::warn!(entry = %on, %fault, ?budget, "the backend crashed on an entry");
+        if self.snapshots.is_service() && fault.kind != GuestFault::StackOverflow {
+            // This can happen thousands of times a second, and the service's own log has it.
+            tracing::debug!(entry = %on, %fault, ?budget, "the service failed on an entry");
+        } else {
+            tracing::warn!(entry = %on, %fault, ?budget, "the backend crashed on an entry");
+        }
         let is_own = entry.term == self.raft.term();
         self.apply_queue.requeue();
         if self.snapshots.latest_index > self.applied {
@@ -134,7 +140,7 @@ impl Replica {
             self.snapshots.missed(self.raft.snapshot_index());
         }
 
-        if retry.is_some() {
+        if retry.is_some() && !self.blames_own_engine(on, &fault) {
             self.apply_control.failed_retry = Some((on, fault.clone()));
             if let Some(failed_entry) =
                 self.apply_control.failed_entry.as_mut().filter(|failed_entry| failed_entry.on == on)
@@ -144,18 +150,27 @@ impl Replica {
             }
         } else if matches!(budget, Budget::Relaxed | Budget::Unlimited) {
             // Other replicas have applied the entry, so the fault is local and no verdict can help.
-            if self.cannot_apply(on) {
-                self.apply_control.stop =
-                    Some(format!("its backend crashed on entry {on}, which other replicas could apply ({fault})"));
+            let reason = format!("its backend crashed on entry {on}, which other replicas could apply ({fault})");
+            if self.cannot_apply(on, fault) {
+                self.apply_control.stop = Some(reason);
             }
         } else if self.raft.knows_all_verdicts() {
-            // A service survives its faults, so they cost no rebuild.
-            if !self.snapshots.is_service() {
-                self.writes.window().crashed(on, self.activities.of_commands());
-            }
+            self.writes.window().crashed(on, self.activities.of_commands());
             let remedy = if is_own { Remedy::Skip(fault) } else { Remedy::RetryHere };
             self.apply_control.failed_entry = Some(FailedEntry { on, term: self.raft.term(), remedy });
         }
+    }
+
+    /// Reports the last entry that a backend had applied before the restart, by its node's record.
+    pub fn recall_applied(&mut self, index: Index) {
+        self.apply_control.recorded = index;
+    }
+
+    /// Whether an entry is known to have been applied, so that only this replica's engine can have failed on it.
+    fn blames_own_engine(&self, on: Index, fault: &BackendFault) -> bool {
+        let was_applied = on <= self.apply_control.apply_limit.max(self.apply_control.recorded);
+        // A lossy backend fails for what it has lost, and on every replica.
+        was_applied && fault.kind.is_counted_by_engine() && !self.divergence.are_snapshots_lossy
     }
 
     /// Reports that the machine ended a batch early, before the entry `next`. All earlier entries must already have
@@ -347,8 +362,12 @@ impl Replica {
 
     /// Answers the client of a write as soon as it is certain that all replicas will skip it, because rebuilding the
     /// machine can take longer than the client waits. Clients with a session instead get the reply that the machine
-    /// records for them.
+    /// records for them, and so do those of a service, which needs no rebuild.
     fn answer_if_skipped(&mut self, on: Index) {
+        if self.snapshots.is_service() {
+            return;
+        }
+
         let ruling = self.raft.rulings(on..=on).next().map(|(_, ruling)| Ruling::decode(ruling));
         let is_command = |entry: &&Entry| entry.index == on && matches!(entry.payload, Payload::Data(_));
         if let (Some(Ok(Ruling::Skip(fault))), Some(entry)) = (ruling, self.apply_queue.first().filter(is_command))
@@ -364,6 +383,7 @@ impl Replica {
         if self.raft.knows_all_verdicts() && !self.raft.has_verdict(on) {
             let verdict = Verdict { on, ruling: ruling.encode() };
             match self.raft.propose_verdict(verdict, wall_ms) {
+                Ok(_) if self.snapshots.is_service() => tracing::debug!(entry = %on, ?ruling, "proposed a verdict"),
                 Ok(_) => tracing::info!(entry = %on, ?ruling, "proposed a verdict"),
                 Err(error) => tracing::debug!(entry = %on, %error, "cannot propose a verdict yet"),
             }

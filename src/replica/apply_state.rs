@@ -13,6 +13,8 @@ use crate::types::{HashChain, Incarnation, Index, Term};
 pub(super) struct ApplyControl {
     /// The last entry that this replica may apply as a follower.
     pub(super) apply_limit: Index,
+    /// The last entry that a backend had applied before the restart, as far as its node has recorded that.
+    pub(super) recorded: Index,
     /// The latest directive from a leader, with its term.
     pub(super) directive: Option<(Term, Directive)>,
     /// The entry on which this leader's machine crashed.

@@ -1,17 +1,19 @@
 //! Deadlines: times at which a component has work to do, even if no client writes.
 //!
 //! The machine knows its next deadline ([`Machine::next_deadline_ms`]), and the driver reports it to the replica. Once
-//! the timestamp of the next entry would reach the deadline, the leader proposes [`Command::AdvanceTime`]. Only one
-//! such entry is in flight at a time. The leader proposes none until its machine has applied an entry of its own term,
-//! because an earlier leader might already have met the deadline.
+//! the timestamp of the next entry would reach the deadline, the leader proposes [`Command::AdvanceTime`], or
+//! [`Command::RunTimers`] with the count that its service has chosen. Only one such entry is in flight at a time. The leader
+//! proposes none until its machine has applied an entry of its own term, because an earlier leader might already have met
+//! the deadline.
 //!
 //! A cluster whose deadline is near stays awake. If it is far, the cluster can quiesce, and the driver of the leader
 //! wakes it in time ([`Replica::wakes_at_ms`]). The replica also knows the deadline of a machine that was unloaded.
 //!
+//! [`Command::AdvanceTime`]: crate::machine::Command::AdvanceTime
+//! [`Command::RunTimers`]: crate::machine::Command::RunTimers
 //! [`Machine::next_deadline_ms`]: crate::machine::Machine::next_deadline_ms
 
 use crate::feature_level::FeatureLevel;
-use crate::machine::Command;
 use crate::replica::{Now, Replica};
 use crate::types::{Index, Term};
 
@@ -24,6 +26,12 @@ impl Replica {
     /// [`Replica::restored`] and [`Replica::applied`], unless the deadline is unchanged.
     pub fn deadline_changed(&mut self, next_ms: Option<u64>) {
         self.deadlines.next_ms = next_ms;
+    }
+
+    /// Reports [`Machine::timers_per_entry`](crate::machine::Machine::timers_per_entry), like the deadline. It also changes
+    /// with [`Replica::apply_failed`].
+    pub fn timers_per_entry_changed(&mut self, count: Option<u32>) {
+        self.deadlines.timers_per_entry = count;
     }
 
     /// When the driver must [wake](Replica::wake) this replica if it is quiescent, by the wall clock of
@@ -49,7 +57,7 @@ impl Replica {
             return;
         }
         // If the log has no room for the entry, the next tick tries again.
-        if let Ok(indexes) = self.raft.propose(vec![Command::AdvanceTime.encode()], now.wall_ms) {
+        if let Ok(indexes) = self.raft.propose(vec![self.deadlines.command().encode()], now.wall_ms) {
             let term = self.raft.term();
             let index = *indexes.start();
             let previous = self.deadlines.proposed.replace((term, index));
@@ -69,7 +77,7 @@ impl Replica {
         deadline_ms <= self.raft.log_time_ms().saturating_add(near_ms)
     }
 
-    /// Whether all peers support [`Command::AdvanceTime`].
+    /// Whether all peers support entries that advance the time.
     pub(super) fn may_advance_time(&self) -> bool {
         self.feature_level() >= FeatureLevel::SERVICES
     }

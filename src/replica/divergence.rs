@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use crate::protocol::BackendFault;
 use crate::raft::Health;
 use crate::replica::chains::Chains;
 use crate::types::{Digest, HashChain, Incarnation, Index, Term};
@@ -27,7 +28,7 @@ pub(super) struct Divergence {
     /// Whether the backend is known to change when it is restored from a snapshot.
     pub(super) are_snapshots_lossy: bool,
     /// The entry on which this replica's component crashed although other replicas could apply it.
-    pub(super) unable_at: Option<Index>,
+    pub(super) unable_at: Option<(Index, BackendFault)>,
     /// The snapshots that this leader is sending to replace the states of other replicas.
     pub(super) receiving_snapshot: BTreeMap<Incarnation, Index>,
     /// The chain from before the restart, until it is confirmed: see `replay_check`.

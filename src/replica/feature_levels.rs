@@ -5,13 +5,14 @@
 //! or decisions of the machine, which older versions cannot apply, need a new level, and may be proposed only if
 //! [`Replica::check_level`] allows it.
 //!
-//! The entry that reaches [`FeatureLevel::SECRET_SEED`] carries the cluster's first seed.
+//! The entry that reaches [`FeatureLevel::SECRET_SEED`] carries the cluster's first seed. A snapshot follows the one that
+//! reaches [`FeatureLevel::ANY_ENGINE`], because earlier calls replay only on the engine that has run them.
 
 use crate::feature_level::FeatureLevel;
-use crate::machine::{Command, Seed};
+use crate::machine::{Command, Key, Outcome, Seed};
 use crate::protocol::UpgradeRefusal;
 use crate::replica::{Now, Replica};
-use crate::types::Incarnation;
+use crate::types::{Incarnation, Index};
 
 impl Replica {
     /// Limits the level that this peer reports to its leader, so that an operator can return to an older version.
@@ -48,6 +49,20 @@ impl Replica {
             self.levels.seed_wait_ticks = self.levels.seed_wait_ticks.saturating_sub(1);
         }
         self.raise_level(now);
+    }
+
+    /// Follows the level through an applied entry.
+    pub(super) fn level_outcome(&mut self, index: Index, outcome: &Outcome, changed: &[Key]) {
+        let Outcome::Level(level) = outcome else {
+            let has_effect = !matches!(outcome, Outcome::Nothing) || !changed.is_empty();
+            self.levels.has_earlier_calls |= has_effect && self.levels.cluster < FeatureLevel::ANY_ENGINE;
+            return;
+        };
+
+        self.levels.cluster = *level;
+        if *level >= FeatureLevel::ANY_ENGINE && std::mem::take(&mut self.levels.has_earlier_calls) {
+            self.snapshots.want_through(index);
+        }
     }
 
     /// The cluster's feature level, as of the last entry applied.

@@ -46,9 +46,7 @@ impl Replica {
             if let Outcome::AccessSet(access) = &outcome {
                 self.set_access(access.clone());
             }
-            if let Outcome::Level(level) = &outcome {
-                self.levels.cluster = *level;
-            }
+            self.level_outcome(position.index, &outcome, &changed);
             if let Outcome::SettingsChanged(changes) = &outcome {
                 let target = self.settings.extended.archive_target;
                 changes.iter().for_each(|setting| self.settings.set(*setting));

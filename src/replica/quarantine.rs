@@ -21,8 +21,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::machine::Command;
-use crate::protocol::{MachineStatus, RequestError};
+use crate::protocol::{BackendFault, MachineStatus, RequestError};
 use crate::raft::{Envelope, Message};
 use crate::replica::divergence::{MachineProgress, Majority};
 use crate::replica::{Answer, Now, Replica, Report, Requester};
@@ -38,6 +37,13 @@ impl Replica {
     #[must_use]
     pub fn quarantine(&self) -> Option<Index> {
         self.divergence.quarantine
+    }
+
+    /// The entry for which this replica is in quarantine and its fault, if another engine might be able to apply it.
+    #[must_use]
+    pub fn exceeded_margin(&self) -> Option<&(Index, BackendFault)> {
+        let unable_at = self.divergence.unable_at.as_ref();
+        unable_at.filter(|(on, fault)| self.quarantine() == Some(*on) && fault.kind.is_counted_by_engine())
     }
 
     /// Reports whether the backend is known to change when it is restored from a snapshot.
@@ -169,8 +175,8 @@ impl Replica {
 
     /// Handles a crash of the component on an entry that other replicas can apply. The first time, requests a snapshot
     /// from the leader. Returns whether that was already tried.
-    pub(super) fn cannot_apply(&mut self, on: Index) -> bool {
-        let has_tried = self.divergence.unable_at.replace(on) == Some(on);
+    pub(super) fn cannot_apply(&mut self, on: Index, fault: BackendFault) -> bool {
+        let has_tried = self.divergence.unable_at.replace((on, fault)).is_some_and(|(before, _)| before == on);
         if !has_tried {
             self.enter_quarantine(on);
         }
@@ -224,7 +230,7 @@ impl Replica {
         let is_beyond_log = self.snapshots.wanted_after.is_some_and(|after| after >= self.raft.last_index());
         if is_beyond_log && self.may_advance_time() {
             // If the log has no room for the entry, the next tick tries again.
-            let _ = self.raft.propose(vec![Command::AdvanceTime.encode()], now.wall_ms);
+            let _ = self.raft.propose(vec![self.deadlines.command().encode()], now.wall_ms);
         }
     }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::feature_level::FeatureLevel;
-use crate::machine::Seed;
+use crate::machine::{Command, Seed};
 use crate::protocol::UpgradeStatus;
 use crate::raft::{Envelope, Message, ReadId};
 use crate::replica::Piggyback;
@@ -14,7 +14,9 @@ use crate::types::{Digest, Incarnation, Index, Term};
 pub(super) struct Deadlines {
     /// In milliseconds since the Unix epoch, by the log's time.
     pub(super) next_ms: Option<u64>,
-    /// The latest [`AdvanceTime`](crate::machine::Command::AdvanceTime) that this replica has proposed.
+    /// See [`Machine::timers_per_entry`](crate::machine::Machine::timers_per_entry).
+    pub(super) timers_per_entry: Option<u32>,
+    /// The latest entry that this replica has proposed to advance the time.
     pub(super) proposed: Option<(Term, Index)>,
     /// How many consecutive entries, up to that one, had no work due. They only gave queries the current time.
     pub(super) clock_only_count: u64,
@@ -23,6 +25,11 @@ pub(super) struct Deadlines {
 impl Deadlines {
     pub(super) fn is_due(&self, at_ms: u64) -> bool {
         self.next_ms.is_some_and(|next_ms| next_ms <= at_ms)
+    }
+
+    /// The command that advances the time.
+    pub(super) fn command(&self) -> Command {
+        self.timers_per_entry.map_or(Command::AdvanceTime, |count| Command::RunTimers { count })
     }
 }
 
@@ -63,6 +70,8 @@ pub(super) struct FeatureLevels {
     pub(super) own: FeatureLevel,
     /// The cluster's level, as of the last entry applied.
     pub(super) cluster: FeatureLevel,
+    /// Whether an entry below [`FeatureLevel::ANY_ENGINE`] has had an effect, which calls for a snapshot at that level.
+    pub(super) has_earlier_calls: bool,
     /// The term to which `reported` and `proposed` belong.
     pub(super) term: Term,
     /// The levels that the other members have reported to this leader.
@@ -80,6 +89,7 @@ impl FeatureLevels {
         Self {
             own: FeatureLevel::NEWEST,
             cluster: FeatureLevel::FIRST,
+            has_earlier_calls: false,
             term: Term::ZERO,
             reported: BTreeMap::new(),
             proposed: None,

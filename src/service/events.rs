@@ -5,12 +5,14 @@
 
 use crate::component::{Caller, Fault, Key, Moment};
 use crate::feature_level::FeatureLevel;
+use crate::protocol::{BackendFault, GuestFault};
 use crate::service::call::changes::Changed;
 use crate::service::call::component::written;
 use crate::service::call::overlay::Overlay;
 use crate::service::call::timers::Timer;
 use crate::service::limits::{
-    MAX_EMITTED_BYTES, MAX_TIMER_ENTRY_FUEL, MAX_TIMERS_PER_ENTRY, MAX_WRITTEN_BYTES, TIMER_FUEL,
+    EARLY_TIMERS_PER_ENTRY, MAX_EMITTED_BYTES, MAX_TIMER_ENTRY_FUEL, MAX_TIMERS_PER_ENTRY, MAX_WRITTEN_BYTES,
+    TIMER_ENTRY_BUDGET, TIMER_FUEL,
 };
 use crate::service::state::layout;
 use crate::service::{Invocation, Service, UnknownReason};
@@ -34,56 +36,86 @@ impl Service {
         self.component.level >= FeatureLevel::PRESENT_TIME
     }
 
-    /// Deletes expired keys and unneeded indexes, and calls the component for each due timer, ordered by time and then
-    /// by name.
-    pub(super) fn run_timers(&mut self, at: Moment) -> Result<Vec<Key>, Fault> {
+    /// Deletes expired keys and unneeded indexes, and calls the component for due timers, ordered by time and then by
+    /// name. `count` is the most that the entry allows.
+    pub(super) fn run_due_work(&mut self, at: Moment, count: Option<u32>) -> Result<Vec<Key>, Fault> {
         let mut changed = self.clean_up(at)?;
         let limit = match Overlay::new(self.state.clone()).lone_timers()? {
             // A timer must not see a key that expires before it is due.
             _ if !self.hides_expired_keys() && self.has_expired_keys(at) => 0,
-            0 => self.max_timers_per_entry(),
+            0 => self.max_timers(count),
             _ => 1,
         };
 
+        let mut ran = 0;
         let mut fuel = 0;
-        for _ in 0..limit {
-            let is_due = self.state.summary().timer_ms.is_some_and(|timer_ms| timer_ms <= at.time_ms);
-            let has_emitted_enough = fuel > 0 && self.emitted.size_bytes() >= MAX_EMITTED_BYTES / 2;
-            if !is_due || has_emitted_enough || self.retries_timers() && fuel >= MAX_TIMER_ENTRY_FUEL {
-                break;
+        while ran < limit && self.has_due_timer(at) && (ran == 0 || !self.has_done_enough(fuel)) {
+            match self.run_timer(at, fuel, &mut changed) {
+                Ok(Some(used_fuel)) => fuel += used_fuel,
+                Ok(None) => break,
+                Err(fault) => {
+                    self.timer_pace.entry_faulted(ran);
+                    return Err(fault);
+                }
             }
-            let Some(timer) = self.change(&mut changed, |overlay| overlay.take_due_timer(at.time_ms))? else { break };
-
-            self.trace_fired(&timer.name);
-            let event = Invocation::Timer { name: &timer.name, data: &timer.data };
-            let (used_fuel, failure) =
-                self.notify(at, event, Some(&timer.unknown_reason), timer.size_bytes(), &mut changed)?;
-            fuel += TIMER_FUEL + used_fuel;
-            if let Some(reason) = failure {
-                self.timer_failed(at, timer, &reason, &mut changed)?;
-            }
+            ran += 1;
         }
+        self.timer_pace.entry_passed(ran);
         Ok(changed.into_keys())
     }
 
-    /// Recovers after a due timer overflowed the stack. The culprit is unknown, so the following entries run one timer
-    /// each. If the stack overflows again, the first due timer counts as failed.
+    fn has_due_timer(&self, at: Moment) -> bool {
+        self.state.summary().timer_ms.is_some_and(|timer_ms| timer_ms <= at.time_ms)
+    }
+
+    /// Whether an entry whose timers have used this much fuel leaves the others to the next one.
+    fn has_done_enough(&self, fuel: u64) -> bool {
+        let ends_by_fuel = self.retries_timers() && !self.has_verdicts();
+        self.emitted.size_bytes() >= MAX_EMITTED_BYTES / 2 || ends_by_fuel && fuel >= MAX_TIMER_ENTRY_FUEL
+    }
+
+    /// Runs the first due timer, if any, after others of its entry have used `entry_fuel`. Returns its own fuel.
+    fn run_timer(&mut self, at: Moment, entry_fuel: u64, changed: &mut Changed) -> Result<Option<u64>, Fault> {
+        if self.has_verdicts() && entry_fuel >= self.component.budget.scale(TIMER_ENTRY_BUDGET) {
+            let message = "the timers of one entry have used up their fuel".to_owned();
+            return Err(Fault::Guest { kind: GuestFault::OutOfFuel, message });
+        }
+        let Some(timer) = self.change(changed, |overlay| overlay.take_due_timer(at.time_ms))? else { return Ok(None) };
+
+        self.trace_fired(&timer.name);
+        let event = Invocation::Timer { name: &timer.name, data: &timer.data };
+        let (used_fuel, failure) = self.notify(at, event, Some(&timer.unknown_reason), timer.size_bytes(), changed)?;
+        if let Some(reason) = failure {
+            self.timer_failed(at, timer, &reason, changed)?;
+        }
+        self.timer_pace.learn(TIMER_FUEL + used_fuel);
+        Ok(Some(TIMER_FUEL + used_fuel))
+    }
+
+    /// Recovers after a verdict has skipped the timers of an entry. If it could run only one, that one counts as failed.
+    /// Otherwise the culprit is unknown: the leader singles it out through the `count` of the next entries. Without
+    /// counts, those run one timer each.
     ///
     /// # Errors
     /// [`Fault::Host`] if this node cannot read the state.
-    pub fn skip_due(&mut self, at: Moment) -> Result<Vec<Key>, Fault> {
+    pub fn skip_due(&mut self, at: Moment, count: Option<u32>, fault: &BackendFault) -> Result<Vec<Key>, Fault> {
         let mut changed = Changed::default();
         self.delete_expired(at, &mut changed)?;
-        let limit = self.max_timers_per_entry();
+        let limit = self.max_timers(count);
         let failed = self.change(&mut changed, |overlay| {
-            let count = overlay.due_timers(at.time_ms, limit)?;
-            if overlay.lone_timers()? == 0 && count > 1 {
-                return overlay.set_lone_timers(count).map(|()| None);
+            let due = overlay.due_timers(at.time_ms, limit.into())?;
+            if overlay.lone_timers()? > 0 || due <= 1 {
+                return overlay.take_due_timer(at.time_ms);
             }
-            overlay.take_due_timer(at.time_ms)
+            if count.is_none() {
+                overlay.set_lone_timers(due)?;
+            }
+            Ok(None)
         })?;
+
         if let Some(timer) = failed {
-            self.timer_failed(at, timer, "it has overflowed the stack", &mut changed)?;
+            let reason = self.refusal_of(fault).unwrap_or_else(|| "it has overflowed the stack".to_owned());
+            self.timer_failed(at, timer, &reason, &mut changed)?;
         }
         Ok(changed.into_keys())
     }
@@ -100,14 +132,17 @@ impl Service {
             let freed_bytes = before_bytes.saturating_sub(self.state.size_bytes() + layout::SESSION_BYTES);
             let end = Invocation::SessionEnded { session, deleted: &deleted };
             if let (_, Some(reason)) = self.notify(at, end, None, freed_bytes, &mut changed)? {
-                tracing::warn!(
-                    index = at.index,
-                    session,
-                    reason,
-                    "the service has failed at the end of a session, and is not called for it again"
-                );
+                warn_of_failed_end(at, session, &reason);
             }
         }
+        Ok(changed.into_keys())
+    }
+
+    /// Deletes the keys of a session, after a verdict has skipped the call of the component.
+    pub(crate) fn skip_end(&mut self, at: Moment, session: u64, fault: &BackendFault) -> Result<Vec<Key>, Fault> {
+        let mut changed = Changed::default();
+        self.change(&mut changed, |overlay| overlay.end_session(session))?;
+        warn_of_failed_end(at, session, &fault.to_refusal());
         Ok(changed.into_keys())
     }
 
@@ -115,8 +150,14 @@ impl Service {
         self.component.level >= FeatureLevel::TIMER_RETRIES
     }
 
-    fn max_timers_per_entry(&self) -> u64 {
-        if self.retries_timers() { MAX_TIMER_ENTRY_FUEL / TIMER_FUEL } else { MAX_TIMERS_PER_ENTRY }
+    /// Whether a leader's verdict decides on everything that depends on the engine.
+    pub(crate) fn has_verdicts(&self) -> bool {
+        self.component.level >= FeatureLevel::ANY_ENGINE
+    }
+
+    fn max_timers(&self, count: Option<u32>) -> u32 {
+        let most = if self.retries_timers() { MAX_TIMERS_PER_ENTRY } else { EARLY_TIMERS_PER_ENTRY };
+        count.map_or(most, |count| count.min(most))
     }
 
     fn timer_failed(&mut self, at: Moment, timer: Timer, reason: &str, changed: &mut Changed) -> Result<(), Fault> {
@@ -152,7 +193,7 @@ impl Service {
         let mut transaction = component.command(&self.state, at, Caller::host(), None);
         transaction.unknown_reason = unknown_reason.cloned().map(Box::new);
         transaction.allow_size(self.state.size_bytes() + freed_bytes);
-        let completed = component.functions.run(event, transaction, self.budget)?;
+        let completed = component.functions.run(event, transaction, component.budget)?;
         self.count_fuel(completed.fuel);
         let failure = match (written(completed.transaction)?, completed.result) {
             (Ok(writes), Ok(_)) => self.commit(writes, changed).map(|()| None)?,
@@ -160,4 +201,14 @@ impl Service {
         };
         Ok((completed.fuel, failure))
     }
+}
+
+fn warn_of_failed_end(at: Moment, session: u64, reason: &str) {
+    let index = at.index;
+    tracing::warn!(
+        index,
+        session,
+        reason,
+        "the service has failed at the end of a session, and is not called for it again"
+    );
 }

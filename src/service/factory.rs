@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::component::{Moment, Origin, StartError};
+use crate::component::{Budget, Moment, Origin, StartError};
 use crate::description::Description;
 use crate::feature_level::FeatureLevel;
 use crate::service::call::component::Component;
@@ -21,25 +21,33 @@ pub const VERSION: &str = "zraft service 1";
 pub struct ServiceFactory {
     functions: Arc<dyn Functions>,
     max_state_bytes: u64,
+    level: FeatureLevel,
+    budget: Budget,
 }
 
 impl ServiceFactory {
     /// `max_state_bytes` is the cluster's quota for keys and values.
     #[must_use]
     pub fn new(functions: Arc<dyn Functions>, max_state_bytes: u64) -> Self {
-        Self { functions, max_state_bytes }
+        Self { functions, max_state_bytes, level: FeatureLevel::FIRST, budget: Budget::Configured }
+    }
+
+    /// Starts services, and migrates their state, at the level and within the budget of an entry.
+    #[must_use]
+    pub(crate) fn for_entry(self, level: FeatureLevel, budget: Budget) -> Self {
+        Self { level, budget, ..self }
     }
 
     /// Starts a service with this state, which is empty for a new cluster.
     #[must_use]
     pub fn start(&self, config: Bytes, state: State) -> Service {
-        let Self { functions, max_state_bytes } = self.clone();
+        let Self { functions, max_state_bytes, level, budget } = self.clone();
         let description = functions.description().cloned();
-        let (streams, level) = (description.as_deref().map(streams_of).unwrap_or_default(), FeatureLevel::FIRST);
+        let streams = description.as_deref().map(streams_of).unwrap_or_default();
         let digests = functions.interface().functions.iter().map(|(name, function)| (name.clone(), function.digest()));
         let digests = Arc::new(digests.collect());
         Service::new(
-            Component { functions, digests, description, streams, config, max_state_bytes, level, seed: None },
+            Component { functions, digests, description, streams, config, max_state_bytes, level, seed: None, budget },
             state,
         )
     }

@@ -11,13 +11,14 @@ use crate::component::{
 use crate::description::Description;
 use crate::feature_level::FeatureLevel;
 use crate::interface::Interface;
-use crate::protocol::TimerAction;
+use crate::protocol::{BackendFault, GuestFault, TimerAction};
 use crate::service::call::changes::Changed;
 use crate::service::call::component::{Called, Component};
 use crate::service::call::overlay::{Overlay, Writes};
 use crate::service::data::catalog::Catalog;
 use crate::service::outside::emitted::Emitted;
 use crate::service::state::snapshot::Reader;
+use crate::service::timer_pace::TimerPace;
 use crate::service::upgrade::has_rows;
 use crate::service::{State, StoreError, Trace, View, ViewAnswer};
 use crate::settings::Budgets;
@@ -32,11 +33,11 @@ const FUEL_PER_BYTE: u64 = 16;
 pub struct Service {
     pub(super) component: Component,
     pub(super) state: State,
-    pub(super) budget: Budget,
     /// Set once a change of settings has replaced the factory's budgets.
     pub(super) budgets: Option<Budgets>,
     /// The events of the current entry, until the machine takes them.
     pub(super) emitted: Emitted,
+    pub(super) timer_pace: TimerPace,
     work: u64,
     /// Set while the writes are traced.
     trace: Option<Trace>,
@@ -57,7 +58,7 @@ impl Service {
     pub(super) fn new(component: Component, mut state: State) -> Self {
         state.set_default_catalog(|| Catalog::initial(component.description.as_deref()));
         let emitted = Emitted::default();
-        Self { component, state, budget: Budget::Configured, budgets: None, emitted, work: 0, trace: None }
+        Self { component, state, budgets: None, emitted, timer_pace: TimerPace::default(), work: 0, trace: None }
     }
 
     /// The functions that clients can call.
@@ -122,7 +123,7 @@ impl Service {
 
     /// Sets the budget of later commands and events.
     pub fn set_budget(&mut self, budget: Budget) {
-        self.budget = budget;
+        self.component.budget = budget;
     }
 
     /// Replaces the configured budgets, including the quota.
@@ -196,6 +197,18 @@ impl Service {
         self.atomically(|service| service.end_session(at, session))
     }
 
+    /// The refusal for a call that a verdict has skipped. It is the one that the call gets without a verdict at earlier
+    /// levels, so that clients see no difference. `None` if the fault has always needed a verdict.
+    pub(crate) fn refusal_of(&self, fault: &BackendFault) -> Option<String> {
+        match fault.kind {
+            _ if !self.has_verdicts() => None,
+            GuestFault::StackOverflow => None,
+            // It is the host's memory that a result has exceeded, so the call has not crashed.
+            GuestFault::OutOfMemory => Some(fault.message.clone()),
+            GuestFault::Trap | GuestFault::OutOfFuel | GuestFault::BrokenContract => Some(fault.to_refusal()),
+        }
+    }
+
     /// When the next key expires, the next timer is due, or an index is to be deleted, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn next_deadline_ms(&self) -> Option<u64> {
@@ -212,7 +225,21 @@ impl Service {
     /// # Errors
     /// [`Fault`] if a call did not return.
     pub fn advance_time(&mut self, at: Moment) -> Result<Vec<Key>, Fault> {
-        self.atomically(|service| service.run_timers(at))
+        self.run_timers(at, None)
+    }
+
+    /// Like [`advance_time`](Self::advance_time), for an entry that might say how many timers it runs at most.
+    ///
+    /// # Errors
+    /// [`Fault`] if a call did not return, or the timers together need far more fuel than an entry should.
+    pub fn run_timers(&mut self, at: Moment, count: Option<u32>) -> Result<Vec<Key>, Fault> {
+        self.atomically(|service| service.run_due_work(at, count))
+    }
+
+    /// How many timers the next entry should run, if this replica proposes it. `None` if entries cannot say that yet.
+    #[must_use]
+    pub fn timers_per_entry(&self) -> Option<u32> {
+        self.has_verdicts().then(|| self.timer_pace.count())
     }
 
     /// Makes a timer due now, or drops it. Returns the changed keys, or `None` if there is no such timer.
@@ -308,7 +335,7 @@ impl Service {
     fn call(&mut self, command: &BackendCommand, mut changed: Changed) -> Result<BackendOutcome, Fault> {
         let caller = command.caller.as_deref().cloned().unwrap_or_default();
         let transaction = self.component.command(&self.state, command.at, caller, command.session);
-        let Called { reply, writes, fuel } = self.component.call(&command.data, transaction, self.budget)?;
+        let Called { reply, writes, fuel } = self.component.call(&command.data, transaction)?;
         self.count_fuel(fuel);
         // Replies stay in memory until their batch has ended.
         self.work += reply.as_ref().map_or(0, Bytes::len) as u64;

@@ -55,16 +55,21 @@ pub const MAX_TIMER_DATA_BYTES: usize = 64 << 10;
 /// Maximum number of timers.
 pub const MAX_TIMERS: u64 = 1_000_000;
 
-/// An entry starts no further timer once it has used this much fuel. The next entry continues, and other calls run in
-/// between.
+/// The timers of an entry should use about this much fuel. The next entry continues, and other calls run in between.
+/// Below feature level 9, an entry starts no further timer once it has used it.
 pub const MAX_TIMER_ENTRY_FUEL: u64 = 50_000_000;
 
-/// The fixed cost of a timer's instance and entries, which counts towards [`MAX_TIMER_ENTRY_FUEL`] in addition to the
-/// fuel that it uses.
+/// From level 9, the leader skips an entry that has timers left after this much fuel, and proposes a shorter one.
+pub const TIMER_ENTRY_BUDGET: u64 = 4 * MAX_TIMER_ENTRY_FUEL;
+
+/// The fixed cost of a timer's instance and entries, which counts towards both in addition to the fuel that it uses.
 pub const TIMER_FUEL: u64 = 100_000;
 
-/// Maximum number of timers that one entry runs, below feature level 6.
-pub const MAX_TIMERS_PER_ENTRY: u64 = 100;
+/// Maximum number of timers that one entry runs.
+pub const MAX_TIMERS_PER_ENTRY: u32 = (MAX_TIMER_ENTRY_FUEL / TIMER_FUEL) as u32;
+
+/// The same below feature level 6.
+pub const EARLY_TIMERS_PER_ENTRY: u32 = 100;
 
 /// The delay before a failed timer is retried. It doubles with each failure.
 pub const FIRST_TIMER_RETRY_MS: u64 = 1_000;

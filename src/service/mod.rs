@@ -26,6 +26,7 @@ mod outside;
 mod state;
 #[doc(hidden)]
 pub mod testing;
+mod timer_pace;
 mod upgrade;
 mod view;
 

@@ -17,7 +17,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::interface::Value;
-use crate::machine::{BackendCommand, BackendOutcome, Key, Moment, Origin, StartError};
+use crate::machine::{BackendCommand, BackendOutcome, Fault, Key, Moment, Origin, StartError};
+use crate::protocol::BackendFault;
 use crate::service::Service;
 use crate::service::testing::Seats;
 use crate::service::{Base, Change, KeyRange, Order, Scratch, ServiceFactory, State, VERSION};
@@ -106,6 +107,12 @@ fn query(service: &mut Service, function: &str, arguments: &[Value]) -> Option<V
     let seats = Seats::default();
     let answer = service.query(Moment::default(), &seats.call(function, arguments)).unwrap();
     seats.result(function, &answer.reply.unwrap())
+}
+
+/// The fault as a verdict carries it.
+fn ruled(fault: Fault) -> BackendFault {
+    let Fault::Guest { kind, message } = fault else { panic!("{fault}") };
+    BackendFault { kind, message }
 }
 
 fn text(text: &str) -> Value {

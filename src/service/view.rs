@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::component::{Caller, Fault, Moment, Seed};
+use crate::component::{Budget, Caller, Fault, Moment, Seed};
 use crate::description::Description;
 use crate::interface::Call;
 use crate::protocol::{DataItem, DataRead, TimerInfo};
@@ -22,7 +22,7 @@ pub struct View {
 
 impl View {
     pub(super) fn new(component: Component, state: State) -> Self {
-        Self { component, state }
+        Self { component: Component { budget: Budget::Configured, ..component }, state }
     }
 
     /// Turns this into the view after the next entry, given that entry's trace.
@@ -67,7 +67,7 @@ impl View {
     pub(crate) fn try_command(&self, command: &crate::component::BackendCommand) {
         let caller = command.caller.as_deref().cloned().unwrap_or_default();
         let transaction = self.component.command(&self.state, command.at, caller, command.session);
-        drop(self.component.call(&command.data, transaction, crate::component::Budget::Configured));
+        drop(self.component.call(&command.data, transaction));
     }
 
     /// Checks whether a caller may call the function of a query, so that it may get an answer that another caller's run

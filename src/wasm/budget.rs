@@ -7,9 +7,7 @@ use crate::feature_level::FeatureLevel;
 use crate::machine::{Budget, Machine};
 use crate::settings::Budgets;
 
-/// The fuel and memory multipliers of the relaxed budget, which is used for entries that another replica has already
-/// applied.
-const RELAXED_FUEL: u64 = 10;
+/// The memory multiplier of the relaxed budget, which is used for entries that another replica has already applied.
 const RELAXED_MEMORY: u64 = 4;
 
 /// The memory multiplier for a leader that applies entries again. It leaves other replicas a margin up to
@@ -28,11 +26,7 @@ const ADDRESSABLE_BYTES: u64 = 4 << 30;
 
 /// Scales the configured fuel of a call by the budget.
 pub(super) fn fuel(configured: u64, budget: Budget) -> u64 {
-    match budget {
-        Budget::Configured | Budget::Repeated => configured,
-        Budget::Relaxed => configured.saturating_mul(RELAXED_FUEL),
-        Budget::Unlimited => u64::MAX,
-    }
+    if budget == Budget::Unlimited { u64::MAX } else { budget.scale(configured) }
 }
 
 /// The fuel for a call with this many commands.

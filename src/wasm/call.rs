@@ -4,6 +4,7 @@ use wasmtime::{Store, Trap};
 
 use super::host_state::HostState;
 use super::limits::GrowthDenied;
+use super::traps::frozen_text;
 use super::wasi::Forbidden;
 use crate::machine::{Fault, GuestFault, Moment};
 use crate::util::text::shorten;
@@ -71,7 +72,16 @@ fn classify(guest: &mut HostState, error: &wasmtime::Error) -> Option<Fault> {
     match error.downcast_ref::<Trap>()? {
         Trap::OutOfFuel => by_guest(GuestFault::OutOfFuel, "it used up its fuel".to_owned()),
         Trap::StackOverflow => by_guest(GuestFault::StackOverflow, "it recursed too deeply".to_owned()),
-        trap => by_guest(GuestFault::Trap, trap.to_string()),
+        trap => by_guest(GuestFault::Trap, frozen_text(*trap).map_or_else(|| trap.to_string(), str::to_owned)),
+    }
+}
+
+/// Whether another engine might end the same call with another message, or not at all.
+pub(super) fn depends_on_engine(kind: GuestFault, error: &wasmtime::Error) -> bool {
+    match kind {
+        GuestFault::OutOfFuel | GuestFault::StackOverflow | GuestFault::BrokenContract => true,
+        GuestFault::Trap => error.downcast_ref().is_some_and(|trap| frozen_text(*trap).is_none()),
+        GuestFault::OutOfMemory => false,
     }
 }
 
@@ -82,7 +92,6 @@ fn cause_of_trap(guest: &mut HostState, error: &wasmtime::Error, what: &str, std
         return panic;
     }
     let is_deliberate = matches!(error.downcast_ref(), Some(Trap::UnreachableCodeReached));
-    // Wasmtime describes a trap only with this prefix.
     let what = what.strip_prefix("wasm trap: ").unwrap_or(what);
     guest.remove_stderr_tail(stderr_tail.len());
     match stderr_tail.join(" ") {

@@ -45,6 +45,7 @@ mod random;
 mod service;
 mod strictness;
 mod timers;
+mod traps;
 mod wasi;
 mod watchdog;
 mod world;

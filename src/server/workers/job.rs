@@ -145,6 +145,8 @@ pub(crate) enum MachineEvent {
     /// The component's next deadline has changed. It is in milliseconds since the Unix epoch, or `None` if nothing is
     /// scheduled. This event precedes the other events of the job that changed it.
     Deadline(Option<u64>),
+    /// See [`Machine::timers_per_entry`](crate::machine::Machine::timers_per_entry).
+    TimersPerEntry(Option<u32>),
     /// The time at which live queries that read the clock must run again has changed.
     LiveDeadline(Option<u64>),
     /// The endpoints that the cluster can send to have changed.

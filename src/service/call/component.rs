@@ -28,6 +28,8 @@ pub(in crate::service) struct Component {
     pub(in crate::service) max_state_bytes: u64,
     pub(in crate::service) level: FeatureLevel,
     pub(in crate::service) seed: Option<Seed>,
+    /// The budget of the current entry.
+    pub(in crate::service) budget: Budget,
 }
 
 /// The result of a command.
@@ -69,17 +71,12 @@ impl Component {
     }
 
     /// Decodes the data of a command and runs the call.
-    pub(in crate::service) fn call(
-        &self,
-        data: &Bytes,
-        mut transaction: Box<Transaction>,
-        budget: Budget,
-    ) -> Result<Called, Fault> {
+    pub(in crate::service) fn call(&self, data: &Bytes, mut transaction: Box<Transaction>) -> Result<Called, Fault> {
         let (function, arguments) = match decode(self, data, &mut transaction) {
             Ok(call) => call,
             Err(reason) => return Ok(Called { reply: Err(reason), writes: None, fuel: 0 }),
         };
-        let completed = self.functions.run(Invocation::Call { function, arguments }, transaction, budget)?;
+        let completed = self.functions.run(Invocation::Call { function, arguments }, transaction, self.budget)?;
         let fuel = completed.fuel;
         let (reply, transaction) = answer(completed)?;
         Ok(match transaction.map(written).transpose()?.transpose() {

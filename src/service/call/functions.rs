@@ -48,12 +48,13 @@ pub trait Functions: Send + Sync {
         None
     }
 
-    /// Calls the component in a fresh instance, within this transaction. `budget` applies to commands; a read-only
-    /// transaction gets the budget of a query.
+    /// Calls the component in a fresh instance, within this transaction. `budget` applies if the transaction
+    /// [has verdicts](Transaction::has_verdicts). Any other gets the configured budget.
     ///
     /// # Errors
-    /// [`Fault::Host`] if this node could not run the call. [`Fault::Guest`] after a stack overflow, on which replicas
-    /// might disagree. Any other failure is a refusal in [`Completed::result`].
+    /// [`Fault::Host`] if this node could not run the call. [`Fault::Guest`] after a failure on which replicas might
+    /// disagree: a stack overflow and, with verdicts, whatever else depends on the engine, such as a lack of fuel. Any
+    /// other failure is a refusal in [`Completed::result`].
     fn run(
         &self,
         invocation: Invocation<'_>,

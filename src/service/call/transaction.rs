@@ -203,6 +203,12 @@ impl Transaction {
         self.writing.is_none()
     }
 
+    /// Whether a leader's verdict decides on the failures of this call that depend on the engine.
+    #[must_use]
+    pub fn has_verdicts(&self) -> bool {
+        !self.is_read_only() && self.context.level >= FeatureLevel::ANY_ENGINE
+    }
+
     /// The read set of a query so far. It is empty for a command.
     #[must_use]
     pub fn reads(&self) -> &ReadSet {

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use crate::component::{Budget, Caller, Fault, Key, Moment};
+use crate::component::{Caller, Fault, Key, Moment};
 use crate::description::{Table, prefix_of, split_name};
 use crate::service::call::component::{Component, written};
 use crate::service::limits::MAX_KEY_BYTES;
@@ -92,7 +92,7 @@ impl Component {
     ) -> Result<Result<Returned, String>, Fault> {
         let mut transaction = self.command(state, at, Caller::host(), None).salted(salt);
         transaction.forbid_writes();
-        let Completed { transaction, result, .. } = self.functions.run(invocation, transaction, Budget::Configured)?;
+        let Completed { transaction, result, .. } = self.functions.run(invocation, transaction, self.budget)?;
         Ok(written(transaction)?.and(result))
     }
 }

@@ -1,11 +1,11 @@
 //! Timers, expired keys and ended sessions.
 
-use super::{apply, at, command, new_service, query, text};
+use super::{apply, at, command, new_service, query, ruled, text};
 use crate::interface::Value;
-use crate::machine::{Fault, Key, ReadSet};
+use crate::machine::{Key, ReadSet};
 use crate::service::DIGEST;
 use crate::service::Service;
-use crate::service::limits::MAX_TIMERS_PER_ENTRY;
+use crate::service::limits::EARLY_TIMERS_PER_ENTRY;
 use crate::service::testing::HOLD_MS;
 
 fn fail_later(service: &mut Service, index: u64, how: &str, at_ms: u64) {
@@ -49,7 +49,7 @@ fn a_call_never_sees_an_expired_key() {
 #[test]
 fn timers_run_in_order_a_bounded_number_at_each_entry() {
     let mut service = new_service();
-    for number in 0..MAX_TIMERS_PER_ENTRY + 5 {
+    for number in 0..u64::from(EARLY_TIMERS_PER_ENTRY) + 5 {
         // The later ones are set first.
         fail_later(&mut service, number + 1, &format!("not {number:03}"), 2_000 - number);
     }
@@ -94,10 +94,9 @@ fn below_level_6_only_the_timer_that_kills_the_service_is_lost() {
         entries += 1;
         let now = at(20 + entries, 100);
         if let Err(fault) = service.advance_time(now) {
-            assert!(matches!(fault, Fault::Guest { .. }));
             deaths += 1;
             assert!(
-                !service.skip_due(now).unwrap().is_empty(),
+                !service.skip_due(now, None, &ruled(fault)).unwrap().is_empty(),
                 "something has changed, so the deadline is not postponed"
             );
         }

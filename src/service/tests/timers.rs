@@ -1,8 +1,9 @@
 //! Timers that fail, and many that are due at once.
 
-use super::{apply, at, new_service, state_of, text, upgrade};
+use super::{apply, at, new_service, ruled, state_of, text, upgrade};
 use crate::feature_level::FeatureLevel;
 use crate::interface::Value;
+use crate::machine::Budget;
 use crate::protocol::{TimerAction, TimerInfo};
 use crate::service::Service;
 use crate::service::limits::{MAX_TIMER_ENTRY_FUEL, MAX_TIMER_RETRY_MS, TIMER_FUEL};
@@ -90,8 +91,8 @@ fn a_failing_timer_that_is_dropped_or_set_again_is_no_longer_counted() {
 fn a_timer_that_overflows_the_stack_is_retried_and_the_others_run() {
     let mut service = with_timers(["not at all", "overflow"]);
     for index in 2..5 {
-        if service.advance_time(at(index, 10)).is_err() {
-            service.skip_due(at(index, 10)).unwrap();
+        if let Err(fault) = service.advance_time(at(index, 10)) {
+            service.skip_due(at(index, 10), None, &ruled(fault)).unwrap();
         }
     }
     assert_eq!(failing(&service).iter().map(|timer| &timer.name[..]).collect::<Vec<_>>(), ["fail/overflow"]);
@@ -100,13 +101,75 @@ fn a_timer_that_overflows_the_stack_is_retried_and_the_others_run() {
 }
 
 #[test]
-fn an_entry_of_timers_ends_by_its_fuel() {
+fn below_level_9_an_entry_of_timers_ends_by_its_fuel() {
     let ways: Vec<_> = (0..MAX_TIMER_ENTRY_FUEL / TIMER_FUEL + 3).map(|number| format!("not {number}")).collect();
     let mut service = with_timers(ways.iter().map(String::as_str));
+    service.set_level(FeatureLevel(8));
     service.advance_time(at(2, 10)).unwrap();
     assert_eq!(service.usage().timers, 3);
 
     let mut service = with_timers(["costly 1", "costly 2", "costly 3"]);
+    service.set_level(FeatureLevel(8));
     service.advance_time(at(2, 10)).unwrap();
     assert_eq!(service.usage().timers, 1, "two of them use up an entry's fuel");
+}
+
+/// A service with this many timers of one kind, and the others, in the order of their names.
+fn with_many(kind: &str, count: usize, others: &[&str]) -> Service {
+    let ways: Vec<_> = (0..count).map(|number| format!("{kind} {number:04}")).collect();
+    with_timers(ways.iter().map(String::as_str).chain(others.iter().copied()))
+}
+
+/// Runs the due timers as a leader would. Returns the count of each entry, and whether it has passed.
+fn lead(service: &mut Service) -> Vec<(u32, bool)> {
+    let mut entries = Vec::new();
+    while service.next_deadline_ms() == Some(10) {
+        let count = service.timers_per_entry().unwrap();
+        let now = at(2 + entries.len() as u64, 10);
+        let fault = service.run_timers(now, Some(count)).err();
+        entries.push((count, fault.is_none()));
+        if let Some(fault) = fault {
+            service.skip_due(now, Some(count), &ruled(fault)).unwrap();
+        }
+    }
+    entries
+}
+
+#[test]
+fn an_entry_runs_its_count_of_timers_whatever_they_cost() {
+    for kind in ["costly", "not"] {
+        let mut service = with_many(kind, 7, &[]);
+        service.run_timers(at(2, 10), Some(5)).unwrap();
+        assert_eq!(service.usage().timers, 2, "{kind}");
+    }
+}
+
+#[test]
+fn only_a_leader_fails_on_an_entry_whose_timers_cost_far_more_than_expected() {
+    let mut service = with_many("costly", 16, &[]);
+    service.run_timers(at(2, 10), Some(16)).unwrap_err();
+    assert_eq!(service.usage().timers, 16);
+
+    service.set_budget(Budget::Relaxed);
+    service.run_timers(at(2, 10), Some(16)).unwrap();
+    assert_eq!(service.usage().timers, 0);
+}
+
+#[test]
+fn a_leader_fits_its_counts_to_the_cost_of_timers() {
+    let cheap = lead(&mut with_many("not", 2_000, &[]));
+    assert!(cheap.len() < 12 && cheap.iter().all(|(_, has_passed)| *has_passed), "{cheap:?}");
+
+    let mut service = with_many("costly", 100, &[]);
+    let costly = lead(&mut service);
+    assert_eq!(costly.iter().filter(|(_, has_passed)| !has_passed).count(), 1, "{costly:?}");
+    assert_eq!((costly.last(), failing(&service).len()), (Some(&(2, true)), 0));
+}
+
+#[test]
+fn a_leader_singles_out_the_timer_that_faults() {
+    let mut service = with_many("not", 5, &["overflow", "then 1", "then 2"]);
+    assert_eq!(lead(&mut service)[..4], [(16, false), (5, true), (1, false), (1, true)]);
+    assert_eq!(failing(&service).iter().map(|timer| &timer.name[..]).collect::<Vec<_>>(), ["fail/overflow"]);
+    assert_eq!(service.usage().timers, 1);
 }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::plan::Plan;
 use super::workspace::Workspace;
-use crate::component::{Budget, Caller, Fault, StartError};
+use crate::component::{Caller, Fault, StartError};
 use crate::service::call::component::written;
 use crate::service::call::footprint::Footprint;
 use crate::service::limits::{MAX_MIGRATION_PIECES, MAX_REPEATED_PIECES};
@@ -28,6 +28,9 @@ impl Workspace<'_> {
         let argument = [NAME_MARK, name.as_bytes(), &[0], argument].concat().into();
         self.migrate(&argument).map_err(|error| match error {
             StartError::Refused(reason) => StartError::Refused(format!("in the migration {name}: {reason}")),
+            StartError::Fault(Fault::Guest { kind, message }) => {
+                Fault::Guest { kind, message: format!("in the migration {name}: {message}") }.into()
+            }
             error => error,
         })
     }
@@ -78,7 +81,7 @@ impl Workspace<'_> {
         self.pieces += 1;
         transaction.allow_size(self.max_interim_bytes);
         let Completed { transaction, result, .. } =
-            self.component.functions.run(piece, transaction, Budget::Configured)?;
+            self.component.functions.run(piece, transaction, self.component.budget)?;
 
         let mut footprint = transaction.footprint;
         let writes = written(transaction)?;

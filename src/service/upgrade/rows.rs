@@ -1,10 +1,12 @@
 //! The steps of an upgrade that pass over the rows of a table: converting, indexing and deleting them.
 
+use std::slice::from_ref;
+
 use bytes::Bytes;
 
 use super::plan::{Rows, TablePlan};
 use super::workspace::Workspace;
-use crate::component::StartError;
+use crate::component::{Fault, StartError};
 use crate::description::{ComputedIndex, Table, prefix_of};
 use crate::feature_level::FeatureLevel;
 use crate::service::KeyRange;
@@ -52,10 +54,7 @@ impl Workspace<'_> {
             (piece, rest) = self.read().piece(&range, MAX_CONVERTED_ROWS)?;
             piece.retain(|(store_key, row)| is_due(&store_key[table.name.len() + 1..], row));
 
-            let converted = match self.component.convert(&self.state, self.at, table, &piece)? {
-                Ok(converted) => converted,
-                Err(reason) => return Err(StartError::Refused(self.with_failing_row(reason, table, &piece)?)),
-            };
+            let converted = self.convert_piece(table, &piece)?;
             assert_eq!(converted.len(), piece.len(), "each row is converted");
             if converted.iter().any(|row| row.len() > MAX_VALUE_BYTES) {
                 let name = &table.name;
@@ -79,18 +78,34 @@ impl Workspace<'_> {
         Ok(())
     }
 
-    /// Adds the first row whose conversion fails on its own to the reason why that of its piece has failed.
-    fn with_failing_row(&self, reason: String, table: &Table, piece: &[(Bytes, Bytes)]) -> Result<String, StartError> {
-        if self.component.level < FeatureLevel::NAMED_ROWS {
-            return Ok(reason);
-        }
-        for row @ (store_key, _) in piece {
-            let alone = std::slice::from_ref(row);
-            if piece.len() == 1 || self.component.convert(&self.state, self.at, table, alone)?.is_err() {
-                return Ok(format!("{reason} (in the row {})", table.show_key(&store_key[table.name.len() + 1..])));
+    /// Converts rows. An error names the first one whose conversion fails on its own.
+    fn convert_piece(&self, table: &Table, piece: &[(Bytes, Bytes)]) -> Result<Vec<Bytes>, StartError> {
+        let convert = |rows| self.component.convert(&self.state, self.at, table, rows);
+        let with_row = |reason: String, (store_key, _): &(Bytes, Bytes)| {
+            format!("{reason} (in the row {})", table.show_key(&store_key[table.name.len() + 1..]))
+        };
+
+        match convert(piece) {
+            Ok(Ok(converted)) => Ok(converted),
+            Ok(Err(reason)) if self.component.level < FeatureLevel::NAMED_ROWS => Err(StartError::Refused(reason)),
+            Ok(Err(reason)) => {
+                for row in piece {
+                    if piece.len() == 1 || convert(from_ref(row))?.is_err() {
+                        return Err(StartError::Refused(with_row(reason, row)));
+                    }
+                }
+                Err(StartError::Refused(reason))
             }
+            // The verdict carries this message, so other replicas need not find the same row.
+            Err(Fault::Guest { kind, message }) => {
+                let mut message = format!("the rows of the table {} cannot be converted: {message}", table.name);
+                if let Some(row) = piece.iter().find(|row| piece.len() == 1 || convert(from_ref(row)).is_err()) {
+                    message = with_row(message, row);
+                }
+                Err(Fault::Guest { kind, message }.into())
+            }
+            Err(host) => Err(host.into()),
         }
-        Ok(reason)
     }
 
     /// Has the new component read some rows whose type the description does not say.

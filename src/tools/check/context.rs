@@ -150,13 +150,16 @@ impl CheckContext<'_> {
         for entry in &self.history.entries {
             let first = self.apply(&mut runner, entry, &configured)?;
             let usage = self.meter.take();
+            let is_skipped = first.is_err();
             let applied = match first {
                 Ok(applied) => {
                     reference.note_usage(entry.index, usage);
                     applied
                 }
                 Err(fault) => {
-                    reference.findings.push(Finding::died(&self.history.describe(entry.index), &fault));
+                    let message = self.with_cause(&fault.message, LogScope::Replicated);
+                    let explained = BackendFault { kind: fault.kind, message };
+                    reference.findings.push(Finding::died(&self.history.describe(entry.index), &explained));
                     if reference.findings.len() > MAX_DEATHS {
                         break;
                     }
@@ -173,7 +176,9 @@ impl CheckContext<'_> {
                 let refusal = reference.refusals.entry(command.clone()).or_insert(Some(entry.index));
                 *refusal = refusal.filter(|_| is_refused);
             }
-            if let (Some(_), Some(Err(CommandError::Refused(reason)))) = (&self.history.calls, reply(&applied)) {
+            if let (Some(_), Some(Err(CommandError::Refused(reason)))) = (&self.history.calls, reply(&applied))
+                && !is_skipped
+            {
                 let reason = self.with_cause(reason, LogScope::Replicated);
                 reference.findings.extend(Finding::of_failed_call(&self.history.describe(entry.index), &reason));
             }

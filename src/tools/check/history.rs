@@ -87,7 +87,7 @@ impl History {
             Some(Command::WriteBy { client, data }) => format!("write {} by {client}", self.message(&data)),
             Some(Command::SessionWrite { session, data, .. }) => format!("ephemeral {session} {}", self.message(&data)),
             Some(Command::CloseSession { session } | Command::ExpireSession { session }) => format!("end {session}"),
-            Some(Command::AdvanceTime) => "time".to_owned(),
+            Some(Command::AdvanceTime | Command::RunTimers { .. }) => "time".to_owned(),
             Some(
                 Command::OpenSession(_)
                 | Command::DroppedWrite { .. }

@@ -24,7 +24,7 @@ use crate::protocol::BackendFault;
 use crate::service::{Completed, Functions, Invocation, Returned, StoreError, Transaction};
 use crate::settings::Budgets;
 use crate::types::ClusterId;
-use crate::wasm::call::{broken, fault, fault_and_cause, prepare};
+use crate::wasm::call::{broken, depends_on_engine, fault, fault_and_cause, prepare};
 use crate::wasm::host_state::HostState;
 use crate::wasm::instrument::Obstacle;
 use crate::wasm::limits::{CALL_MEMORY_BYTES, InstanceLimits};
@@ -78,7 +78,7 @@ impl ServiceFunctions {
         &self.service.0.exports
     }
 
-    /// Returns the name of a call for meters and logs, and its fuel budget.
+    /// Returns the name of a call for meters and logs, and its configured fuel.
     fn kind(&self, invocation: &Invocation<'_>, is_read_only: bool) -> (&'static str, u64) {
         let Budgets { apply_fuel, query_fuel, chunk_fuel, .. } = self.budgets;
         match invocation {
@@ -96,31 +96,33 @@ impl ServiceFunctions {
         &self,
         invocation: Invocation<'_>,
         transaction: Box<Transaction>,
+        budget: Budget,
         recording: &mut Recording<'_>,
     ) -> Result<Completed, Fault> {
+        let usual = Limits { budget, transfer_bytes: transfer::USUAL_BYTES };
+        let large = Limits { budget, transfer_bytes: transfer::max_bytes(budget) };
         if transaction.context().level < FeatureLevel::SERVICE_LIMITS {
-            return self.run_within(invocation, transaction, transfer::USUAL_BYTES, recording).map(|it| it.completed);
+            return self.run_within(invocation, transaction, usual, recording).map(|it| it.completed);
         }
         if !transaction.is_read_only() {
-            return self.run_within(invocation, transaction, transfer::MAX_BYTES, recording).map(|it| it.completed);
+            return self.run_within(invocation, transaction, large, recording).map(|it| it.completed);
         }
         // All workers answer queries concurrently, so a query with a large result is retried under a lock that admits
         // one such query at a time. A query writes nothing, so the retry reads the same data.
-        let first = self.run_within(invocation.clone(), transaction, transfer::USUAL_BYTES, recording)?;
+        let first = self.run_within(invocation.clone(), transaction, usual, recording)?;
         if !first.lacked_room {
             return Ok(first.completed);
         }
         let _exclusive = transfer::lock_large_query();
-        self.run_within(invocation, first.completed.transaction, transfer::MAX_BYTES, recording).map(|it| it.completed)
+        self.run_within(invocation, first.completed.transaction, large, recording).map(|it| it.completed)
     }
 
-    /// Runs a call in an instance that is fresh or was rolled back. Its result may take `transfer_bytes` of the host's
-    /// memory.
+    /// Runs a call in an instance that is fresh or was rolled back.
     fn run_within(
         &self,
         invocation: Invocation<'_>,
         transaction: Box<Transaction>,
-        transfer_bytes: usize,
+        Limits { budget, transfer_bytes }: Limits,
         recording: &mut Recording<'_>,
     ) -> Result<Attempt, Fault> {
         let service = &self.service.0;
@@ -129,7 +131,8 @@ impl ServiceFunctions {
         // Declared before the instance, so that the slot is released after that is dropped or idle.
         let _slot = service.slots.as_ref().filter(|_| batch.is_none()).map(Slots::take);
         let (at, level) = (transaction.context().at, transaction.context().level);
-        let (name, fuel) = self.kind(&invocation, transaction.is_read_only());
+        let (name, configured_fuel) = self.kind(&invocation, transaction.is_read_only());
+        let fuel = budget.scale(configured_fuel);
         let salt = random_salt(&invocation);
         let idle = match &mut batch {
             Some(batch) => batch.take(fuel),
@@ -140,8 +143,6 @@ impl ServiceFunctions {
             Some(Reusable { mut store, instance, baseline }) => {
                 store.data_mut().renew_for_call(self.cluster, transaction, salt);
                 prepare(&mut store, name, at, fuel - baseline.start_fuel, transfer_bytes);
-                // A refusal names the budget, and must equal that of a fresh instance.
-                store.data_mut().set_fuel_budget(fuel);
                 (store, Ok((instance, Some(baseline))))
             }
             None => {
@@ -153,6 +154,8 @@ impl ServiceFunctions {
                 (store, started)
             }
         };
+        // A refusal names the setting, whatever this instance was given.
+        store.data_mut().set_fuel_budget(configured_fuel);
         let called = started.and_then(|(instance, baseline)| {
             let returned = self.call(&mut store, &instance, invocation)?;
             Ok((returned, baseline.map(|baseline| (instance, baseline))))
@@ -315,16 +318,16 @@ impl Functions for ServiceFunctions {
         }))
     }
 
-    /// Always uses the configured budget. Exceeding it is a replicated outcome, so it must not depend on which replica
-    /// applies the entry, or when.
     fn run(
         &self,
         invocation: Invocation<'_>,
         transaction: Box<Transaction>,
-        _budget: Budget,
+        budget: Budget,
     ) -> Result<Completed, Fault> {
+        // Without verdicts, each replica finds out alone whether a call exceeds its limits, so all need the same ones.
+        let budget = if transaction.has_verdicts() { budget } else { Budget::Configured };
         let mut recording = Recording::begin(&invocation, &transaction, self.description().map(Arc::as_ref));
-        let result = self.run_with_room(invocation, transaction, &mut recording);
+        let result = self.run_with_room(invocation, transaction, budget, &mut recording);
         if !self.is_silent {
             recording.finish(&result, &self.meter, self.runner);
         }
@@ -382,6 +385,14 @@ fn random_salt(invocation: &Invocation<'_>) -> Vec<u8> {
     }
 }
 
+/// The limits of one run of a call.
+#[derive(Clone, Copy)]
+struct Limits {
+    budget: Budget,
+    /// How much of the host's memory its result may take.
+    transfer_bytes: usize,
+}
+
 /// One run of a call.
 struct Attempt {
     completed: Completed,
@@ -417,6 +428,7 @@ impl Failure {
         is_described: bool,
         meter: &Meter,
     ) -> Result<String, Fault> {
+        let has_verdicts = store.data().transaction.as_ref().is_some_and(|transaction| transaction.has_verdicts());
         let (error, is_started) = match self {
             Self::Refused(reason) => {
                 store.data_mut().end();
@@ -424,7 +436,9 @@ impl Failure {
             }
             Self::Call(error) if level >= FeatureLevel::SERVICE_LIMITS && transfer::is_exhausted(&error) => {
                 store.data_mut().end();
-                return Ok(transfer::too_large());
+                let message = transfer::too_large();
+                let kind = GuestFault::OutOfMemory;
+                return if has_verdicts { Err(Fault::Guest { kind, message }) } else { Ok(message) };
             }
             Self::Start(error) => (error, false),
             Self::Call(error) => (error, true),
@@ -457,7 +471,11 @@ impl Failure {
         if kind == GuestFault::StackOverflow {
             return Err(Fault::Guest { kind, message });
         }
+
         meter.record_service_crash();
+        if has_verdicts && depends_on_engine(kind, &error) {
+            return Err(Fault::Guest { kind, message });
+        }
         Ok(BackendFault { kind, message }.to_refusal())
     }
 }

@@ -9,6 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use wasmtime::component::Val;
 
 use crate::interface::{MAX_VALUES, Value};
+use crate::machine::Budget;
 use crate::protocol::MAX_REPLY_BYTES;
 
 /// Enough memory for the result, or the arguments of an import, in nearly all calls: 3 MiB of `list<u8>`. Below feature
@@ -17,6 +18,15 @@ pub(super) const USUAL_BYTES: usize = 128 << 20;
 
 /// Enough memory for the largest result. It also exceeds a call's linear memory, so an import can receive any list.
 pub(super) const MAX_BYTES: usize = (MAX_REPLY_BYTES + MAX_VALUES) * size_of::<Val>();
+
+/// The limit for a command. Another engine might account more for the result that a leader has accepted.
+pub(super) fn max_bytes(budget: Budget) -> usize {
+    MAX_BYTES.saturating_mul(match budget {
+        Budget::Configured | Budget::Repeated => 1,
+        Budget::Relaxed => 2,
+        Budget::Unlimited => 4,
+    })
+}
 
 /// Blocks until no other query in this process is allowed more than [`USUAL_BYTES`]. Fuel bounds each holder's time.
 pub(super) fn lock_large_query() -> MutexGuard<'static, ()> {

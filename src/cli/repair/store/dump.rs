@@ -115,6 +115,7 @@ fn command_as_text(command: &Command) -> String {
             format!("feature level {}, new seed by {}", FeatureLevel::SECRET_SEED, by.as_deref().unwrap_or("an admin"))
         }
         Command::AdvanceTime => "advance time".to_owned(),
+        Command::RunTimers { count } => format!("advance time, and run up to {count} timers"),
         Command::ChangeTimer { by, name, action } => {
             format!("{action} timer '{}' by {}", name.escape_debug(), by.as_deref().unwrap_or("an admin"))
         }
@@ -178,6 +179,10 @@ fn command_as_json(command: &Command, json: &mut Value) {
             ("set_seed", None)
         }
         Command::AdvanceTime => ("advance_time", None),
+        Command::RunTimers { count } => {
+            json["timers"] = json!(count);
+            ("advance_time", None)
+        }
         Command::Outside { by, command } => {
             json["client"] = json!(by);
             (command.name(), None)

@@ -1,6 +1,7 @@
 //! Records recent hash chains of the node's peers, against which their replays are checked after a restart: those of
 //! backends in `workers::backend::reproducibility`, and those of services in `replica::replay_check`.
 
+use crate::protocol::GuestFault;
 use crate::raft::PersistentState;
 use crate::server::config::Isolation;
 use crate::server::node::event_loop::state::EventLoop;
@@ -9,7 +10,8 @@ use crate::server::node::safety::replay::ServiceRecord;
 use crate::server::node::timing::ELECTION_TICKS;
 use crate::server::telemetry::recent::Severity;
 use crate::server::workers::backend::reproducibility::defect::{ChainRecord, Defect};
-use crate::types::{Incarnation, Term};
+use crate::types::{Incarnation, Index, Term};
+use crate::wasm::ENGINE;
 
 /// The ticks between two records, for each thousand peers.
 const RECORD_TICKS: usize = 2 * ELECTION_TICKS as usize;
@@ -32,12 +34,13 @@ impl EventLoop {
         });
     }
 
-    /// Reports a service whose replay has just contradicted its record, or ends that report.
+    /// Reports a peer that has just failed to reproduce an applied entry, or ends that report.
     pub(super) fn replay_check_changed(&mut self, incarnation: Incarnation) {
         let Some(peer) = self.peers.get_mut(&incarnation) else { return };
         let name = peer.record.peer.name();
         let record = self.parts.service_chains.record_of(incarnation).filter(|_| peer.replica.contradicts_record());
-        peer.wrong_replay = record.map(|record| record.contradiction(name));
+        let exceeded = || peer.replica.exceeded_margin().map(|(on, fault)| exceeded_margin(name, *on, fault.kind));
+        peer.wrong_replay = record.map(|record| record.contradiction(name)).or_else(exceeded);
 
         if let Some(text) = &peer.wrong_replay {
             tracing::error!(peer = %peer.record.peer, "{text}");
@@ -58,6 +61,16 @@ impl EventLoop {
             self.parts.recent.add(Severity::Error, Some(peer.record.peer.name()), text);
         }
     }
+}
+
+/// Describes a peer that lacks fuel or stack for an entry that was applied before, and what the operator should do.
+fn exceeded_margin(name: &str, on: Index, fault: GuestFault) -> String {
+    format!(
+        "it cannot apply entry {on} ({fault}), which was applied before, so it answers nothing and keeps its files. Its \
+         engine, {ENGINE}, might count more than the one that has applied it. A peer that has the state sends it once it \
+         leads. If there is none, start the cluster's nodes on the former engine again. To skip the entry instead, which \
+         can undo an acknowledged write, stop the nodes and run `zraft store accept-replay LOG_DIR {name}`"
+    )
 }
 
 /// The entries of a log that neither its snapshot nor the record covers, if they might have been applied before.

@@ -109,6 +109,7 @@ impl EventLoop {
                 peer.replica.deadline_changed(next_ms);
                 self.schedule_wake(incarnation);
             }
+            MachineEvent::TimersPerEntry(count) => peer.replica.timers_per_entry_changed(count),
             MachineEvent::StateLost(reason) => self.state_lost(incarnation, reason),
             MachineEvent::LacksSpace(reason) => self.machine_lacks_space(incarnation, reason),
             MachineEvent::LacksMemory(shortage) => self.machine_lacks_memory(incarnation, shortage),

@@ -64,7 +64,8 @@ impl EventLoop {
             peer.machine_used();
         }
         let has_deferred = peer.replica.raft().has_deferred();
-        let has_replay_check_changed = peer.replica.contradicts_record() != peer.wrong_replay.is_some();
+        let is_replay_wrong = peer.replica.contradicts_record() || peer.replica.exceeded_margin().is_some();
+        let has_replay_check_changed = is_replay_wrong != peer.wrong_replay.is_some();
         for message in messages {
             Self::send_message(&mut self.parts.network, peer, message, is_disk_full);
         }

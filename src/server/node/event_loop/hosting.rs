@@ -27,7 +27,7 @@ use crate::server::node::timing::ELECTION_TICKS;
 use crate::server::workers::host::MachineHost;
 use crate::server::workers::job::MachineJob;
 use crate::sys::clock::to_ms;
-use crate::types::{Digest, Incarnation};
+use crate::types::{Digest, Incarnation, LogPosition};
 use crate::util::task;
 use crate::wasm::generate_seed;
 
@@ -49,12 +49,16 @@ impl EventLoop {
     ) {
         let snapshot = restored.snapshot.clone();
         // A copy of a running node's directory can have a record that is newer than its log.
-        let is_of_log = |record: &ServiceRecord| restored.term_at(record.position.index) == Some(record.position.term);
-        let service_record = self.parts.service_chains.record_of(incarnation).filter(is_of_log);
-        let unchecked_replay = unchecked_replay(&restored, service_record.as_ref());
-        let replica = self.new_replica(incarnation, &record.genesis, restored, service_record);
-
+        let is_of_log = |position: &LogPosition| restored.term_at(position.index) == Some(position.term);
+        let service_record = self.parts.service_chains.record_of(incarnation).filter(|it| is_of_log(&it.position));
         let chain_record = self.parts.chains.record_of(incarnation).unwrap_or_default();
+        let recorded = chain_record.chain.map(|(position, _)| position).filter(is_of_log);
+        let unchecked_replay = unchecked_replay(&restored, service_record.as_ref());
+        let mut replica = self.new_replica(incarnation, &record.genesis, restored, service_record);
+        if let Some(position) = recorded {
+            replica.recall_applied(position.index);
+        }
+
         let host = self.new_machine_host(incarnation, &record.genesis).with_record(chain_record);
         let mut peer = HostedPeer::new(record, replica, base_component, MachineGauges::of(&host));
         peer.unchecked_replay = unchecked_replay;

@@ -43,6 +43,7 @@ pub(crate) struct MachineHost {
     isolation: Isolation,
     /// The machine's next deadline, as last reported.
     deadline_ms: Option<u64>,
+    timers_per_entry: Option<u32>,
     /// The endpoints and webhooks that the cluster uses, as last reported.
     endpoints: Vec<String>,
     webhooks: Vec<String>,
@@ -70,6 +71,7 @@ impl MachineHost {
             runtime: Runtime::Backend(Box::new(BackendHost::new(isolation))),
             isolation,
             deadline_ms: None,
+            timers_per_entry: None,
             endpoints: Vec::new(),
             webhooks: Vec::new(),
             memory: Arc::default(),
@@ -465,6 +467,7 @@ impl MachineHost {
         }
         self.state_usage.set(machine.service().map(Service::usage));
         let deadline_ms = machine.next_deadline_ms();
+        let timers_per_entry = machine.timers_per_entry();
 
         let mut changes = Vec::new();
         if machine.endpoints().ne(&self.endpoints) {
@@ -480,6 +483,9 @@ impl MachineHost {
         if std::mem::replace(&mut self.deadline_ms, deadline_ms) != deadline_ms {
             // It precedes the entries that changed it, or the leader would act on the old deadline once more.
             common.events.insert(first_event, MachineEvent::Deadline(deadline_ms));
+        }
+        if std::mem::replace(&mut self.timers_per_entry, timers_per_entry) != timers_per_entry {
+            common.events.insert(first_event, MachineEvent::TimersPerEntry(timers_per_entry));
         }
     }
 }

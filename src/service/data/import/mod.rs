@@ -14,7 +14,8 @@ use bytes::Bytes;
 use crate::component::{Fault, Key, Moment};
 use crate::description::{Description, Table, prefix_of};
 use crate::protocol::{
-    Condition, DataItem, HostRefusal, ImportBatch, ImportItem, Imported, MAX_LISTED_SKIPS, SkipCause, Skipped,
+    Condition, DataItem, HostRefusal, ImportBatch, ImportItem, ImportPart, Imported, MAX_LISTED_SKIPS, SkipCause,
+    Skipped,
 };
 use crate::service::call::changes::Changed;
 use crate::service::call::component::Component;
@@ -70,7 +71,26 @@ impl Service {
             Err(Failure::Refused { item, reason }) => Imported::Refused { item: item.map(|at| at as u64), reason },
             Err(Failure::Fault(fault)) => return Err(fault),
         };
+        self.end_import(imported, part, overlay)
+    }
 
+    /// Refuses a batch that a verdict has skipped. The refusal names no item, so the client retries with fewer.
+    pub(crate) fn skip_import(
+        &mut self,
+        part: Option<ImportPart>,
+        reason: String,
+    ) -> Result<(Imported, Vec<Key>), Fault> {
+        let reason = format!("the service cannot read it ({reason})");
+        self.end_import(Imported::Refused { item: None, reason }, part, Overlay::new(self.state.clone()))
+    }
+
+    /// Commits the writes of a batch, unless it has failed.
+    fn end_import(
+        &mut self,
+        imported: Imported,
+        part: Option<ImportPart>,
+        mut overlay: Overlay,
+    ) -> Result<(Imported, Vec<Key>), Fault> {
         if matches!(imported, Imported::Refused { .. } | Imported::Conflicts(_)) {
             overlay = Overlay::new(self.state.clone());
             if let Some(part) = part {
@@ -286,8 +306,8 @@ impl Import<'_> {
     }
 }
 
-/// Asks the component about rows, and passes on each answer with its position. A call has the fuel and the memory for any
-/// one row, but maybe not for many, so a piece that fails is halved.
+/// Asks the component about rows, and passes on each answer with its position. A call has the memory for any one row, but
+/// maybe not for many, so a piece that fails is halved. From feature level 9, a lack of fuel ends the import instead.
 fn in_pieces<T>(
     mut rows: impl Iterator<Item = Result<Row, StoreError>>,
     ask: impl Fn(&[(Key, Bytes)]) -> PerRow<T>,

@@ -2,6 +2,7 @@
 
 mod calls;
 mod dice;
+mod engines;
 mod interface;
 mod limits;
 mod recording;

@@ -9,7 +9,7 @@ use crate::access::{ANONYMOUS, Rules};
 use crate::feature_level::FeatureLevel;
 use crate::interface::Interface;
 use crate::machine::{Budget, Caller, Fault, Moment};
-use crate::protocol::{FunctionUsage, LogCaller, LogScope};
+use crate::protocol::{BackendFault, FunctionUsage, LogCaller, LogScope};
 use crate::service::{CallContext, Completed, Functions, Invocation, State, Transaction};
 use crate::settings::Budgets;
 use crate::types::ClusterId;
@@ -82,7 +82,10 @@ fn run(functions: &dyn Functions, function: &str, entry: Option<u64>, caller: Ca
 }
 
 fn refusal(service: &WasmService, function: &str, entry: Option<u64>, caller: Caller) -> String {
-    run(&*bind(service, &Arc::default()), function, entry, caller).unwrap().result.unwrap_err()
+    match run(&*bind(service, &Arc::default()), function, entry, caller) {
+        Err(Fault::Guest { kind, message }) => BackendFault { kind, message }.to_refusal(),
+        completed => completed.unwrap().result.unwrap_err(),
+    }
 }
 
 fn usage(meter: &Meter, function: &str, is_query: bool) -> Option<FunctionUsage> {
