@@ -16,9 +16,10 @@ use wasm_encoder::{
     ExportKind, InstanceSection, ModuleArg, PrimitiveValType, RawSection,
 };
 use wasmparser::types::{Types, TypesRef};
-use wasmparser::{CanonicalFunction, ComponentExternalKind, Parser, Payload, ValidPayload, Validator, WasmFeatures};
+use wasmparser::{CanonicalFunction, ComponentExternalKind, Parser, Payload, ValidPayload, Validator};
 
 use crate::types::Digest;
+use crate::wasm::config::PROPOSALS;
 use crate::wasm::world::World;
 use module::State;
 use sections::{Section, sections};
@@ -163,7 +164,7 @@ fn world_of(sections: &[Section<'_>]) -> Result<World, Obstacle> {
 /// Validates all but the bodies of functions, which stay as they are. Otherwise the added items could make an invalid
 /// component valid.
 fn validate(bytes: &[u8]) -> Result<Types, Obstacle> {
-    let mut validator = Validator::new_with_features(WasmFeatures::all());
+    let mut validator = Validator::new_with_features(PROPOSALS);
     let mut outermost = None;
     for payload in Parser::new(0).parse_all(bytes) {
         if let ValidPayload::End(types) = validator.payload(&payload?)? {

@@ -68,17 +68,23 @@ fn the_minimal_component_is_a_backend() {
 }
 
 #[test]
-fn nondeterministic_features_are_refused() {
+fn a_proposal_that_is_not_allowed_is_refused_by_name() {
     let cases = [
         ("(func (param i32) (drop (i32.atomic.load (local.get 0))))", "threads"),
         ("(func (param v128 v128) (result v128) (i8x16.relaxed_swizzle (local.get 0) (local.get 1)))", "relaxed SIMD"),
         ("(memory i64 1)", "64-bit memories"),
         ("(tag) (func (throw 0))", "exceptions"),
-        ("(type (struct))", "garbage collection"),
+        ("(type (struct))", "gc"),
+        ("(func (param externref))", "gc"),
+        ("(func (result i64 i64) (i64.mul_wide_u (i64.const 1) (i64.const 1)))", "wide arithmetic"),
+        ("(memory 1 (pagesize 1))", "custom page sizes"),
     ];
-    for (code, what) in cases {
-        let refused = minimal("(;functions;)", code).map(drop);
-        assert!(matches!(refused, Err(ComponentError::Malformed(_))), "{what}: {refused:?}");
+    for (code, name) in cases {
+        let core_module = wat::parse_str(format!("(module {code} (memory 1))")).unwrap();
+        for compiled in [minimal("(;functions;)", code), WASM.compile(&core_module)] {
+            let Err(ComponentError::Malformed(reason)) = compiled else { panic!("{code} is not refused") };
+            assert!(reason.contains(name), "{code}: {reason}");
+        }
     }
 }
 
