@@ -1,8 +1,9 @@
 //! Converts core modules to components. C and Rust compilers produce core modules for `wasm32-wasi` and
 //! `wasm32-unknown-unknown`.
 //!
-//! Each node converts the module when it compiles it. Nodes store, transfer and hash the original bytes. The encoder's
-//! version is tied to the engine's, so nodes with the same engine produce the same component.
+//! Each node converts the module when it compiles it. Nodes store, transfer and hash the original bytes, so the replay
+//! of a log depends on the conversion. The adapter is therefore frozen, and `tests/fuel` pins what a guest can notice
+//! of the encoder.
 //!
 //! Binding generators describe a module's exports in a custom section. A module without one must export the functions
 //! of the contract under their names. Imports of WASI preview 1 become imports of WASI 0.2, which zraft provides.
@@ -18,6 +19,9 @@ use wit_parser::Resolve;
 use super::config::new_engine;
 use super::error::ComponentError;
 use super::kind::Kind;
+
+/// Implements WASI preview 1 on top of WASI 0.2. It runs inside the guest, with the guest's memory and fuel.
+pub(super) const ADAPTER: &[u8] = preview1::WASI_SNAPSHOT_PREVIEW1_REACTOR_ADAPTER;
 
 /// The prefix of the names of custom sections that describe a module's exports.
 pub(super) const METADATA: &str = "component-type";
@@ -94,11 +98,10 @@ fn with_metadata(module: &[u8]) -> Result<Vec<u8>, ComponentError> {
 }
 
 fn encode(module: &[u8]) -> Result<Vec<u8>, String> {
-    let adapter = preview1::WASI_SNAPSHOT_PREVIEW1_REACTOR_ADAPTER;
     // The engine that compiles the component validates it.
     let encoded = ComponentEncoder::default()
         .module(module)
-        .and_then(|encoder| encoder.adapter(preview1::WASI_SNAPSHOT_PREVIEW1_ADAPTER_NAME, adapter))
+        .and_then(|encoder| encoder.adapter(preview1::WASI_SNAPSHOT_PREVIEW1_ADAPTER_NAME, ADAPTER))
         .and_then(|mut encoder| encoder.encode());
     // The alternate form prints the whole chain of causes.
     encoded.map_err(|error| format!("{error:#}"))

@@ -6,6 +6,7 @@ use wit_component::{StringEncoding, metadata};
 use wit_parser::Resolve;
 
 use super::*;
+use crate::wasm::core_module::ADAPTER;
 use crate::wasm::{ComponentError, Inspection, Kind, embed_world, ignored_exports, to_component};
 
 const CORE: &str = include_str!("../../../tests/components/core.wat");
@@ -93,6 +94,12 @@ fn a_core_module_and_its_component_differ_only_in_the_digest() {
     let fuel =
         |first_calls: &crate::wasm::FirstCalls| first_calls.calls.iter().map(|used| used.fuel).collect::<Vec<_>>();
     assert_eq!(fuel(&of_module.1), fuel(&of_component.1));
+}
+
+/// Never change the digest: the logs of stored core modules were written with this adapter.
+#[test]
+fn the_wasi_adapter_is_frozen() {
+    assert_eq!(Digest::of(ADAPTER).to_string(), "79d7fa6d03982cf826aa8cbcae7cac095af25b4d33d29ecf3bfd22a864b44601");
 }
 
 /// The C library fully buffers its output unless the file type is that of a terminal.
