@@ -1,11 +1,9 @@
 //! Small services in the text format, for what versions of wasmtime are known to count differently.
 
 use serde_json::json;
-use wit_component::{StringEncoding, embed_component_metadata};
-use wit_parser::Resolve;
 
 use crate::replica::on_guest_thread;
-use crate::{metered_call, with_service};
+use crate::{core_module, metered_call, with_service};
 
 const WIT: &str = "
     package test:fuel;
@@ -25,7 +23,7 @@ const OPERANDS: &str = r#"
     (elem $functions func $nothing $nothing $nothing)
     (data $digits "0123456789")"#;
 
-/// The engine adds its own adapter to a core module with these imports.
+/// Nodes add the WASI adapter to a core module with these imports.
 const PREVIEW_1: &str = r#"
     (import "wasi_snapshot_preview1" "clock_time_get" (func $clock (param i32 i64 i32) (result i32)))
     (import "wasi_snapshot_preview1" "random_get" (func $random (param i32 i32) (result i32)))
@@ -157,12 +155,7 @@ fn fuel_of(fields: &str, body: &str) -> u64 {
 /// Calls a function with this body, in a module with these further fields. Returns its fuel, and any refusal.
 fn run(fields: &str, body: &str) -> (u64, Option<String>) {
     let function = format!(r#"(func (export "test:fuel/api#run") (param $n i32) {body})"#);
-    let mut module = wat::parse_str(format!(r#"(module {fields} (memory (export "memory") 1) {function})"#)).unwrap();
-
-    let mut resolve = Resolve::new();
-    let package = resolve.push_source("fuel.wit", WIT).unwrap();
-    let world = resolve.select_world(&[package], None).unwrap();
-    embed_component_metadata(&mut module, &resolve, world, StringEncoding::UTF8).unwrap();
+    let module = core_module(WIT, &format!("{fields} {function}"));
 
     let (fuel, outcome) = with_service(&module, |replica| {
         // Only a second call can get a rolled back instance.
