@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use super::names::{BaseName, Place, SegmentName};
 use crate::codec;
-use crate::machine::Ruling;
 use crate::raft::{Entry, Payload};
+use crate::store::ReplayNotes;
 use crate::types::{ClusterId, Digest, HashChain, Index, LogPosition};
 
 const MAGIC: [u8; 8] = *b"zraftseg";
@@ -50,8 +50,8 @@ pub struct SegmentHeader {
     pub time_ms: u64,
     /// The hash chain there. A leader that works through a backlog knows it only at the end.
     pub chain: Option<HashChain>,
-    /// The rulings on its entries. Their verdicts can be in a later segment.
-    pub rulings: Vec<(Index, Ruling)>,
+    /// How to apply and check its entries. The verdicts of the rulings can be in a later segment.
+    pub notes: ReplayNotes,
     /// The latest base from which the segments lead here without a gap, if there is one yet.
     pub base: Option<SealedBase>,
     /// The size of the entries since that base was sealed, in bytes.
@@ -126,10 +126,9 @@ impl Segment {
 
     /// The upgrades among the entries, with their components. Those that a ruling skips need no component.
     pub fn upgrades(&self) -> impl Iterator<Item = (Place, Digest)> {
-        let SegmentHeader { timeline, rulings, .. } = &self.header;
-        let is_skipped = |index| rulings.iter().any(|(on, ruling)| *on == index && matches!(ruling, Ruling::Skip(_)));
+        let SegmentHeader { timeline, notes, .. } = &self.header;
         self.entries.iter().filter_map(move |Entry { index, payload, .. }| match payload {
-            Payload::Upgrade(upgrade) if !is_skipped(*index) => {
+            Payload::Upgrade(upgrade) if !notes.skips(*index) => {
                 Some((Place { timeline: *timeline, index: *index }, upgrade.to))
             }
             _ => None,

@@ -9,7 +9,7 @@ use super::segment::{SealedBase, Segment};
 use super::{Archive, ArchiveError, Catalog};
 use crate::machine::Ruling;
 use crate::store::{BackupError, BackupReader};
-use crate::types::{ClusterId, Digest};
+use crate::types::{ClusterId, Digest, Index};
 
 /// The result of [`verify`].
 #[derive(Clone, Debug, Default)]
@@ -157,8 +157,8 @@ impl Verifier<'_> {
             // One that is lost was reported in its turn.
             let Some(theirs) = unless_lost(self.archive.segment(other))? else { continue };
             let shared = name.after.max(other.after).next()..=other.last.index;
-            let is_skip = |(on, ruling): &&(_, _)| shared.contains(on) && matches!(ruling, Ruling::Skip(_));
-            let [our_skips, their_skips] = [segment, &theirs].map(|it| it.header.rulings.iter().filter(is_skip));
+            let is_skip = |(on, ruling): &(&Index, &Ruling)| shared.contains(*on) && matches!(ruling, Ruling::Skip(_));
+            let [our_skips, their_skips] = [segment, &theirs].map(|it| it.header.notes.rulings.iter().filter(is_skip));
             let [ours, theirs] = [segment, &theirs].map(|it| it.entries.iter().filter(|it| shared.contains(&it.index)));
             if ours.ne(theirs) || our_skips.ne(their_skips) {
                 let reason = format!("its entries differ from those in {}", other.path());

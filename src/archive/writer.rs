@@ -11,8 +11,10 @@ use super::objects::EVERYWHERE;
 use super::retention::oldest_retained_ms;
 use super::segment::{SealedBase, Segment, SegmentHeader};
 use super::{Archive, ArchiveError};
-use crate::machine::Ruling;
-use crate::raft::Entry;
+use crate::feature_level::FeatureLevel;
+use crate::machine::{Command, Ruling};
+use crate::raft::{Entry, Payload};
+use crate::store::ReplayNotes;
 use crate::types::{ClusterId, Digest, HashChain, Index, LogPosition};
 
 /// A new base is due after this much log, in bytes, which takes a minute or two to replay. For a larger state, the log
@@ -22,8 +24,11 @@ const BASE_LOG_BYTES: u64 = 256 << 20;
 /// A new base is also due once the last one is this old, or half as old as the retention, so that objects can expire.
 const MAX_BASE_AGE_MS: u64 = 86_400_000;
 
+/// Maximum size of a command that raises the feature level, in bytes. Longer commands need not be decoded.
+const MAX_RAISE_BYTES: usize = 4;
+
 /// The entries for a segment.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Batch {
     /// The entries that follow the last archived one. There can be none.
     pub entries: Vec<Entry>,
@@ -31,6 +36,8 @@ pub struct Batch {
     pub rulings: Vec<(Index, Ruling)>,
     /// The hash chain at the last of them, if it is known.
     pub chain: Option<HashChain>,
+    /// The engine that has applied them.
+    pub engine: Option<String>,
 }
 
 /// Appends segments to the archive of a cluster. After an error, it must be opened again.
@@ -111,6 +118,7 @@ impl Writer {
                 (self.archive.location().to_string(), "it has too many timelines: move it away".into());
             return Err(ArchiveError::Target { action: "continue", object, reason });
         }
+        let awaited_snapshot = self.awaited_snapshot().filter(|at| *at <= last.index);
         self.header = Some(SegmentHeader {
             cluster: self.cluster,
             peer: self.peer.clone(),
@@ -119,7 +127,7 @@ impl Writer {
             last,
             time_ms,
             chain: None,
-            rulings: Vec::new(),
+            notes: ReplayNotes { awaited_snapshot, ..ReplayNotes::default() },
             base: None,
             log_bytes: 0,
             expired_before: self.header.as_ref().map(|header| header.expired_before).unwrap_or_default(),
@@ -137,9 +145,9 @@ impl Writer {
         let Some(expired_before) = self.header.as_ref().filter(|_| self.has_news).map(|it| it.expired_before) else {
             return Ok(());
         };
-        let empty = Batch { entries: Vec::new(), rulings: Vec::new(), chain: None };
         // A full target has room for the segment only once the expired objects are gone.
-        self.append(empty, &|_| Err(String::new())).inspect_err(|_| drop(self.archive.delete_before(expired_before)))
+        self.append(Batch::default(), &|_| Err(String::new()))
+            .inspect_err(|_| drop(self.archive.delete_before(expired_before)))
     }
 
     /// Uploads a segment, and before it the components of its upgrades, which `component` reads.
@@ -151,7 +159,7 @@ impl Writer {
     /// If there is no [header](Self::header), or the entries do not follow it.
     pub fn append(
         &mut self,
-        Batch { entries, rulings, chain }: Batch,
+        Batch { entries, rulings, chain, engine }: Batch,
         component: &dyn Fn(Digest) -> Result<Bytes, String>,
     ) -> Result<(), ArchiveError> {
         let before = self.header.clone().expect("the archive has begun");
@@ -159,7 +167,10 @@ impl Writer {
         let (last, time_ms) = entries.last().map_or((before.last, before.time_ms), |it| (it.position(), it.time_ms));
         let log_bytes = before.log_bytes.saturating_add(entries.iter().map(|entry| entry.size_bytes() as u64).sum());
         let (peer, previous) = (self.peer.clone(), self.latest);
-        let header = SegmentHeader { peer, previous, last, time_ms, chain, rulings, log_bytes, ..before };
+        let raise = entries.iter().find(|entry| reaches_any_engine(entry)).map(|entry| entry.index);
+        let notes =
+            ReplayNotes { engine, awaited_snapshot: raise.or(self.awaited_snapshot()), ..ReplayNotes::of(rulings) };
+        let header = SegmentHeader { peer, previous, last, time_ms, chain, notes, log_bytes, ..before };
         let (segment, target) = (Segment { header, entries }, &self.archive.target);
         for (place, digest) in segment.upgrades() {
             let name = ComponentName { place, digest };
@@ -187,8 +198,16 @@ impl Writer {
         is_old || *log_bytes >= BASE_LOG_BYTES.max(base.size_bytes)
     }
 
-    /// Prepares to seal a base. Returns false if the segments of its timeline do not reach it yet.
-    pub fn seal(&mut self, base: SealedBase) -> bool {
+    /// The entry that has reached [`FeatureLevel::ANY_ENGINE`], until the snapshot of a base covers it. Earlier calls
+    /// replay only on the engine that has run them, so later moments must not depend on them.
+    #[must_use]
+    pub fn awaited_snapshot(&self) -> Option<Index> {
+        self.header.as_ref()?.notes.awaited_snapshot
+    }
+
+    /// Prepares to seal a base, whose snapshot covers at least the entry `snapshot`. Returns false if the segments of
+    /// its timeline do not reach it yet.
+    pub fn seal(&mut self, base: SealedBase, snapshot: Index) -> bool {
         let Some(header) = self
             .header
             .as_mut()
@@ -197,6 +216,7 @@ impl Writer {
             return false;
         };
         (header.base, header.log_bytes, self.has_news) = (Some(base), 0, true);
+        header.notes.awaited_snapshot.take_if(|at| *at <= snapshot);
         true
     }
 
@@ -239,4 +259,10 @@ impl Writer {
         let oldest_ms = oldest_retained_ms(archived_ms, now_ms, retention_ms);
         self.archive.expiry(bases, oldest_ms, header.expired_before).map(Some)
     }
+}
+
+fn reaches_any_engine(entry: &Entry) -> bool {
+    let Payload::Data(data) = &entry.payload else { return false };
+    data.len() <= MAX_RAISE_BYTES
+        && matches!(Command::decode(data), Ok(Command::RaiseLevel { level }) if level >= FeatureLevel::ANY_ENGINE)
 }

@@ -80,7 +80,7 @@ use bytes::Bytes;
 
 pub use backup::{
     BackupEncoder, BackupError, BackupFile, BackupHeader, BackupLog, BackupPart, BackupReader, BackupSource,
-    BackupWriteError, HeldLog,
+    BackupWriteError, HeldLog, ReplayNotes,
 };
 pub use components::Components;
 pub use disk::file_system::{Disk, DiskFile, SystemDisk};

@@ -15,7 +15,7 @@ use crate::service_state::snapshot;
 
 const CONTRADICTS: &str = "its replay contradicts the hash chain";
 
-fn variant() -> Vec<u8> {
+pub(crate) fn variant() -> Vec<u8> {
     // `i64.const 30000`, and `i64.const 0` in as many bytes.
     const HOLD_MS: [u8; 4] = [0x42, 0xb0, 0xea, 0x01];
     const ZERO: [u8; 4] = [0x42, 0x80, 0x80, 0x00];
@@ -84,7 +84,7 @@ impl Sale {
     }
 }
 
-fn compiled(nodes: &Nodes, number: usize, component: &[u8]) -> PathBuf {
+pub(crate) fn compiled(nodes: &Nodes, number: usize, component: &[u8]) -> PathBuf {
     let digest = Digest::of(component).to_string();
     let mut files = fs::read_dir(nodes.data(number).join("compiled")).unwrap().map(|entry| entry.unwrap().path());
     files.find(|file| file.to_str().unwrap().contains(&digest) && file.extension() == Some("cwasm".as_ref())).unwrap()

@@ -13,10 +13,11 @@ use tempfile::TempDir;
 
 use super::names::Name as _;
 use super::*;
-use crate::machine::{Genesis, Ruling};
+use crate::feature_level::FeatureLevel;
+use crate::machine::{Command, Genesis, Ruling};
 use crate::raft::{Entry, Payload, Upgrade};
 use crate::settings::Settings;
-use crate::store::{BackupEncoder, BackupHeader, BackupPart};
+use crate::store::{BackupEncoder, BackupHeader, BackupPart, ReplayNotes};
 use crate::types::{ClusterId, Digest, HashChain, Index, LogPosition, Term};
 
 const CLUSTER: ClusterId = ClusterId(7);
@@ -61,7 +62,7 @@ impl Fixture {
         let &SegmentHeader { timeline, last, time_ms, .. } = writer.header().unwrap();
         let name = BaseName { place: Place { timeline, index: last.index }, time_ms, made_ms: time_ms };
         let base = self.archive.put_base(name, 0, |sink| write_backup(last, time_ms, false, sink)).unwrap();
-        assert!(writer.seal(base));
+        assert!(writer.seal(base, Index::ZERO));
         writer.record().unwrap();
     }
 
@@ -90,7 +91,7 @@ impl Fixture {
 
 fn append(writer: &mut Writer, last: u64) {
     let entries = (writer.header().unwrap().last.index.0 + 1..=last).map(entry).collect();
-    let batch = Batch { entries, rulings: Vec::new(), chain: Some(HashChain(last.into())) };
+    let batch = Batch { entries, chain: Some(HashChain(last.into())), ..Batch::default() };
     writer.append(batch, &|_| Ok(Bytes::from_static(COMPONENT))).unwrap();
 }
 
@@ -110,7 +111,7 @@ fn write_backup(
         position,
         chain: None,
         sessions: None,
-        rulings: Vec::new(),
+        notes: ReplayNotes::default(),
         size_hint_bytes: 0,
     };
     let entries = BackupPart::Entries((1..=position.index.0).map(entry).collect());
@@ -200,7 +201,7 @@ fn objects_that_are_valid_by_themselves_cannot_replace_sealed_ones() {
     let mut forger = fixture.writer();
     append(&mut writer, 4);
     let forged = Entry { payload: Payload::Noop, ..entry(2) };
-    forger.append(Batch { entries: vec![forged], rulings: Vec::new(), chain: None }, &|_| unreachable!()).unwrap();
+    forger.append(Batch { entries: vec![forged], ..Batch::default() }, &|_| unreachable!()).unwrap();
     let base = fixture.archive.bases().unwrap()[0];
     fixture.archive.put_base(base, 0, |sink| write_backup(entry(1).position(), base.made_ms, true, sink)).unwrap();
     let problems = fixture.problems();
@@ -308,6 +309,28 @@ fn a_missing_directory_is_not_created_and_a_failed_base_leaves_nothing() {
 }
 
 #[test]
+fn every_writer_awaits_a_snapshot_of_the_level_for_any_engine_until_a_base_has_one() {
+    let fixture = Fixture::new();
+    let mut writer = fixture.begun(1, false);
+    let mut raise = |index, level| {
+        let raise = Entry { payload: Payload::Data(Command::RaiseLevel { level }.encode()), ..entry(index) };
+        writer.append(Batch { entries: vec![raise], ..Batch::default() }, &|_| unreachable!()).unwrap();
+        fixture.writer().awaited_snapshot()
+    };
+    assert_eq!([raise(2, FeatureLevel(8)), raise(3, FeatureLevel::ANY_ENGINE)], [None, Some(Index(3))]);
+
+    append(&mut fixture.writer(), 4);
+    let mut writer = fixture.begun(9, false);
+    let base = writer.header().unwrap().base.unwrap();
+    let mut seal = |snapshot| {
+        assert!(writer.seal(base, Index(snapshot)));
+        writer.record().unwrap();
+        fixture.writer().awaited_snapshot()
+    };
+    assert_eq!([seal(2), seal(3)], [Some(Index(3)), None], "neither a gap nor an earlier snapshot ends the wait");
+}
+
+#[test]
 fn the_format_of_segments_stays_readable() {
     let place = Place { timeline: 2, index: Index(3) };
     let previous = SegmentName { last: place, sequence: 8, after: Index(1), time_ms: 3_000, seal: Digest([1; 32]) };
@@ -320,7 +343,7 @@ fn the_format_of_segments_stays_readable() {
         last: entry(6).position(),
         time_ms: 6_000,
         chain: Some(HashChain(9)),
-        rulings: vec![(Index(4), Ruling::Keep)],
+        notes: ReplayNotes::of(vec![(Index(4), Ruling::Keep)]),
         base: Some(SealedBase { name, digest: Digest([2; 32]), size_bytes: 10 }),
         log_bytes: 11,
         expired_before: place,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use clap::{ArgGroup, Args};
 use serde_json::{Value, json};
 
-use super::moment::{Moment, Start, progress, state_at_start};
+use super::moment::{Moment, Start, progress, state_at_start, verify};
 use super::source::SourceArguments;
 use super::text::{call_as_text, effect_as_text, shown};
 use super::times::{parse_moment, range_end};
@@ -97,6 +97,7 @@ impl Bisect {
             text += &format!("\nanswer before: {}\nanswer after:  {}", shown(&before), shown(&after));
             (json["before"], json["after"]) = (before, after);
         }
+        verify(*replay, &span)?;
         output.result(text, &json);
         Ok(())
     }

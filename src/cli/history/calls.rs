@@ -2,13 +2,13 @@
 
 use std::io::{IsTerminal as _, stdout};
 
-use super::moment::progress;
+use super::moment::{progress, verify};
 use super::records;
 use crate::cli::common::output::{Failure, complain, print_next};
 use crate::tools::history::{Filter, Keys, Replay, Span, Step};
 use crate::types::Index;
 
-/// Prints a line of JSON for each selected call.
+/// Prints a line of JSON for each selected call. They are too many to withhold, so a contradiction fails it only later.
 pub(super) fn list(mut replay: Replay, span: &Span, filter: &Filter) -> Result<(), Failure> {
     let (first, mut keys, mut count) = (replay.index().next(), filter.keys(replay.machine()), 0);
     let mut progress = Some(progress(span));
@@ -29,7 +29,7 @@ pub(super) fn list(mut replay: Replay, span: &Span, filter: &Filter) -> Result<(
     if count == 0 {
         complain(explain_absence(&replay, first, filter, keys)?);
     }
-    Ok(())
+    verify(replay, span)
 }
 
 /// Says that nothing is selected. A name that the service never had is more likely a typo than a question, so it fails.

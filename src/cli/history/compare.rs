@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
-use super::moment::progress;
+use super::moment::{progress, verify};
 use super::records;
 use super::text::{LISTS, call_as_text, effect_as_text};
 use crate::cli::common::output::{Failure, Output, print_next};
@@ -41,6 +41,8 @@ pub(super) fn run(
         }
     }
     let (last, is_complete, summary) = (replay.index(), replay.peek()?.is_none(), &candidate.summary);
+    verify(replay, span)?;
+
     let calls: u64 = summary.values().map(|function| function.calls).sum();
     if calls == 0 {
         let absent = || Failure::absent("the range has no calls, so nothing was compared");

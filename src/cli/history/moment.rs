@@ -95,6 +95,21 @@ pub(super) fn state_at_end(workspace: &Workspace, span: &Span) -> Result<Replay,
     Ok(replay)
 }
 
+/// Verifies the state of a replay, which ends it. A result from that state may be used only afterwards.
+pub(super) fn verify(replay: Replay, span: &Span) -> Result<(), Failure> {
+    replay.check(&mut progress(span))?;
+    Ok(())
+}
+
+/// Like [`verify`], for a result that is too large to be withheld. The state is restored again if necessary.
+pub(super) fn verified(workspace: &Workspace, replay: Replay, span: &Span) -> Result<Replay, Failure> {
+    let (at, mut progress) = (Point::Index(replay.index()), progress(span));
+    match replay.check(&mut progress)? {
+        Some(replay) => Ok(replay),
+        None => Ok(Replay::open(&workspace.engine, span, at, &mut progress)?),
+    }
+}
+
 /// Checks that a replay has the state at the end of a span, and not a later one.
 pub(super) fn check_end(replay: &Replay, span: &Span) -> Result<(), Failure> {
     let Moment { index, time_ms, .. } = Moment::of(replay);

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use clap::{ArgGroup, Args};
 
-use super::moment::{Moment, Start, state_at_end, state_at_start};
-use super::source::{SourceArguments, latest_span};
+use super::moment::{Moment, Start, state_at_end, state_at_start, verified, verify};
+use super::source::SourceArguments;
 use super::times::{parse_moment, range_end};
 use super::{calls, compare, deleted, query, state, workspace};
 use crate::cli::common::component_file::read_component;
@@ -128,19 +128,24 @@ impl ReplayCommand {
         let (_, span) = self.source.open_moment(workspace, self.at.unwrap_or(Point::Latest))?;
         let mut replay = state_at_end(workspace, &span)?;
         if let Some(words) = &self.query {
-            return state::print_answer(replay, &self.acting_as.caller(), words, output);
+            return state::print_answer(replay, &span, &self.acting_as.caller(), words, output);
         }
         if let Some(file) = &self.export {
-            return state::export(workspace, replay, &filter, file, output);
+            return state::export(workspace, verified(workspace, replay, &span)?, &filter, file, output);
         }
+
         let moment = Moment::of(&replay);
-        if let Some(file) = &self.save {
-            // A later restore takes this as the time by which the cluster had reached the entry.
-            replay.save(file, moment.time_ms).map_err(|error| match error {
-                HistoryError::Store(error) => Failure::from(error),
-                error => error.into(),
-            })?;
+        // A later restore takes this as the time by which the cluster had reached the entry.
+        let written = self.save.as_ref().map(|file| replay.save_unpublished(file, moment.time_ms));
+        let written = written.transpose().map_err(|error| match error {
+            HistoryError::Store(error) => Failure::from(error),
+            error => error.into(),
+        })?;
+        verify(replay, &span)?;
+        if let Some(file) = written {
+            file.publish()?;
         }
+
         let saved = self
             .save
             .map(|file| {
@@ -169,12 +174,14 @@ impl ReplayCommand {
             span.to = Point::Latest;
             let mut replay = state_at_start(workspace, &span, before)?;
             let items = deleted::collect(&mut replay, &span, to, &filter, self.changed)?;
-            if span.cut_off().is_some() {
+            let replay = if span.cut_off().is_some() {
                 complain("note: a gap or a recovery follows, after which only the latest state can be checked");
                 // Two states might not fit in memory.
-                drop(replay);
-                replay = state_at_end(workspace, &latest_span(&source)?)?;
-            }
+                verify(replay, &span)?;
+                state::latest_state(workspace, &source)?
+            } else {
+                verified(workspace, replay, &span)?
+            };
             return deleted::save(items, &replay, file, filter.table.as_deref(), output);
         }
 

@@ -94,7 +94,8 @@ impl Replayed {
         Ok(Self { source, replay })
     }
 
-    /// Writes the backup for a new cluster whose nodes support this level, and returns its path.
+    /// Writes the backup for a new cluster whose nodes support this level, and returns its path. Fails if the next
+    /// recorded hash chain contradicts its state.
     pub(in crate::cli) fn save(
         mut self,
         workspace: &Workspace,
@@ -113,8 +114,8 @@ impl Replayed {
 
         reattach(self.replay.machine_mut());
         let mut progress = Progress::begin();
-        let mut show = |index| progress.show(|| format!("looking for later requests at entry {index}"));
-        let later_requests = self.replay.later_requests(&mut show);
+        let mut show = |index| progress.show(|| format!("checking the entries after the moment, at entry {index}"));
+        let later_requests = self.replay.later_requests(&mut show)?;
         Ok((file, Restored { moment, continues_after, later_requests }))
     }
 }

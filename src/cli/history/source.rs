@@ -13,7 +13,6 @@ use crate::archive::{Archive, Catalog, Location, Place};
 use crate::cli::common::output::{Failure, complain};
 use crate::cli::common::printable::in_line;
 use crate::cli::repair::store::backup::StoppedPeer;
-use crate::raft::PersistentState;
 use crate::sys::clock::wall_clock_ms;
 use crate::tools::history::{Point, Source, Span, Workspace};
 use crate::types::{ClusterId, Index, PeerId};
@@ -212,8 +211,7 @@ fn warn(problem: &str) {
     }
 }
 
-fn warn_of_uncommitted(state: &PersistentState, end: Index) {
-    let committed = state.committed();
+fn warn_of_uncommitted(committed: Index, end: Index) {
     if end > committed {
         complain(format_args!(
             "note: when the node stopped, it had not recorded that entries {} to {end} were committed",

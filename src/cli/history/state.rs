@@ -4,23 +4,26 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
-use super::moment::{Moment, state_at_end};
+use super::moment::{Moment, state_at_end, verified, verify};
 use super::query;
 use super::source::latest_span;
 use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::using::data::export;
 use crate::machine::{Caller, Kind};
 use crate::tools::data::{Destination, Format};
-use crate::tools::history::{Filter, Replay, Source, Workspace, export_backend, export_service};
+use crate::tools::history::{Filter, Replay, Source, Span, Workspace, export_backend, export_service};
 
 pub(super) fn print_answer(
     mut replay: Replay,
+    span: &Span,
     caller: &Caller,
     words: &[String],
     output: Output,
 ) -> Result<(), Failure> {
-    let moment = Moment::of(&replay);
+    let (moment, kind) = (Moment::of(&replay), replay.machine().kind());
     let answer = query::ask(replay.machine_mut(), caller, words)?;
+    verify(replay, span)?;
+
     let Some(result) = answer.get("result") else {
         return Err(Failure::failed(format!("at entry {}, the query gives {answer}", moment.index)));
     };
@@ -29,7 +32,7 @@ pub(super) fn print_answer(
     if !output.is_json() {
         complain(format_args!("as of {moment}"));
     }
-    match (replay.machine().kind(), result) {
+    match (kind, result) {
         (Kind::Backend, Value::String(text)) => output.result(text, &json),
         _ => output.result(result, &json),
     }
@@ -43,8 +46,14 @@ pub(in crate::cli) fn export_backup(
     file: &Path,
     output: Output,
 ) -> Result<(), Failure> {
-    let replay = state_at_end(workspace, &latest_span(&Source::Backup(backup))?)?;
+    let replay = latest_state(workspace, &Source::Backup(backup))?;
     export(workspace, replay, &Filter::default(), file, output)
+}
+
+/// Restores and verifies the state at the end of a source.
+pub(super) fn latest_state(workspace: &Workspace, source: &Source) -> Result<Replay, Failure> {
+    let span = latest_span(source)?;
+    verified(workspace, state_at_end(workspace, &span)?, &span)
 }
 
 pub(super) fn export(

@@ -64,7 +64,7 @@ pub(in crate::cli) struct Backup {
 
 #[derive(Debug, Subcommand)]
 enum BackupCommand {
-    /// Verify that a backup is intact, and print a summary. Only a restore runs its component.
+    /// Verify that a backup is intact, and print a summary. Only the backup of a stopped node is also replayed.
     Check(check::Check),
 }
 

@@ -25,7 +25,7 @@ pub(in crate::cli) enum Store {
     Recover(recover::Recover),
     /// Change the address of a stopped node, and the addresses of the other nodes in its files.
     Readdress(readdress::Readdress),
-    /// Let a stopped node's service continue although its replay contradicts the recorded hash chain.
+    /// Let a stopped node's peer continue although its replay contradicts the recorded hash chain.
     AcceptReplay(accept_replay::AcceptReplay),
 }
 

@@ -115,6 +115,7 @@ pub use error::{NodeError, StartError};
 pub use messages::wire::{Introduction, PeerRecord};
 pub(crate) use offline::backup::backup_header;
 pub use offline::inspect::{NodeCheck, NodeLog};
+pub(crate) use offline::records::{RecordedChain, RecordedChains};
 pub use offline::{LostPeers, Readdressed, Recovery, RecoveryError, StoppedNode, WrongAddresses};
 
 use crate::server::node::io_threads::IoThreads;

@@ -14,6 +14,7 @@
 //!
 //! - [`BackupSource`] writes the parts of a cluster in order, using `encoder`.
 //! - [`BackupReader`] reads them, and checks the order and that no entry is missing.
+//! - [`ReplayNotes`] holds the rulings, and the fields that were added without a new version of the format.
 //! - [`HeldLog`] retains the entries for a backup of a running peer.
 //! - [`BackupFile`] is a file that appears once it is complete.
 //!
@@ -22,6 +23,7 @@
 mod encoder;
 mod file;
 mod held_log;
+mod notes;
 mod reader;
 mod source;
 #[cfg(test)]
@@ -33,12 +35,13 @@ use serde::{Deserialize, Serialize};
 pub use encoder::BackupEncoder;
 pub use file::BackupFile;
 pub use held_log::HeldLog;
+pub use notes::ReplayNotes;
 pub use reader::BackupReader;
 pub use source::{BackupLog, BackupSource};
 
 use super::{SnapshotHeader, StoreError};
 use crate::codec;
-use crate::machine::{Genesis, Ruling};
+use crate::machine::Genesis;
 use crate::raft::Entry;
 use crate::types::{Digest, HashChain, Index, LogPosition, PeerId};
 
@@ -90,14 +93,22 @@ pub struct BackupHeader {
     pub component: Digest,
     /// The last entry that the backup covers.
     pub position: LogPosition,
-    /// The hash chain at that entry. The log does not record it, so it is `None` if the node was stopped.
+    /// The hash chain at that entry. `None` if the node was stopped, and has not recorded it.
     pub chain: Option<HashChain>,
     /// The number of open sessions, if the backup was taken from a running node.
     pub sessions: Option<u64>,
-    /// How to apply entries on which the component crashed.
-    pub rulings: Vec<(Index, Ruling)>,
+    /// How to apply and check the entries.
+    pub notes: ReplayNotes,
     /// Roughly the size of the backup in bytes, to show progress.
     pub size_hint_bytes: u64,
+}
+
+impl BackupHeader {
+    /// The last entry at which the hash chain is known, and that chain. Nothing verifies the replay of later entries.
+    #[must_use]
+    pub fn last_chain(&self) -> Option<(Index, HashChain)> {
+        self.chain.map(|chain| (self.position.index, chain)).or(self.notes.recorded)
+    }
 }
 
 /// Why a backup cannot be used.

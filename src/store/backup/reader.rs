@@ -160,6 +160,9 @@ impl Order {
                 if index.0 == 0 || index.0 > MAX_COUNTER || term.0 > MAX_COUNTER {
                     return Err(damaged("it ends at an entry that no cluster has"));
                 }
+                if header.notes.recorded.is_some_and(|(at, _)| at > index) {
+                    return Err(damaged("its recorded hash chain is later than its end"));
+                }
                 self.end = header.position;
             }
             BackupPart::Snapshot(snapshot) if snapshot.meta.position.index > self.end.index => {

@@ -7,7 +7,6 @@ use bytes::Bytes;
 
 use super::encoder::BackupEncoder;
 use super::{BackupHeader, BackupPart, BackupWriteError};
-use crate::machine::Ruling;
 use crate::raft::{Entry, LogRead, LogReadPurpose, Payload};
 use crate::store::{Components, ReadOnlyLog, SnapshotReader, Store, StoreError};
 use crate::types::{Digest, Incarnation, Index};
@@ -109,7 +108,7 @@ impl BackupSource<'_> {
             for entry in &entries {
                 next = entry.index.next();
                 if let Payload::Upgrade(upgrade) = &entry.payload
-                    && !self.is_skipped(entry.index)
+                    && !self.header.notes.skips(entry.index)
                     && written.insert(upgrade.to)
                 {
                     encoder.add(&BackupPart::Component(self.log.component(upgrade.to)?))?;
@@ -118,10 +117,5 @@ impl BackupSource<'_> {
             encoder.add(&BackupPart::Entries(entries))?;
         }
         Ok(())
-    }
-
-    /// Whether a ruling skips this entry. The component of a skipped upgrade might be missing.
-    fn is_skipped(&self, on: Index) -> bool {
-        self.header.rulings.iter().any(|(index, ruling)| *index == on && matches!(ruling, Ruling::Skip(_)))
     }
 }

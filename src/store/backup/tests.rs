@@ -4,6 +4,7 @@ use tempfile::TempDir;
 
 use super::encoder::BackupEncoder;
 use super::*;
+use crate::machine::Ruling;
 use crate::protocol::{BackendFault, GuestFault};
 use crate::raft::{Configuration, LogRead, Payload, SnapshotMeta, Upgrade};
 use crate::settings::Settings;
@@ -64,7 +65,7 @@ fn header(end: u64) -> BackupHeader {
         position: LogPosition::new(Term(2), Index(end)),
         chain: Some(HashChain(77)),
         sessions: Some(3),
-        rulings: vec![(Index(6), Ruling::Keep), (Index(8), Ruling::Skip(fault))],
+        notes: ReplayNotes::of(vec![(Index(6), Ruling::Keep), (Index(8), Ruling::Skip(fault))]),
         size_hint_bytes: 0,
     }
 }

@@ -32,11 +32,13 @@ pub(crate) fn bisect<E: From<HistoryError>>(
     let (file, mut saved) = (directory.path().join("good.backup"), None);
     let mut good = replay.index();
     if !is_good(&mut replay)? {
+        replay.check(progress)?;
         return Ok(Bisection::FailsAtStart(good));
     }
     replay.advance(Point::Latest, progress)?;
     let mut bad = replay.index();
     if is_good(&mut replay)? {
+        replay.check(progress)?;
         return Ok(Bisection::PassesAtEnd(bad));
     }
     // What it would cost to replay from the last base or saved state to the good entry, and to save a state.

@@ -92,7 +92,7 @@ impl Candidate {
         let (mut fork, mut components) = self.fork.take().map_or_else(|| self.fork(replay), Ok)?;
         let mut comparison = Comparison::begin(replay.machine(), &fork)?;
         let commits = replay.commits;
-        let rulings = replay.rulings.clone();
+        let rulings = replay.piece.rulings(entries[0].index..=entries[entries.len() - 1].index);
 
         let mut is_stale = false;
         let difference = run_ahead(&mut fork, &mut components, entries, &rulings, |trials| {

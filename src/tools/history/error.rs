@@ -2,6 +2,7 @@
 
 use crate::archive::ArchiveError;
 use crate::machine::{Fault, StartError};
+use crate::server::workers::restoration::contradiction::Contradiction;
 use crate::service;
 use crate::store::{BackupError, StoreError};
 use crate::tools::data::DataError;
@@ -22,11 +23,8 @@ pub(crate) enum HistoryError {
     Start(#[from] StartError),
     #[error("entries {from} to {to} cannot be applied: {fault}")]
     Apply { from: Index, to: Index, fault: Fault },
-    #[error(
-        "at entry {at}, the replayed state does not have the hash chain that the cluster had, so it differs from the \
-         original: the component is not deterministic, or the peer that was archived had diverged"
-    )]
-    Diverged { at: Index },
+    #[error(transparent)]
+    Diverged(Contradiction),
     #[error("the new build cannot take over the state at entry {at}: {reason}")]
     Refused { at: Index, reason: String },
     #[error("the state cannot be read: {0}")]

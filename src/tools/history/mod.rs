@@ -2,6 +2,7 @@
 //!
 //! - [`Source`]: an archive or a backup, and the part of it that a command needs ([`Span`]).
 //! - [`Replay`]: a machine that applies the entries of a span, and must reach the hash chains that were recorded.
+//!   No result may leave a command before [`Replay::check`].
 //! - [`Engine`]: compiles the components, and has the directory for states that do not fit in memory. A
 //!   [`Workspace`] is an engine with the temporary files of one command.
 //! - [`Step`]: one applied entry, as a call with its outcome and its changed rows. A [`Filter`] selects among them.

@@ -1,9 +1,10 @@
 //! A machine that applies the entries of a span.
 
+mod check;
 mod correction;
 mod later_requests;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::io::BufRead;
 use std::path::Path;
 use std::sync::Arc;
@@ -12,13 +13,17 @@ use bytes::Bytes;
 use tempfile::TempDir;
 
 use super::engine::Components;
-use super::source::{OpenBackup, Piece, Pieces};
+use super::source::{OpenBackup, Pieces};
 use super::{Engine, HistoryError, Point, Span};
-use crate::machine::{Applied, Machine, Rulings};
+use crate::machine::{Applied, Machine};
 use crate::raft::{Configuration, Entry, Payload};
+use crate::server::workers::restoration::contradiction::THIS_ENGINE;
 use crate::server::workers::restoration::machine::{RestoredMachine, Storage};
-use crate::store::{BackupEncoder, BackupError, BackupFile, BackupHeader, BackupPart, SnapshotHeader, Snapshots};
-use crate::types::{Digest, HashChain, Incarnation, Index, PeerId};
+use crate::server::workers::restoration::piece::{FailedBatch, Piece};
+use crate::store::{
+    BackupEncoder, BackupError, BackupFile, BackupHeader, BackupPart, ReplayNotes, SnapshotHeader, Snapshots,
+};
+use crate::types::{Digest, Incarnation, Index, PeerId};
 pub(crate) use later_requests::{LaterRequest, LaterRequests};
 
 /// The state of a cluster as of an entry, and the entries that follow.
@@ -30,11 +35,10 @@ pub(crate) struct Replay {
     pieces: Pieces,
     /// Whether `pieces` are the span's.
     is_in_span: bool,
-    /// The entries of the current piece that are not applied yet.
-    entries: VecDeque<Entry>,
-    pub(super) rulings: Rulings,
-    /// The hash chain after the last of `entries`.
-    chain: Option<HashChain>,
+    /// The entries that are read, and not applied yet.
+    pub(super) piece: Piece,
+    /// The last entry that the snapshot covers, or at which the machine has had the recorded hash chain.
+    verified: Index,
     /// The components of the backup's upgrades, each of which it has only once.
     of_backup: BTreeMap<Digest, Bytes>,
     /// The peer that the backup is of. A restore compares its name with the new one.
@@ -112,6 +116,7 @@ impl Replay {
         let opened = RestoredMachine::open(&mut backup.reader, &backup.header.genesis, storage, successor, load);
         let (restored, next) = opened.map_err(|error| error.in_backup(&backup.name))?;
         Ok(Self {
+            verified: restored.machine.applied().index,
             restored,
             components,
             span: span.clone(),
@@ -119,9 +124,7 @@ impl Replay {
             voter_count: backup.header.members.len(),
             pieces: backup.into_pieces(next),
             is_in_span: false,
-            entries: VecDeque::new(),
-            rulings: Rulings::default(),
-            chain: None,
+            piece: Piece::default(),
             of_backup,
             commits: 0,
             _directory: directory,
@@ -155,7 +158,7 @@ impl Replay {
 
     /// The next entries of the span, as far as they are read.
     pub(super) fn ahead(&self) -> impl Iterator<Item = &Entry> {
-        self.entries.iter().take_while(|entry| self.span.to.covers(entry.index, entry.time_ms))
+        self.piece.entries.iter().take_while(|entry| self.span.to.covers(entry.index, entry.time_ms))
     }
 
     /// Applies the entry that [`peek`](Self::peek) has returned.
@@ -173,8 +176,8 @@ impl Replay {
         while ![to, end].contains(&Point::Index(self.index())) {
             self.fill()?;
             let is_covered = |entry: &&Entry| [to, end].iter().all(|point| point.covers(entry.index, entry.time_ms));
-            let max_count = self.restored.max_batch_entries(self.rulings.budget);
-            let count = self.entries.iter().take(max_count).take_while(is_covered).count();
+            let max_count = self.piece.max_batch_entries(self.machine());
+            let count = self.piece.entries.iter().take(max_count).take_while(is_covered).count();
             if count == 0 {
                 break;
             }
@@ -185,17 +188,18 @@ impl Replay {
     }
 
     fn apply(&mut self, count: usize) -> Result<Vec<Applied>, HistoryError> {
-        let entries = &self.entries.make_contiguous()[..count];
-        let failed = |fault| HistoryError::Apply { from: entries[0].index, to: entries[count - 1].index, fault };
-        let applied = self.restored.machine.apply(entries, &self.rulings, &mut self.components).map_err(failed)?;
-        for entry in self.entries.drain(..count) {
-            if let Payload::Membership(configuration) = entry.payload {
+        for entry in self.piece.entries.iter().take(count) {
+            if let Payload::Membership(configuration) = &entry.payload {
                 self.voter_count = configuration.voters.len();
             }
         }
-        let is_other = self.chain.is_some_and(|chain| chain != self.machine().chain());
-        if self.entries.is_empty() && is_other && self.span.checks_chain {
-            return Err(HistoryError::Diverged { at: self.index() });
+        let applied = self.piece.apply(count, &mut self.restored.machine, &mut self.components, self.span.warn);
+        let applied = applied.map_err(|FailedBatch { from, to, fault }| HistoryError::Apply { from, to, fault })?;
+
+        match self.piece.check(self.machine()) {
+            Ok(true) => self.verified = self.index(),
+            Err(contradiction) if self.span.checks_chain => return Err(HistoryError::Diverged(contradiction)),
+            Ok(false) | Err(_) => {}
         }
         if self.restored.has_many_changes() {
             self.restored.commit(self.machine().cluster(), Configuration::default())?;
@@ -206,9 +210,9 @@ impl Replay {
 
     /// Reads pieces until there is an entry to apply, if any is left.
     fn fill(&mut self) -> Result<(), HistoryError> {
-        while self.entries.is_empty() {
+        while self.piece.entries.is_empty() {
             match self.pieces.next().transpose()? {
-                Some(piece) => self.begin(piece)?,
+                Some((components, piece)) => self.begin(components, piece)?,
                 None if self.is_in_span => break,
                 None => {
                     (self.pieces, self.is_in_span) = (self.span.after(self.machine().cluster(), self.index())?, true);
@@ -219,10 +223,10 @@ impl Replay {
         Ok(())
     }
 
-    fn begin(&mut self, Piece { components, mut entries, rulings, chain }: Piece) -> Result<(), HistoryError> {
+    fn begin(&mut self, components: Vec<Bytes>, mut piece: Piece) -> Result<(), HistoryError> {
         let applied = self.index();
-        entries.retain(|entry| entry.index > applied);
-        if entries.first().is_some_and(|first| first.index != applied.next()) {
+        piece.entries.retain(|entry| entry.index > applied);
+        if piece.entries.front().is_some_and(|first| first.index != applied.next()) {
             let error = BackupError::Damaged(format!("the entries after {applied} are missing"));
             return Err(HistoryError::Backup { name: "the source".to_owned(), error });
         }
@@ -233,14 +237,14 @@ impl Replay {
                 self.of_backup.insert(digest, component);
             }
         }
-        for entry in &entries {
+        for entry in &piece.entries {
             if let Payload::Upgrade(upgrade) = &entry.payload
                 && let Some(component) = self.of_backup.get(&upgrade.to)
             {
                 self.components.add(component.clone());
             }
         }
-        (self.entries, self.rulings, self.chain) = (entries.into(), rulings, chain);
+        self.piece = piece;
         Ok(())
     }
 
@@ -251,11 +255,16 @@ impl Replay {
 
     /// Writes the current state as a backup, which appears only once it is complete.
     pub(crate) fn save(&mut self, path: &Path, made_ms: u64) -> Result<(), HistoryError> {
+        Ok(self.save_unpublished(path, made_ms)?.publish()?)
+    }
+
+    /// Like [`save`](Self::save), but the file appears only if the caller publishes it.
+    pub(crate) fn save_unpublished(&mut self, path: &Path, made_ms: u64) -> Result<BackupFile, HistoryError> {
         let (mut file, mut failure) = (BackupFile::create(path)?, None);
         let mut sink = |chunk: Bytes| file.write(&chunk).map_err(|error| failure.insert(error).to_string());
         let written = self.write_backup(made_ms, BackupEncoder::begin(&mut sink));
         written.map_err(|reason| failure.map_or(HistoryError::Engine(reason), HistoryError::Store))?;
-        Ok(file.publish()?)
+        Ok(file)
     }
 
     fn write_backup(&mut self, made_ms: u64, mut encoder: BackupEncoder<'_>) -> Result<(), String> {
@@ -273,7 +282,7 @@ impl Replay {
             position: head.meta.position,
             chain: Some(head.chain),
             sessions: Some(machine.session_count() as u64),
-            rulings: Vec::new(),
+            notes: ReplayNotes { engine: Some(THIS_ENGINE.clone()), ..ReplayNotes::default() },
             size_hint_bytes: state_bytes + component.len() as u64,
         };
         let (cluster, backend, chain, host) = (head.cluster, head.backend, head.chain, head.host.encode());

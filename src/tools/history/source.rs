@@ -9,10 +9,11 @@ use bytes::Bytes;
 
 use super::{HistoryError, Point};
 use crate::archive::{Archive, BaseName, Catalog, ComponentName, Place, Segment, Window};
-use crate::machine::{Budget, Rulings};
-use crate::raft::{Entry, Payload};
+use crate::machine::Budget;
+use crate::raft::Payload;
+use crate::server::workers::restoration::piece::Piece;
 use crate::store::{BackupError, BackupHeader, BackupPart, BackupReader};
-use crate::types::{ClusterId, HashChain, Index};
+use crate::types::{ClusterId, Index};
 
 const READ_BYTES: u64 = 256 << 10;
 
@@ -51,16 +52,8 @@ pub(super) struct OpenBackup {
 
 type Chunks = Box<dyn FnMut() -> Result<Option<Bytes>, String>>;
 
-/// Entries, with all that it takes to apply and check them.
-pub(super) struct Piece {
-    pub(super) components: Vec<Bytes>,
-    pub(super) entries: Vec<Entry>,
-    pub(super) rulings: Rulings,
-    /// The hash chain at the last entry.
-    pub(super) chain: Option<HashChain>,
-}
-
-pub(super) type Pieces = Box<dyn Iterator<Item = Result<Piece, HistoryError>>>;
+/// Entries, each piece with the components that its upgrades introduce.
+pub(super) type Pieces = Box<dyn Iterator<Item = Result<(Vec<Bytes>, Piece), HistoryError>>>;
 
 impl Source {
     /// Lists only as much of an archive as the state at a moment needs.
@@ -230,7 +223,7 @@ impl Span {
         let backup = self.backups(Point::Latest).next().transpose()?;
         let mut found = Vec::new();
         for piece in backup.into_iter().flat_map(|backup| backup.into_pieces(None)) {
-            let upgrades = piece?.entries.into_iter().filter(|entry| matches!(entry.payload, Payload::Upgrade(_)));
+            let upgrades = piece?.1.entries.into_iter().filter(|entry| matches!(entry.payload, Payload::Upgrade(_)));
             found.extend(upgrades.map(|entry| entry.index));
         }
         Ok(found)
@@ -254,10 +247,9 @@ impl Span {
             archive.check_cluster(&name, &segment, cluster)?;
             let upgrades = segment.upgrades().filter(|(place, _)| place.index > index);
             let components = upgrades.map(|(place, digest)| archive.component(&ComponentName { place, digest }));
-            let components = components.collect::<Result<_, _>>()?;
+            let components = components.collect::<Result<Vec<_>, _>>()?;
             let Segment { header, entries } = segment;
-            let rulings = Rulings { budget: Budget::Unlimited, rulings: header.rulings };
-            Ok(Piece { components, entries, rulings, chain: header.chain })
+            Ok((components, Piece::of_segment(entries, header.notes, header.chain)))
         })))
     }
 }
@@ -285,23 +277,21 @@ impl OpenBackup {
     /// The rest of the backup's log, beginning with a part that was already read.
     pub(super) fn into_pieces(self, mut next: Option<BackupPart>) -> Pieces {
         let Self { name, header, mut reader } = self;
-        // Entries that the cluster has applied need no limit. A stopped node can also have one that never ends.
-        let budget = if header.chain.is_some() { Budget::Unlimited } else { Budget::Relaxed };
+        let mut ready = Vec::<Piece>::new().into_iter();
         let mut next_piece = move || {
             let mut components = Vec::new();
-            while let Some(part) = next.take().map_or_else(|| reader.next(), |part| Ok(Some(part)))? {
+            while ready.as_slice().is_empty()
+                && let Some(part) = next.take().map_or_else(|| reader.next(), |part| Ok(Some(part)))?
+            {
                 match part {
                     BackupPart::Component(component) => components.push(component),
                     BackupPart::Entries(entries) => {
-                        let is_last = entries.last().is_some_and(|last| last.index == header.position.index);
-                        let chain = header.chain.filter(|_| is_last);
-                        let rulings = Rulings { budget, rulings: header.rulings.clone() };
-                        return Ok(Some(Piece { components, entries, rulings, chain }));
+                        ready = Piece::of_backup(&header, entries, Budget::Relaxed).into_iter();
                     }
                     BackupPart::Header(_) | BackupPart::Snapshot(_) | BackupPart::State(_) | BackupPart::End => {}
                 }
             }
-            Ok::<_, BackupError>(None)
+            Ok::<_, BackupError>(ready.next().map(|piece| (components, piece)))
         };
         Box::new(std::iter::from_fn(move || {
             next_piece().map_err(|it| HistoryError::from(it).in_backup(&name)).transpose()

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::cli::common::output::Failure;
 use crate::machine::{Genesis, HostPart};
 use crate::raft::{Entry, LogRead};
-use crate::store::{BackupHeader, BackupLog, BackupSource, SnapshotHeader, SnapshotReader, StoreError};
+use crate::store::{BackupHeader, BackupLog, BackupSource, ReplayNotes, SnapshotHeader, SnapshotReader, StoreError};
 use crate::types::{Digest, Incarnation};
 
 /// A snapshot file outside of a peer's directory.
@@ -37,7 +37,7 @@ impl ArchivedSnapshot {
             position: meta.position,
             chain: Some(*chain),
             sessions: None,
-            rulings: Vec::new(),
+            notes: ReplayNotes::default(),
             size_hint_bytes: 0,
         };
         Ok(Some(Self { snapshot, header }))

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use serde_json::{Value, json};
 
-use crate::cli::common::output::Failure;
+use crate::cli::common::output::{Failure, complain};
 use crate::cli::common::progress::{Progress, amount};
 use crate::cli::common::units;
 use crate::cli::operate::backup::archived::{ArchivedSnapshot, unusable};
@@ -113,6 +113,20 @@ impl Contents {
         Self { header, components: Vec::new(), snapshot: None, state_bytes: 0, entry_count: 0, size_bytes: 0 }
     }
 
+    /// The last entry that the snapshot or a recorded hash chain covers.
+    fn verifiable(&self) -> Index {
+        self.header.last_chain().map(|(at, _)| at).max(self.snapshot).unwrap_or(Index::ZERO)
+    }
+
+    pub(in crate::cli) fn warn_if_unverified(&self) {
+        let (first, last) = (self.verifiable().next(), self.header.position.index);
+        if first <= last {
+            complain(format_args!(
+                "warning: entries {first} to {last} are unverified: no recorded hash chain covers them"
+            ));
+        }
+    }
+
     pub(in crate::cli) fn as_text(&self) -> String {
         let BackupHeader { peer, made_ms, members, genesis, component, position, chain, sessions, .. } = &self.header;
         let age = units::age(UNIX_EPOCH + Duration::from_millis(*made_ms), SystemTime::now());
@@ -124,6 +138,10 @@ impl Contents {
             format!("up to entry {} of term {}, chain {chain}", position.index, position.term),
             format!("backend {component}"),
         ];
+        if let Some((at, chain)) = self.header.notes.recorded.filter(|(at, _)| *at < position.index) {
+            lines.push(format!("recorded chain {chain} at entry {at}"));
+        }
+        lines.extend(self.header.notes.engine.iter().map(|engine| format!("engine {engine}")));
         lines.extend(sessions.map(|count| format!("sessions {count}")));
         lines.push(match self.snapshot {
             Some(at) => format!(
@@ -155,6 +173,8 @@ impl Contents {
             "index": position.index.0,
             "term": position.term.0,
             "chain": chain.map(|chain| chain.to_string()),
+            "unverified": position.index.0.saturating_sub(self.verifiable().0),
+            "engine": self.header.notes.engine,
             "backend": component.to_string(),
             "sessions": sessions,
             "snapshot": self.snapshot.map(|index| index.0),

@@ -1,10 +1,8 @@
 //! Runs those checks of a restore that do not require running the component.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 
-use crate::machine::{HostPart, Ruling, SnapshotHead};
+use crate::machine::{HostPart, SnapshotHead};
 use crate::raft::{Entry, Payload};
 use crate::service::{self, read_entries};
 use crate::store::{BackupHeader, SnapshotHeader};
@@ -38,9 +36,7 @@ pub(super) fn check_entries(
     components: &[(Digest, u64)],
     entries: &[Entry],
 ) -> Result<(), String> {
-    let skips = header.rulings.iter().filter(|(_, ruling)| matches!(ruling, Ruling::Skip(_)));
-    let skipped: BTreeSet<_> = skips.map(|(index, _)| *index).collect();
-    for entry in entries.iter().filter(|entry| !skipped.contains(&entry.index)) {
+    for entry in entries.iter().filter(|entry| !header.notes.skips(entry.index)) {
         if let Payload::Upgrade(upgrade) = &entry.payload
             && components.iter().all(|(digest, _)| *digest != upgrade.to)
         {

@@ -150,7 +150,9 @@ impl Saved {
                     Ok(chunk)
                 });
                 let failed = |error: BackupError| Failure::failed(format!("the backup cannot be used: {error}"));
-                read.map(|contents| contents.header.peer).map_err(failed)
+                let contents = read.map_err(failed)?;
+                contents.warn_if_unverified();
+                Ok(contents.header.peer)
             }
             Self::Snapshot(archived, component) => {
                 let total_bytes = archived.snapshot.left_bytes() + component.len() as u64;

@@ -1,4 +1,4 @@
-//! `zraft store accept-replay`: lets a service continue although its replay contradicts the recorded hash chain.
+//! `zraft store accept-replay`: lets a peer continue although its replay contradicts the recorded hash chain.
 
 use clap::Args;
 use serde_json::json;
@@ -10,7 +10,7 @@ use crate::cli::repair::store::selection::NodeDirs;
 pub(in crate::cli) struct AcceptReplay {
     #[command(flatten)]
     dirs: NodeDirs,
-    /// The name of the service's peer.
+    /// The name of the peer.
     name: String,
     /// Confirm that acknowledged writes may be undone.
     #[arg(long)]
@@ -21,10 +21,10 @@ impl AcceptReplay {
     pub(super) fn run(self, output: Output) -> Result<(), Failure> {
         let Self { dirs, name, yes } = self;
         let node = dirs.open()?;
-        let Some(peer) = node.recorded_service(&name)? else {
+        let Some(peer) = node.recorded_peer(&name) else {
             let dir = dirs.log_dir.display();
             return Err(Failure::absent(format!(
-                "no service '{name}' in {dir} has a recorded hash chain; `zraft store check {dir}` lists the peers"
+                "no peer '{name}' in {dir} has a recorded hash chain; `zraft store check {dir}` lists the peers"
             )));
         };
         if !yes {
@@ -34,7 +34,7 @@ impl AcceptReplay {
             )));
         }
 
-        node.remove_service_record(peer)?;
+        node.remove_record(peer)?;
         output.result(format!("the next replay of '{name}' is not checked"), &json!({ "accepted": name }));
         output.say("do the same on a majority of the cluster's nodes, and start them");
         Ok(())

@@ -11,7 +11,7 @@ use crate::cli::operate::backup::files::{CHUNKS_AHEAD, Target};
 use crate::cli::operate::backup::report;
 use crate::cli::repair::store::selection::keep_peer;
 use crate::raft::PersistentState;
-use crate::server::node::{NodeLog, PeerRecord, backup_header, default_snapshot_dir};
+use crate::server::node::{NodeLog, PeerRecord, RecordedChain, RecordedChains, backup_header, default_snapshot_dir};
 use crate::store::{BackupHeader, BackupSource, BackupWriteError, SnapshotReader};
 use crate::types::{Index, LogPosition};
 
@@ -36,7 +36,9 @@ impl Backup {
     pub(super) fn run(self, output: Output) -> Result<(), Failure> {
         let Self { log_dir, peer, file, snapshots, to } = self;
         let stopped = StoppedPeer { log_dir, peer: Some(peer), snapshots };
-        report(&stopped.save(&file, to.map(Index), warn)?, &file, output);
+        let contents = stopped.save(&file, to.map(Index), warn)?;
+        contents.warn_if_unverified();
+        report(&contents, &file, output);
         Ok(())
     }
 }
@@ -50,12 +52,13 @@ pub(in crate::cli) struct StoppedPeer {
 }
 
 impl StoppedPeer {
-    /// Writes a backup up to an entry, or of the whole log. Calls `warn` with the peer's state and that entry.
+    /// Writes a backup up to an entry, or of the whole log. Calls `warn` with the last entry that is known to be
+    /// committed, and the last one of the backup.
     pub(in crate::cli) fn save(
         self,
         file: &Path,
         to: Option<Index>,
-        warn: fn(&PersistentState, Index),
+        warn: fn(Index, Index),
     ) -> Result<Contents, Failure> {
         let mut node = NodeLog::open(&self.log_dir)?;
         self.peer.iter().try_for_each(|peer| keep_peer(&mut node, peer, &self.log_dir))?;
@@ -71,8 +74,12 @@ impl StoppedPeer {
         let snapshot_dir = self.snapshots.unwrap_or_else(|| default_snapshot_dir(&self.log_dir));
         let open = |position| SnapshotReader::open_in(&snapshot_dir, peer.incarnation, position);
         let snapshot = state.snapshot.as_ref().map(|meta| open(meta.position)).transpose()?;
-        let header = header(record, state, snapshot.as_ref(), to.unwrap_or(state.last))?;
-        warn(state, header.position.index);
+
+        let recorded = RecordedChains::read(&self.log_dir).of(peer);
+        let committed = recorded.as_ref().map_or(Index::ZERO, |recorded| recorded.at).max(state.committed());
+        let header = header(record, state, snapshot.as_ref(), recorded, to.unwrap_or(state.last))?;
+        warn(committed, header.position.index);
+
         let target = Target::open(file)?;
         let source = BackupSource { header, incarnation: peer.incarnation, snapshot, log: &node.log };
         std::thread::scope(|scope| {
@@ -96,6 +103,7 @@ fn header(
     record: &PeerRecord,
     state: &PersistentState,
     snapshot: Option<&SnapshotReader>,
+    recorded: Option<RecordedChain>,
     end: Index,
 ) -> Result<BackupHeader, Failure> {
     let snapshot = snapshot.map(SnapshotReader::header);
@@ -108,17 +116,16 @@ fn header(
             }
         });
     };
-    backup_header(record, state, snapshot, LogPosition::new(term, end)).map_err(Failure::failed)
+    backup_header(record, state, snapshot, recorded, LogPosition::new(term, end)).map_err(Failure::failed)
 }
 
 /// Warns about the guarantees that an offline backup lacks.
-fn warn(state: &PersistentState, end: Index) {
+fn warn(committed: Index, end: Index) {
     complain(
         "WARNING: this backup has what one node had. Acknowledged writes that only other nodes have are missing. If you \
          have the files of other nodes, save each of them, and use the backup whose last entry has the highest term \
          and, among those, the highest index.",
     );
-    let committed = state.hard_state.commit;
     if end > committed {
         complain(format_args!(
             "WARNING: entries {} to {end} may never have been acknowledged: the node did not know yet whether a majority \

@@ -72,11 +72,16 @@ fn not_recovered(error: RecoveryError) -> Failure {
              the indexes of the lost entries",
             peer.name()
         )),
+        RecoveryError::Contradiction { ref peer, .. } => Failure::failed(format!(
+            "nothing is changed: {error}; or run the recovery there. To accept the replayed state instead, which can \
+             undo acknowledged writes, first run `zraft store accept-replay LOG_DIR {}`",
+            peer.name()
+        )),
     }
 }
 
 fn as_text(recovery: &Recovery) -> String {
-    let Recovery { peer, cluster, others, last, last_time_ms, unconfirmed, .. } = recovery;
+    let Recovery { peer, cluster, others, last, last_time_ms, unconfirmed, unverified, .. } = recovery;
     let mut text = format!(
         "{peer}  cluster {cluster}\n  continues alone from entry {last}, of {}, without {}\n  MISSING: any \
          writes that were acknowledged after that entry",
@@ -86,6 +91,12 @@ fn as_text(recovery: &Recovery) -> String {
     if *unconfirmed > 0 {
         text.push_str(&format!(
             "\n  NEW: the last {unconfirmed} entries take effect now, though their clients may have been told otherwise"
+        ));
+    }
+    if *unverified > 0 {
+        text.push_str(&format!(
+            "\n  UNVERIFIED: no recorded hash chain covers entries {} to {last}, so nothing checks their replay",
+            last.0 - unverified + 1
         ));
     }
     text
@@ -99,5 +110,6 @@ fn as_json(recovery: &Recovery) -> Value {
         "last": recovery.last.0,
         "last_time_ms": recovery.last_time_ms,
         "unconfirmed": recovery.unconfirmed,
+        "unverified": recovery.unverified,
     })
 }

@@ -276,7 +276,7 @@ impl<'a> Archiver<'a> {
         let mut has_appended = false;
         loop {
             let writer = self.writer.as_mut().expect("no thread has the writer");
-            if self.state.jobs.unsealed.take_if(|base| writer.seal(*base)).is_some()
+            if self.state.jobs.unsealed.take_if(|it| writer.seal(it.base, it.snapshot)).is_some()
                 || self.next_inspection <= Instant::now()
             {
                 self.inspect(plan).await?;

@@ -8,32 +8,39 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 use crate::archive::{Archive, BaseName, FailedBase, Place, SealedBase, SegmentHeader};
-use crate::server::node::archiving::base;
+use crate::server::node::archiving::base::{self, UploadedBase};
 use crate::server::node::archiving::context::{Context, PANICKED, blocking};
+use crate::types::Index;
 use crate::util::task;
 
 /// The pause after a job has failed. It doubles up to the maximum, since a base that does not fit is expensive to try.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const MAX_PAUSE: Duration = Duration::from_secs(120);
 
+/// The pause before another look for an awaited snapshot doubles up to this. A lossy backend might never take one.
+const MAX_SNAPSHOT_PAUSE: Duration = Duration::from_secs(3_600);
+
 /// How many bases with an unknown outcome are looked for.
 const MAX_UNCONFIRMED: usize = 8;
 
 #[derive(Default)]
 pub(super) struct Jobs {
-    /// A deletion returns no base.
-    running: JoinSet<Result<Option<SealedBase>, FailedBase>>,
+    /// A deletion returns no base. Nor does an upload that is too early for the awaited snapshot.
+    running: JoinSet<Result<Option<UploadedBase>, FailedBase>>,
     /// Whether the running job, or else the last one, uploads a base.
     is_base: bool,
     /// Whether an operator has asked for a base, or one has failed, and no upload has begun since.
     is_base_requested: bool,
     failure: Option<Failure>,
     /// A base that is uploaded, but not sealed yet.
-    pub(super) unsealed: Option<SealedBase>,
+    pub(super) unsealed: Option<UploadedBase>,
     /// The bases whose last step has failed, newest first. A store can complete them after all.
     unconfirmed: Vec<SealedBase>,
     /// The boundary of the latest deletion.
     deleted_before: Place,
+    /// Until when the look for the awaited snapshot is paused, and the length of the last pause.
+    snapshot_paused_until: Option<Instant>,
+    snapshot_pause: Duration,
 }
 
 struct Failure {
@@ -43,14 +50,17 @@ struct Failure {
 }
 
 impl Jobs {
-    /// Starts the job that is due, if any. Deletion comes first, because it can make room for a base.
+    /// Starts the job that is due, if any. Deletion comes first, because it can make room for a base. If the archive
+    /// awaits a snapshot, a base is due once the peer has taken that.
     pub(super) fn start(
         &mut self,
         context: &Context,
         archive: &Archive,
-        &SegmentHeader { timeline, expired_before, .. }: &SegmentHeader,
+        header: &SegmentHeader,
         needs_base: bool,
     ) -> Result<(), String> {
+        let &SegmentHeader { timeline, expired_before, .. } = header;
+        self.snapshot_paused_until.take_if(|until| *until <= Instant::now());
         if !self.running.is_empty() || self.failure.as_ref().is_some_and(|it| it.at.elapsed() < it.pause) {
             return Ok(());
         }
@@ -66,25 +76,40 @@ impl Jobs {
                 blocking(&slots, delete).await.map(|()| None).map_err(FailedBase::from)
             }));
         } else if needs_base {
-            self.is_base = true;
-            self.is_base_requested = false;
-            let uploading = base::upload(context.clone(), timeline);
-            self.running.spawn(task::boxed(async move { uploading.await.map(Some) }));
+            self.start_base(context, timeline, Index::ZERO);
+        } else if let Some(awaited) = header.notes.awaited_snapshot
+            && self.snapshot_paused_until.is_none()
+            && self.unsealed.is_none()
+        {
+            self.start_base(context, timeline, awaited);
         }
         Ok(())
     }
 
-    /// Returns when the running job has ended, or the pause after a failure has. It can be cancelled at any time.
+    fn start_base(&mut self, context: &Context, timeline: u64, min_snapshot: Index) {
+        self.is_base = true;
+        self.is_base_requested = false;
+        self.running.spawn(task::boxed(base::upload(context.clone(), timeline, min_snapshot)));
+    }
+
+    /// Returns when the running job has ended, or a pause has. It can be cancelled at any time.
     pub(super) async fn changed(&mut self) {
         match (self.running.join_next().await, &self.failure) {
             (Some(ended), _) => self.ended(ended.unwrap_or_else(|_| Err(PANICKED.to_owned().into()))),
             (None, Some(failure)) => sleep_until(failure.at + failure.pause).await,
-            (None, None) => std::future::pending().await,
+            (None, None) => match self.snapshot_paused_until {
+                Some(until) => sleep_until(until).await,
+                None => std::future::pending().await,
+            },
         }
     }
 
-    fn ended(&mut self, result: Result<Option<SealedBase>, FailedBase>) {
+    fn ended(&mut self, result: Result<Option<UploadedBase>, FailedBase>) {
         match result {
+            Ok(None) if self.is_base => {
+                self.snapshot_pause = (2 * self.snapshot_pause).clamp(FIRST_PAUSE, MAX_SNAPSHOT_PAUSE);
+                self.snapshot_paused_until = Some(Instant::now() + self.snapshot_pause);
+            }
             Ok(None) => self.failure = None,
             Ok(Some(base)) => {
                 self.failure = None;
@@ -110,7 +135,7 @@ impl Jobs {
     pub(super) fn confirm(&mut self, listed: &[BaseName]) {
         if let Some(base) = self.unconfirmed.iter().find(|base| listed.contains(&base.name)).copied() {
             self.is_base_requested = false;
-            self.ended(Ok(Some(base)));
+            self.ended(Ok(Some(UploadedBase { base, snapshot: Index::ZERO })));
         }
     }
 
@@ -162,7 +187,7 @@ mod tests {
         }
 
         jobs.confirm(&[first.name]);
-        assert_eq!((jobs.unsealed.take(), jobs.failure()), (Some(first), None));
+        assert_eq!((jobs.unsealed.take().map(|it| it.base), jobs.failure()), (Some(first), None));
         assert!(!jobs.has_pending_base() && !jobs.has_unconfirmed());
     }
 }

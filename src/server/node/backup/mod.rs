@@ -8,7 +8,8 @@ use bytes::Bytes;
 
 use crate::server::node::messages::plan::BackupPlan;
 use crate::server::workers::backup::BackupState;
-use crate::store::{BackupHeader, BackupSource, BackupWriteError, HeldLog, SnapshotReader, Store};
+use crate::server::workers::restoration::contradiction::THIS_ENGINE;
+use crate::store::{BackupHeader, BackupSource, BackupWriteError, HeldLog, ReplayNotes, SnapshotReader, Store};
 use crate::sys::clock::wall_clock_ms;
 use crate::types::{Incarnation, Index};
 
@@ -36,7 +37,7 @@ impl PeerBackup {
             position,
             chain: Some(chain),
             sessions: Some(session_count as u64),
-            rulings,
+            notes: ReplayNotes { engine: Some(THIS_ENGINE.clone()), ..ReplayNotes::of(rulings) },
             size_hint_bytes: snapshot.as_ref().map_or(0, SnapshotReader::left_bytes),
         };
         let log = Arc::new(HeldLog::new(store.clone(), incarnation, (first, position.index), log_hold));

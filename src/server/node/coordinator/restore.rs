@@ -159,6 +159,7 @@ fn with_advice(error: &RestorationError) -> String {
         {
             format!("{error}; {advice}")
         }
+        RestorationError::Diverged(_) => format!("{error}; `--at latest --ignore-chain` continues regardless"),
         _ => error.to_string(),
     }
 }

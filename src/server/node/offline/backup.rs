@@ -3,7 +3,8 @@
 use crate::machine::Ruling;
 use crate::raft::PersistentState;
 use crate::server::node::messages::wire::PeerRecord;
-use crate::store::{BackupHeader, SnapshotHeader};
+use crate::server::node::offline::records::RecordedChain;
+use crate::store::{BackupHeader, ReplayNotes, SnapshotHeader};
 use crate::sys::clock::wall_clock_ms;
 use crate::types::{Index, LogPosition};
 
@@ -12,6 +13,7 @@ pub(crate) fn backup_header(
     record: &PeerRecord,
     state: &PersistentState,
     snapshot: Option<&SnapshotHeader>,
+    recorded: Option<RecordedChain>,
     position: LogPosition,
 ) -> Result<BackupHeader, String> {
     let first = snapshot.map_or(Index(1), |snapshot| snapshot.meta.position.index);
@@ -25,6 +27,15 @@ pub(crate) fn backup_header(
         rulings.push((verdict.on, ruling.map_err(unreadable)?));
     }
 
+    let mut notes = ReplayNotes::of(rulings);
+    if let Some(RecordedChain { at, chain, engine }) = recorded.filter(|recorded| recorded.at <= end) {
+        notes.recorded = Some((at, chain));
+        notes.engine = engine;
+    }
+    // Earlier releases check only a chain at the last entry.
+    let known = notes.recorded.or(snapshot.map(|snapshot| (snapshot.meta.position.index, snapshot.chain)));
+    let chain = known.filter(|(at, _)| *at == end).map(|(_, chain)| chain);
+
     let configuration = state.configuration_at(end);
     Ok(BackupHeader {
         peer: Some(record.peer.clone()),
@@ -33,9 +44,9 @@ pub(crate) fn backup_header(
         genesis: record.genesis.clone(),
         component: upgrade.map_or(snapshot.map_or(created_with, |snapshot| snapshot.backend), |(_, to)| *to),
         position,
-        chain: snapshot.filter(|snapshot| snapshot.meta.position.index == end).map(|snapshot| snapshot.chain),
+        chain,
         sessions: None,
-        rulings,
+        notes,
         size_hint_bytes: 0,
     })
 }

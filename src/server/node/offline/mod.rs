@@ -4,6 +4,7 @@
 pub(super) mod backup;
 pub(super) mod inspect;
 mod readdress;
+pub(super) mod records;
 mod recover;
 mod replay;
 mod timeline;
@@ -16,6 +17,7 @@ pub use timeline::RecoveryError;
 
 use crate::server::node::messages::wire::PeerRecord;
 use crate::server::node::offline::inspect::read_record;
+use crate::server::node::offline::records::RecordedChains;
 use crate::store::{HintFile, OfflineStore, StoreError, StoredPeer};
 use crate::types::NodeAddr;
 
@@ -23,6 +25,7 @@ use crate::types::NodeAddr;
 pub struct StoppedNode {
     store: OfflineStore,
     hints: HintFile,
+    chains: RecordedChains,
     peers: Vec<(StoredPeer, PeerRecord)>,
 }
 
@@ -35,7 +38,7 @@ impl StoppedNode {
         let store = OfflineStore::open(log_dir, snapshot_dir)?;
         let with_record = |peer: &StoredPeer| Ok((peer.clone(), read_record(log_dir, peer)?));
         let peers = store.peers().iter().map(with_record).collect::<Result<_, StoreError>>()?;
-        Ok(Self { store, hints: HintFile::in_dir(log_dir), peers })
+        Ok(Self { store, hints: HintFile::in_dir(log_dir), chains: RecordedChains::read(log_dir), peers })
     }
 
     /// The node's address.

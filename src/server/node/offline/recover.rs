@@ -35,6 +35,8 @@ pub struct Recovery {
     pub last_time_ms: u64,
     /// How many of its last entries are not known to be committed.
     pub unconfirmed: u64,
+    /// How many of its last entries no recorded hash chain covers, so that nothing checks their replay.
+    pub unverified: u64,
     incarnation: Incarnation,
 }
 
@@ -74,7 +76,7 @@ impl StoppedNode {
                 *known = (stored, record);
             }
         }
-        found.into_values().map(|(stored, record)| describe(stored, record)).collect()
+        found.into_values().map(|(stored, record)| describe(stored, record, self.chains.verified(stored))).collect()
     }
 
     /// Makes these peers the only members of their clusters. They continue at their last index, so they repeat the
@@ -82,8 +84,14 @@ impl StoppedNode {
     ///
     /// # Errors
     /// [`NodeError`]. All peers are then unchanged.
-    pub fn recover(self, recoveries: &[Recovery]) -> Result<(), NodeError> {
+    pub fn recover(mut self, recoveries: &[Recovery]) -> Result<(), NodeError> {
         let recovered = self.new_peers(recoveries)?;
+
+        // The node replays the log when it starts, and checks it then.
+        for peer in &recovered {
+            self.chains.copy(peer.former, peer.new);
+        }
+        self.chains.write()?;
         Ok(self.store.recover(&recovered)?)
     }
 
@@ -106,7 +114,7 @@ impl StoppedNode {
     }
 }
 
-fn describe(stored: &StoredPeer, record: &PeerRecord) -> Recovery {
+fn describe(stored: &StoredPeer, record: &PeerRecord, verified: Index) -> Recovery {
     let (state, this) = (&stored.restored, stored.incarnation);
     let members = state.configuration_at(state.last).map(|configuration| {
         let Configuration { voters, outgoing, learners, .. } = configuration;
@@ -120,6 +128,7 @@ fn describe(stored: &StoredPeer, record: &PeerRecord) -> Recovery {
         last: state.last,
         last_time_ms: state.last_time_ms,
         unconfirmed: state.last.0 - state.committed().0,
+        unverified: state.last.0.saturating_sub(verified.0),
         incarnation: this,
     }
 }

@@ -10,6 +10,7 @@ use crate::raft::SnapshotMeta;
 use crate::server::node::error::NodeError;
 use crate::server::node::messages::wire::PeerRecord;
 use crate::server::node::offline::backup::backup_header;
+use crate::server::node::offline::records::RecordedChain;
 use crate::server::node::offline::{Recovery, StoppedNode};
 use crate::server::workers::components::ComponentRegistry;
 use crate::server::workers::restoration::{Restoration, RestorationError, RestoredId};
@@ -36,6 +37,14 @@ pub enum RecoveryError {
         /// The peer.
         peer: PeerId,
         /// The cause.
+        reason: String,
+    },
+    /// The replay of a peer's log contradicts the hash chain that the node has recorded.
+    #[error("for {peer}, {reason}")]
+    Contradiction {
+        /// The peer.
+        peer: PeerId,
+        /// The entry, the engines and a remedy.
         reason: String,
     },
 }
@@ -72,8 +81,7 @@ impl StoppedNode {
                 // No leader might have run the last entries yet, so one of them could loop forever.
                 budget: Budget::Relaxed,
             };
-            let rebuilt = rebuild(store, stored, record, &restoration);
-            rebuilt.map(Some).map_err(|reason| RecoveryError::State { peer: record.peer.clone(), reason })
+            rebuild(store, stored, record, self.chains.of(stored), &restoration).map(Some)
         })
     }
 }
@@ -83,11 +91,14 @@ fn rebuild(
     store: &OfflineStore,
     stored: &StoredPeer,
     record: &PeerRecord,
+    recorded: Option<RecordedChain>,
     restoration: &Restoration,
-) -> Result<SnapshotMeta, String> {
+) -> Result<SnapshotMeta, RecoveryError> {
+    let failed = |reason: String| RecoveryError::State { peer: record.peer.clone(), reason };
     let state = &stored.restored;
-    let snapshot = store.snapshot_of(stored).map_err(|error| error.to_string())?;
-    let header = backup_header(record, state, snapshot.as_ref().map(SnapshotReader::header), state.last_position())?;
+    let snapshot = store.snapshot_of(stored).map_err(|error| failed(error.to_string()))?;
+    let of_snapshot = snapshot.as_ref().map(SnapshotReader::header);
+    let header = backup_header(record, state, of_snapshot, recorded, state.last_position()).map_err(failed)?;
     let header = BackupHeader { made_ms: state.last_time_ms, ..header };
     let source = BackupSource { header, incarnation: stored.incarnation, snapshot, log: store };
 
@@ -95,14 +106,19 @@ fn rebuild(
         let (sender, chunks) = mpsc::sync_channel(CHUNKS_AHEAD);
         let thread = thread::Builder::new().name("zraft-restore".to_owned()).stack_size(GUEST_THREAD_STACK_BYTES);
         let restoring = thread.spawn_scoped(scope, move || restoration.run(|| chunks.recv().ok()));
-        let restoring = restoring.map_err(|error| format!("the system refused a thread: {error}"))?;
+        let restoring = restoring.map_err(|error| failed(format!("the system refused a thread: {error}")))?;
         let sent = source.write(&mut |chunk| sender.send(chunk).map_err(|error| error.to_string()));
         drop(sender);
 
         match (sent, restoring.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))) {
-            (Err(error), _) if !matches!(error, BackupWriteError::Sink(_)) => Err(error.to_string()),
-            (_, Err(RestorationError::Apply { from, to, fault })) => Err(format!("at entries {from} to {to}, {fault}")),
-            (_, restored) => restored.map(|restored| restored.meta).map_err(|error| error.to_string()),
+            (Err(error), _) if !matches!(error, BackupWriteError::Sink(_)) => Err(failed(error.to_string())),
+            (_, Err(RestorationError::Diverged(contradiction))) => {
+                Err(RecoveryError::Contradiction { peer: record.peer.clone(), reason: contradiction.to_string() })
+            }
+            (_, Err(RestorationError::Apply { from, to, fault })) => {
+                Err(failed(format!("at entries {from} to {to}, {fault}")))
+            }
+            (_, restored) => restored.map(|restored| restored.meta).map_err(|error| failed(error.to_string())),
         }
     })
 }

@@ -1,17 +1,11 @@
 //! What a node records of a service for `replica::replay_check`, and what it says about a replay that contradicts it.
 
 use std::borrow::Cow;
-use std::env::consts::{ARCH, OS};
-use std::sync::LazyLock;
 
 use serde::{Deserialize, Serialize};
 
+use crate::server::workers::restoration::contradiction::THIS_ENGINE;
 use crate::types::{HashChain, LogPosition};
-use crate::wasm::ENGINE;
-
-/// Everything known that can change the outcome of an entry.
-static THIS_ENGINE: LazyLock<String> =
-    LazyLock::new(|| format!("zraft {} with {ENGINE} on {ARCH} {OS}", env!("CARGO_PKG_VERSION")));
 
 /// A recent entry of a service, and the hash chain that a replay must have there.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,7 +13,7 @@ pub(in crate::server::node) struct ServiceRecord {
     pub(in crate::server::node) position: LogPosition,
     pub(in crate::server::node) chain: HashChain,
     /// The engine that has computed the chain.
-    engine: Cow<'static, str>,
+    pub(in crate::server::node) engine: Cow<'static, str>,
 }
 
 impl ServiceRecord {
@@ -52,6 +46,7 @@ impl ServiceRecord {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::wasm::ENGINE;
 
     #[test]
     fn a_contradiction_names_both_engines_and_a_remedy_that_fits() {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::machine::{Budget, Factory, Fault, Genesis, HostPart, Kind, Machine, SnapshotHead, StartError};
+use crate::machine::{Factory, Fault, Genesis, HostPart, Kind, Machine, SnapshotHead, StartError};
 use crate::raft::{Configuration, SnapshotMeta};
 use crate::server::workers::service::checkpoints::MAX_CHANGES_BYTES;
 use crate::server::workers::service_state;
@@ -81,12 +81,6 @@ impl RestoredMachine {
         let (machine, checkpoint) = restored?;
         let next = after_state.map_or_else(|| backup.next(), Ok)?;
         Ok((Self { machine, checkpoint, storage }, next))
-    }
-
-    /// How many entries to apply at a time. A single small entry can change a large part of a service's state.
-    /// Within limits, a backend's batch can fail where each of its commands passes, and there is no second attempt.
-    pub(crate) fn max_batch_entries(&self, budget: Budget) -> usize {
-        if self.machine.kind() == Kind::Backend && budget == Budget::Unlimited { Machine::MAX_BATCH_ENTRIES } else { 1 }
     }
 
     /// Whether a service's changes take so much memory that they must be [committed](Self::commit).

@@ -6,8 +6,10 @@
 //! whose log starts after it. A backend must be able to restore that snapshot, since every peer starts from it. A forced
 //! recovery does the same with the files of its peer.
 
+pub(crate) mod contradiction;
 pub(crate) mod lineage;
 pub(crate) mod machine;
+pub(crate) mod piece;
 #[cfg(test)]
 mod tests;
 
@@ -16,13 +18,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::machine::{Budget, ComponentSource, Factory, Fault, Genesis, Kind, Machine, Rulings, StartError};
+use crate::machine::{Budget, ComponentSource, Factory, Fault, Genesis, Kind, Machine, StartError};
 use crate::protocol::{MAX_COMPONENT_BYTES, MAX_CONFIG_BYTES};
-use crate::raft::{Configuration, Entry, SnapshotMeta};
+use crate::raft::{Configuration, SnapshotMeta};
 use crate::server::workers::backend::snapshot::{SnapshotFailure, write_machine};
 use crate::server::workers::components::{ComponentRegistry, RegistryError};
 use crate::server::workers::rebuild::snapshot_header;
+use crate::server::workers::restoration::contradiction::Contradiction;
 use crate::server::workers::restoration::machine::{RestoredMachine, Storage, head_of};
+use crate::server::workers::restoration::piece::{FailedBatch, Piece};
 use crate::settings::{Budgets, Setting};
 use crate::store::{BackupError, BackupHeader, BackupPart, BackupReader, SnapshotHeader, Snapshots, StoreError};
 use crate::types::{ClusterId, Digest, Incarnation, Index};
@@ -45,7 +49,7 @@ pub(crate) struct Restoration {
     /// The settings that override those of the backup.
     pub(crate) changes: Vec<Setting>,
     pub(crate) now_ms: u64,
-    /// The budget for replaying the log.
+    /// The budget of a backend for the entries that the cluster is not known to have applied.
     pub(crate) budget: Budget,
 }
 
@@ -82,8 +86,8 @@ pub(crate) enum RestorationError {
          again with --to, to end before them"
     )]
     Apply { from: Index, to: Index, fault: Fault },
-    #[error("the restored state differs from that of the old cluster: its hash chain at entry {0} does not match")]
-    Diverged(Index),
+    #[error(transparent)]
+    Diverged(#[from] Contradiction),
     #[error("its backend cannot restore its own snapshot of the state, so no peer could start: {0}")]
     Unloadable(StartError),
     #[error("the settings cannot be changed: {0}")]
@@ -113,18 +117,14 @@ impl Restoration {
         let storage = Storage { snapshots: self.snapshots.clone(), peer: self.first };
         let add = |component, budgets| components.add(component, budgets);
         let (mut restored, mut next) = RestoredMachine::open(&mut backup, &header.genesis, storage, None, add)?;
-        let rulings = Rulings { budget: self.budget, rulings: header.rulings.clone() };
         while let Some(part) = next {
             match part {
                 BackupPart::Component(component) => {
                     drop(components.add(component, restored.machine.settings().base.budgets)?);
                 }
                 BackupPart::Entries(entries) => {
-                    for entries in entries.chunks(restored.max_batch_entries(rulings.budget)) {
-                        apply(&mut restored.machine, entries, &rulings, &mut components)?;
-                        if restored.has_many_changes() {
-                            restored.commit(cluster, self.configuration.clone())?;
-                        }
+                    for piece in Piece::of_backup(&header, entries, self.budget) {
+                        self.replay(piece, &mut restored, cluster, &mut components)?;
                     }
                 }
                 // The reader has checked the order of the parts, and the component has read what it needs of the state.
@@ -132,11 +132,8 @@ impl Restoration {
             }
             next = backup.next()?;
         }
-        let machine = &mut restored.machine;
-        if header.chain.is_some_and(|chain| chain != machine.chain()) {
-            return Err(RestorationError::Diverged(header.position.index));
-        }
 
+        let machine = &mut restored.machine;
         machine.override_settings(self.changes.clone(), &mut components).map_err(RestorationError::Settings)?;
         machine.begin_timeline(header.made_ms, self.now_ms, generate_seed()).map_err(StartError::from)?;
         let (component, settings) = (machine.component(), machine.settings().base);
@@ -159,6 +156,25 @@ impl Restoration {
         }
         let wanted_bytes = header.size_hint_bytes.saturating_add(self.min_free_bytes);
         if self.snapshots.free_bytes()? < wanted_bytes { Err(RestorationError::NoRoom) } else { Ok(()) }
+    }
+
+    fn replay(
+        &self,
+        mut piece: Piece,
+        restored: &mut RestoredMachine,
+        cluster: ClusterId,
+        components: &mut Components<'_>,
+    ) -> Result<(), RestorationError> {
+        while !piece.entries.is_empty() {
+            let count = piece.max_batch_entries(&restored.machine);
+            let applied = piece.apply(count, &mut restored.machine, components, |problem| tracing::warn!("{problem}"));
+            applied.map_err(|FailedBatch { from, to, fault }| RestorationError::Apply { from, to, fault })?;
+            if restored.has_many_changes() {
+                restored.commit(cluster, self.configuration.clone())?;
+            }
+        }
+        piece.check(&restored.machine)?;
+        Ok(())
     }
 
     /// Writes the first snapshot of the new cluster.
@@ -187,17 +203,6 @@ impl Restoration {
         }
         Ok(())
     }
-}
-
-fn apply(
-    machine: &mut Machine,
-    entries: &[Entry],
-    rulings: &Rulings,
-    components: &mut Components<'_>,
-) -> Result<(), RestorationError> {
-    let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return Ok(()) };
-    let failed = |fault| RestorationError::Apply { from: first.index, to: last.index, fault };
-    machine.apply(entries, rulings, components).map(drop).map_err(failed)
 }
 
 /// The components that have been read from the backup so far.

@@ -1,11 +1,11 @@
 use tempfile::TempDir;
 
 use super::*;
-use crate::machine::{Command, NoOtherBackends, SessionTerms};
+use crate::machine::{Command, NoOtherBackends, Rulings, SessionTerms};
 use crate::machine::{HostPart, SnapshotHead, issued_at_most};
-use crate::raft::{LogRead, Payload};
+use crate::raft::{Entry, LogRead, Payload};
 use crate::settings::Settings;
-use crate::store::{BackupLog, BackupSource, Completion, DurableSink, Store, StoreOptions};
+use crate::store::{BackupLog, BackupSource, Completion, DurableSink, ReplayNotes, Store, StoreOptions};
 use crate::types::{HashChain, LogPosition, SessionId, Term};
 use crate::wasm::Wasm;
 
@@ -117,6 +117,10 @@ impl Fixture {
 
     /// Creates a backup that claims this hash chain.
     fn backup(&self, chain: HashChain, with_snapshot: bool) -> Vec<u8> {
+        self.backup_with(Some(chain), ReplayNotes::default(), with_snapshot)
+    }
+
+    fn backup_with(&self, chain: Option<HashChain>, notes: ReplayNotes, with_snapshot: bool) -> Vec<u8> {
         let log = log();
         let header = BackupHeader {
             peer: None,
@@ -125,9 +129,9 @@ impl Fixture {
             genesis: self.genesis.clone(),
             component: self.genesis.component,
             position: self.old.applied(),
-            chain: Some(chain),
+            chain,
             sessions: None,
-            rulings: Vec::new(),
+            notes,
             size_hint_bytes: 0,
         };
         let at = LogPosition::new(Term(4), Index(SNAPSHOT as u64));
@@ -181,10 +185,30 @@ fn a_new_cluster_continues_with_the_state_and_the_hash_chain_of_the_old_one() {
 }
 
 #[test]
+fn a_record_before_the_end_of_the_log_is_checked_at_its_entry() {
+    let fixture = Fixture::new();
+    let factory = fixture.registry.prepare(&fixture.genesis, &Bytes::from_static(COUNTER)).unwrap();
+    let mut recording = Machine::start(fixture.genesis.clone(), &factory).unwrap();
+    apply_to(&mut recording, &log()[..4]);
+    let restore = |at| {
+        let recorded = Some((Index(at), recording.chain()));
+        let notes = ReplayNotes { engine: Some("the former engine".to_owned()), recorded, ..ReplayNotes::default() };
+        fixture.restore(&fixture.backup_with(None, notes, true))
+    };
+
+    let wrong = restore(5).err().expect("that is the chain of another entry").to_string();
+    assert!(wrong.contains("at entry 5") && wrong.contains("is from the former engine"), "{wrong}");
+    assert!(matches!(restore(7), Err(RestorationError::Backup(BackupError::Damaged(_)))));
+
+    let position = restore(4).unwrap().meta.position;
+    assert_eq!(fixture.store.snapshots().open(NEW_PEER, position).unwrap().header().chain, fixture.old.chain());
+}
+
+#[test]
 fn a_diverged_state_or_a_truncated_backup_leaves_no_snapshot() {
     let fixture = Fixture::new();
     let wrong = fixture.restore(&fixture.backup(HashChain(1), true)).err().expect("another chain");
-    assert!(matches!(wrong, RestorationError::Diverged(Index(6))), "{wrong}");
+    assert!(matches!(wrong, RestorationError::Diverged(Contradiction { at: Index(6), engine: None })), "{wrong}");
     let backup = fixture.backup(fixture.old.chain(), true);
     for length in [0, 100, backup.len() / 2, backup.len() - 1] {
         let cut = fixture.restore(&backup[..length]).err().expect("a part is missing");

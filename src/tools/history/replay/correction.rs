@@ -44,8 +44,8 @@ impl Replay {
                 let saved = directory.path().join("state.backup");
                 replay.save(&saved, replay.machine().time_ms())?;
                 let voter_count = replay.voter_count;
-                // Two states might not fit in memory.
-                drop(replay);
+                // Only the original builds can check their state. Two states might not fit in memory.
+                drop(replay.check(progress)?);
                 let replay = Self::open_saved(engine, &corrected, &saved).map_err(of_takeover)?;
                 (Self { voter_count, ..replay }, OpenBackup::of_file(&saved)?)
             }

@@ -2,7 +2,7 @@
 //! and can send those that the original has since cancelled.
 //!
 //! Requests are not in the log, so this runs the later entries. Those can be the very reason for the restore. Whatever
-//! goes wrong with them therefore only makes the list incomplete.
+//! goes wrong with them therefore only makes the list incomplete, unless it puts the moment's own state in doubt.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -61,25 +61,35 @@ struct Awaited {
 }
 
 impl Replay {
-    /// Continues to the end of the source. Returns `None` for a component that makes no requests.
-    pub(crate) fn later_requests(mut self, progress: &mut dyn FnMut(Index)) -> Option<LaterRequests> {
-        let description = self.machine().service()?.description();
+    /// Continues to the end of the source, and [checks](Self::check) the current state on the way. Returns `None` for a
+    /// component that makes no requests.
+    pub(crate) fn later_requests(
+        mut self,
+        progress: &mut dyn FnMut(Index),
+    ) -> Result<Option<LaterRequests>, HistoryError> {
+        let service = self.machine().service();
+        let description = service.and_then(|service| service.description());
         let can_send = description.is_some_and(|it| it.timers.iter().any(|kind| kind.endpoint.is_some()));
-        if !can_send && !self.may_be_upgraded() {
-            return None;
+        if service.is_none() || !can_send && !self.may_be_upgraded() {
+            return self.check(progress).map(|_| None);
         }
 
+        let moment = self.index();
         let mut found =
-            LaterRequests { through: self.index(), through_ms: self.machine().time_ms(), ..LaterRequests::default() };
-        found.incomplete = match catch_unwind(AssertUnwindSafe(|| self.search(&mut found, progress))) {
-            Ok(Ok(())) if found.through < self.span.last => {
+            LaterRequests { through: moment, through_ms: self.machine().time_ms(), ..LaterRequests::default() };
+        let searched = catch_unwind(AssertUnwindSafe(|| self.search(&mut found, progress)))
+            .unwrap_or_else(|_| Err(HistoryError::Engine("the replay panicked: this is a bug in zraft".to_owned())));
+        found.incomplete = match &searched {
+            Ok(()) if found.through < self.span.last => {
                 Some(format!("the search stops after {} s", MAX_SEARCH_TIME.as_secs()))
             }
-            Ok(Ok(())) => self.span.cut_off().map(|_| "a gap or a forced recovery follows in the archive".to_owned()),
-            Ok(Err(error)) => Some(error.to_string()),
-            Err(_) => Some("the replay panicked: this is a bug in zraft".to_owned()),
+            Ok(()) => self.span.cut_off().map(|_| "a gap or a forced recovery follows in the archive".to_owned()),
+            Err(error) => Some(error.to_string()),
         };
-        (can_send || found.count > 0 || found.incomplete.is_some()).then_some(found)
+
+        let reached = searched.and_then(|()| self.reach_chain(moment, progress));
+        self.conclude(moment, reached)?;
+        Ok((can_send || found.count > 0 || found.incomplete.is_some()).then_some(found))
     }
 
     fn may_be_upgraded(&self) -> bool {
