@@ -54,13 +54,14 @@ impl Replica {
     /// Follows the level through an applied entry.
     pub(super) fn level_outcome(&mut self, index: Index, outcome: &Outcome, changed: &[Key]) {
         let Outcome::Level(level) = outcome else {
-            let has_effect = !matches!(outcome, Outcome::Nothing) || !changed.is_empty();
-            self.levels.has_earlier_calls |= has_effect && self.levels.cluster < FeatureLevel::ANY_ENGINE;
+            self.levels.has_calls |= !matches!(outcome, Outcome::Nothing) || !changed.is_empty();
             return;
         };
 
-        self.levels.cluster = *level;
-        if *level >= FeatureLevel::ANY_ENGINE && std::mem::take(&mut self.levels.has_earlier_calls) {
+        let before = std::mem::replace(&mut self.levels.cluster, *level);
+        // An archive waits for this snapshot, to take its next base.
+        let has_history = self.levels.has_calls || self.settings.extended.archive_target.is_some();
+        if has_history && before < FeatureLevel::ANY_ENGINE && *level >= FeatureLevel::ANY_ENGINE {
             self.snapshots.want_through(index);
         }
     }

@@ -70,8 +70,8 @@ pub(super) struct FeatureLevels {
     pub(super) own: FeatureLevel,
     /// The cluster's level, as of the last entry applied.
     pub(super) cluster: FeatureLevel,
-    /// Whether an entry below [`FeatureLevel::ANY_ENGINE`] has had an effect, which calls for a snapshot at that level.
-    pub(super) has_earlier_calls: bool,
+    /// Whether an entry has had an effect. If so, reaching [`FeatureLevel::ANY_ENGINE`] takes a snapshot.
+    pub(super) has_calls: bool,
     /// The term to which `reported` and `proposed` belong.
     pub(super) term: Term,
     /// The levels that the other members have reported to this leader.
@@ -89,7 +89,7 @@ impl FeatureLevels {
         Self {
             own: FeatureLevel::NEWEST,
             cluster: FeatureLevel::FIRST,
-            has_earlier_calls: false,
+            has_calls: false,
             term: Term::ZERO,
             reported: BTreeMap::new(),
             proposed: None,
