@@ -32,10 +32,12 @@ fn check(language: Language, (source, file): (&'static str, &'static str), recur
         let line = 1 + text.lines().position(|line| line.contains("on purpose")).unwrap();
         let place = format!("trap: {file}:{line}: ");
         let failures =
-            [("spin", "out of fuel: "), ("recurse", recursion), ("hoard", "out of memory: "), ("crash", &place)];
+            [("spin", "(out of fuel): "), ("recurse", recursion), ("hoard", "out of memory: "), ("crash", &place)];
         for (function, expected) in failures {
             let reason = call(function).unwrap_err();
-            assert!(reason.contains(expected) && !reason.starts_with("fault"), "{function}: {reason}");
+            assert!(reason.contains(expected), "{function}: {reason}");
+            // Only fuel depends on the engine, and so needs a leader's verdict.
+            assert_eq!(reason.starts_with("fault"), function == "spin", "{function}: {reason}");
             assert_eq!([(); 3].map(|()| call("count")), [(); 3].map(|()| Ok(Ok(json!(1)))));
         }
 

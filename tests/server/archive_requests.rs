@@ -125,7 +125,7 @@ fn an_archive_continues_across_feature_level_7() {
     let before = nodes.until_equal("count").remove(0);
 
     nodes.kill(0);
-    nodes.start_node_with(0, &target_setting(&target));
+    nodes.start_node_with(0, &format!("{}\nfeature_level = 8", target_setting(&target)));
     until("the level has risen", || nodes.until_equal("count")[0]["feature_level"].as_u64() > Some(6));
     nodes.run_ok(&["archive", "on", &peer, "--interval", "1s"]);
     archive_a_write(&nodes, &peer);

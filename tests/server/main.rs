@@ -26,6 +26,8 @@ mod creation;
 mod damage;
 mod dev_output;
 mod disaster;
+#[cfg(target_os = "linux")]
+mod engines;
 mod erasure;
 mod event_streams;
 mod events_cli;
@@ -58,6 +60,7 @@ mod names;
 mod object_store;
 #[cfg(target_os = "linux")]
 mod other_systems;
+mod out_of_fuel;
 mod outcomes;
 mod outside;
 mod overload;
@@ -82,6 +85,7 @@ mod sockets;
 mod stalled_stderr;
 mod status;
 mod store_command;
+mod stored_replays;
 mod test_nodes;
 mod thin_link;
 mod timers;

@@ -86,7 +86,7 @@ fn run_script(wrapper: &[&str], no_rollback_reason: &str) {
 }
 
 /// Runs a function on a new thread, since a filter cannot be removed.
-fn with_refused_calls<T: Send>(run: impl FnOnce() -> T + Send) -> T {
+pub fn with_refused_calls<T: Send>(run: impl FnOnce() -> T + Send) -> T {
     let filtered = || {
         install(&mut filter());
         run()
