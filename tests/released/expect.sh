@@ -46,6 +46,11 @@ eventually() {
     retry ends_with "$@"
 }
 
+# replays_to CLUSTER INDEX CHAIN: the files of n0 give this hash chain at that entry. Call it before the nodes start.
+replays_to() {
+    mentions "\"chain\":\"$3\"" zraft replay n0 --peer "$1" --at "$2" --json
+}
+
 # The commands that expectations run. `--foreground` keeps them in the caller's process group, which .ci/run kills.
 
 zraft() {

@@ -23,6 +23,12 @@ for port in sys.argv[1:]:
 END
 }
 
+# Gives the nodes the machine code that the replays have compiled, which is most of the work.
+share_compiled_code() {
+    local directory
+    for directory in n?; do cp --recursive compiled "$directory"; done
+}
+
 # start_nodes [OPTION…]: starts all nodes with this version, and waits until their peers have caught up.
 start_nodes() {
     local number

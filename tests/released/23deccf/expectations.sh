@@ -11,12 +11,11 @@ has_members() {
     refuses members.email zraft call "$1" join 100007 1
 }
 
-# Compiling the JavaScript engine is most of the work, so the replays and the nodes share one result.
-export ZRAFT_BISECT_COMPILED=$PWD/compiled
-mkdir compiled
+replays_to club 45 8a21dc09f19dcd7724f0c8794388ba7c
+replays_to kv 5 8425b2cf12a6202e50159b8e8b4a9048
 succeeds zraft archive verify archive
 prints 100 zraft replay archive --peer club --at "$(<moment)" --query tagged t0
-for directory in n0 n1 n2; do cp --recursive compiled "$directory"; done
+share_compiled_code
 # The nodes will apply the retention to the archive.
 cp --recursive archive stored-archive
 

@@ -45,14 +45,19 @@ END
     processes[endpoint]=$!
 }
 
-# Compiling is most of the work, so the replays and the nodes share the results.
-export ZRAFT_BISECT_COMPILED=$PWD/compiled XDG_CACHE_HOME=$PWD/cache
-mkdir compiled n3 other-archive
+export XDG_CACHE_HOME=$PWD/cache
+mkdir n3 other-archive
+replays_to courier 43 4bebcd0915d5e8fd7372e98647b1b083
+replays_to forgetful 50 f7b2286ef6df9189f02abb973a591b0a
+replays_to restored 126613890348004 1a65cba124ecf1e5454d50d3186d0127
+replays_to ticker 126613896588005 ea479778701b2114582841fb0111bb6e
 succeeds zraft archive verify archive
+# A list of all calls also checks the chains before the latest base.
+succeeds zraft replay archive --peer courier
 prints 3 zraft replay archive --peer courier --at latest --query item third
 prints upgraded zraft replay archive --peer ticker --at latest --query 00000001
 prints 40 zraft replay n0 --peer forgetful --at latest --query skipped
-for directory in n0 n1 n2 n3; do cp --recursive compiled "$directory"; done
+share_compiled_code
 
 use_ports 7861
 succeeds are_free 7864 7865 7866

@@ -9,8 +9,11 @@ has_notes() {
     prints 99 zraft query "$1" item item-99
 }
 
+replays_to courier 43 7c1f92e2e2e28274564ea83d68fe8ce7
+replays_to ticker 35 2f8af3fe109663afe94c06906144298e
 succeeds zraft archive verify archive
 prints 99 zraft replay archive --peer courier --at latest --query item item-99
+share_compiled_code
 
 use_ports 7851
 start_nodes --config zraft.toml --archive-targets "here=$PWD/archive"

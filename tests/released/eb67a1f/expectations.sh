@@ -2,6 +2,13 @@
 # Version 0.1.0, first release. Five backends: `kv` has 1,000 keys, an access list, a snapshot and an open session.
 # `count` has a snapshot, `bank` was upgraded once, and `lock` and `queue` are empty.
 
+replays_to bank 4 8b59fade69096cb4b15c613bd6711e67
+replays_to count 66 75529d8b24736d660a2d0865f91497d9
+replays_to kv 1009 e0a2b41ae6dafdabc2b52714a6ea82c0
+replays_to lock 3 d4cff45e2fb2b5d058e1bd1b7cb631c3
+replays_to queue 3 18e1477543eb409f7ba5edf87c29f39c
+share_compiled_code
+
 use_ports 7811
 start_nodes
 

@@ -2,6 +2,12 @@
 # Version 0.1.0, second release. The service `notes` has rows, an index, timers and lifetimes. There are also the
 # service `seats`, the backend `kv`, two backups and a token.
 
+replays_to kv 4 1549856096e9f6e077b87f2f52102921
+replays_to notes 40 6d02de1cae13dbb83c522216f172bb89
+replays_to seats 7 eb8b741c1f7f0e7ad444adb0812504e2
+mentions 71c5700939622b2f050ab6a00fa59f01 zraft replay notes.backup --at latest --json
+share_compiled_code
+
 use_ports 7821
 start_nodes --http-token-keys certs/token.pem
 notes=notes@${nodes[0]}
