@@ -4,6 +4,7 @@
 mod backend;
 mod backup;
 mod failover;
+mod fuel;
 mod history;
 mod idle;
 mod large;
@@ -28,7 +29,7 @@ use tempfile::TempDir;
 
 const USAGE: &str = "usage: cargo bench --bench nodes -- failover [ROUNDS] | new-client | idle | large [MB] \
                      | overload [light,write,watch [MS]] | backend [MIB [EARLIER_BINARY]] \
-                     | service [GB] | rows [COUNT] | history [ENTRIES]";
+                     | service [GB] | rows [COUNT] | history [ENTRIES] | fuel EARLIER_BINARY";
 
 fn main() -> ExitCode {
     // Cargo adds `--bench`.
@@ -44,6 +45,7 @@ fn main() -> ExitCode {
         ["backend"] => backend::measure(data_dir().path(), backend::STATE_MIB, None),
         ["backend", mib] => backend::measure(data_dir().path(), mib.parse().expect(USAGE), None),
         ["backend", mib, earlier] => backend::measure(data_dir().path(), mib.parse().expect(USAGE), Some(earlier)),
+        ["fuel", earlier] => fuel::measure(data_dir().path(), earlier),
         ["idle"] => idle::measure(data_dir().path()),
         ["large"] => large::measure(data_dir().path(), large::FULL_MEGABYTES),
         ["large", megabytes] => large::measure(data_dir().path(), megabytes.parse().expect(USAGE)),
