@@ -215,7 +215,7 @@ impl Model {
                 self.once.push(WriteOnce { key, data: data.to_vec(), index, reply: reply.clone() });
                 (Outcome::Written(reply), changed)
             }
-            Command::AdvanceTime => {
+            Command::AdvanceTime | Command::RunTimers { .. } => {
                 let now_ms = self.now_ms;
                 let is_over = |pair: &mut Pair| pair.end_ms.is_some_and(|end_ms| end_ms <= now_ms);
                 let mut gone: Vec<_> = self.pairs.extract_if(.., is_over).map(|pair| pair.key).collect();

@@ -179,6 +179,8 @@ impl Builder {
                 }
             }
             Step::RaiseLevel(level) => Command::RaiseLevel { level: *level },
+            // A backend does all its due work, whatever the count.
+            Step::AdvanceTime if index.0.is_multiple_of(2) => Command::RunTimers { count: 1 },
             Step::AdvanceTime => Command::AdvanceTime,
             Step::Send { pick, seq, acked, is_ephemeral, verb, key } => {
                 let (session, have_run) = self.session(*pick);

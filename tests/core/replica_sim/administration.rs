@@ -11,6 +11,7 @@ use zraft::types::{Incarnation, Index};
 
 use super::backend::{HandOver, hand_over, version_of};
 use super::clients::ClientRequest;
+use super::fuel::LIMIT;
 use super::outside::FIRST_EMITTING;
 use super::seats::{self, guests};
 use super::{HEALED_STEPS, Sim};
@@ -58,6 +59,11 @@ impl Sim {
             199 => {
                 let seed = Seed::new(self.rng.random());
                 self.administer(leader, Command::SetSeed { by, seed });
+            }
+            // Less fuel moves a backend to a new instance, whose start has no margin below this level.
+            3 if !self.plan.runs_service && self.oracle.level() >= FeatureLevel::ANY_ENGINE => {
+                let changes = vec![Setting::QueryFuel(LIMIT - self.now)];
+                self.administer(leader, Command::ChangeSettings { by, changes });
             }
             _ if !self.plan.runs_service => {}
             3..7 => {

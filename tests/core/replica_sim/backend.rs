@@ -1,6 +1,6 @@
 //! An in-process backend that appends numbers to keys. Some numbers are owned by a session and are removed when it
-//! ends. Some numbers are refused, and some crash the backend. The cost of a number depends on the instance's history.
-//! Some versions emit the numbers that they append.
+//! ends. Some numbers are refused, and some crash the backend. Numbers, ends of sessions and the start of a new
+//! instance need [fuel](super::fuel). Some versions emit the numbers that they append.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,13 +8,16 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use zraft::access::Callers;
+use zraft::feature_level::FeatureLevel;
 use zraft::machine::{
     Backend, BackendAnswer, BackendCommand, BackendFactory, BackendImage, BackendOutcome, BackendReply, Budget, Event,
-    Factory, Fault, GuestFault, Key, Moment, Origin, StartError, StateReader, Stream,
+    Factory, Fault, GuestFault, Key, MemoryUse, Moment, Origin, StartError, StateReader, Stream,
 };
 use zraft::service::ServiceFactory;
+use zraft::settings::Budgets;
 use zraft::types::Digest;
 
+use super::fuel::{BUDGETS, Cost, Price};
 use super::outside::streams_of;
 use super::seats::{self, Seats};
 
@@ -39,10 +42,8 @@ const MAX_STATE_BYTES: u64 = 1 << 30;
 /// No client writes this number or a larger one.
 const PHANTOM: u64 = 1 << 40;
 
-/// Maximum cost of a call under the configured budget.
-const CONFIGURED: u64 = 1_000;
-/// Maximum cost of a call under the relaxed budget of a retry.
-const RELAXED: u64 = 10 * CONFIGURED;
+/// The message with which a diverged backend crashes.
+pub const BROKEN: &str = "the backend is broken";
 
 /// The number of recent numbers in an answer.
 pub const RECENT: usize = 64;
@@ -61,6 +62,8 @@ pub struct Numbers {
     factory: Factories,
     /// The version determines which numbers crash the backend. Every reply ends with it.
     version: u64,
+    level: FeatureLevel,
+    budgets: Budgets,
     budget: Budget,
     /// Increases with every call. It differs between instances, so the cost of a number does too.
     wear: u64,
@@ -87,7 +90,9 @@ pub struct Factories {
     pub will_diverge: Arc<AtomicBool>,
     /// Whether the backends are services ([`Seats`]).
     runs_services: bool,
-    /// Counts the calls of services.
+    /// The price of the node's engine.
+    pub price: Price,
+    /// Counts the calls of services and the starts of backends.
     calls: Arc<AtomicU64>,
 }
 
@@ -120,17 +125,26 @@ pub fn hand_over(version: u64) -> HandOver {
 }
 
 impl Factories {
-    pub fn new(runs_services: bool) -> Self {
-        Self { runs_services, ..Self::default() }
+    pub fn new(runs_services: bool, price: Price) -> Self {
+        Self { runs_services, price, ..Self::default() }
     }
 
-    /// Returns a factory for one version on this node.
+    /// Returns a factory for one version on this node. Its backends start for free, since no verdict covers that.
     pub fn of(&self, component: Digest) -> Factory {
+        self.factory(component, None)
+    }
+
+    /// Returns a factory for the instance that an entry starts within these budgets.
+    pub fn for_entry(&self, component: Digest, budgets: Budgets) -> Factory {
+        self.factory(component, Some(budgets))
+    }
+
+    fn factory(&self, component: Digest, budgets: Option<Budgets>) -> Factory {
         let (factory, version) = (self.clone(), version_of(component));
         if self.runs_services {
             Factory::Service(ServiceFactory::new(Arc::new(Seats::new(version, factory)), MAX_STATE_BYTES))
         } else {
-            Factory::Backend(Arc::new(VersionFactory { factory, version }))
+            Factory::Backend(Arc::new(VersionFactory { factory, version, budgets }))
         }
     }
 
@@ -139,7 +153,7 @@ impl Factories {
         self.will_diverge.swap(false, Ordering::Relaxed)
     }
 
-    /// Returns a value that increases with every service call, and therefore differs between nodes.
+    /// Returns a value that increases with every use, and therefore differs between nodes.
     pub fn wear(&self) -> u64 {
         self.calls.fetch_add(1, Ordering::Relaxed)
     }
@@ -149,6 +163,15 @@ impl Factories {
 struct VersionFactory {
     factory: Factories,
     version: u64,
+    /// Set if an entry starts them.
+    budgets: Option<Budgets>,
+}
+
+impl VersionFactory {
+    fn charge(&self, cost: Cost) -> Result<(), Fault> {
+        let Some(budgets) = self.budgets else { return Ok(()) };
+        cost.charge(self.factory.price, self.factory.wear(), budgets.chunk_fuel).map(drop)
+    }
 }
 
 pub fn command(number: u64) -> Bytes {
@@ -246,42 +269,12 @@ impl Item {
     }
 }
 
-/// Returns the cost of a number, or of ending a session, on an instance with this wear. `None` means that it crashes
-/// every instance.
-fn cost(number: u64, wear: u64) -> Option<u64> {
-    let scatter = |word: u64| word.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 40;
-    let share = 80 + scatter(number ^ (wear << 20)) % 41;
-    match scatter(number) % 200 {
-        0..4 => None,
-        // Close to the configured budget.
-        4..10 => Some(CONFIGURED * share / 100),
-        // Close to the relaxed budget of a retry.
-        10..14 => Some(RELAXED * share / 100),
-        _ => Some(0),
-    }
-}
-
-/// Checks whether an instance with this wear can process a number, or the end of a session, within `budget`.
-pub fn check_cost(number: u64, wear: u64, budget: Budget) -> Result<(), Fault> {
-    let budget = match budget {
-        Budget::Configured | Budget::Repeated => CONFIGURED,
-        Budget::Relaxed => RELAXED,
-        Budget::Unlimited => u64::MAX,
-    };
-    let (kind, message) = match cost(number, wear) {
-        None => (GuestFault::Trap, format!("{number} kills every instance")),
-        Some(cost) if cost > budget => (GuestFault::OutOfFuel, format!("{number} takes more than {budget}")),
-        Some(_) => return Ok(()),
-    };
-    Err(Fault::Guest { kind, message })
-}
-
 fn name_of(version: u64) -> String {
     format!("numbers {version}")
 }
 
 impl Numbers {
-    fn new(VersionFactory { factory, version }: &VersionFactory, wear: u64) -> Self {
+    fn new(VersionFactory { factory, version, budgets }: &VersionFactory, wear: u64) -> Self {
         let stream = |name: &&str| Stream {
             name: (*name).into(),
             readers: Callers::Users,
@@ -289,14 +282,15 @@ impl Numbers {
             format: Bytes::new(),
         };
         let streams = streams_of(false, *version).iter().map(stream).collect();
-        Self { factory: factory.clone(), version: *version, wear, streams, ..Self::default() }
+        let budgets = budgets.unwrap_or(BUDGETS);
+        Self { factory: factory.clone(), version: *version, budgets, wear, streams, ..Self::default() }
     }
 
-    fn check_cost(&mut self, number: u64) -> Result<(), Fault> {
+    fn charge(&self, cost: Cost) -> Result<(), Fault> {
         if self.is_broken {
-            return Err(Fault::Guest { kind: GuestFault::Trap, message: "the backend is broken".to_owned() });
+            return Err(Fault::Guest { kind: GuestFault::Trap, message: BROKEN.to_owned() });
         }
-        check_cost(number ^ (self.version << 32), self.wear, self.budget)
+        cost.charge(self.factory.price.at(self.level), self.wear, self.budget.scale(self.budgets.apply_fuel)).map(drop)
     }
 
     fn push(&mut self, item: Item) -> BackendReply {
@@ -322,6 +316,7 @@ impl Numbers {
 
 impl BackendFactory for VersionFactory {
     fn init(&self, _at: Moment, _config: &[u8]) -> Result<Box<dyn Backend>, StartError> {
+        self.charge(Cost::INIT)?;
         Ok(Box::new(Numbers::new(self, 0)))
     }
 
@@ -334,6 +329,7 @@ impl BackendFactory for VersionFactory {
         let version = &self.version;
         if let Some(migration) = &origin.migration {
             assert_eq!(number(migration), *version, "the migration data of another version");
+            self.charge(Cost::of_upgrade(false, *version, at.index))?;
             match hand_over(*version) {
                 HandOver::Taken => {}
                 HandOver::Refused => return Err(StartError::Refused(format!("{version} refuses every state"))),
@@ -344,6 +340,7 @@ impl BackendFactory for VersionFactory {
             }
         } else {
             assert_eq!(origin.version, name_of(*version), "a snapshot is opened by the version that wrote it");
+            self.charge(Cost::of_hand_over(at.index))?;
         }
         let mut numbers = Numbers::new(self, at.index);
         while let Some(chunk) = chunks().map_err(StartError::Source)? {
@@ -374,6 +371,19 @@ impl Backend for Numbers {
         self.budget = budget;
     }
 
+    fn set_budgets(&mut self, budgets: Budgets) {
+        self.budgets = budgets;
+    }
+
+    fn set_level(&mut self, level: FeatureLevel) {
+        self.level = level;
+    }
+
+    /// Only a backend with linear memory moves to a new instance when its budgets change.
+    fn memory(&self) -> Option<MemoryUse> {
+        Some(MemoryUse { used_bytes: 0, budget_bytes: self.budgets.memory_bytes })
+    }
+
     fn streams(&self) -> &[Stream] {
         &self.streams
     }
@@ -388,7 +398,7 @@ impl Backend for Numbers {
         let outcome = |command: &BackendCommand| {
             let item = Item { number: number(&command.data), owner: command.session.unwrap_or_default() };
             if !is_refused(item.number) {
-                self.check_cost(item.number)?;
+                self.charge(Cost::of_call(item.number, self.version))?;
             }
             if item.owner == 0 && !is_refused(item.number) && self.factory.will_diverge.swap(false, Ordering::Relaxed) {
                 self.add(Item { number: PHANTOM + u64::from(item.key()), owner: 0 });
@@ -422,7 +432,7 @@ impl Backend for Numbers {
     }
 
     fn expire_session(&mut self, _at: Moment, session: u64) -> Result<Vec<Key>, Fault> {
-        self.check_cost(session)?;
+        self.charge(Cost::of_end(session, self.version))?;
         let mut changed = BTreeSet::new();
         for item in self.items.extract_if(.., |item| item.owner == session) {
             self.keys[usize::from(item.key())].disown(item);

@@ -257,6 +257,9 @@ impl Sim {
             (ClientRequest::Administer { position }, Ok((index, reply))) => {
                 return self.on_administered(position, index, &reply);
             }
+            (ClientRequest::Administer { .. }, Err(RequestError::Skipped { .. })) => {
+                return self.count("settings: skipped by a verdict");
+            }
             (_, Err(error)) => error,
         };
         self.on_failed(waiting, error);

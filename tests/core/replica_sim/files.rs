@@ -72,9 +72,9 @@ pub struct NodeFiles<'a> {
 }
 
 impl ComponentSource for NodeFiles<'_> {
-    fn factory(&mut self, component: Digest, _budgets: Budgets) -> Result<Factory, Fault> {
+    fn factory(&mut self, component: Digest, budgets: Budgets) -> Result<Factory, Fault> {
         assert!(self.components.contains(&component), "the machine is given an entry whose backend is missing");
-        Ok(self.factory.of(component))
+        Ok(self.factory.for_entry(component, budgets))
     }
 }
 

@@ -18,6 +18,9 @@
 //! | imports, IDs, timer changes and named migrations | The state equals a model after every entry. |
 //! | streams and pushes | Each page has exactly the events between its cursors, a cursor expires only for a reason, and a push leaves no gap. |
 //! | requests and webhooks | Only committed calls send, each request has one key, and each handler commits once. |
+//! | engines | From level 9, each process has its own price of [`fuel`], up to four times the cheapest. No outcome changes, and no replica blames its engine. |
+//! | [`verdicts`] | An entry runs if it fits on every engine, and is skipped if it fits on none. A later leader skips it only if a retry can fail. |
+//! | timers | An entry runs as many as it says. After a skipped one the leader runs fewer, until the culprit fails alone. |
 //! | batches and images | Each replica and each replay has other batches, and starts from an image or a snapshot. All reach the same states. |
 //! | health | A leader whose disk is slow or hangs hands over, and its successor serves meanwhile. |
 //! | the archive | No replica discards an entry that the archive needs, followers release the others, and uploads match the history. |
@@ -34,6 +37,7 @@ mod clients;
 mod divergence;
 mod faults;
 mod files;
+mod fuel;
 mod health;
 mod history;
 mod idle;
@@ -54,6 +58,7 @@ mod sessions;
 mod streams;
 mod turns;
 mod upgrades;
+mod verdicts;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -346,6 +351,7 @@ fn plan(rng: &mut ChaCha8Rng) -> Plan {
         kept_log_count: rng.random_range(0..6),
         max_sessions: if rng.random() { 3 } else { 1000 },
         max_unacknowledged: rng.random_range(2..8),
+        budgets: fuel::BUDGETS,
         ..Settings::default()
     };
     let genesis = Genesis { cluster: ClusterId(7), component: backend::component(0), config: Bytes::new(), settings };
@@ -361,6 +367,7 @@ fn run(seed: u64, steps: u64) -> Sim {
     sim.check_liveness();
     sim.check_majority_serves();
     sim.counts.extend(&sim.oracle.streams.counts);
+    sim.counts.extend(&sim.oracle.verdicts.counts);
     if let Some(seats) = &sim.oracle.seats {
         sim.counts.extend(&seats.counts);
     }

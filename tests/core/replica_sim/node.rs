@@ -23,6 +23,7 @@ use zraft::types::{Digest, HashChain, Incarnation, Index, LogPosition, SessionId
 use super::STEP_MS;
 use super::backend::{self, Factories};
 use super::files::{File, NodeFiles};
+use super::fuel::Price;
 use super::seats;
 
 /// Maximum number of times that the snapshot interval doubles while snapshots keep failing.
@@ -61,6 +62,8 @@ enum Report {
     Persisted(WriteToken, Option<LogPosition>),
     /// The next deadline. It is reported before the work that changed it.
     Deadline(Option<u64>),
+    /// Reported like the deadline.
+    TimersPerEntry(Option<u32>),
     Applied(Vec<Applied>),
     ApplyFailure(ApplyFailure),
     ApplyPaused(Index),
@@ -158,6 +161,8 @@ pub struct Node {
     held_report: Option<Report>,
     /// The most recently reported deadline.
     deadline_ms: Option<u64>,
+    /// The most recently reported count of timers.
+    timers_per_entry: Option<u32>,
     /// Answers that are reported after the next job, since queries run concurrently with commands.
     late_answers: VecDeque<QueryAnswer>,
     /// Whether the service's state is damaged and has not been replaced yet.
@@ -183,7 +188,8 @@ impl Node {
     ) -> Self {
         let restored = disk.restored();
         let snapshot = restored.snapshot.clone();
-        let factory = Factories::new(plan.runs_service);
+        let mut rng = ChaCha8Rng::seed_from_u64(seed);
+        let factory = Factories::new(plan.runs_service, Price::any(&mut rng));
         let file = snapshot.as_ref().map(|meta| &files[&meta.position]);
         let is_diverged = file.is_some_and(|file| file.is_diverged);
         let base = file.map_or(plan.genesis.component, File::component);
@@ -203,6 +209,8 @@ impl Node {
             FeatureLevel::DESCRIPTIONS
         } else if seed.is_multiple_of(17) {
             FeatureLevel::EVENTS
+        } else if seed.is_multiple_of(19) {
+            FeatureLevel::KEPT_EVENTS
         } else {
             FeatureLevel::NEWEST
         };
@@ -220,7 +228,7 @@ impl Node {
             replica: replica.with_feature_level(level).with_seed(Seed::FIXED.derive(&seed.to_le_bytes())),
             runner: Runner::new(machine),
             plan: plan.clone(),
-            rng: ChaCha8Rng::seed_from_u64(seed),
+            rng,
             factory,
             is_diverged,
             is_machine_diverged: is_diverged,
@@ -244,6 +252,7 @@ impl Node {
             missing_backend,
             held_report,
             deadline_ms: None,
+            timers_per_entry: None,
             late_answers: VecDeque::new(),
             is_state_lost: false,
             are_changes_full: false,
@@ -261,6 +270,7 @@ impl Node {
 
     /// Returns the components that the node still needs: those of its snapshots and those that its log upgrades to.
     /// This includes upgrades in the machine's pending jobs, since a snapshot might have replaced that part of the log.
+    /// A pending change of budgets needs the machine's own component.
     pub fn components_in_use(&self) -> BTreeSet<Digest> {
         let written_by = self.files.values().map(File::component);
         let moved_to = self.replica.raft().upgrades().iter().map(|(_, component)| *component);
@@ -269,7 +279,8 @@ impl Node {
             Payload::Upgrade(upgrade) => Some(upgrade.to),
             _ => None,
         });
-        written_by.chain(moved_to).chain(given).chain([self.plan.genesis.component]).collect()
+        let running = self.runner.machine().map(Machine::component);
+        written_by.chain(moved_to).chain(given).chain(running).chain([self.plan.genesis.component]).collect()
     }
 
     /// Returns whether the log has an upgrade after the snapshot.
@@ -361,7 +372,7 @@ impl Node {
         self.runner.machine().map_or(0, Machine::orphaned)
     }
 
-    /// Runs the machine's oldest job and reports the next deadline.
+    /// Runs the machine's oldest job and reports the next deadline and the count of timers.
     pub fn work_one(&mut self, snapshots_fail: bool) -> Option<Done> {
         let late = self.late_answers.len();
         if matches!(self.jobs.front(), Some(Job::Restore(_))) {
@@ -387,6 +398,10 @@ impl Node {
         if deadline_ms != self.deadline_ms {
             self.deadline_ms = deadline_ms;
             self.reports.insert(reported.min(self.reports.len()), Report::Deadline(deadline_ms));
+        }
+        let count = self.runner.machine().map_or(self.timers_per_entry, Machine::timers_per_entry);
+        if std::mem::replace(&mut self.timers_per_entry, count) != count {
+            self.reports.insert(reported.min(self.reports.len()), Report::TimersPerEntry(count));
         }
         done
     }
@@ -600,6 +615,7 @@ impl Node {
                 }
             }
             Report::Deadline(next_ms) => self.replica.deadline_changed(next_ms),
+            Report::TimersPerEntry(count) => self.replica.timers_per_entry_changed(count),
             Report::Applied(applied) => {
                 let took = self.entry_cost * applied.len() as u32;
                 self.replica.applied(applied, took);

@@ -17,10 +17,12 @@ use zraft::types::{Digest, HashChain, Index, Term};
 use super::backend::{
     ALL_KEYS, Factories, KeyState, OWNERS, QUERY_HEAD_BYTES, command, events_of, number, number_of, version_of, words,
 };
+use super::fuel::Price;
 use super::node::{Node, Plan};
 use super::outside::{StreamModel, Summary};
 use super::promises::SessionPromises;
 use super::seats;
+use super::verdicts::{Need, Verdicts};
 
 /// An applied entry with its results.
 struct Record {
@@ -45,6 +47,7 @@ pub struct Oracle {
     /// The model of the cluster's service, if it runs one.
     pub seats: Option<seats::Model>,
     pub streams: StreamModel,
+    pub verdicts: Verdicts,
     /// The component that runs the next entries.
     component: Digest,
     /// The applied entries. The entry with log index `i` is stored at `i - 1`.
@@ -69,10 +72,11 @@ pub struct Oracle {
 
 impl Oracle {
     pub fn new(Plan { genesis, runs_service, .. }: &Plan) -> Self {
-        let factories = Factories::new(*runs_service);
+        let factories = Factories::new(*runs_service, Price::CHEAPEST);
         let machine = Machine::start(genesis.clone(), &factories.of(genesis.component)).expect("numbers start");
         Self {
             streams: StreamModel::new(&machine),
+            verdicts: Verdicts::default(),
             machine,
             versions: AllVersions(factories),
             seats: runs_service.then(seats::Model::default),
@@ -154,10 +158,13 @@ impl Oracle {
         let rulings = Rulings { budget: Budget::Unlimited, rulings };
         let before_ms = self.records.last().map_or(0, |record| record.entry.time_ms);
         assert!(entry.time_ms >= before_ms, "time goes back at entry {}", entry.index);
+        let need = Need::of(entry, &self.machine, self.seats.as_ref());
         let applied = self.machine.apply(std::slice::from_ref(entry), &rulings, &mut self.versions);
         let applied = applied.expect("it was applied before").into_iter().next().expect("an outcome");
+        self.verdicts.follow(entry, need, ruling, &applied.outcome);
         if let Some(seats) = &mut self.seats {
-            for (key, state) in seats.follow(entry, &applied, &self.machine) {
+            let is_skipped = matches!(ruling, Some(Ruling::Skip(_)));
+            for (key, state) in seats.follow(entry, &applied, is_skipped, &self.machine) {
                 self.states.entry(key).or_default().push((entry.index, state));
             }
             self.follow_command(entry, &applied, promises, now_ms);
@@ -263,7 +270,8 @@ impl Oracle {
     /// Asserts that the entries in a range, which the archive does not wait for, have only advanced the time.
     pub fn check_clock_only(&self, after: Index, last: Index) {
         for Record { entry, changed, .. } in (after.0 + 1..=last.0).map(|index| self.record(Index(index))) {
-            let is_clock = entry.payload == Payload::Data(Command::AdvanceTime.encode());
+            let command = if let Payload::Data(data) = &entry.payload { Command::decode(data).ok() } else { None };
+            let is_clock = matches!(command, Some(Command::AdvanceTime | Command::RunTimers { .. }));
             assert!(is_clock && changed.is_empty(), "the archive does not wait for {entry:?}");
         }
     }
@@ -430,6 +438,7 @@ impl Oracle {
         if !node.is_diverged && applied > Index::ZERO {
             assert_eq!(*node.replica.settings(), self.record(applied).settings, "{} at {applied}", node.id);
         }
+        assert_eq!(node.replica.exceeded_margin(), None, "{} blames its engine, which is within the margin", node.id);
         let may_be_in_quarantine = node.is_diverged || node.is_backend_unavailable;
         assert!(
             may_be_in_quarantine || node.replica.quarantine().is_none(),
@@ -479,7 +488,7 @@ fn service_state(machine: &Machine) -> Option<Vec<Bytes>> {
 struct AllVersions(Factories);
 
 impl ComponentSource for AllVersions {
-    fn factory(&mut self, component: Digest, _budgets: Budgets) -> Result<Factory, Fault> {
-        Ok(self.0.of(component))
+    fn factory(&mut self, component: Digest, budgets: Budgets) -> Result<Factory, Fault> {
+        Ok(self.0.for_entry(component, budgets))
     }
 }

@@ -119,6 +119,9 @@ impl SessionPromises {
             Command::AdvanceTime => {
                 assert!(self.level >= FeatureLevel::SERVICES, "entry {index} is one that not all peers know")
             }
+            Command::RunTimers { .. } => {
+                assert!(self.level >= FeatureLevel::ANY_ENGINE, "entry {index} is one that not all peers know")
+            }
             Command::ChangeSettings { by, .. } | Command::ChangeTimer { by, .. } | Command::WriteData { by, .. } => {
                 assert!(self.level >= FeatureLevel::SETTINGS, "entry {index} is one that not all peers know");
                 assert_eq!(matches!(outcome, Outcome::Denied(_)), by.is_some(), "at {index}: {outcome:?}");
@@ -153,6 +156,9 @@ impl SessionPromises {
 
     /// Applies all changes, or none.
     fn change_settings(&mut self, changes: &[Setting], outcome: &Outcome) {
+        if matches!(outcome, Outcome::Written(Err(CommandError::Fault(_)))) {
+            return;
+        }
         let is_repeated = matches!(changes, [one, other] if discriminant(one) == discriminant(other));
         if is_repeated || changes.contains(&Setting::MaxLogCount(0)) {
             return assert!(matches!(outcome, Outcome::SettingsNotChanged(_)), "{changes:?}: {outcome:?}");
@@ -161,6 +167,7 @@ impl SessionPromises {
         let ClusterSettings { base, extended, .. } = &mut self.settings;
         for change in changes {
             match *change {
+                Setting::QueryFuel(fuel) => base.budgets.query_fuel = fuel,
                 Setting::MaxLogCount(count) => base.max_log_count = count,
                 Setting::MinLogPercent(percent) => base.min_log_percent = percent,
                 Setting::KeptLogCount(count) => base.kept_log_count = count,

@@ -1,6 +1,7 @@
 //! A node's turn within a step, in which its disk, machine and replica each do part of their pending work.
 
 use rand::Rng;
+use zraft::feature_level::FeatureLevel;
 use zraft::machine::{Outcome, Ruling};
 use zraft::raft::{Entry, Message, Payload, ReadId};
 use zraft::replica::{PeerMessage, Piggyback, Report};
@@ -68,9 +69,12 @@ impl Sim {
         let now_ms = self.now_ms();
         let node = self.nodes.get_mut(&id).expect("a node");
         let (is_diverged, reported) = (node.is_diverged, node.reported_since(before));
-        for (entry, ruling, applied) in reported.into_iter().filter(|_| !is_diverged) {
+        for (entry, mut ruling, applied) in reported.into_iter().filter(|_| !is_diverged) {
             if entry.index > self.oracle.last() {
+                // A retry runs before its verdict.
+                ruling = ruling.or_else(|| self.committed_ruling(id, entry.index));
                 self.count_verdict(&entry, &applied.outcome);
+                self.count_level(&applied.outcome);
                 self.count_change(&entry);
                 self.count_administration(&applied.outcome);
                 self.count_upgrade(&entry, &applied.outcome);
@@ -81,6 +85,18 @@ impl Sim {
                 node.knows_changes_after = node.knows_changes_after.max(entry.index);
             }
             self.oracle.applied(&entry, &applied, ruling.as_ref(), &mut self.promises, now_ms);
+        }
+    }
+
+    fn committed_ruling(&self, id: Incarnation, on: Index) -> Option<Ruling> {
+        let (_, ruling) = self.nodes[&id].replica.raft().rulings(on..=on).next()?;
+        Some(Ruling::decode(ruling).expect("a ruling"))
+    }
+
+    fn count_level(&mut self, outcome: &Outcome) {
+        let was_at_8 = self.oracle.level() == FeatureLevel::KEPT_EVENTS;
+        if was_at_8 && *outcome == Outcome::Level(FeatureLevel::ANY_ENGINE) && !self.is_healed {
+            self.count("level: rises from 8 to 9 under load");
         }
     }
 

@@ -12,6 +12,7 @@ use zraft::types::{Digest, Incarnation};
 use super::Sim;
 use super::backend::{HandOver, component, hand_over, version_of};
 use super::clients::ClientRequest;
+use super::fuel::FIRST_COSTLY;
 use super::outside::{FIRST_EMITTING, UNDELIVERED, argument, streams_of};
 
 impl Sim {
@@ -23,6 +24,9 @@ impl Sim {
         // The administrator decides when a service gets streams. A backend is sometimes too early for them.
         if !self.plan.runs_service && (self.oracle.level() >= FeatureLevel::EVENTS || self.rng.random_bool(0.02)) {
             self.version = self.version.max(FIRST_EMITTING);
+        }
+        if !self.plan.runs_service && self.oracle.level() >= FeatureLevel::ANY_ENGINE {
+            self.version = self.version.max(FIRST_COSTLY);
         }
         // Chance alone would rarely remove a stream while a push lags.
         if !self.plan.runs_service && !self.oracle.streams.are_pushes_complete() {
@@ -66,8 +70,8 @@ impl Sim {
                 self.count("upgrade: too early for streams");
             }
             UpgradeRefusal::Refused(_) => assert_eq!(hand_over(version_of(to)), HandOver::Refused),
-            // The new component can also crash on data that ended sessions have left behind.
-            UpgradeRefusal::Fault(_) => assert_ne!(hand_over(version_of(to)), HandOver::Refused),
+            // The oracle checks each verdict.
+            UpgradeRefusal::Fault(_) => {}
             UpgradeRefusal::NotYet { .. } => self.count("upgrade: not supported by all"),
             UpgradeRefusal::NotDistributed(_) => panic!("the simulation does not check that"),
         }

@@ -1,4 +1,5 @@
-//! The service's component, implemented natively in Rust. Some calls overflow the stack, on some instances or on all.
+//! The service's component, implemented natively in Rust. Some calls overflow the stack, and some need much
+//! [fuel](super::super::fuel).
 
 use std::sync::Arc;
 
@@ -6,16 +7,18 @@ use bytes::Bytes;
 use zraft::description::Description;
 use zraft::feature_level::FeatureLevel;
 use zraft::interface::{Interface, Value};
-use zraft::machine::{Budget, Fault, GuestFault, Key, Machine};
+use zraft::machine::{Budget, Fault, GuestFault, Key, Machine, Moment};
 use zraft::service::limits::MAX_EXPIRED_KEYS;
 use zraft::service::{Completed, Functions, Invocation, KeyRange, Lifetime, Order, Returned, StoreError, Transaction};
 
-use super::super::backend::{Factories, HandOver, check_cost, hand_over, number};
+use super::super::backend::{Factories, HandOver, hand_over, number};
+use super::super::fuel::{Cost, LIMIT};
 use super::super::outside::FIRST_EMITTING;
 use super::guests::{self, Guest, TABLES};
 use super::outside::{self, NOTICES, Subject};
 use super::{
-    CAPACITY, FAILS_FOR_MS, HOLD_MS, INTERFACE, WORDS, is_mass_expiry, reads_clock, team_of, timer_fails, timer_of,
+    CAPACITY, HOLD_MS, INTERFACE, OUT_OF_FUEL, WORDS, burst, handler_cost, is_mass_expiry, lapse_cost, reads_clock,
+    team_of, timer_fails, timer_of,
 };
 
 /// One version of the component, on one node.
@@ -52,9 +55,19 @@ impl Functions for Seats {
         mut transaction: Box<Transaction>,
         budget: Budget,
     ) -> Result<Completed, Fault> {
-        let wear = self.factory.wear();
-        let dies_of = |number: u64| check_cost(number ^ (self.version << 32), wear, budget);
-        let (store, mut fuel) = (&mut transaction, 0);
+        let cost = self.cost_of(&invocation, transaction.context().at);
+        let mut fuel = if cost == Cost::FATAL {
+            return Err(Fault::Guest { kind: GuestFault::StackOverflow, message: "it recursed too deeply".to_owned() });
+        } else if transaction.has_verdicts() {
+            cost.charge(self.factory.price, self.factory.wear(), budget.scale(LIMIT))?
+        } else if cost.0 > LIMIT {
+            // Without verdicts, all replicas must count alike.
+            return Ok(Completed { transaction, result: Err(OUT_OF_FUEL.to_owned()), fuel: LIMIT });
+        } else {
+            cost.0
+        };
+
+        let store = &mut transaction;
         let result = match invocation {
             Invocation::Convert { rows, .. } => {
                 Ok(Returned::Rows(rows.iter().map(|row| row.to_vec().into()).collect()))
@@ -64,7 +77,6 @@ impl Functions for Seats {
             Invocation::Call { function: "look", arguments } => look(store, &arguments).map(Returned::Value),
             Invocation::Call { function, arguments } => {
                 let [Value::U8(event), .., Value::U64(tag)] = arguments[..] else { panic!("{function} {arguments:?}") };
-                dies_of(tag)?;
                 if tag.is_multiple_of(3) {
                     // Use enough fuel to end the batch.
                     fuel = 16 * Machine::MAX_BATCH_WORK;
@@ -89,9 +101,6 @@ impl Functions for Seats {
             }
             Invocation::Timer { name, data } if let Some((subject, notice)) = outside::read_timer(name, data) => {
                 let (Subject { number, since_ms }, now_ms) = (subject, store.context().at.time_ms);
-                if now_ms < since_ms + FAILS_FOR_MS {
-                    dies_of(!number)?;
-                }
                 let events = [notice.encode(subject), outside::encode_reason(&store.why_unknown())];
                 let emitted =
                     events.into_iter().try_for_each(|event| store.emit(NOTICES, event)).map(|()| Returned::Value(None));
@@ -106,14 +115,10 @@ impl Functions for Seats {
                 assert_eq!(event, data[0], "a timer gets its own data");
                 // Timer failures are temporary, so that a retry eventually succeeds.
                 let (until_ms, now_ms) = (number(&data[2..]), store.context().at.time_ms);
-                if now_ms < until_ms + FAILS_FOR_MS {
-                    dies_of(id)?;
-                }
                 let lapsed = lapse(store, id, data).map(|()| Returned::Value(None));
                 if timer_fails(id, until_ms, now_ms) { Err(StoreError::Refused("not yet".to_owned())) } else { lapsed }
             }
-            Invocation::SessionEnded { session, deleted } => {
-                dies_of(session)?;
+            Invocation::SessionEnded { deleted, .. } => {
                 add(store, key(b"left", &[]), deleted.len() as u64).map(|()| Returned::Value(None))
             }
             Invocation::Migrate { argument, progress } => {
@@ -133,6 +138,22 @@ impl Seats {
         let description = guests::description(version).map(Arc::new);
         let interface = Interface { rules: description.as_ref().map(|it| it.rules()), ..Interface::clone(&INTERFACE) };
         Self { version, factory, interface: Arc::new(interface), description }
+    }
+
+    fn cost_of(&self, invocation: &Invocation<'_>, at: Moment) -> Cost {
+        match invocation {
+            Invocation::Call { arguments, .. } => match arguments.last() {
+                Some(Value::U64(tag)) => Cost::of_call(*tag, self.version),
+                _ => Cost::FREE,
+            },
+            Invocation::Timer { name, data } => match outside::read_timer(name, data) {
+                Some((subject, _)) => handler_cost(subject, self.version, at.time_ms),
+                None => lapse_cost(read_timer(name).1, self.version, number(&data[2..]), at.time_ms),
+            },
+            Invocation::SessionEnded { session, .. } => Cost::of_end(*session, self.version),
+            Invocation::Migrate { .. } => Cost::of_upgrade(true, self.version, at.index),
+            Invocation::Convert { .. } | Invocation::IndexKeys { .. } => Cost::FREE,
+        }
     }
 
     fn register(&self, store: &mut Transaction, tag: u64) -> Result<Option<Value>, StoreError> {
@@ -258,11 +279,11 @@ fn hold(store: &mut Transaction, event: u8, seats: u8, tag: u64) -> Result<Optio
         Lifetime::Until(until_ms),
     )?;
     assert!(is_held, "that time is to come");
-    store.set_timer(
-        &timer_of(event, at.index),
-        until_ms,
-        [&[event, seats], &until_ms.to_le_bytes()[..]].concat().into(),
-    )?;
+    let timers = burst(tag, at.index).map(|id| (id, 1)).chain([(at.index, seats)]);
+    for (id, seats) in timers {
+        let data = [&[event, seats], &until_ms.to_le_bytes()[..]].concat();
+        store.set_timer(&timer_of(event, id), until_ms, data.into())?;
+    }
     if is_mass_expiry(tag) && store.context().level >= FeatureLevel::PRESENT_TIME {
         // These rows expire with the hold and are deleted before it, so the hold must be hidden in the meantime.
         for row in 0..MAX_EXPIRED_KEYS as u16 {

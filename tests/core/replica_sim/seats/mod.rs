@@ -9,6 +9,8 @@
 //! | `register` | writes or deletes a row of the [`guests`] |
 //! | `present` | marks a client as present at a place until its session ends |
 //!
+//! Some holds also set a burst of timers, which fall due together.
+//!
 //! In later versions, each command also emits an event, and some send a request: see [`outside`].
 //!
 //! The `look` query returns one event or place for each key of [`super::backend`], in the same format, and each number
@@ -28,6 +30,7 @@ use zraft::access::Claims;
 use zraft::interface::{Call, Function, Interface, Type, Value, encode_arguments};
 use zraft::machine::{Key, ReadSet};
 
+use super::fuel::{Cost, LIMIT};
 pub use functions::Seats;
 pub use model::Model;
 
@@ -35,6 +38,14 @@ pub use model::Model;
 pub const HOLD_MS: u64 = 1500;
 /// A timer can keep failing for this long after it is due.
 const FAILS_FOR_MS: u64 = 1200;
+/// The number of timers in a burst.
+const BURST_TIMERS: u64 = 8;
+/// The IDs of those timers are above all indexes. Their last two digits tell the timers of one burst apart.
+const FIRST_BURST_ID: u64 = 1_000_000_000;
+/// The last digits of the timer that crashes in some bursts.
+const CULPRIT: u64 = 7;
+/// The refusal of a call that runs out of fuel, with or without a verdict.
+const OUT_OF_FUEL: &str = "out of fuel: it used up its fuel";
 /// The number of events, and also of places.
 const EVENTS: u64 = 4;
 /// The number of seats per event.
@@ -147,6 +158,30 @@ fn is_mass_expiry(number: u64) -> bool {
 /// Returns whether the timer of a hold, a response or a webhook fails at `now_ms`.
 fn timer_fails(id: u64, until_ms: u64, now_ms: u64) -> bool {
     id.is_multiple_of(4) && now_ms < until_ms + FAILS_FOR_MS
+}
+
+/// Returns the IDs of the burst that the hold with this number sets at an entry. Each timer acts like that of a hold of
+/// one seat. The IDs are odd, so that only their costs make them fail.
+fn burst(number: u64, index: u64) -> impl Iterator<Item = u64> {
+    let count = if number % 13 == 4 { BURST_TIMERS } else { 0 };
+    (0..count).map(move |position| FIRST_BURST_ID + 100 * index + 2 * position + 1)
+}
+
+/// Returns the cost of the timer of a hold or a burst. Only a cost that fits on every engine lasts, so that a retry
+/// eventually succeeds.
+fn lapse_cost(id: u64, version: u64, until_ms: u64, now_ms: u64) -> Cost {
+    match id.checked_sub(FIRST_BURST_ID).map(|id| (id / 100 % 4, id % 100)) {
+        Some((0 | 2, _)) => Cost::of_heavy_timer(id),
+        _ if now_ms >= until_ms + FAILS_FOR_MS => Cost::FREE,
+        Some((1, CULPRIT)) => Cost::FATAL,
+        Some((3, CULPRIT)) => Cost(2 * LIMIT),
+        _ => Cost::of_call(id, version),
+    }
+}
+
+/// Returns the cost of the timer of a response or a webhook.
+fn handler_cost(subject: outside::Subject, version: u64, now_ms: u64) -> Cost {
+    if now_ms < subject.since_ms + FAILS_FOR_MS { Cost::of_call(!subject.number, version) } else { Cost::FREE }
 }
 
 /// Returns the name of a hold's timer.

@@ -12,19 +12,26 @@ use zraft::machine::{Applied, Caller, Command, Key, Machine, Outcome, OutsideCom
 use zraft::protocol::{CommandError, DataWrite, OutboundChange, TimerAction, UpgradeRefusal};
 use zraft::raft::{Entry, Payload};
 use zraft::service::limits::{
-    FIRST_TIMER_RETRY_MS, MAX_TIMER_ENTRY_FUEL, MAX_TIMER_RETRY_MS, MAX_TIMERS_PER_ENTRY, TIMER_FUEL,
+    EARLY_TIMERS_PER_ENTRY, FIRST_TIMER_RETRY_MS, MAX_TIMER_ENTRY_FUEL, MAX_TIMER_RETRY_MS, MAX_TIMERS_PER_ENTRY,
+    TIMER_ENTRY_BUDGET, TIMER_FUEL,
 };
-use zraft::types::SessionId;
+use zraft::types::{SessionId, Term};
 
 use super::super::backend::{ALL_KEYS, HandOver, QUERY_HEAD_BYTES, hand_over, number, version_of};
+use super::super::fuel::{Cost, LIMIT, USED_UP};
 use super::super::outside::{FIRST_EMITTING, UNDELIVERED};
 use super::guest_model::GuestModel;
 use super::guests::{FIRST_DESCRIBED, FIRST_NAMED, receipt};
 use super::outside::{Notice, SECRET, Subject, cancels, options, timeout_ms};
 use super::outside_model::{Handler, OutsideModel};
 use super::{
-    CAPACITY, HOLD_MS, INTERFACE, WORDS, answer, decode, is_mass_expiry, request, team_of, timer_fails, timer_of,
+    CAPACITY, HOLD_MS, INTERFACE, OUT_OF_FUEL, WORDS, answer, burst, decode, handler_cost, is_mass_expiry, lapse_cost,
+    request, team_of, timer_fails, timer_of,
 };
+
+/// How often a leader may follow a skipped entry of timers with one that is no shorter, before any timer has run. An
+/// upgrade makes it forget its suspect, and it can propose an extra entry for a snapshot.
+const MAX_VAIN_REPEATS: u32 = 3;
 
 /// A hold or a sale: its event, the entry that created the hold, and its number of seats.
 #[derive(Clone, Copy)]
@@ -57,6 +64,13 @@ impl Timer {
         match self {
             Self::Hold(ticket) => timer_fails(ticket.id, ticket.until_ms, now_ms),
             Self::Outside(Handler { subject, .. }) => timer_fails(subject.number, subject.since_ms, now_ms),
+        }
+    }
+
+    fn cost(self, version: u64, now_ms: u64) -> Cost {
+        match self {
+            Self::Hold(ticket) => lapse_cost(ticket.id, version, ticket.until_ms, now_ms),
+            Self::Outside(handler) => handler_cost(handler.subject, version, now_ms),
         }
     }
 }
@@ -92,6 +106,9 @@ pub struct Model {
     timers: Timers,
     /// The number of upcoming timers that run one per entry, because one of them has crashed the component.
     lone_timers: usize,
+    /// The term and the count of the latest entry of timers, if it was skipped and no timer has failed for it.
+    vain_entry: Option<(Term, u32)>,
+    vain_repeats: u32,
     /// The number of seats per event whose timers have run.
     lapsed: [u64; 4],
     here: BTreeMap<u8, Presence>,
@@ -111,7 +128,13 @@ pub struct Model {
 impl Model {
     /// Applies an entry to the model and compares the result with the reference machine. Returns the keys whose answers
     /// have changed, with their new answers.
-    pub fn follow(&mut self, entry: &Entry, applied: &Applied, machine: &Machine) -> Vec<(Key, Bytes)> {
+    pub fn follow(
+        &mut self,
+        entry: &Entry,
+        applied: &Applied,
+        is_skipped: bool,
+        machine: &Machine,
+    ) -> Vec<(Key, Bytes)> {
         if let Outcome::Level(level) = applied.outcome {
             self.level = level;
         }
@@ -120,7 +143,7 @@ impl Model {
             self.expire(entry.time_ms);
         }
         let has_hidden = self.held.len() < held;
-        self.apply(entry, applied, machine);
+        self.apply(entry, applied, is_skipped, machine);
         self.outside.check(applied, machine, &self.guests);
         std::mem::take(&mut self.outside.events).into_iter().for_each(|event| self.count(event));
         std::mem::take(&mut self.guests.events).into_iter().for_each(|event| self.count(event));
@@ -176,15 +199,34 @@ impl Model {
         self.timers.values().map(|(_, failures)| backoff_ms(*failures)).max().unwrap_or(0)
     }
 
+    /// Returns the cost of one call that exceeds its budget exactly when the timers of the next entry exceed theirs.
+    pub fn cost_of_timers(&self, count: Option<u32>, now_ms: u64) -> Cost {
+        let costs = self.next_costs(count, now_ms);
+        let before_last: u64 = costs.iter().rev().skip(1).map(|cost| TIMER_FUEL + cost.0).sum();
+        let together = Cost(before_last * (LIMIT / TIMER_ENTRY_BUDGET));
+        costs.into_iter().fold(together, Cost::max).min(Cost::FATAL)
+    }
+
+    /// Returns whether a call runs out of fuel at a level where each replica finds that out alone.
+    fn lacks_fuel(&self, cost: Cost) -> bool {
+        self.level < FeatureLevel::ANY_ENGINE && cost.0 > LIMIT
+    }
+
     fn count(&mut self, what: &'static str) {
         *self.counts.entry(what).or_default() += 1;
     }
 
-    fn apply(&mut self, entry: &Entry, applied: &Applied, machine: &Machine) {
+    fn apply(&mut self, entry: &Entry, applied: &Applied, is_skipped: bool, machine: &Machine) {
         let command = match &entry.payload {
             Payload::Data(data) => Some(Command::decode(data).expect("a command as it was written")),
             _ => None,
         };
+        match command {
+            Some(Command::AdvanceTime) => return self.apply_due(entry, None, is_skipped, machine),
+            Some(Command::RunTimers { count }) => return self.apply_due(entry, Some(count), is_skipped, machine),
+            _ => {}
+        }
+
         let reply = match &applied.outcome {
             Outcome::Written(reply @ (Ok(_) | Err(CommandError::Refused(_)))) => reply,
             Outcome::Answered { index, reply: reply @ (Ok(_) | Err(CommandError::Refused(_))), .. }
@@ -204,7 +246,9 @@ impl Model {
                 let exists = self.change_timer(name, action, entry.time_ms);
                 return assert_eq!(applied.outcome == Outcome::TimerChanged, exists, "at {}", entry.index);
             }
-            Outcome::NotUpgraded(UpgradeRefusal::Refused(reason)) => return self.not_upgraded(entry, reason),
+            Outcome::NotUpgraded(UpgradeRefusal::Refused(reason)) => {
+                return self.not_upgraded(entry, reason, is_skipped);
+            }
             Outcome::Upgraded { component, .. } => {
                 self.version = version_of(*component);
                 self.guests.upgraded(self.version);
@@ -217,20 +261,15 @@ impl Model {
                 let failing: Vec<_> = self.timers.extract_if(.., |_, (_, failures)| *failures > 0).collect();
                 self.timers.extend(failing.into_iter().map(|((_, name), timer)| ((entry.time_ms, name), timer)));
                 let orphaned = std::mem::take(&mut self.orphaned);
-                return orphaned.into_iter().for_each(|session| self.end(session, entry.time_ms));
+                return orphaned.into_iter().for_each(|session| self.end(session, false, entry.time_ms));
             }
-            Outcome::Ended { session, .. } => return self.end(*session, entry.time_ms),
+            Outcome::Ended { session, .. } => return self.end(*session, is_skipped, entry.time_ms),
             Outcome::Orphaned { session, .. } => return self.orphaned.extend([session]),
-            Outcome::Nothing if command == Some(Command::AdvanceTime) && !machine.settings().extended.timers => {
-                if self.timers.keys().any(|(at_ms, _)| *at_ms <= entry.time_ms) {
-                    self.count("timer: waits while timers are off");
-                }
-                return;
-            }
-            Outcome::Nothing if command == Some(Command::AdvanceTime) => return self.advance(entry.time_ms),
-            Outcome::Written(Err(_)) if command == Some(Command::AdvanceTime) => return self.skip_due(entry.time_ms),
             _ => return,
         };
+        if is_skipped {
+            return assert_eq!(*reply, Err(CommandError::Refused(OUT_OF_FUEL.to_owned())), "at {}", entry.index);
+        }
         match command.expect("only commands have replies") {
             Command::WriteData { write, .. } => {
                 let written = codec::decode(reply.as_ref().expect("a result")).expect("a result as it was written");
@@ -348,10 +387,13 @@ impl Model {
         self.timers.insert((at_ms, handler.timer()), (Timer::Outside(handler), 0));
     }
 
-    fn not_upgraded(&mut self, entry: &Entry, reason: &str) {
+    fn not_upgraded(&mut self, entry: &Entry, reason: &str, is_skipped: bool) {
         let Payload::Upgrade(upgrade) = &entry.payload else { panic!("{entry:?}") };
         let version = version_of(upgrade.to);
-        if hand_over(version) != HandOver::Refused && !reason.contains(UNDELIVERED) {
+        if reason.contains(USED_UP) {
+            let lacks_fuel = self.lacks_fuel(Cost::of_upgrade(true, version, entry.index.0));
+            assert!(is_skipped || lacks_fuel, "entry {} is refused: {reason}", entry.index);
+        } else if hand_over(version) != HandOver::Refused && !reason.contains(UNDELIVERED) {
             assert!(!self.guests.allows(version), "entry {} is refused: {reason}", entry.index);
             if version > self.version {
                 self.count("index: an upgrade is refused for a duplicate");
@@ -392,6 +434,10 @@ impl Model {
             }
             self.count("claims: admitted");
         }
+        if self.lacks_fuel(Cost::of_call(tag, self.version)) {
+            self.count("fuel: a service refuses without a verdict");
+            return Err(OUT_OF_FUEL);
+        }
         let returned = match (&function[..], &arguments[..]) {
             ("register", _) => {
                 let team = if is_described { team_of(sender.claims.values("team")) } else { 0 };
@@ -414,7 +460,9 @@ impl Model {
                     let until_ms = entry.time_ms + HOLD_MS;
                     let ticket = Ticket { event, id: entry.index.0, seats: *seats, until_ms };
                     self.held.push(ticket);
-                    self.timers.insert((until_ms, timer_of(event, entry.index.0)), (Timer::Hold(ticket), 0));
+                    for ticket in burst(tag, ticket.id).map(|id| Ticket { id, seats: 1, ..ticket }).chain([ticket]) {
+                        self.timers.insert((until_ms, timer_of(event, ticket.id)), (Timer::Hold(ticket), 0));
+                    }
                     if is_mass_expiry(tag) && self.level >= FeatureLevel::PRESENT_TIME {
                         self.count("service: mass expiry");
                     }
@@ -460,44 +508,91 @@ impl Model {
         self.held.retain(|ticket| ticket.until_ms > now_ms);
     }
 
-    fn timers_per_entry(&self) -> usize {
-        let is_by_fuel = self.level >= FeatureLevel::TIMER_RETRIES;
-        (if is_by_fuel { MAX_TIMER_ENTRY_FUEL / TIMER_FUEL } else { MAX_TIMERS_PER_ENTRY }) as usize
+    fn max_timers(&self, count: Option<u32>) -> usize {
+        let most =
+            if self.level >= FeatureLevel::TIMER_RETRIES { MAX_TIMERS_PER_ENTRY } else { EARLY_TIMERS_PER_ENTRY };
+        count.unwrap_or(most) as usize
     }
 
-    fn advance(&mut self, now_ms: u64) {
-        self.expire(now_ms);
-        let most = if self.lone_timers == 0 { self.timers_per_entry() } else { 1 };
-        let mut called = 0;
-        while called < most
-            && let Some((timer, failures)) = self.take_due(now_ms)
-        {
-            if timer.fails(now_ms) {
-                self.failed(timer, failures, now_ms);
-            } else {
-                match timer {
-                    Timer::Hold(ticket) => self.lapsed[usize::from(ticket.event)] += u64::from(ticket.seats),
-                    Timer::Outside(handler) => self.outside.handled(handler, now_ms),
-                }
-                if failures > 0 {
-                    self.count("service: the retry of a timer succeeds");
-                }
+    fn due(&self, now_ms: u64) -> impl Iterator<Item = Timer> {
+        self.timers.iter().take_while(move |((at_ms, _), _)| *at_ms <= now_ms).map(|(_, (timer, _))| *timer)
+    }
+
+    /// Returns the costs of the timers that the next entry runs, unless it is skipped.
+    fn next_costs(&self, count: Option<u32>, now_ms: u64) -> Vec<Cost> {
+        let most = if self.lone_timers == 0 { self.max_timers(count) } else { 1 };
+        let ends_by_fuel = (FeatureLevel::TIMER_RETRIES..FeatureLevel::ANY_ENGINE).contains(&self.level);
+
+        let mut costs = Vec::new();
+        let mut fuel = 0;
+        for timer in self.due(now_ms).take(most) {
+            let cost = timer.cost(self.version, now_ms);
+            costs.push(cost);
+            fuel += TIMER_FUEL + cost.0;
+            if ends_by_fuel && fuel >= MAX_TIMER_ENTRY_FUEL {
+                break;
             }
-            called += 1;
         }
-        self.count(if called == 0 { "service: nothing was due" } else { "service: lapsed" });
+        costs
     }
 
-    /// Handles a timer that crashed the component. If several were due, the next entries run one each.
-    fn skip_due(&mut self, now_ms: u64) {
-        self.expire(now_ms);
-        let due = self.timers.keys().filter(|(at_ms, _)| *at_ms <= now_ms).count().min(self.timers_per_entry());
-        if self.lone_timers == 0 && due > 1 {
-            self.count("service: several timers are suspects");
-            self.lone_timers = due;
+    /// Follows an entry that advances the time, and might say how many timers it runs.
+    fn apply_due(&mut self, entry: &Entry, count: Option<u32>, is_skipped: bool, machine: &Machine) {
+        if !machine.settings().extended.timers {
+            if self.due(entry.time_ms).count() > 0 {
+                self.count("timer: waits while timers are off");
+            }
+            return;
+        }
+
+        self.expire(entry.time_ms);
+        if is_skipped { self.skip_due(entry, count) } else { self.advance(count, entry.time_ms) }
+    }
+
+    fn advance(&mut self, count: Option<u32>, now_ms: u64) {
+        let costs = self.next_costs(count, now_ms);
+        for cost in &costs {
+            let (timer, failures) = self.take_due(now_ms).expect("a due timer");
+            if timer.fails(now_ms) || self.lacks_fuel(*cost) {
+                self.failed(timer, failures, now_ms);
+                continue;
+            }
+
+            match timer {
+                Timer::Hold(ticket) => self.lapsed[usize::from(ticket.event)] += u64::from(ticket.seats),
+                Timer::Outside(handler) => self.outside.handled(handler, now_ms),
+            }
+            if failures > 0 {
+                self.count("service: the retry of a timer succeeds");
+            }
+        }
+
+        self.count(if costs.is_empty() { "service: nothing was due" } else { "service: lapsed" });
+        if count.is_some() && costs.len() > 1 && self.due(now_ms).count() > 0 {
+            self.count("timer: a count of several leaves others waiting");
+        }
+    }
+
+    /// Follows a skipped entry of timers. If it could run only one, that one has failed. Otherwise the leader must
+    /// single the culprit out. Without a count, the next entries run one timer each.
+    fn skip_due(&mut self, entry: &Entry, count: Option<u32>) {
+        let due = self.due(entry.time_ms).count();
+        let suspects = due.min(self.max_timers(count));
+        if self.lone_timers > 0 || suspects <= 1 {
+            self.count("service: a verdict fails a timer");
+            if count == Some(1) && due > 1 {
+                self.count("timer: singled out");
+            }
+            let (timer, failures) = self.take_due(entry.time_ms).expect("only a due timer faults");
+            self.failed(timer, failures, entry.time_ms);
+        } else if let Some(count) = count {
+            self.count("timer: a shorter entry must follow");
+            let before = self.vain_entry.replace((entry.term, count));
+            self.vain_repeats += u32::from(before.is_some_and(|(term, before)| term == entry.term && before <= count));
+            assert!(self.vain_repeats <= MAX_VAIN_REPEATS, "the timers make no progress at {}", entry.index);
         } else {
-            self.count("service: a timer overflows the stack");
-            self.take_due(now_ms).into_iter().for_each(|(timer, failures)| self.failed(timer, failures, now_ms));
+            self.count("service: several timers are suspects");
+            self.lone_timers = suspects;
         }
     }
 
@@ -515,6 +610,7 @@ impl Model {
     fn take_due(&mut self, now_ms: u64) -> Option<(Timer, u32)> {
         let timer = self.timers.first_entry().filter(|timer| timer.key().0 <= now_ms)?;
         self.lone_timers = self.lone_timers.saturating_sub(1);
+        (self.vain_entry, self.vain_repeats) = (None, 0);
         let (timer, failures) = timer.remove();
         if let Timer::Outside(handler) = timer {
             self.outside.end(handler.id);
@@ -522,10 +618,13 @@ impl Model {
         Some((timer, failures))
     }
 
-    fn end(&mut self, session: SessionId, now_ms: u64) {
+    /// Deletes the rows of a session, even if the component does not get to count them.
+    fn end(&mut self, session: SessionId, is_skipped: bool, now_ms: u64) {
         self.expire(now_ms);
         let gone = self.here.extract_if(.., |_, here| here.owner == session).count() as u64;
-        self.left += gone;
+        if !is_skipped && !self.lacks_fuel(Cost::of_end(session.0, self.version)) {
+            self.left += gone;
+        }
         if gone > 0 {
             self.count("service: left");
         }
