@@ -11,6 +11,10 @@ fn fault() -> BackendFault {
     BackendFault { kind: GuestFault::Trap, message: "told to".to_owned() }
 }
 
+fn out_of_fuel() -> BackendFault {
+    BackendFault { kind: GuestFault::OutOfFuel, message: "it used up its fuel".to_owned() }
+}
+
 fn verdict(on: u64, ruling: &Ruling) -> Payload {
     Payload::Verdict(Verdict { on: Index(on), ruling: ruling.encode() }.into())
 }
@@ -48,9 +52,32 @@ impl Harness {
     }
 
     fn fail_on(&mut self, on: u64, budget: Budget) {
+        self.fail_with(on, budget, fault());
+    }
+
+    fn fail_with(&mut self, on: u64, budget: Budget, fault: BackendFault) {
         self.jobs.clear();
-        self.replica.apply_failed(ApplyFailure { on: Index(on), budget, fault: fault() });
+        self.replica.apply_failed(ApplyFailure { on: Index(on), budget, fault });
         self.settle();
+    }
+
+    /// This leader's engine lacks fuel for an entry of an earlier term, even in the retry, and so does that of `THREE`.
+    fn majority_lacks_fuel(&mut self, on: u64) {
+        self.fail_with(on, Budget::Repeated, out_of_fuel());
+        assert_eq!(self.runs(), [(vec![on], Budget::Relaxed, vec![])]);
+        self.fail_with(on, Budget::Relaxed, out_of_fuel());
+        self.receive_with(THREE, self.term(), Message::HeartbeatReply { round: 0 }, Some(retry(on, false)));
+        self.settle();
+    }
+
+    /// Asserts that this replica blames its engine for an entry, and neither leads, applies nor answers.
+    fn assert_beyond_margin(&mut self, on: u64) {
+        assert_eq!(self.replica.exceeded_margin(), Some(&(Index(on), out_of_fuel())));
+        assert!(!self.replica.raft().is_leader());
+        self.query(1);
+        self.settle();
+        assert_eq!(self.answer(1), Some(&Err(RequestError::Quarantined)));
+        assert_eq!((self.runs(), self.verdicts()), (vec![], vec![]));
     }
 
     /// The verdicts in the log.
@@ -317,4 +344,96 @@ fn a_replica_that_cannot_apply_an_entry_gets_a_snapshot_and_then_stops() {
     harness.replica.apply_failed(ApplyFailure { on: Index(3), budget: Budget::Relaxed, fault: fault() });
     let stop = harness.replica.effects(harness.now()).stop.unwrap();
     assert!(stop.contains("crashed on entry 3"), "{stop}");
+}
+
+#[test]
+fn the_client_of_a_service_gets_the_machines_reply_to_a_skipped_call() {
+    let mut harness = Harness::alone(settings()).of_kind(true);
+    harness.write(1, "a");
+    harness.settle();
+    let index = harness.last();
+    harness.fail_with(index.0, Budget::Configured, out_of_fuel());
+    assert_eq!(harness.runs()[0].2, [(index, Ruling::Skip(out_of_fuel()))]);
+    assert_eq!(harness.answer(1), None);
+
+    let position = LogPosition::new(Term(harness.term()), index);
+    let outcome = Outcome::Written(Err(CommandError::Refused("out of fuel".to_owned())));
+    let applied = Applied { position, outcome, changed: vec![], events: vec![], chain: chain_at(index) };
+    harness.replica.applied(vec![applied], Duration::ZERO);
+    harness.settle();
+    assert_eq!(harness.answer(1), Some(&Ok((index, Err("out of fuel".to_owned())))));
+}
+
+#[test]
+fn a_follower_beyond_the_margin_stops_at_an_entry_within_its_apply_limit() {
+    for is_service in [false, true] {
+        let mut harness = Harness::following().of_kind(is_service);
+        harness.receive_with(TWO, 2, Message::Heartbeat { commit: Index(5), round: 1 }, directive(3, 0, None));
+        harness.settle();
+        harness.fail_with(3, Budget::Relaxed, out_of_fuel());
+        harness.assert_beyond_margin(3);
+    }
+}
+
+#[test]
+fn a_leader_beyond_the_margin_skips_no_entry_within_its_former_apply_limit() {
+    for is_service in [false, true] {
+        let mut harness = Harness::new_leader().of_kind(is_service);
+        harness.replica.apply_control.apply_limit = Index(3);
+        harness.majority_lacks_fuel(3);
+        harness.assert_beyond_margin(3);
+    }
+}
+
+#[test]
+fn a_leader_beyond_the_margin_skips_no_entry_within_its_record() {
+    let mut backend = Harness::new_leader();
+    backend.replica.recall_applied(Index(3));
+    backend.majority_lacks_fuel(3);
+    backend.assert_beyond_margin(3);
+
+    let mut service = Harness::new_leader().of_kind(true);
+    service.replica.check_replay(Index(3), chain_at(Index(3)));
+    service.majority_lacks_fuel(3);
+    assert!(service.replica.contradicts_record());
+    assert_eq!(service.verdicts(), []);
+}
+
+#[test]
+fn a_follower_beyond_the_margin_does_not_vote_to_skip_an_entry_within_its_record() {
+    let mut harness = Harness::following();
+    harness.replica.recall_applied(Index(3));
+    harness.receive_with(TWO, 2, Message::Heartbeat { commit: Index(5), round: 1 }, directive(2, 0, Some(3)));
+    harness.settle();
+    harness.fail_with(3, Budget::Relaxed, out_of_fuel());
+    assert_eq!(harness.retry(), None);
+    harness.assert_beyond_margin(3);
+}
+
+#[test]
+fn a_majority_beyond_the_margin_skips_an_entry_that_is_not_known_to_be_applied() {
+    for is_service in [false, true] {
+        let mut harness = Harness::new_leader().of_kind(is_service);
+        harness.replica.recall_applied(Index(2));
+        harness.majority_lacks_fuel(3);
+        assert_eq!(harness.verdicts(), [(3, Ruling::Skip(out_of_fuel()))]);
+        assert_eq!(harness.replica.quarantine(), None);
+    }
+}
+
+#[test]
+fn a_slow_follower_whose_retry_fails_after_the_verdict_follows_that() {
+    for ruling in [Ruling::Skip(out_of_fuel()), Ruling::Keep] {
+        let mut harness = Harness::following();
+        harness.receive_with(TWO, 2, Message::Heartbeat { commit: Index(5), round: 1 }, directive(2, 0, Some(3)));
+        harness.settle();
+        let prev = LogPosition::new(Term(2), Index(5));
+        let append = Message::Append { prev, entries: vec![entry(2, 6, verdict(3, &ruling))], commit: Index(6) };
+        harness.receive_with(TWO, 2, append, directive(6, 6, None));
+        harness.settle();
+
+        harness.fail_with(3, Budget::Relaxed, out_of_fuel());
+        assert_eq!(harness.replica.quarantine(), None);
+        assert_eq!(harness.runs(), [(vec![3, 4, 5, 6], Budget::Relaxed, vec![(Index(3), ruling)])]);
+    }
 }

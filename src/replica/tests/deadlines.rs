@@ -11,7 +11,12 @@ fn raise_level(harness: &mut Harness) {
 }
 
 pub(super) fn is_advance(payload: &Payload) -> bool {
-    matches!(payload, Payload::Data(data) if Command::decode(data) == Ok(Command::AdvanceTime))
+    matches!(command_of(payload), Some(Command::AdvanceTime | Command::RunTimers { .. }))
+}
+
+fn command_of(payload: &Payload) -> Option<Command> {
+    let Payload::Data(data) = payload else { return None };
+    Command::decode(data).ok()
 }
 
 impl Harness {
@@ -44,6 +49,21 @@ fn the_leader_advances_time_at_the_first_tick_after_the_deadline() {
     harness.replica.deadline_changed(Some(deadline_ms));
     harness.tick();
     assert_eq!(harness.advances().len(), 2, "a deadline in the past is due at once");
+}
+
+#[test]
+fn the_leader_proposes_the_count_of_timers_that_its_machine_has_reported() {
+    let mut harness = Harness::alone(settings());
+    raise_level(&mut harness);
+    for count in [None, Some(16), Some(1)] {
+        harness.replica.timers_per_entry_changed(count);
+        harness.replica.deadline_changed(Some(0));
+        harness.tick();
+        harness.run_jobs();
+    }
+
+    let commands: Vec<_> = harness.disk.entries().filter_map(|entry| command_of(&entry.payload)).collect();
+    assert_eq!(commands, [Command::AdvanceTime, Command::RunTimers { count: 16 }, Command::RunTimers { count: 1 }]);
 }
 
 #[test]

@@ -145,3 +145,37 @@ fn overdue_timers_wait_for_the_seed() {
     harness.tick();
     assert_eq!(harness.last(), before.next().next(), "the seed, and then the time");
 }
+
+/// Lets a cluster of one rise to a level.
+fn rise_to(harness: &mut Harness, level: FeatureLevel) {
+    harness.replica.levels.own = level;
+    harness.tick();
+    harness.run_jobs();
+    assert_eq!(harness.replica.feature_level(), level);
+}
+
+#[test]
+fn a_snapshot_covers_the_calls_that_replay_only_on_their_own_engine() {
+    for is_service in [false, true] {
+        let mut harness = Harness::alone(settings()).of_kind(is_service);
+        harness.write(1, "a");
+        harness.settle();
+        harness.run_jobs();
+        rise_to(&mut harness, FeatureLevel(8));
+        assert_eq!(harness.snapshot_requests, []);
+
+        rise_to(&mut harness, FeatureLevel::ANY_ENGINE);
+        let covered: Vec<_> = harness.snapshot_requests.iter().map(|meta| meta.position.index).collect();
+        assert_eq!(covered, [harness.last()]);
+    }
+}
+
+#[test]
+fn a_new_cluster_takes_no_snapshot_for_its_level() {
+    let mut harness = Harness::alone(settings());
+    rise_to(&mut harness, FeatureLevel::ANY_ENGINE);
+    harness.write(1, "a");
+    harness.settle();
+    harness.run_jobs();
+    assert_eq!(harness.snapshot_requests, []);
+}

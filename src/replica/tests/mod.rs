@@ -151,6 +151,13 @@ impl Harness {
         harness
     }
 
+    fn of_kind(mut self, is_service: bool) -> Self {
+        if is_service {
+            self.replica.runs_service();
+        }
+        self
+    }
+
     /// Wins an election with the vote of `TWO`.
     fn win_election(&mut self) {
         self.tick_until(RoleName::PreCandidate);
@@ -383,7 +390,7 @@ fn outcome(entry: &Entry) -> (Outcome, Vec<Key>) {
         Ok(Command::RaiseLevel { level }) => (Outcome::Level(level), vec![]),
         Ok(Command::ChangeSettings { changes, .. }) => (Outcome::SettingsChanged(changes), vec![]),
         Ok(Command::ChangeTimer { .. }) => (Outcome::NoSuchTimer, vec![]),
-        Ok(Command::AdvanceTime) => (Outcome::Nothing, vec![Key::from_static(b"due")]),
+        Ok(Command::AdvanceTime | Command::RunTimers { .. }) => (Outcome::Nothing, vec![Key::from_static(b"due")]),
         Ok(
             Command::Write { .. }
             | Command::WriteBy { .. }
