@@ -114,8 +114,8 @@ pub enum Request {
         peer: String,
         /// The new backend.
         upgrade: UpgradeCluster,
-        /// Time to wait for the upgrade once the nodes have received the component, in milliseconds, at most
-        /// [`MAX_REQUEST_TIMEOUT_MS`].
+        /// Time to wait for the upgrade once the nodes have received the component, in milliseconds, at most an
+        /// hour. Nodes before 0.5.0 wait for at most [`MAX_REQUEST_TIMEOUT_MS`].
         timeout_ms: u64,
     },
     /// Runs another backend as a canary beside this peer's own and compares their results. The peer must be a follower,

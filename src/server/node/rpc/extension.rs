@@ -127,7 +127,7 @@ impl Listener {
                 self.restore(peers, changes, reader).await.unwrap_or(Err(RequestError::Unknown)).map(WireReply::Public)
             }
             ExtensionRequest::UpgradeFrom { peer, from, upgrade, timeout_ms } => {
-                let upgrading = self.upgrade(peer, Some(from), upgrade, timeout_ms.min(MAX_REQUEST_TIMEOUT_MS), reader);
+                let upgrading = self.upgrade(peer, Some(from), upgrade, timeout_ms, reader);
                 task::boxed(upgrading).await.unwrap_or(Err(RequestError::Unknown)).map(WireReply::Public)
             }
             ExtensionRequest::TryUpgrade { peer, upgrade, timeout_ms } => {

@@ -25,6 +25,9 @@ use crate::util::task;
 /// How long a client may take to upload a component.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Maximum time for which a client waits for an upgrade, in milliseconds. Moving a large state can take minutes.
+const MAX_UPGRADE_TIMEOUT_MS: u64 = 3_600_000;
+
 /// How long a leader may take to confirm its leadership before a client may delete the cluster, in milliseconds.
 const AUTHORIZE_TIMEOUT_MS: u64 = 5_000;
 
@@ -41,7 +44,6 @@ impl Listener {
             Request::Create(create) => self.create(create, reader).await?,
             Request::Restore { peers } => self.restore(peers, Vec::new(), reader).await?,
             Request::Upgrade { peer, upgrade, timeout_ms } => {
-                let timeout_ms = timeout_ms.min(MAX_REQUEST_TIMEOUT_MS);
                 self.upgrade(peer, None, upgrade, timeout_ms, reader).await?
             }
             Request::Canary { peer, canary } => self.canary(peer, canary, reader).await?,
@@ -197,6 +199,7 @@ impl Listener {
         if let Err(error) = check_migration(&upgrade) {
             return Ok(Err(error));
         }
+        let timeout_ms = timeout_ms.min(MAX_UPGRADE_TIMEOUT_MS);
         let plan = match self.coordinator.plan_upgrade(&peer, timeout_ms).await {
             Ok(plan) => plan,
             Err(error) => return Ok(Err(error)),
