@@ -34,11 +34,6 @@ impl GuestFault {
             Self::BrokenContract => "contract",
         }
     }
-
-    /// Whether the guest has exhausted something of which another engine might count less.
-    pub(crate) fn is_counted_by_engine(self) -> bool {
-        matches!(self, Self::OutOfFuel | Self::StackOverflow)
-    }
 }
 
 impl fmt::Display for GuestFault {

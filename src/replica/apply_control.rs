@@ -169,8 +169,15 @@ impl Replica {
     /// Whether an entry is known to have been applied, so that only this replica's engine can have failed on it.
     fn blames_own_engine(&self, on: Index, fault: &BackendFault) -> bool {
         let was_applied = on <= self.apply_control.apply_limit.max(self.apply_control.recorded);
-        // A lossy backend fails for what it has lost, and on every replica.
-        was_applied && fault.kind.is_counted_by_engine() && !self.divergence.are_snapshots_lossy
+        // The apply limit also passes an entry whose verdict was committed during the retry.
+        was_applied && !self.raft.has_verdict(on) && self.depends_on_engine(fault)
+    }
+
+    /// Whether another engine might not have this fault. Those are the only ones that a service has. A lossy backend
+    /// fails for what it has lost, and on every engine.
+    pub(super) fn depends_on_engine(&self, fault: &BackendFault) -> bool {
+        let is_counted = matches!(fault.kind, GuestFault::OutOfFuel | GuestFault::StackOverflow);
+        self.snapshots.is_service() || is_counted && !self.divergence.are_snapshots_lossy
     }
 
     /// Reports that the machine ended a batch early, before the entry `next`. All earlier entries must already have

@@ -43,7 +43,7 @@ impl Replica {
     #[must_use]
     pub fn exceeded_margin(&self) -> Option<&(Index, BackendFault)> {
         let unable_at = self.divergence.unable_at.as_ref();
-        unable_at.filter(|(on, fault)| self.quarantine() == Some(*on) && fault.kind.is_counted_by_engine())
+        unable_at.filter(|(on, fault)| self.quarantine() == Some(*on) && self.depends_on_engine(fault))
     }
 
     /// Reports whether the backend is known to change when it is restored from a snapshot.

@@ -63,7 +63,7 @@ impl EventLoop {
     }
 }
 
-/// Describes a peer that lacks fuel or stack for an entry that was applied before, and what the operator should do.
+/// Describes a peer whose engine fails on an entry that was applied before, and what the operator should do.
 fn exceeded_margin(name: &str, on: Index, fault: GuestFault) -> String {
     format!(
         "it cannot apply entry {on} ({fault}), which was applied before, so it answers nothing and keeps its files. Its \
