@@ -236,6 +236,15 @@ impl Command {
         if let Self::WithClaims { write, .. } = self { *write } else { self }
     }
 
+    /// What a write without claims has for the component.
+    pub(super) fn data(&self) -> Option<&Bytes> {
+        match self {
+            Self::Write { data } | Self::WriteBy { data, .. } => Some(data),
+            Self::WriteOnce { data, .. } | Self::SessionWrite { data, .. } => Some(data),
+            _ => None,
+        }
+    }
+
     /// The session of a session write.
     pub(super) fn writer(&self) -> Option<SessionId> {
         match self {

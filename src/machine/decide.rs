@@ -46,6 +46,12 @@ impl Machine {
         };
 
         let at = Moment { index: entry.index.0, time_ms: entry.time_ms };
+        if let (Some(Ruling::Skip(fault)), Some(service)) = (ruling, self.service())
+            && let Some(data) = command.data()
+        {
+            service.record_skipped_command(data, at, fault);
+        }
+
         let step = match command {
             Command::Write { data } => {
                 let caller = caller(self.instance.reads_caller(), None, || None);

@@ -18,7 +18,7 @@ pub struct LogRecord {
     /// The function of a service, or the kind of call of a backend, such as `apply`. A failed attempt has
     /// `outbound.request` or `outbound.push`.
     pub function: String,
-    /// `None` for a backend, and for a failed attempt.
+    /// `None` for a backend, for a failed attempt, and for a command that only another peer has run.
     pub caller: Option<LogCaller>,
     /// The entry of the command, or the last entry that the query saw.
     pub index: Index,

@@ -114,6 +114,7 @@ impl Service {
         })?;
 
         if let Some(timer) = failed {
+            self.record_skipped(Invocation::Timer { name: &timer.name, data: &timer.data }, at, fault);
             let reason = self.refusal_of(fault).unwrap_or_else(|| "it has overflowed the stack".to_owned());
             self.timer_failed(at, timer, &reason, &mut changed)?;
         }
@@ -142,6 +143,7 @@ impl Service {
     pub(crate) fn skip_end(&mut self, at: Moment, session: u64, fault: &BackendFault) -> Result<Vec<Key>, Fault> {
         let mut changed = Changed::default();
         self.change(&mut changed, |overlay| overlay.end_session(session))?;
+        self.record_skipped(Invocation::SessionEnded { session, deleted: &[] }, at, fault);
         warn_of_failed_end(at, session, &fault.to_refusal());
         Ok(changed.into_keys())
     }

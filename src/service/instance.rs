@@ -10,7 +10,7 @@ use crate::component::{
 };
 use crate::description::Description;
 use crate::feature_level::FeatureLevel;
-use crate::interface::Interface;
+use crate::interface::{CallRef, Interface};
 use crate::protocol::{BackendFault, GuestFault, TimerAction};
 use crate::service::call::changes::Changed;
 use crate::service::call::component::{Called, Component};
@@ -20,7 +20,7 @@ use crate::service::outside::emitted::Emitted;
 use crate::service::state::snapshot::Reader;
 use crate::service::timer_pace::TimerPace;
 use crate::service::upgrade::has_rows;
-use crate::service::{State, StoreError, Trace, View, ViewAnswer};
+use crate::service::{Invocation, State, StoreError, Trace, View, ViewAnswer};
 use crate::settings::Budgets;
 
 /// This much fuel takes about as long as writing one byte.
@@ -206,6 +206,20 @@ impl Service {
             // It is the host's memory that a result has exceeded, so the call has not crashed.
             GuestFault::OutOfMemory => Some(fault.message.clone()),
             GuestFault::Trap | GuestFault::OutOfFuel | GuestFault::BrokenContract => Some(fault.to_refusal()),
+        }
+    }
+
+    /// Notes a command that a verdict has skipped, so that every replica's logs have its failure.
+    pub(crate) fn record_skipped_command(&self, data: &Bytes, at: Moment, fault: &BackendFault) {
+        if let Ok(CallRef { function, .. }) = CallRef::decode(data) {
+            self.record_skipped(Invocation::Call { function, arguments: Vec::new() }, at, fault);
+        }
+    }
+
+    pub(super) fn record_skipped(&self, invocation: Invocation<'_>, at: Moment, fault: &BackendFault) {
+        // The others are counted with the entries that were skipped, or are no crashes.
+        if !matches!(fault.kind, GuestFault::StackOverflow | GuestFault::OutOfMemory) {
+            self.component.functions.record_skipped(invocation, at, fault);
         }
     }
 

@@ -48,7 +48,10 @@ pub(super) fn fault_and_cause(
     };
     let cause = bounded(&match kind {
         GuestFault::Trap => cause_of_trap(guest, error, &what, &stderr_tail),
-        GuestFault::OutOfFuel => lack_of_fuel(guest),
+        GuestFault::OutOfFuel => {
+            let (call, fuel) = guest.fuel_budget();
+            lack_of_fuel(call, fuel)
+        }
         _ => what.clone(),
     });
     guest.fail(kind, cause.clone());
@@ -101,8 +104,8 @@ fn cause_of_trap(guest: &mut HostState, error: &wasmtime::Error, what: &str, std
     }
 }
 
-fn lack_of_fuel(guest: &HostState) -> String {
-    let (call, fuel) = guest.fuel_budget();
+/// The cause of a call that has run out of this much fuel.
+pub(super) fn lack_of_fuel(call: &str, fuel: u64) -> String {
     let budget = match call {
         "apply" | "expire-session" | "due" | "next" => "apply",
         "query" | "version" => "query",

@@ -198,6 +198,11 @@ impl Meter {
         is_first
     }
 
+    /// Whether a call has run for this entry, or for a later one.
+    pub(super) fn has_run(&self, index: u64) -> bool {
+        self.latest_entry.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|(latest, _)| latest >= index)
+    }
+
     pub(super) fn record_service_call(&self, is_rolled_back: bool) {
         let calls = if is_rolled_back { &self.rolled_back_calls } else { &self.fresh_calls };
         calls.fetch_add(1, Ordering::Relaxed);

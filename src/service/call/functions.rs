@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::component::{Budget, Fault, Key};
+use crate::component::{Budget, Fault, Key, Moment};
 use crate::description::Description;
 use crate::interface::{Interface, Value};
+use crate::protocol::BackendFault;
 use crate::service::Transaction;
 use crate::settings::Budgets;
 
@@ -47,6 +48,10 @@ pub trait Functions: Send + Sync {
     fn for_trials(&self) -> Option<Arc<dyn Functions>> {
         None
     }
+
+    /// Adds a call that a verdict has skipped to the statistics and logs, unless this replica has run it. Its arguments
+    /// are left out.
+    fn record_skipped(&self, _invocation: Invocation<'_>, _at: Moment, _fault: &BackendFault) {}
 
     /// Calls the component in a fresh instance, within this transaction. `budget` applies if the transaction
     /// [has verdicts](Transaction::has_verdicts). Any other gets the configured budget.
@@ -117,7 +122,7 @@ pub struct Completed {
     pub transaction: Box<Transaction>,
     /// The return value, or why the call was aborted.
     pub result: Result<Returned, String>,
-    /// The fuel used.
+    /// The fuel used. With verdicts, that excludes the start of the instance.
     pub fuel: u64,
 }
 

@@ -24,7 +24,7 @@ use crate::protocol::BackendFault;
 use crate::service::{Completed, Functions, Invocation, Returned, StoreError, Transaction};
 use crate::settings::Budgets;
 use crate::types::ClusterId;
-use crate::wasm::call::{broken, depends_on_engine, fault, fault_and_cause, prepare};
+use crate::wasm::call::{broken, depends_on_engine, fault, fault_and_cause, lack_of_fuel, prepare};
 use crate::wasm::host_state::HostState;
 use crate::wasm::instrument::Obstacle;
 use crate::wasm::limits::{CALL_MEMORY_BYTES, InstanceLimits};
@@ -156,6 +156,7 @@ impl ServiceFunctions {
         };
         // A refusal names the setting, whatever this instance was given.
         store.data_mut().set_fuel_budget(configured_fuel);
+        let start_fuel = fuel.saturating_sub(store.get_fuel().expect("the engine counts fuel"));
         let called = started.and_then(|(instance, baseline)| {
             let returned = self.call(&mut store, &instance, invocation)?;
             Ok((returned, baseline.map(|baseline| (instance, baseline))))
@@ -188,7 +189,10 @@ impl ServiceFunctions {
                 None => reuse.put_back(reusable),
             }
         }
-        Ok(Attempt { completed: Completed { transaction, result, fuel: fuel.saturating_sub(left) }, lacked_room })
+
+        // Some engines charge for each byte of the first memory, which can be thousands of times a timer's own fuel.
+        let fuel = fuel.saturating_sub(left).saturating_sub(if transaction.has_verdicts() { start_fuel } else { 0 });
+        Ok(Attempt { completed: Completed { transaction, result, fuel }, lacked_room })
     }
 
     fn call(
@@ -318,6 +322,21 @@ impl Functions for ServiceFunctions {
         }))
     }
 
+    fn record_skipped(&self, invocation: Invocation<'_>, at: Moment, fault: &BackendFault) {
+        if self.meter.has_run(at.index) {
+            return;
+        }
+
+        // The verdict has only what the caller may learn.
+        let (call, fuel) = self.kind(&invocation, false);
+        let cause = match fault.kind {
+            GuestFault::OutOfFuel => lack_of_fuel(call, fuel),
+            _ => fault.message.clone(),
+        };
+        let recording = Recording::begin(&invocation, at, false, self.description().map(Arc::as_ref));
+        recording.finish_skipped(fault.kind, cause, &self.meter, self.runner);
+    }
+
     fn run(
         &self,
         invocation: Invocation<'_>,
@@ -326,7 +345,8 @@ impl Functions for ServiceFunctions {
     ) -> Result<Completed, Fault> {
         // Without verdicts, each replica finds out alone whether a call exceeds its limits, so all need the same ones.
         let budget = if transaction.has_verdicts() { budget } else { Budget::Configured };
-        let mut recording = Recording::begin(&invocation, &transaction, self.description().map(Arc::as_ref));
+        let (at, is_query) = (transaction.context().at, transaction.is_read_only());
+        let mut recording = Recording::begin(&invocation, at, is_query, self.description().map(Arc::as_ref));
         let result = self.run_with_room(invocation, transaction, budget, &mut recording);
         if !self.is_silent {
             recording.finish(&result, &self.meter, self.runner);

@@ -1,4 +1,4 @@
-//! The messages and the entry for the deadlines of sessions. `formats` says what to do if they change.
+//! The messages and the entries for the deadlines of sessions and timers. `formats` says what to do if they change.
 
 use std::path::Path;
 
@@ -21,5 +21,6 @@ fn deadlines() {
     golden.add_each("request", requests.map(<WireMultiplexedRequest>::Extension));
     golden.add("event", &WireSessionEvent::Extension(DeadlineEvent::WriteDropped { seq: 2 }));
     golden.add("command", &Command::DroppedWrite { session: SessionId(3), seq: 2, acked_up_to: 1 });
+    golden.add("timers", &Command::RunTimers { count: 300 });
     golden.check(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/server/node/tests/deadlines.golden"));
 }

@@ -1,11 +1,11 @@
 //! Records a call of a service in its peer's statistics and logs. A call without output reads the clock twice, and
 //! allocates nothing.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::description::Description;
 use crate::interface::Value;
-use crate::machine::{CallerKind, Fault, Moment};
+use crate::machine::{CallerKind, Fault, GuestFault, Moment};
 use crate::protocol::{LogCaller, LogLevel, LogRecord, LogScope};
 use crate::service::{Completed, Invocation, Returned, Transaction};
 use crate::types::Index;
@@ -30,7 +30,8 @@ pub(super) struct Recording<'a> {
 impl<'a> Recording<'a> {
     pub(super) fn begin(
         invocation: &Invocation<'a>,
-        transaction: &Transaction,
+        Moment { index, time_ms }: Moment,
+        is_query: bool,
         description: Option<&'a Description>,
     ) -> Self {
         // No function of an interface has a dot in its name.
@@ -44,8 +45,6 @@ impl<'a> Recording<'a> {
         };
         // Timers are counted by their kinds, since their names are unbounded.
         let handler = timer.and_then(|name| description?.timer_kind(name)).map(|kind| kind.name.as_str());
-        let is_query = transaction.is_read_only();
-        let Moment { index, time_ms } = transaction.context().at;
         Self { function, timer, handler, is_query, index, time_ms, began: Instant::now(), fuel: 0, output: None }
     }
 
@@ -82,21 +81,37 @@ impl<'a> Recording<'a> {
         }
     }
 
+    /// Records the failure of a call that only another replica has run.
+    pub(super) fn finish_skipped(self, fault: GuestFault, cause: String, meter: &Meter, runner: InstanceId) {
+        if !meter.is_first_run(runner, self.index, self.index) {
+            return;
+        }
+
+        meter.record_service_crash();
+        if let Some(counters) = meter.function(self.function, self.handler, false, self.index) {
+            counters.record(Ending::Failure { fault, time_ms: self.time_ms }, 0, Duration::ZERO);
+        }
+        meter.log(LogScope::Replicated).append(vec![self.error_record(Some(fault), cause)]);
+    }
+
     /// Any other call that the host aborts has a caller, who learns the reason.
     fn refusal_of_timer(&self, result: &Result<Completed, Fault>) -> Option<LogRecord> {
-        let timer = self.timer?;
         let Ok(Completed { result: Err(reason), .. }) = result else { return None };
         let has_crashed = self.output.as_ref().is_some_and(|output| output.failure().is_some());
-        (!has_crashed).then(|| LogRecord {
+        (self.timer.is_some() && !has_crashed).then(|| self.error_record(None, reason.clone()))
+    }
+
+    fn error_record(&self, failure: Option<GuestFault>, text: String) -> LogRecord {
+        LogRecord {
             time_ms: self.time_ms,
             level: LogLevel::Error,
             function: self.function.to_owned(),
-            caller: Some(LogCaller::Timer(timer.to_owned())),
+            caller: self.timer.map(|timer| LogCaller::Timer(timer.to_owned())),
             index: Index(self.index),
             last_index: Index(self.index),
-            failure: None,
-            text: reason.clone(),
-        })
+            failure,
+            text,
+        }
     }
 
     fn ending(&self, result: &Result<Completed, Fault>) -> Ending {
