@@ -10,26 +10,33 @@ use tokio::runtime::Builder;
 use tokio::time::{sleep, timeout};
 use zraft::{Cluster, ServiceApi, Updates};
 
-use crate::archive::json;
+use crate::archive::{json, start_with_target};
 use crate::harness::{MAX_WORK, Nodes, until};
 use crate::other_systems::with_refused_calls;
 use crate::out_of_fuel::{open_worker, until_verdicts, worker};
 use crate::service_state::snapshot;
 
 /// Enough timers for several entries of the largest size.
-const SEATS: u32 = 1_500;
+const SEATS: u32 = 1_000;
 
 /// The turns of the worker's loop in a call, which take several times the fuel of the dearer start.
 const TURNS: &str = "2000";
 
 #[test]
 fn a_sale_after_a_burst_of_timers_is_replayed_on_a_dearer_engine() {
-    let mut nodes = Nodes::start(1);
+    let (mut nodes, target) = start_with_target(1);
+    let peer = nodes.list("seats", &[0]);
     nodes.create("seats", "seats", &["--timers", "off"]);
     until_verdicts(&nodes, "seats");
-    sell_after_burst(&nodes);
-    assert_eq!(snapshot(&nodes, 0), 0, "the whole log is left to replay");
+    nodes.run_ok(&["archive", "on", &peer]);
+    nodes.run_ok(&["archive", "status", "--wait", &peer]);
+    end_holds_at_once(&nodes);
+    sell(&nodes);
+    nodes.run_ok(&["archive", "status", "--wait", &peer]);
 
+    // On a slow machine, a checkpoint leaves the restart little to replay. The archive's base precedes all timers.
+    let replay = ["replay", &target, "--peer", "seats", "--at", "latest", "--query", "sold", "gig"];
+    assert_eq!(with_refused_calls(|| nodes.run_ok(&replay)), SEATS.to_string());
     assert_sold_on_dearer_engine(&mut nodes);
 }
 
@@ -37,8 +44,9 @@ fn a_sale_after_a_burst_of_timers_is_replayed_on_a_dearer_engine() {
 fn reaching_level_9_takes_a_checkpoint_after_the_calls_that_depend_on_their_engine() {
     let mut nodes = Nodes::prepare(1);
     nodes.start_node_with(0, "feature_level = 8");
-    nodes.create("seats", "seats", &["--timers", "off"]);
-    sell_after_burst(&nodes);
+    nodes.create("seats", "seats", &[]);
+    nodes.run_ok(&["call", &nodes.list("seats", &[0]), "set-capacity", "gig", &SEATS.to_string()]);
+    sell(&nodes);
     let sale = nodes.until_equal("seats")[0]["applied"].as_u64().unwrap();
     assert_eq!(snapshot(&nodes, 0), 0);
 
@@ -97,8 +105,8 @@ fn start_on_dearer_engine(nodes: &mut Nodes, number: usize) {
     with_refused_calls(|| nodes.start_node(number));
 }
 
-/// Lets holds of all seats end at once, and then sells the seats. The timers must be off.
-fn sell_after_burst(nodes: &Nodes) {
+/// Holds all seats, and lets the holds end at once. The timers must be off.
+fn end_holds_at_once(nodes: &Nodes) {
     // Holds that come from calls would last half a minute.
     let mut lines =
         vec![json!({ "table": "events", "key": "gig", "row": { "capacity": SEATS, "held": SEATS, "sold": 0 } })];
@@ -114,12 +122,15 @@ fn sell_after_burst(nodes: &Nodes) {
     nodes.run_ok(&["data", "import", &peer, file.to_str().unwrap()]);
     nodes.run_ok(&["settings", &peer, "--timers", "on"]);
     until("all holds have ended", || nodes.run_ok(&["query", &peer, "free", "gig"]) == seats);
+}
 
+fn sell(nodes: &Nodes) {
+    let (peer, seats) = (nodes.list("seats", &[0]), SEATS.to_string());
     let ticket = json(&nodes.run_ok(&["call", &peer, "hold", "gig", &seats]));
     nodes.run_ok(&["call", &peer, "confirm", &ticket["id"].to_string()]);
 }
 
-/// Restarts a single node after [`sell_after_burst`].
+/// Restarts a single node after the sale.
 fn assert_sold_on_dearer_engine(nodes: &mut Nodes) {
     let fuel_of_query = |nodes: &Nodes| {
         let sold = nodes.run_ok(&["query", &nodes.list("seats", &[0]), "sold", "gig", "--timeout-ms", "60000"]);
