@@ -104,7 +104,9 @@ impl Replica {
     }
 
     fn update_health(&mut self) {
-        self.raft.set_health(self.health());
+        // Only a leader can keep an entry whose retry has passed, and no checkpoint unblocks this peer until then.
+        let least = if self.apply_control.passed_retry.is_some() { Health::Degraded } else { Health::Blocked };
+        self.raft.set_health(self.health().max(least));
     }
 
     /// Measures the lag, and hands leadership to a peer that is better off. `transferred_to` is the successor of a transfer
@@ -133,7 +135,7 @@ impl Replica {
 
         let is_due = has_waited || self.health() == Health::Blocked || self.is_behind();
         // If the machine has crashed on an entry, the verdict comes first. The next leader's would crash on it too.
-        if is_due && self.apply_control.has_no_failed_entry() {
+        if is_due && self.apply_control.has_no_failed_entry() && self.apply_control.passed_retry.is_none() {
             tracing::info!(me = %self.raft.id(), to = %successor, ?impairment, "handing over to a healthier peer");
             self.raft.transfer(successor).expect("this peer leads, the successor votes, and no transfer runs");
         }

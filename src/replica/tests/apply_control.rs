@@ -265,6 +265,19 @@ fn an_entry_is_retried_even_while_the_majority_is_unknown() {
 }
 
 #[test]
+fn a_follower_whose_retry_has_passed_takes_over_even_if_it_waits_for_a_checkpoint() {
+    let mut harness = Harness::following();
+    harness.receive_with(TWO, 2, Message::Heartbeat { commit: Index(5), round: 1 }, directive(2, 0, Some(3)));
+    harness.settle();
+    harness.run_jobs();
+    harness.replica.set_lacks_space(true);
+    harness.tick();
+
+    harness.receive_with(TWO, 2, Message::TimeoutNow, None);
+    assert_eq!(harness.replica.raft().status().role, RoleName::Candidate);
+}
+
+#[test]
 fn a_follower_retries_an_entry_and_rewinds_if_it_is_skipped() {
     let mut harness = Harness::following();
     let heartbeat = Message::Heartbeat { commit: Index(5), round: 1 };
