@@ -49,7 +49,7 @@ pub(crate) struct Restoration {
     /// The settings that override those of the backup.
     pub(crate) changes: Vec<Setting>,
     pub(crate) now_ms: u64,
-    /// The budget of a backend for the entries that the cluster is not known to have applied.
+    /// The budget for the entries of a stopped node.
     pub(crate) budget: Budget,
 }
 

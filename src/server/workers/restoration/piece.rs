@@ -41,8 +41,11 @@ impl Piece {
         Self { entries: entries.into(), is_settled: true, budget: Budget::Unlimited, rulings, chain, engine }
     }
 
-    /// Splits some entries of a backup at its last hash chain. A backend gets `later_budget` for those after it.
-    pub(crate) fn of_backup(header: &BackupHeader, mut settled: Vec<Entry>, later_budget: Budget) -> Vec<Self> {
+    /// Splits some entries of a backup at its last hash chain. Those of a stopped node get `node_budget`, even
+    /// up to its record: in a copy of a running node's directory, the record can be later than the log's last verdict.
+    pub(crate) fn of_backup(header: &BackupHeader, mut settled: Vec<Entry>, node_budget: Budget) -> Vec<Self> {
+        let is_of_running_peer = header.chain.is_some() && header.notes.recorded.is_none();
+        let budget = if is_of_running_peer { Budget::Unlimited } else { node_budget };
         let (at, chain) = header.last_chain().unzip();
         let later = settled.split_off(settled.partition_point(|entry| Some(entry.index) <= at));
 
@@ -51,7 +54,7 @@ impl Piece {
             Some(Self {
                 entries: entries.into(),
                 is_settled,
-                budget: if is_settled { Budget::Unlimited } else { later_budget },
+                budget,
                 rulings: header.notes.rulings.range(first..=last).map(|(on, it)| (*on, it.clone())).collect(),
                 chain: chain.filter(|_| Some(last) == at),
                 engine: header.notes.engine.clone(),
