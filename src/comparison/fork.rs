@@ -6,7 +6,9 @@ use bytes::Bytes;
 
 use super::{Effect, call_of, interface_of, translate};
 use crate::interface::Interface;
-use crate::machine::{Applied, Budget, Command, ComponentSource, Fault, Kind, Machine, Outcome, Ruling, Rulings};
+use crate::machine::{
+    Applied, Budget, Command, ComponentSource, Fault, Kind, Machine, Moment, Outcome, Ruling, Rulings,
+};
 use crate::protocol::{BackendFault, CommandError, UpgradeRefusal};
 use crate::raft::{Entry, Payload};
 use crate::service::StoreError;
@@ -96,8 +98,11 @@ impl Fork {
         };
 
         // The new build gets the configured fuel, and its own chance at an entry that crashed the old one.
-        let kept = recorded.on(entry.index).filter(|ruling| **ruling == Ruling::Keep).cloned();
-        let fault = match Effect::apply(&mut self.machine, entry, &ruled(kept), components) {
+        let followed = match recorded.on(entry.index) {
+            Some(Ruling::Skip(_)) if !self.has_several_timers(entry)? => None,
+            ruling => ruling.cloned(),
+        };
+        let fault = match Effect::apply(&mut self.machine, entry, &ruled(followed), components) {
             Err(Fault::Guest { kind, message }) => BackendFault { kind, message },
             result => return result,
         };
@@ -115,6 +120,13 @@ impl Fork {
             chain: self.machine.chain(),
         };
         Ok(Effect::of(applied, &mut self.machine))
+    }
+
+    /// Whether an entry would run several timers. If it is skipped, later entries run the same ones.
+    fn has_several_timers(&self, entry: &Entry) -> Result<bool, Fault> {
+        let (Some(service), Payload::Data(data)) = (self.machine.service(), &entry.payload) else { return Ok(false) };
+        let Ok(Command::RunTimers { count }) = Command::decode(data) else { return Ok(false) };
+        Ok(service.suspects(Moment { index: entry.index.0, time_ms: entry.time_ms }, Some(count))? > 1)
     }
 
     /// Converts the call in an entry. `None` if the entry can stay as it is.

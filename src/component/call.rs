@@ -168,6 +168,16 @@ pub enum Fault {
     Host(String),
 }
 
+impl Fault {
+    /// Adds context to the message of a guest's fault.
+    pub(crate) fn map_message(self, explain: impl FnOnce(String) -> String) -> Self {
+        match self {
+            Self::Guest { kind, message } => Self::Guest { kind, message: explain(message) },
+            host @ Self::Host(_) => host,
+        }
+    }
+}
+
 /// Why a backend could not be started from a config or a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StartError {

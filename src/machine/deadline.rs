@@ -71,7 +71,7 @@ impl Machine {
         let changed = match &mut self.instance {
             Instance::Backend(_) => Vec::new(),
             // The next entries single out the timer, so there is no reason to wait.
-            Instance::Service(service) if count.is_some() => return service.skip_due(at, count, fault),
+            Instance::Service(service) if service.has_verdicts() => return service.skip_due(at, count, fault),
             Instance::Service(service) => service.skip_due(at, count, fault)?,
         };
         self.postpone_if_undone(at, before_ms, &changed);

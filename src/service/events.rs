@@ -76,7 +76,8 @@ impl Service {
 
     /// Runs the first due timer, if any, after others of its entry have used `entry_fuel`. Returns its own fuel.
     fn run_timer(&mut self, at: Moment, entry_fuel: u64, changed: &mut Changed) -> Result<Option<u64>, Fault> {
-        if self.has_verdicts() && entry_fuel >= self.component.budget.scale(TIMER_ENTRY_BUDGET) {
+        let is_exhausted = entry_fuel >= self.component.budget.scale(TIMER_ENTRY_BUDGET);
+        if is_exhausted && self.has_verdicts() && !self.is_fork {
             let message = "the timers of one entry have used up their fuel".to_owned();
             return Err(Fault::Guest { kind: GuestFault::OutOfFuel, message });
         }
@@ -101,17 +102,11 @@ impl Service {
     pub fn skip_due(&mut self, at: Moment, count: Option<u32>, fault: &BackendFault) -> Result<Vec<Key>, Fault> {
         let mut changed = Changed::default();
         self.delete_expired(at, &mut changed)?;
-        let limit = self.max_timers(count);
-        let failed = self.change(&mut changed, |overlay| {
-            let due = overlay.due_timers(at.time_ms, limit.into())?;
-            if overlay.lone_timers()? > 0 || due <= 1 {
-                return overlay.take_due_timer(at.time_ms);
-            }
-            if count.is_none() {
-                overlay.set_lone_timers(due)?;
-            }
-            Ok(None)
-        })?;
+        let failed = match self.suspects(at, count)? {
+            0 | 1 => self.change(&mut changed, |overlay| overlay.take_due_timer(at.time_ms))?,
+            _ if count.is_some() => None,
+            suspects => self.change(&mut changed, |overlay| overlay.set_lone_timers(suspects).map(|()| None))?,
+        };
 
         if let Some(timer) = failed {
             self.record_skipped(Invocation::Timer { name: &timer.name, data: &timer.data }, at, fault);
@@ -119,6 +114,13 @@ impl Service {
             self.timer_failed(at, timer, &reason, &mut changed)?;
         }
         Ok(changed.into_keys())
+    }
+
+    /// How many timers an entry could run, and so can be to blame for its fault.
+    pub(crate) fn suspects(&self, at: Moment, count: Option<u32>) -> Result<u64, Fault> {
+        let overlay = Overlay::new(self.state.clone());
+        let limit = if overlay.lone_timers()? > 0 { 1 } else { self.max_timers(count) };
+        Ok(overlay.due_timers(at.time_ms, limit.into())?)
     }
 
     /// Deletes the keys of a session, and notifies the component.

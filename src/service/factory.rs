@@ -91,6 +91,7 @@ impl ServiceFactory {
     /// [`StartError`] if the migration fails.
     pub fn fork(&self, at: Moment, previous: &Service, argument: &Bytes) -> Result<Service, StartError> {
         let mut service = self.succeed(previous);
+        service.is_fork = true;
         let old = previous.component.description.as_deref();
         (service.state, _) =
             upgrade::switch(&service.component, old, at, argument, service.state, FailingTimers::Keep)?;

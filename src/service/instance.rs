@@ -38,6 +38,8 @@ pub struct Service {
     /// The events of the current entry, until the machine takes them.
     pub(super) emitted: Emitted,
     pub(super) timer_pace: TimerPace,
+    /// Whether it applies entries whose counts of timers were chosen for another build.
+    pub(super) is_fork: bool,
     work: u64,
     /// Set while the writes are traced.
     trace: Option<Trace>,
@@ -58,7 +60,8 @@ impl Service {
     pub(super) fn new(component: Component, mut state: State) -> Self {
         state.set_default_catalog(|| Catalog::initial(component.description.as_deref()));
         let emitted = Emitted::default();
-        Self { component, state, budgets: None, emitted, timer_pace: TimerPace::default(), work: 0, trace: None }
+        let timer_pace = TimerPace::default();
+        Self { component, state, budgets: None, emitted, timer_pace, is_fork: false, work: 0, trace: None }
     }
 
     /// The functions that clients can call.

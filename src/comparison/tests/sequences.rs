@@ -54,6 +54,22 @@ fn an_overflow_of_the_stack_differs_only_if_one_build_has_none() {
     }
 }
 
+#[test]
+fn the_new_build_runs_as_many_timers_as_the_cluster_has_whatever_they_cost() {
+    let seats = Seats::default();
+    let mut pair = Pair::of(seats.clone(), seats.clone());
+    for number in 0..16 {
+        let how = Value::String(format!("costly {number}"));
+        assert!(!pair.differs(&Command::Write { data: seats.call("fail-later", &[how, Value::U64(0)]) }));
+    }
+
+    let fault = BackendFault { kind: GuestFault::OutOfFuel, message: "too many".to_owned() };
+    pair.rulings.rulings.push((pair.last.next(), Ruling::Skip(fault)));
+    pair.rulings.budget = Budget::Relaxed;
+    let skipped_and_run = [(); 2].map(|()| pair.differs(&Command::RunTimers { count: 16 }));
+    assert_eq!(skipped_and_run, [false, false]);
+}
+
 /// Takes IDs, and returns the first.
 fn take_ids<const COUNT: usize>(store: &mut Transaction) -> Result<Option<Value>, StoreError> {
     let ids = (0..COUNT).map(|_| store.next_id()).collect::<Result<Vec<_>, _>>()?;

@@ -31,13 +31,14 @@ impl Component {
             return Ok(Ok(Vec::new()));
         }
         let values: Vec<_> = rows.iter().map(|(_, value)| &value[..]).collect();
-        let converted =
-            match self.ask(state, at, &rows[0].0, Invocation::Convert { table: &table.name, rows: &values })? {
-                Ok(Returned::Rows(converted)) if converted.len() == rows.len() => Ok(converted),
-                Ok(_) => Err("it returned another number of rows".to_owned()),
-                Err(reason) => Err(reason),
-            };
-        Ok(converted.map_err(|reason| format!("the rows of the table {} cannot be converted: {reason}", table.name)))
+        let explain = |reason: String| format!("the rows of the table {} cannot be converted: {reason}", table.name);
+        let asked = self.ask(state, at, &rows[0].0, Invocation::Convert { table: &table.name, rows: &values });
+        let converted = match asked.map_err(|fault| fault.map_message(explain))? {
+            Ok(Returned::Rows(converted)) if converted.len() == rows.len() => Ok(converted),
+            Ok(_) => Err("it returned another number of rows".to_owned()),
+            Err(reason) => Err(reason),
+        };
+        Ok(converted.map_err(explain))
     }
 
     /// Asks a component that [checks imports](crate::description::Description::checks_imports) to read keys or timers.
@@ -75,12 +76,14 @@ impl Component {
             keys.into_iter().map(entry).collect()
         };
 
-        let entries = match self.ask(state, at, index.as_bytes(), Invocation::IndexKeys { index, rows: &rows })? {
+        let explain = |reason: String| format!("the index {index} cannot be computed: {reason}");
+        let asked = self.ask(state, at, index.as_bytes(), Invocation::IndexKeys { index, rows: &rows });
+        let entries = match asked.map_err(|fault| fault.map_message(explain))? {
             Ok(Returned::Keys(keys)) if keys.len() == rows.len() => keys.into_iter().zip(&rows).map(entries).collect(),
             Ok(_) => Err("it returned the keys of another number of rows".to_owned()),
             Err(reason) => Err(reason),
         };
-        Ok(entries.map_err(|reason: String| format!("the index {index} cannot be computed: {reason}")))
+        Ok(entries.map_err(explain))
     }
 
     fn ask(

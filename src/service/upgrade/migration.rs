@@ -26,11 +26,10 @@ impl Workspace<'_> {
         }
 
         let argument = [NAME_MARK, name.as_bytes(), &[0], argument].concat().into();
+        let explain = |reason: String| format!("in the migration {name}: {reason}");
         self.migrate(&argument).map_err(|error| match error {
-            StartError::Refused(reason) => StartError::Refused(format!("in the migration {name}: {reason}")),
-            StartError::Fault(Fault::Guest { kind, message }) => {
-                Fault::Guest { kind, message: format!("in the migration {name}: {message}") }.into()
-            }
+            StartError::Refused(reason) => StartError::Refused(explain(reason)),
+            StartError::Fault(fault) => StartError::Fault(fault.map_message(explain)),
             error => error,
         })
     }

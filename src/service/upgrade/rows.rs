@@ -97,12 +97,11 @@ impl Workspace<'_> {
                 Err(StartError::Refused(reason))
             }
             // The verdict carries this message, so other replicas need not find the same row.
-            Err(Fault::Guest { kind, message }) => {
-                let mut message = format!("the rows of the table {} cannot be converted: {message}", table.name);
-                if let Some(row) = piece.iter().find(|row| piece.len() == 1 || convert(from_ref(row)).is_err()) {
-                    message = with_row(message, row);
+            Err(fault @ Fault::Guest { .. }) => {
+                match piece.iter().find(|row| piece.len() == 1 || convert(from_ref(row)).is_err()) {
+                    Some(row) => Err(fault.map_message(|reason| with_row(reason, row)).into()),
+                    None => Err(fault.into()),
                 }
-                Err(Fault::Guest { kind, message }.into())
             }
             Err(host) => Err(host.into()),
         }

@@ -80,7 +80,6 @@ impl Service {
         part: Option<ImportPart>,
         reason: String,
     ) -> Result<(Imported, Vec<Key>), Fault> {
-        let reason = format!("the service cannot read it ({reason})");
         self.end_import(Imported::Refused { item: None, reason }, part, Overlay::new(self.state.clone()))
     }
 
