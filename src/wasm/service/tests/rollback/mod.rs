@@ -72,7 +72,9 @@ impl Pair {
         let (engine, fresh) = (new_engine().unwrap(), Instances::default());
         let component = wasmtime::component::Component::new(&engine, bytes).unwrap();
         let original = WasmService::new(&engine, &component, (bytes, Digest::of(bytes)), fresh, Watchdog::default());
-        Self { rolled_back, original: original.unwrap(), meter: Arc::default(), index: 0, level: FeatureLevel::NEWEST }
+        // The last level at which each unit of fuel can decide an outcome, including those of the start.
+        let level = FeatureLevel(8);
+        Self { rolled_back, original: original.unwrap(), meter: Arc::default(), index: 0, level }
     }
 
     /// Makes a call in both ways, and returns what both have in common.
