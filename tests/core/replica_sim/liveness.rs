@@ -64,6 +64,8 @@ impl Sim {
         (0..100).for_each(|_| self.step(false));
         // A machine that a query has crashed is rebuilt, possibly from an old snapshot.
         self.step_until(HEALED_STEPS, |sim| sim.answered() == expected);
+        // A client that has waited for such a rebuild can be resuming its session.
+        self.step_until(HEALED_STEPS, |sim| sim.sessions.iter().all(|client| client.is_settled()));
         self.check_sessions();
         assert_eq!(
             self.answered(),

@@ -46,8 +46,11 @@ impl Sim {
         for leader in self.leaders() {
             let Some((machine, visible)) = self.feed(leader) else { continue };
             let view = machine.outbound();
+            // The machine can have resumed sending at an entry that the model has yet to follow.
+            let is_ahead = machine.applied().index > self.oracle.last();
+            let awaits_resume = is_ahead && self.oracle.seats.as_ref().is_some_and(|seats| seats.outside.is_paused());
             self.end_cancelled(leader, &view);
-            if !view.is_paused {
+            if !view.is_paused && !awaits_resume {
                 self.send_requests(leader, &view, visible);
                 let pushes = view.pushes.into_iter().filter(|(_, push)| push.set_at <= visible);
                 pushes.for_each(|(name, push)| self.send_push(leader, name, &push));

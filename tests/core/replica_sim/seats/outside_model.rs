@@ -78,6 +78,10 @@ impl OutsideModel {
         self.copy.is_some()
     }
 
+    pub fn is_paused(&self) -> bool {
+        self.is_paused
+    }
+
     pub fn pending(&self) -> impl Iterator<Item = u64> {
         self.pending.iter().copied()
     }
