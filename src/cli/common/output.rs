@@ -429,9 +429,8 @@ impl From<HistoryError> for Failure {
             HistoryError::Archive(error) => {
                 Self::failed(error.to_string()).with_advice("`zraft archive verify` checks the whole archive")
             }
-            error @ HistoryError::Diverged { .. } => {
-                Self::failed(error.to_string()).with_advice("--ignore-chain continues regardless")
-            }
+            error @ HistoryError::Diverged { .. } => Self::failed(error.to_string())
+                .with_advice("`zraft replay` and `zraft create` continue regardless with --ignore-chain"),
             error @ HistoryError::Apply { .. } => {
                 Self::failed(error.to_string()).with_advice("an earlier moment for --to or --at avoids that")
             }

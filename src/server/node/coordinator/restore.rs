@@ -159,7 +159,9 @@ fn with_advice(error: &RestorationError) -> String {
         {
             format!("{error}; {advice}")
         }
-        RestorationError::Diverged(_) => format!("{error}; `--at latest --ignore-chain` continues regardless"),
+        RestorationError::Diverged(_) => {
+            format!("{error}; `zraft create --at latest --ignore-chain` continues regardless")
+        }
         _ => error.to_string(),
     }
 }

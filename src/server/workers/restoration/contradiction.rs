@@ -10,6 +10,11 @@ use crate::wasm::ENGINE;
 pub(crate) static THIS_ENGINE: LazyLock<String> =
     LazyLock::new(|| format!("zraft {} with {ENGINE} on {ARCH} {OS}", env!("CARGO_PKG_VERSION")));
 
+/// Why entries are unverified, what that risks, and the remedy.
+pub(crate) const NO_CHAIN: &str = "no recorded hash chain covers them. Below feature level 9, another release or system \
+                                   can replay them to another state. If either has changed, use a backup from `zraft \
+                                   replay SOURCE --at MOMENT --save FILE` on the former one";
+
 /// A replay has another hash chain than the one that was recorded.
 #[derive(Debug, thiserror::Error)]
 #[error(
@@ -41,8 +46,8 @@ pub(super) fn explanation(former: Option<&str>) -> String {
         ),
     };
     format!(
-        "{cause}. The source is unchanged. Run `zraft replay SOURCE --save FILE` with the release and on the system \
-         that ran the cluster, which writes a backup that needs no replay"
+        "{cause}. The source is unchanged. Run `zraft replay SOURCE --at MOMENT --save FILE` with the release and on the \
+         system that ran those entries, which writes a backup that needs no replay"
     )
 }
 

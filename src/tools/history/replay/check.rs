@@ -4,6 +4,7 @@
 //! before it. A machine only runs forward, so a command takes its result first, and withholds it until the check ends.
 
 use super::Replay;
+use crate::server::workers::restoration::contradiction::NO_CHAIN;
 use crate::tools::history::{HistoryError, Point};
 use crate::types::Index;
 
@@ -37,7 +38,7 @@ impl Replay {
             _ if self.verified >= moment => return Ok(()),
             Err(error @ HistoryError::Diverged(_)) => return Err(error),
             Err(error) => format!("the next recorded hash chain cannot be reached, because {error}"),
-            Ok(()) if self.span.checks_chain => "no recorded hash chain covers them".to_owned(),
+            Ok(()) if self.span.checks_chain => NO_CHAIN.to_owned(),
             Ok(()) => "--ignore-chain accepts any outcome".to_owned(),
         };
         (self.span.warn)(&format!("entries {} to {moment} are unverified: {reason}", self.verified.next()));
