@@ -19,7 +19,7 @@ use object_store::client::{
 use tokio::sync::Notify;
 
 use crate::archive::segment::MAX_SEGMENT_BYTES;
-use crate::util::https::{client_config, system_roots};
+use crate::util::https::{RenewedPool, client_config, system_roots};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -46,9 +46,10 @@ const MAX_RESPONSE_BYTES: usize = 2 * MAX_SEGMENT_BYTES as usize;
 const MAX_ERROR_CHARS: usize = 300;
 
 #[derive(Clone, Debug)]
-pub(super) struct Connector(Client<HttpsConnector<legacy::connect::HttpConnector>, WatchedBody>);
+pub(super) struct Connector(Arc<RenewedPool<HttpsConnector<legacy::connect::HttpConnector>, WatchedBody>>);
 
 /// The body of a request, which reports whenever the connection takes more of it.
+#[derive(Debug)]
 struct WatchedBody {
     body: HttpRequestBody,
     /// The rest of the body's current frame.
@@ -74,7 +75,8 @@ impl Connector {
         let https = HttpsConnectorBuilder::new().with_tls_config(client_config(roots));
         let mut client = Client::builder(TokioExecutor::new());
         client.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_TIMEOUT);
-        Ok(Self(client.build(https.https_or_http().enable_http1().wrap_connector(tcp))))
+        let connector = https.https_or_http().enable_http1().wrap_connector(tcp);
+        Ok(Self(Arc::new(RenewedPool::new(client, connector))))
     }
 }
 
@@ -90,7 +92,7 @@ impl HttpService for Connector {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let timeout = stall_timeout(&request);
         let progress = Arc::new(Notify::new());
-        let sending = self.0.request(request.map(|body| WatchedBody::new(body, Arc::clone(&progress))));
+        let sending = self.0.client().request(request.map(|body| WatchedBody::new(body, Arc::clone(&progress))));
         let response = unless_stalled(timeout, &progress, sending).await?.map_err(|error| {
             HttpError::new(if error.is_connect() { HttpErrorKind::Connect } else { HttpErrorKind::Request }, error)
         })?;

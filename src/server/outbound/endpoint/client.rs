@@ -22,7 +22,7 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, sleep};
 
 use crate::server::outbound::secrets::MAX_AGE;
-use crate::util::https::{client_config, system_roots};
+use crate::util::https::{RenewedPool, client_config, system_roots};
 use crate::util::task;
 use crate::util::text_file;
 
@@ -51,7 +51,7 @@ pub(super) struct Connections {
 
 #[derive(Debug)]
 struct Pool {
-    client: HttpClient,
+    clients: RenewedPool<HttpsConnector<Connector>, Full<Bytes>>,
     roots: RootCertStore,
     read_at: Instant,
 }
@@ -78,7 +78,7 @@ impl Connections {
     pub(super) async fn client(&self) -> HttpClient {
         let pool = || self.pool.lock().unwrap_or_else(PoisonError::into_inner);
         let is_fresh = pool().read_at.elapsed() < MAX_AGE;
-        let Some(path) = self.ca_file.clone().filter(|_| !is_fresh) else { return pool().client.clone() };
+        let Some(path) = self.ca_file.clone().filter(|_| !is_fresh) else { return pool().clients.client() };
 
         pool().read_at = Instant::now();
         let read = task::spawn_blocking(move || read_roots(&path)).await;
@@ -88,7 +88,7 @@ impl Connections {
             Ok(Err(reason)) => tracing::warn!("{reason}; the node keeps the CAs that it read last"),
             _ => {}
         }
-        pool.client.clone()
+        pool.clients.client()
     }
 }
 
@@ -100,7 +100,7 @@ impl Pool {
         let mut client = Client::builder(TokioExecutor::new());
         client.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_TIMEOUT).pool_max_idle_per_host(max_idle);
         client.http1_max_headers(MAX_PARSED_HEADERS).http1_max_buf_size(MAX_PARSED_HEADER_BYTES);
-        Self { client: client.build(connector), roots, read_at: Instant::now() }
+        Self { clients: RenewedPool::new(client, connector), roots, read_at: Instant::now() }
     }
 }
 
