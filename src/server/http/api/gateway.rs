@@ -40,6 +40,9 @@ const CHECK_AFTER: Duration = Duration::from_secs(1);
 /// Cached metadata of this age is no longer used: requests wait for the refresh.
 const MAX_AGE: Duration = Duration::from_secs(5);
 
+/// A cluster that had no request for this long is forgotten, like its routes. Nothing reports that it was deleted.
+const MAX_UNUSED_TIME: Duration = Duration::from_secs(600);
+
 /// How long a request waits for the peer of a new cluster to apply its feature level.
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -349,6 +352,7 @@ impl Cache {
                 cluster.is_being_checked = false;
             }
             _ => {
+                self.clusters.retain(|_, cluster| now < cluster.checked_at + MAX_UNUSED_TIME);
                 self.generations += 1;
                 let (interface, generation) = (SharedInterface::default(), self.generations);
                 let cluster =
@@ -492,5 +496,20 @@ mod tests {
         assert!(evicted.upgrade().is_none());
         assert!(route(0).limits.stream().is_err());
         assert!(cache.limits.len() <= 3 * ROUTES);
+    }
+
+    #[test]
+    fn clusters_that_get_no_more_requests_are_forgotten() {
+        let (mut cache, start) = (Cache::new(ROUTE_BYTES), Instant::now());
+        let metadata =
+            Metadata { cluster: ClusterId(1), component: Digest::of(b""), peers: Vec::new(), is_local: true };
+        for number in 0..100 {
+            let now = start + MAX_UNUSED_TIME / 10 * number;
+            for name in ["busy".to_owned(), format!("deleted-{number}")] {
+                cache.update(&name, Some((metadata.clone(), FeatureLevel::NEWEST)), now);
+            }
+        }
+        assert_eq!(cache.clusters.len(), 1 + 10);
+        assert_eq!(cache.clusters["busy"].generation, 1, "it has lost its routes");
     }
 }
