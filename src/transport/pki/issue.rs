@@ -1,16 +1,19 @@
 //! Issues certificates: creates a CA, and with it certificates for nodes, clients and admins. Keys are ECDSA P-256.
 
+pub(crate) mod certificate;
+pub(crate) mod revocation;
+
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
 use rcgen::{
-    BasicConstraints, CertificateParams, CertificateRevocationListParams, DistinguishedName, DnType,
-    ExtendedKeyUsagePurpose as Purpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
-    RevokedCertParams, SanType, SerialNumber,
+    BasicConstraints, CertificateParams, CustomExtension, DistinguishedName, DnType,
+    ExtendedKeyUsagePurpose as Purpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType,
 };
+use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
 
+use self::certificate::Certificate;
 use super::identity::Role;
 use super::issuer_name::{self, to_pem};
 use super::name_constraints::{PermittedHosts, permit_only};
@@ -26,7 +29,7 @@ const MAX_DAYS: u32 = 36_525;
 
 const MAX_COMMON_NAME_CHARS: usize = 64;
 
-const CRL_LABEL: &str = "X509 CRL";
+const NAME_CONSTRAINTS_OID: &[u64] = &[2, 5, 29, 30];
 
 /// Why a certificate could not be issued. All variants except [`IssueError::Crypto`] are caller errors.
 #[derive(Debug, thiserror::Error)]
@@ -136,6 +139,11 @@ impl CertificateAuthority {
         &self.certificate
     }
 
+    /// The certificate that belongs to the CA's key.
+    pub(crate) fn parsed(&self) -> Certificate {
+        Certificate::from_der(self.certificate.clone()).expect("it was parsed or created before")
+    }
+
     /// Whether verifiers that check the constraints of a root accept an intermediate CA below this one.
     pub(crate) fn allows_intermediates(&self) -> bool {
         let Ok((_, certificate)) = x509_parser::parse_x509_certificate(&self.certificate) else { return false };
@@ -150,9 +158,18 @@ impl CertificateAuthority {
         hosts: &[PermittedHosts],
         days: u32,
     ) -> Result<Issued, IssueError> {
-        let mut params = ca_params(name, days, 0)?;
-        params.distinguished_name.push(DnType::OrganizationalUnitName, NODE_ISSUER_UNIT);
+        let mut params = issuer_params(name, days)?;
         params.name_constraints = permit_only(hosts);
+        self.sign(params)
+    }
+
+    /// Like [`issue_node_issuer`](Self::issue_node_issuer), with the [constraints](Certificate::name_constraints) of
+    /// an earlier issuer.
+    pub(crate) fn renew_node_issuer(&self, name: &str, constraints: Vec<u8>, days: u32) -> Result<Issued, IssueError> {
+        let mut extension = CustomExtension::from_oid_content(NAME_CONSTRAINTS_OID, constraints);
+        extension.set_criticality(true);
+        let mut params = issuer_params(name, days)?;
+        params.custom_extensions.push(extension);
         self.sign(params)
     }
 
@@ -180,63 +197,6 @@ impl CertificateAuthority {
     /// [`IssueError`].
     pub fn issue_admin(&self, name: &str, days: u32) -> Result<Issued, IssueError> {
         self.issue(&named("admin", name)?, &[], validity(days)?)
-    }
-
-    /// Revokes a certificate: adds it to the CA's revocation list, or to a new one, and returns the lists as PEM.
-    /// `lists_pem` may hold the lists of other CAs too, which stay as they are.
-    ///
-    /// # Errors
-    /// [`IssueError::Revocation`] when the certificate or the list cannot be read, or when another CA issued the
-    /// certificate.
-    pub fn revoke(&self, cert_pem: &str, lists_pem: Option<&str>) -> Result<String, IssueError> {
-        let unusable = |what: &str, error: &dyn std::fmt::Display| IssueError::Revocation(format!("{what}: {error}"));
-        let der =
-            CertificateDer::from_pem_slice(cert_pem.as_bytes()).map_err(|error| unusable("the certificate", &error))?;
-        let (_, certificate) =
-            x509_parser::parse_x509_certificate(&der).map_err(|error| unusable("the certificate", &error))?;
-        let (_, ca) =
-            x509_parser::parse_x509_certificate(&self.certificate).map_err(|error| unusable("the CA", &error))?;
-        certificate
-            .verify_signature(Some(ca.public_key()))
-            .map_err(|_| IssueError::Revocation("the certificate was issued by another CA".to_owned()))?;
-        let now = SystemTime::now();
-        let mut serials: Vec<(Vec<u8>, SystemTime)> = Vec::new();
-        let mut lists_of_others = String::new();
-        for der in CertificateRevocationListDer::pem_slice_iter(lists_pem.unwrap_or_default().as_bytes()) {
-            let der = der.map_err(|error| unusable("the list", &error))?;
-            let (_, list) = x509_parser::parse_x509_crl(&der).map_err(|error| unusable("the list", &error))?;
-            if list.verify_signature(ca.public_key()).is_err() {
-                lists_of_others += &to_pem(CRL_LABEL, &der);
-                continue;
-            }
-            let since = |at: i64| SystemTime::UNIX_EPOCH + Duration::from_secs(at.try_into().unwrap_or(0));
-            let revoked = list.iter_revoked_certificates();
-            serials.extend(revoked.map(|it| (it.raw_serial().to_vec(), since(it.revocation_date.timestamp()))));
-        }
-        if serials.iter().all(|(serial, _)| serial != certificate.raw_serial()) {
-            serials.push((certificate.raw_serial().to_vec(), now));
-        }
-        // The length grows with each revocation, so it can serve as the list's number.
-        let number = serials.len() as u64;
-        let revoked = |(serial, since): (Vec<u8>, SystemTime)| RevokedCertParams {
-            serial_number: SerialNumber::from(serial),
-            revocation_time: since.into(),
-            reason_code: None,
-            invalidity_date: None,
-        };
-        let list = CertificateRevocationListParams {
-            this_update: now.into(),
-            next_update: (now + Duration::from_secs(u64::from(MAX_DAYS) * 24 * 3600)).into(),
-            crl_number: number.into(),
-            issuing_distribution_point: None,
-            revoked_certs: serials.into_iter().map(revoked).collect(),
-            key_identifier_method: KeyIdMethod::Sha256,
-        };
-        let list = list.signed_by(&self.issuer).map_err(crypto)?;
-        let (_, written) = x509_parser::parse_x509_crl(list.der()).map_err(|error| unusable("the list", &error))?;
-        let name = (written.issuer().as_raw(), ca.subject().as_raw());
-        let list = issuer_name::replace(list.der(), name.0, name.1, self.issuer.key()).map_err(crypto)?;
-        Ok(to_pem(CRL_LABEL, &list) + &lists_of_others)
     }
 
     /// Issues a certificate for `role` and `hosts`. `validity` holds the start and the end of its validity period.
@@ -308,6 +268,12 @@ fn ca_params(name: &str, days: u32, levels: u8) -> Result<CertificateParams, Iss
     let mut params = params(name, validity(days)?);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(levels));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    Ok(params)
+}
+
+fn issuer_params(name: &str, days: u32) -> Result<CertificateParams, IssueError> {
+    let mut params = ca_params(name, days, 0)?;
+    params.distinguished_name.push(DnType::OrganizationalUnitName, NODE_ISSUER_UNIT);
     Ok(params)
 }
 

@@ -1,8 +1,10 @@
 //! `zraft cert`: creates a certificate authority (CA) and certificates for nodes and clients, as PEM files in one
 //! directory.
 
+mod ca;
 mod issuer;
 mod previous;
+mod revoke;
 
 use std::path::{Path, PathBuf};
 
@@ -13,18 +15,22 @@ use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::operate::node::cert::previous::Previous;
 use crate::server::node::path_parser;
 use crate::server::token::SigningKey;
-use crate::tools::cert_dir::{CA, OverwritePolicy, TOKEN, file_name, read_pem, store, write};
+use crate::tools::cert_dir::ca_dir::CaDir;
+use crate::tools::cert_dir::{CA, CertDirError, DEFAULT_DIR, OverwritePolicy, TOKEN, command, file_name, store};
 use crate::transport::issue::CertificateAuthority;
 use crate::transport::{PermittedHosts, TlsFiles};
 use crate::types::NodeAddr;
-
-/// The CA's revocation list.
-const CRL_FILE: &str = "crl.pem";
 
 #[derive(Debug, Subcommand)]
 pub(in crate::cli) enum Cert {
     /// Create a CA. Keep its key secret: it can issue certificates for nodes, administrators and clients.
     Ca {
+        /// Replace the CA by one with a new key. The earlier one stays trusted, and can still revoke its certificates.
+        #[arg(long)]
+        replace: bool,
+        /// Create no CA, but stop trusting those that --replace has replaced.
+        #[arg(long, conflicts_with_all = ["replace", "days"])]
+        retire: bool,
         #[command(flatten)]
         dir: CertDir,
         /// Validity in days.
@@ -34,7 +40,7 @@ pub(in crate::cli) enum Cert {
     /// Create issuer.pem, with which nodes sign and renew their own certificates (setting `issuer`). Keep it secret.
     Issuer {
         /// Let the issuer sign only for this domain with its subdomains, IP address, or network such as 10.0.0.0/8. May
-        /// be repeated.
+        /// be repeated. Without it, --replace keeps the limits of the earlier issuer.
         #[arg(long = "permit", value_name = "HOSTS")]
         permitted: Vec<PermittedHosts>,
         #[command(flatten)]
@@ -87,10 +93,17 @@ pub(in crate::cli) enum Cert {
         #[command(flatten)]
         dir: CertDir,
     },
-    /// Revoke a certificate: add it to the revocation list crl.pem. Every node needs that file (setting `crl`).
+    /// Revoke certificates: add them to the revocation list crl.pem. Every node (setting `crl`) and client needs that
+    /// file.
     Revoke {
-        /// The certificate's PEM file.
+        /// A client's name, a node's host:port or a hexadecimal serial, to revoke all certificates of that identity.
+        /// Or a PEM file, to revoke only its certificate.
         cert: PathBuf,
+        #[command(flatten)]
+        dir: CertDir,
+    },
+    /// Sign the revocation lists in crl.pem again, and merge those of the same CA. Creates the file if it is missing.
+    Crl {
         #[command(flatten)]
         dir: CertDir,
     },
@@ -104,8 +117,8 @@ pub(in crate::cli) struct Renewal {
 }
 
 impl Renewal {
-    fn previous(&self, dir: &CertDir, name: &str) -> Result<Previous, Failure> {
-        if self.replace { Previous::read(&TlsFiles::in_folder(&dir.dir, name).cert) } else { Ok(Previous::default()) }
+    fn previous(&self, dir: &CaDir, name: &str) -> Result<Previous, Failure> {
+        if self.replace { Previous::read(&TlsFiles::in_folder(dir.path(), name).cert) } else { Ok(Previous::default()) }
     }
 
     fn overwrite(&self) -> OverwritePolicy {
@@ -116,57 +129,61 @@ impl Renewal {
 #[derive(Debug, Args)]
 pub(in crate::cli) struct CertDir {
     /// Directory for all certificates and keys.
-    #[arg(long = "certs", env = "ZRAFT_CERTS", value_name = "DIR", default_value = "certs",
+    #[arg(long = "certs", env = "ZRAFT_CERTS", value_name = "DIR", default_value = DEFAULT_DIR,
         value_parser = path_parser())]
     dir: PathBuf,
 }
 
 impl Cert {
     pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
-        let written = match self {
-            Self::Ca { dir, days } => {
-                let authority = CertificateAuthority::create_for_issuers(&unique_name("CA")?, days).map_err(refused)?;
-                store(&dir.dir, CA, authority.pem(), OverwritePolicy::Keep)?
+        match self {
+            Self::Ca { retire: true, dir, .. } => ca::retire(&dir.lock()?, output),
+            Self::Ca { replace, retire: false, dir, days } => {
+                ca::create(&CaDir::lock(&dir.dir)?, days, Renewal { replace }.overwrite(), output)
             }
             Self::Issuer { permitted, renewal, dir, days } => {
-                let authority = dir.authority()?;
-                let issued = authority.issue_node_issuer(&unique_name("issuer")?, &permitted, days).map_err(refused)?;
-                issuer::store(&dir.dir, &authority, &issued, renewal.overwrite(), output)?;
-                issuer::warn(&authority, &permitted);
-                return Ok(());
+                issuer::create(&dir.lock()?, &permitted, days, renewal.overwrite(), output)
             }
             Self::Node { node, hosts, dropped, renewal, dir, days } => {
-                let authority = dir.authority()?;
+                let dir = dir.lock()?;
+                let authority = ca::signer(&dir)?;
                 let name = file_name(&node);
                 let mut hosts = renewal.previous(&dir, &name)?.other_hosts(&node, &hosts, &dropped)?;
-                let issued = authority.issue_node(&node, &hosts, days).map_err(refused)?;
-                let written = store(&dir.dir, &name, &issued, renewal.overwrite())?;
+                let issued = authority.issue_node(&node, &hosts, days).map_err(CertDirError::from)?;
+
+                let written = dir.store(&name, &issued, renewal.overwrite())?;
                 hosts.insert(0, node.host().to_owned());
                 report_written(&written, &hosts, output);
-                return Ok(());
+                ca::warn_if_outlived(&dir, &authority, &issued.cert_pem);
+                Ok(())
             }
             Self::Client { name, admin, renewal, dir, days } => {
-                let authority = dir.authority()?;
-                let previous = renewal.previous(&dir, &name)?;
+                let dir = dir.lock()?;
+                let authority = ca::signer(&dir)?;
+                // Issuing checks the name, so it comes before the name is used in a path.
                 let issue = if admin { CertificateAuthority::issue_admin } else { CertificateAuthority::issue_client };
-                let written =
-                    store(&dir.dir, &name, &issue(&authority, &name, days).map_err(refused)?, renewal.overwrite())?;
+                let issued = issue(&authority, &name, days).map_err(CertDirError::from)?;
+                let previous = renewal.previous(&dir, &name)?;
+
+                report_written(&dir.store(&name, &issued, renewal.overwrite())?, &[], output);
                 if previous.is_admin && !admin {
                     complain(format_args!(
                         "warning: {name} was an administrator, and the new certificate is that of an ordinary client; \
                          to keep the role, run this again with --admin"
                     ));
                 }
-                written
+                ca::warn_if_outlived(&dir, &authority, &issued.cert_pem);
+                Ok(())
             }
             Self::TokenKey { renewal, dir } => {
+                let dir = CaDir::lock(&dir.dir)?;
                 let pair = SigningKey::create().map_err(Failure::failed)?;
-                store(&dir.dir, TOKEN, &pair, renewal.overwrite())?
+                report_written(&store(dir.path(), TOKEN, &pair, renewal.overwrite())?, &[], output);
+                Ok(())
             }
-            Self::Revoke { cert, dir } => return dir.revoke(&cert, output),
-        };
-        report_written(&written, &[], output);
-        Ok(())
+            Self::Revoke { cert, dir } => revoke::revoke(&dir.lock()?, &cert, output),
+            Self::Crl { dir } => revoke::refresh(&dir.lock()?, output),
+        }
     }
 }
 
@@ -187,35 +204,13 @@ impl CertDir {
         &self.dir
     }
 
-    /// Adds a certificate to the revocation list.
-    fn revoke(&self, cert: &Path, output: Output) -> Result<(), Failure> {
-        let path = self.dir.join(CRL_FILE);
-        let list = path.exists().then(|| read_pem(&path)).transpose()?;
-        let list = self.authority()?.revoke(&read_pem(cert)?, list.as_deref()).map_err(refused)?;
-        write(&path, &list, 0o644, OverwritePolicy::Replace)?;
-        let (cert, path) = (cert.display().to_string(), path.display().to_string());
-        output.result(format_args!("added {cert} to {path}"), &json!({ "cert": cert, "crl": path }));
-        Ok(())
-    }
-
-    fn authority(&self) -> Result<CertificateAuthority, Failure> {
+    /// Locks a directory that has a CA.
+    fn lock(&self) -> Result<CaDir, Failure> {
         let files = TlsFiles::in_folder(&self.dir, CA);
         if !files.cert.exists() && !files.key.exists() {
-            let dir = self.dir.display();
-            let reason = format!("there is no CA in {dir}: create one with zraft cert ca --certs {dir}");
-            return Err(Failure::usage(reason));
+            let create = command(&self.dir, "ca");
+            return Err(Failure::usage(format!("there is no CA in {}: create one with {create}", self.dir.display())));
         }
-        CertificateAuthority::load(&read_pem(&files.cert)?, &read_pem(&files.key)?).map_err(refused)
+        Ok(CaDir::lock(&self.dir)?)
     }
-}
-
-/// Generates a unique name for a CA. Many programs look up a CA, or its revocation list, by name alone.
-fn unique_name(kind: &str) -> Result<String, Failure> {
-    let random =
-        getrandom::u32().map_err(|error| Failure::failed(format!("the system gives no randomness: {error}")))?;
-    Ok(format!("zraft {kind} {random:08x}"))
-}
-
-fn refused(error: crate::transport::issue::IssueError) -> Failure {
-    Failure::usage(error.to_string())
 }
