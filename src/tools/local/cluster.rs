@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use tokio::task::JoinSet;
 
+use super::certificates::{self, DAYS};
 use super::config::{LocalConfig, LocalHttp};
 use super::error::LocalError;
 use crate::client::Client;
@@ -13,15 +14,13 @@ use crate::client::fleet::Nodes;
 use crate::server::node::{ArchiveLocation, Config, HttpConfig, HttpTls, Listen, Node, TargetLocations};
 use crate::server::token::{SigningKey, TokenClaims, TokenKeys, TokenRules};
 use crate::tools::cert_dir::{self, OverwritePolicy};
-use crate::transport::issue::CertificateAuthority;
-use crate::transport::{Credentials, TlsFiles};
+use crate::transport::{Credentials, Role, TlsFiles};
 use crate::types::{NodeAddr, PeerId};
 
 /// The name of the admin's certificate.
 pub(crate) const ADMIN: &str = "admin";
 /// The name of the peers of the first cluster.
 pub(crate) const PEER_NAME: &str = "kv";
-const DAYS: u32 = 365;
 
 /// The nodes of a local cluster. Dropping it stops them.
 pub(crate) struct LocalCluster {
@@ -33,7 +32,7 @@ pub(crate) struct LocalCluster {
 }
 
 impl LocalCluster {
-    /// Starts a node on each socket, with files in `dir`. Creates missing certificates.
+    /// Starts a node on each socket, with files in `dir`. Creates missing certificates, and renews old ones.
     pub(crate) fn start(dir: &Path, sockets: Vec<UdpSocket>, config: LocalConfig) -> Result<Self, LocalError> {
         let address = |socket: &UdpSocket| {
             let address =
@@ -118,15 +117,7 @@ impl LocalCluster {
     }
 
     fn certificate(&self, node: &NodeAddr) -> Result<TlsFiles, LocalError> {
-        let certs = self.certs();
-        let name = cert_dir::file_name(node);
-        let files = TlsFiles::in_folder(&certs, &name);
-        if !files.cert.exists() {
-            let issued = authority(&certs)?.issue_node(node, &[], DAYS);
-            let issued = issued.map_err(|error| LocalError::Setup(error.to_string()))?;
-            cert_dir::store(&certs, &name, &issued, OverwritePolicy::Replace)?;
-        }
-        Ok(files)
+        Ok(certificates::provide(&self.certs(), &cert_dir::file_name(node), &Role::Node(node.clone()))?)
     }
 
     /// Stops a node and waits until it has stopped.
@@ -180,15 +171,9 @@ impl LocalCluster {
         Ok(Client::new(self.admin_credentials()?)?)
     }
 
-    /// Loads the admin's certificate, creating it if it is missing.
+    /// Loads the admin's certificate, creating it if it is missing or old.
     pub(crate) fn admin_credentials(&self) -> Result<Credentials, LocalError> {
-        let certs = self.certs();
-        let files = TlsFiles::in_folder(&certs, ADMIN);
-        if !files.cert.exists() {
-            let issued = authority(&certs)?.issue_admin(ADMIN, DAYS);
-            let issued = issued.map_err(|error| LocalError::Setup(error.to_string()))?;
-            cert_dir::store(&certs, ADMIN, &issued, OverwritePolicy::Replace)?;
-        }
+        let files = certificates::provide(&self.certs(), ADMIN, &Role::Admin(ADMIN.to_owned()))?;
         Ok(Credentials::load(&files)?)
     }
 }
@@ -212,18 +197,4 @@ async fn stop_all(nodes: impl IntoIterator<Item = Node>) -> Result<(), LocalErro
         stops.spawn_blocking(move || node.stop_now());
     }
     stops.join_all().await.into_iter().try_for_each(|stopped| Ok(stopped?))
-}
-
-/// Loads the CA in a directory, or creates it.
-fn authority(certs: &Path) -> Result<CertificateAuthority, LocalError> {
-    let files = TlsFiles::in_folder(certs, cert_dir::CA);
-    let failed = |error: String| LocalError::Setup(format!("the CA in {}: {error}", certs.display()));
-    if files.cert.exists() {
-        let read = |path: &Path| std::fs::read_to_string(path).map_err(|error| failed(error.to_string()));
-        return CertificateAuthority::load(&read(&files.cert)?, &read(&files.key)?)
-            .map_err(|error| failed(error.to_string()));
-    }
-    let authority = CertificateAuthority::create("zraft CA", 10 * DAYS).map_err(|error| failed(error.to_string()))?;
-    cert_dir::store(certs, cert_dir::CA, authority.pem(), OverwritePolicy::Replace)?;
-    Ok(authority)
 }

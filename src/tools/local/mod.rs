@@ -4,6 +4,7 @@
 //! - [`bind`] and [`bind_any`] open their sockets.
 //! - [`Replays`] recognizes the output that their replicas repeat.
 
+mod certificates;
 mod cluster;
 mod config;
 mod error;
