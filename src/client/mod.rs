@@ -55,6 +55,7 @@
 mod admin;
 mod boxed;
 mod connection;
+mod credentials;
 mod deadline;
 mod first_polls;
 pub(crate) mod front;
@@ -102,6 +103,8 @@ pub use typed::kv_session::{KvSession, KvWatched, KvWatchedPrefix};
 
 #[cfg(feature = "server")]
 pub(crate) use admin::status_poll;
+#[cfg(feature = "server")]
+pub(crate) use credentials::print_warnings_with;
 pub(crate) use typed::doubt::Doubt;
 #[cfg(feature = "server")]
 pub(crate) use {connection::local, connection::upstream, deadline::with_deadline, routing::survey};

@@ -12,11 +12,12 @@ use crate::cli::common::claims;
 use crate::cli::common::output::{Failure, complain};
 use crate::cli::common::tunnel;
 use crate::client::fleet::Nodes;
-use crate::client::front::{DEFAULT_IDENTITY, identity_files};
-use crate::client::{Client, ClusterAdmin, LightSession, SessionOptions};
+use crate::client::front::{DEFAULT_IDENTITY, identity_files, load_identity};
+use crate::client::{Client, ClusterAdmin, LightSession, SessionOptions, print_warnings_with};
 use crate::machine::Caller;
 use crate::server::node::{parse_millis, path_parser};
-use crate::transport::{Credentials, IssuerFiles, TlsError, TlsFiles};
+use crate::tools::cert_dir::CA;
+use crate::transport::{Credentials, IssuerFiles, TlsError, TlsFiles, renewal_command};
 use crate::types::{ParseError, PeerId};
 
 /// A command's timeout is divided so that it can try this many unresponsive peers.
@@ -59,24 +60,51 @@ impl Identity {
         Ok(client)
     }
 
-    /// Loads the certificate.
+    /// Loads the certificate, and prints its warnings.
     pub(in crate::cli) fn credentials(&self) -> Result<Credentials, Failure> {
-        let hint = |error: TlsError| {
-            let certs = self.certs.display();
-            Failure::usage(format!(
-                "{error}; set the directory with --certs or ZRAFT_CERTS (now {certs}) and the certificate's name with \
-                 --as (now {name}); with the CA's key, `zraft cert client {name} --certs {certs}` creates one",
-                name = self.name,
-            ))
-        };
-        let loaded = Credentials::load(&identity_files(&self.certs, &self.name));
+        let loaded = load_identity(&self.certs, &self.name);
         if loaded.is_err()
             && self.name == "node"
             && let Some(of_node) = credentials_of_node()
         {
             return Ok(of_node?);
         }
-        loaded.map_err(hint)
+
+        let credentials = loaded.map_err(|error| Failure::usage(self.explain(&error)))?;
+        print_warnings_with(|warning| complain(format_args!("warning: {warning}")), &credentials);
+        Ok(credentials)
+    }
+
+    /// Says what to do about a certificate that cannot be loaded.
+    fn explain(&self, error: &TlsError) -> String {
+        let (certs, name) = (self.certs.display(), &self.name);
+        let files = identity_files(&self.certs, name);
+        if let TlsError::Expired { what, when } = error
+            && let Some(role) = files.identity()
+        {
+            return format!("the {what} expired on {when}; {}", self.advice(&renewal_command(&role)));
+        }
+
+        let hint = format!(
+            "{error}; set the directory with --certs or ZRAFT_CERTS (now {certs}) and the certificate's name with --as \
+             (now {name})"
+        );
+        if files.cert.exists() {
+            return hint;
+        }
+        let admin = if name == DEFAULT_IDENTITY { " --admin" } else { "" };
+        format!("{hint}; or {}", self.advice(&format!("zraft cert client {name}{admin}")))
+    }
+
+    /// Says where to run a command that issues the certificate.
+    fn advice(&self, command: &str) -> String {
+        let certs = self.certs.display().to_string();
+        if !TlsFiles::in_folder(&self.certs, CA).key.exists() {
+            return format!("run `{command}` where the CA's key is, and copy the new files to {certs}");
+        }
+        let is_plain = certs.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c));
+        let certs = if is_plain { certs } else { format!("'{}'", certs.replace('\'', r"'\''")) };
+        format!("run `{command} --certs {certs}`")
     }
 }
 

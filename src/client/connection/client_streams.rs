@@ -66,6 +66,11 @@ impl ClientStreams {
         Ok(stream)
     }
 
+    pub(in crate::client) fn all(&self) -> Vec<Opening> {
+        let streams = self.streams.lock().unwrap_or_else(PoisonError::into_inner);
+        streams.by_client.values().map(|known| Arc::clone(&known.stream)).collect()
+    }
+
     /// Returns the slot of a client's stream, or `None` if all slots are in use.
     fn reserve(&self, client: &Arc<Principal>, used_at: Instant) -> Option<Opening> {
         let mut streams = self.streams.lock().unwrap_or_else(PoisonError::into_inner);

@@ -13,8 +13,9 @@ use crate::transport::Connection;
 
 /// Whether a connection takes new requests. Pending requests continue in any case.
 ///
-/// A connection is *drained* for good when it is lost, or when its node announces its shutdown. It is *suspended* while
-/// its node is silent: the node might only have paused, and new handshakes from all its clients would pause it again.
+/// A connection is *drained* for good when it is lost or replaced, or when its node announces its shutdown. It is
+/// *suspended* while its node is silent: the node might only have paused, and new handshakes from all its clients would
+/// pause it again.
 #[derive(Clone)]
 pub(in crate::client) struct DrainState(Arc<Shared>);
 

@@ -32,6 +32,7 @@ use crate::client::connection::node_activity::NodeActivity;
 use crate::client::connection::node_connection::{NodeConnection, StreamHandle};
 use crate::client::connection::pool::Pool;
 use crate::client::connection::principal::Principal;
+use crate::client::credentials::Renewal;
 use crate::client::routing::leader_hint::{LeaderChanges, LeaderHint};
 use crate::client::routing::members::Directory;
 use crate::client::shared_polls::PollGroups;
@@ -52,6 +53,12 @@ const PARALLEL_DIAL_DELAY: Duration = Duration::from_millis(75);
 /// A client follows each cluster that it has used when the members change, so a list of peers stays valid after all of
 /// them have been replaced. It does that in the background, on the runtime in which it was created. Once that has
 /// ended, all calls fail, so tests with runtimes of their own cannot share a client.
+///
+/// If its credentials were [loaded](Credentials::load) from files, a client reads them again every second and before it
+/// dials, and moves its connections to a new certificate. Unless they name a revocation list, it also reads the
+/// `crl.pem` beside the CAs, whenever there is one. It logs a warning if the files cannot be used, and keeps what it
+/// has. It also logs the [warnings](Credentials::warnings) of its credentials, twice a day. A client with the
+/// certificate of a node does none of this.
 #[derive(Clone)]
 pub struct Client {
     inner: Arc<ClientInner>,
@@ -91,8 +98,7 @@ impl Client {
     /// [`TransportError`] if no UDP socket can be opened, as outside a runtime.
     pub fn new(credentials: Credentials) -> Result<Self, TransportError> {
         Handle::try_current().map_err(std::io::Error::other)?;
-        let client = Self::on_endpoint(Endpoint::client(credentials)?);
-        Ok(Self { directory: Some(Arc::new(Directory::new())), ..client })
+        Ok(Self::owning(Endpoint::client(credentials)?))
     }
 
     /// Like [`new`](Self::new), for places where only TCP works. `address` must lead to the `tunnel_listen` of a node,
@@ -105,15 +111,26 @@ impl Client {
     /// [`TransportError`] if the endpoint cannot be created. Calls report a tunnel that does not work.
     pub fn with_tunnel(credentials: Credentials, address: NodeAddr) -> Result<Self, TransportError> {
         Handle::try_current().map_err(std::io::Error::other)?;
-        let client = Self::on_endpoint(Endpoint::tunneled(credentials, address)?);
-        Ok(Self { directory: Some(Arc::new(Directory::new())), ..client })
+        Ok(Self::owning(Endpoint::tunneled(credentials, address)?))
+    }
+
+    fn owning(endpoint: Endpoint) -> Self {
+        // A node passes new credentials to its clients, once it has checked them.
+        let is_node = endpoint.identity().is_some_and(|identity| identity.is_node());
+        let renewal = if is_node { None } else { Some(Renewal::new(endpoint.clone())) };
+        Self { directory: Some(Arc::new(Directory::new())), ..Self::with_pool(Pool::new(endpoint, renewal)) }
     }
 
     /// Creates a client that dials from this endpoint, and follows no clusters.
+    #[cfg(feature = "server")]
     pub(crate) fn on_endpoint(endpoint: Endpoint) -> Self {
+        Self::with_pool(Pool::new(endpoint, None))
+    }
+
+    fn with_pool(pool: Pool) -> Self {
         // Without randomness all clients begin with the same peer, which works too.
         let first_choice = getrandom::u32().map_or(0, |random| random as usize);
-        let inner = ClientInner { pool: Pool::new(endpoint), uploaded_bytes: AtomicU64::new(0), first_choice };
+        let inner = ClientInner { pool, uploaded_bytes: AtomicU64::new(0), first_choice };
         Self {
             inner: Arc::new(inner),
             directory: None,
@@ -218,13 +235,14 @@ impl Client {
         self.inner.first_choice
     }
 
-    /// Replaces the client's certificate with another one of the same identity. Connections stay open, except those to
-    /// nodes that the new credentials do not trust.
+    /// Replaces the client's certificate with another one of the same identity. Requests and sessions continue, except
+    /// at nodes that the new credentials do not trust. From now on, the client reads only the files of these credentials,
+    /// if they have any.
     ///
     /// # Errors
     /// [`TransportError::OtherIdentity`] or [`TransportError::Tls`]. The previous certificate then stays in use.
     pub fn renew(&self, credentials: Credentials) -> Result<(), TransportError> {
-        self.inner.pool.endpoint().renew(credentials).map(drop)
+        self.inner.pool.renew(credentials)
     }
 
     /// Returns the latest refusal by a node that had reached a limit on connections. Reads and writes retry such a node

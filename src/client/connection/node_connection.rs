@@ -14,7 +14,7 @@ use crate::client::connection::path::Path;
 use crate::client::connection::principal::Principal;
 use crate::client::routing::polled_status::PolledStatus;
 use crate::transport::{FrameError, FrameReader};
-use crate::types::NodeAddr;
+use crate::types::{Digest, NodeAddr};
 
 /// How often a suspended connection is checked for a sign of life at first. Later, the interval is a share of the time
 /// for which it has been suspended.
@@ -31,6 +31,7 @@ const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 pub(in crate::client) struct NodeConnection {
     pub(in crate::client) node: NodeAddr,
     pub(in crate::client) connection: Path,
+    pub(in crate::client) handshake: Handshake,
     pub(in crate::client) multiplexed: MultiplexedStream,
     pub(in crate::client) drain: DrainState,
     pub(in crate::client) polled_status: PolledStatus,
@@ -40,6 +41,13 @@ pub(in crate::client) struct NodeConnection {
     spare_streams: AssertUnwindSafe<[Opening; 2]>,
     /// Waits for the node to announce its shutdown.
     _shutdown_listener: JoinSet<()>,
+}
+
+/// With which of the client's certificates a connection was opened, and when. A relayed one has those of its relay.
+#[derive(Clone, Copy)]
+pub(in crate::client) struct Handshake {
+    pub(in crate::client) certificate: Option<Digest>,
+    pub(in crate::client) at: Instant,
 }
 
 /// A multiplexed stream to a node: the connection's own, a spare one, or that of a client whose requests this node
@@ -55,6 +63,7 @@ impl NodeConnection {
     pub(in crate::client) async fn open(
         node: NodeAddr,
         (connection, offer): (Path, Option<FrameReader>),
+        handshake: Handshake,
         drain: DrainState,
         is_node: bool,
     ) -> Result<Self, FrameError> {
@@ -72,6 +81,7 @@ impl NodeConnection {
         Ok(Self {
             node,
             connection,
+            handshake,
             multiplexed,
             drain,
             polled_status: PolledStatus::default(),
@@ -79,6 +89,18 @@ impl NodeConnection {
             spare_streams: Default::default(),
             _shutdown_listener: shutdown_listener,
         })
+    }
+
+    /// Makes sessions and live queries move to the connection that has replaced this one. Other requests continue.
+    pub(in crate::client) fn retire(&self) {
+        self.drain.start();
+        self.multiplexed.detach_sessions();
+        let others = self.spare_streams.0.iter().cloned().chain(self.client_streams.all());
+        for other in others {
+            if let Some(stream) = other.get() {
+                stream.detach_sessions();
+            }
+        }
     }
 
     /// Waits until a silent node is heard again, and resumes the connection. Waits forever if the connection has ended.

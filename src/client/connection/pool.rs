@@ -6,6 +6,8 @@
 //!
 //! Connections that nothing uses are closed, such as the one to a follower that has named the leader.
 
+mod replacement;
+
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::pin;
@@ -20,9 +22,10 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use crate::client::connection::drain::DrainState;
 use crate::client::connection::node_activity::NodeActivity;
-use crate::client::connection::node_connection::NodeConnection;
+use crate::client::connection::node_connection::{Handshake, NodeConnection};
 use crate::client::connection::path::Path;
-use crate::transport::{CloseCode, ConnectError, Endpoint, FrameError, Protocol};
+use crate::client::credentials::Renewal;
+use crate::transport::{CloseCode, ConnectError, Credentials, Endpoint, FrameError, Protocol, TransportError};
 use crate::types::NodeAddr;
 
 /// Timeout for a node's first response to a new connection. After that, the transport's timeout applies to the
@@ -51,8 +54,8 @@ const UNUSED_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 pub(in crate::client) struct Pool {
     dialer: Dialer,
     slots: Arc<Mutex<Slots>>,
-    /// Closes unused connections.
-    _closer: JoinSet<()>,
+    /// They close unused connections, and replace outdated ones.
+    _tasks: JoinSet<()>,
 }
 
 type Slots = BTreeMap<NodeAddr, Slot>;
@@ -79,6 +82,8 @@ struct NotConnected {
 #[derive(Clone)]
 struct Dialer {
     endpoint: Endpoint,
+    /// `None` if the endpoint's owner renews its credentials.
+    renewal: Option<Arc<Renewal>>,
     slots: Weak<Mutex<Slots>>,
     /// How often a connection has become unavailable.
     losses: Arc<AtomicU64>,
@@ -89,22 +94,33 @@ struct Dialer {
 }
 
 impl Pool {
-    pub(in crate::client) fn new(endpoint: Endpoint) -> Self {
+    pub(in crate::client) fn new(endpoint: Endpoint, renewal: Option<Renewal>) -> Self {
         let slots = Arc::default();
         let dialer = Dialer {
             endpoint,
+            renewal: renewal.map(Arc::new),
             slots: Arc::downgrade(&slots),
             losses: Arc::default(),
             refusal: Arc::default(),
             failures: Arc::default(),
         };
 
-        let mut closer = JoinSet::new();
+        let mut tasks = JoinSet::new();
         // Nodes are few, and will need each other again.
         if !dialer.is_node() {
-            closer.spawn(close_unused(Arc::downgrade(&slots)));
+            tasks.spawn(close_unused(Arc::downgrade(&slots)));
         }
-        Self { dialer, slots, _closer: closer }
+        if let Some(renewal) = &dialer.renewal {
+            tasks.spawn(replacement::run(dialer.clone(), Arc::clone(renewal)));
+        }
+        Self { dialer, slots, _tasks: tasks }
+    }
+
+    pub(in crate::client) fn renew(&self, credentials: Credentials) -> Result<(), TransportError> {
+        match &self.dialer.renewal {
+            Some(renewal) => renewal.renew(credentials),
+            None => self.dialer.endpoint.renew(credentials).map(drop),
+        }
     }
 
     pub(in crate::client) fn endpoint(&self) -> &Endpoint {
@@ -220,9 +236,25 @@ impl Pool {
             };
         }
 
-        let (sender, outcome) = watch::channel(None);
         let suspended = previous.filter(|connection| !connection.drain.is_draining());
-        let dialer = self.dialer.clone();
+        let outcome = self.dialer.start_opening(node, suspended);
+        slots.insert(node.clone(), Slot { outcome, waiters: Arc::default(), was_used: true });
+    }
+
+    fn slots(&self) -> MutexGuard<'_, Slots> {
+        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Dialer {
+    fn is_node(&self) -> bool {
+        self.endpoint.identity().is_some_and(|identity| identity.is_node())
+    }
+
+    /// The attempt continues until nobody has its outcome any more.
+    fn start_opening(&self, node: &NodeAddr, suspended: Option<Arc<NodeConnection>>) -> Outcome {
+        let (sender, outcome) = watch::channel(None);
+        let dialer = self.clone();
         let target = node.clone();
         tokio::spawn(async move {
             let opening = async {
@@ -239,17 +271,7 @@ impl Pool {
                 () = sender.closed() => {}
             }
         });
-        slots.insert(node.clone(), Slot { outcome, waiters: Arc::default(), was_used: true });
-    }
-
-    fn slots(&self) -> MutexGuard<'_, Slots> {
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Dialer {
-    fn is_node(&self) -> bool {
-        self.endpoint.identity().is_some_and(|identity| identity.is_node())
+        outcome
     }
 
     /// Connects directly or through a relay, whichever is first. Relays do not make the failure of a dead node slower.
@@ -291,7 +313,8 @@ impl Dialer {
         for relay in self.relays() {
             let Some((path, offer)) = relay.connection.onward(node).await else { continue };
             let drain = DrainState::new(Arc::clone(&self.losses), NodeActivity::of(&relay.node));
-            if let Ok(opened) = NodeConnection::open(node.clone(), (path, Some(offer)), drain, false).await {
+            let opening = NodeConnection::open(node.clone(), (path, Some(offer)), relay.handshake, drain, false);
+            if let Ok(opened) = opening.await {
                 self.record(node, None);
                 return Some(Arc::new(opened));
             }
@@ -345,6 +368,11 @@ impl Dialer {
     }
 
     async fn dial(&self, node: &NodeAddr) -> Result<Arc<NodeConnection>, ConnectError> {
+        if let Some(renewal) = &self.renewal {
+            renewal.refresh().await;
+        }
+        let handshake = Handshake { certificate: self.endpoint.credentials().certificate_digest(), at: Instant::now() };
+
         let activity = NodeActivity::of(node);
         let connected = match activity.turn_to_dial(SILENCE_TIMEOUT).await {
             Some(_turn) => self.endpoint.connect_unless_silent(node, Protocol::Client, SILENCE_TIMEOUT).await,
@@ -355,7 +383,8 @@ impl Dialer {
         activity.note_answer(Instant::now());
 
         let drain = DrainState::new(Arc::clone(&self.losses), activity);
-        let opened = NodeConnection::open(node.clone(), (Path::direct(connection), None), drain, self.is_node()).await;
+        let path = (Path::direct(connection), None);
+        let opened = NodeConnection::open(node.clone(), path, handshake, drain, self.is_node()).await;
         let unreachable =
             |error: FrameError| ConnectError::Unreachable { node: node.clone(), reason: error.to_string() };
         opened.map(Arc::new).map_err(unreachable)

@@ -31,7 +31,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs a node that echoes each query and counts the streams. It answers the first change of an access list as if
 /// the leader had changed, and carries out the second.
-async fn run_node(endpoint: Endpoint, streams: Arc<AtomicUsize>) {
+pub(in crate::client) async fn run_node(endpoint: Endpoint, streams: Arc<AtomicUsize>) {
     while let Some(incoming) = endpoint.accept().await {
         tokio::spawn(serve_connection(incoming.connection, Arc::clone(&streams)));
     }
@@ -141,7 +141,7 @@ pub(in crate::client) async fn proxy(front: UdpSocket, node: std::net::SocketAdd
     }
 }
 
-fn query(text: &str) -> Request {
+pub(in crate::client) fn query(text: &str) -> Request {
     let request = Bytes::copy_from_slice(text.as_bytes());
     Request::Query { peer: "kv".to_owned(), request, timeout_ms: 1_000 }
 }

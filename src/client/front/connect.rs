@@ -10,9 +10,10 @@ use futures_util::future::select_ok;
 use super::target::retry_until;
 use super::{Error, ErrorKind, Result, Zraft};
 use crate::client::boxed::SyncFuture;
+use crate::client::credentials::load_with_revocations;
 use crate::client::fleet::Nodes;
 use crate::client::{Client, SessionOptions};
-use crate::transport::{Credentials, TlsFiles};
+use crate::transport::{Credentials, TlsError, TlsFiles};
 use crate::types::NodeAddr;
 
 /// The name of the certificate that is used unless another is chosen.
@@ -23,9 +24,11 @@ pub(crate) const DEFAULT_IDENTITY: &str = "admin";
 /// | variable | meaning | default |
 /// |---|---|---|
 /// | `ZRAFT_NODES` | some nodes, as for [`connect`] | the tunnel's node |
-/// | `ZRAFT_CERTS` | the directory with `ca.pem`, `NAME.pem` and `NAME-key.pem` | `certs` |
+/// | `ZRAFT_CERTS` | the directory with `ca.pem`, `NAME.pem`, `NAME-key.pem` and any `crl.pem` | `certs` |
 /// | `ZRAFT_IDENTITY` | that `NAME` | `admin`, or else the `tls.crt` of a Kubernetes Secret |
 /// | `ZRAFT_TUNNEL` | the `host:port` of a node's TCP tunnel, where UDP is blocked | none |
+///
+/// The [client](Client) reads the files again when they change.
 ///
 /// # Errors
 /// [`ErrorKind::Config`] if a variable or a certificate is missing or wrong, and the errors of [`connect`].
@@ -80,7 +83,7 @@ pub(super) fn from_variables(lookup: impl Fn(&str) -> Option<OsString>) -> Resul
 
     let certs = PathBuf::from(variable("ZRAFT_CERTS").unwrap_or_else(|| "certs".into()));
     let identity = string("ZRAFT_IDENTITY").unwrap_or_else(|| DEFAULT_IDENTITY.to_owned());
-    let credentials = Credentials::load(&identity_files(&certs, &identity)).map_err(|error| {
+    let credentials = load_identity(&certs, &identity).map_err(|error| {
         Error::from(error).with_advice("set the directory with ZRAFT_CERTS, and the certificate with ZRAFT_IDENTITY")
     })?;
 
@@ -89,6 +92,11 @@ pub(super) fn from_variables(lookup: impl Fn(&str) -> Option<OsString>) -> Resul
         None => Client::new(credentials)?,
     };
     Ok(Zraft::new(client, nodes))
+}
+
+/// Loads the certificate with this name, and the revocation lists of its directory.
+pub(crate) fn load_identity(directory: &Path, name: &str) -> Result<Credentials, TlsError> {
+    load_with_revocations(&identity_files(directory, name))
 }
 
 /// Returns the files of the certificate with this name. A Secret of Kubernetes has one certificate without a name,

@@ -32,7 +32,7 @@ mod zraft;
 pub use api::{ClusterApi, JsonApi, KvApi, LockApi, ServiceApi};
 pub use cluster::Cluster;
 #[cfg(feature = "server")]
-pub(crate) use connect::{DEFAULT_IDENTITY, identity_files};
+pub(crate) use connect::{DEFAULT_IDENTITY, identity_files, load_identity};
 pub use connect::{connect, connect_from_env};
 pub use create::Create;
 pub use error::{Error, ErrorKind, Result};

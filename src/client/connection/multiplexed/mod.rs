@@ -172,6 +172,11 @@ fn with_time_left(mut request: Request, left_ms: u64) -> Request {
     request
 }
 
+/// The handlers of all sessions, with their numbers for the stream.
+fn handlers_of(state: &StreamState) -> Vec<(Arc<dyn StreamHandler>, u64)> {
+    state.sessions.values().filter_map(|it| Some((it.handler.upgrade()?, it.stream))).collect()
+}
+
 impl MultiplexedStream {
     /// Opens the stream, on behalf of a client if this node forwards its requests. Must be called within a tokio
     /// runtime. `drain` is suspended when the node is silent, and started when the stream ends. That happens before the
@@ -262,6 +267,15 @@ impl MultiplexedStream {
         state.sessions.insert(number, handler);
         drop(state);
         Ok(SessionStream { shared: Arc::clone(&self.shared), number })
+    }
+
+    /// Makes all sessions attach again, as if the node had asked them to retry. Unlike after a loss, they do not avoid it.
+    pub(in crate::client) fn detach_sessions(&self) {
+        let handlers = handlers_of(&self.shared.state());
+        let frame = Bytes::from(codec::encode(&SessionEvent::Detached(RequestError::NotApplied)));
+        for (handler, stream) in handlers {
+            handler.on_frame(stream, Ok(frame.clone()));
+        }
     }
 
     /// Sends a frame that the node ignores, to detect a silent node even when no request is pending.
@@ -522,8 +536,7 @@ impl StreamInner {
         state.driver = Some(context.waker().clone());
         if let Some(silent_for) = silent_for {
             self.drain.suspend(self.connection.received_datagrams());
-            let sessions = state.sessions.values();
-            let handlers: Vec<_> = sessions.filter_map(|it| Some((it.handler.upgrade()?, it.stream))).collect();
+            let handlers = handlers_of(&state);
             for pending in state.take_failed_by_silence() {
                 // The caller may have given up.
                 let _ = pending.reply_sender.send(Err(ReplyError::Silent(silent_for)));
