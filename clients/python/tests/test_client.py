@@ -36,6 +36,33 @@ def test_requests_and_sockets_trust_the_same_cas(kind: str, tmp_path: Path, monk
         assert session.query("free") == 1
 
 
+def test_the_file_of_cas_is_read_again_unless_it_is_broken(
+    kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    def replace(pem: bytes) -> None:
+        (tmp_path / "new.pem").write_bytes(pem)
+        (tmp_path / "new.pem").replace(tmp_path / "ca.pem")
+
+    ca, tls = trustme.CA(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    ca.issue_cert("127.0.0.1").configure_cert(tls)
+    other_ca = trustme.CA().cert_pem.bytes()
+    replace(other_ca)
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "ca.pem"))
+
+    reply = Reply(body=7, headers={"connection": "close"})
+    with serving(lambda _: reply, tls) as node, opened(kind, node.url) as client:
+        replace(ca.cert_pem.bytes())
+        assert client.call("seats", "hold") == 7
+
+        replace(ca.cert_pem.bytes()[:100])
+        assert [client.call("seats", "hold") for _ in range(2)] == [7, 7]
+        assert caplog.text.count("keeps its old CAs") == 1
+
+        replace(other_ca)
+        with pytest.raises(UnavailableError):
+            client.call("seats", "hold", timeout=0.5)
+
+
 def test_a_garbage_collected_live_query_closes_its_stream(kind: str) -> None:
     with serving(lambda _: Reply(parts=[event(1)], stays_open=True)) as node, opened(kind, node.url) as client:
         assert next(client.live("seats", "free", {})) == 1

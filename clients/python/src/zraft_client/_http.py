@@ -55,16 +55,6 @@ class Options(TypedDict):
     socket_options: list[tuple[int, int, int]]
 
 
-def default_tls(*, is_used: bool) -> ssl.SSLContext:
-    """Returns the TLS context for requests and sockets. It trusts httpx's CAs, the system's, and `SSL_CERT_FILE`."""
-    if not is_used:
-        # Loading the CAs takes longer than a call, so return a context that trusts none.
-        return ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    tls = httpx.create_ssl_context(trust_env=False)
-    tls.load_default_certs()
-    return tls
-
-
 def options(tls: ssl.SSLContext) -> Options:
     """Limits the unsent bytes of a socket, so that the wait for the response begins only when the request has left."""
     try:

@@ -17,6 +17,7 @@ from zraft_client._core.steps import Answer, Outcome, Request, Steps, T, Wait
 from zraft_client._core.streams import StreamFollowing
 from zraft_client._core.tokens import Token
 from zraft_client._core.values import Arguments
+from zraft_client._tls import default_tls
 from zraft_client.async_live import AsyncHttpLiveQuery, AsyncLiveQuery
 from zraft_client.async_session import AsyncSession, connected, new_future
 from zraft_client.async_streams import AsyncEventStream
@@ -43,7 +44,7 @@ class AsyncClient:
     ) -> None:
         """`nodes` are the HTTP URLs of the nodes. `timeout` limits a request including all retries, in seconds."""
         self._core = Core(nodes, token, timeout)
-        self._tls = tls or _http.default_tls(is_used=self._core.nodes.uses_tls)
+        self._tls = tls or default_tls(is_used=self._core.nodes.uses_tls)
         self._pool = _http.Pool(_http.new_async_client, self._tls)
 
     async def call(

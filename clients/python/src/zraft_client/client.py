@@ -18,6 +18,7 @@ from zraft_client._core.steps import Answer, Outcome, Request, Steps, T, Wait
 from zraft_client._core.streams import StreamFollowing
 from zraft_client._core.tokens import Token
 from zraft_client._core.values import Arguments
+from zraft_client._tls import default_tls
 from zraft_client.backends._locks import Locker
 from zraft_client.backends._messages import BYTES, JSON, Messages
 from zraft_client.backends.backend import Backend
@@ -44,7 +45,7 @@ class Client:
     ) -> None:
         """`nodes` are the HTTP URLs of the nodes. `timeout` limits a request including all retries, in seconds."""
         self._core = Core(nodes, token, timeout)
-        self._tls = tls or _http.default_tls(is_used=self._core.nodes.uses_tls)
+        self._tls = tls or default_tls(is_used=self._core.nodes.uses_tls)
         self._pool = _http.Pool(_http.new_client, self._tls)
 
     def call(
