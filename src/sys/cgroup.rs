@@ -7,6 +7,9 @@ use std::path::{Path, PathBuf};
 /// For "no limit", cgroup v1 shows a number just below 2^63.
 const UNLIMITED_FROM_BYTES: u64 = 1 << 62;
 
+/// Begins the line of cgroup v1's `memory.stat` that also covers the ancestors which a container cannot see.
+const INHERITED_LIMIT: &str = "hierarchical_memory_limit ";
+
 /// The files that limit the memory of this process: those of its cgroup, and of the ancestors that it can see.
 pub(crate) struct MemoryLimitFiles(Vec<PathBuf>);
 
@@ -21,7 +24,7 @@ impl MemoryLimitFiles {
         let mut limits = Vec::new();
         for file in &self.0 {
             match fs::read_to_string(file) {
-                Ok(text) => limits.extend(text.trim().parse::<u64>().ok()),
+                Ok(text) => limits.extend(limit_in(&text)),
                 Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::PermissionDenied) => {}
                 Err(error) => return Err(error),
             }
@@ -32,6 +35,11 @@ impl MemoryLimitFiles {
     fn find(cgroups: &str, mounts: &str) -> Self {
         Self(mounts.lines().filter_map(|mount| files_under(mount, cgroups)).flatten().collect())
     }
+}
+
+fn limit_in(file: &str) -> Option<u64> {
+    let inherited = file.lines().find_map(|line| line.strip_prefix(INHERITED_LIMIT));
+    inherited.unwrap_or(file).trim().parse().ok()
 }
 
 /// `mount` is a line in the format of proc_pid_mountinfo(5), and `cgroups` has the format of cgroups(7).
@@ -51,7 +59,8 @@ fn files_under(mount: &str, cgroups: &str) -> Option<Vec<PathBuf>> {
     // A container has only its own part of the hierarchy mounted.
     let visible = Path::new(cgroup).strip_prefix(root).ok()?;
     let dirs = visible.ancestors().map(|dir| Path::new(mount_point).join(dir));
-    Some(dirs.flat_map(|dir| names.iter().map(move |name| dir.join(name))).collect())
+    let statistics = (kind == "cgroup").then(|| Path::new(mount_point).join(visible).join("memory.stat"));
+    Some(dirs.flat_map(|dir| names.iter().map(move |name| dir.join(name))).chain(statistics).collect())
 }
 
 #[cfg(test)]
@@ -83,5 +92,15 @@ mod tests {
         assert_eq!(limit("/", ("a/b/memory.limit_in_bytes", "9223372036854771712")), None);
         assert_eq!(limit("/a/b", ("memory.limit_in_bytes", "500")), Some(500));
         assert_eq!(limit("/other", ("memory.limit_in_bytes", "500")), None);
+    }
+
+    #[test]
+    fn version_1_shows_the_limit_of_a_hidden_ancestor() {
+        let limit = |statistics| {
+            let files = [("memory.limit_in_bytes", "9223372036854771712"), ("memory.stat", statistics)];
+            limit("4:memory:/task/container", "/task/container", "cgroup cgroup rw,memory", &files)
+        };
+        assert_eq!(limit("rss 7\nhierarchical_memory_limit 500\nhierarchical_memsw_limit 400"), Some(500));
+        assert_eq!(limit("rss 7\nhierarchical_memory_limit 9223372036854771712"), None);
     }
 }

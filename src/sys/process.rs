@@ -76,9 +76,30 @@ pub(crate) fn resident_bytes() -> Option<u64> {
 }
 
 /// Returns the part of the resident memory that no file backs, so that the kernel cannot drop it.
+#[cfg(not(target_os = "macos"))]
 pub(crate) fn unreclaimable_bytes() -> Option<u64> {
     let status = fs::read_to_string("/proc/self/status").ok()?;
     Some(bytes_in(&status, "RssAnon:")? + bytes_in(&status, "RssShmem:")?)
+}
+
+#[cfg(target_os = "macos")]
+#[allow(unsafe_code)]
+pub(crate) fn unreclaimable_bytes() -> Option<u64> {
+    let mut usage = std::mem::MaybeUninit::<libc::rusage_info_v0>::zeroed();
+    // SAFETY: the buffer has the type of this flavor, and all zeros are a valid value of it.
+    let (result, usage) = unsafe {
+        let result = libc::proc_pid_rusage(libc::getpid(), libc::RUSAGE_INFO_V0, usage.as_mut_ptr().cast());
+        (result, usage.assume_init())
+    };
+    (result == 0).then_some(usage.ri_phys_footprint)
+}
+
+/// Returns the physical memory of the machine that this process runs on.
+#[allow(unsafe_code)]
+pub(crate) fn machine_memory_bytes() -> Option<u64> {
+    // SAFETY: `sysconf` accepts any name, and returns -1 for one that has no value.
+    let pages = unsafe { libc::sysconf(libc::_SC_PHYS_PAGES) };
+    u64::try_from(pages).ok()?.checked_mul(rustix::param::page_size() as u64)
 }
 
 fn resident_bytes_in(status: &str) -> Option<u64> {
@@ -138,6 +159,11 @@ mod tests {
     #[test]
     fn the_resident_memory_is_read_in_kibibytes() {
         assert_eq!(resident_bytes_in("VmPeak:\t  9 kB\nVmRSS:\t   2048 kB\n"), Some(2 << 20));
+    }
+
+    #[test]
+    fn the_machine_has_more_memory_than_this_process_uses() {
+        assert!(machine_memory_bytes().unwrap() > unreclaimable_bytes().unwrap());
     }
 
     #[test]
