@@ -128,6 +128,13 @@ impl Wasm {
         if has_pool { Ok(()) } else { Err("there is not enough address space for a pool of instances".to_owned()) }
     }
 
+    /// Keeps the idle instances of services within this much memory, or with `None` within their cache again.
+    pub(crate) fn limit_idle_instances(&self, room_bytes: Option<u64>) {
+        if let Some(Ok(rollback)) = self.rollback.get() {
+            rollback.set_idle_room(room_bytes.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(usize::MAX));
+        }
+    }
+
     fn rollback(&self) -> Result<&Arc<Rollback>, &str> {
         self.rollback
             .get_or_init(|| Rollback::new(&self.engine, self.instance_cache_bytes).map(Arc::new))

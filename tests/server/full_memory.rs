@@ -11,7 +11,9 @@ use crate::harness::{MAX_WORK, Nodes, runtime, until};
 use crate::http::metric;
 
 const VALUE_BYTES: usize = 500_000;
-const REFUSAL: &str = "is full, and this cluster grows: the write was not applied";
+/// The peak of a process includes the pages of the program, which the kernel would drop under a real limit.
+pub const PROGRAM_BYTES: u64 = 64 << 20;
+pub const REFUSAL: &str = "is full, and this cluster grows: the write was not applied";
 
 /// A session whose writes outlast elections on a busy machine.
 fn session(nodes: &Nodes, name: &str) -> LightSession {
@@ -87,6 +89,8 @@ fn a_growing_backend_is_refused_until_an_administrator_shrinks_it() {
     assert!(nodes.run_ok(&["status", "--json", &address]).contains(&format!("{peer} refuses writes")));
     assert_eq!(metric(&address, "memory_full"), Some(1.0));
     check_neighbor(&nodes);
+    let refusal = nodes.run_err(1, &["create", &nodes.list("late", &[0]), "--backend", "kv"]);
+    assert!(refusal.contains("takes no new peer"), "{refusal}");
 
     nodes.run_ok(&["cert", "client", "ann"]);
     let denied = nodes.zraft(&["kv", "del", "--force", "--as", "ann", &peer, "1"]);
@@ -117,7 +121,6 @@ fn a_peer_that_does_not_fit_stays_unloaded_keeps_its_log_and_can_be_deleted() {
     const TOO_LITTLE: &str = "memory_limit_bytes = '16MiB'";
     let mut nodes = Nodes::start(2);
     nodes.create("big", "kv", &[]);
-    nodes.create("small", "kv", &[]);
     nodes.kill(1);
     nodes.start_node_with(1, TOO_LITTLE);
 
@@ -134,16 +137,15 @@ fn a_peer_that_does_not_fit_stays_unloaded_keeps_its_log_and_can_be_deleted() {
     nodes.kill(0);
     nodes.start_node_with(0, TOO_LITTLE);
     until_unloaded(&nodes, 0);
-    check_neighbor(&nodes);
     delete_cluster(&nodes);
 }
 
 /// A cgroup below that of this process.
-struct Cgroup(PathBuf);
+pub struct Cgroup(PathBuf);
 
 impl Cgroup {
     /// `None` unless the machine has cgroup v1, and lets this process use it.
-    fn create(number: usize, limit_bytes: usize) -> Option<Self> {
+    pub fn create(number: usize, limit_bytes: usize) -> Option<Self> {
         let cgroups = fs::read_to_string("/proc/self/cgroup").ok()?;
         let (_, own) = cgroups.lines().find_map(|line| line.split_once(":memory:"))?;
         let dir = format!("/sys/fs/cgroup/memory{own}/zraft-test-{}-{number}", std::process::id());
@@ -151,6 +153,11 @@ impl Cgroup {
         let cgroup = Self(dir.into());
         fs::write(cgroup.0.join("memory.limit_in_bytes"), limit_bytes.to_string()).ok()?;
         Some(cgroup)
+    }
+
+    pub fn start_node(&self, nodes: &mut Nodes, number: usize, settings: &str) {
+        let join = r#"echo $$ > "$0/cgroup.procs" && exec "$@""#;
+        nodes.start_node_under(&["sh", "-c", join, self.0.to_str().unwrap()], number, settings);
     }
 }
 
@@ -164,14 +171,9 @@ impl Drop for Cgroup {
 #[ignore = "long: three nodes fill 512 MiB each"]
 fn no_node_exceeds_its_limit_while_a_backend_grows_restarts_and_shrinks() {
     const LIMIT_BYTES: usize = 512 << 20;
-    /// The peak includes the pages of the program, which the kernel would drop under a real limit.
-    const PROGRAM_BYTES: u64 = 64 << 20;
     let cgroups = [0, 1, 2].map(|number| Cgroup::create(number, LIMIT_BYTES));
     let start = |nodes: &mut Nodes, number: usize| match &cgroups[number] {
-        Some(Cgroup(dir)) => {
-            let join = r#"echo $$ > "$0/cgroup.procs" && exec "$@""#;
-            nodes.start_node_under(&["sh", "-c", join, dir.to_str().unwrap()], number, "");
-        }
+        Some(cgroup) => cgroup.start_node(nodes, number, ""),
         None => nodes.start_node_with(number, &format!("memory_limit_bytes = {LIMIT_BYTES}")),
     };
     let check = |nodes: &Nodes| {

@@ -1,24 +1,28 @@
 //! Keeps a node within its memory limit.
 //!
-//! Only backends grow without a bound that the node sets, so two mechanisms watch them:
+//! The [`limit`] covers the whole process, whose memory is measured, so nothing escapes it. Services adapt to their
+//! [`shares`] of it. Backends cannot, so two mechanisms watch them:
 //!
 //! - The [`policy`] acts early, on the event loop. It keeps room for the copies that a backend needs, by refusing writes
-//!   before they enter the log.
+//!   before they enter the log, and by refusing new peers.
 //! - The [`MemoryGauge`] acts last, on the workers, because a committed entry cannot be refused: a leader can have more
 //!   room than its followers, and a node can restart with a lower limit. A machine that does not fit is dropped, or is
 //!   not built (`workers::memory`).
 //!
 //! Neither changes the outcome of an entry. A dropped machine is rebuilt from its snapshot and its log.
 
+pub(crate) mod limit;
 pub(crate) mod policy;
+pub(crate) mod shares;
 
 use std::cell::Cell;
 use std::rc::Rc;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::server::memory::policy::{MemoryUsage, SMALL_BACKEND_BYTES};
+use crate::server::memory::limit::Limit;
+use crate::server::memory::policy::MemoryUsage;
 use crate::sys::cgroup::MemoryLimitFiles;
 use crate::sys::{heap, process};
 use crate::util::task;
@@ -46,7 +50,7 @@ pub(crate) enum Ceiling {
 #[error(
     "the backend needs at least {} MiB, which do not fit into the node's memory limit of {} MiB with {} MiB in use",
     needed_bytes >> 20,
-    usage.limit_bytes >> 20,
+    usage.limit.bytes >> 20,
     usage.used_bytes >> 20
 )]
 pub(crate) struct Shortage {
@@ -67,19 +71,34 @@ pub(crate) struct MemoryGauge(Arc<Shared>);
 
 #[derive(Default)]
 struct Shared {
-    /// Zero for no limit.
-    limit_bytes: AtomicU64,
+    limit: Mutex<Option<Limit>>,
     /// Set if the limit follows the cgroup's, which can change while the node runs.
     cgroup: Option<MemoryLimitFiles>,
+    /// The room below [`Ceiling::Spare`] at the last measurement, less what was asked for since. While there is some,
+    /// checks need no measurement.
+    ample_bytes: AtomicI64,
+    /// Whether the last measurement was [tight](MemoryUsage::is_tight).
+    is_tight: AtomicBool,
     is_low: AtomicBool,
+    is_full: AtomicBool,
+    /// [`Shares::changes_bytes`](shares::Shares::changes_bytes), or zero.
+    changes_share_bytes: AtomicU64,
+    /// Replaces the memory of the process.
+    #[cfg(test)]
+    meter: Option<Arc<crate::wasm::Meter>>,
 }
 
 impl MemoryGauge {
-    /// Takes the configured limit, or else the cgroup's.
+    /// Takes the setting `memory_limit_bytes`.
     pub(crate) fn new(configured_bytes: Option<u64>) -> Self {
         let cgroup = configured_bytes.is_none().then(MemoryLimitFiles::of_this_process);
-        let limit_bytes = configured_bytes.or_else(|| cgroup.as_ref()?.read().ok()?).unwrap_or(0);
-        Self(Arc::new(Shared { limit_bytes: limit_bytes.into(), cgroup, is_low: false.into() }))
+        Self(Arc::new(Shared { limit: Limit::find(configured_bytes).into(), cgroup, ..Shared::default() }))
+    }
+
+    /// A gauge for which only the instances of one peer take memory.
+    #[cfg(test)]
+    pub(crate) fn of_meter(limit_bytes: u64, meter: Arc<crate::wasm::Meter>) -> Self {
+        Self(Arc::new(Shared { limit: Limit::find(Some(limit_bytes)).into(), meter: Some(meter), ..Shared::default() }))
     }
 
     /// Returns free memory to the kernel, and follows the cgroup's limit. Runs until it is aborted.
@@ -92,10 +111,22 @@ impl MemoryGauge {
         }
     }
 
+    pub(crate) fn limit(&self) -> Option<Limit> {
+        *self.lock_limit()
+    }
+
     /// `None` if there is no limit, or the system does not report the memory in use.
     pub(crate) fn measure(&self) -> Option<MemoryUsage> {
-        let limit_bytes = Some(self.0.limit_bytes.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)?;
-        Some(MemoryUsage { used_bytes: process::unreclaimable_bytes()?, limit_bytes })
+        let usage = MemoryUsage { limit: self.limit()?, used_bytes: self.used_bytes()? };
+        let ample_bytes = (usage.limit.bytes / 100 * Ceiling::Spare as u64).saturating_sub(usage.used_bytes);
+        self.0.ample_bytes.store(i64::try_from(ample_bytes).unwrap_or(i64::MAX), Ordering::Relaxed);
+        self.0.is_tight.store(usage.is_tight(), Ordering::Relaxed);
+        Some(usage)
+    }
+
+    /// Whether so much was in use at the last measurement that nothing is exempt any more.
+    pub(crate) fn is_tight(&self) -> bool {
+        self.0.is_tight.load(Ordering::Relaxed)
     }
 
     /// Whether the node should give up what it can rebuild, as the policy has last decided.
@@ -105,6 +136,24 @@ impl MemoryGauge {
 
     pub(crate) fn set_low(&self, is_low: bool) {
         self.0.is_low.store(is_low, Ordering::Relaxed);
+    }
+
+    /// Whether the node takes no new peers, as the policy has last decided.
+    pub(crate) fn is_full(&self) -> bool {
+        self.0.is_full.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_full(&self, is_full: bool) {
+        self.0.is_full.store(is_full, Ordering::Relaxed);
+    }
+
+    /// How much a service may change before it commits, if the services together have changed too much.
+    pub(crate) fn changes_share_bytes(&self) -> Option<u64> {
+        Some(self.0.changes_share_bytes.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)
+    }
+
+    pub(crate) fn set_changes_share(&self, share_bytes: Option<u64>) {
+        self.0.changes_share_bytes.store(share_bytes.unwrap_or(0), Ordering::Relaxed);
     }
 
     /// Checks that there is room for a new instance of this size.
@@ -147,18 +196,37 @@ impl MemoryGauge {
     /// Checks for an instance of `needed_bytes`, of which `added_bytes` are not in use yet.
     fn check(&self, needed_bytes: u64, added_bytes: u64, ceiling: Ceiling) -> Result<(), Shortage> {
         let excess = || self.measure().filter(|usage| usage.percent_with(added_bytes) >= ceiling as u64);
-        if needed_bytes <= SMALL_BACKEND_BYTES || excess().is_none() {
+        if self.take_ample_room(needed_bytes) || excess().is_none() {
             return Ok(());
         }
         heap::release_now();
         excess().map_or(Ok(()), |usage| Err(Shortage { needed_bytes, usage }))
     }
 
+    /// Whether this much fits for certain. It spares the many small steps of a growing instance a measurement each.
+    fn take_ample_room(&self, size_bytes: u64) -> bool {
+        let Ok(size_bytes) = i64::try_from(size_bytes) else { return false };
+        size_bytes == 0 || self.0.ample_bytes.fetch_sub(size_bytes, Ordering::Relaxed) >= size_bytes
+    }
+
+    fn used_bytes(&self) -> Option<u64> {
+        #[cfg(test)]
+        if let Some(meter) = &self.0.meter {
+            return Some(meter.linear_memory_bytes());
+        }
+        process::unreclaimable_bytes()
+    }
+
+    fn lock_limit(&self) -> MutexGuard<'_, Option<Limit>> {
+        // The lock is held only to copy the value.
+        self.0.limit.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn maintain_once(&self) {
         if let Some(cgroup) = &self.0.cgroup
-            && let Ok(limit_bytes) = cgroup.read()
+            && let Ok(limit) = Limit::read(cgroup)
         {
-            self.0.limit_bytes.store(limit_bytes.unwrap_or(0), Ordering::Relaxed);
+            *self.lock_limit() = limit;
         }
         if self.is_low() { heap::release_now() } else { heap::release_expired() }
     }

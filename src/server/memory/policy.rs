@@ -6,12 +6,16 @@
 //!
 //! The host cannot know what a command will do. So a cluster counts as growing once its backend has grown by more than
 //! an allowance while the node is full. All its writes are then refused, until it has shrunk or the node has room.
+//! Small backends and services are exempt, until the memory in use is [tight](MemoryUsage::is_tight).
+//!
+//! Nobody has chosen the machine's memory as a limit, so with that limit a node is full only once its memory is tight.
 
 use std::collections::BTreeMap;
 
+use crate::server::memory::limit::{Limit, LimitSource};
 use crate::types::Incarnation;
 
-/// A backend up to this size is never refused or unloaded: that would cost a cluster, and gain almost nothing.
+/// Up to this size, refusing or reloading a single backend gains almost nothing.
 pub(crate) const SMALL_BACKEND_BYTES: u64 = 4 << 20;
 
 /// The demand at which each pressure begins, in percent of the limit.
@@ -27,8 +31,8 @@ const RELIEF_DELAY_MS: u64 = 3_000;
 /// On a full node, each backend may still grow by the limit divided by this.
 const ALLOWANCE_DIVISOR: u64 = 256;
 
-/// Many allowances add up, so they end once this much of the limit is in use.
-const NO_ALLOWANCE_PERCENT: u64 = 85;
+/// Many allowances and exemptions add up, so they end once this much of the limit is in use.
+const TIGHT_PERCENT: u64 = 85;
 
 /// From this much of the limit, a backend that makes way for the check of its snapshot might not be loaded again.
 const NO_RELOAD_PERCENT: u64 = 89;
@@ -41,8 +45,7 @@ const SNAPSHOT_PAUSE_MS_PER_MIB: u64 = 50;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MemoryUsage {
     pub(crate) used_bytes: u64,
-    /// Never zero.
-    pub(crate) limit_bytes: u64,
+    pub(crate) limit: Limit,
 }
 
 /// The linear memory of a peer's backend.
@@ -64,7 +67,7 @@ pub(crate) enum Pressure {
     None,
     /// The node warns, and gives up what it can rebuild.
     Low,
-    /// Its leaders also refuse writes to the clusters that grow.
+    /// It also takes no new peers, and its leaders refuse writes to the clusters that grow.
     Full,
 }
 
@@ -85,6 +88,8 @@ pub(crate) struct MemoryPolicy {
     confirmed_ms: u64,
     /// The backends that have been loaded.
     backends: BTreeMap<Incarnation, Growth>,
+    /// The services, with the sizes of their states. Some of their memory cannot give way, such as request IDs.
+    services: BTreeMap<Incarnation, Growth>,
     allowance_bytes: u64,
     used_percent: u64,
     next_snapshots_ms: u64,
@@ -105,6 +110,7 @@ impl MemoryPolicy {
             state: None,
             confirmed_ms: 0,
             backends: BTreeMap::new(),
+            services: BTreeMap::new(),
             allowance_bytes: 0,
             used_percent: 0,
             next_snapshots_ms: 0,
@@ -137,8 +143,11 @@ impl MemoryPolicy {
             self.backends.insert(peer, growth);
         }
 
-        let MemoryUsage { used_bytes, limit_bytes } = usage;
+        let MemoryUsage { used_bytes, limit: Limit { bytes: limit_bytes, source } } = usage;
         let mut pressure = before.next(usage.percent_with(reserve_bytes));
+        if source == LimitSource::Machine && usage.percent_with(0) < TIGHT_PERCENT - before.margin(Pressure::Full) {
+            pressure = pressure.min(Pressure::Low);
+        }
         if pressure < before && now_ms < self.confirmed_ms + RELIEF_DELAY_MS {
             pressure = before;
         } else {
@@ -146,8 +155,17 @@ impl MemoryPolicy {
         }
         self.state = Some(MemoryState { pressure, demand_bytes: used_bytes + reserve_bytes, limit_bytes });
         self.used_percent = usage.percent_with(0);
-        let has_allowance = self.used_percent < NO_ALLOWANCE_PERCENT;
-        self.allowance_bytes = if has_allowance { limit_bytes / ALLOWANCE_DIVISOR } else { 0 };
+        self.allowance_bytes = limit_bytes / ALLOWANCE_DIVISOR;
+    }
+
+    /// Takes the size of each service's state, before the [`update`](Self::update) with the same measurement.
+    pub(crate) fn update_services(&mut self, services: impl Iterator<Item = (Incarnation, u64)>) {
+        let (pressure, known) = (self.pressure(), std::mem::take(&mut self.services));
+        let growth = |(peer, size_bytes): (Incarnation, u64)| {
+            let first = Growth { size_bytes, base_bytes: size_bytes };
+            (peer, known.get(&peer).map_or(first, |growth| growth.next(size_bytes, pressure)))
+        };
+        self.services = services.map(growth).collect();
     }
 
     pub(crate) fn state(&self) -> Option<MemoryState> {
@@ -165,8 +183,16 @@ impl MemoryPolicy {
 
     /// Whether this peer refuses writes while it leads.
     pub(crate) fn refuses(&self, peer: Incarnation) -> bool {
-        let grows = |it: &Growth| it.size_bytes > SMALL_BACKEND_BYTES.max(it.base_bytes + self.allowance_bytes);
-        self.pressure() == Pressure::Full && self.backends.get(&peer).is_some_and(grows)
+        if self.pressure() != Pressure::Full {
+            return false;
+        }
+
+        let backend = self.backends.get(&peer);
+        if self.used_percent >= TIGHT_PERCENT {
+            backend.or_else(|| self.services.get(&peer)).is_some_and(|it| it.size_bytes > it.base_bytes)
+        } else {
+            backend.is_some_and(|it| it.size_bytes > SMALL_BACKEND_BYTES.max(it.base_bytes + self.allowance_bytes))
+        }
     }
 
     /// Returns the peers that should take a snapshot now. Only that shows whether a backend has shrunk.
@@ -185,20 +211,29 @@ impl MemoryPolicy {
 impl MemoryUsage {
     /// The percentage of the limit that would be in use with `added_bytes` more.
     pub(super) fn percent_with(self, added_bytes: u64) -> u64 {
-        self.used_bytes.saturating_add(added_bytes).saturating_mul(100) / self.limit_bytes
+        self.used_bytes.saturating_add(added_bytes).saturating_mul(100) / self.limit.bytes
+    }
+
+    /// Whether the memory in use, without any reserve, is near the limit.
+    pub(super) fn is_tight(self) -> bool {
+        self.percent_with(0) >= TIGHT_PERCENT
     }
 }
 
 impl Pressure {
     fn next(self, demand_percent: u64) -> Self {
-        let margin = |pressure| if self >= pressure { HYSTERESIS_PERCENT } else { 0 };
-        if demand_percent >= FULL_PERCENT - margin(Self::Full) {
+        if demand_percent >= FULL_PERCENT - self.margin(Self::Full) {
             Self::Full
-        } else if demand_percent >= LOW_PERCENT - margin(Self::Low) {
+        } else if demand_percent >= LOW_PERCENT - self.margin(Self::Low) {
             Self::Low
         } else {
             Self::None
         }
+    }
+
+    /// By how much the threshold of a pressure is lowered, because it has begun.
+    fn margin(self, pressure: Self) -> u64 {
+        if self >= pressure { HYSTERESIS_PERCENT } else { 0 }
     }
 }
 
@@ -215,8 +250,22 @@ impl Growth {
 mod tests {
     use super::*;
 
+    fn usage(used_bytes: u64, limit_bytes: u64) -> Option<MemoryUsage> {
+        Some(MemoryUsage { used_bytes, limit: Limit { bytes: limit_bytes, source: LimitSource::Setting } })
+    }
+
     /// Measures a node with a limit of 1000 MiB, whose backends have these sizes in MiB, and `copies` instances each.
     fn update(policy: &mut MemoryPolicy, other_mib: u64, sizes: &[u64], copies: u64) -> Pressure {
+        update_with(LimitSource::Setting, policy, other_mib, sizes, copies)
+    }
+
+    fn update_with(
+        source: LimitSource,
+        policy: &mut MemoryPolicy,
+        other_mib: u64,
+        sizes: &[u64],
+        copies: u64,
+    ) -> Pressure {
         let used_bytes = (other_mib + copies * sizes.iter().sum::<u64>()) << 20;
         let backends = (0..).zip(sizes).map(|(number, mib)| BackendUsage {
             peer: Incarnation(number),
@@ -225,7 +274,7 @@ mod tests {
             buffer_bytes: 0,
         });
         policy.update(
-            Some(MemoryUsage { used_bytes, limit_bytes: 1000 << 20 }),
+            Some(MemoryUsage { used_bytes, limit: Limit { bytes: 1000 << 20, source } }),
             backends,
             policy.confirmed_ms + RELIEF_DELAY_MS,
         );
@@ -257,7 +306,7 @@ mod tests {
     fn a_brief_dip_does_not_end_a_pressure() {
         let mut policy = MemoryPolicy::new(3);
         let is_full = [(0, 80), (2_999, 10), (3_000, 80), (5_999, 10), (6_000, 10)].map(|(now_ms, used_bytes)| {
-            policy.update(Some(MemoryUsage { used_bytes, limit_bytes: 100 }), std::iter::empty(), now_ms);
+            policy.update(usage(used_bytes, 100), std::iter::empty(), now_ms);
             policy.pressure() == Pressure::Full
         });
         assert_eq!(is_full, [true, true, true, true, false]);
@@ -278,7 +327,7 @@ mod tests {
     fn the_demand_includes_the_buffers_of_the_last_snapshot() {
         let mut policy = MemoryPolicy::new(3);
         let backend = BackendUsage { peer: Incarnation(0), main_bytes: 100, total_bytes: 200, buffer_bytes: 250 };
-        policy.update(Some(MemoryUsage { used_bytes: 210, limit_bytes: 1000 }), [backend].into_iter(), 0);
+        policy.update(usage(210, 1000), [backend].into_iter(), 0);
         assert_eq!(policy.state().unwrap().demand_bytes, 560);
     }
 
@@ -294,10 +343,37 @@ mod tests {
     }
 
     #[test]
-    fn near_the_limit_only_small_backends_may_grow() {
+    fn allowances_and_the_exemption_of_small_backends_end_when_memory_is_tight() {
         let mut policy = full();
-        update(&mut policy, 600, &[110, 201, 4], 1);
-        assert_eq!(refused(&policy), [0, 1]);
+        update(&mut policy, 534, &[110, 201, 4], 1);
+        assert_eq!(refused(&policy), [0]);
+        update(&mut policy, 535, &[110, 201, 4], 1);
+        assert_eq!(refused(&policy), [0, 1, 2]);
+    }
+
+    #[test]
+    fn a_service_is_refused_only_if_it_grows_while_memory_is_tight() {
+        let mut policy = MemoryPolicy::new(3);
+        let mut measure = |used_mib, growing_mib: u64| {
+            policy.update_services([(Incarnation(0), growing_mib << 20), (Incarnation(1), 1 << 40)].into_iter());
+            update(&mut policy, used_mib, &[], 1);
+            refused(&policy)
+        };
+        assert!(measure(849, 100).is_empty());
+        assert!(measure(849, 5000).is_empty());
+        assert_eq!(measure(850, 5000), [0]);
+        assert!(measure(850, 100).is_empty());
+    }
+
+    #[test]
+    fn the_memory_of_the_machine_refuses_only_when_it_is_nearly_all_in_use() {
+        use Pressure::{Full, Low, None};
+        let mut policy = MemoryPolicy::new(3);
+        let steps = [(125, None), (300, Low), (414, Low), (415, Full), (390, Full), (389, Low)];
+        for (size_mib, pressure) in steps {
+            assert_eq!(update_with(LimitSource::Machine, &mut policy, 20, &[size_mib], 2), pressure, "{size_mib}");
+            assert_eq!(policy.refuses(Incarnation(0)), size_mib == 415);
+        }
     }
 
     #[test]

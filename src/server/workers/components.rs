@@ -83,6 +83,11 @@ impl ComponentRegistry {
         self.wasm.check_rollback()
     }
 
+    /// See [`Wasm::limit_idle_instances`].
+    pub(crate) fn limit_idle_instances(&self, room_bytes: Option<u64>) {
+        self.wasm.limit_idle_instances(room_bytes);
+    }
+
     /// Compiles an uploaded component, checks that the cluster's machine starts with it, and stores it. This runs the
     /// component, so the calling thread needs a stack that is large enough for guests.
     pub(crate) fn prepare(&self, genesis: &Genesis, bytes: &Bytes) -> Result<Factory, RegistryError> {

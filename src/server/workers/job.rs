@@ -35,6 +35,8 @@ pub(crate) enum MachineJob {
     Replica(Job),
     /// Drops the machine until the next job that needs it.
     Unload,
+    /// Has an idle machine adapt to the memory that the node has left for it.
+    Shrink,
     /// Retries a start that failed because the component was missing, or the disk or the memory was full.
     RetryStart,
     /// Another thread has found damage in a service's state, or suspects it in a backend's snapshot.

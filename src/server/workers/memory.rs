@@ -3,7 +3,7 @@
 //! A machine is only given up between jobs, or while it is built. Its jobs then wait, so each entry has the outcome that
 //! it would have had anyway.
 
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::machine::{Machine, Rebuild as _, Runner};
 use crate::server::memory::{Ceiling, Shortage};
@@ -11,12 +11,26 @@ use crate::server::workers::common::{Common, Wait};
 use crate::server::workers::job::MachineEvent;
 use crate::server::workers::rebuild::{HostError, RebuildError};
 
-/// The memory of a backend's main machine, in bytes, as the event loop reads it. Zero while the machine is unloaded.
+/// The memory of a peer's main machine, in bytes, as the event loop reads it.
 #[derive(Default)]
 pub(crate) struct MachineMemory {
+    /// The linear memory of a backend. Zero while the machine is unloaded.
     pub(crate) used_bytes: AtomicU64,
     /// By how much it would grow to write its state, judging by the last snapshot. This one outlasts an unloading.
     pub(crate) buffer_bytes: AtomicU64,
+    changes_bytes: AtomicU64,
+}
+
+impl MachineMemory {
+    /// The uncommitted changes of a service. They outlast an unloading too, since a replay brings them back.
+    pub(crate) fn changes_bytes(&self) -> u64 {
+        self.changes_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn note_changes(&self, machine: Option<&Machine>) {
+        let service = machine.and_then(Machine::service);
+        self.changes_bytes.store(service.map_or(0, |service| service.state().memory_bytes()), Ordering::Relaxed);
+    }
 }
 
 impl Common {

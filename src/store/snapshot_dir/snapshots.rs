@@ -91,6 +91,25 @@ impl Snapshots {
         self.states.cache_bytes.store(bytes, std::sync::atomic::Ordering::Relaxed);
     }
 
+    /// The size that was [set](Self::set_state_cache_bytes) for each page cache.
+    #[cfg(feature = "server")]
+    pub(crate) fn configured_state_cache_bytes(&self) -> u64 {
+        self.states.cache_bytes.load(std::sync::atomic::Ordering::Relaxed) as u64
+    }
+
+    /// Lowers that size, or restores it with `None`. Returns whether it was lowered before.
+    #[cfg(feature = "server")]
+    pub(crate) fn limit_state_caches(&self, max_bytes: Option<u64>) -> bool {
+        let max_bytes = max_bytes.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(usize::MAX);
+        self.states.max_cache_bytes.swap(max_bytes, std::sync::atomic::Ordering::Relaxed) != usize::MAX
+    }
+
+    /// The size of the page cache of a state that is opened now.
+    #[cfg(feature = "server")]
+    pub(crate) fn state_cache_bytes(&self) -> u64 {
+        self.states.next_cache_bytes() as u64
+    }
+
     /// Opens an empty directory that belongs to no node, for states that are only needed for a while.
     ///
     /// # Errors

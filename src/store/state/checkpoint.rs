@@ -92,6 +92,12 @@ impl Checkpoint {
         &self.database
     }
 
+    /// The size of its database's page cache.
+    #[must_use]
+    pub fn cache_bytes(&self) -> u64 {
+        self.database.cache_bytes as u64
+    }
+
     /// The free space of the disk, in bytes.
     pub(in crate::store) fn free_bytes(&self) -> Result<u64, StoreError> {
         let dir = self.database.path.parent().unwrap_or(&self.database.path);

@@ -83,6 +83,8 @@ pub(in crate::store) struct StateDatabase {
     readers: Mutex<Vec<Weak<EntryTable>>>,
     /// How much the file has grown during commits while an older checkpoint was in use, in bytes.
     pub(super) pinned_bytes: AtomicU64,
+    /// The size of its page cache. Zero if the database is not a running node's.
+    pub(super) cache_bytes: usize,
     /// Wakes a thread that is waiting to reopen the file once it is closed.
     _closing: Closing,
 }
@@ -123,7 +125,9 @@ impl StateDatabase {
             let storage = SyncedInSteps { storage, unsynced_bytes: AtomicU64::new(0) };
             verified_storage::open(storage, cache_bytes).map_err(StoreError::database(path))
         })?;
-        Ok(Self::new(database, Arc::clone(disk), path, space_wait, closing))
+        let mut opened = Self::new(database, Arc::clone(disk), path, space_wait, closing);
+        opened.cache_bytes = cache_bytes;
+        Ok(opened)
     }
 
     fn new(database: Database, disk: Arc<dyn Disk>, path: &Path, space_wait: Arc<SpaceWait>, closing: Closing) -> Self {
@@ -135,6 +139,7 @@ impl StateDatabase {
             space_wait,
             readers: Mutex::default(),
             pinned_bytes: AtomicU64::new(0),
+            cache_bytes: 0,
             _closing: closing,
         }
     }

@@ -32,8 +32,10 @@ pub(in crate::store) struct OpenStates {
     /// The snapshot directory.
     root: Arc<Path>,
     slots: Mutex<BTreeMap<Incarnation, Arc<Slot>>>,
-    /// The size of the page cache of each database that is opened from now on.
+    /// The configured size of each database's page cache.
     pub(in crate::store) cache_bytes: AtomicUsize,
+    /// The most that the node can spare for each of them.
+    pub(in crate::store) max_cache_bytes: AtomicUsize,
     pub(in crate::store) damage_listener: Arc<DamageListener>,
 }
 
@@ -57,8 +59,14 @@ impl OpenStates {
             root: root.into(),
             slots: Mutex::default(),
             cache_bytes: AtomicUsize::new(DEFAULT_STATE_CACHE_BYTES),
+            max_cache_bytes: AtomicUsize::new(usize::MAX),
             damage_listener: Arc::default(),
         }
+    }
+
+    /// The size of the page cache of a database that is opened now.
+    pub(in crate::store) fn next_cache_bytes(&self) -> usize {
+        self.cache_bytes.load(Ordering::Relaxed).min(self.max_cache_bytes.load(Ordering::Relaxed))
     }
 
     /// The path of a peer's database.
@@ -109,7 +117,7 @@ impl OpenStates {
 
         let closing = Closing::new();
         let gate = closing.gate();
-        let cache_bytes = self.cache_bytes.load(Ordering::Relaxed);
+        let cache_bytes = self.next_cache_bytes();
         let database = open.damage.note(StateDatabase::open(disk, &path, &path, cache_bytes, closing))?;
         let database = Arc::new(database.with_mark(&open.damage));
         open.database = Arc::downgrade(&database);
@@ -154,7 +162,7 @@ impl OpenStates {
         let closing = Closing::new();
         let gate = closing.gate();
         let damage = DamageMark::new(&self.damage_listener, peer);
-        let cache_bytes = self.cache_bytes.load(Ordering::Relaxed);
+        let cache_bytes = self.next_cache_bytes();
         let database = StateDatabase::open(disk, &temporary, &dir.join(FILE_NAME), cache_bytes, closing)?;
         let database = Arc::new(database.with_mark(&damage));
 

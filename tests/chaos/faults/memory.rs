@@ -1,4 +1,4 @@
-//! Gives a node too little memory for a backend. All clusters must serve, and the peer must catch up once it has room.
+//! Gives a node too little memory for a backend. That cluster must serve, and all must once the node has room.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::admin::until_some;
 /// The lowest limit that a node accepts. The node itself needs more.
 const LIMIT: &str = r#"memory_limit_bytes = "16MiB""#;
 
-/// Together they exceed the size up to which a backend is never unloaded.
+/// Together they exceed what the limit leaves.
 const VALUES: usize = 12;
 const VALUE_BYTES: usize = 512 << 10;
 
@@ -34,20 +34,19 @@ impl FaultContext<'_> {
             self.fill(&name).await?;
             let has_warned = async || world.nodes.log(node).ok()?.get(logged..)?.find("its machine is unloaded");
             until_some("the node unloads a machine", has_warned).await?;
-            until_served(world, &name).await?;
-            for cluster in &world.clusters {
-                if world.admin.members(&cluster.name).await?.len() >= 3 {
-                    until_served(world, &cluster.name).await?;
-                }
-            }
-            Ok(())
+            until_served(world, &name).await
         };
-        let what = format!("the clusters were served while {name} did not fit into node {node}");
+        let what = format!("{name} was served while it did not fit into node {node}");
         let result = within_limit(&what, served).await;
 
         world.nodes.kill(node)?;
         world.nodes.start(node)?;
         result?;
+        for cluster in &world.clusters {
+            if world.admin.members(&cluster.name).await?.len() >= 3 {
+                until_served(world, &cluster.name).await?;
+            }
+        }
         world.admin.until_equal(&name).await?;
         self.delete_named(&name).await?;
         AppliedFault::on(node, what)

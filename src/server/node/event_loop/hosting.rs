@@ -125,6 +125,7 @@ impl EventLoop {
         let restrictions = Restrictions {
             is_disk_full: self.full_disks.contains(&self.parts.node),
             is_disk_hung: self.hung_disk().is_some(),
+            is_memory_full: self.parts.memory.is_full(),
             is_drained: fleet.is_some_and(|fleet| fleet.own_state() != NodeState::Active),
         };
         let name_use = |name: &str| name_use(&self.peers, name);

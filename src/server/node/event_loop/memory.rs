@@ -6,11 +6,12 @@ use crate::feature_level::FeatureLevel;
 use crate::machine::Budget;
 use crate::protocol::{NodeRefusal, RequestError};
 use crate::server::memory::policy::{BackendUsage, MemoryState, Pressure};
+use crate::server::memory::shares::{ServiceDemand, Shares};
 use crate::server::memory::{Ceiling, Shortage};
 use crate::server::node::event_loop::state::EventLoop;
 use crate::server::node::event_loop::state::waiting_clients::RequestKind;
 use crate::server::node::peer::HostedPeer;
-use crate::server::node::peer::lifecycle::{Need, Transition};
+use crate::server::node::peer::lifecycle::{MachineState, Need, Transition};
 use crate::server::node::timing::ELECTION_TICKS;
 use crate::server::telemetry::recent::Severity;
 use crate::server::workers::job::MachineJob;
@@ -20,7 +21,7 @@ use crate::wasm::writing_memory_bytes;
 /// How long a peer stays quiescent before its machine is unloaded, while memory is low.
 const UNLOAD_AFTER_MS: u64 = 10_000;
 
-/// Ticks between two checks whether a machine that did not fit has room now.
+/// Ticks between two checks whether a machine that did not fit has room now, or one that does should shrink.
 const RETRY_TICKS: u32 = ELECTION_TICKS;
 
 impl EventLoop {
@@ -36,15 +37,48 @@ impl EventLoop {
 
         let now_ms = self.now().monotonic_ms;
         let before = self.memory_policy.pressure();
+        let state_bytes =
+            |(incarnation, peer): (&Incarnation, &HostedPeer)| Some((*incarnation, peer.state_usage.get()?.bytes));
+        self.memory_policy.update_services(self.peers.iter().filter_map(state_bytes));
         self.memory_policy.update(self.parts.memory.measure(), self.peers.values().filter_map(backend_usage), now_ms);
         if self.memory_policy.pressure() != before {
             self.pressure_changed();
         }
+
+        let shares = self.shares();
+        self.parts.memory.set_changes_share(shares.changes_bytes);
+        if is_retry_due || self.memory_policy.pressure() != before {
+            self.shrink(shares);
+        }
+
         for incarnation in self.memory_policy.take_due_snapshots(now_ms) {
             // A snapshot would load an idle machine.
             if let Some(peer) = self.running_peer(incarnation).filter(|peer| peer.machine_state().is_in_memory()) {
                 peer.replica.insist_on_snapshot();
             }
+        }
+    }
+
+    fn shares(&self) -> Shares {
+        let Some(MemoryState { pressure, limit_bytes, .. }) = self.memory_policy.state() else {
+            return Shares::default();
+        };
+        let services: Vec<_> = self.peers.values().filter_map(service_demand).collect();
+        let cache_bytes = self.parts.store.snapshots().configured_state_cache_bytes();
+        Shares::divide(limit_bytes, pressure >= Pressure::Low, cache_bytes, &services)
+    }
+
+    /// Has caches follow their shares. A machine notices a shortage only during a job, so idle ones get one.
+    fn shrink(&mut self, shares: Shares) {
+        let were_caches_limited = self.parts.store.snapshots().limit_state_caches(shares.cache_bytes);
+        self.parts.registry.limit_idle_instances(shares.instances_bytes);
+        if shares != Shares::default() || were_caches_limited {
+            let loaded = self.peers.iter().filter(|(_, peer)| *peer.machine_state() == MachineState::Loaded);
+            self.jobs.extend(loaded.map(|(incarnation, _)| (*incarnation, MachineJob::Shrink)));
+        }
+
+        if self.parts.memory.is_tight() {
+            self.peers.values_mut().for_each(|peer| peer.replica.forget_cached_log());
         }
     }
 
@@ -83,7 +117,16 @@ impl EventLoop {
     /// How long a peer stays quiescent before its machine is unloaded, or `None` for never.
     pub(super) fn unload_after_ms(&self) -> Option<u64> {
         let configured_ms = self.quiescence.drop_after_ms?;
+        if self.needs_memory_now() {
+            return Some(0);
+        }
         Some(if self.parts.memory.is_low() { configured_ms.min(UNLOAD_AFTER_MS) } else { configured_ms })
+    }
+
+    /// Whether the node is so full that reads are at risk, or that machines wait for others to be unloaded.
+    pub(super) fn needs_memory_now(&self) -> bool {
+        let waits = |peer: &HostedPeer| peer.machine_state().obstacles().lacks_memory.is_some();
+        self.parts.memory.is_full() && (self.parts.memory.is_tight() || self.peers.values().any(waits))
     }
 
     /// Handles a machine that does not fit. Its replica reports poor health, so it leads only if no other peer can.
@@ -113,6 +156,7 @@ impl EventLoop {
 
     fn pressure_changed(&self) {
         self.parts.memory.set_low(self.memory_policy.pressure() >= Pressure::Low);
+        self.parts.memory.set_full(self.memory_policy.pressure() == Pressure::Full);
         if let Some(text) = self.memory_policy.state().and_then(warning) {
             tracing::warn!("{text}");
             self.parts.recent.add(Severity::Warning, None, text);
@@ -133,6 +177,12 @@ fn backend_usage(peer: &HostedPeer) -> Option<BackendUsage> {
         total_bytes: peer.usage.meter.linear_memory_bytes(),
         buffer_bytes: peer.memory.buffer_bytes.load(Ordering::Relaxed),
     })
+}
+
+/// `None` unless the peer has a service loaded.
+fn service_demand(peer: &HostedPeer) -> Option<ServiceDemand> {
+    let usage = peer.state_usage.get().filter(|_| peer.machine_state().is_in_memory())?;
+    Some(ServiceDemand { state_bytes: usage.bytes, changes_bytes: peer.memory.changes_bytes() })
 }
 
 /// Warns while a backend can still be upgraded, but could not if its buffers doubled, which they can do at once.
@@ -164,7 +214,7 @@ fn warning(MemoryState { pressure, demand_bytes, limit_bytes }: MemoryState) -> 
     let condition = match pressure {
         Pressure::None => return None,
         Pressure::Low => "nearly full",
-        Pressure::Full => "full, so backends that grow take no writes",
+        Pressure::Full => "full, so it takes no new peers, and no writes to clusters that grow",
     };
     Some(format!(
         "the node's memory is {condition}: it needs {} of {} MiB, including room for a backend's copies; give it more \

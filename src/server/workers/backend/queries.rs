@@ -88,6 +88,14 @@ impl BackendHost {
     fn provide_query_machine(&mut self, common: &mut Common) {
         let Some(machines) = &mut self.query_machines else { return };
         machines.trim_spares(spare_bytes(common));
+        // A copy that is quick to build again makes way, so that the other clusters can be read too.
+        if common.source.memory.is_tight()
+            && self.images.are_available()
+            && common.memory_bytes() < self.large_state_bytes
+            && machines.is_idle()
+        {
+            machines.clear();
+        }
         if !machines.needs_machine() || !machines.has_waiting() || machines.is_building() {
             return;
         }

@@ -96,6 +96,11 @@ impl QueryMachines {
         self.machines.is_empty() && self.loans.is_empty()
     }
 
+    /// Whether no query waits or runs, and no machine is being built.
+    pub(super) fn is_idle(&self) -> bool {
+        self.waiting.is_empty() && self.loans.is_empty() && self.builds.is_empty()
+    }
+
     pub(super) fn is_building(&self) -> bool {
         !self.builds.is_empty()
     }

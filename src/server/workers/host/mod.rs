@@ -174,8 +174,13 @@ impl MachineHost {
                 }
                 if let Err(reason) = result.complete(common) {
                     self.fail(reason);
+                } else {
+                    self.memory.note_changes(common.machine());
+                    self.resize_cache();
                 }
             }
+            // The rest happens after every job.
+            (MachineJob::Shrink, ..) => self.resize_cache(),
             (MachineJob::Audited(result), Runtime::Backend(backend), _) => {
                 backend.reproducibility.audited(common, &result)
             }
@@ -328,6 +333,12 @@ impl MachineHost {
         Ok(())
     }
 
+    fn resize_cache(&mut self) {
+        if let Runtime::Service(service) = &mut self.runtime {
+            service.checkpoints.resize_cache(&mut self.common);
+        }
+    }
+
     fn found(&mut self, finding: Finding) {
         if let Runtime::Backend(backend) = &mut self.runtime {
             backend.reproducibility.found(&mut self.common, finding);
@@ -460,6 +471,7 @@ impl MachineHost {
             self.memory.used_bytes.store(common.memory_bytes(), Ordering::Relaxed);
         }
         let Some(machine) = common.machine() else { return };
+        self.memory.note_changes(Some(machine));
         if let Runtime::Backend(backend) = &self.runtime {
             let used_bytes = common.memory_bytes();
             let buffer_bytes = backend.snapshots.writing_bytes(used_bytes) - used_bytes;

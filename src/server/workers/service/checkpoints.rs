@@ -3,12 +3,15 @@
 //! The replica asks for a snapshot when the log has grown. A short log can change a lot, so the host also asks for one
 //! when many changes have accumulated, when a restart would take long to replay the entries, and after an upgrade. If
 //! changes arrive faster than they are committed, or commits fail, the replica holds further entries back.
+//!
+//! Both thresholds fall to the service's share if all services together have changed too much (`memory::shares`).
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::machine::{Applied, Machine, Outcome};
 use crate::raft::SnapshotMeta;
+use crate::server::memory::shares::filled_cache_bytes;
 use crate::server::workers::common::Common;
 use crate::server::workers::job::MachineEvent;
 use crate::server::workers::service::commit::{CommitError, CommitResult, CommitTask, Committed};
@@ -27,6 +30,12 @@ const MAX_REPLAY_TIME: Duration = if cfg!(test) { Duration::MAX } else { Duratio
 /// the size of a commit, and therefore the wait.
 const MAX_MEMORY_BYTES: u64 = 144 << 20;
 
+/// Entries also wait once the changes take this many times the service's share: one is committed, and one is added.
+const MAX_SHARES: u64 = 2;
+
+/// A page cache is resized once it is this many times too large or too small.
+const RESIZE_FACTOR: u64 = 2;
+
 /// The progress of a service's checkpoints.
 pub(in crate::server::workers) struct Checkpoints {
     is_committing: bool,
@@ -38,6 +47,9 @@ pub(in crate::server::workers) struct Checkpoints {
     replay_time: Duration,
     /// Whether one of those entries is an upgrade. Even a refused one keeps a build on the disk until a checkpoint.
     has_upgrade: bool,
+    /// The size for which the cache was reopened since the last commit. That has no effect while a backup or a query
+    /// keeps the database open, and is not repeated before the next commit.
+    resized_to_bytes: Option<u64>,
     /// [`MAX_REPLAY_TIME`], except in tests.
     pub(in crate::server::workers) due_time: Duration,
     /// [`MAX_CHANGES_BYTES`], except in tests.
@@ -54,6 +66,7 @@ impl Default for Checkpoints {
             is_full: false,
             replay_time: Duration::ZERO,
             has_upgrade: false,
+            resized_to_bytes: None,
             due_time: MAX_REPLAY_TIME,
             due_bytes: MAX_CHANGES_BYTES,
             max_bytes: MAX_MEMORY_BYTES,
@@ -81,6 +94,27 @@ impl Checkpoints {
 
     pub(in crate::server::workers) fn commit_ended(&mut self) {
         self.is_committing = false;
+        self.resized_to_bytes = None;
+    }
+
+    /// Unloads the machine if its page cache is far from its share, because redb sizes a cache only when it opens the
+    /// database. The next job loads the machine again.
+    pub(in crate::server::workers) fn resize_cache(&mut self, common: &mut Common) {
+        let service = common.machine().and_then(Machine::service);
+        let (Some(service), Some(checkpoint)) = (service, &common.source.checkpoint) else { return };
+        if self.is_committing || common.source.snapshot.is_none() {
+            return;
+        }
+
+        let state_bytes = service.usage().bytes;
+        let wanted_bytes = common.source.store.snapshots().state_cache_bytes();
+        let present_bytes = self.resized_to_bytes.unwrap_or(checkpoint.cache_bytes());
+        let [wanted, present] = [wanted_bytes, present_bytes].map(|bytes| filled_cache_bytes(bytes, state_bytes));
+        if wanted.max(present) > RESIZE_FACTOR * wanted.min(present) {
+            self.resized_to_bytes = Some(wanted_bytes);
+            common.unload();
+            self.close_database(common);
+        }
     }
 
     /// Closes the database of an unloaded machine, which frees its cache.
@@ -94,13 +128,14 @@ impl Checkpoints {
     pub(super) fn report(&mut self, common: &Common, events: &mut Vec<MachineEvent>) {
         let state = common.machine().and_then(Machine::service).map(|service| service.state());
         let (written_bytes, memory_bytes) = state.map_or((0, 0), |state| (state.written_bytes(), state.memory_bytes()));
-        let has_many_changes = written_bytes.max(memory_bytes) > self.due_bytes;
+        let share_bytes = common.source.memory.changes_share_bytes().unwrap_or(u64::MAX);
+        let has_many_changes = written_bytes.max(memory_bytes) > self.due_bytes || memory_bytes > share_bytes;
         let is_due = has_many_changes || self.replay_time > self.due_time || self.has_upgrade;
         if is_due && !self.has_asked && !self.is_committing {
             self.has_asked = true;
             events.push(MachineEvent::SnapshotWanted);
         }
-        let is_full = memory_bytes > self.max_bytes;
+        let is_full = memory_bytes > self.max_bytes.min(share_bytes.saturating_mul(MAX_SHARES));
         if std::mem::replace(&mut self.is_full, is_full) != is_full {
             events.push(MachineEvent::ChangesFull(is_full));
         }
@@ -139,8 +174,14 @@ impl CommitResult {
                     common.unload();
                 }
                 common.snapshot_taken(checkpoint.header().meta.clone(), size_bytes);
+                // The frozen changes keep the database open, so they must be gone before its cache is resized.
+                let may_resize = checkpoint.cache_bytes() != common.source.store.snapshots().state_cache_bytes();
                 common.source.checkpoint = Some(checkpoint);
-                drop_elsewhere(frozen);
+                if may_resize {
+                    drop(frozen);
+                } else {
+                    drop_elsewhere(frozen);
+                }
                 return Ok(());
             }
         };

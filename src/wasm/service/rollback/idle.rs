@@ -37,17 +37,33 @@ struct Instances<T> {
     uses: u64,
     bytes: usize,
     max_bytes: usize,
+    /// A second limit, which the node lowers while its memory is low.
+    room_bytes: usize,
 }
 
 impl<T> IdleInstances<T> {
     pub(super) fn new(max_bytes: usize) -> Self {
-        Self(Mutex::new(Instances { by_owner: BTreeMap::new(), by_use: BTreeMap::new(), uses: 0, bytes: 0, max_bytes }))
+        Self(Mutex::new(Instances {
+            by_owner: BTreeMap::new(),
+            by_use: BTreeMap::new(),
+            uses: 0,
+            bytes: 0,
+            max_bytes,
+            room_bytes: usize::MAX,
+        }))
     }
 
     /// Lowers the limit, so that at most `count` instances are idle from the next one on.
     pub(super) fn limit_count(&self, count: u32) {
         let mut idle = self.lock();
         idle.max_bytes = idle.max_bytes.min((count as usize + 1) * MIN_INSTANCE_BYTES - 1);
+    }
+
+    /// Sets the second limit, and drops the instances beyond it under the lock, like [`put`](Self::put).
+    pub(super) fn set_room(&self, room_bytes: usize) {
+        let mut idle = self.lock();
+        idle.room_bytes = room_bytes;
+        drop(idle.evict());
     }
 
     /// Takes the most recently used instance of a service, if it is suitable.
@@ -68,11 +84,7 @@ impl<T> IdleInstances<T> {
         idle.by_use.insert(number, owner);
         idle.bytes += bytes;
 
-        let mut evicted = None;
-        while idle.bytes > idle.max_bytes {
-            let (&number, &owner) = idle.by_use.first_key_value().expect("only instances take bytes");
-            evicted = Some(idle.remove(owner, number));
-        }
+        let evicted = idle.evict();
         drop(idle);
         drop(evicted);
     }
@@ -92,6 +104,16 @@ impl<T> IdleInstances<T> {
 }
 
 impl<T> Instances<T> {
+    /// Removes instances until the rest fit, and returns the last of them.
+    fn evict(&mut self) -> Option<T> {
+        let mut evicted = None;
+        while self.bytes > self.max_bytes.min(self.room_bytes) {
+            let (&number, &owner) = self.by_use.first_key_value().expect("only instances take bytes");
+            evicted = Some(self.remove(owner, number));
+        }
+        evicted
+    }
+
     fn latest_of(&self, owner: Owner) -> Option<(u64, &T)> {
         let ((_, number), (instance, _)) = self.by_owner.range((owner, 0)..=(owner, u64::MAX)).next_back()?;
         Some((*number, instance))
@@ -125,6 +147,16 @@ mod tests {
         idle.put(rare, 2, 0);
         idle.drop_all_of(busy);
         assert_eq!([busy, rare].map(|owner| take_all(&idle, owner)), [vec![], vec![2]]);
+    }
+
+    #[test]
+    fn instances_give_way_while_the_node_has_little_room() {
+        let (idle, owner) = (IdleInstances::new(4 * MIN_INSTANCE_BYTES), Owner::unique());
+        (0..4).for_each(|number| idle.put(owner, number, 0));
+        idle.set_room(MIN_INSTANCE_BYTES);
+        idle.set_room(usize::MAX);
+        idle.put(owner, 4, 0);
+        assert_eq!(take_all(&idle, owner), [4, 3]);
     }
 
     #[test]

@@ -117,6 +117,11 @@ impl Rollback {
         Ok(Self { page_map, idle: IdleInstances::new(cache_bytes) })
     }
 
+    /// Sets the memory that the node can spare for idle instances.
+    pub(in crate::wasm) fn set_idle_room(&self, room_bytes: usize) {
+        self.idle.set_room(room_bytes);
+    }
+
     /// Keeps no more instances idle than the pool has slots for.
     pub(in crate::wasm) fn limit_idle_instances(&self, count: u32) {
         self.idle.limit_count(count);

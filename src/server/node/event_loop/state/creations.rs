@@ -44,6 +44,7 @@ struct Discard {
 pub(in crate::server::node) struct Restrictions {
     pub(in crate::server::node) is_disk_full: bool,
     pub(in crate::server::node) is_disk_hung: bool,
+    pub(in crate::server::node) is_memory_full: bool,
     pub(in crate::server::node) is_drained: bool,
 }
 
@@ -200,6 +201,9 @@ impl Creations {
             Some("the disk of the node is full: make room there".to_owned())
         } else if restrictions.is_disk_hung {
             Some(format!("a disk of the node does not answer: `zraft status {}` names it", self.node))
+        } else if restrictions.is_memory_full {
+            let remedy = "choose another node, raise its memory limit, or move or delete clusters there";
+            Some(format!("the memory of the node is full, so it takes no new peer: {remedy}"))
         } else if restrictions.is_drained {
             Some(format!("the node is drained: choose another, or run `zraft drain {} --cancel`", self.node))
         } else if self.reservations.is_full() {
@@ -323,6 +327,7 @@ mod tests {
         };
         let drained = Restrictions { is_drained: true, ..Restrictions::default() };
         assert!(reserve(0, Restrictions { is_disk_hung: true, ..drained }).unwrap().contains("does not answer"));
+        assert!(reserve(0, Restrictions { is_memory_full: true, ..drained }).unwrap().contains("memory"));
         assert!(reserve(0, Restrictions { is_disk_full: true, ..drained }).unwrap().contains("disk"));
         assert!(reserve(0, drained).unwrap().contains("drained"));
         assert!((0..1_000).find_map(|number| reserve(number, Restrictions::default())).unwrap().contains("too many"));

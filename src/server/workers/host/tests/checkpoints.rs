@@ -286,6 +286,45 @@ fn many_changes_make_a_snapshot_due_and_then_wait_for_it() {
 }
 
 #[test]
+fn an_idle_service_commits_and_holds_entries_once_its_share_falls() {
+    let peer = TestPeer::with_seats();
+    let mut host = peer.seats_host();
+    peer.call(&mut host, &[call(2, "present", &[text(&"x".repeat(900))])]);
+    assert!(host.memory().changes_bytes() > 900);
+    assert!(host.run(MachineJob::Shrink).is_empty());
+
+    host.common.source.memory.set_changes_share(Some(400));
+    let events = host.run(MachineJob::Shrink);
+    assert!(matches!(events[..], [MachineEvent::SnapshotWanted, MachineEvent::ChangesFull(true)]), "{events:?}");
+    let task = begin(&mut host, 2);
+    let events = host.run(task.run());
+    assert!(matches!(events[..], [MachineEvent::SnapshotTaken(..), MachineEvent::ChangesFull(false)]), "{events:?}");
+}
+
+#[test]
+fn a_page_cache_follows_its_share_and_no_change_is_lost() {
+    let peer = TestPeer::with_seats();
+    let mut host = peer.seats_host();
+    let present = |index: u64| call(index, "present", &[text(&format!("{index}{}", "x".repeat(900)))]);
+    peer.call(&mut host, &(2..=40).map(present).collect::<Vec<_>>());
+    let task = begin(&mut host, 40);
+    peer.call(&mut host, &[present(41)]);
+    let before = contents(&mut host);
+    let mut check = |job: MachineJob| {
+        host.run(job);
+        host.common.reload().unwrap();
+        assert_eq!(contents(&mut host), before);
+        host.common.source.checkpoint.as_ref().unwrap().cache_bytes()
+    };
+
+    let snapshots = peer.store.snapshots();
+    snapshots.limit_state_caches(Some(16 << 10));
+    assert_eq!(check(task.run()), 16 << 10);
+    snapshots.limit_state_caches(None);
+    assert_eq!(check(MachineJob::Shrink), snapshots.configured_state_cache_bytes());
+}
+
+#[test]
 fn expensive_entries_make_a_snapshot_due_although_they_change_nothing() {
     let peer = TestPeer::with_seats();
     let mut host = peer.seats_host();

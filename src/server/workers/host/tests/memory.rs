@@ -1,5 +1,5 @@
-//! Tests of a backend on a node that is short of memory. The limit is either none or one byte, so the memory of the test
-//! process does not matter.
+//! Tests of a backend on a node that is short of memory. The limit is none, one byte, or counts only the backend, so
+//! the memory of the test process does not matter.
 
 use super::*;
 use crate::client::kv_api::KvCommand;
@@ -145,11 +145,38 @@ fn a_backend_that_has_shrunk_is_reloaded_if_memory_is_low() {
 fn without_room_for_a_copy_queries_go_elsewhere_and_the_backend_can_still_shrink() {
     let mut bench = Bench::filled();
     bench.clear();
-    bench.set_room(false);
+    let limit_bytes = bench.host.common.memory_bytes() * 3 / 2;
+    bench.host.common.source.memory = MemoryGauge::of_meter(limit_bytes, bench.host.meter());
     assert!(matches!(ask(&mut bench.host, &["a"])[..], [Err(RequestError::PeerStopped { .. })]));
     bench.take_snapshot();
     let encoded_get = "\0\x01a";
     assert_eq!(ask(&mut bench.host, &[encoded_get]), [Ok(())]);
+}
+
+#[test]
+fn a_small_backend_is_not_exempt() {
+    let mut bench = Bench::new();
+    bench.host.run(MachineJob::Unload);
+    bench.set_room(false);
+    assert!(matches!(bench.clear()[..], [MachineEvent::LacksMemory(_)]));
+    bench.set_room(true);
+    assert!(matches!(bench.host.run(MachineJob::RetryStart)[..], [MachineEvent::Started, MachineEvent::Applied(_)]));
+}
+
+#[test]
+fn an_idle_query_machine_makes_way_when_memory_is_tight() {
+    let mut bench = Bench::filled();
+    assert_eq!(ask(&mut bench.host, &["\0\x01a"]), [Ok(())]);
+    let has_query_machine = |bench: &mut Bench| {
+        bench.host.run(MachineJob::Shrink);
+        bench.host.common.drop_image();
+        bench.memory_bytes() > bench.host.common.memory_bytes()
+    };
+    assert!(has_query_machine(&mut bench));
+
+    bench.set_room(false);
+    bench.host.common.source.memory.measure();
+    assert!(!has_query_machine(&mut bench));
 }
 
 #[test]

@@ -7,7 +7,6 @@ mod headroom;
 mod images;
 mod lending;
 mod live_queries;
-#[cfg(target_os = "linux")]
 mod memory;
 mod missing_component;
 mod notes;
