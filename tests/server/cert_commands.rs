@@ -149,6 +149,18 @@ fn revoking_a_file_names_the_other_certificates_of_its_owner() {
 }
 
 #[test]
+fn revoking_a_serial_spares_a_renewed_certificate() {
+    let dir = Dir::new();
+    dir.run("client alice");
+    let first = dir.take("alice");
+    dir.run("client alice --replace");
+
+    let said = dir.run(&format!("revoke {}", with_first(&first.cert, |it| it.raw_serial_as_string())));
+    assert_says(&said, "`zraft cert revoke alice`");
+    assert!(!dir.accepts(&first) && dir.accepts(&dir.take("alice")));
+}
+
+#[test]
 fn revoking_says_what_it_cannot_know() {
     let dir = Dir::new();
     dir.issue_untracked("alice");

@@ -96,8 +96,8 @@ pub(in crate::cli) enum Cert {
     /// Revoke certificates: add them to the revocation list crl.pem. Every node (setting `crl`) and client needs that
     /// file.
     Revoke {
-        /// A client's name, a node's host:port or a hexadecimal serial, to revoke all certificates of that identity.
-        /// Or a PEM file, to revoke only its certificate.
+        /// A client's name or a node's host:port, to revoke all its certificates. Or the PEM file or the hexadecimal
+        /// serial of one certificate.
         cert: PathBuf,
         #[command(flatten)]
         dir: CertDir,

@@ -13,7 +13,7 @@ use crate::transport::issue::revocation::RevocationLists;
 use crate::transport::{Role, TlsFiles};
 use crate::types::NodeAddr;
 
-/// Revokes the certificate in a file, or all certificates of the identity with this name or serial.
+/// Revokes all certificates of the identity with this name, or the one in this file or with this serial.
 pub(super) fn revoke(dir: &CaDir, target: &Path, output: Output) -> Result<(), Failure> {
     let authorities = dir.authorities()?;
     let lists = dir.revocation_lists(&authorities)?;
@@ -115,10 +115,7 @@ impl Revocation<'_> {
         let shown = serial.to_string();
         let mut known = self.records.iter().map(|record| &record.certificate);
         if let Some(certificate) = known.find(|certificate| certificate.serial == *serial).cloned() {
-            return match certificate.owner() {
-                Some(owner) => self.identity(owner),
-                None => self.certificate(&shown, &certificate),
-            };
+            return self.certificate(&shown, &certificate);
         }
 
         self.lists.add_serial(serial);
