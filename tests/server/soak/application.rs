@@ -160,7 +160,7 @@ impl<'a> Application<'a> {
         .await;
     }
 
-    /// Returns a new build, and puts its code into the nodes' caches. A node that cleans its cache just then compiles it.
+    /// Returns a new build, and puts its code into the nodes' caches. A node that has just lost it compiles it.
     fn precompiled_build(&self, component: &[u8], tag: &str) -> Bytes {
         let build = tagged(component, tag);
         let code = compiled::<harness::Zraft>(component).unwrap();

@@ -9,8 +9,8 @@ use super::trend::late_growth;
 use crate::harness::{Nodes, until_some};
 use crate::http::get;
 
-/// Each measure, with how much it may grow in a quarter of the run. An hour has 50 rounds in a quarter, so it is too much
-/// if one round in five leaves a file, a descriptor, a thread or a series behind.
+/// Each measure, with how much it may grow in a quarter of the run. An hour has 50 rounds in a quarter, so it is
+/// too much if one round in five leaves a file, a descriptor, a thread or a series behind.
 const MEASURES: [(&str, u64); 8] = [
     // A node that becomes the leader needs a few MiB more.
     ("memory KiB", 10 << 10),
@@ -46,7 +46,7 @@ impl Samples {
             sizes.iter().sum::<u64>() >> 10,
             entries("fd"),
             entries("task"),
-            // Each of the first hundred services splits empty mappings off the pool. The virtual size covers empty ones.
+            // Each of the first hundred services splits empty mappings off the pool. The virtual size has those.
             kibibytes(&mappings, "Rss:").filter(|size| *size > 0).count() as u64,
             kibibytes(&mappings, "Size:").sum::<u64>() >> 20,
             metrics.body.lines().filter(|line| !line.starts_with('#')).count() as u64,
