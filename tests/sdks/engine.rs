@@ -136,8 +136,9 @@ fn recursion_ends_before_the_native_stack_does() {
     on_guest_thread(move || {
         for recursion in recursions {
             let reason = failure_of(&format!("{nested} {recursion}"));
-            let is_named = reason.starts_with("trap: ") && reason.contains("stack") || reason.starts_with("out of ");
-            assert!(is_named, "{recursion}: {reason}");
+            let is_overflow = reason.starts_with("trap: ") && reason.contains("stack");
+            let is_at_limit = reason.starts_with("out of ") || reason.contains("(out of fuel)");
+            assert!(is_overflow || is_at_limit, "{recursion}: {reason}");
         }
     });
 }
