@@ -125,17 +125,25 @@ fn a_single_peer_refuses_until_the_former_engine_is_back_or_its_replay_is_accept
 fn peers_that_all_contradict_their_records_wait_for_one_that_does_not() {
     let mut sale = Sale::new(3);
     (0..3).for_each(|number| sale.start_on_other_engine(number));
-    // If the third has missed entries, it is never elected, and so never replays its log.
+    // If the third has missed entries, it is never elected, and so never replays its log. A leader can also find that
+    // it differs from the others' records before it reaches its own.
     let peers = sale.nodes.peers("seats");
-    until("a majority refuses", || (0..3).filter(|number| sale.nodes.log(*number).contains(CONTRADICTS)).count() >= 2);
+    let contradictions = |sale: &Sale, number: usize| sale.nodes.log(number).matches(CONTRADICTS).count();
+    let refuses =
+        |number: &usize| contradictions(&sale, *number) > 0 || sale.nodes.log(*number).contains("in quarantine");
+    until("a majority refuses", || (0..3).filter(refuses).count() >= 2);
     sale.assert_unanswered();
 
     // Of those that refuse, the one with the longest log is elected, unless the third peer appends an entry meanwhile.
-    let (refusing, undecided): (Vec<_>, Vec<_>) =
-        (0..3).partition(|number| sale.nodes.log(*number).contains(CONTRADICTS));
+    let (refusing, undecided): (Vec<_>, Vec<_>) = (0..3).partition(refuses);
     undecided.iter().for_each(|number| sale.nodes.pause(*number));
     let last_of = |number: &usize| sale.nodes.status(&peers[*number]).unwrap()["last"].as_u64();
-    let right = refusing.into_iter().max_by_key(last_of).unwrap();
+    let right =
+        refusing.iter().copied().filter(|number| contradictions(&sale, *number) > 0).max_by_key(last_of).unwrap();
+    if refusing.iter().any(|number| last_of(number) > last_of(&right)) {
+        // The peer in quarantine has a longer log, so the third one's vote is needed.
+        undecided.iter().for_each(|number| sale.nodes.resume(*number));
+    }
     sale.nodes.kill(right);
     sale.start_on_former_engine(right);
     sale.nodes.until_ready("seats", right);
@@ -146,10 +154,11 @@ fn peers_that_all_contradict_their_records_wait_for_one_that_does_not() {
     assert_eq!([0, 1, 2].map(|number| sale.sold(number)), ["100"; 3]);
 
     let healed = (right + 1) % 3;
+    let before = contradictions(&sale, healed);
     sale.nodes.kill(healed);
     sale.start_on_other_engine(healed);
     assert_eq!(sale.sold(healed), "100");
-    assert_eq!(sale.nodes.log(healed).matches(CONTRADICTS).count(), 1);
+    assert_eq!(contradictions(&sale, healed), before);
 }
 
 #[test]
