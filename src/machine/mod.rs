@@ -91,7 +91,7 @@ pub use session::SessionTerms;
 #[cfg(feature = "server")]
 pub(crate) use settings::only_raises_fuel;
 pub use snapshot::{HostPart, SnapshotHead};
-pub use timeline::issued_at_most;
+pub use timeline::{FAR_AHEAD_MS, PLAUSIBLE_MS, issued_at_most, issued_while_ahead};
 pub use view::MachineView;
 
 pub use crate::protocol::GuestFault;

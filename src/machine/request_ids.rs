@@ -154,6 +154,13 @@ impl RequestIds {
         self.writes.last_key_value().map(|(_, write)| write.time_ms)
     }
 
+    /// Lets no write be newer than `now_ms`. Rows that are already stored keep their times.
+    pub(super) fn limit_times(&mut self, now_ms: u64) {
+        for write in self.writes.values_mut() {
+            write.time_ms = write.time_ms.min(now_ms);
+        }
+    }
+
     pub(super) fn forget_expired(&mut self, ttl_ms: u64, now_ms: u64) {
         while self.forget_oldest(None, ttl_ms, now_ms) {}
     }
@@ -339,6 +346,15 @@ mod tests {
         assert!(ids.is_valid(Index(7)) && !ids.is_valid(Index(6)));
         assert_eq!(ids.look_up("ann", "1", b"data", 5 + REQUEST_ID_KEPT_MS, DEFAULT), Lookup::New);
         assert_eq!(ids, RequestIds::default());
+    }
+
+    #[test]
+    fn a_write_from_the_future_is_forgotten_in_time_once_the_time_is_set_back() {
+        let (mut ids, reply) = (RequestIds::default(), Ok("reply".into()));
+        write(&mut ids, "ann", 1, 100 * REQUEST_ID_KEPT_MS, &reply);
+        ids.limit_times(5);
+        assert_eq!(write(&mut ids, "ann", 1, 4 + REQUEST_ID_KEPT_MS, &reply), Lookup::Ran(Index(1), reply.clone()));
+        assert_eq!(ids.look_up("ann", "1", b"", 5 + REQUEST_ID_KEPT_MS, DEFAULT), Lookup::New);
     }
 
     #[test]

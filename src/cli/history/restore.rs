@@ -10,10 +10,13 @@ use super::source::{ReadingFlags, SourceArguments};
 use super::workspace;
 use crate::cli::common::output::{Failure, complain};
 use crate::cli::common::progress::Progress;
+use crate::cli::common::units::utc;
+use crate::cli::operate::backup::reset_time::reset_time;
 use crate::client::Client;
 use crate::feature_level::FeatureLevel;
-use crate::machine::issued_at_most;
+use crate::machine::{PLAUSIBLE_MS, issued_at_most, issued_while_ahead};
 use crate::server::workers::restoration::machine::advice_for;
+use crate::service::MAX_ID;
 use crate::sys::clock::wall_clock_ms;
 use crate::tools::history::{HistoryError, LaterRequests, Point, Replay, Source, Workspace};
 use crate::types::{Index, PeerId};
@@ -40,13 +43,14 @@ pub(in crate::cli) fn with_moment<T: Send + 'static>(
     reading: ReadingFlags,
     corrected: Option<Bytes>,
     supported: FeatureLevel,
+    resets_time: bool,
     create: impl FnOnce(PathBuf) -> Result<T, Failure> + Send + 'static,
 ) -> Result<(T, Restored), Failure> {
     let directory = workspace::private_directory()?;
     let (file, restored) = workspace::run(directory.path(), move |workspace| {
         let replayed = Replayed::open(workspace, source, at, reading, corrected.as_ref())?;
         complain(format_args!("restoring {}", Moment::of(&replayed.replay)));
-        replayed.save(workspace, supported)
+        replayed.save(workspace, supported, resets_time)
     })?;
     let interrupted = Failure::unfinished("interrupted: `zraft list` shows whether the cluster was created");
     Ok((workspace::until_signal(move || create(file), interrupted)?, restored))
@@ -100,14 +104,23 @@ impl Replayed {
         mut self,
         workspace: &Workspace,
         supported: FeatureLevel,
+        resets_time: bool,
     ) -> Result<(PathBuf, Restored), Failure> {
         let moment = Moment::of(&self.replay);
         let now_ms = wall_clock_ms();
-        let known = self.source.known_entries()?.into_iter();
-        let unused = known.map(|(index, time_ms)| Index(issued_at_most(index.0, time_ms, now_ms)));
-        let continues_after = unused.fold(moment.index, Index::max);
+        if now_ms >= PLAUSIBLE_MS.end || resets_time && now_ms < PLAUSIBLE_MS.start {
+            return Err(Failure::failed(format!("this computer's clock shows {}: set it", utc(now_ms))));
+        }
+
+        let continues_after = self.last_issued(moment, now_ms)?;
         let reattach = self.replay.machine().reattachment();
         self.replay.machine_mut().detach(continues_after, supported);
+        if self.replay.machine().has_used_up_ids().map_err(|fault| Failure::failed(fault.to_string()))? {
+            complain(format_args!(
+                "warning: calls that take an ID will fail, because IDs must keep rising, and the original's IDs or \
+                 indexes may have reached the largest one, {MAX_ID}: only a backup from before that has IDs left"
+            ));
+        }
 
         let file = workspace.directory.join("moment.backup");
         self.replay.save(&file, now_ms)?;
@@ -116,6 +129,37 @@ impl Replayed {
         let mut progress = Progress::begin();
         let mut show = |index| progress.show(|| format!("checking the entries after the moment, at entry {index}"));
         let later_requests = self.replay.later_requests(&mut show)?;
+
+        let file = if resets_time && moment.time_ms > now_ms { save_at_present(workspace, file)? } else { file };
         Ok((file, Restored { moment, continues_after, later_requests }))
     }
+
+    /// The highest index or ID that the original can have issued by now.
+    fn last_issued(&self, moment: Moment, now_ms: u64) -> Result<Index, Failure> {
+        let issued = |(index, known_ms): (Index, u64)| {
+            // A backup has the clock's time of its creation, and an archive only the times of its entries.
+            let ahead = if matches!(self.source, Source::Backup(_)) {
+                issued_while_ahead(moment.time_ms, known_ms, now_ms)
+            } else {
+                let time_ms = moment.time_ms.max(known_ms);
+                issued_while_ahead(time_ms, time_ms, now_ms)
+            };
+            Index(issued_at_most(index.0, known_ms, now_ms).max(ahead))
+        };
+        Ok(self.source.known_entries()?.into_iter().map(issued).fold(moment.index, Index::max))
+    }
+}
+
+/// Replaces a backup by one whose time is the clock's, and returns its path. This takes a second replay, since the first
+/// has to check the unchanged state against the entries that follow it.
+fn save_at_present(workspace: &Workspace, file: PathBuf) -> Result<PathBuf, Failure> {
+    let mut replay = Replayed::open(workspace, file.clone(), Point::Latest, ReadingFlags::default(), None)?.replay;
+    // If this fails, the file is removed with the workspace.
+    let _ = std::fs::remove_file(file);
+
+    let now_ms = wall_clock_ms();
+    reset_time(replay.machine_mut(), now_ms)?;
+    let present = workspace.directory.join("present.backup");
+    replay.save(&present, now_ms)?;
+    Ok(present)
 }

@@ -7,6 +7,7 @@ mod archived;
 mod check;
 pub(in crate::cli) mod contents;
 pub(in crate::cli) mod files;
+pub(in crate::cli) mod reset_time;
 mod restorable;
 pub(in crate::cli) mod restore;
 

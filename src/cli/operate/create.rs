@@ -47,6 +47,10 @@ pub(in crate::cli) struct Create {
     /// ago", or `latest`. For an archive, that is the default. The new cluster's timers and its archive are off.
     #[arg(long, value_name = "MOMENT", requires = "from", value_parser = parse_moment)]
     at: Option<Point>,
+    /// If the restored time is ahead, set it back to this computer's clock. IDs and fencing tokens keep rising. Implies
+    /// `--at latest`.
+    #[arg(long, requires = "from")]
+    reset_time: bool,
     #[command(flatten)]
     reading: ReadingFlags,
     /// Succeed without a change if the cluster exists and serves, also if it has moved. Warns if its peers, component,
@@ -119,7 +123,7 @@ impl Create {
                 Restore { peers, from: from.clone(), backend: backend.clone(), changes, identity }.run()
             })
         };
-        if self.at.is_none() && corrected.is_none() && !is_archive(&from) {
+        if self.at.is_none() && corrected.is_none() && !self.reset_time && !is_archive(&from) {
             report(&restore(from)?, count, None, output);
             return Ok(());
         }
@@ -129,7 +133,7 @@ impl Create {
         }
         let supported = block_on(async { Ok(supported_level(&self.identity.connect().await?, &peers).await) })?;
         let at = self.at.unwrap_or(Point::Latest);
-        let (outcome, moment) = with_moment(from, at, self.reading, corrected, supported, restore)?;
+        let (outcome, moment) = with_moment(from, at, self.reading, corrected, supported, self.reset_time, restore)?;
         report(&outcome, count, Some(&moment), output);
         if matches!(outcome, Outcome::Created(_)) {
             if !has_timers {

@@ -121,6 +121,11 @@ impl EventLog {
         }
     }
 
+    /// Lets no segment count as newer than `now_ms`, so that retention by age resumes. The events keep their own times.
+    pub(super) fn limit_times(&mut self, now_ms: u64, mut service: Option<&mut Service>) -> Result<(), Fault> {
+        self.streams.iter_mut().try_for_each(|(name, stream)| stream.limit_times(name, now_ms, service.as_deref_mut()))
+    }
+
     pub(super) fn gaps(&self) -> Gaps {
         let with_gaps = self.streams.iter().filter(|(_, stream)| !stream.gaps.is_empty());
         with_gaps.map(|(name, stream)| (name.clone(), stream.gaps.clone())).collect()

@@ -187,6 +187,37 @@ impl StoredStream {
         Ok(before_bytes - self.size_bytes())
     }
 
+    /// Lets no segment begin or end after `now_ms`.
+    pub(super) fn limit_times(&mut self, name: &str, now_ms: u64, service: Option<&mut Service>) -> Result<(), Fault> {
+        if let Some(open) = &mut self.open {
+            open.first_ms = open.first_ms.min(now_ms);
+            open.last_ms = open.last_ms.min(now_ms);
+        }
+        if let Some((_, last_ms, _)) = &mut self.oldest_sealed {
+            *last_ms = now_ms.min(*last_ms);
+        }
+
+        let limited = |stored: &Bytes| {
+            let (last_ms, rest) = stored.split_first_chunk::<8>()?;
+            (u64::from_le_bytes(*last_ms) > now_ms).then(|| Bytes::from([&now_ms.to_le_bytes()[..], rest].concat()))
+        };
+        for (_, stored) in &mut self.in_memory {
+            if let Some(changed) = limited(stored) {
+                *stored = changed;
+            }
+        }
+
+        let Some(service) = service else { return Ok(()) };
+        let mut after = Index::ZERO;
+        while let Some((last, stored)) = service.state().segment_after(name, after)? {
+            if let Some(changed) = limited(&stored) {
+                service.add_segment(name, last, &changed)?;
+            }
+            after = last;
+        }
+        Ok(())
+    }
+
     /// Whether the open segment is known to have all events after an entry.
     pub(super) fn is_recent(&self, after: Index) -> bool {
         let first_open = self.open.as_ref().and_then(|open| Record::peek(&open.records));

@@ -346,6 +346,24 @@ fn a_busy_stream_does_not_displace_a_quiet_one_but_age_does() {
 }
 
 #[test]
+fn retention_by_age_resumes_when_the_time_is_set_back() {
+    for mut cluster in both_kinds() {
+        cluster.time_ms = 1_000_000;
+        // Two sealed segments, and an open one.
+        cluster.emit(&vec!["a".repeat(20_000); 5]);
+        cluster.machine.set_time_back(5_000).unwrap();
+        cluster.restart();
+
+        let kept = [6_000, 6_001].map(|time_ms| {
+            cluster.time_ms = time_ms;
+            cluster.set(Setting::EventRetentionMs(1_000));
+            cluster.read("a", Start::Oldest).unwrap().len()
+        });
+        assert_eq!(kept, [5, 0]);
+    }
+}
+
+#[test]
 fn entries_that_are_not_final_stay_hidden() {
     for mut cluster in both_kinds() {
         cluster.emit(&["a1".to_owned(), "a2".to_owned()]);

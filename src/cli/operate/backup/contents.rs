@@ -22,6 +22,8 @@ pub(in crate::cli) struct Contents {
     components: Vec<(Digest, u64)>,
     /// The last entry that the state covers.
     snapshot: Option<Index>,
+    /// The time of the last entry.
+    pub(super) time_ms: u64,
     state_bytes: u64,
     entry_count: u64,
     size_bytes: u64,
@@ -58,6 +60,7 @@ impl Contents {
                 BackupPart::Component(bytes) => contents.components.push((Digest::of(&bytes), bytes.len() as u64)),
                 BackupPart::Entries(entries) => {
                     check_entries(&contents.header, &contents.components, &entries).map_err(BackupError::Damaged)?;
+                    contents.time_ms = entries.last().map_or(contents.time_ms, |entry| entry.time_ms);
                     contents.entry_count += entries.len() as u64;
                 }
                 BackupPart::Header(_) | BackupPart::State(_) | BackupPart::End => {}
@@ -75,6 +78,7 @@ impl Contents {
         next_part: &mut dyn FnMut() -> Result<Option<BackupPart>, BackupError>,
     ) -> Result<Option<BackupPart>, BackupError> {
         self.snapshot = Some(snapshot.meta.position.index);
+        self.time_ms = snapshot.meta.time_ms;
         let mut behind = Ok(None);
         let mut chunks = || match next_part() {
             Ok(Some(BackupPart::State(chunk))) => {
@@ -111,7 +115,15 @@ impl Contents {
     }
 
     fn of(header: BackupHeader) -> Self {
-        Self { header, components: Vec::new(), snapshot: None, state_bytes: 0, entry_count: 0, size_bytes: 0 }
+        Self {
+            header,
+            components: Vec::new(),
+            snapshot: None,
+            time_ms: 0,
+            state_bytes: 0,
+            entry_count: 0,
+            size_bytes: 0,
+        }
     }
 
     /// The last entry that the snapshot or a recorded hash chain covers.

@@ -15,6 +15,7 @@ use crate::cli::common::runtime::block_on;
 use crate::cli::operate::backup::archived::ArchivedSnapshot;
 use crate::cli::operate::backup::contents::Contents;
 use crate::cli::operate::backup::files::{CHUNKS_AHEAD, Input};
+use crate::cli::operate::backup::reset_time::warn_if_ahead;
 use crate::cli::operate::create::existing::status_of;
 use crate::cli::operate::members;
 use crate::cli::operate::namesakes::warn_of_namesakes;
@@ -152,9 +153,11 @@ impl Saved {
                 let failed = |error: BackupError| Failure::failed(format!("the backup cannot be used: {error}"));
                 let contents = read.map_err(failed)?;
                 contents.warn_if_unverified();
+                warn_if_ahead(contents.time_ms);
                 Ok(contents.header.peer)
             }
             Self::Snapshot(archived, component) => {
+                warn_if_ahead(archived.snapshot.header().meta.time_ms);
                 let total_bytes = archived.snapshot.left_bytes() + component.len() as u64;
                 let (mut progress, mut done_bytes) = (Progress::begin(), 0);
                 archived.write(component, &mut |chunk| {

@@ -48,6 +48,9 @@ pub(in crate::cli) struct RestoreCommand {
     /// The contents of that file.
     #[arg(skip)]
     corrected: Option<Bytes>,
+    /// If a restored time is ahead, set it back to this computer's clock. IDs and fencing tokens keep rising.
+    #[arg(long)]
+    reset_time: bool,
     /// The number of peers of each cluster. [default: as many as it had]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=MAX_PEERS as i64))]
     replicas: Option<u8>,
@@ -194,7 +197,7 @@ impl RestoreCommand {
             Ok((peers, supported))
         })?;
 
-        let (file, Restored { moment, .. }) = replayed.save(workspace, supported)?;
+        let (file, Restored { moment, .. }) = replayed.save(workspace, supported, self.reset_time)?;
         let identity = self.identity.clone();
         let created =
             Restore { peers: peers.clone(), from: file.clone(), backend: None, changes: Vec::new(), identity }.run();

@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::machine::{Budget, ComponentSource, Factory, Fault, Genesis, Kind, Machine, StartError};
+use crate::machine::{Budget, ComponentSource, Factory, Fault, Genesis, Kind, Machine, PLAUSIBLE_MS, StartError};
 use crate::protocol::{MAX_COMPONENT_BYTES, MAX_CONFIG_BYTES};
 use crate::raft::{Configuration, SnapshotMeta};
 use crate::server::workers::backend::snapshot::{SnapshotFailure, write_machine};
@@ -92,6 +92,8 @@ pub(crate) enum RestorationError {
     Unloadable(StartError),
     #[error("the settings cannot be changed: {0}")]
     Settings(String),
+    #[error("the clock shows 2090 or later, which would use up the IDs: set it")]
+    ClockAhead,
     #[error("there is no room for the state on this node's disk")]
     NoRoom,
     #[error("the restored state cannot be written: {0}")]
@@ -149,6 +151,10 @@ impl Restoration {
     }
 
     fn check(&self, header: &BackupHeader) -> Result<(), RestorationError> {
+        if self.now_ms >= PLAUSIBLE_MS.end {
+            return Err(RestorationError::ClockAhead);
+        }
+
         let Genesis { config, settings, .. } = &header.genesis;
         settings.check().map_err(|error| RestorationError::Invalid(error.to_string()))?;
         if config.len() > MAX_CONFIG_BYTES {

@@ -292,6 +292,43 @@ fn ids_and_indexes_rise_across_restores_without_adding_margins() {
 }
 
 #[test]
+fn ids_rise_across_the_restore_of_a_log_that_is_ahead_even_if_its_time_is_set_back() {
+    const DAY_MS: u64 = 86_400_000;
+    on_guest_thread(|| {
+        let mut original = Dice::seeded(1);
+        original.advance(NOW_MS + 30 * DAY_MS);
+        let mut restored = original.copy();
+        original.advance(NOW_MS + 31 * DAY_MS);
+        let issued = original.call("id").unwrap();
+
+        restored.machine.begin_timeline(NOW_MS, NOW_MS + DAY_MS, Seed::new([2; 32])).unwrap();
+        assert!(restored.copy().call("id").unwrap() > issued);
+        restored.machine.set_time_back(NOW_MS + DAY_MS).unwrap();
+        assert_eq!(restored.machine.time_ms(), NOW_MS + DAY_MS);
+        assert!(restored.copy().call("id").unwrap() > issued);
+    });
+}
+
+#[test]
+fn setting_the_time_back_rescues_the_ids_of_a_log_that_is_beyond_their_range() {
+    on_guest_thread(|| {
+        let mut dice = Dice::seeded(1);
+        dice.advance(NOW_MS);
+        let issued = dice.call("id").unwrap();
+        dice.advance(3 * NOW_MS);
+        assert!(dice.call("id").unwrap_err().contains("exceeds the largest"));
+
+        dice.machine.begin_timeline(NOW_MS, NOW_MS + 1_000, Seed::new([2; 32])).unwrap();
+        dice.machine.set_time_back(NOW_MS + 1_000).unwrap();
+        assert!(!dice.machine.has_used_up_ids().unwrap());
+        assert!(dice.copy().call("id").unwrap() > issued);
+
+        dice.machine.service_mut().unwrap().set_last_id(MAX_ID).unwrap();
+        assert!(dice.machine.has_used_up_ids().unwrap());
+    });
+}
+
+#[test]
 fn the_time_passes_each_expiry_while_timers_are_off() {
     on_guest_thread(|| {
         for (mut dice, deleted) in [(Dice::seeded(1), 1), (Dice::unseeded(), 0)] {
