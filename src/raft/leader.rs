@@ -10,13 +10,6 @@ use crate::raft::role::{Leader, Quiescence, Role};
 use crate::raft::{Entry, Envelope, Message, Payload, Raft};
 use crate::types::{Incarnation, Index};
 
-/// If the wall clock moves by more than this between two ticks, messages or proposals, it is assumed to have been
-/// reset.
-const MAX_CLOCK_STEP_MS: u64 = 10_000;
-
-/// While the log's time is ahead of the leader's clock, the log's time advances this many times slower than the clock.
-const SLOW_DOWN: u64 = 2;
-
 impl Raft {
     /// Becomes leader. An empty entry of the new term commits the entries of older terms.
     pub(super) fn become_leader(&mut self) {
@@ -44,7 +37,6 @@ impl Raft {
             quiescence: Quiescence::default(),
             flush: true,
             has_deferred: false,
-            log_ahead_since: None,
         }));
 
         self.append_own(Payload::Noop);
@@ -54,57 +46,55 @@ impl Raft {
     pub(super) fn append_own(&mut self, payload: Payload) {
         assert!(self.is_leader(), "only a leader creates entries");
         self.wake();
-        let time_ms = self.next_time_ms();
+        let time_ms = self.log_clock.stamp(self.clock_ms, self.log.last_time_ms());
         self.log.append(Entry { term: self.term(), index: self.log.last().next(), time_ms, payload });
     }
 
-    /// Records the current wall-clock time. A jump means that the clock was reset, which invalidates the record of how
-    /// long the log has been ahead of it.
-    pub(super) fn set_clock(&mut self, now_ms: u64) {
-        if now_ms.abs_diff(self.clock_ms) > MAX_CLOCK_STEP_MS
-            && let Role::Leader(leader) = &mut self.role
-        {
-            leader.log_ahead_since = None;
-        }
-        self.clock_ms = now_ms;
+    /// Records the wall clock, and a monotonic clock by which the log's time advances while it is ahead. The driver calls
+    /// this before a tick, and after any other inputs.
+    pub fn set_clocks(&mut self, wall_ms: u64, monotonic_ms: u64) {
+        self.clock_ms = wall_ms;
+        self.log_clock.advance(monotonic_ms, self.log.last_time_ms());
     }
 
-    /// Returns the timestamp that this peer would give an entry if it appended one now as leader.
+    /// Reports that the host was suspended since the last input, while its monotonic clock stood still.
+    pub fn host_resumed(&mut self, asleep_ms: u64) {
+        // Otherwise the wall clock accounts for it.
+        if self.log_time_ms() > self.clock_ms {
+            self.log_clock.skip(asleep_ms);
+        }
+    }
+
+    /// Returns the timestamp that this peer would give an entry if it appended one now as leader. It never goes backwards,
+    /// whatever the leaders' clocks say.
     #[must_use]
-    pub fn log_time_ms(&mut self) -> u64 {
-        self.next_time_ms()
+    pub fn log_time_ms(&self) -> u64 {
+        self.clock_ms.max(self.log_clock.time_ms(self.log.last_time_ms()))
+    }
+
+    /// Returns the timestamp of the last entry.
+    #[must_use]
+    pub fn last_time_ms(&self) -> u64 {
+        self.log.last_time_ms()
+    }
+
+    /// Returns how far the log's time is ahead of the wall clock.
+    #[must_use]
+    pub fn log_lead_ms(&self) -> u64 {
+        self.log_time_ms() - self.clock_ms
+    }
+
+    /// Returns the time that the log reaches without the wall clock. A quiescent peer has not read the monotonic clock for
+    /// long, so the caller does.
+    #[must_use]
+    pub fn own_time_ms(&self, monotonic_ms: u64) -> u64 {
+        self.log_clock.time_at_ms(monotonic_ms, self.log.last_time_ms())
     }
 
     /// Returns the wall-clock time at which the log's time will reach `log_ms`, assuming that the clock is not reset.
     #[must_use]
     pub fn clock_at_log_time_ms(&self, log_ms: u64) -> u64 {
-        let clock_ms = self.clock_ms;
-        let last_ms = self.log.last_time_ms();
-        let Role::Leader(leader) = &self.role else { return log_ms };
-        if clock_ms >= last_ms {
-            return log_ms;
-        }
-        let (since_clock_ms, since_log_ms) = leader.log_ahead_since.unwrap_or((clock_ms, last_ms));
-        let slowly_ms = since_clock_ms.saturating_add(log_ms.saturating_sub(since_log_ms).saturating_mul(SLOW_DOWN));
-        log_ms.min(slowly_ms)
-    }
-
-    /// Returns the timestamp for the next entry. Log time never goes backwards, whatever the leaders' clocks say. It
-    /// also keeps advancing while this clock is behind an earlier leader's, because expiry would otherwise stall.
-    fn next_time_ms(&mut self) -> u64 {
-        let clock_ms = self.clock_ms;
-        let last_ms = self.log.last_time_ms();
-        let Role::Leader(leader) = &mut self.role else { return clock_ms.max(last_ms) };
-        if clock_ms >= last_ms {
-            leader.log_ahead_since = None;
-            return clock_ms;
-        }
-
-        // Measure from the start of the lag, because less than a millisecond can pass between two entries.
-        let since = leader.log_ahead_since.filter(|(since_ms, _)| *since_ms <= clock_ms);
-        let (since_clock_ms, since_log_ms) = since.unwrap_or((clock_ms, last_ms));
-        leader.log_ahead_since = Some((since_clock_ms, since_log_ms));
-        last_ms.max(since_log_ms + (clock_ms - since_clock_ms) / SLOW_DOWN)
+        log_ms.min(self.clock_ms.saturating_add(self.log_clock.wait_ms(log_ms, self.log.last_time_ms())))
     }
 
     pub(super) fn tick_leader(&mut self) {

@@ -57,7 +57,7 @@ impl Raft {
         voters: BTreeMap<Incarnation, PeerId>,
         now_ms: u64,
     ) -> Result<Index, MembershipError> {
-        self.set_clock(now_ms);
+        self.clock_ms = now_ms;
         let next = self.first_step_to(&voters)?;
         // By changing the members, the operator accepts this peer's state as current.
         self.doubted_configuration = None;

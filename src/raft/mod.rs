@@ -28,6 +28,7 @@
 //!   member in that copy.
 //! - `contradiction`: a peer with committed entries that the rest of the cluster has lost through such a rollback.
 //! - `recovery`: a peer that continues alone after its cluster has lost its majority permanently.
+//! - `log_clock`: the time of entries while the wall clock is behind the log.
 //! - `quiesce`: idle clusters stop sending heartbeats.
 //! - `quorum_first`: a leader sends entries to a bare quorum first. `subscription`: followers that cannot wait.
 //! - `leader_timeout`: followers adapt their timeout to the leader's heartbeats (`longest_silence`), and campaign in
@@ -54,6 +55,7 @@ mod inflights;
 mod leader;
 mod leader_timeout;
 mod log;
+mod log_clock;
 mod longest_silence;
 mod mem_storage;
 mod membership;
@@ -89,6 +91,7 @@ pub use config::{Config, ConfigError, ConfigValues};
 pub use configuration::Configuration;
 pub use contradiction::Contradiction;
 pub use entry::{Entry, HardState, Payload, SnapshotMeta, Upgrade, Verdict};
+pub use log_clock::CATCH_UP_FACTOR;
 pub use mem_storage::MemStorage;
 pub use membership::MembershipError;
 pub use message::{AppendReply, Envelope, Message, ReadId};

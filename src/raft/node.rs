@@ -10,6 +10,7 @@ use rand_chacha::ChaCha8Rng;
 
 use crate::raft::apply_cursor::{ApplyCursor, Next};
 use crate::raft::log::Log;
+use crate::raft::log_clock::LogClock;
 use crate::raft::longest_silence::LongestSilence;
 use crate::raft::progress::Progress;
 use crate::raft::role::{Follower, Role};
@@ -79,6 +80,7 @@ pub struct Raft {
     pub(super) held: VecDeque<(WriteToken, Envelope)>,
     /// The wall clock at the last input, in milliseconds.
     pub(super) clock_ms: u64,
+    pub(super) log_clock: LogClock,
     pub(super) next_read: u64,
     /// Ticks since the last finished write, or since the first pending one. Zero while no write is pending.
     pub(super) disk_silent_ticks: u32,
@@ -126,6 +128,7 @@ impl Raft {
             out: Ready::default(),
             held: VecDeque::new(),
             clock_ms: 0,
+            log_clock: LogClock::default(),
             next_read,
             disk_silent_ticks: 0,
             leader_silent_ticks: 0,
@@ -149,7 +152,7 @@ impl Raft {
     /// Advances time by one tick. `now_ms` is the wall clock in milliseconds since the Unix epoch; it is only used as
     /// the time of entries.
     pub fn tick(&mut self, now_ms: u64) {
-        self.set_clock(now_ms);
+        self.clock_ms = now_ms;
         if self.is_quiescent() || self.is_rolled_back() || self.is_excluded() {
             return;
         }
@@ -165,7 +168,7 @@ impl Raft {
     /// Handles a received message. Messages that no correct peer sends are logged and counted in
     /// [`Status::refused`](crate::raft::Status::refused).
     pub fn step(&mut self, envelope: Envelope, now_ms: u64) {
-        self.set_clock(now_ms);
+        self.clock_ms = now_ms;
 
         if envelope.to != self.id || envelope.from == self.id {
             tracing::debug!(me = %self.id, from = %envelope.from, to = %envelope.to,
@@ -222,7 +225,7 @@ impl Raft {
         payloads: Vec<Payload>,
         now_ms: u64,
     ) -> Result<RangeInclusive<Index>, ProposeError> {
-        self.set_clock(now_ms);
+        self.clock_ms = now_ms;
         let leader = self.leader();
         let next_leader = self.transferring_to();
         let Role::Leader(state) = &mut self.role else { return Err(ProposeError::NotLeader { leader }) };

@@ -93,9 +93,6 @@ pub(super) struct Leader {
     pub(super) flush: bool,
     /// Messages to some followers are deferred: see `quorum_first`.
     pub(super) has_deferred: bool,
-    /// Set while the log's time is ahead of the clock: the clock and the log's time when the lag began, in
-    /// milliseconds.
-    pub(super) log_ahead_since: Option<(u64, u64)>,
 }
 
 /// A transfer in progress.

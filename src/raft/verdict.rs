@@ -16,7 +16,7 @@ impl Raft {
     /// # Errors
     /// [`ProposeError::NotLeader`] and [`ProposeError::Transferring`].
     pub fn propose_verdict(&mut self, verdict: Verdict, now_ms: u64) -> Result<Index, ProposeError> {
-        self.set_clock(now_ms);
+        self.clock_ms = now_ms;
         let leader = self.leader();
         let next_leader = self.transferring_to();
         let Role::Leader(state) = &mut self.role else { return Err(ProposeError::NotLeader { leader }) };

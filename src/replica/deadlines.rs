@@ -14,12 +14,17 @@
 //! [`Machine::next_deadline_ms`]: crate::machine::Machine::next_deadline_ms
 
 use crate::feature_level::FeatureLevel;
+use crate::machine::FAR_AHEAD_MS;
 use crate::replica::{Now, Replica};
 use crate::types::{Index, Term};
 
 /// A deadline within this many election timeouts is near: quiescing and waking again would cost more messages than
 /// staying awake.
 const NEAR_TIMEOUTS: u64 = 4;
+
+/// A log that is far ahead gets an entry this often while it has a deadline. Its time continues from the last entry after
+/// a restart, so frequent restarts could otherwise keep a distant deadline from ever being reached.
+const RECORD_TIME_INTERVAL_MS: u64 = 300_000;
 
 impl Replica {
     /// Reports the machine's next deadline. The driver must call this before the next tick after startup,
@@ -38,13 +43,19 @@ impl Replica {
     /// [`Now::wall_ms`]; `None` unless it leads and has a deadline.
     #[must_use]
     pub fn wakes_at_ms(&self) -> Option<u64> {
-        let deadline_ms = self.deadlines.next_ms.filter(|_| self.raft.is_leader() && self.may_advance_time())?;
+        let deadline_ms = self.next_advance_ms().filter(|_| self.raft.is_leader())?;
         Some(self.raft.clock_at_log_time_ms(deadline_ms).saturating_sub(self.clock.election_timeout_ms))
+    }
+
+    /// See [`Raft::host_resumed`](crate::raft::Raft::host_resumed).
+    pub fn host_resumed(&mut self, asleep_ms: u64) {
+        self.raft.host_resumed(asleep_ms);
     }
 
     /// Proposes to advance the log's time if the deadline has passed or a query needs the current time.
     pub(super) fn advance_time_if_due(&mut self, now: Now) {
-        if !self.awaits_present_time() && !self.deadlines.is_due(self.raft.log_time_ms()) {
+        let is_due = self.next_advance_ms().is_some_and(|at_ms| at_ms <= self.raft.log_time_ms());
+        if !is_due && !self.awaits_present_time() {
             return;
         }
         let is_current = self.raft.is_leader() && self.apply_queue.reported().term == self.raft.term();
@@ -71,10 +82,19 @@ impl Replica {
     }
 
     /// Whether a leader must stay awake for its deadline.
-    pub(super) fn is_deadline_near(&mut self) -> bool {
-        let Some(deadline_ms) = self.deadlines.next_ms.filter(|_| self.may_advance_time()) else { return false };
+    pub(super) fn is_deadline_near(&self) -> bool {
+        let Some(deadline_ms) = self.next_advance_ms() else { return false };
         let near_ms = NEAR_TIMEOUTS.saturating_mul(self.clock.election_timeout_ms);
         deadline_ms <= self.raft.log_time_ms().saturating_add(near_ms)
+    }
+
+    /// The log's time at which the deadline needs the next entry.
+    fn next_advance_ms(&self) -> Option<u64> {
+        let deadline_ms = self.deadlines.next_ms.filter(|_| self.may_advance_time())?;
+        if self.raft.log_lead_ms() <= FAR_AHEAD_MS {
+            return Some(deadline_ms);
+        }
+        Some(deadline_ms.min(self.raft.last_time_ms().saturating_add(RECORD_TIME_INTERVAL_MS)))
     }
 
     /// Whether all peers support entries that advance the time.

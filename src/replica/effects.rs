@@ -32,6 +32,7 @@ impl Replica {
     /// Returns all effects. The driver calls it again while [`Replica::has_effects`].
     pub fn effects(&mut self, now: Now) -> Effects {
         self.clock.now_ms = now.monotonic_ms;
+        self.raft.set_clocks(now.wall_ms, now.monotonic_ms);
         let mut settled = Vec::new();
 
         // Hand the new requests to Raft first, so that this `Ready` has their writes and messages.

@@ -36,7 +36,7 @@ impl Replica {
         }
     }
 
-    fn is_idle(&mut self) -> bool {
+    fn is_idle(&self) -> bool {
         if self.is_deadline_near() || self.awaits_present_time() {
             return false;
         }

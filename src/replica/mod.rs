@@ -220,6 +220,7 @@ impl Replica {
         let stalled_ms =
             now.monotonic_ms.saturating_sub(std::mem::replace(&mut self.clock.ticked_ms, now.monotonic_ms));
         let transferred_to = self.raft.transferring_to();
+        self.raft.set_clocks(now.wall_ms, now.monotonic_ms);
         self.raft.tick(now.wall_ms);
         self.apply_queue.tick();
 

@@ -118,7 +118,7 @@ impl Replica {
     }
 
     /// The earliest timestamp that counts as current for a request that arrives now.
-    fn needed_ms(&mut self, now: Now) -> u64 {
+    fn needed_ms(&self, now: Now) -> u64 {
         self.raft.log_time_ms().max(now.wall_ms).saturating_sub(RECENT_MS)
     }
 }

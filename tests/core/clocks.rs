@@ -39,45 +39,69 @@ fn time_does_not_go_back_with_a_leader_whose_clock_is_behind() {
     assert!(times.iter().filter(|time| **time == 5_000).count() >= 5, "until then it stands still: {times:?}");
 }
 
-/// A clock that was briefly ahead must not freeze log time until all clocks have caught up.
-#[test]
-fn time_goes_on_slowly_while_the_log_is_ahead_of_the_clock() {
+/// A leader whose log ends at `log_ms`, and which was restarted with its wall clock at `clock_ms`.
+fn restarted(log_ms: u64, clock_ms: u64) -> Peer {
     let mut disk = MemStorage::default();
     disk.write(&Write::bootstrap(configuration(1), 100)).unwrap();
     let mut peer = Peer::start(Incarnation(1), &ConfigValues::default(), disk, 1);
-    lead(&mut peer, 9_000);
+    lead(&mut peer, log_ms);
     peer.restart(&ConfigValues::default(), 2);
-    let mut write_at = |clock_ms| {
-        lead(&mut peer, clock_ms);
-        peer.disk.entries().last().unwrap().time_ms
-    };
-    assert_eq!(write_at(1_000), 9_000);
-    // Time advances at half speed, however small the steps are.
-    for clock_ms in 1_001..3_000 {
-        write_at(clock_ms);
+    assert_eq!(write_at(&mut peer, clock_ms, 0), log_ms);
+    peer
+}
+
+/// Returns the time of an entry that is written at these readings of the clocks.
+fn write_at(peer: &mut Peer, wall_ms: u64, monotonic_ms: u64) -> u64 {
+    peer.raft.set_clocks(wall_ms, monotonic_ms);
+    lead(peer, wall_ms);
+    peer.raft.set_clocks(wall_ms, monotonic_ms);
+    peer.disk.entries().last().unwrap().time_ms
+}
+
+/// A clock that was briefly ahead must not freeze log time until all clocks have caught up.
+#[test]
+fn time_goes_on_slowly_while_the_log_is_ahead_of_the_clock() {
+    let mut peer = restarted(9_000, 1_000);
+    // Time loses a tenth, however small or large the steps are.
+    for elapsed_ms in 1..1_000 {
+        write_at(&mut peer, 1_000 + elapsed_ms, elapsed_ms);
     }
-    assert_eq!(write_at(3_000), 10_000);
-    assert_eq!(write_at(500), 10_000, "it does not go back with the clock");
-    assert_eq!([write_at(1_500), write_at(12_000), write_at(12_001)], [10_500, 12_000, 12_001]);
+    assert_eq!(write_at(&mut peer, 2_000, 1_000), 9_900);
+    assert_eq!(write_at(&mut peer, 61_000, 60_000), 63_000);
+    assert_eq!(write_at(&mut peer, 101_000, 100_000), 101_000, "the clock has caught up");
+    assert_eq!(write_at(&mut peer, 500, 101_000), 101_900, "it does not go back with the clock");
 }
 
 /// A node that boots with its clock at 1970 can become leader before the clock is set.
 #[test]
 fn time_does_not_leap_ahead_when_a_clock_is_set() {
     const NOW_MS: u64 = 1_800_000_000_000;
-    let mut disk = MemStorage::default();
-    disk.write(&Write::bootstrap(configuration(1), 100)).unwrap();
-    let mut peer = Peer::start(Incarnation(1), &ConfigValues::default(), disk, 1);
-    lead(&mut peer, NOW_MS);
-    peer.restart(&ConfigValues::default(), 2);
-    let mut write_at = |clock_ms| {
-        lead(&mut peer, clock_ms);
-        peer.disk.entries().last().unwrap().time_ms
-    };
-    assert_eq!(write_at(5_000), NOW_MS);
+    let mut peer = restarted(NOW_MS, 5_000);
     // The clock is correct again, and slightly behind the log.
-    assert_eq!(
-        [write_at(NOW_MS - 100), write_at(NOW_MS - 80), write_at(NOW_MS + 20)],
-        [NOW_MS, NOW_MS + 10, NOW_MS + 20]
-    );
+    assert_eq!(write_at(&mut peer, NOW_MS - 100, 10), NOW_MS + 9);
+    assert_eq!(write_at(&mut peer, NOW_MS + 1_890, 2_000), NOW_MS + 1_890);
+}
+
+#[test]
+fn a_log_that_is_ahead_counts_the_time_of_a_suspend() {
+    let mut peer = restarted(1_000_000, 1_000);
+    peer.raft.host_resumed(60_000);
+    assert_eq!(write_at(&mut peer, 61_000, 0), 1_054_000);
+}
+
+#[test]
+fn a_new_leader_counts_the_time_that_has_passed_before_its_election() {
+    let mut peer = restarted(1_000_000, 1_000);
+    peer.restart(&ConfigValues::default(), 3);
+    peer.raft.set_clocks(1_000, 0);
+    assert!(!peer.raft.is_leader());
+    assert_eq!(write_at(&mut peer, 21_000, 20_000), 1_018_000);
+}
+
+/// A change of members can be the first input of a leader that has been quiescent.
+#[test]
+fn an_entry_after_a_long_silence_does_not_put_the_log_ahead() {
+    let mut peer = restarted(1_000, 1_000);
+    lead(&mut peer, 3_601_000);
+    assert_eq!(write_at(&mut peer, 3_601_000, 3_600_000), 3_601_000);
 }

@@ -106,11 +106,11 @@ fn a_clock_set_forward_triggers_deadlines_and_one_set_back_does_not_stop_time() 
     assert_eq!(harness.advances(), [2_000_000]);
     harness.run_jobs();
 
-    // The clock is correct again. The log's time advances at half speed.
+    // The clock is correct again. The log's time advances a tenth slower.
     harness.replica.deadline_changed(Some(2_000_100));
-    harness.advance_ms(180);
+    harness.advance_ms(100);
     assert_eq!(harness.advances().len(), 1);
-    harness.advance_ms(40);
+    harness.advance_ms(30);
     let advances = harness.advances();
     assert!(matches!(advances[..], [2_000_000, 2_000_100..2_000_110]), "{advances:?}");
 }
@@ -139,6 +139,58 @@ fn a_cluster_sleeps_until_its_deadline_is_near() {
     }
     let advances = harness.advances();
     assert!((deadline_ms..deadline_ms + TICK_MS).contains(&advances[0]), "{advances:?} for {deadline_ms}");
+}
+
+/// An idle cluster, whose log is far ahead of the clock. Returns it with the time of its last entry.
+fn idle_and_ahead() -> (Harness, u64) {
+    const AHEAD_MS: u64 = 30 * 86_400_000;
+    let mut harness = Harness::new(1, settings(), ConfigValues { quiesce_ticks: 5, ..values() });
+    harness.tick_until(RoleName::Leader);
+    harness.run_jobs();
+    raise_level(&mut harness);
+
+    harness.replica.deadline_changed(Some(0));
+    let now = harness.now();
+    harness.replica.tick(Now { wall_ms: AHEAD_MS, ..now });
+    harness.settle();
+    harness.run_jobs();
+    assert_eq!(harness.advances(), [AHEAD_MS]);
+    (harness, AHEAD_MS)
+}
+
+/// Lets the leader sleep until it wants to wake, and returns the time of the entry that it then appends.
+fn sleep_until_advance(harness: &mut Harness) -> u64 {
+    harness.advance_ms(200);
+    assert!(harness.replica.is_quiescent());
+    let asleep_ms = harness.replica.wakes_at_ms().unwrap() - harness.now_ms;
+    harness.sleep_ms(asleep_ms);
+    harness.replica.wake();
+
+    let count = harness.advances().len();
+    while harness.advances().len() == count {
+        assert!(!harness.replica.is_quiescent(), "it stays awake");
+        harness.tick();
+    }
+    harness.run_jobs();
+    harness.advances()[count]
+}
+
+#[test]
+fn a_timer_fires_in_an_idle_cluster_whose_log_is_ahead() {
+    let (mut harness, last_ms) = idle_and_ahead();
+    let start_ms = harness.now_ms;
+    harness.replica.deadline_changed(Some(last_ms + 30_000));
+    assert!(sleep_until_advance(&mut harness) >= last_ms + 30_000);
+    let waited_ms = harness.now_ms - start_ms;
+    assert!((33_300..33_400).contains(&waited_ms), "{waited_ms}");
+}
+
+#[test]
+fn a_log_that_is_ahead_records_its_time_on_the_way_to_a_distant_deadline() {
+    let (mut harness, last_ms) = idle_and_ahead();
+    harness.replica.deadline_changed(Some(last_ms + 86_400_000));
+    let seconds = [(); 2].map(|()| (sleep_until_advance(&mut harness) - last_ms) / 1000);
+    assert_eq!(seconds, [300, 600]);
 }
 
 #[test]

@@ -35,6 +35,7 @@ pub fn of(peer: &Peer) -> (Digest, bool) {
     let text = replace_between(&text, "rng: ChaCha8Rng", ", log: Log", |_| String::new());
     let text =
         if peer.raft.is_leader() { replace_between(&text, "QuorumLatency {", "}", |_| String::new()) } else { text };
+    let text = replace_between(&text, "LogClock {", "}", |_| String::new());
     let text = replace_between(&text, "held: [", "], clock_ms", held_set);
     let (text, is_within_timeout) = without_time(&text);
     (Digest::of(without_token_base(&text).as_bytes()), is_within_timeout)
