@@ -1,19 +1,31 @@
 //! Chooses the time that a node assigns to new entries: its own clock, as long as that is plausible.
 //!
-//! Time in a log never goes backwards, so a clock that is a month ahead for one minute would freeze its clusters' time
-//! for a month. Nodes therefore exchange their time every few seconds, and a node whose clock is far from the
+//! Time in a log never goes backwards, so a clock that is a month ahead for one minute would put its clusters' time ahead
+//! for many months. Nodes therefore exchange their time every five seconds, and a node whose clock is far from the
 //! majority's uses the majority's time. Without a majority, a slow clock does less harm than a fast one, so the node
-//! uses the earliest plausible clock. If that clock jumps forward, the node accepts the new time only after five
-//! minutes.
+//! uses the earliest plausible clock.
+//!
+//! # When a jump is believed
+//! A jump is a change of more than ten seconds against the monotonic clock.
+//! - A jump backwards is believed at once, unless another clock contradicts it.
+//! - A jump forwards is believed once it has held for five minutes on the monotonic clock, **even if all clocks share
+//!   it**. A further jump restarts the wait. Meanwhile the earlier time runs on.
+//! - It is believed at once if the kernel reports a suspend of that length, or if the earlier time was not plausible. A
+//!   paused VM reports none, and waits.
+//! - A node that starts cannot tell downtime from a jump. A cluster of one node gets its clock at once. The others get
+//!   the first time on which two clocks agree, and until then continue from their logs, for at most five minutes.
+//! - A time outside [`PLAUSIBLE_MS`] never replaces a plausible one. A node that knows only a time beyond it behaves as
+//!   if its clock were not set, so its logs continue from their last entries.
 //!
 //! A cluster without peers on other nodes does not wait for other nodes to confirm the clock ([`Clocks`]).
 //!
 //! All clocks are compared by their *offset*: how far a wall clock is ahead of this node's monotonic clock.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use crate::machine::PLAUSIBLE_MS;
 use crate::replica::Now;
-use crate::types::NodeAddr;
+use crate::types::{Incarnation, NodeAddr};
 
 /// Clocks that differ by at most this much agree.
 const MAX_DIFFERENCE_MS: u64 = 10_000;
@@ -27,11 +39,8 @@ const SEND_INTERVAL_MS: u64 = 5_000;
 /// How long another node's reported time remains valid.
 const FORGET_AFTER_MS: u64 = 30_000;
 
-/// How long an unconfirmed clock must stay ahead before it is trusted.
+/// How long a clock must stay ahead before it is trusted.
 const ACCEPT_JUMP_AFTER_MS: u64 = 300_000;
-
-/// The start of 2025. An earlier time means that the host's clock has not been set yet.
-const EARLIEST_MS: u64 = 1_735_689_600_000;
 
 /// Maximum number of nodes whose clocks are tracked.
 const MAX_NODES: usize = 1024;
@@ -45,6 +54,10 @@ pub(crate) struct Clocks {
     pub(crate) compared: Clock,
     /// For single-node clusters, while no other node confirms a time. It never receives the times of other nodes.
     lone: Clock,
+    /// How long the host has been suspended since it booted, as far as that is accounted for.
+    asleep_ms: Option<u64>,
+    /// The peers whose logs are ahead, and have been logged as such.
+    pub(crate) logs_ahead: BTreeSet<Incarnation>,
 }
 
 /// One moment, as the two kinds of clusters see it.
@@ -56,10 +69,46 @@ pub(crate) struct Times {
     pub(crate) lone: Now,
 }
 
+impl Times {
+    /// Whether either time has jumped since `before`.
+    pub(crate) fn has_jumped_since(self, before: Self) -> bool {
+        let offsets = |times: Self| [times.compared, times.lone].map(|now| offset(now.wall_ms, now.monotonic_ms));
+        offsets(self).into_iter().zip(offsets(before)).any(|(now, before)| has_drifted(now, before))
+    }
+}
+
 impl Clocks {
     /// See [`Clock::new`] for `logged_ms`.
     pub(crate) fn new(node: &NodeAddr, clocks: Now, logged_ms: Option<u64>) -> Self {
-        Self { compared: Clock::new(node.clone(), clocks, logged_ms), lone: Clock::new(node.clone(), clocks, None) }
+        Self {
+            compared: Clock::new(node.clone(), clocks, logged_ms),
+            lone: Clock::new(node.clone(), clocks, None),
+            asleep_ms: None,
+            logs_ahead: BTreeSet::new(),
+        }
+    }
+
+    /// Returns how long the host was suspended before these readings, if it was. Call it before [`correct`](Self::correct).
+    /// `total_asleep_ms` takes system calls, so it is only asked after a jump.
+    pub(crate) fn find_suspend(&mut self, clocks: Now, total_asleep_ms: impl FnOnce() -> u64) -> Option<u64> {
+        if self.asleep_ms.is_some() && !has_drifted(self.lone.own, offset(clocks.wall_ms, clocks.monotonic_ms)) {
+            return None;
+        }
+        let total_ms = total_asleep_ms();
+        let asleep_ms = total_ms.saturating_sub(*self.asleep_ms.get_or_insert(total_ms));
+        if asleep_ms < DRIFT_MS {
+            return None;
+        }
+
+        self.asleep_ms = Some(total_ms);
+        self.compared.skip(asleep_ms);
+        self.lone.skip(asleep_ms);
+        Some(asleep_ms)
+    }
+
+    /// The reading of the local clock, even if it is not trusted.
+    pub(crate) fn own_ms(&self, monotonic_ms: u64) -> u64 {
+        time_of(self.lone.own, monotonic_ms)
     }
 
     /// Returns the times to use, given the readings of this node's clocks.
@@ -84,8 +133,10 @@ pub(crate) struct Clock {
     trusted: Offset,
     /// The offset on which the clocks last agreed, or that of the logs at startup. A clock that is behind it is wrong.
     confirmed: Option<Offset>,
-    /// Whether another node confirmed the trusted offset when the clocks were last compared.
+    /// Whether some clocks agreed when they were last compared.
     is_agreed: bool,
+    /// Whether they have ever agreed. Before that, the trusted offset is only a guess.
+    has_agreed: bool,
     /// The local offset when it was last verified. Comparing all clocks in every round would be too expensive.
     checked: Option<Offset>,
     /// The first reading of a clock that is ahead of the trusted time and not yet accepted.
@@ -109,6 +160,7 @@ impl Clock {
     /// continues from the logged time until another node confirms the clock.
     fn new(node: NodeAddr, clocks: Now, logged_ms: Option<u64>) -> Self {
         let own = offset(clocks.wall_ms, clocks.monotonic_ms);
+        let logged_ms = logged_ms.filter(|logged_ms| *logged_ms < PLAUSIBLE_MS.end);
         let confirmed = logged_ms.map(|logged_ms| offset(logged_ms, clocks.monotonic_ms));
         let trusted = confirmed.filter(|logged| differ(own, *logged)).unwrap_or(own);
         let (others, wrong) = (BTreeMap::new(), BTreeMap::new());
@@ -118,6 +170,7 @@ impl Clock {
             trusted,
             confirmed,
             is_agreed: false,
+            has_agreed: false,
             checked: None,
             doubted: None,
             others,
@@ -130,20 +183,53 @@ impl Clock {
     fn correct(&mut self, clocks: Now) -> Now {
         let Now { wall_ms, monotonic_ms } = clocks;
         self.own = offset(wall_ms, monotonic_ms);
-        if self.checked.is_some_and(|checked| checked.abs_diff(self.own) < u128::from(DRIFT_MS)) {
+        if self.checked.is_some_and(|checked| !has_drifted(checked, self.own)) {
             self.trusted = self.own;
             return clocks;
         }
+
         let agreed = self.agreed(monotonic_ms);
         self.is_agreed = agreed.is_some();
-        self.confirmed = agreed.or(self.confirmed);
-        if let Some(trusted) = agreed.or_else(|| self.earliest_plausible(monotonic_ms)) {
+        let chosen = match agreed {
+            Some(agreed) => self.confirm(agreed, monotonic_ms),
+            None => self.earliest_plausible(monotonic_ms),
+        };
+        if let Some(trusted) = chosen {
             self.trusted = trusted;
             self.doubted = None;
         }
+        if time_of(self.trusted, monotonic_ms) >= PLAUSIBLE_MS.end {
+            self.trusted = 0;
+        }
+
         self.checked = Some(self.own).filter(|own| *own == self.trusted);
-        let wall_ms = u64::try_from(self.trusted + Offset::from(monotonic_ms)).unwrap_or(0);
-        Now { wall_ms, monotonic_ms }
+        Now { wall_ms: time_of(self.trusted, monotonic_ms), monotonic_ms }
+    }
+
+    /// Accounts for time that the monotonic clock has missed.
+    fn skip(&mut self, missed_ms: u64) {
+        self.trusted += Offset::from(missed_ms);
+        self.confirmed = self.confirmed.map(|confirmed| confirmed + Offset::from(missed_ms));
+        self.checked = None;
+        self.others.clear();
+    }
+
+    /// Returns the offset on which the clocks agree, unless they have only just jumped forward together.
+    fn confirm(&mut self, agreed: Offset, monotonic_ms: u64) -> Option<Offset> {
+        let is_jump = self.has_agreed && is_plausible(self.trusted, monotonic_ms) && is_ahead(agreed, self.trusted);
+        if is_jump && !self.has_held(agreed, monotonic_ms) {
+            return None;
+        }
+        self.has_agreed = true;
+        self.confirmed = Some(agreed);
+        Some(agreed)
+    }
+
+    /// Whether a jump to this offset has lasted long enough to be believed.
+    fn has_held(&mut self, offset: Offset, monotonic_ms: u64) -> bool {
+        self.doubted.take_if(|doubted| differ(doubted.offset, offset));
+        let doubted = self.doubted.get_or_insert(Reading { offset, at_ms: monotonic_ms });
+        monotonic_ms - doubted.at_ms >= ACCEPT_JUMP_AFTER_MS
     }
 
     /// Returns the majority's offset, or else the local one if another clock agrees with it.
@@ -153,25 +239,24 @@ impl Clock {
             None => self.recent(monotonic_ms).any(|other| !differ(other, self.own)).then_some(self.own),
         };
         // Hosts that lost power together might all restart in 1970.
-        agreed.filter(|agreed| is_set(*agreed, monotonic_ms))
+        agreed.filter(|agreed| is_plausible(*agreed, monotonic_ms))
     }
 
     /// Returns the offset of the earliest plausible clock, unless that clock has only just jumped forward.
     fn earliest_plausible(&mut self, monotonic_ms: u64) -> Option<Offset> {
         let is_behind = |offset: Offset| self.confirmed.is_some_and(|confirmed| is_ahead(confirmed, offset));
         let all = self.recent(monotonic_ms).chain([self.own]);
-        let plausible = all.filter(|offset| is_set(*offset, monotonic_ms) && !is_behind(*offset));
+        let plausible = all.filter(|offset| is_plausible(*offset, monotonic_ms) && !is_behind(*offset));
         let earliest = plausible.min().unwrap_or(self.own);
         let known = self.confirmed.map_or(self.trusted, |confirmed| confirmed.max(self.trusted));
-        if !is_set(known, monotonic_ms) {
+        if !is_plausible(known, monotonic_ms) {
             return Some(earliest);
         }
-        if !is_set(earliest, monotonic_ms) {
+        if !is_plausible(earliest, monotonic_ms) {
             return Some(self.trusted);
         }
-        self.doubted.take_if(|doubted| differ(doubted.offset, earliest));
-        let doubted = self.doubted.get_or_insert(Reading { offset: earliest, at_ms: monotonic_ms });
-        (!is_ahead(earliest, known) || monotonic_ms - doubted.at_ms >= ACCEPT_JUMP_AFTER_MS).then_some(earliest)
+        let is_believed = !is_ahead(earliest, known) || self.has_held(earliest, monotonic_ms);
+        is_believed.then_some(earliest)
     }
 
     /// Returns the median offset, if there are more than two clocks including the local one, and most agree with it.
@@ -209,9 +294,12 @@ impl Clock {
     }
 
     /// Updates the set of nodes with wrong clocks, and returns the changes: newly wrong nodes with how far they are
-    /// ahead, and corrected ones with `None`. Without a majority, `trusted` is taken as the correct offset.
+    /// ahead, and corrected ones with `None`. Without a majority that is believed, `trusted` is taken as the
+    /// correct offset.
     fn find_wrong(&mut self, monotonic_ms: u64, trusted: Offset) -> Vec<(NodeAddr, Option<Offset>)> {
-        let right = self.majority(monotonic_ms).unwrap_or(trusted);
+        let is_doubted = |majority: &Offset| self.has_agreed && is_ahead(*majority, trusted);
+        let majority = self.majority(monotonic_ms).filter(|majority| !is_doubted(majority));
+        let right = majority.filter(|majority| is_plausible(*majority, monotonic_ms)).unwrap_or(trusted);
         let all = self.others.iter().map(|(node, reading)| (node, reading.offset)).chain([(&self.node, self.own)]);
         let wrong = all.filter(|(_, offset)| differ(*offset, right));
         let wrong = wrong.map(|(node, offset)| (node.clone(), offset - right));
@@ -243,6 +331,21 @@ pub(crate) fn warning(node: &NodeAddr, ahead: Offset) -> String {
     )
 }
 
+/// Formats a duration in the largest unit of which it has at least two.
+pub(crate) fn rough_duration(ms: u64) -> String {
+    let units = [("years", 31_557_600_000), ("days", 86_400_000), ("h", 3_600_000), ("min", 60_000)];
+    let (unit, unit_ms) = units.into_iter().find(|&(_, unit_ms)| ms >= 2 * unit_ms).unwrap_or(("s", 1_000));
+    format!("{} {unit}", ms.saturating_add(unit_ms / 2) / unit_ms)
+}
+
+fn time_of(offset: Offset, monotonic_ms: u64) -> u64 {
+    u64::try_from((offset + Offset::from(monotonic_ms)).max(0)).unwrap_or(u64::MAX)
+}
+
+fn has_drifted(one: Offset, other: Offset) -> bool {
+    one.abs_diff(other) >= u128::from(DRIFT_MS)
+}
+
 fn offset(wall_ms: u64, monotonic_ms: u64) -> Offset {
     Offset::from(wall_ms) - Offset::from(monotonic_ms)
 }
@@ -255,8 +358,8 @@ fn is_ahead(one: Offset, other: Offset) -> bool {
     one > other && differ(one, other)
 }
 
-fn is_set(offset: Offset, monotonic_ms: u64) -> bool {
-    offset + Offset::from(monotonic_ms) >= Offset::from(EARLIEST_MS)
+fn is_plausible(offset: Offset, monotonic_ms: u64) -> bool {
+    PLAUSIBLE_MS.contains(&time_of(offset, monotonic_ms))
 }
 
 #[cfg(test)]
@@ -267,6 +370,8 @@ mod tests {
     const START_MS: u64 = 1_800_000_000_000;
     const MONTH_MS: u64 = 30 * 86_400_000;
     const MINUTE_MS: u64 = 60_000;
+    /// Beyond the range of IDs.
+    const CENTURY_MS: u64 = 1_200 * MONTH_MS;
 
     fn node(number: u64) -> NodeAddr {
         format!("h{number}:7400").parse().unwrap()
@@ -412,11 +517,55 @@ mod tests {
         clock.received(&node(3), START_MS + MONTH_MS, 3_000);
         assert_eq!(time(&mut clock, 3_000, 0), 3_000, "another node is wrong");
         assert_eq!(clock.find_wrong(3_000, clock.trusted), [(node(3), Some(Offset::from(MONTH_MS) - 3_000))]);
-        // The majority has jumped: this host was suspended.
-        clock.received(&node(2), START_MS + MONTH_MS + 4_000, 4_000);
-        clock.received(&node(3), START_MS + MONTH_MS + 4_000, 4_000);
-        assert_eq!(time(&mut clock, 4_000, MONTH_MS), 4_000 + MONTH_MS);
         // The other nodes have been silent for a long time.
-        assert_eq!(clock.majority(4_000 + FORGET_AFTER_MS), None);
+        assert_eq!(clock.majority(3_000 + FORGET_AFTER_MS), None);
+    }
+
+    #[test]
+    fn a_jump_that_all_clocks_share_is_reported_and_believed_only_after_five_minutes() {
+        for others in [1, 2] {
+            let (right, ahead) = (vec![0; others], vec![MONTH_MS.cast_signed(); others]);
+            let mut clock = clock();
+            assert_eq!(times(&mut clock, [0, 1, 2], 0, &right), [0, 1, 2]);
+            assert_eq!(times(&mut clock, [3, 4, 7], MONTH_MS, &ahead), [3, 4, 7]);
+            assert_eq!(clock.find_wrong(7 * MINUTE_MS, clock.trusted).len(), 1 + others);
+
+            assert_eq!(times(&mut clock, [8, 9, 10], 0, &right), [8, 9, 10]);
+            assert_eq!(times(&mut clock, [11, 15, 16], MONTH_MS, &ahead), [11, 15, 16 + MONTH_MS / MINUTE_MS]);
+        }
+    }
+
+    #[test]
+    fn a_time_that_would_use_up_the_ids_is_never_used() {
+        let others = [CENTURY_MS.cast_signed(); 2];
+        assert_eq!(times(&mut clock(), [0, 5, 60], CENTURY_MS, &others), [0, 5, 60]);
+
+        for logged_ms in [None, Some(START_MS), Some(START_MS + CENTURY_MS)] {
+            let own = |monotonic_ms| Now { wall_ms: START_MS + CENTURY_MS + monotonic_ms, monotonic_ms };
+            let mut clocks = Clocks::new(&node(1), own(0), logged_ms);
+            for monotonic_ms in [0, 60 * MINUTE_MS] {
+                let Times { compared, lone } = clocks.correct(own(monotonic_ms));
+                assert!(compared.wall_ms.max(lone.wall_ms) <= START_MS + monotonic_ms, "{logged_ms:?}");
+            }
+            let right = Now { wall_ms: START_MS + 61 * MINUTE_MS, monotonic_ms: 61 * MINUTE_MS };
+            let Times { compared, lone } = clocks.correct(right);
+            assert_eq!([compared, lone], [right; 2]);
+        }
+    }
+
+    #[test]
+    fn a_suspend_that_the_kernel_reports_is_believed_at_once() {
+        let at = |ahead_ms, monotonic_ms| Now { wall_ms: START_MS + ahead_ms + monotonic_ms, monotonic_ms };
+        let mut clocks = Clocks::new(&node(1), at(0, 0), None);
+        assert_eq!(clocks.find_suspend(at(0, 0), || MINUTE_MS), None, "it was before the start");
+        let before = clocks.correct(at(0, 0));
+
+        assert_eq!(clocks.find_suspend(at(MONTH_MS, 1), || MINUTE_MS + MONTH_MS), Some(MONTH_MS));
+        let after = clocks.correct(at(MONTH_MS, 1));
+        assert_eq!([after.compared, after.lone], [at(MONTH_MS, 1); 2]);
+        assert!(after.has_jumped_since(before));
+
+        assert_eq!(clocks.find_suspend(at(2 * MONTH_MS, 2), || MINUTE_MS + MONTH_MS), None);
+        assert!(!clocks.correct(at(2 * MONTH_MS, 2)).has_jumped_since(after));
     }
 }
