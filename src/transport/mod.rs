@@ -44,6 +44,8 @@ pub(crate) use backoff::Backoff;
 pub use close_code::CloseCode;
 pub use error::{ConnectError, ConnectionLost, TransportError};
 #[cfg(feature = "server")]
+pub(crate) use pki::expiry::{chain_end_s, renewal_command};
+#[cfg(feature = "server")]
 pub(crate) use pki::https::identity_of;
 pub use pki::identity::{IdentityError, Role};
 #[cfg(feature = "server")]
@@ -52,6 +54,8 @@ pub use pki::issue;
 pub(crate) use pki::name_constraints::PermittedHosts;
 #[cfg(feature = "server")]
 pub(crate) use pki::node_issuer::IssuerFiles;
+#[cfg(feature = "server")]
+pub(crate) use pki::recent_clients::{CLIENT_WARNING, Presence};
 pub use pki::tls::{Credentials, TlsError, TlsFiles};
 #[doc(hidden)]
 pub use protocol::Protocol;

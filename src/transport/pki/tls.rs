@@ -4,7 +4,7 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::CryptoProvider;
@@ -12,10 +12,12 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ServerConfig};
-use x509_parser::time::ASN1Time;
 
+use super::expiry::{ChainExpiry, unix_s};
 use super::identity::{IdentityError, Role};
 use super::private_key::{self, KeyError};
+#[cfg(feature = "server")]
+use super::recent_clients::RecentClients;
 use super::trust::{Trust, UnusableTrust};
 use super::verify::{AnyNodeVerifier, CertificateCell, ClientVerifier, NodeVerifier};
 use crate::transport::Protocol;
@@ -138,15 +140,24 @@ pub struct Credentials {
     own: Option<OwnCertificate>,
     source: Option<Source>,
     provider: Arc<CryptoProvider>,
+    /// Shared by all listeners of a node, and passed on when the files are reloaded.
+    #[cfg(feature = "server")]
+    pub(super) recent_clients: Arc<RecentClients>,
 }
 
 /// Where credentials came from.
 #[derive(Clone)]
 pub(super) enum Source {
     /// The files, and the digest of their content.
-    Files(Arc<TlsFiles>, Digest),
+    Files(Arc<Paths>, Digest),
     #[cfg(feature = "server")]
     Issuer(super::node_issuer::IssuerSource),
+}
+
+#[derive(Clone)]
+pub(super) struct Paths {
+    files: TlsFiles,
+    is_crl_optional: bool,
 }
 
 #[derive(Clone)]
@@ -154,9 +165,7 @@ struct OwnCertificate {
     identity: Role,
     /// The process's own certificate, followed by any intermediates.
     chain: Arc<[CertificateDer<'static>]>,
-    /// When the first certificate of the chain expires, in seconds since the Unix epoch, and its total lifetime.
-    expires_s: u64,
-    lifetime_s: u64,
+    expiry: Arc<ChainExpiry>,
     certified: Arc<SingleCertAndKey>,
     reset_key: [u8; 32],
 }
@@ -179,11 +188,21 @@ impl Credentials {
     /// # Errors
     /// [`TlsError`] names the file and the reason.
     pub fn load(files: &TlsFiles) -> Result<Self, TlsError> {
-        Pem::read(files)?.parse(files, SystemTime::now())
+        Self::load_from(&Paths { files: files.clone(), is_crl_optional: false })
+    }
+
+    /// Like [`Credentials::load`], but the file `crl` may be missing. It counts from when it appears, and its
+    /// revocations stay if it vanishes.
+    pub(crate) fn load_with_optional_crl(files: &TlsFiles) -> Result<Self, TlsError> {
+        Self::load_from(&Paths { files: files.clone(), is_crl_optional: true })
+    }
+
+    fn load_from(paths: &Paths) -> Result<Self, TlsError> {
+        Pem::read(paths)?.parse(paths, SystemTime::now())
     }
 
     /// Rereads and validates the files that these credentials came from. Returns `None` if no file has changed. Blocks
-    /// on the file system.
+    /// on the file system. Certificates that were revoked stay so, even if the new list lacks them.
     ///
     /// # Errors
     /// [`TlsError`]. This also happens while the files are being replaced one by one and do not match yet.
@@ -194,14 +213,14 @@ impl Credentials {
     pub(super) fn reload_at(&self, now: SystemTime) -> Result<Option<Self>, TlsError> {
         let (new, crl) = match &self.source {
             None => return Ok(None),
-            Some(Source::Files(files, digest)) => {
-                let pem = Pem::read(files)?;
-                ((pem.digest() != *digest).then(|| pem.parse(files, now)).transpose()?, files.crl.as_deref())
+            Some(Source::Files(paths, digest)) => {
+                let pem = Pem::read(paths)?;
+                ((pem.digest() != *digest).then(|| pem.parse(paths, now)).transpose()?, paths.files.crl.as_deref())
             }
             #[cfg(feature = "server")]
             Some(Source::Issuer(issuer)) => (issuer.reload(now)?, issuer.crl()),
         };
-        let Some(new) = new else { return Ok(None) };
+        let Some(mut new) = new else { return Ok(None) };
 
         if new.revocation_lists == Some(0) && self.revocation_lists > Some(0) {
             // The file is being written or was emptied by mistake. Accepting it would make revoked certificates valid
@@ -209,6 +228,10 @@ impl Credentials {
             let what = crl.map_or_else(|| CRL.to_owned(), |path| format!("{CRL} {}", path.display()));
             return Err(TlsError::BadRevocationList { what, reason: "it is empty now".to_owned() });
         }
+
+        Arc::make_mut(&mut new.trust).remember_revocations(&self.trust);
+        #[cfg(feature = "server")]
+        new.recent_clients.clone_from(&self.recent_clients);
         Ok(Some(new))
     }
 
@@ -241,13 +264,32 @@ impl Credentials {
     pub fn without_certificate(ca: &[u8]) -> Result<Self, TlsError> {
         let provider = provider();
         let trust = parse_trust(&Named { what: CA.to_owned(), pem: ca }, &[], None, &provider)?;
-        Ok(Self { trust, revocation_lists: None, own: None, source: None, provider })
+        Ok(Self::trusting(trust, provider))
     }
 
-    /// When the certificate or one of its intermediates first expires, in milliseconds since the Unix epoch.
+    fn trusting(trust: Arc<Trust>, provider: Arc<CryptoProvider>) -> Self {
+        Self {
+            trust,
+            revocation_lists: None,
+            own: None,
+            source: None,
+            provider,
+            #[cfg(feature = "server")]
+            recent_clients: Arc::default(),
+        }
+    }
+
+    /// When the certificate, an intermediate or its CA first expires, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn expires_ms(&self) -> Option<u64> {
-        self.own.as_ref().map(|own| own.expires_s.saturating_mul(1000))
+        self.own.as_ref().map(|own| own.expiry.until_s().saturating_mul(1000))
+    }
+
+    /// Whether a connection must close because the other side's certificate ended at `end_s`. If the own one seems to
+    /// have expired too, the clock is probably wrong, and no connection could be opened again.
+    pub(crate) fn has_outlived(&self, end_s: u64, now: SystemTime) -> bool {
+        let now_s = unix_s(now);
+        end_s < now_s && !self.own.as_ref().is_some_and(|own| own.expiry.has_expired(now_s))
     }
 
     /// Why other processes with the same CAs would refuse the certificate, and what to do about it. `None` if they
@@ -264,35 +306,30 @@ impl Credentials {
         self.trust.objection(&own.chain, &own.identity, UnixTime::since_unix_epoch(now))
     }
 
-    /// Warnings for the operator: other processes would refuse the certificate, it expires soon, its issuer has a
-    /// defect, or the revocation list is empty.
+    /// Warnings for the operator: other processes would refuse the certificate, its issuer has a defect, the revocation
+    /// list is empty or has lost entries, or something expires soon. A warning of an expiry names the certificate, CA
+    /// or list, and the command that renews it.
     #[must_use]
     pub fn warnings(&self, now: SystemTime) -> Vec<String> {
-        let no_list = (self.revocation_lists == Some(0)).then(|| NO_LIST.to_owned());
-        let of_issuer: &[String] = match &self.source {
-            #[cfg(feature = "server")]
-            Some(Source::Issuer(issuer)) => issuer.warnings(),
-            Some(Source::Files(..)) | None => &[],
-        };
-        self.certificate_warning(now).into_iter().chain(of_issuer.iter().cloned()).chain(no_list).collect()
-    }
+        let (now_s, trust) = (unix_s(now), &self.trust);
+        let mut warnings = Vec::new();
+        if let Some(own) = &self.own {
+            // For a certificate that has expired, the next warning says more.
+            let objection = self.objection(now).filter(|_| !own.expiry.has_expired(now_s));
+            warnings
+                .extend(objection.map(|reason| format!("others refuse connections with {}: {reason}", own.identity)));
+            warnings.extend(own.expiry.warning(&trust.last_ca, now_s));
+        }
+        warnings.extend(trust.last_ca.ca_warning(now_s));
+        #[cfg(feature = "server")]
+        if let Some(Source::Issuer(issuer)) = &self.source {
+            warnings.extend_from_slice(issuer.warnings());
+        }
 
-    fn certificate_warning(&self, now: SystemTime) -> Option<String> {
-        let own = self.own.as_ref()?;
-        if let Some(objection) = self.objection(now) {
-            return Some(format!("others refuse connections with {}: {objection}", own.identity));
-        }
-        let now_s = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
-        let left_s = own.expires_s.saturating_sub(now_s);
-        if left_s >= MAX_WARNING_S.min(own.lifetime_s / 5) {
-            return None;
-        }
-        let (days, hours) = (left_s / DAY_S, left_s % DAY_S / 3600);
-        Some(format!(
-            "the certificate of {} expires in {days} days and {hours} hours: replace its files, and the node uses the new \
-             ones by itself; nodes that were set up together expire together",
-            own.identity
-        ))
+        warnings.extend((self.revocation_lists == Some(0)).then(|| NO_LIST.to_owned()));
+        warnings.extend(trust.revocations.loss_warning());
+        warnings.extend(trust.revocations.expiries().filter_map(|expiry| expiry.list_warning(now_s)));
+        warnings
     }
 
     /// The identity in the certificate; `None` without a certificate.
@@ -328,9 +365,7 @@ impl Credentials {
         let (first, identity) = (chain[0].clone(), Role::of_certificate(&chain[0]));
         let identity = identity.map_err(|source| TlsError::Identity { what: cert.what.clone(), source })?;
         check_validity(&first, &cert.what, now)?;
-        let first_to_expire = chain.iter().filter_map(|der| validity(der)).min_by_key(|(_, until_s)| *until_s);
-        let (from_s, expires_s) = first_to_expire.unwrap_or((0, u64::MAX));
-        let lifetime_s = expires_s.saturating_sub(from_s);
+        let expiry = Arc::new(trust.expiry_of(identity.clone(), &chain));
         let own_chain = chain.clone().into();
         let key_der = private_key::parse(key.pem)
             .map_err(|error| TlsError::NotPem { what: key.what.clone(), reason: error.to_string() })?;
@@ -345,8 +380,8 @@ impl Credentials {
             error => TlsError::BadKey { what: key.what.clone(), reason: error.to_string() },
         })?;
         let certified = Arc::new(certified.into());
-        let own = OwnCertificate { identity, chain: own_chain, expires_s, lifetime_s, certified, reset_key };
-        Ok(Self { trust, revocation_lists: lists.map(|lists| lists.len()), own: Some(own), source: None, provider })
+        let own = OwnCertificate { identity, chain: own_chain, expiry, certified, reset_key };
+        Ok(Self { revocation_lists: lists.map(|lists| lists.len()), own: Some(own), ..Self::trusting(trust, provider) })
     }
 
     /// The TLS configuration for dialing `node` for `protocol`. The verifier stores what it sees of the node's
@@ -422,12 +457,6 @@ impl Credentials {
     }
 }
 
-const DAY_S: u64 = 24 * 3600;
-
-/// Operators are warned this long before a certificate expires, or during the last fifth of its lifetime if that is
-/// shorter. Certificates that last only days are usually renewed automatically.
-const MAX_WARNING_S: u64 = 30 * DAY_S;
-
 pub(super) const CA: &str = "CA certificate";
 const CERTIFICATE: &str = "certificate";
 pub(super) const PRIVATE_KEY: &str = "private key";
@@ -445,12 +474,13 @@ struct Pem {
 }
 
 impl Pem {
-    fn read(files: &TlsFiles) -> Result<Self, TlsError> {
+    fn read(Paths { files, is_crl_optional }: &Paths) -> Result<Self, TlsError> {
+        let crl = files.crl.as_ref().filter(|path| !is_crl_optional || !matches!(path.try_exists(), Ok(false)));
         Ok(Self {
             ca: read(CA, &files.ca)?,
             cert: read(CERTIFICATE, &files.cert)?,
             key: read(PRIVATE_KEY, &files.key)?,
-            crl: files.crl.as_ref().map(|path| read(CRL, path)).transpose()?,
+            crl: crl.map(|path| read(CRL, path)).transpose()?,
         })
     }
 
@@ -460,7 +490,8 @@ impl Pem {
         Digest::of(&crate::codec::encode(&each))
     }
 
-    fn parse(&self, files: &TlsFiles, now: SystemTime) -> Result<Credentials, TlsError> {
+    fn parse(&self, paths: &Paths, now: SystemTime) -> Result<Credentials, TlsError> {
+        let files = &paths.files;
         let named = |what: &str, path: &Path| format!("{what} {}", path.display());
         let crl = files.crl.as_ref().zip(self.crl.as_ref());
         let crl = crl.map(|(path, pem)| Named { what: named(CRL, path), pem });
@@ -471,7 +502,7 @@ impl Pem {
             crl.as_ref(),
             now,
         )?;
-        let source = Some(Source::Files(Arc::new(files.clone()), self.digest()));
+        let source = Some(Source::Files(Arc::new(paths.clone()), self.digest()));
         Ok(Credentials { source, ..credentials })
     }
 }
@@ -527,21 +558,13 @@ fn parse_revocation_lists(named: &Named) -> Result<Vec<CertificateRevocationList
     lists.map_err(|error| TlsError::NotPem { what: named.what.clone(), reason: error.to_string() })
 }
 
-/// The start and the end of a certificate's validity period, in seconds since the Unix epoch.
-fn validity(certificate: &[u8]) -> Option<(u64, u64)> {
-    let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
-    let seconds = |time: ASN1Time| u64::try_from(time.timestamp()).unwrap_or(0);
-    Some((seconds(certificate.validity().not_before), seconds(certificate.validity().not_after)))
-}
-
 pub(super) fn check_validity(certificate: &[u8], what: &str, now: SystemTime) -> Result<(), TlsError> {
     let what = what.to_owned();
     let certificate = match x509_parser::parse_x509_certificate(certificate) {
         Ok((_, certificate)) => certificate,
         Err(error) => return Err(TlsError::Identity { what, source: IdentityError::NotX509(error.to_string()) }),
     };
-    let now = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or(Duration::ZERO).as_secs();
-    let now = i64::try_from(now).unwrap_or(i64::MAX);
+    let now = i64::try_from(unix_s(now)).unwrap_or(i64::MAX);
     let validity = certificate.validity();
     if now > validity.not_after.timestamp() {
         return Err(TlsError::Expired { what, when: validity.not_after.to_string() });

@@ -17,7 +17,9 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::error::X509Error;
 use x509_parser::x509::X509Name;
 
+use super::expiry::{ChainExpiry, Expiry, Kind};
 use super::identity::Role;
+use super::revocations::{RevocationList, Revocations, may_have_signed};
 use crate::transport::printable::printable;
 use crate::types::Digest;
 
@@ -28,11 +30,17 @@ pub(super) const NODE_ISSUER_UNIT: &str = "zraft node issuer";
 const OWN_ROOT: &str = "CN=zraft CA";
 
 /// The trusted CAs, with their revocation lists.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(in crate::transport) struct Trust {
     /// Never empty.
     groups: Vec<Group>,
     cas: Vec<CaSummary>,
+    /// The end of the CA that lasts longest.
+    pub(super) last_ca: Expiry,
+    pub(super) revocations: Revocations,
+    /// What the lists in the file revoke, for comparing them with those of other nodes.
+    #[cfg(feature = "server")]
+    pub(super) revoked: crate::protocol::RevokedSerials,
     /// The digest of their certificates.
     pub(super) digest: Digest,
     root_hints: Vec<DistinguishedName>,
@@ -40,17 +48,18 @@ pub(in crate::transport) struct Trust {
 }
 
 /// CAs with different names.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Group {
     servers: Arc<WebPkiServerVerifier>,
     clients: Arc<dyn ClientCertVerifier>,
 }
 
-/// The details of a CA that error messages need.
-#[derive(Debug)]
+/// The details of a CA that errors and warnings need.
+#[derive(Clone, Debug)]
 struct CaSummary {
+    der: CertificateDer<'static>,
     subject: Vec<u8>,
-    name: String,
+    expiry: Expiry,
     may_have_intermediates: bool,
 }
 
@@ -84,8 +93,9 @@ impl Ca<'_> {
     fn summary(&self) -> CaSummary {
         let constraints = self.x509.basic_constraints().ok().flatten();
         CaSummary {
+            der: self.der.clone(),
             subject: self.x509.subject().as_raw().to_vec(),
-            name: readable(self.x509.subject()),
+            expiry: Expiry::of_certificate(Kind::Root, readable(self.x509.subject()), &self.x509),
             may_have_intermediates: constraints.is_none_or(|it| it.value.path_len_constraint != Some(0)),
         }
     }
@@ -117,8 +127,55 @@ impl Trust {
             grouped.iter().map(|cas| Group::new(cas, lists, provider)).collect::<Result<_, UnusableTrust>>()?;
         let root_hints = groups.iter().flat_map(|group| group.clients.root_hint_subjects()).cloned().collect();
         let digest = Digest::of(&cas.iter().flat_map(|der| der.iter().copied()).collect::<Vec<_>>());
-        let cas = grouped.iter().flatten().map(Ca::summary).collect();
-        Ok(Self { groups, cas, digest, root_hints, signature_algorithms: provider.signature_verification_algorithms })
+        let cas: Vec<_> = grouped.iter().flatten().map(Ca::summary).collect();
+        let last_ca = cas.iter().map(|ca| &ca.expiry).max_by_key(|expiry| expiry.until_s);
+        let last_ca = last_ca.ok_or_else(|| UnusableTrust::Ca("it holds no certificate".to_owned()))?;
+        let last_ca = last_ca.with_kind(Kind::LastCa);
+
+        let lists = lists.iter().filter_map(|list| parse_list(list, &grouped));
+        let revocations = Revocations::new(lists.filter(|list| matters(list, &cas)).collect());
+        Ok(Self {
+            groups,
+            cas,
+            last_ca,
+            #[cfg(feature = "server")]
+            revoked: revocations.summary(),
+            revocations,
+            digest,
+            root_hints,
+            signature_algorithms: provider.signature_verification_algorithms,
+        })
+    }
+
+    /// Keeps refusing the certificates that `earlier` has refused as revoked.
+    pub(super) fn remember_revocations(&mut self, earlier: &Self) {
+        self.revocations.remember(&earlier.revocations, |list| matters(list, &self.cas));
+    }
+
+    /// When the certificates of a chain expire, and the trusted CA at which it ends.
+    pub(super) fn expiry_of(&self, identity: Role, chain: &[CertificateDer<'_>]) -> ChainExpiry {
+        let (mut links, mut root) = (Vec::new(), None);
+        for (_, certificate) in chain.iter().filter_map(|der| x509_parser::parse_x509_certificate(der).ok()) {
+            let kind = match certificate.subject() {
+                _ if links.is_empty() => Kind::Leaf,
+                // Of a root, only the trusted copy counts.
+                subject if subject.as_raw() == certificate.issuer().as_raw() => continue,
+                subject if is_node_issuer(subject) => Kind::Issuer,
+                _ => Kind::Intermediate,
+            };
+            links.push(Expiry::of_certificate(kind, readable(certificate.subject()), &certificate));
+            root = self.signer_of(&certificate).or(root);
+        }
+
+        links.extend(root.map(|ca| ca.expiry.clone()));
+        ChainExpiry { identity, links }
+    }
+
+    /// A CA that was renewed with the same key can be listed twice.
+    fn signer_of(&self, certificate: &X509Certificate<'_>) -> Option<&CaSummary> {
+        let has_namesakes = self.groups.len() > 1;
+        let named = self.cas.iter().filter(|ca| ca.subject == certificate.issuer().as_raw());
+        named.filter(|ca| !has_namesakes || may_have_signed(&ca.der, certificate)).max_by_key(|ca| ca.expiry.until_s)
     }
 
     /// The names of the trusted CAs, as servers send them.
@@ -139,6 +196,7 @@ impl Trust {
         now: UnixTime,
     ) -> Result<(), Untrusted> {
         self.any(|group| group.clients.verify_client_cert(end_entity, intermediates, now).map(drop))
+            .and_then(|()| self.check_revocations(end_entity, intermediates))
             .map_err(|error| self.untrusted(error, end_entity, intermediates))?;
 
         let may_be_from_node_issuer = |der: &CertificateDer<'_>| {
@@ -164,7 +222,15 @@ impl Trust {
         now: UnixTime,
     ) -> Result<(), Untrusted> {
         self.any(|group| group.servers.verify_server_cert(end_entity, intermediates, name, &[], now).map(drop))
+            .and_then(|()| self.check_revocations(end_entity, intermediates))
             .map_err(|error| self.untrusted(error, end_entity, intermediates))
+    }
+
+    fn check_revocations(&self, end_entity: &[u8], intermediates: &[CertificateDer<'_>]) -> Result<(), Error> {
+        if self.revocations.revokes(end_entity) || intermediates.iter().any(|der| self.revocations.revokes(der)) {
+            return Err(Error::InvalidCertificate(CertificateError::Revoked));
+        }
+        Ok(())
     }
 
     /// Tries each group until one accepts. If none does, returns the most specific error.
@@ -272,7 +338,7 @@ impl Trust {
                  nor in the same file; append the certificate of {issuer} to the certificate file"
             );
         }
-        let names: Vec<_> = self.cas.iter().map(|ca| ca.name.as_str()).take(MAX_NAMED_CAS).collect();
+        let names: Vec<_> = self.cas.iter().map(|ca| ca.expiry.name.as_str()).take(MAX_NAMED_CAS).collect();
         let which = if has_namesake { "of the same name" } else { &issuer };
         format!(
             "the certificate was issued by another CA ({which}); check that the CA certificate here ({}) is that of this \
@@ -316,6 +382,24 @@ impl Group {
 /// Whether this is the name of a CA that may only sign for nodes.
 pub(super) fn is_node_issuer(name: &X509Name<'_>) -> bool {
     name.iter_organizational_unit().any(|unit| unit.attr_value().data == NODE_ISSUER_UNIT.as_bytes())
+}
+
+/// Parses a list, and finds the trusted CA that has signed it.
+fn parse_list(der: &CertificateRevocationListDer<'_>, groups: &[Vec<Ca>]) -> Option<RevocationList> {
+    let (_, list) = x509_parser::parse_x509_crl(der).ok()?;
+    let mut named = groups.iter().flatten().filter(|ca| ca.x509.subject().as_raw() == list.issuer().as_raw());
+    let signer =
+        named.find(|ca| list.verify_signature(ca.x509.public_key()) != Err(X509Error::SignatureVerificationError));
+    Some(RevocationList::new(&list, signer.map(|ca| ca.der.clone())))
+}
+
+/// Whether a list is that of a trusted CA, or might be that of an intermediate one.
+fn matters(list: &RevocationList, cas: &[CaSummary]) -> bool {
+    let is_name_trusted = cas.iter().any(|ca| ca.subject == list.issuer);
+    match list.signer {
+        Some(_) => is_name_trusted,
+        None => !is_name_trusted && !list.issuer_name.starts_with(OWN_ROOT),
+    }
 }
 
 /// Whether a revocation list belongs to a different CA that has the same name as one of `cas`.

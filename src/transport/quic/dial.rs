@@ -133,12 +133,13 @@ impl ConnectAttempt {
         let quic = connecting.await.map_err(|error| self.explain(error, &seen))?;
         self.wait_for_welcome(&quic).await.map_err(|error| self.explain(error, &seen))?;
         let quic = Arc::new(quic);
-        self.keyring.watch(&quic, &self.keys);
         // The TLS handshake fails unless both sides agree on an offered protocol.
         let protocol = protocol_of(&quic).unwrap_or(self.protocol);
         // The verifier has accepted this identity. It differs from the dialed address if that is an alias of the node.
         let identity = seen.get().and_then(|presented| presented.identity.clone().ok());
-        Ok(Connection::new(quic, identity.unwrap_or_else(|| Role::Node(self.node.clone())), protocol, None))
+        let identity = identity.unwrap_or_else(|| Role::Node(self.node.clone()));
+        self.keyring.watch(&quic, &identity, &self.keys);
+        Ok(Connection::new(quic, identity, protocol, None))
     }
 
     fn config(&self, address: SocketAddr, seen: CertificateCell) -> Result<quinn::ClientConfig, ConnectError> {

@@ -2,6 +2,8 @@
 
 #[cfg(feature = "load")]
 mod closing;
+#[cfg(feature = "server")]
+mod expiry;
 mod read_ahead;
 #[cfg(all(test, feature = "server"))]
 pub(super) mod simulated;

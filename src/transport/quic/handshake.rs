@@ -193,7 +193,7 @@ impl Acceptor {
         quic.set_max_concurrent_bi_streams(self.serving.bidi_streams(protocol, &identity).into());
         mover.move_to(self.serving.runtimes.of(protocol));
         welcome(&quic).await.map_err(Failure::Abandoned)?;
-        self.keyring.watch(&quic, &keys);
+        self.keyring.watch(&quic, &identity, &keys);
         let connection = Connection::new(quic, identity.clone(), protocol, Some(permit));
         Ok(Incoming { identity, remote, protocol, connection })
     }

@@ -2,6 +2,7 @@
 
 mod admission;
 mod departures;
+mod expiry;
 mod links;
 pub(crate) mod network;
 mod offers;
@@ -29,6 +30,15 @@ fn authority() -> CertificateAuthority {
 fn credentials(trusted: &CertificateAuthority, issued: &Issued) -> Credentials {
     let Issued { cert_pem, key_pem } = issued;
     Credentials::from_pem(trusted.pem().cert_pem.as_bytes(), cert_pem.as_bytes(), key_pem.as_bytes()).unwrap()
+}
+
+/// Writes the files of credentials, except for the revocation list `crl.pem`.
+fn write_files(directory: &std::path::Path, trusted: &CertificateAuthority, issued: &Issued) -> TlsFiles {
+    let files = TlsFiles { crl: Some(directory.join("crl.pem")), ..TlsFiles::in_folder(directory, "own") };
+    std::fs::write(&files.ca, &trusted.pem().cert_pem).unwrap();
+    std::fs::write(&files.cert, &issued.cert_pem).unwrap();
+    std::fs::write(&files.key, &issued.key_pem).unwrap();
+    files
 }
 
 /// Credentials with a certificate that expired an hour ago. Loading them uses an earlier time.

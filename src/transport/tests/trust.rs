@@ -1,4 +1,4 @@
-//! Which certificates are trusted, and the error messages for the others. These tests use no network.
+//! Which certificates are trusted, and the error messages for the others.
 
 use std::time::SystemTime;
 
@@ -162,18 +162,7 @@ fn issue_validity() -> (SystemTime, SystemTime) {
 }
 
 #[test]
-fn operators_are_warned_before_a_certificate_expires_and_when_others_refuse_it() {
-    let (ca, day) = (authority(), Duration::from_secs(24 * 3600));
-    let issued = ca.issue_node(&"h:7400".parse().unwrap(), &[], 365).unwrap();
-    let own = credentials(&ca, &issued);
-    let warnings = |days: u32| own.warnings(SystemTime::now() + day * days);
-    assert!(warnings(334).is_empty(), "{:?}", warnings(334));
-    assert!(warnings(360)[0].contains("zraft://node/h:7400 expires in 5 days"), "{:?}", warnings(360));
-    assert!(warnings(366)[0].contains("has expired"), "{:?}", warnings(366));
-    // A certificate that is renewed daily.
-    let short = credentials(&ca, &ca.issue_client("ann", 1).unwrap());
-    assert!(short.warnings(SystemTime::now()).is_empty());
-
+fn operators_are_warned_when_others_refuse_a_certificate() {
     let of_company = CertificateAuthority::load(INTERMEDIATE, INTERMEDIATE_KEY).unwrap();
     let Issued { cert_pem, key_pem } = of_company.issue_client("ann", 365).unwrap();
     let load = |cert: &str| Credentials::from_pem(ROOT.as_bytes(), cert.as_bytes(), key_pem.as_bytes()).unwrap();
@@ -186,11 +175,7 @@ fn an_emptied_revocation_list_is_not_reloaded() {
     let (ca, directory) = (authority(), tempfile::tempdir().unwrap());
     let (ann, bob) = (ca.issue_client("ann", 1).unwrap(), ca.issue_client("bob", 1).unwrap());
     let path = |name: &str| directory.path().join(name);
-    let files =
-        TlsFiles { ca: path("ca.pem"), cert: path("ann.pem"), key: path("ann.key"), crl: Some(path("crl.pem")) };
-    std::fs::write(&files.ca, pem(&ca)).unwrap();
-    std::fs::write(&files.cert, &ann.cert_pem).unwrap();
-    std::fs::write(&files.key, &ann.key_pem).unwrap();
+    let files = write_files(directory.path(), &ca, &ann);
     std::fs::write(path("crl.pem"), ca.revoke(&bob.cert_pem, None).unwrap()).unwrap();
     let loaded = Credentials::load(&files).unwrap();
     assert!(loaded.warnings(SystemTime::now()).is_empty());
@@ -200,4 +185,77 @@ fn an_emptied_revocation_list_is_not_reloaded() {
     // A file that is empty from the start is accepted.
     let warnings = Credentials::load(&files).unwrap().warnings(SystemTime::now());
     assert!(warnings[0].contains("holds no revocation list"), "{warnings:?}");
+}
+
+#[test]
+fn all_lists_in_a_file_count_and_only_for_their_own_ca() {
+    for other in [authority(), CertificateAuthority::create("other CA", 1).unwrap()] {
+        let ca = authority();
+        let revoked = ["ann", "bob"].map(|name| ca.issue_client(name, 1).unwrap().cert_pem);
+        let lists: String = revoked.iter().map(|revoked| ca.revoke(revoked, None).unwrap()).collect();
+        let trust = trust(&[&ca, &other].map(pem).concat(), &lists);
+
+        assert!(revoked.iter().all(|revoked| check(&trust, revoked).unwrap_err().contains("revoked")));
+        for ca in [&ca, &other] {
+            assert_eq!(check(&trust, &ca.issue_client("carol", 1).unwrap().cert_pem), Ok(()));
+        }
+    }
+}
+
+#[test]
+fn revocations_that_a_new_file_lacks_stay_with_a_warning() {
+    let (ca, directory, now) = (authority(), tempfile::tempdir().unwrap(), SystemTime::now());
+    let [own, ann, bob] = ["own", "ann", "bob"].map(|name| ca.issue_client(name, 1).unwrap());
+    let (files, crl) = (write_files(directory.path(), &ca, &own), directory.path().join("crl.pem"));
+    let old = ca.revoke(&ann.cert_pem, None).unwrap();
+    let new = ca.revoke(&bob.cert_pem, Some(&old)).unwrap();
+    let install = |loaded: &Credentials, lists: &str| {
+        std::fs::write(&crl, lists).unwrap();
+        loaded.reload().unwrap().unwrap()
+    };
+    let refuses_bob = |loaded: &Credentials| loaded.objection_to(&credentials(&ca, &bob), now).is_some();
+
+    assert!(Credentials::load(&files).is_err());
+    let without_list = Credentials::load_with_optional_crl(&files).unwrap();
+    assert!(!refuses_bob(&without_list));
+    let complete = install(&without_list, &new);
+    assert!(refuses_bob(&complete));
+
+    let outdated = install(&complete, &old);
+    assert!(refuses_bob(&outdated));
+    assert!(outdated.warnings(now).concat().contains("has lost 1 of its serials"));
+    assert_ne!(outdated.revoked_serials(), complete.revoked_serials());
+
+    std::fs::remove_file(&crl).unwrap();
+    let vanished = outdated.reload().unwrap().unwrap();
+    assert!(refuses_bob(&vanished));
+    assert!(vanished.warnings(now).concat().contains("has lost 2 of its serials"));
+
+    let repaired = install(&vanished, &format!("{old}{}", ca.revoke(&bob.cert_pem, None).unwrap()));
+    assert!(repaired.warnings(now).is_empty());
+    assert_eq!(repaired.revoked_serials(), complete.revoked_serials());
+}
+
+#[tokio::test]
+async fn a_client_with_a_list_refuses_a_revoked_node_or_issuer() {
+    let (ca, directory) =
+        (CertificateAuthority::create_for_issuers("test CA", 1).unwrap(), tempfile::tempdir().unwrap());
+    let files = write_files(directory.path(), &ca, &ca.issue_client("ann", 1).unwrap());
+    let issuer = ca.issue_node_issuer("issuer", &[], 1).unwrap();
+    let signer = CertificateAuthority::load(&issuer.cert_pem, &issuer.key_pem).unwrap();
+    let (server, addr) = node(&ca);
+    let direct = ca.issue_node(&addr, &[], 1).unwrap();
+    let mut of_issuer = signer.issue_node(&addr, &[], 1).unwrap();
+    of_issuer.cert_pem += &issuer.cert_pem;
+    let first_list = ca.revoke(&ca.issue_client("bob", 1).unwrap().cert_pem, None).unwrap();
+
+    for (presented, revoked) in [(&direct, &direct), (&of_issuer, &issuer)] {
+        server.renew(credentials(&ca, presented)).unwrap();
+        let lists = format!("{first_list}{}", ca.revoke(&revoked.cert_pem, None).unwrap());
+        std::fs::write(directory.path().join("crl.pem"), lists).unwrap();
+
+        let client = Endpoint::client(Credentials::load(&files).unwrap()).unwrap();
+        let error = within(client.connect(&addr, Protocol::Client)).await.unwrap_err().to_string();
+        assert!(error.contains("revoked"), "{error}");
+    }
 }

@@ -3,7 +3,7 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -74,6 +74,7 @@ impl Listener {
             Ok(Ok((tls, identity))) => {
                 drop(permit);
                 let chain = tls.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
+                let _presence = self.keyring.keys().credentials.client_connected(&identity, &chain, SystemTime::now());
                 let ended = tokio::select! {
                     biased;
                     error = tcp::distrusted(&self.keyring, &chain) => Err(error),

@@ -2,13 +2,14 @@
 
 use std::io;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use rustls::pki_types::CertificateDer;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
+use crate::transport::pki::expiry::{chain_end_s, unix_s};
 use crate::transport::quic::keyring::Keyring;
 
 /// How long a side that has finished waits for the other one to close the connection.
@@ -27,18 +28,19 @@ pub(super) async fn close(mut stream: TcpStream) {
     let _ = timeout(TUNNEL_LINGER, closing).await;
 }
 
-/// Waits until renewed credentials no longer trust the other side's certificates.
+/// Waits until the other side's certificates expire, or renewed credentials no longer trust them.
 pub(super) async fn distrusted(keyring: &Keyring, chain: &[CertificateDer<'_>]) -> io::Error {
+    let end_s = chain_end_s(chain, SystemTime::now());
     // The first check covers a renewal during the handshake.
     let mut checked = Weak::new();
     loop {
         sleep(RENEWAL_CHECK_INTERVAL).await;
-        let keys = keyring.keys();
-        if checked.ptr_eq(&Arc::downgrade(&keys)) {
+        let (keys, now) = (keyring.keys(), SystemTime::now());
+        if checked.ptr_eq(&Arc::downgrade(&keys)) && !keys.credentials.has_outlived(end_s, now) {
             continue;
         }
 
-        if let Err(error) = keys.verify(chain) {
+        if let Err(error) = keys.verify(chain, unix_s(now)) {
             tracing::warn!(%error, "closed a tunnel that is not trusted any more");
             return io::Error::other(error);
         }
