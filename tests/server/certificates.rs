@@ -1,13 +1,18 @@
 //! Tests replacing and revoking certificates while nodes are serving.
 
 use std::fs;
+use std::io::{Read as _, Write as _};
 use std::path::Path;
+use std::time::{Duration, Instant, SystemTime};
 
 use crate::harness::{MAX_WAIT, Nodes, runtime, until};
+use crate::http::tls;
 use crate::load::Load;
 
+use rcgen::{CertificateParams, Issuer, KeyPair, SanType};
+use serde_json::Value;
 use zraft::client::{Client, Kv, LightSession};
-use zraft::transport::{Credentials, TlsFiles};
+use zraft::transport::{Credentials, Endpoint, Protocol, TlsFiles};
 
 /// Waits until a node has loaded new certificates this many times.
 fn until_renewed(nodes: &Nodes, number: usize, times: usize) {
@@ -211,4 +216,123 @@ fn a_health_check_as_the_node_uses_the_files_that_its_environment_names() {
         check.envs([("ZRAFT_CA", &ca), ("ZRAFT_CERT", &cert), ("ZRAFT_KEY", &key)]);
         assert_eq!(check.output().unwrap().status.code(), Some(code));
     }
+}
+
+/// Writes a client's certificate of a year, of which this much is left.
+fn issue_expiring(nodes: &Nodes, name: &str, left: Duration) {
+    let read = |file: &str| fs::read_to_string(nodes.certs().join(file)).unwrap();
+    let ca = Issuer::from_ca_cert_pem(&read("ca.pem"), KeyPair::from_pem(&read("ca-key.pem")).unwrap()).unwrap();
+    let mut params = CertificateParams::default();
+    params.subject_alt_names.push(SanType::URI(format!("zraft://client/{name}").try_into().unwrap()));
+    params.not_before = (SystemTime::now() - Duration::from_secs(365 * 86_400)).into();
+    params.not_after = (SystemTime::now() + left).into();
+
+    let key = KeyPair::generate().unwrap();
+    fs::write(nodes.certs().join(format!("{name}-key.pem")), key.serialize_pem()).unwrap();
+    fs::write(nodes.certs().join(format!("{name}.pem")), params.signed_by(&key, &ca).unwrap().pem()).unwrap();
+}
+
+const PROBE: &[u8] = b"HEAD /livez HTTP/1.1\r\nhost: any.example\r\n\r\n";
+
+fn start_with_https() -> Nodes {
+    let mut nodes = Nodes::prepare(1);
+    let settings = format!("http_addr = '{}'\nhttp_tls = 'on'", nodes.address(0));
+    nodes.start_node_with(0, &settings);
+    nodes
+}
+
+#[test]
+fn a_node_names_its_expiring_clients_to_administrators_until_they_renew() {
+    let nodes = start_with_https();
+    let status = |name: &str| nodes.run_ok(&["status", nodes.address(0).as_str(), "--json", "--as", name]);
+    for name in ["quinn", "hattie"] {
+        issue_expiring(&nodes, name, Duration::from_secs(2 * 86_400));
+    }
+    status("quinn");
+    let mut hattie = tls(&nodes, &nodes.certs(), Some("hattie"));
+    hattie.write_all(PROBE).unwrap();
+    assert!(hattie.read(&mut [0; 4096]).unwrap() > 0);
+
+    let named = status("admin");
+    assert!(named.contains("`zraft cert client quinn --replace`") && named.contains("client/hattie"), "{named}");
+    let named: Value = serde_json::from_str(&named).unwrap();
+    let date = |key: &str| named[key].as_u64().unwrap();
+    assert!(date("client_certificate_expires_ms") < date("certificate_expires_ms"));
+    assert!(date("certificate_expires_ms") < date("ca_expires_ms"));
+
+    nodes.run_ok(&["cert", "client", "quinn", "--replace"]);
+    assert!(!status("quinn").contains("hattie"));
+    let named = status("admin");
+    assert!(!named.contains("quinn") && named.contains("hattie"), "{named}");
+}
+
+#[test]
+#[ignore = "long: waits for a certificate to expire"]
+fn connections_close_when_their_certificate_ends() {
+    let nodes = start_with_https();
+    issue_expiring(&nodes, "ann", Duration::from_secs(15));
+    let mut https = tls(&nodes, &nodes.certs(), Some("ann"));
+    https.write_all(PROBE).unwrap();
+    assert!(https.read(&mut [0; 4096]).unwrap() > 0);
+
+    runtime().block_on(async {
+        let endpoint =
+            Endpoint::client(Credentials::load(&TlsFiles::in_folder(&nodes.certs(), "ann")).unwrap()).unwrap();
+        let connection = endpoint.connect(nodes.address(0), Protocol::Client).await.unwrap();
+        let lost = tokio::time::timeout(MAX_WAIT, connection.closed()).await.unwrap().to_string();
+        assert!(lost.contains("expired"), "{lost}");
+    });
+    // This is less than the timeout of an idle connection.
+    https.sock.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+    assert_eq!(https.read(&mut [0]).unwrap(), 0);
+}
+
+/// Two nodes of a fleet, of which only the first has the list `crl.pem`. The second reads `own.pem`, which is empty.
+fn start_with_a_missed_list() -> Nodes {
+    let mut nodes = Nodes::prepare(2);
+    nodes.run_ok(&["cert", "client", "mallory"]);
+    nodes.run_ok(&["cert", "revoke", nodes.certs().join("mallory.pem").to_str().unwrap()]);
+    fs::write(nodes.certs().join("own.pem"), "").unwrap();
+
+    let seeds = format!("seed_nodes = ['{}', '{}']", nodes.address(0), nodes.address(1));
+    for (number, list) in ["crl.pem", "own.pem"].into_iter().enumerate() {
+        nodes.start_node_with(number, &format!("crl = 'certs/{list}'\n{seeds}"));
+    }
+    nodes
+}
+
+fn hand_out_list(nodes: &Nodes) {
+    replace(&nodes.certs().join("own.pem"), &fs::read_to_string(nodes.certs().join("crl.pem")).unwrap());
+}
+
+#[test]
+fn the_list_of_nodes_shows_one_that_has_missed_a_revocation() {
+    let nodes = start_with_a_missed_list();
+    let list = || nodes.zraft(&["nodes", "--nodes", nodes.address(0).as_str()]);
+    let missed = format!("the revocation lists differ (0 revoked at {}; 1 revoked at", nodes.address(1));
+    until("the command warns", || String::from_utf8_lossy(&list().stderr).contains(&missed));
+
+    hand_out_list(&nodes);
+    until("both have the list", || {
+        let listed = list();
+        String::from_utf8_lossy(&listed.stdout).lines().filter(|line| line.ends_with(" 1")).count() == 2
+            && !String::from_utf8_lossy(&listed.stderr).contains("differ")
+    });
+}
+
+#[test]
+#[ignore = "long: waits for the time that a rollout may take"]
+fn a_node_warns_of_another_that_has_missed_a_revocation() {
+    let nodes = start_with_a_missed_list();
+    let warning = format!("the revocation list of {} differs", nodes.address(1));
+    let deadline = Instant::now() + Duration::from_secs(140) + MAX_WAIT;
+    while !nodes.log(0).contains(&warning) {
+        assert!(Instant::now() < deadline, "there is no warning");
+        std::thread::sleep(Duration::from_secs(1));
+    }
+
+    let warns = || nodes.run_ok(&["status", nodes.address(0).as_str()]).contains(&warning);
+    until("the status warns", warns);
+    hand_out_list(&nodes);
+    until("the warning ends", || !warns());
 }

@@ -127,9 +127,10 @@ fn as_text(status: &NodeStatus, report: &NodeReport, now: SystemTime) -> String 
     if let Some(architecture) = &report.architecture {
         text.push_str(&format!(" on {architecture}"));
     }
-    if let Some(expires_ms) = report.certificate_expires_ms {
-        let expires = units::utc(expires_ms);
-        text.push_str(&format!(", certificate valid until {}", expires.split('T').next().unwrap_or(&expires)));
+    for (label, expires_ms) in [("certificate valid", report.certificate_expires_ms), ("CA", report.ca_expires_ms)] {
+        if let Some(expires) = expires_ms.map(units::utc) {
+            text.push_str(&format!(", {label} until {}", expires.split('T').next().unwrap_or(&expires)));
+        }
     }
     text.push_str(&match &report.no_rollback_reason {
         _ if report.rollback => "\n  instances of services: reset after each call".to_owned(),
@@ -398,6 +399,9 @@ fn as_json(status: &NodeStatus, report: &NodeReport) -> Value {
         "starting": status.starting,
         "warnings": report.warnings,
         "certificate_expires_ms": report.certificate_expires_ms,
+        "ca_expires_ms": report.ca_expires_ms,
+        "crl_expires_ms": report.crl_expires_ms,
+        "client_certificate_expires_ms": report.client_certificate_expires_ms,
         "omitted_functions": report.omitted_functions,
         "peers": peers,
     })

@@ -7,5 +7,6 @@ pub(crate) mod metrics;
 pub(crate) mod recent;
 pub(crate) mod refusals;
 pub(crate) mod request_trace;
+pub(crate) mod revocation_lists;
 pub(crate) mod startup_progress;
 pub(crate) mod threads;

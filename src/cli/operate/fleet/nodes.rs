@@ -1,9 +1,12 @@
 //! `zraft nodes` and `zraft forget`: list the nodes of a fleet, or take some off that list.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use clap::Args;
+use futures_util::future::join_all;
 use serde_json::{Value, json};
+use tokio::time::timeout;
 
 use crate::cli::common::connect::Identity;
 use crate::cli::common::fleet::Via;
@@ -11,11 +14,19 @@ use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::common::printable::in_line;
 use crate::cli::common::runtime::block_on;
 use crate::cli::common::units;
+use crate::client::Client;
 use crate::client::fleet::{FleetError, FleetNode, NodeState};
 use crate::placement::{ZoneMap, zone_key};
+use crate::protocol::RevokedSerials;
 use crate::types::NodeAddr;
 
-const HEADINGS: [&str; 7] = ["ZONE", "NODE", "STATE", "PEERS", "LEADERS", "FREE", "ISSUER"];
+const HEADINGS: [&str; 8] = ["ZONE", "NODE", "STATE", "PEERS", "LEADERS", "FREE", "ISSUER", "REVOKED"];
+
+/// How long a node may take to say what it revokes. The caller might not reach all nodes of the fleet.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// What each node revokes, if it has said so.
+type Revoked = BTreeMap<NodeAddr, RevokedSerials>;
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct ListNodes {
@@ -41,9 +52,17 @@ pub(in crate::cli) struct Forget {
 
 impl ListNodes {
     pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
-        let mut nodes = block_on(async { Ok(self.via.fleet(&self.identity.client()?)?.nodes().await?) })?;
+        let (mut nodes, revoked) = block_on(async {
+            let client = self.identity.client()?;
+            let nodes = self.via.fleet(&client)?.nodes().await?;
+            let revoked = revoked_by(&client, &nodes).await;
+            Ok((nodes, revoked))
+        })?;
+
         nodes.sort_by_cached_key(|node| (node.facts.zone.as_deref().map(zone_key), node.node.clone()));
-        output.result(as_text(&nodes), &json!({ "nodes": Vec::from_iter(nodes.iter().map(as_json)) }));
+        let listed = Vec::from_iter(nodes.iter().map(|node| as_json(node, &revoked)));
+        output.result(as_text(&nodes, &revoked), &json!({ "nodes": listed }));
+        warn_of_lists(&revoked);
         warn_of_spellings(&nodes);
         warn_of_majorities(&nodes);
         Ok(())
@@ -81,6 +100,31 @@ impl Forget {
     }
 }
 
+async fn revoked_by(client: &Client, nodes: &[FleetNode]) -> Revoked {
+    let asking = nodes.iter().filter(|node| node.silence.is_none()).map(|node| ask_revoked(client, &node.node));
+    join_all(asking).await.into_iter().flatten().collect()
+}
+
+async fn ask_revoked(client: &Client, node: &NodeAddr) -> Option<(NodeAddr, RevokedSerials)> {
+    let report = timeout(REPORT_TIMEOUT, client.report(node)).await.ok()?.ok()?;
+    Some((node.clone(), report.revoked?))
+}
+
+fn warn_of_lists(revoked: &Revoked) {
+    let mut groups: BTreeMap<_, Vec<&str>> = BTreeMap::new();
+    for (node, serials) in revoked {
+        groups.entry((serials.count, serials.digest)).or_default().push(node.as_str());
+    }
+    if groups.len() > 1 {
+        let groups = groups.iter().map(|((count, _), nodes)| format!("{count} revoked at {}", nodes.join(", ")));
+        complain(format_args!(
+            "warning: the revocation lists differ ({}): give all nodes the same crl.pem, and name it in their \
+             setting 'crl'",
+            Vec::from_iter(groups).join("; ")
+        ));
+    }
+}
+
 fn warn_of_spellings(nodes: &[FleetNode]) {
     let mut spellings: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
     for zone in nodes.iter().filter_map(|node| node.facts.zone.as_deref()) {
@@ -107,8 +151,9 @@ fn warn_of_majorities(nodes: &[FleetNode]) {
 }
 
 /// A table, and then why some nodes are down.
-fn as_text(nodes: &[FleetNode]) -> String {
-    let rows: Vec<_> = [HEADINGS.map(str::to_owned)].into_iter().chain(nodes.iter().map(as_row)).collect();
+fn as_text(nodes: &[FleetNode], revoked: &Revoked) -> String {
+    let rows = nodes.iter().map(|node| as_row(node, revoked));
+    let rows: Vec<_> = [HEADINGS.map(str::to_owned)].into_iter().chain(rows).collect();
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
     let line = |row: &[String; HEADINGS.len()]| {
         let cells = row.iter().enumerate().map(|(column, cell)| format!("{cell:0$}", width(column)));
@@ -120,7 +165,10 @@ fn as_text(nodes: &[FleetNode]) -> String {
     Vec::from_iter(rows.iter().map(line).chain(nodes.iter().filter_map(silence))).join("\n")
 }
 
-fn as_row(FleetNode { node, state, silence, facts, names, .. }: &FleetNode) -> [String; HEADINGS.len()] {
+fn as_row(
+    FleetNode { node, state, silence, facts, names, .. }: &FleetNode,
+    revoked: &Revoked,
+) -> [String; HEADINGS.len()] {
     let text = |text: &Option<String>| text.as_ref().map_or("-".into(), |text| in_line(text.as_bytes()).to_string());
     // The last list of a node that was drained while it was down has peers that have moved since.
     let peers = if silence.is_some() && *state == NodeState::Drained { 0 } else { names.len() };
@@ -129,13 +177,14 @@ fn as_row(FleetNode { node, state, silence, facts, names, .. }: &FleetNode) -> [
         Some(_) => (format!("{state}, down"), "-".to_owned()),
     };
     let (peers, free) = (peers.to_string(), units::size(facts.room_bytes));
-    [text(&facts.zone), node.to_string(), state, peers, leaders, free, text(&facts.issuer)]
+    let revoked = text(&revoked.get(node).map(|serials| serials.count.to_string()));
+    [text(&facts.zone), node.to_string(), state, peers, leaders, free, text(&facts.issuer), revoked]
 }
 
-fn as_json(FleetNode { node, state, silence, facts, names, .. }: &FleetNode) -> Value {
+fn as_json(FleetNode { node, state, silence, facts, names, .. }: &FleetNode, revoked: &Revoked) -> Value {
     json!({
         "node": node, "zone": facts.zone, "state": state.to_string(), "up": silence.is_none(), "error": silence,
         "peers": names.len(), "leaders": facts.leaders, "free_bytes": facts.room_bytes, "issuer": facts.issuer,
-        "architecture": facts.architecture,
+        "architecture": facts.architecture, "revoked": revoked.get(node).map(|serials| serials.count),
     })
 }

@@ -1,15 +1,15 @@
 //! The HTTP listener: accepts connections on the I/O threads, and closes those that are idle or stalled.
 //!
 //! A connection is closed after a timeout if the client sends no request, does not read the response, or stalls while
-//! sending a body. If new CAs or revocations turn against a client's certificate, its connection closes after its open
-//! requests. Long-lived streams and WebSockets are signalled to end at that point ([`Connection`]).
+//! sending a body. If a client's certificate expires, or new CAs or revocations turn against it, its connection closes
+//! after its open requests. Long-lived streams and WebSockets are signalled to end at that point ([`Connection`]).
 
 use std::convert::Infallible;
 use std::io::{self, Write as _};
 use std::net::{SocketAddr, TcpListener};
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use axum::Router;
 use axum::body::Body;
@@ -41,9 +41,9 @@ use crate::server::http::listener::counted::Counted;
 use crate::server::http::node::NodeHandle;
 use crate::server::http::state::{HttpState, NodeParts};
 use crate::server::telemetry::latencies::Latencies;
-use crate::sys::clock::to_ms;
+use crate::sys::clock::{since_epoch, to_ms};
 use crate::sys::socket::limit_unsent_bytes;
-use crate::transport::{Credentials, TransportError, identity_of};
+use crate::transport::{Credentials, Presence, Role, TransportError, chain_end_s, identity_of};
 use crate::util::log_rate_limit::LogRateLimit;
 use crate::util::task;
 
@@ -77,6 +77,9 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The pause after `accept` fails, which usually means that too many files are open.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// How often a connection compares the end of its client's certificate with the clock, which can jump.
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The task that serves HTTP. Dropping this stops it.
 pub(crate) struct HttpServer {
@@ -115,14 +118,39 @@ struct Lifetime {
     mode: watch::Receiver<Mode>,
     /// The certificates that its client has presented.
     chain: Vec<CertificateDer<'static>>,
+    /// The last second in which they are valid.
+    end_s: u64,
+    _presence: Option<Presence>,
 }
 
 impl Lifetime {
+    fn new(mode: watch::Receiver<Mode>, identity: Option<&Role>, chain: Vec<CertificateDer<'static>>) -> Self {
+        let now = SystemTime::now();
+        let credentials = mode.borrow().tls.as_ref().map(|(_, credentials)| credentials.clone());
+        let presence =
+            credentials.zip(identity).and_then(|(own, identity)| own.client_connected(identity, &chain, now));
+        Self { mode, end_s: chain_end_s(&chain, now), chain, _presence: presence }
+    }
+
     /// Waits until the listener stops, or no longer accepts the client.
     async fn end(&mut self) {
-        while self.mode.changed().await.is_ok() {
-            let Mode { tls, is_stopping } = self.mode.borrow_and_update().clone();
-            if is_stopping || tls.is_some_and(|(_, credentials)| !credentials.accepts_https_client(&self.chain)) {
+        loop {
+            let left_s = self.end_s.saturating_sub(since_epoch().as_secs());
+            let pause = Duration::from_secs(left_s.max(1)).min(EXPIRY_CHECK_INTERVAL);
+            let has_changed = tokio::select! {
+                changed = self.mode.changed() => match changed {
+                    Ok(()) => true,
+                    Err(_) => return,
+                },
+                () = sleep(pause), if !self.chain.is_empty() => false,
+            };
+
+            let Mode { tls, is_stopping } = self.mode.borrow().clone();
+            let is_refused = tls.is_some_and(|(_, credentials)| {
+                credentials.has_outlived(self.end_s, SystemTime::now())
+                    || (has_changed && !credentials.accepts_https_client(&self.chain))
+            });
+            if is_stopping || is_refused {
                 return;
             }
         }
@@ -312,16 +340,17 @@ async fn serve_connection(
     let (stream, tls) = (Box::pin(stream), mode.borrow_and_update().tls.as_ref().map(|(tls, _)| Arc::clone(tls)));
     let serving = async {
         let Some(tls) = tls else {
-            let lifetime = Lifetime { mode, chain: Vec::new() };
+            let lifetime = Lifetime::new(mode, None, Vec::new());
             return serve_requests(stream, Caller::new(None, address), connection, routes, lifetime).await;
         };
         // Boxed, since this task would otherwise hold several copies of the TLS state.
         let handshake = Box::pin(async { TlsAcceptor::from(tls).accept(stream).await.map(Box::new) });
         match timeout(FIRST_REQUEST_TIMEOUT, handshake).await {
             Ok(Ok(stream)) => {
-                let caller = Caller::new(identity_of(stream.get_ref().1), address);
+                let identity = identity_of(stream.get_ref().1);
                 let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
-                serve_requests(stream, caller, connection, routes, Lifetime { mode, chain }).await;
+                let lifetime = Lifetime::new(mode, identity.as_ref(), chain);
+                serve_requests(stream, Caller::new(identity, address), connection, routes, lifetime).await;
             }
             Ok(Err(error)) => tracing::debug!(%error, "a TLS handshake for HTTP failed"),
             Err(_) => tracing::debug!("a TLS handshake for HTTP took too long"),

@@ -1,10 +1,12 @@
-//! Renews a running node's certificates when their files change, and warns before they expire.
+//! Renews a running node's certificates when their files change, warns before they expire, and closes the
+//! connections of others when theirs do.
 
 use std::time::{Duration, Instant, SystemTime};
 
 use crate::server::http::listener::server::HttpControl;
 use crate::server::node::messages::event::LocalEvent;
 use crate::server::node::messages::loop_handle::LoopHandle;
+use crate::server::node::startup::revocation_lists;
 use crate::transport::{Credentials, Endpoint, TransportError};
 use crate::util::task;
 
@@ -17,10 +19,32 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(12 * 3600);
 const REJECTED: &str =
     "the certificates on disk cannot be used; the node keeps the old ones, with their CAs and revocations";
 
-/// Renews the credentials of the endpoints and the HTTP listener, if any, whenever their files change. Runs until the
-/// node stops.
+/// Runs until the node stops. The node's main endpoint comes first.
 pub(in crate::server::node) async fn watch(
     endpoints: [Endpoint; 2],
+    http: Option<HttpControl>,
+    credentials: Credentials,
+    events: LoopHandle,
+) {
+    tokio::join!(
+        follow_files(&endpoints, http, credentials, events.clone()),
+        close_expired(&endpoints),
+        revocation_lists::compare(endpoints[0].clone(), events.clone()),
+    );
+}
+
+async fn close_expired(endpoints: &[Endpoint]) {
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        for endpoint in endpoints {
+            endpoint.close_expired(SystemTime::now()).await;
+        }
+    }
+}
+
+/// Renews the credentials of the endpoints and the HTTP listener, if any, whenever their files change.
+async fn follow_files(
+    endpoints: &[Endpoint],
     http: Option<HttpControl>,
     mut credentials: Credentials,
     events: LoopHandle,
@@ -29,13 +53,14 @@ pub(in crate::server::node) async fn watch(
     let (mut last_failure, mut warned) = (None, None);
     loop {
         checks.tick().await;
+        credentials.sweep_clients(SystemTime::now());
         warned = warn(&credentials, warned);
         let current = credentials.clone();
         let Ok(reloaded) = task::spawn_blocking(move || current.reload()).await else { return };
         let renewed = match reloaded {
             Ok(None) => Ok(()),
             Ok(Some(new)) if let Some(objection) = objection_to_renewal(&credentials, &new) => Err(objection),
-            Ok(Some(new)) => renew(&endpoints, http.as_ref(), &new).map_err(|error| error.to_string()).map(|closed| {
+            Ok(Some(new)) => renew(endpoints, http.as_ref(), &new).map_err(|error| error.to_string()).map(|closed| {
                 tracing::info!(closed, "the certificates were replaced, and the new ones are in use");
                 credentials = new;
                 warned = None;
@@ -73,7 +98,8 @@ fn warn(credentials: &Credentials, warned: Option<Instant>) -> Option<Instant> {
     if warned.is_some_and(|at| at.elapsed() < WARNING_INTERVAL) {
         return warned;
     }
-    for warning in credentials.warnings(SystemTime::now()) {
+    let now = SystemTime::now();
+    for warning in [credentials.warnings(now), credentials.client_warnings(now)].concat() {
         tracing::warn!("{warning}");
     }
     Some(Instant::now())

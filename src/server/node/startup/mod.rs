@@ -2,6 +2,7 @@
 
 pub(super) mod certificates;
 pub(super) mod check;
+mod revocation_lists;
 pub(super) mod start;
 mod store_events;
 mod tunnels;
