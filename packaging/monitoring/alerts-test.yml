@@ -32,6 +32,11 @@ tests:
       - { series: 'zraft_disk_min_free_bytes{instance="a"}', values: '67108864x80' }
       - { series: 'zraft_disk_full{instance="a"}', values: '0x80' }
       - { series: 'zraft_certificate_expiry_timestamp_seconds{instance="a"}', values: '31536000x80' }
+      - { series: 'zraft_client_certificate_expiry_timestamp_seconds{instance="a"}', values: '31536000x80' }
+      - { series: 'zraft_ca_expiry_timestamp_seconds{instance="a"}', values: '31536000x80' }
+      - { series: 'zraft_crl_expiry_timestamp_seconds{instance="a"}', values: '604800x80' }
+      - { series: 'zraft_crl_differing_nodes{instance="a"}', values: '0x80' }
+      - { series: 'zraft_log_time_ahead_seconds{instance="a"}', values: '0x80' }
       - { series: 'zraft_clock_offset_seconds{instance="a"}', values: '-0.01x80' }
       - { series: 'zraft_warnings{instance="a"}', values: '0x80' }
       - { series: 'zraft_fsync_duration_seconds_bucket{instance="a",le="0.001"}', values: '0+100x80' }
@@ -137,6 +142,56 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, instance: a }
             exp_annotations: { summary: "The certificate of a expires in 10d 0h 0m 0s" }
+
+  - name: a client's certificate, the CA and a revocation list near their ends
+    interval: 15s
+    input_series:
+      - { series: 'zraft_client_certificate_expiry_timestamp_seconds{instance="a"}', values: '864060x10' }
+      - { series: 'zraft_ca_expiry_timestamp_seconds{instance="a"}', values: '8640060x10' }
+      - { series: 'zraft_crl_expiry_timestamp_seconds{instance="a"}', values: '7260x10' }
+    alert_rule_test:
+      - alertname: ZraftClientCertificateExpires
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations: { summary: "The certificate of a client of a expires in 10d 0h 0m 0s" }
+      - alertname: ZraftCaExpires
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations: { summary: "The CA of a expires in 100d 0h 0m 0s" }
+      - alertname: ZraftRevocationListExpires
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations: { summary: "A revocation list of a expires in 2h 0m 0s" }
+
+  - name: revocation lists that differ for longer than a slow rollout
+    interval: 15s
+    input_series:
+      - { series: 'zraft_crl_differing_nodes{instance="a"}', values: '2x60' }
+      - { series: 'zraft_crl_differing_nodes{instance="b"}', values: '1x30 0x30' }
+    alert_rule_test:
+      - alertname: ZraftRevocationListsDiffer
+        eval_time: 7m
+        exp_alerts: []
+      - alertname: ZraftRevocationListsDiffer
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations: { summary: "The revocation lists of a differ from those of 2 nodes" }
+
+  - name: a log whose time is ahead, and one that is only slightly so
+    interval: 15s
+    input_series:
+      - { series: 'zraft_log_time_ahead_seconds{instance="a"}', values: '2592000x30' }
+      - { series: 'zraft_log_time_ahead_seconds{instance="b"}', values: '20x30' }
+    alert_rule_test:
+      - alertname: ZraftLogTimeAhead
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations: { summary: "The time of a cluster on a is 30d 0h 0m 0s ahead" }
 
   - name: a component that dies, on the first fault as well
     interval: 15s
@@ -339,7 +394,7 @@ tests:
         eval_time: 7m
         exp_alerts:
           - exp_labels: { severity: critical, instance: a }
-            exp_annotations: { summary: "Node a refuses writes to backends that grow: its memory is full" }
+            exp_annotations: { summary: "Node a refuses new peers and writes to clusters that grow: its memory is full" }
 
   - name: fleets with the same names of clusters and pods do not hide each other
     interval: 1m

@@ -178,7 +178,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "Node {{ $labels.instance }} refuses writes to backends that grow: its memory is full"
+          summary: "Node {{ $labels.instance }} refuses new peers and writes to clusters that grow: its memory is full"
 
       - alert: ZraftSlowDisk
         expr: histogram_quantile(0.99, sum by (namespace, fleet, cluster, instance, le) (rate(zraft_fsync_duration_seconds_bucket[5m]))) > 0.25
@@ -218,6 +218,43 @@ groups:
           severity: warning
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+
+      - alert: ZraftClientCertificateExpires
+        expr: zraft_client_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
+        labels:
+          severity: warning
+        annotations:
+          summary: "The certificate of a client of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+
+      - alert: ZraftCaExpires
+        expr: zraft_ca_expiry_timestamp_seconds - time() < 180 * 24 * 3600
+        labels:
+          severity: warning
+        annotations:
+          summary: "The CA of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+
+      - alert: ZraftRevocationListExpires
+        expr: zraft_crl_expiry_timestamp_seconds - time() < 24 * 3600
+        labels:
+          severity: warning
+        annotations:
+          summary: "A revocation list of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+
+      - alert: ZraftRevocationListsDiffer
+        expr: zraft_crl_differing_nodes > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The revocation lists of {{ $labels.instance }} differ from those of {{ $value }} nodes"
+
+      - alert: ZraftLogTimeAhead
+        expr: zraft_log_time_ahead_seconds > 60
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The time of a cluster on {{ $labels.instance }} is {{ $value | humanizeDuration }} ahead"
 
       - alert: ZraftClockWrong
         expr: abs(zraft_clock_offset_seconds) > 5
