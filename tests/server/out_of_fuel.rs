@@ -151,7 +151,8 @@ fn check_import(nodes: &Nodes, peers: &str) {
     fs::write(&file, format!("$key,turns\n1,1\n2,2\n3,{ENDLESS}\n4,4\n")).unwrap();
 
     let refusal = nodes.run_err(3, &["data", "import", peers, file.to_str().unwrap(), "--table", "jobs"]);
-    assert!(refusal.contains("jobs.csv, line 4: ") && refusal.contains(USED_UP), "{refusal}");
+    let expected = "jobs.csv, line 4: out of fuel: the index jobs.turns cannot be computed: it used up its 20000000";
+    assert!(refusal.contains(expected), "{refusal}");
     assert_eq!(nodes.run_ok(&["data", "export", peers, "--table", "jobs"]).lines().count(), 2);
 }
 
