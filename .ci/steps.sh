@@ -58,6 +58,7 @@ plan() {
 
     stage
     all long-nodes "the long tests of real nodes"
+    all soak "an hour of sessions, clusters and upgrades leaves nothing behind in the nodes"
     all all-faults "chaos, until each kind of fault has had an effect"
     all disks "power cuts, failed syncs and a full disk, on ext4"
     all kubernetes "the Helm chart on a real Kubernetes"
@@ -165,7 +166,7 @@ step_systems() {
     fi
 
     needs faketime script:bsdutils
-    test_some --test server -- --ignored archive_requests:: upgrade_trials::
+    test_some --test server -- --ignored archive_requests:: upgrade_trials:: wrong_clocks::
 }
 
 step_s3() {
@@ -301,7 +302,7 @@ step_api() {
 
 # All ignored tests that no other step runs, so that none is forgotten.
 step_long_nodes() {
-    local others=(--skip archive:: --skip archive_requests:: --skip upgrade_trials:: --skip without_a_network)
+    local others=(--skip soak:: --skip archive:: --skip archive_requests:: --skip upgrade_trials:: --skip wrong_clocks:: --skip without_a_network)
     if ! unshare --user --map-root-user --mount true; then
         skip_part "this machine allows no user namespaces"
         others+=(--skip other_systems::)
@@ -311,6 +312,10 @@ step_long_nodes() {
         others+=(--skip full_state::gibibyte::)
     fi
     test_some --test server -- --ignored "${others[@]}"
+}
+
+step_soak() {
+    test_some --test server soak:: -- --ignored --nocapture
 }
 
 step_all_faults() {

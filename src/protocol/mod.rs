@@ -108,6 +108,8 @@ pub use session::{
 pub use session::{SessionEnd, SessionEvent, SessionRequest, SessionStart};
 #[cfg(feature = "client")]
 pub(crate) use status::PeerReport;
+#[cfg(feature = "server")]
+pub(crate) use status::RevokedSerials;
 pub use status::{
     ArchiveStatus, ComponentMemory, FollowerContact, FollowerStatus, MachineStatus, NodeReport, NodeStatus, PeerStatus,
     Sending, ServiceUsage, SnapshotProgress,

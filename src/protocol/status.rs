@@ -127,8 +127,24 @@ impl PeerStatus {
 pub struct NodeReport {
     /// Problems that an operator should solve, one sentence each.
     pub warnings: Vec<String>,
-    /// When the node's certificate expires, in milliseconds since the Unix epoch.
+    /// When the node's certificate or a CA above it expires, in milliseconds since the Unix epoch.
     pub certificate_expires_ms: Option<u64>,
+    /// When the last of the CAs that it trusts expires; `None` before version 0.5.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ca_expires_ms: Option<u64>,
+    /// When the first of its revocation lists is due for an update.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub crl_expires_ms: Option<u64>,
+    /// When the first certificate of its recent clients expires.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client_certificate_expires_ms: Option<u64>,
+    /// What its revocation lists revoke; `None` before version 0.5.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) revoked: Option<RevokedSerials>,
+    /// How many other nodes have long had other revocation lists. Only the node's own metrics need it.
+    #[cfg(feature = "server")]
+    #[serde(skip)]
+    pub(crate) differing_lists: u64,
     /// The node's CPU architecture, such as `x86_64`.
     pub architecture: Option<String>,
     /// The highest feature level that the node allows; `None` before version 0.4.0.
@@ -138,6 +154,12 @@ pub struct NodeReport {
     pub contacts: Vec<FollowerContact>,
     /// The memory of each peer's component, by the peer's name.
     pub memory: BTreeMap<String, ComponentMemory>,
+    /// The node's memory limit, or zero for none; `None` before version 0.5.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory_limit_bytes: Option<u64>,
+    /// Where that limit comes from: `setting`, `cgroup` or `machine`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory_limit_source: Option<String>,
     /// The state of each peer that runs a service, by the peer's name.
     pub services: BTreeMap<String, ServiceUsage>,
     /// Whether the node rolls back the instances of services. Otherwise each call gets a fresh one.
@@ -172,6 +194,13 @@ pub struct NodeReport {
     /// By the peer's name. Empty before version 0.4.0.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) peers: BTreeMap<String, PeerReport>,
+}
+
+/// Equal for nodes whose lists revoke the same certificates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RevokedSerials {
+    pub(crate) count: u64,
+    pub(crate) digest: Digest,
 }
 
 /// What plans, waves of upgrades and the console need to know about a peer.

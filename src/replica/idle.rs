@@ -64,6 +64,11 @@ impl Replica {
         machine.is_some_and(|machine| machine.differs.is_none() && machine.agrees == self.applied)
     }
 
+    /// Frees the cached entries that are durable. They are read from the disk if they are needed again.
+    pub fn forget_cached_log(&mut self) {
+        self.raft.forget_cached();
+    }
+
     /// Whether the machine of a quiescent replica may be dropped, to be restored when it is needed. If restoring would
     /// take long, this requests a snapshot first: the driver asks again once that is written.
     pub fn may_unload_machine(&mut self) -> bool {

@@ -23,6 +23,7 @@ mod housekeeping;
 mod instance;
 pub mod limits;
 mod outside;
+mod rewind;
 mod state;
 #[doc(hidden)]
 pub mod testing;

@@ -16,8 +16,10 @@ mod busy_leader;
 mod callers;
 mod canary;
 mod catching_up;
+mod cert_commands;
 mod certificates;
 mod chaos;
+mod client_certificates;
 mod commands;
 mod compile;
 mod config;
@@ -54,6 +56,8 @@ mod load;
 mod logs;
 mod membership;
 mod memory_budget;
+#[cfg(target_os = "linux")]
+mod memory_limit;
 mod mock_store;
 mod moves;
 mod names;
@@ -81,6 +85,8 @@ mod settings;
 #[cfg(target_os = "linux")]
 mod slow_disks;
 mod snapshots;
+#[cfg(target_os = "linux")]
+mod soak;
 mod sockets;
 mod stalled_stderr;
 mod status;
@@ -98,6 +104,7 @@ mod upgrade_files;
 mod upgrade_kills;
 mod upgrade_trials;
 mod values;
+mod wrong_clocks;
 
 mod harness {
     pub use zraft_test_support::components::{KV, bulky};

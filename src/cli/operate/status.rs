@@ -137,6 +137,10 @@ fn as_text(status: &NodeStatus, report: &NodeReport, now: SystemTime) -> String 
         Some(reason) => format!("\n  instances of services: fresh for each call, because {reason}"),
         None => "\n  instances of services: fresh for each call".to_owned(),
     });
+    if let Some(bytes) = report.memory_limit_bytes {
+        let limit = report.memory_limit_source.as_ref().map(|from| format!("{}, from the {from}", units::size(bytes)));
+        text.push_str(&format!("\n  memory limit: {}", limit.as_deref().unwrap_or("none")));
+    }
     if status.is_disk_full {
         text.push_str("\n  DISK FULL: writes are refused until there is room");
     }
@@ -396,6 +400,8 @@ fn as_json(status: &NodeStatus, report: &NodeReport) -> Value {
         "rollback": report.rollback,
         "no_rollback_reason": report.no_rollback_reason,
         "disk_full": status.is_disk_full,
+        "memory_limit_bytes": report.memory_limit_bytes.filter(|bytes| *bytes > 0),
+        "memory_limit_source": report.memory_limit_source,
         "starting": status.starting,
         "warnings": report.warnings,
         "certificate_expires_ms": report.certificate_expires_ms,

@@ -117,7 +117,7 @@ impl NodeOptions {
     }
 
     /// Sets the memory that the whole process may use, in bytes, or 0 for no limit. Near it, the node refuses writes to
-    /// backends that grow. It has an effect only on Linux. Default: the limit of the process's cgroup.
+    /// clusters that grow, and new peers. Default: the limit of the process's cgroup, or else the machine's memory.
     #[must_use]
     pub fn memory_limit_bytes(self, memory_limit_bytes: u64) -> Self {
         Self { memory_limit_bytes: Some(memory_limit_bytes), ..self }

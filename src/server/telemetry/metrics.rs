@@ -28,6 +28,8 @@ pub(crate) struct NodeMetrics {
     /// How far the node's clock is ahead of the majority, in milliseconds; `None` if too few nodes have reported their
     /// time.
     pub(crate) clock_ahead_ms: Option<i64>,
+    /// The most that the time of a cluster is ahead of the clock, in milliseconds. Zero up to a minute.
+    pub(crate) log_ahead_ms: u64,
 }
 
 /// A cluster as its peer on this node knows it.

@@ -54,11 +54,11 @@ impl PendingRequest {
         format!("{}{INFIX}{}", self.kind, self.id)
     }
 
-    fn encode(&self) -> Vec<u8> {
+    pub(in crate::service) fn encode(&self) -> Vec<u8> {
         if self.options == SendOptions::default() { codec::encode(self) } else { codec::encode(&(self, &self.options)) }
     }
 
-    fn decode(value: &[u8]) -> Result<Self, StoreError> {
+    pub(in crate::service) fn decode(value: &[u8]) -> Result<Self, StoreError> {
         let damaged = |_| layout::damaged("a request");
         let (mut request, used) = codec::decode_prefix::<Self>(value).map_err(damaged)?;
         if used < value.len() {

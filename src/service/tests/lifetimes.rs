@@ -50,6 +50,17 @@ fn keys(call: &mut Transaction, order: Order) -> Vec<Key> {
 }
 
 #[test]
+fn a_key_keeps_the_time_that_it_has_left_when_the_time_is_set_back() {
+    let mut service = super::with_state(state());
+    service.rewind(40).unwrap();
+    assert_eq!(service.next_deadline_ms(), Some(60));
+
+    let mut query = Transaction::query(super::state_of(&service), context(59));
+    let lifetimes = ["until 100", "of ann"].map(|name| query.lifetime_of(&key(name)).unwrap());
+    assert_eq!(lifetimes, [Some(Lifetime::Until(60)), Some(Lifetime::Session(ANN))]);
+}
+
+#[test]
 fn no_read_sees_an_expired_key() {
     let mut call = command(&state(), 0, None);
     for number in 0..=MAX_EXPIRED_KEYS {

@@ -390,6 +390,20 @@ mod tests {
     }
 
     #[test]
+    fn a_scrub_leaves_nothing_of_a_peer_that_was_removed_meanwhile() {
+        let directory = tempfile::tempdir().unwrap();
+        let peer = Incarnation(1);
+        let states = Arc::new(OpenStates::new(Arc::new(SystemDisk), directory.path()));
+        files::create_dir(&SystemDisk, &states.dir(peer)).unwrap();
+        drop(states.load(peer, None).unwrap().finish(&header(1)).unwrap());
+
+        let mut scrub = crate::store::state::scrub::StateScrub::begin(&states).unwrap();
+        states.remove(peer).unwrap();
+        assert_eq!(scrub.step(), Some(0));
+        assert!(states.lock().is_empty());
+    }
+
+    #[test]
     #[should_panic(expected = "with a checkpoint")]
     fn an_incomplete_database_is_never_installed() {
         let directory = tempfile::tempdir().unwrap();

@@ -50,10 +50,14 @@ impl StateScrub {
     /// Checks the next part of a state. Returns the number of bytes read, or `None` at the end of the pass.
     pub(in crate::store) fn step(&mut self) -> Option<u64> {
         let (peer, checked) = self.pending.pop_front()?;
+        // Nothing would ever remove the mark of a peer that has been removed.
+        if matches!(self.states.exists(peer), Ok(false)) {
+            return Some(0);
+        }
+
         let path = self.states.path(peer);
         // Take the mark before opening the file, so that damage is never attributed to a replacement file.
         let mark = self.states.damage_mark(peer);
-        // The peer may have been removed.
         let Ok(file) = UncachedReader::open(&path) else { return Some(0) };
 
         let mut walk = Walk { file, read_bytes: 0 };

@@ -49,6 +49,13 @@ impl TlsFiles {
             crl: None,
         }
     }
+
+    /// The identity in the certificate's file, even if the certificate cannot be used.
+    #[cfg(feature = "server")]
+    pub(crate) fn identity(&self) -> Option<Role> {
+        let pem = read(CERTIFICATE, &self.cert).ok()?;
+        Role::of_certificate(&CertificateDer::from_pem_slice(&pem).ok()?).ok()
+    }
 }
 
 /// Why credentials cannot be used. The operator must act.
@@ -418,6 +425,18 @@ impl Credentials {
         // A resumed session would skip the certificate check. Connections live long, so resumption would save little.
         config.resumption = rustls::client::Resumption::disabled();
         Ok(config)
+    }
+
+    /// The files that these credentials were loaded from, if any.
+    pub(crate) fn files(&self) -> Option<&TlsFiles> {
+        let Some(Source::Files(paths, _)) = &self.source else { return None };
+        Some(&paths.files)
+    }
+
+    /// Equal for credentials that present the same certificate and intermediates.
+    pub(crate) fn certificate_digest(&self) -> Option<Digest> {
+        let chain: Vec<u8> = self.own.as_ref()?.chain.iter().flat_map(|der| der.iter().copied()).collect();
+        Some(Digest::of(&chain))
     }
 
     /// Equal for credentials that trust the same CAs.

@@ -10,6 +10,7 @@ use serde_json::json;
 
 use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::compile;
+use crate::server::memory::limit::Limit;
 use crate::server::node::{AllSettings, Config, ConfigError, Node, path_parser};
 use crate::transport::TransportError;
 
@@ -60,8 +61,10 @@ impl ConfigCommand {
                 let target = |(name, location)| format!("archive_targets.{name} = \"{location}\"\n");
                 let targets: String = options.archive_targets.into_iter().map(target).collect();
                 let endpoints = options.endpoints.summary();
-                let limit = options.memory_limit_bytes.map(|bytes| format!("memory_limit_bytes = {bytes}\n"));
-                let limit = limit.unwrap_or_default();
+                let limit = match Limit::find(options.memory_limit_bytes) {
+                    Some(limit) => format!("memory_limit_bytes = {} # from the {}\n", limit.bytes, limit.source.name()),
+                    None => "memory_limit_bytes = 0 # no limit\n".to_owned(),
+                };
                 let tunnel = options.tunnel_listen.map(|address| format!("tunnel_listen = \"{address}\"\n"));
                 let tunnel = tunnel.unwrap_or_default();
                 let added = format!(

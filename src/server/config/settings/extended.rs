@@ -85,7 +85,7 @@ struct AddedSettings {
     #[arg(long, env = "ZRAFT_STATE_CACHE_BYTES", value_name = "BYTES", value_parser = written::size::<usize>)]
     #[serde(deserialize_with = "in_file::size")]
     state_cache_bytes: Option<usize>,
-    /// The memory that the node may use; 0 for no limit [default: the limit of its cgroup].
+    /// The memory that the node may use; 0 for no limit [default: the limit of its cgroup, or the machine's memory].
     #[arg(long, env = "ZRAFT_MEMORY_LIMIT_BYTES", value_name = "BYTES", value_parser = written::size::<usize>)]
     #[serde(deserialize_with = "in_file::size")]
     memory_limit_bytes: Option<usize>,

@@ -56,12 +56,19 @@ const HTTP_MAX_CONNECTIONS: Family =
     gauge("zraft_http_max_connections", "Maximum number of HTTP connections, given the open-file limit.");
 const HTTP_REQUESTS: Family =
     counter("zraft_http_requests_total", "HTTP requests that were answered, by status: `code`.");
+const LOG_AHEAD: Family =
+    gauge("zraft_log_time_ahead_seconds", "The most that a cluster's time is ahead of the clock; 0 up to a minute.");
 const CLOCK: Family = gauge(
     "zraft_clock_offset_seconds",
     "Offset of the clock from the majority's; absent while too few nodes report theirs.",
 );
 const CERTIFICATE: Family =
-    gauge("zraft_certificate_expiry_timestamp_seconds", "Expiry of the node's certificate, in Unix seconds.");
+    gauge("zraft_certificate_expiry_timestamp_seconds", "Expiry of the node's chain of certificates, in Unix seconds.");
+const CA: Family = gauge("zraft_ca_expiry_timestamp_seconds", "Expiry of the trusted CA that lasts longest.");
+const CLIENT_CERTIFICATE: Family =
+    gauge("zraft_client_certificate_expiry_timestamp_seconds", "Earliest expiry among recent clients.");
+const CRL: Family = gauge("zraft_crl_expiry_timestamp_seconds", "Earliest next update of the revocation lists.");
+const CRL_DIFFERENCES: Family = gauge("zraft_crl_differing_nodes", "Other nodes whose revocation lists differ.");
 const DISK_SIZE: Family = gauge("zraft_disk_size_bytes", "Size of the disk, by `folder`: `log_dir` or `snapshot_dir`.");
 const DISK_FREE: Family = gauge("zraft_disk_free_bytes", "Free space on the disk, by `folder`.");
 const DISK_MIN: Family = gauge("zraft_disk_min_free_bytes", "Free space for the log below which writes are refused.");
@@ -278,8 +285,13 @@ fn write_node(text: &mut Exposition, scrape: &Scrape) {
     for (code, count) in &scrape.http_requests {
         text.sample(HTTP_REQUESTS.name, &[("code", &code.to_string())], *count as f64);
     }
+    text.single(&LOG_AHEAD, seconds(node.log_ahead_ms));
     optional(text, &CLOCK, node.clock_ahead_ms.map(|ahead_ms| ahead_ms as f64 / 1000.0));
     optional(text, &CERTIFICATE, scrape.report.certificate_expires_ms.map(seconds));
+    optional(text, &CA, scrape.report.ca_expires_ms.map(seconds));
+    optional(text, &CLIENT_CERTIFICATE, scrape.report.client_certificate_expires_ms.map(seconds));
+    optional(text, &CRL, scrape.report.crl_expires_ms.map(seconds));
+    text.single(&CRL_DIFFERENCES, scrape.report.differing_lists as f64);
 }
 
 fn write_disks(text: &mut Exposition, scrape: &Scrape) {
@@ -408,6 +420,9 @@ pub(in crate::server::http) mod tests {
         };
         let report = Arc::new(NodeReport {
             certificate_expires_ms: Some(1_800_000_000_000),
+            ca_expires_ms: Some(1_900_000_000_000),
+            crl_expires_ms: Some(1_900_000_000_000),
+            client_certificate_expires_ms: Some(1_800_000_000_000),
             functions: [("kv".to_owned(), vec![function])].into(),
             ..NodeReport::default()
         });

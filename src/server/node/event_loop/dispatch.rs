@@ -141,6 +141,7 @@ impl EventLoop {
             LocalEvent::DiskFull(is_full) => self.disk_full_changed(is_full),
             LocalEvent::DiskLatency(troubles) => self.disk_latency_changed(troubles),
             LocalEvent::CertificateWarning(warning) => self.certificate_warning = warning,
+            LocalEvent::ListWarnings(warnings) => self.list_warnings = warnings,
             LocalEvent::LogRead { incarnation, read, entries } => self.entries_read(incarnation, read, entries),
             LocalEvent::Machine { incarnation, event } => self.handle_machine_event(incarnation, *event),
             LocalEvent::SnapshotSent { from, to, ok } => {

@@ -28,6 +28,7 @@ impl EventLoop {
             starting: self.peers.starting_count(),
             busy_threads: self.parts.threads.busy_times(),
             client_connections: self.parts.drain.client_count(),
+            log_ahead_ms: self.logs_ahead().map(|(_, lead_ms)| lead_ms).max().unwrap_or(0),
             clock_ahead_ms: self.clocks.compared.ahead_of_majority_ms(self.now().monotonic_ms),
         }
     }

@@ -194,8 +194,7 @@ impl EventLoop {
     pub(super) fn read_clocks(&mut self) {
         let elapsed = self.started_at.elapsed();
         self.round_us = u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX);
-        let clocks = Now { wall_ms: wall_clock_ms(), monotonic_ms: to_ms(elapsed) };
-        self.round_times = self.clocks.correct(clocks);
+        self.set_round_times(Now { wall_ms: wall_clock_ms(), monotonic_ms: to_ms(elapsed) });
     }
 
     fn tick(&mut self) {

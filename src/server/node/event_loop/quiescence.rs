@@ -15,6 +15,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::server::memory::shares::MIN_SHARE_BYTES;
 use crate::server::node::event_loop::liveness::{ALIVE_TICKS, NodeLiveness};
 use crate::server::node::event_loop::state::EventLoop;
 use crate::server::node::messages::wire::NodeFrame;
@@ -204,14 +205,19 @@ impl EventLoop {
         let is_long = |since_ms: u64| now_ms.saturating_sub(since_ms) >= drop_after_ms;
         let idle = self.peers.quiescent().filter(|(_, since_ms)| is_long(*since_ms)).map(|(peer, _)| peer);
         // A cluster whose writes are refused only looks idle, and unloading it would admit more of them.
-        let idle = idle.filter(|peer| !self.memory_policy.refuses(*peer));
+        let is_urgent = self.needs_memory_now();
+        let idle = idle.filter(|peer| is_urgent || !self.memory_policy.refuses(*peer));
         // No snapshot would bring the state of a backend with a defect back.
         let can_unload = |peer: &HostedPeer| *peer.machine_state() == MachineState::Loaded && peer.defect.is_none();
         let chosen: Vec<_> = idle.filter(|peer| can_unload(&self.peers[peer])).take(MAX_DROPPED_AT_ONCE).collect();
 
         for incarnation in chosen {
             let peer = self.peers.get_mut(&incarnation).expect("the peer was just found");
-            if peer.replica.may_unload_machine() {
+            if peer.memory.changes_bytes() > MIN_SHARE_BYTES {
+                // A restart would replay the changes of all unloaded services at once.
+                peer.replica.want_snapshot();
+                self.touched.insert(incarnation);
+            } else if peer.replica.may_unload_machine() {
                 self.machine_changed(incarnation, Transition::Unloaded);
                 self.parts.workers.give(incarnation, MachineJob::Unload);
             } else {

@@ -146,6 +146,8 @@ pub(in crate::server::node) struct EventLoop {
     pub(super) architectures: Architectures,
     /// Set while the certificates on disk cannot be used.
     pub(super) certificate_warning: Option<String>,
+    /// One for each node whose revocation lists differ from this one's.
+    pub(super) list_warnings: Vec<String>,
     /// Set while the node shuts down.
     pub(super) shutdown: Option<Shutdown>,
     /// The origin of the monotonic clock.
@@ -196,6 +198,7 @@ impl EventLoop {
             slow_disks: DiskTroubles::default(),
             architectures: Architectures::default(),
             certificate_warning: None,
+            list_warnings: Vec::new(),
             shutdown: None,
             started_at: Instant::now(),
             clocks,

@@ -48,6 +48,7 @@ impl EventLoop {
             self.parts.store_histories.warnings(),
             self.parts.disk_watch.warnings(self.slow_disks),
             self.clocks.compared.warnings(),
+            self.log_time_warnings(),
             self.replacement_warnings(),
             self.memory_warnings(),
             self.parts.discovery.warnings(&self.missing_locations()),
@@ -73,6 +74,7 @@ impl EventLoop {
         let lossy = named().filter(|peer| peer.defect.is_some());
         let used = named().map(|peer| (peer.record.peer.name().to_owned(), peer.used_resources()));
         let no_rollback_reason = self.parts.registry.check_rollback().err();
+        let memory_limit = self.parts.memory.limit();
         let Probes { ready, serving } = self.probes();
         NodeReport {
             serving: Some(serving),
@@ -88,6 +90,8 @@ impl EventLoop {
             revoked: Some(credentials.revoked_serials()),
             differing_lists: self.list_warnings.len() as u64,
             memory: named().map(memory).collect(),
+            memory_limit_bytes: Some(memory_limit.map_or(0, |limit| limit.bytes)),
+            memory_limit_source: memory_limit.map(|limit| limit.source.name().to_owned()),
             services: named().filter_map(service).collect(),
             architecture: Some(architectures::OWN.to_owned()),
             feature_level: Some(self.parts.feature_level),

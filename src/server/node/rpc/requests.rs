@@ -70,6 +70,10 @@ impl Listener {
                     report.resources = None;
                     report.used_resources.clear();
                 }
+                if identity.client().is_some() {
+                    // Nor their names.
+                    report.warnings.retain(|warning| !warning.starts_with(crate::transport::CLIENT_WARNING));
+                }
                 let mut report = serde_json::json!(report);
                 // The console of another node shows these too. Clients have no use for them.
                 if identity.is_node() {

@@ -111,10 +111,11 @@ pub(in crate::server::node) async fn run(
     let neighbors = Box::new(Neighbors { seeds: options.seed_nodes, fleet: fleet.clone(), events: events.clone() });
     let relaying = tunnel_port.map(|port| endpoint.serve_tunnels(port, node.clone(), neighbors)).transpose()?;
     let disk_watch = parts.disk_watch.clone();
+    let memory = parts.memory.clone();
     let set_room = move |bytes| {
         archiving.set_disk_room(bytes);
         // Clients of all versions place no peer on a node without room.
-        let bytes = if disk_watch.hangs() { 0 } else { bytes };
+        let bytes = if disk_watch.hangs() || memory.is_full() { 0 } else { bytes };
         fleet.iter().for_each(|fleet| fleet.set_facts(|facts| facts.room_bytes = bytes));
     };
     let watching_disk = disk_space::watch(parts.store.clone(), min_free_bytes, set_room, events.clone());

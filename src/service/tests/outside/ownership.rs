@@ -156,6 +156,20 @@ fn a_restored_cluster_cannot_know_that_a_request_was_never_sent() {
 }
 
 #[test]
+fn a_request_and_its_timer_keep_the_time_that_they_have_left_when_the_time_is_set_back() {
+    let mut cluster = Cluster::owning(1 << 20);
+    cluster.wait(1_000_000);
+    let id = cluster.charge(1);
+    cluster.cancel(id, true);
+
+    cluster.machine.set_time_back(START_MS).unwrap();
+    cluster.time_ms = START_MS;
+    assert_eq!(cluster.pending()[0].deadline_ms, START_MS + TIMEOUT_MS);
+    assert_eq!(cluster.reasons(TIMEOUT_MS - 1), NOTHING);
+    assert_eq!(cluster.reasons(1), ["cancelled"]);
+}
+
+#[test]
 fn a_full_state_allows_cancelling_and_keeps_only_the_last_status() {
     let mut cluster = Cluster::owning(4_000);
     let ids = [1, 2, 3].map(|order| cluster.charge(order));

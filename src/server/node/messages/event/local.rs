@@ -19,6 +19,8 @@ pub(crate) enum LocalEvent {
     DiskLatency(DiskTroubles),
     /// Why the certificates on disk were rejected, or `None` once they are usable again.
     CertificateWarning(Option<String>),
+    /// One warning for each node whose revocation lists differ from this one's.
+    ListWarnings(Vec<String>),
     /// Entries were read from the store.
     LogRead { incarnation: Incarnation, read: LogRead, entries: Result<Vec<Entry>, StoreError> },
     /// An event from a peer's machine.
