@@ -45,7 +45,8 @@ fn the_commands_of_the_warning_set_the_time_right_while_ids_keep_rising() {
         let output = nodes.command(&arguments).current_dir(nodes.folder()).output().unwrap();
         assert!(output.status.success(), "{command}: {output:?}");
     }
-    assert!(!nodes.run_ok(&["status", &peer]).contains("ahead of the clock"));
+    let status = nodes.run_ok(&["status", &peer]);
+    assert!(!status.contains("ahead of the clock") && !status.contains("are off"), "{status}");
     let (id, seconds) = hold(&nodes, &peer);
     assert!(id > wrong_id && seconds <= 31, "{id} after {wrong_id}, until {seconds} s");
     for timer in nodes.run_ok(&["timers", "--json", &peer]).lines() {

@@ -103,11 +103,12 @@ fn lead_warning(peer: &HostedPeer, lead_ms: u64) -> String {
     let peers = voters.join(",");
     let file = format!("{}-ahead.backup", peer.record.peer.name());
     let ids = if first_id_at(raft.last_time_ms()) > MAX_ID { " and can take no ID" } else { "" };
+    let timers = if peer.replica.settings().extended.timers { " --timers on" } else { "" };
     format!(
         "the time of {} is {} ahead of the clock: calls see that time{ids}, timers for a date fire early, and durations \
          are a ninth longer, until the clock has caught up in {}; if the clock is right and that is too long, stop the \
-         writers, and run `zraft backup {peers} {file}`, `zraft delete {peers} --yes` and `zraft create {peers} --from \
-         {file} --reset-time`",
+         writers, and run `zraft backup {peers} {file}`. Only if that succeeds, replace the cluster by its backup: \
+         `zraft delete {peers} --yes` and `zraft create {peers} --from {file} --reset-time{timers}`",
         peer.record.peer,
         rough_duration(lead_ms),
         rough_duration(lead_ms.saturating_mul(CATCH_UP_FACTOR))
