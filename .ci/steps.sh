@@ -60,6 +60,7 @@ plan() {
     all long-nodes "the long tests of real nodes"
     all soak "an hour of sessions, clusters and upgrades leaves nothing behind in the nodes"
     all all-faults "chaos, until each kind of fault has had an effect"
+    all years "eleven years of shifted clocks, in which the operator does only what the warnings say"
     all disks "power cuts, failed syncs and a full disk, on ext4"
     all kubernetes "the Helm chart on a real Kubernetes"
     all all-pages "the commands of every page of the manual"
@@ -303,6 +304,7 @@ step_api() {
 # All ignored tests that no other step runs, so that none is forgotten.
 step_long_nodes() {
     local others=(--skip soak:: --skip archive:: --skip archive_requests:: --skip upgrade_trials:: --skip wrong_clocks:: --skip without_a_network)
+    others+=(--skip years::)
     if ! unshare --user --map-root-user --mount true; then
         skip_part "this machine allows no user namespaces"
         others+=(--skip other_systems::)
@@ -321,6 +323,11 @@ step_soak() {
 step_all_faults() {
     needs_chaos
     cargo test --locked --test chaos
+}
+
+step_years() {
+    needs curl faketime
+    test_some --test server years:: -- --ignored
 }
 
 step_disks() {

@@ -105,6 +105,7 @@ mod upgrade_kills;
 mod upgrade_trials;
 mod values;
 mod wrong_clocks;
+mod years;
 
 mod harness {
     pub use zraft_test_support::components::{KV, bulky};
