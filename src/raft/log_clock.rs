@@ -7,6 +7,10 @@
 /// and leases are then a ninth too long, and never too short.
 pub const CATCH_UP_FACTOR: u64 = 10;
 
+/// The time stands still this long after the last entry. A backup knows only that entry's time, and a restore must know
+/// which IDs the original can have issued since. A cluster with a deadline appends entries more often.
+const MAX_UNRECORDED_MS: u64 = 600_000;
+
 /// Extrapolates the time of a log's last entry.
 ///
 /// It runs slower than real time, so it cannot put a log ahead that is not.
@@ -47,7 +51,7 @@ impl LogClock {
             return last_ms;
         }
         let elapsed_ms = monotonic_ms.saturating_sub(self.since_monotonic_ms);
-        last_ms.max(self.since_log_ms.saturating_add(slowed(elapsed_ms)))
+        self.since_log_ms.saturating_add(slowed(elapsed_ms)).clamp(last_ms, last_ms.saturating_add(MAX_UNRECORDED_MS))
     }
 
     /// About how long the time takes to reach `log_ms`.
@@ -59,8 +63,9 @@ impl LogClock {
     /// Returns the time for a new entry, which the caller must append.
     pub(super) fn stamp(&mut self, wall_ms: u64, last_ms: u64) -> u64 {
         let own_ms = self.time_ms(last_ms);
+        let has_stood_still = own_ms - last_ms == MAX_UNRECORDED_MS;
         // Any other time is left to the next `advance`. The monotonic clock here can be much older than `wall_ms`.
-        if own_ms > wall_ms && last_ms == self.last_ms {
+        if own_ms > wall_ms && last_ms == self.last_ms && !has_stood_still {
             self.last_ms = own_ms;
         }
         own_ms.max(wall_ms)

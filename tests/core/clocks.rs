@@ -98,6 +98,15 @@ fn a_new_leader_counts_the_time_that_has_passed_before_its_election() {
     assert_eq!(write_at(&mut peer, 21_000, 20_000), 1_018_000);
 }
 
+/// IDs follow the time, so a restore could otherwise begin below those that the original issued after its backup.
+#[test]
+fn an_idle_log_that_is_ahead_stays_near_its_last_entry_and_does_not_make_up_for_it() {
+    const DAY_MS: u64 = 86_400_000;
+    let mut peer = restarted(30 * DAY_MS, 1_000);
+    assert_eq!(write_at(&mut peer, DAY_MS, DAY_MS), 30 * DAY_MS + 600_000);
+    assert_eq!(write_at(&mut peer, DAY_MS + 1_000, DAY_MS + 1_000), 30 * DAY_MS + 600_900);
+}
+
 /// A change of members can be the first input of a leader that has been quiescent.
 #[test]
 fn an_entry_after_a_long_silence_does_not_put_the_log_ahead() {
