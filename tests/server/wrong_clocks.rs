@@ -23,6 +23,8 @@ fn the_commands_of_the_warning_set_the_time_right_while_ids_keep_rising() {
     let peer = nodes.peers("seats")[0].to_string();
     assert!(!nodes.run_ok(&["status", &peer]).contains("ahead of the clock"));
 
+    let before_jump = format!("@{}", seconds_now() + 60);
+
     let clock = Clock::new(nodes.folder(), 0).unwrap();
     clock.set(MONTH_SECONDS).unwrap();
     let variables = clock.environment();
@@ -57,4 +59,9 @@ fn the_commands_of_the_warning_set_the_time_right_while_ids_keep_rising() {
     let backup = nodes.folder().join("seats-ahead.backup");
     let kept = nodes.zraft(&["create", &nodes.peers("copy")[0].to_string(), "--from", backup.to_str().unwrap()]);
     assert!(kept.status.success() && String::from_utf8_lossy(&kept.stderr).contains("--reset-time"), "{kept:?}");
+
+    let earlier = nodes.peers("earlier")[0].to_string();
+    nodes.run_ok(&["create", &earlier, "--from", backup.to_str().unwrap(), "--at", &before_jump]);
+    let (id, seconds) = hold(&nodes, &earlier);
+    assert!(id > wrong_id && seconds <= 31, "{id} after {wrong_id}, until {seconds} s");
 }

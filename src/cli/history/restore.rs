@@ -136,10 +136,12 @@ impl Replayed {
 
     /// The highest index or ID that the original can have issued by now.
     fn last_issued(&self, moment: Moment, now_ms: u64) -> Result<Index, Failure> {
+        // The time may have got ahead only after the moment.
+        let last_ms = self.source.last_time_of_backup(moment.index)?.unwrap_or(moment.time_ms);
         let issued = |(index, known_ms): (Index, u64)| {
             // A backup has the clock's time of its creation, and an archive only the times of its entries.
             let ahead = if matches!(self.source, Source::Backup(_)) {
-                issued_while_ahead(moment.time_ms, known_ms, now_ms)
+                issued_while_ahead(moment.time_ms, known_ms, now_ms).max(issued_while_ahead(last_ms, known_ms, now_ms))
             } else {
                 let time_ms = moment.time_ms.max(known_ms);
                 issued_while_ahead(time_ms, time_ms, now_ms)

@@ -97,13 +97,25 @@ impl Source {
                 let ends = catalog.segments.chunk_by(|(one, _), (other, _)| one.last.timeline == other.last.timeline);
                 let ends = ends.filter_map(<[_]>::last).map(|(name, _)| (name.last.index, name.time_ms));
                 let last_base = catalog.bases.last().map(|(name, _)| (name.place.index, name.time_ms));
-                ends.chain(last_base).collect()
+                let head = catalog.head.iter().map(|name| (name.last.index, name.time_ms));
+                ends.chain(last_base).chain(head).collect()
             }
             Self::Backup(path) => {
                 let BackupHeader { position, made_ms, .. } = OpenBackup::of_file(path)?.header;
                 vec![(position.index, made_ms)]
             }
         })
+    }
+
+    /// The time of the last readable entry of a backup that continues after `index`. Its header does not tell.
+    pub(crate) fn last_time_of_backup(&self, index: Index) -> Result<Option<u64>, HistoryError> {
+        let Self::Backup(path) = self else { return Ok(None) };
+        let backup = OpenBackup::of_file(path)?;
+        if backup.header.position.index <= index {
+            return Ok(None);
+        }
+        let pieces = backup.into_pieces(None).map_while(Result::ok);
+        Ok(pieces.filter_map(|(_, piece)| piece.entries.back().map(|entry| entry.time_ms)).last())
     }
 }
 
