@@ -41,6 +41,9 @@ const NO_RELOAD_PERCENT: u64 = 89;
 const MIN_SNAPSHOT_PAUSE_MS: u64 = 5_000;
 const SNAPSHOT_PAUSE_MS_PER_MIB: u64 = 50;
 
+/// With more peers than this, an update at every tick would delay requests.
+const MANY_PEERS: usize = 500;
+
 /// The memory of a node's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MemoryUsage {
@@ -166,6 +169,11 @@ impl MemoryPolicy {
             (peer, known.get(&peer).map_or(first, |growth| growth.next(size_bytes, pressure)))
         };
         self.services = services.map(growth).collect();
+    }
+
+    /// Whether rare updates will do, because each visits many peers, and half of the memory is to spare.
+    pub(crate) fn may_update_rarely(&self, peer_count: usize) -> bool {
+        peer_count > MANY_PEERS && self.state.is_none_or(|state| state.demand_bytes < state.limit_bytes / 2)
     }
 
     pub(crate) fn state(&self) -> Option<MemoryState> {
@@ -300,6 +308,15 @@ mod tests {
         let mut policy = MemoryPolicy::new(3);
         let pressures = [699, 700, 799, 800, 750, 749, 650, 649].map(|used| update(&mut policy, used, &[], 1));
         assert_eq!(pressures, [None, Low, Low, Full, Full, Low, Low, None]);
+    }
+
+    #[test]
+    fn updates_are_rare_only_with_many_peers_and_memory_to_spare() {
+        let mut policy = MemoryPolicy::new(3);
+        update(&mut policy, 199, &[100], 1);
+        assert!(policy.may_update_rarely(10_000) && !policy.may_update_rarely(200));
+        update(&mut policy, 200, &[100], 1);
+        assert!(!policy.may_update_rarely(10_000));
     }
 
     #[test]

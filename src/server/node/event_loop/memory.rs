@@ -30,8 +30,8 @@ impl EventLoop {
         if is_retry_due {
             let waiting = self.peers.iter().filter(|(_, peer)| peer.machine_state().obstacles().lacks_memory.is_some());
             self.jobs.extend(waiting.map(|(incarnation, _)| (*incarnation, MachineJob::RetryStart)));
-        } else if !self.peers.has_active() {
-            // Nothing grows, so an idle node saves most measurements.
+        } else if !self.peers.has_active() || self.memory_policy.may_update_rarely(self.peers.len()) {
+            // Nothing grows, or the limit is far, so the node saves most measurements.
             return;
         }
 
