@@ -252,14 +252,17 @@ fn name_use(peers: &Peers, name: &str) -> NameUse {
     let Some(holder) = peers.holder_of(name) else {
         // A leftover that no record covers would claim its name again after a restart.
         let leftover = peers.leftovers().find(|peer| !peer.is_isolated() && peer.record.peer.name() == name);
-        return NameUse { is_taken: leftover.is_some(), limitation: leftover.and_then(HostedPeer::limitation) };
+        let limitation = leftover.and_then(HostedPeer::limitation);
+        return NameUse { is_taken: leftover.is_some(), is_replaced: false, limitation };
     };
 
     // The holder is not hosted while its files are being created.
     let holder = peers.get(&holder);
+    // A peer whose files were rolled back shares its name with its replacement.
+    let is_replaced = holder.is_some_and(|peer| peer.replica.is_rolled_back());
     NameUse {
-        // A peer whose files were rolled back shares its name with its replacement.
-        is_taken: !holder.is_some_and(|peer| peer.replica.is_rolled_back()),
+        is_taken: !is_replaced,
+        is_replaced,
         limitation: holder.filter(|peer| peer.replica.raft().is_excluded()).and_then(HostedPeer::limitation),
     }
 }

@@ -52,6 +52,8 @@ pub(in crate::server::node) struct Restrictions {
 #[derive(Default)]
 pub(in crate::server::node) struct NameUse {
     pub(in crate::server::node) is_taken: bool,
+    /// Whether a rolled-back peer has the name, and makes way for the new one.
+    pub(in crate::server::node) is_replaced: bool,
     /// Why the peer that has the name does not serve.
     pub(in crate::server::node) limitation: Option<String>,
 }
@@ -81,12 +83,13 @@ impl Creations {
         &mut self,
         spec: ClusterSpec,
         now_ms: u64,
-        restrictions: Restrictions,
+        mut restrictions: Restrictions,
         name_use: impl Fn(&str) -> NameUse,
     ) -> Result<(), Vec<PeerFailure>> {
-        let mut conflicts = Vec::new();
+        let (mut conflicts, mut adds_peer) = (Vec::new(), false);
         for (_, peer) in spec.peers.iter().filter(|(_, peer)| *peer.node() == self.node) {
-            let NameUse { is_taken, limitation } = name_use(peer.name());
+            let NameUse { is_taken, is_replaced, limitation } = name_use(peer.name());
+            adds_peer |= !is_replaced;
             if is_taken || self.reservations.has_peer(peer) {
                 let reason = NodeRefusal::NameTaken { name: peer.name(), limitation: limitation.as_deref() }.encode();
                 conflicts.push(PeerFailure { peer: peer.clone(), reason });
@@ -95,6 +98,9 @@ impl Creations {
         if !conflicts.is_empty() {
             return Err(conflicts);
         }
+
+        // A repair needs no more memory than the peer had, and its cluster lacks a voter until then.
+        restrictions.is_memory_full &= adds_peer;
         if let Some(reason) = self.refusal(restrictions) {
             return Err(spec.failures_on(&self.node, &reason));
         }
@@ -311,10 +317,18 @@ mod tests {
     fn a_name_that_is_reserved_or_taken_fails_the_whole_reservation() {
         let mut creations = reserved();
         let other = spec(2, &["b@h:1", "x@h:1", "y@h:1", "x@h:2"]);
-        let name_use = |name: &str| NameUse { is_taken: name == "x", limitation: None };
+        let name_use = |name: &str| NameUse { is_taken: name == "x", ..NameUse::default() };
         let failures = creations.reserve(other, 0, Restrictions::default(), name_use).unwrap_err();
         assert_eq!(Vec::from_iter(failures.iter().map(|failure| failure.peer.to_string())), ["b@h:1", "x@h:1"]);
         assert!(reserve(&mut creations, spec(3, &["y@h:1"])).is_ok());
+    }
+
+    #[test]
+    fn a_node_whose_memory_is_full_still_replaces_a_rolled_back_peer() {
+        let full = Restrictions { is_memory_full: true, ..Restrictions::default() };
+        let name_use = |name: &str| NameUse { is_replaced: name == "x", ..NameUse::default() };
+        assert!(creations().reserve(spec(2, &["x@h:1", "y@h:1"]), 0, full, name_use).is_err());
+        assert!(creations().reserve(spec(2, &["x@h:1", "y@h:2"]), 0, full, name_use).is_ok());
     }
 
     #[test]
