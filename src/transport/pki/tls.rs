@@ -144,6 +144,8 @@ pub struct Credentials {
     trust: Arc<Trust>,
     /// The number of revocation lists, if a file is configured for them.
     revocation_lists: Option<usize>,
+    /// Why the optional file of revocation lists does not count.
+    crl_defect: Option<Arc<str>>,
     own: Option<OwnCertificate>,
     source: Option<Source>,
     provider: Arc<CryptoProvider>,
@@ -198,8 +200,8 @@ impl Credentials {
         Self::load_from(&Paths { files: files.clone(), is_crl_optional: false })
     }
 
-    /// Like [`Credentials::load`], but the file `crl` may be missing. It counts from when it appears, and its
-    /// revocations stay if it vanishes.
+    /// Like [`Credentials::load`], but the file `crl` may be missing, and only causes a warning if it is unusable. It
+    /// counts from when it appears, and its revocations stay if it vanishes or breaks.
     pub(crate) fn load_with_optional_crl(files: &TlsFiles) -> Result<Self, TlsError> {
         Self::load_from(&Paths { files: files.clone(), is_crl_optional: true })
     }
@@ -278,6 +280,7 @@ impl Credentials {
         Self {
             trust,
             revocation_lists: None,
+            crl_defect: None,
             own: None,
             source: None,
             provider,
@@ -334,6 +337,7 @@ impl Credentials {
         }
 
         warnings.extend((self.revocation_lists == Some(0)).then(|| NO_LIST.to_owned()));
+        warnings.extend(self.crl_defect.as_ref().map(|defect| format!("{defect}; {IGNORED_LIST}")));
         warnings.extend(trust.revocations.loss_warning());
         warnings.extend(trust.revocations.expiries().filter_map(|expiry| expiry.list_warning(now_s)));
         warnings
@@ -484,29 +488,33 @@ pub(super) const CRL: &str = "revocation list";
 const NO_LIST: &str = "the file of the setting 'crl' holds no revocation list, so no certificate counts as revoked: \
      restore the file, or leave the setting out";
 
+const IGNORED_LIST: &str = "without it, a revoked node might be trusted: copy crl.pem from the CA's directory again";
+
 /// The content of the files of credentials.
 struct Pem {
     ca: Vec<u8>,
     cert: Vec<u8>,
     key: Vec<u8>,
     crl: Option<Vec<u8>>,
+    /// Why the optional file `crl` cannot be read, although it exists.
+    crl_defect: Option<String>,
 }
 
 impl Pem {
     fn read(Paths { files, is_crl_optional }: &Paths) -> Result<Self, TlsError> {
         let crl = files.crl.as_ref().filter(|path| !is_crl_optional || !matches!(path.try_exists(), Ok(false)));
-        Ok(Self {
-            ca: read(CA, &files.ca)?,
-            cert: read(CERTIFICATE, &files.cert)?,
-            key: read(PRIVATE_KEY, &files.key)?,
-            crl: crl.map(|path| read(CRL, path)).transpose()?,
-        })
+        let (ca, cert, key) = (read(CA, &files.ca)?, read(CERTIFICATE, &files.cert)?, read(PRIVATE_KEY, &files.key)?);
+        let (crl, crl_defect) = match crl.map(|path| read(CRL, path)).transpose() {
+            Err(error) if *is_crl_optional => (None, Some(error.to_string())),
+            crl => (crl?, None),
+        };
+        Ok(Self { ca, cert, key, crl, crl_defect })
     }
 
     fn digest(&self) -> Digest {
-        let Self { ca, cert, key, crl } = self;
+        let Self { ca, cert, key, crl, crl_defect } = self;
         let each = [Some(ca), Some(cert), Some(key), crl.as_ref()].map(|part| part.map(|part| Digest::of(part).0));
-        Digest::of(&crate::codec::encode(&each))
+        Digest::of(&crate::codec::encode(&(each, crl_defect)))
     }
 
     fn parse(&self, paths: &Paths, now: SystemTime) -> Result<Credentials, TlsError> {
@@ -514,15 +522,21 @@ impl Pem {
         let named = |what: &str, path: &Path| format!("{what} {}", path.display());
         let crl = files.crl.as_ref().zip(self.crl.as_ref());
         let crl = crl.map(|(path, pem)| Named { what: named(CRL, path), pem });
-        let credentials = Credentials::parse(
-            &Named { what: named(CA, &files.ca), pem: &self.ca },
-            &Named { what: named(CERTIFICATE, &files.cert), pem: &self.cert },
-            &Named { what: named(PRIVATE_KEY, &files.key), pem: &self.key },
-            crl.as_ref(),
-            now,
-        )?;
+        let ca = Named { what: named(CA, &files.ca), pem: &self.ca };
+        let cert = Named { what: named(CERTIFICATE, &files.cert), pem: &self.cert };
+        let key = Named { what: named(PRIVATE_KEY, &files.key), pem: &self.key };
+
+        let parsed = Credentials::parse(&ca, &cert, &key, crl.as_ref(), now);
+        let defect = crl.as_ref().filter(|_| paths.is_crl_optional).and_then(|crl| match &parsed {
+            Ok(parsed) => (parsed.revocation_lists == Some(0)).then(|| format!("the {} is empty or not PEM", crl.what)),
+            Err(error) => Some(error.to_string()),
+        });
+        // If another file is to blame, this fails too.
+        let credentials = if defect.is_some() { Credentials::parse(&ca, &cert, &key, None, now)? } else { parsed? };
+
         let source = Some(Source::Files(Arc::new(paths.clone()), self.digest()));
-        Ok(Credentials { source, ..credentials })
+        let crl_defect = defect.or_else(|| self.crl_defect.clone()).map(Arc::from);
+        Ok(Credentials { source, crl_defect, ..credentials })
     }
 }
 

@@ -236,6 +236,33 @@ fn revocations_that_a_new_file_lacks_stay_with_a_warning() {
     assert_eq!(repaired.revoked_serials(), complete.revoked_serials());
 }
 
+#[test]
+fn an_unusable_optional_list_causes_a_warning_and_loses_no_revocation() {
+    let (ca, directory, now) = (authority(), tempfile::tempdir().unwrap(), SystemTime::now());
+    let [own, bob] = ["own", "bob"].map(|name| ca.issue_client(name, 1).unwrap());
+    let (files, crl) = (write_files(directory.path(), &ca, &own), directory.path().join("crl.pem"));
+    let list = ca.revoke(&bob.cert_pem, None).unwrap();
+    std::fs::write(&crl, &list).unwrap();
+    let running = Credentials::load_with_optional_crl(&files).unwrap();
+
+    let assert_only_warns = || {
+        let warnings = Credentials::load_with_optional_crl(&files).unwrap().warnings(now);
+        assert!(warnings.len() == 1 && warnings[0].contains("a revoked node might be trusted"), "{warnings:?}");
+        let reloaded = running.reload().unwrap().unwrap();
+        assert!(reloaded.objection_to(&credentials(&ca, &bob), now).is_some());
+    };
+    for text in ["", &list[..list.len() / 2], "-----BEGIN X509 CRL-----\nMAA=\n-----END X509 CRL-----\n"] {
+        std::fs::write(&crl, text).unwrap();
+        assert_only_warns();
+    }
+
+    // Docker creates a directory in place of a missing file.
+    std::fs::remove_file(&crl).unwrap();
+    std::fs::create_dir(&crl).unwrap();
+    assert_only_warns();
+    assert!(Credentials::load(&files).is_err());
+}
+
 #[tokio::test]
 async fn a_client_with_a_list_refuses_a_revoked_node_or_issuer() {
     let (ca, directory) =
