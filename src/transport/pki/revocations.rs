@@ -44,7 +44,7 @@ impl RevocationList {
         let issuer_name = printable(list.issuer().to_string().as_bytes());
         let expiry = |until| Expiry::new(Kind::List, issuer_name.clone(), list.last_update(), until);
         let expiry = list.next_update().map(expiry);
-        let serials = list.iter_revoked_certificates().map(|revoked| revoked.raw_serial().to_vec()).collect();
+        let serials = list.iter_revoked_certificates().map(|entry| unpadded(entry.raw_serial()).to_vec()).collect();
         Self { issuer: list.issuer().as_raw().to_vec(), issuer_name, signer, serials, expiry }
     }
 
@@ -53,7 +53,7 @@ impl RevocationList {
     }
 
     fn revokes(&self, certificate: &X509Certificate<'_>) -> bool {
-        self.has(certificate.issuer().as_raw(), certificate.raw_serial())
+        self.has(certificate.issuer().as_raw(), unpadded(certificate.raw_serial()))
             && self.signer.as_ref().is_none_or(|signer| may_have_signed(signer, certificate))
     }
 }
@@ -120,6 +120,14 @@ impl Revocations {
         let digest = crate::types::Digest::of(&crate::codec::encode(&revoked));
         crate::protocol::RevokedSerials { count: revoked.len() as u64, digest }
     }
+}
+
+/// Some CAs issue negative or padded serials (RFC 5280, section 4.1.2.2), which lists have as plain positive numbers.
+fn unpadded(mut serial: &[u8]) -> &[u8] {
+    while let [0, _, ..] = serial {
+        serial = &serial[1..];
+    }
+    serial
 }
 
 /// Tells CAs of the same name apart, so a signature of an unknown algorithm passes.

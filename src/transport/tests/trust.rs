@@ -99,6 +99,16 @@ fn a_companys_intermediate_ca_issues_and_revokes() {
 }
 
 #[test]
+fn a_certificate_with_a_negative_serial_can_be_revoked() {
+    let issued = include_str!("company/negative-serial.pem");
+    let chain = format!("{issued}{INTERMEDIATE}");
+    assert_eq!(check(&trust(ROOT, ""), &chain), Ok(()));
+
+    let list = CertificateAuthority::load(INTERMEDIATE, INTERMEDIATE_KEY).unwrap().revoke(issued, None).unwrap();
+    assert!(check(&trust(ROOT, &list), &chain).unwrap_err().contains("revoked"));
+}
+
+#[test]
 fn the_key_of_another_ca_is_refused() {
     let old_format = include_str!("company/old-format-key.pem");
     let Err(IssueError::Ca(reason)) = CertificateAuthority::load(INTERMEDIATE, old_format) else {
