@@ -116,9 +116,7 @@ impl Drop for Watcher {
 
 impl Key {
     fn of(credentials: &Credentials, runtime: &Handle) -> Self {
-        let paths = credentials.files().map_or_else(Vec::new, |files| {
-            [&files.ca, &files.cert, &files.key].into_iter().chain(&files.crl).cloned().collect()
-        });
+        let paths = credentials.files().into_iter().flat_map(paths_of).cloned().collect();
         let certificate = credentials.certificate_digest();
         Self { runtime: runtime.id(), paths, certificate, cas: credentials.ca_digest() }
     }
@@ -172,6 +170,12 @@ impl Reader {
 /// Returns the credentials that the files hold, if they have changed, or why they cannot take the place of the current
 /// ones. Blocks on the file system.
 fn reread(current: &Credentials) -> Result<Option<Credentials>, String> {
+    // Reading a pipe again could block for good, or take the program's input.
+    let is_special = |path: &&PathBuf| path.metadata().is_ok_and(|it| !it.is_file() && !it.is_dir());
+    if let Some(path) = current.files().into_iter().flat_map(paths_of).find(is_special) {
+        return Err(format!("{} is no regular file, so it is read only once", path.display()));
+    }
+
     let read = match current.files() {
         Some(files) if files.crl.is_none() => load_with_revocations(files).map(Some),
         _ => current.reload(),
@@ -190,6 +194,10 @@ fn reread(current: &Credentials) -> Result<Option<Credentials>, String> {
         Some(objection) => Err(format!("nodes would refuse the new certificate: {objection}")),
         None => Ok(Some(new)),
     }
+}
+
+fn paths_of(files: &TlsFiles) -> impl Iterator<Item = &PathBuf> {
+    [&files.ca, &files.cert, &files.key].into_iter().chain(&files.crl)
 }
 
 fn watchers() -> MutexGuard<'static, HashMap<Key, Weak<Watcher>>> {
@@ -225,6 +233,17 @@ mod tests {
 
         assert_eq!(reader.note_failure(None), None);
         assert!(reader.note_failure(Some(&reason)).is_some(), "the files have broken again");
+    }
+
+    #[cfg(unix)]
+    #[test]
+    fn a_pipe_or_a_device_is_not_read_again() {
+        let directory = Directory::new();
+        let current = directory.load();
+        std::fs::remove_file(&directory.files.key).unwrap();
+        std::os::unix::fs::symlink("/dev/null", &directory.files.key).unwrap();
+        let reason = reread(&current).unwrap_err();
+        assert!(reason.contains("is no regular file"), "{reason}");
     }
 
     #[test]
