@@ -188,8 +188,11 @@ fn a_timer_fires_in_an_idle_cluster_whose_log_is_ahead() {
 #[test]
 fn a_log_that_is_ahead_records_its_time_on_the_way_to_a_distant_deadline() {
     let (mut harness, last_ms) = idle_and_ahead();
-    harness.replica.deadline_changed(Some(last_ms + 86_400_000));
-    let seconds = [(); 2].map(|()| (sleep_until_advance(&mut harness) - last_ms) / 1000);
+    let seconds = [(); 2].map(|()| {
+        // The harness clears the deadline with each advance.
+        harness.replica.deadline_changed(Some(last_ms + 86_400_000));
+        (sleep_until_advance(&mut harness) - last_ms) / 1000
+    });
     assert_eq!(seconds, [300, 600]);
 }
 
