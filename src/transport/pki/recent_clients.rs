@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use super::expiry::{ChainExpiry, DAY_S, Expiry};
 use super::identity::Role;
 
-/// Maximum number of identities. Those that expire last give way.
+/// Maximum number of certificates. Those that expire last give way.
 const MAX_CLIENTS: usize = 1024;
 
 /// Maximum number of clients that warnings name.
@@ -22,14 +22,16 @@ const RETENTION_S: u64 = 2 * DAY_S;
 pub(crate) const CLIENT_WARNING: &str = "a recent client needs a new certificate: ";
 
 #[derive(Default)]
-pub(super) struct RecentClients(Mutex<BTreeMap<Role, RecentClient>>);
+pub(super) struct RecentClients(Mutex<Clients>);
+
+/// By identity and end of the chain. The processes of an application share an identity, but renew one by one.
+type Clients = BTreeMap<(Role, u64), RecentClient>;
 
 /// A client counts as connected while this exists.
 #[derive(Clone, Default)]
 pub(crate) struct Presence(Arc<()>);
 
 struct RecentClient {
-    /// Of the certificate that it has presented last.
     expiry: ChainExpiry,
     seen_s: u64,
     presence: Presence,
@@ -38,23 +40,22 @@ struct RecentClient {
 impl RecentClients {
     pub(super) fn connected(&self, expiry: ChainExpiry, now_s: u64) -> Presence {
         let mut clients = self.lock();
-        let same = clients.get(&expiry.identity).filter(|known| known.expiry == expiry);
-        let presence = same.map(|known| known.presence.clone()).unwrap_or_default();
-        clients.insert(expiry.identity.clone(), RecentClient { expiry, seen_s: now_s, presence: presence.clone() });
+        let key = (expiry.identity.clone(), expiry.until_s());
+        let presence = clients.get(&key).map(|known| known.presence.clone()).unwrap_or_default();
+        clients.insert(key, RecentClient { expiry, seen_s: now_s, presence: presence.clone() });
 
         if clients.len() > MAX_CLIENTS
-            && let Some(last) = clients.values().max_by_key(|client| client.expiry.until_s())
+            && let Some(last) = clients.keys().max_by_key(|(_, until_s)| *until_s).cloned()
         {
-            let identity = last.expiry.identity.clone();
-            clients.remove(&identity);
+            clients.remove(&last);
         }
         presence
     }
 
     /// Forgets the clients that have been away for long. Call it regularly: it also notes who is still connected.
     pub(super) fn sweep(&self, now_s: u64) {
-        self.lock().retain(|_, client| {
-            if Arc::strong_count(&client.presence.0) > 1 {
+        self.current().retain(|_, client| {
+            if client.is_connected() {
                 client.seen_s = now_s;
             }
             // A short-lived certificate is forgotten sooner, since its holder is often short-lived too.
@@ -65,13 +66,13 @@ impl RecentClients {
 
     /// When the first of their certificates ends.
     pub(super) fn until_s(&self) -> Option<u64> {
-        self.lock().values().map(|client| client.expiry.until_s()).min()
+        self.current().values().map(|client| client.expiry.until_s()).min()
     }
 
     /// Names the clients whose certificates end soon, the earliest first.
     pub(super) fn warnings(&self, last_ca: &Expiry, now_s: u64) -> Vec<String> {
         let due = |client: &RecentClient| Some((client.expiry.until_s(), client.expiry.warning(last_ca, now_s)?));
-        let mut due: Vec<_> = self.lock().values().filter_map(due).collect();
+        let mut due: Vec<_> = self.current().values().filter_map(due).collect();
         due.sort();
 
         let unnamed = due.len().saturating_sub(MAX_NAMED_CLIENTS);
@@ -80,8 +81,26 @@ impl RecentClients {
         named.chain(rest).map(|warning| format!("{CLIENT_WARNING}{warning}")).collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Role, RecentClient>> {
+    /// The table without the certificates that are renewed: nobody uses them, and their identity has a later one.
+    fn current(&self) -> MutexGuard<'_, Clients> {
+        let mut clients = self.lock();
+        let pairs = clients.iter().zip(clients.keys().skip(1));
+        let renewed = pairs.filter(|((key, client), next)| key.0 == next.0 && !client.is_connected());
+        let renewed: Vec<_> = renewed.map(|((key, _), _)| key.clone()).collect();
+        for key in renewed {
+            clients.remove(&key);
+        }
+        clients
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Clients> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl RecentClient {
+    fn is_connected(&self) -> bool {
+        Arc::strong_count(&self.presence.0) > 1
     }
 }
 
@@ -109,13 +128,15 @@ mod tests {
     #[test]
     fn a_client_is_named_until_it_renews_or_stays_away() {
         let clients = RecentClients::default();
-        let (ann, _bob) = (clients.connected(chain("ann", 365), 0), clients.connected(chain("bob", 366), 0));
+        let (ann, bob) = (clients.connected(chain("ann", 365), 0), clients.connected(chain("bob", 366), 0));
         assert!(warnings(&clients, 334).is_empty());
         assert_eq!(clients.until_s(), Some(365 * DAY_S));
         assert_eq!(warnings(&clients, 340).len(), 2);
 
         let _renewed = clients.connected(chain("bob", 700), 340 * DAY_S);
-        drop(ann);
+        assert_eq!(warnings(&clients, 340).len(), 2, "another process of bob still has the old certificate");
+
+        drop((ann, bob));
         let named = warnings(&clients, 342);
         assert_eq!(named.len(), 1, "{named:?}");
         assert!(named[0].contains("on 1971-01-01: run `zraft cert client ann --replace`"), "{named:?}");
