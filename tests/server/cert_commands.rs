@@ -113,6 +113,14 @@ fn with_first<T>(pem: &str, read: impl Fn(&x509_parser::certificate::X509Certifi
 }
 
 #[test]
+fn a_renewal_says_if_it_outlasts_a_short_lived_certificate() {
+    let dir = Dir::new();
+    dir.run("client ann --days 7");
+    assert_says(&dir.run("client ann --replace"), "add --days 7");
+    assert!(!dir.run("client ann --replace").contains("--days"));
+}
+
+#[test]
 fn a_name_is_revoked_with_all_its_certificates_of_all_cas() {
     let dir = Dir::new();
     dir.run("client bob");

@@ -134,7 +134,9 @@ impl ChainExpiry {
             Kind::Intermediate => format!("the intermediate CA {name} of {identity}"),
             Kind::Root | Kind::LastCa | Kind::List => format!("the earlier CA {name}, on which {identity} depends,"),
         };
-        Some(format!("{what} {}: {}", first.ending(now_s), self.advice()))
+        // A client that has missed the new CA would refuse its own new certificate, and soon those of the nodes.
+        let also = if first.kind == Kind::Root { "; copy ca.pem too, if it is outdated there" } else { "" };
+        Some(format!("{what} {}: {}{also}", first.ending(now_s), self.advice()))
     }
 
     fn advice(&self) -> String {

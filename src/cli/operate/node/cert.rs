@@ -148,12 +148,14 @@ impl Cert {
                 let dir = dir.lock()?;
                 let authority = ca::signer(&dir)?;
                 let name = file_name(&node);
-                let mut hosts = renewal.previous(&dir, &name)?.other_hosts(&node, &hosts, &dropped)?;
+                let previous = renewal.previous(&dir, &name)?;
+                let mut hosts = previous.other_hosts(&node, &hosts, &dropped)?;
                 let issued = authority.issue_node(&node, &hosts, days).map_err(CertDirError::from)?;
 
                 let written = dir.store(&name, &issued, renewal.overwrite())?;
                 hosts.insert(0, node.host().to_owned());
                 report_written(&written, &hosts, output);
+                previous.note_if_outlasted(days, output);
                 ca::warn_if_outlived(&dir, &authority, &issued.cert_pem);
                 Ok(())
             }
@@ -166,6 +168,7 @@ impl Cert {
                 let previous = renewal.previous(&dir, &name)?;
 
                 report_written(&dir.store(&name, &issued, renewal.overwrite())?, &[], output);
+                previous.note_if_outlasted(days, output);
                 if previous.is_admin && !admin {
                     complain(format_args!(
                         "warning: {name} was an administrator, and the new certificate is that of an ordinary client; \

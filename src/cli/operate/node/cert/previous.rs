@@ -4,17 +4,20 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::Path;
 
-use crate::cli::common::output::{Failure, complain};
+use crate::cli::common::output::{Failure, Output, complain};
 use crate::tools::cert_dir::read_pem;
 use crate::transport::Role;
 use crate::transport::issue::certificate::Certificate;
 use crate::types::NodeAddr;
+
+const DAY_S: i64 = 24 * 3600;
 
 /// The contents of a certificate that is about to be replaced. It may have expired, or be from another CA.
 #[derive(Default)]
 pub(super) struct Previous {
     pub(super) is_admin: bool,
     hosts: BTreeSet<String>,
+    lifetime_days: Option<i64>,
 }
 
 impl Previous {
@@ -27,7 +30,9 @@ impl Previous {
                 return Err(Failure::usage(format!("{file} belongs to a CA: choose another name")));
             }
             let hosts = certificate.hosts.iter().map(|host| canonical(host)).collect();
-            return Ok(Self { is_admin: matches!(certificate.role, Some(Role::Admin(_))), hosts });
+            let is_admin = matches!(certificate.role, Some(Role::Admin(_)));
+            let lifetime_days = Some((certificate.end().timestamp() - certificate.start().timestamp()) / DAY_S);
+            return Ok(Self { is_admin, hosts, lifetime_days });
         }
 
         let problem = match pem {
@@ -41,15 +46,24 @@ impl Previous {
         Ok(Self::default())
     }
 
+    /// Says so if a short-lived certificate is replaced by a much longer one, as with the default of `--days`.
+    pub(super) fn note_if_outlasted(&self, days: u32, output: Output) {
+        if let Some(earlier) = self.lifetime_days.map(|earlier| earlier.max(1))
+            && i64::from(days) > 2 * earlier
+        {
+            output.say(format_args!("it lasts {days} days; for as long as the earlier one, add --days {earlier}"));
+        }
+    }
+
     /// The names of the new certificate, besides the node's own.
     pub(super) fn other_hosts(
-        self,
+        &self,
         node: &NodeAddr,
         added: &[String],
         dropped: &[String],
     ) -> Result<Vec<String>, Failure> {
         let own = canonical(node.host());
-        let mut hosts = self.hosts;
+        let mut hosts = self.hosts.clone();
         hosts.extend(added.iter().map(|host| canonical(host)));
         hosts.remove(&own);
 
