@@ -58,6 +58,12 @@ pub trait Backend: Send {
         None
     }
 
+    /// Takes the state of an image, which is quicker than [loading](BackendImage::load) that into a new instance. Returns
+    /// false if it cannot, and must then be dropped.
+    fn overwrite(&mut self, _image: &dyn BackendImage) -> bool {
+        false
+    }
+
     /// Keeps later calls out of logs and statistics, because no client has made them.
     fn mute(&mut self) {}
 

@@ -9,7 +9,7 @@ use crate::machine::postponed::Postponed;
 use crate::machine::request_ids::{EvictionWarning, RequestIds};
 use crate::machine::session::Sessions;
 use crate::machine::signatures::FormerSignatures;
-use crate::machine::{BackendImage, ComponentSource, Fault, Genesis, Instance, Machine, Seed, Shapes};
+use crate::machine::{Backend, BackendImage, ComponentSource, Fault, Genesis, Instance, Machine, Seed, Shapes};
 use crate::settings::ExtendedSettings;
 use crate::types::{HashChain, Index, LogPosition};
 
@@ -87,8 +87,28 @@ impl Image {
     /// # Errors
     /// [`Fault::Host`] if this node has no room for it.
     pub fn load(&self) -> Result<Machine, Fault> {
-        Ok(Machine {
-            instance: Instance::Backend(self.backend.load()?),
+        Ok(self.machine_around(self.backend.load()?))
+    }
+
+    /// Like [`load`](Self::load), but reuses the instance of an earlier copy if it can, or else drops that first.
+    ///
+    /// # Errors
+    /// [`Fault::Host`] if this node has no room for it.
+    pub fn load_over(&self, outdated: Machine) -> Result<Machine, Fault> {
+        let Machine { instance, eviction_warning, .. } = outdated;
+        let machine = if let Instance::Backend(mut backend) = instance
+            && backend.overwrite(&*self.backend)
+        {
+            self.machine_around(backend)
+        } else {
+            self.load()?
+        };
+        Ok(Machine { eviction_warning, ..machine })
+    }
+
+    fn machine_around(&self, backend: Box<dyn Backend>) -> Machine {
+        Machine {
+            instance: Instance::Backend(backend),
             genesis: self.genesis.clone(),
             extended: self.extended,
             applied: self.applied,
@@ -105,6 +125,6 @@ impl Image {
             postponed: self.postponed,
             eviction_warning: EvictionWarning::default(),
             shapes: Shapes::default(),
-        })
+        }
     }
 }

@@ -5,6 +5,7 @@ mod hooks;
 mod image;
 mod pages;
 
+use std::any::Any;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -433,6 +434,10 @@ impl Backend for Instance {
 
     fn image(&mut self, outdated: Option<Box<dyn BackendImage>>) -> Option<Box<dyn BackendImage>> {
         Some(Box::new(image::Image::of(self, outdated)?))
+    }
+
+    fn overwrite(&mut self, image: &dyn BackendImage) -> bool {
+        (image as &dyn Any).downcast_ref::<image::Image>().is_some_and(|image| image.overwrite(self))
     }
 
     fn mute(&mut self) {

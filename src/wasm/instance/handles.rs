@@ -14,6 +14,7 @@ use crate::wasm::limits::MAX_HANDLES;
 use crate::wasm::wasi;
 
 /// The contents of a table.
+#[derive(PartialEq)]
 pub(super) struct Handles {
     held: Vec<Handle>,
     /// The free numbers below `tail`, in the order in which they will be used.
@@ -22,6 +23,7 @@ pub(super) struct Handles {
     tail: u32,
 }
 
+#[derive(PartialEq)]
 struct Handle {
     number: u32,
     /// The position of its type among the hooks.

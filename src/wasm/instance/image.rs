@@ -2,6 +2,8 @@
 //!
 //! Loading one starts a fresh instance, and replaces all that calls can have changed: the memory (`pages`), the globals
 //! (`hooks`), the handles (`handles`), and the host's own state. Components with any other state are not instrumented.
+//!
+//! An instance that differs little can be overwritten instead, which saves its start and a fault for each page.
 
 use std::any::Any;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -107,9 +109,29 @@ impl Image {
             footprint.grow_to(memory_bytes);
         }
 
+        self.set_host_state(&mut instance);
+        Ok(instance)
+    }
+
+    /// Returns false unless the instance has the same component, handles and size of memory.
+    pub(super) fn overwrite(&self, instance: &mut Instance) -> bool {
+        let is_alike = !instance.is_dead
+            && instance.factory.image_hooks == self.factory.image_hooks
+            && instance.memory_bytes() == self.guest.pages.size_bytes() as u64;
+        let Some(prefix) = self.factory.image_hooks.as_deref().filter(|_| is_alike) else { return false };
+
+        let written = self.guest.overwrite(Hooks::new(&mut instance.store, instance.component, prefix));
+        let is_written = written.is_ok_and(|is_written| is_written);
+        if is_written {
+            self.set_host_state(instance);
+        }
+        is_written
+    }
+
+    fn set_host_state(&self, instance: &mut Instance) {
         let host = self.host.lock().unwrap_or_else(PoisonError::into_inner);
-        *instance.store.data_mut() = host.copy(factory.watchdog.watch());
-        Ok(self.fields.set_in(instance))
+        *instance.store.data_mut() = host.copy(self.factory.watchdog.watch());
+        self.fields.set_in(instance);
     }
 }
 
@@ -133,6 +155,18 @@ impl GuestState {
 
     fn write(&self, mut hooks: Hooks<'_>) -> wasmtime::Result<()> {
         self.handles.write(&mut hooks)?;
+        self.write_memory_and_globals(&mut hooks)
+    }
+
+    /// Returns false if the handles differ. The host would have to keep each one that it takes out of the table.
+    fn overwrite(&self, mut hooks: Hooks<'_>) -> wasmtime::Result<bool> {
+        if Handles::read(&mut hooks)?.is_none_or(|handles| handles != self.handles) {
+            return Ok(false);
+        }
+        self.write_memory_and_globals(&mut hooks).map(|()| true)
+    }
+
+    fn write_memory_and_globals(&self, hooks: &mut Hooks<'_>) -> wasmtime::Result<()> {
         hooks.set_globals(&self.globals)?;
 
         let initial_bytes = hooks.memory()?.len();
@@ -181,17 +215,14 @@ impl Fields {
         }
     }
 
-    fn set_in(&self, started: Instance) -> Instance {
-        Instance {
-            budgets: self.budgets,
-            budget: self.budget,
-            restored_bytes: self.restored_bytes,
-            meter: self.meter.clone(),
-            has_warned: AtomicBool::new(self.has_warned),
-            deadline_ms: self.deadline_ms,
-            is_deadline_stale: self.is_deadline_stale,
-            level: self.level,
-            ..started
-        }
+    fn set_in(&self, instance: &mut Instance) {
+        instance.budgets = self.budgets;
+        instance.budget = self.budget;
+        instance.restored_bytes = self.restored_bytes;
+        instance.meter.clone_from(&self.meter);
+        instance.has_warned = AtomicBool::new(self.has_warned);
+        instance.deadline_ms = self.deadline_ms;
+        instance.is_deadline_stale = self.is_deadline_stale;
+        instance.level = self.level;
     }
 }

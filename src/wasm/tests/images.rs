@@ -94,6 +94,7 @@ fn compare(reference: &WasmBackend, backend: &WasmBackend, workload: &Workload) 
         let mut rng = ChaCha12Rng::seed_from_u64(seed);
         let mut original = Subject::new(reference);
         let mut copy = Subject::new(backend);
+        let mut earlier: Option<Box<dyn Backend>> = None;
         for index in 1..150 {
             let step = rng.random();
             let place = format!("seed {seed}, entry {index}");
@@ -103,7 +104,10 @@ fn compare(reference: &WasmBackend, backend: &WasmBackend, workload: &Workload) 
                 let outdated = if rng.random() { image } else { None };
                 let taken = copy.instance.image(outdated).expect(&place);
                 if rng.random() {
-                    copy.instance = taken.load().unwrap();
+                    // An earlier copy becomes the current one if it can, as for queries.
+                    let reused = earlier.take().and_then(|mut it| it.overwrite(&*taken).then_some(it));
+                    let next = reused.unwrap_or_else(|| taken.load().unwrap());
+                    earlier = Some(std::mem::replace(&mut copy.instance, next));
                 }
                 image = Some(taken);
             }
@@ -210,6 +214,18 @@ fn an_image_outlasts_the_traps_of_its_instances() {
     for _ in 0..2 {
         assert_eq!(image.load().unwrap().apply(&[command(2, "panic")]).unwrap_err(), fault);
     }
+}
+
+#[test]
+fn an_image_overwrites_only_an_instance_of_its_component_and_size() {
+    let mut original = Subject::new(&growing()).instance;
+    let image = original.image(None).unwrap();
+    let mut copy = image.load().unwrap();
+    assert!(copy.overwrite(&*image));
+    assert!(!kv().overwrite(&*image));
+
+    copy.expire_session(at(1), 1).unwrap();
+    assert!(!copy.overwrite(&*image));
 }
 
 #[test]
