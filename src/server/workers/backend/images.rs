@@ -2,6 +2,8 @@
 //!
 //! Each new query machine, canary or snapshot starts from a recent image. Only a leader keeps one afterwards, because
 //! only there do commands run for the first time, and kill the machine. So does a peer whose snapshot is damaged.
+//!
+//! If a state is small and its commands are slow, a query machine catches up through an image too.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,6 +27,13 @@ pub(crate) const MAX_INTERVAL: Duration = Duration::from_secs(2);
 /// A new machine starts from the latest image if the entries since took at most this many times as long as a copy.
 const MAX_REPLAYED_COPIES: u32 = 2;
 
+/// A query machine takes an image instead of entries that took over this many times as long as a copy. With loading it,
+/// that costs two copies, of which one delays commands.
+const MIN_SKIPPED_COPIES: u32 = 3;
+
+/// It does so only if a copy takes at most this long, since a query waits for it. Unit tests must not depend on their speed.
+const MAX_QUICK_COPY: Duration = if cfg!(test) { Duration::MAX } else { Duration::from_millis(3) };
+
 /// The images of one peer. The latest is in its [`Runner`]. All times are CPU times.
 #[derive(Default)]
 pub(crate) struct Images {
@@ -47,6 +56,21 @@ impl Images {
     /// Whether the next machine will probably come from an image.
     pub(super) fn are_available(&self) -> bool {
         !self.lacked_room && !self.is_unsupported
+    }
+
+    /// Whether query machines can wait for a query before they catch up, because an image bounds how long that takes.
+    pub(super) fn are_quick(&self) -> bool {
+        self.are_available() && self.copy_time < MAX_QUICK_COPY
+    }
+
+    /// Returns an image of the current state, if that is cheaper than to repeat entries that took this long.
+    pub(super) fn instead_of(&mut self, common: &mut Common, replay_time: Duration) -> Option<Arc<Image>> {
+        if !self.are_quick() || replay_time <= self.copy_time * MIN_SKIPPED_COPIES {
+            return None;
+        }
+        // Frequent copies postpone the leader's own. A follower drops this one with its next entries.
+        self.is_kept = true;
+        self.current(common, 0)
     }
 
     /// How much work of entries justifies a copy.

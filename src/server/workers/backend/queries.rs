@@ -10,7 +10,7 @@ use crate::server::workers::backend::build::{BuildFailure, BuildTask, BuiltQuery
 use crate::server::workers::backend::host::BackendHost;
 use crate::server::workers::backend::query_batch::{BatchTask, Returned};
 use crate::server::workers::backend::query_machine::cannot_be_built;
-use crate::server::workers::backend::query_machines::{Loan, QueryMachines};
+use crate::server::workers::backend::query_machines::Loan;
 use crate::server::workers::backend::reproducibility::samples::sample_of;
 use crate::server::workers::common::{Common, Wait};
 use crate::server::workers::job::MachineEvent;
@@ -79,9 +79,12 @@ impl BackendHost {
             }
             _ => return,
         };
-        for Loan { number, machine, batch } in self.query_machines.iter_mut().flat_map(QueryMachines::lend) {
+        let Some(machines) = &mut self.query_machines else { return };
+        for Loan { number, machine, batch } in machines.lend(self.images.are_quick()) {
+            let image = machine.lag().and_then(|lag| self.images.instead_of(common, lag));
             let (source, state) = (common.source.clone(), common.state_mark.clone());
-            common.tasks.reads.push(ReadTask::Batch(Box::new(BatchTask { number, machine, batch, at, source, state })));
+            let task = BatchTask { number, machine, batch, at, image, source, state };
+            common.tasks.reads.push(ReadTask::Batch(Box::new(task)));
         }
     }
 

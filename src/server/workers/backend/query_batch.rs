@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use crate::machine::Sample;
+use crate::machine::{Image, Sample};
 use crate::replica::{Origin, Query, QueryAnswer, SessionStreamId};
 use crate::server::workers::backend::cpu_stopwatch::CpuStopwatch;
 use crate::server::workers::backend::query_machine::QueryMachine;
@@ -40,6 +40,8 @@ pub(in crate::server::workers) struct BatchTask {
     pub(in crate::server::workers) batch: QueryBatch,
     /// The state that the machine must reach before it answers.
     pub(in crate::server::workers) at: (Index, HashChain),
+    /// An image of that state, if that is cheaper than the entries.
+    pub(in crate::server::workers) image: Option<Arc<Image>>,
     pub(in crate::server::workers) source: RebuildSource,
     pub(in crate::server::workers) state: StateMark,
 }
@@ -98,7 +100,10 @@ impl QueryBatch {
 
 impl BatchTask {
     pub(in crate::server::workers) fn run(self) -> ReadResult {
-        let Self { number, mut machine, batch, at, mut source, state } = self;
+        let Self { number, mut machine, batch, at, image, mut source, state } = self;
+        if let Some(image) = image {
+            machine.skip_to(image, &source);
+        }
         machine.catch_up(at, &mut source);
         let begun = Instant::now();
         let (longest, crashed_by) = batch.answer_with(&mut machine);

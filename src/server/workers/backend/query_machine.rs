@@ -2,14 +2,16 @@
 //!
 //! A query can trap, exhaust its fuel, or modify state that it should only read, and none of that may harm the machine
 //! that applies the log. The first query therefore creates a second machine, which applies the same entries in batches.
-//! If its hash chain then differs from the main machine's, or if it dies, it is rebuilt.
+//! If its hash chain then differs from the main machine's, or if it dies, it is rebuilt. Where an image of the main machine
+//! is cheaper than the entries, it loads that instead.
 //!
 //! It runs only on other threads, both to answer and to catch up (`queries`). The host just keeps the entries that it
 //! lacks. While queries are slow, a peer has several ([`query_machines`](super::query_machines)).
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use crate::machine::{Budget, Fault, Machine, Ruling, Rulings, Run};
+use crate::machine::{Budget, Fault, Image, Machine, Ruling, Rulings, Run};
 use crate::protocol::{BackendFault, RequestError};
 use crate::raft::Entry;
 use crate::replica::{Query, QueryAnswer};
@@ -70,9 +72,14 @@ impl QueryMachine {
         self.rulings.extend(run.rulings.rulings.iter().filter(|(index, _)| is_applied(*index)).cloned());
     }
 
-    /// Whether the machine is on this thread and must apply its pending entries.
-    pub(super) fn is_far_behind(&self) -> bool {
-        let may_wait = self.pending_time < Self::MAX_PENDING_TIME && self.pending_bytes < Self::MAX_PENDING_BYTES;
+    /// The CPU time of the pending entries, unless it is too short to matter.
+    pub(super) fn lag(&self) -> Option<Duration> {
+        Some(self.pending_time).filter(|time| *time >= Self::MAX_PENDING_TIME)
+    }
+
+    /// Whether the machine is on this thread and must catch up. If it `may_lag`, only the size of the entries counts.
+    pub(super) fn is_far_behind(&self, may_lag: bool) -> bool {
+        let may_wait = (may_lag || self.lag().is_none()) && self.pending_bytes < Self::MAX_PENDING_BYTES;
         self.is_here() && !may_wait
     }
 
@@ -96,6 +103,14 @@ impl QueryMachine {
     /// Whether the machine is on this thread, and alive.
     pub(super) fn is_here(&self) -> bool {
         self.machine.is_some()
+    }
+
+    /// Replaces the pending entries by an image of the state after them. Drops the machine if that does not fit.
+    pub(super) fn skip_to(&mut self, image: Arc<Image>, source: &RebuildSource) {
+        let Some(outdated) = std::mem::take(self).machine else { return };
+        if let Ok(Ok(machine)) = source.memory.bounded(|| image.load_over(*outdated)) {
+            *self = Self::default().built(Box::new(machine));
+        }
     }
 
     /// Applies the pending entries, and drops the machine unless that leads to the main machine's state `at`.

@@ -1,8 +1,8 @@
 //! The query machines of a peer, and the queries that wait for them.
 //!
 //! A peer has one query machine until a query is slow. It then adds *spares*, and two machines share each batch
-//! ([`query_batch`](super::query_batch)), so that further slow queries delay no others. Spares take memory and apply
-//! every entry, so they are dropped once slow queries stop.
+//! ([`query_batch`](super::query_batch)), so that further slow queries delay no others. Spares take memory and must
+//! follow the log, so they are dropped once slow queries stop.
 //!
 //! A session's answers must arrive in the order of their states, so its queries wait while a machine has earlier ones.
 
@@ -167,8 +167,8 @@ impl QueryMachines {
         self.waiting.extract(is_wanted)
     }
 
-    /// Lends machines for the waiting queries.
-    pub(super) fn lend(&mut self) -> Vec<Loan> {
+    /// Lends machines for the waiting queries. See [`QueryMachine::is_far_behind`] for `may_lag`.
+    pub(super) fn lend(&mut self, may_lag: bool) -> Vec<Loan> {
         self.waiting.take_turns_beyond(self.max_without_turns);
         let mut loans = Vec::new();
         while !self.waiting.is_empty() {
@@ -183,7 +183,7 @@ impl QueryMachines {
             loans.extend([Some(first), second].into_iter().flatten().filter_map(|number| self.loan(number, &batch)));
         }
         // Machines that are far behind catch up, so that the next query need not wait for that.
-        while let Some((&number, _)) = self.machines.iter().find(|(_, machine)| machine.is_far_behind()) {
+        while let Some((&number, _)) = self.machines.iter().find(|(_, machine)| machine.is_far_behind(may_lag)) {
             loans.extend(self.loan(number, &QueryBatch::new(VecDeque::new())));
         }
         loans

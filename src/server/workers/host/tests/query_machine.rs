@@ -1,5 +1,6 @@
 //! Tests of the query machine.
 
+use super::builds::{answered_at, query_at};
 use super::*;
 use crate::server::workers::backend::host::MAX_IDLE_INTERVALS;
 use crate::server::workers::backend::images::MAX_INTERVAL;
@@ -95,6 +96,8 @@ fn the_query_machine_is_never_far_behind_nor_ahead() {
     static LARGE: [u8; 1 << 20] = [b'c'; 1 << 20];
     let peer = TestPeer::with_log(&["a", "b"]);
     let mut host = peer.host(Isolation::Separate);
+    // As for a state that takes long to copy.
+    host.backend().images.are_disabled = true;
     ask_at(&mut host, 3, "x").unwrap();
     let before = host.at();
     host.backend().run_time = QueryMachine::MAX_PENDING_TIME / 2;
@@ -113,6 +116,27 @@ fn the_query_machine_is_never_far_behind_nor_ahead() {
     host.run(MachineJob::Replica(Job::Rewind(before.0, before.1)));
     ask_at(&mut host, 3, "x").unwrap();
     assert_eq!(query_machine_at(&mut host), before);
+}
+
+#[test]
+fn slow_commands_run_once_if_an_image_is_cheaper() {
+    let peer = TestPeer::with_log(&["a", "b"]);
+    let mut host = peer.host(Isolation::Separate);
+    ask_at(&mut host, 3, "x").unwrap();
+
+    // The longer time is far more than a copy takes, and too short for the machine to count as idle.
+    for (index, run_time, is_skipped) in [(4, Duration::ZERO, false), (5, Duration::from_millis(400), true)] {
+        host.backend().run_time = run_time;
+        host.run(apply(vec![entry(index, "c")]));
+        assert!(host.take_read_tasks().is_empty(), "nothing follows the log until a query comes");
+
+        host.run(query_at(index));
+        let task = host.take_read_tasks().pop().unwrap();
+        assert!(matches!(&task, ReadTask::Batch(batch) if batch.image.is_some() == is_skipped));
+        assert_eq!(answered_at(&host.finish(task)), Some(Index(index)));
+        assert_eq!(query_machine_at(&mut host), host.at());
+    }
+    assert_eq!(host.image_at(), Some(5), "the leader keeps it for a crash");
 }
 
 #[test]
