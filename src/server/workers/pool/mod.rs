@@ -1,7 +1,8 @@
 //! The worker threads: a bounded pool that runs one job of a peer at a time, and is fair among peers.
 //!
-//! A peer's jobs run in the order in which they were queued. Peers take turns, one job each. A long job stops counting
-//! against the pool's limit, and a spare thread runs other jobs, so that a few busy peers cannot block the rest.
+//! A peer's jobs run in the order in which they were queued, except for the return of a query machine. Peers take turns,
+//! one job each. A long job stops counting against the pool's limit, and a spare thread runs other jobs, so that a few
+//! busy peers cannot block the rest.
 //!
 //! Queries run on the same threads as *read tasks*, concurrently with their peer's jobs and with each other
 //! ([`scheduler`]). The threads also build machines in the background, which can take seconds.
@@ -164,6 +165,17 @@ struct PeerSlot {
     read_tasks: ReadTasks,
 }
 
+impl PeerSlot {
+    /// A query machine that returns goes first. Behind entries, it would keep queries waiting, and fall behind again.
+    fn add_job(&mut self, job: MachineJob) {
+        if matches!(job, MachineJob::Returned(_)) {
+            self.jobs.push_front(job);
+        } else {
+            self.jobs.push_back(job);
+        }
+    }
+}
+
 impl WorkerPool {
     /// Starts a pool that runs up to `max_running` jobs at a time, long jobs not counted.
     pub(crate) fn start(max_running: usize, sink: EventSink) -> std::io::Result<(Self, WorkerThreads)> {
@@ -289,7 +301,7 @@ impl PoolShared {
                 dropped.push(job);
                 continue;
             };
-            slot.jobs.push_back(job);
+            slot.add_job(job);
             if slot.jobs.len() == 1 && slot.host.is_some() {
                 state.ready.push(Turn::Job(incarnation));
                 is_any_ready = true;
@@ -488,6 +500,28 @@ fn time_to_wait(max_running: usize, starts: impl Iterator<Item = Instant>, now: 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::server::workers::backend::query_batch::Returned;
+    use crate::server::workers::backend::query_machine::QueryMachine;
+
+    #[test]
+    fn only_a_returning_query_machine_overtakes_jobs() {
+        let returned = Returned {
+            number: 1,
+            machine: QueryMachine::default(),
+            unanswered: VecDeque::new(),
+            streams: Vec::new(),
+            longest: Duration::ZERO,
+            mean: None,
+            sample: None,
+            crashed_by: None,
+        };
+        let mut slot = PeerSlot { jobs: VecDeque::new(), host: None, read_tasks: ReadTasks::default() };
+        for job in [MachineJob::Unload, MachineJob::Returned(Box::new(returned)), MachineJob::Shrink] {
+            slot.add_job(job);
+        }
+        let jobs = Vec::from(slot.jobs);
+        assert!(matches!(jobs[..], [MachineJob::Returned(_), MachineJob::Unload, MachineJob::Shrink]));
+    }
 
     #[test]
     fn long_jobs_do_not_count_against_the_limit() {
